@@ -10,6 +10,9 @@ mod targets;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use targets::mutation::{Dice, in_form};
+use zeta_bft::protocol::statement::{Codec as _, Receipt};
+use zeta_bft::wire::Proto;
 
 /// What all corpora together may take in the repository, in bytes.
 const SIZE: u64 = 1 << 20;
@@ -87,7 +90,7 @@ fn every_target_has_seeds_and_its_own_file() {
     assert_eq!((&with_seeds, &bins), (&known, &known));
     for name in known {
         let code = std::fs::read_to_string(root().join(format!("fuzz/fuzz_targets/{name}.rs"))).unwrap();
-        assert!(code.contains(&format!("targets::run(\"{name}\", data, 1)")), "{name} runs another target");
+        assert!(code.contains("mod libfuzzer;"), "{name} is another program");
     }
 }
 
@@ -113,57 +116,58 @@ fn no_cost_grows_faster_than_the_input() {
     }
 }
 
-/// SplitMix64: the same inputs in every run.
-struct Dice(u64);
-
-impl Dice {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    fn below(&mut self, n: usize) -> usize {
-        usize::try_from(self.next() % n.max(1) as u64).unwrap()
-    }
-
-    /// The input with up to four things wrong: a byte changed, a stretch gone, said twice, or taken from another input.
-    fn damaged(&mut self, input: &[u8], other: &[u8]) -> Vec<u8> {
-        let mut bytes = input.to_vec();
-        for _ in 0..=self.below(4) {
-            let at = self.below(bytes.len());
-            let end = (at + 1 + self.below(40)).min(bytes.len());
-            match self.below(6) {
-                0 => bytes.truncate(at),
-                1 => drop(bytes.drain(at..end)),
-                2 => bytes.extend_from_within(at..end),
-                3 => {
-                    let from = self.below(other.len());
-                    let stretch = other[from..(from + 40).min(other.len())].to_vec();
-                    bytes.splice(at..at, stretch);
-                }
-                _ if bytes.is_empty() => {}
-                4 => bytes[at] = [0, 1, 0x7f, 0x80, 0xff, b'\n', 0x1b, b'"'][self.below(8)],
-                _ => bytes[at] ^= 1 << self.below(8),
+/// The input with up to four things wrong: a byte changed, a stretch gone, said twice, or taken from another input.
+fn damaged(input: &[u8], other: &[u8], dice: &mut Dice) -> Vec<u8> {
+    let mut bytes = input.to_vec();
+    for _ in 0..=dice.below(4) {
+        let at = dice.below(bytes.len());
+        let end = (at + 1 + dice.below(40)).min(bytes.len());
+        match dice.below(6) {
+            0 => bytes.truncate(at),
+            1 => drop(bytes.drain(at..end)),
+            2 => bytes.extend_from_within(at..end),
+            3 => {
+                let from = dice.below(other.len());
+                let stretch = other[from..(from + 40).min(other.len())].to_vec();
+                bytes.splice(at..at, stretch);
             }
+            _ if bytes.is_empty() => {}
+            4 => bytes[at] = [0, 1, 0x7f, 0x80, 0xff, b'\n', 0x1b, b'"'][dice.below(8)],
+            _ => bytes[at] ^= 1 << dice.below(8),
         }
-        bytes
     }
+    bytes
+}
+
+fn blind(bytes: &[u8], dice: &mut Dice) -> Vec<u8> {
+    damaged(bytes, bytes, dice)
+}
+
+#[test]
+fn a_change_in_form_makes_a_vote_within_a_receipt_longer_and_leaves_it_readable() {
+    let votes = |bytes: &[u8]| {
+        let receipt: Receipt = Proto.decode(bytes).ok()?;
+        receipt.certificate?.votes.iter().map(|vote| vote.payload.len()).max()
+    };
+    let seed = std::fs::read(corpus().join("certificate/seed-intent")).unwrap();
+    let mut dice = Dice(7);
+    let changed = (0..1000).filter_map(|_| in_form("certificate", &seed, &mut dice, blind));
+    let longer = changed.filter(|changed| votes(changed) > votes(&seed)).count();
+    assert!(longer >= 10, "{longer} of 1000");
 }
 
 /// `ZETA_BFT_MUTATIONS` of each input, by default a few: what a fuzzer would find at once, where there is no fuzzer.
 #[test]
 fn every_committed_input_with_something_wrong_in_it_keeps_the_promises_too() {
-    let times = std::env::var("ZETA_BFT_MUTATIONS").map_or(24, |times| times.parse().unwrap());
+    let times = std::env::var("ZETA_BFT_MUTATIONS").map_or(48, |times| times.parse().unwrap());
     let inputs: Vec<_> = inputs().into_iter().collect();
     let mut dice = Dice(7);
     for ((target, name), bytes) in &inputs {
         let family: Vec<_> = inputs.iter().filter(|((other, _), _)| other == target).collect();
         for time in 0..times {
             let (_, other) = family[dice.below(family.len())];
-            let damaged = dice.damaged(bytes, other);
+            let formed = if time % 2 == 0 { in_form(target, bytes, &mut dice, blind) } else { None };
+            let damaged = formed.unwrap_or_else(|| damaged(bytes, other, &mut dice));
             let run = std::panic::catch_unwind(|| targets::run(target, &damaged, SLOW));
             if let Err(panic) = run {
                 println!("{target}/{name}, {time}: {}", data_encoding::HEXLOWER.encode(&damaged));

@@ -16,7 +16,7 @@ use zeta_bft::protocol::statement::{
 use zeta_bft::protocol::types::{PersonaId, SubjectName, VendorId};
 use zeta_bft::wire::{Proto, max_payload};
 
-fn signer(persona: &PersonaId) -> Option<SigningKey> {
+fn signer(persona: &PersonaId) -> Option<&'static SigningKey> {
     PERSONAS.iter().any(|(name, _)| *name == persona.as_str()).then(|| session_key(persona.as_str()))
 }
 
@@ -24,25 +24,25 @@ fn signer(persona: &PersonaId) -> Option<SigningKey> {
 fn resigned(envelope: &Envelope) -> Envelope {
     let payload = &envelope.payload;
     match envelope.domain {
-        Domain::Episode => sealed(Domain::Episode, payload, &key("warden")),
+        Domain::Episode => sealed(Domain::Episode, payload, key("warden")),
         Domain::Session => match Codec::<Session>::decode(&Proto, payload) {
             Ok(mut session) => {
                 if PERSONAS.iter().any(|(name, _)| *name == session.persona.as_str()) {
                     let request = &session.request.payload;
-                    session.request = sealed(Domain::SessionRequest, request, &key(session.persona.as_str()));
+                    session.request = sealed(Domain::SessionRequest, request, key(session.persona.as_str()));
                 }
-                Envelope::seal(&session, &key("warden"), &Proto)
+                Envelope::seal(&session, key("warden"), &Proto)
             }
-            Err(_) => sealed(Domain::Session, payload, &key("warden")),
+            Err(_) => sealed(Domain::Session, payload, key("warden")),
         },
         Domain::Vote => {
             let author = Codec::<Vote>::decode(&Proto, payload).ok().and_then(|vote| signer(&vote.header.persona));
-            author.map_or_else(|| envelope.clone(), |key| sealed(Domain::Vote, payload, &key))
+            author.map_or_else(|| envelope.clone(), |key| sealed(Domain::Vote, payload, key))
         }
         Domain::Heartbeat => {
             let read = Codec::<Heartbeat>::decode(&Proto, payload).ok();
             let author = read.and_then(|heartbeat| signer(&heartbeat.header.persona));
-            author.map_or_else(|| envelope.clone(), |key| sealed(Domain::Heartbeat, payload, &key))
+            author.map_or_else(|| envelope.clone(), |key| sealed(Domain::Heartbeat, payload, key))
         }
         _ => envelope.clone(),
     }
@@ -64,7 +64,7 @@ pub(crate) fn certificate(data: &[u8]) {
         certificate.votes.iter_mut().for_each(|vote| *vote = resigned(vote));
         certificate.sessions.iter_mut().for_each(|session| *session = resigned(session));
     }
-    let envelope = Envelope::seal(&receipt, &key("warden"), &Proto);
+    let envelope = Envelope::seal(&receipt, key("warden"), &Proto);
     assert!(envelope.payload.len() <= max_payload(Domain::Receipt), "what was taken in piece by piece fits as a whole");
     let found = check_receipt(&envelope, roster(), &Proto);
     assert_eq!(found, check_receipt(&envelope, roster(), &Proto), "the same input, the same word");

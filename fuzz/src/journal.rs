@@ -110,7 +110,7 @@ fn file(bytes: &[u8]) -> Scan {
         let head = opened.journal.head();
         let refused = opened.journal.append(head.seq.wrapping_add(1), head.hash, b"more");
         assert!(matches!(refused, Err(JournalError::Damaged(_))), "{refused:?}");
-        assert!(compact(&mut opened.journal, OTHER_SALT, &opened.records, &key("warden"), &Proto).is_err());
+        assert!(compact(&mut opened.journal, OTHER_SALT, &opened.records, key("warden"), &Proto).is_err());
         assert_eq!(disk.bytes(), bytes, "a damaged journal is never written to");
         return found;
     }
@@ -139,7 +139,7 @@ fn carried_over(
     verifier: &VerifyingKey,
     before: &Recovered,
 ) {
-    let Ok(head) = compact(journal, OTHER_SALT, records, &key("warden"), &Proto) else { return };
+    let Ok(head) = compact(journal, OTHER_SALT, records, key("warden"), &Proto) else { return };
     let found = scan(&disk.bytes());
     assert_eq!((found.damage.as_ref(), found.head()), (None, head));
     let after = recover(&found.records, None, verifier, &Proto);
@@ -166,9 +166,9 @@ fn written(mut data: Reader<'_>) {
         let payload = data.frame();
         let encoded = match kind & 0x7f {
             0 => payload.to_vec(),
-            1 => Proto.encode(&Record::Receipt(sealed(Domain::Receipt, payload, &key("warden")))),
-            2 => Proto.encode(&Record::Roster(sealed(Domain::Roster, payload, &key("operator")))),
-            _ => Proto.encode(&Record::Head(sealed(Domain::JournalHead, payload, &key("warden")))),
+            1 => Proto.encode(&Record::Receipt(sealed(Domain::Receipt, payload, key("warden")))),
+            2 => Proto.encode(&Record::Roster(sealed(Domain::Roster, payload, key("operator")))),
+            _ => Proto.encode(&Record::Head(sealed(Domain::JournalHead, payload, key("warden")))),
         };
         let head = journal.head();
         places.push((usize::try_from(journal.size()).expect("a small file"), durable));

@@ -49,10 +49,9 @@ pub(crate) fn journal(data: &[u8]) {
     let read = |present| last_fatal(data.0, "k3s.service", present).expect("memory can be read");
     let found = read(present);
     assert_eq!(found, read(present));
-    let Some(Fatal { line, run }) = found else { return };
+    let Some(Fatal { line, .. }) = found else { return };
     assert!(line.len() <= FATAL_MAX && is_plain(&line), "{line:?}");
-    assert!(is_fatal(&line), "{line:?}");
-    assert!(run != InvocationId::default() || line.len() <= FATAL_MAX);
+    assert!(is_fatal(&line) || line.contains("Shutdown request received: "), "{line:?}");
     let short = signature(&line);
     assert!(short.chars().count() <= 200);
 }
@@ -152,7 +151,7 @@ pub(crate) fn look(data: &[u8]) {
                 bytes: 1 << 36,
                 free_inodes: if bit(7) { age } else { 1 << 20 },
                 inodes: 1 << 21,
-                read_only: false,
+                read_only: age % 16 == 15,
             }],
             clock_synchronised: [Some(true), Some(false), None][usize::from(data.byte()) % 3],
             unix: 1_000_000,

@@ -16,6 +16,7 @@ mod journal;
 mod k3s;
 mod lines;
 mod lookout;
+pub mod mutation;
 pub mod seeds;
 mod statements;
 mod ticks;

@@ -17,6 +17,7 @@ where
     block_on(async {
         let mut found = Vec::new();
         loop {
+            let next = bytes.split_inclusive(|byte| *byte == b'\n').next().map_or(0, <[u8]>::len);
             match read_line::<T, _>(&mut bytes).await {
                 Ok(Some(line)) => {
                     let mut written = Vec::new();
@@ -27,7 +28,7 @@ where
                 }
                 Ok(None) => return found,
                 Err(LineError::TooLong) => {
-                    assert!(bytes.len() + LINE_MAX > 0);
+                    assert!(next > LINE_MAX, "a line of {next} bytes is not too long");
                     return found;
                 }
                 Err(LineError::Json(_)) => {}

@@ -35,7 +35,7 @@ pub fn all(root: &Path) -> Vec<Seed> {
     let records = journal_records().iter().flat_map(|(_, bytes)| framed(bytes)).collect::<Vec<_>>();
     seeds.push(seed("verify", "records", &[&[1], &records[..]].concat()));
     let mallory = RosterStatement { epoch: 2, operator: key("mallory").public(), ..roster_statement() };
-    let strangers = encode_envelope(&Envelope::seal(&mallory, &key("mallory"), &Proto));
+    let strangers = encode_envelope(&Envelope::seal(&mallory, key("mallory"), &Proto));
     seeds.push(seed("verify", "roster-of-another", &[&[0], &strangers[..]].concat()));
     seeds.extend(configurations(root));
     seeds.extend(vendors(root));
@@ -89,15 +89,15 @@ fn statements() -> Vec<Seed> {
         (5, "outcome", Proto.encode(&end)),
         (6, "roster", Proto.encode(&roster_statement())),
         (7, "head", Proto.encode(&CompactedHead(JournalHead { seq: 7, ..JournalHead::default() }))),
-        (8, "record", Proto.encode(&Record::Receipt(Envelope::seal(&end, &key("warden"), &Proto)))),
+        (8, "record", Proto.encode(&Record::Receipt(Envelope::seal(&end, key("warden"), &Proto)))),
         (9, "proof", Proto.encode(&proof())),
         (10, "ticks", v1::TicksResponse::from(&tick_state()).encode_to_vec()),
     ];
     let mut seeds: Vec<Seed> =
         payloads.iter().map(|(kind, name, bytes)| seed("statement", name, &[&[*kind], &bytes[..]].concat())).collect();
     let sealed = [
-        ("session", Envelope::seal(&session("otto"), &key("warden"), &Proto)),
-        ("vote", Envelope::seal(&vote("otto", 0), &session_key("otto"), &Proto)),
+        ("session", Envelope::seal(&session("otto"), key("warden"), &Proto)),
+        ("vote", Envelope::seal(&vote("otto", 0), session_key("otto"), &Proto)),
         ("roster", sealed_roster()),
     ];
     seeds.extend(sealed.iter().map(|(name, envelope)| seed("envelope", name, &encode_envelope(envelope))));
@@ -108,7 +108,7 @@ fn statements() -> Vec<Seed> {
     }
     seeds.push(seed("proof", "heartbeats", &Proto.encode(&proof())));
     let mut votes = proof();
-    votes.second = Envelope::seal(&vote("otto", 0), &session_key("otto"), &Proto);
+    votes.second = Envelope::seal(&vote("otto", 0), session_key("otto"), &Proto);
     seeds.push(seed("proof", "heartbeat-and-vote", &Proto.encode(&votes)));
     seeds
 }
@@ -163,16 +163,16 @@ fn repaired(compacted: bool) -> (Vec<u8>, Vec<Envelope>) {
     }
     for round in 0..2 {
         let begin = intent(journal.head(), round, &["otto", "vera"]);
-        let sealed = Envelope::seal(&begin, &key("warden"), &Proto);
+        let sealed = Envelope::seal(&begin, key("warden"), &Proto);
         write(&mut journal, &Proto.encode(&Record::Receipt(sealed.clone())));
         receipts.push(sealed);
-        let sealed = Envelope::seal(&outcome(&begin, journal.head()), &key("warden"), &Proto);
+        let sealed = Envelope::seal(&outcome(&begin, journal.head()), key("warden"), &Proto);
         write(&mut journal, &Proto.encode(&Record::Receipt(sealed.clone())));
         receipts.push(sealed);
     }
     if compacted {
         let records = scan(&disk.bytes()).records;
-        compact(&mut journal, OTHER_SALT, &records, &key("warden"), &Proto).expect("room for it");
+        compact(&mut journal, OTHER_SALT, &records, key("warden"), &Proto).expect("room for it");
     }
     (disk.bytes(), receipts)
 }
@@ -192,8 +192,8 @@ pub(crate) fn good_files() -> Vec<(&'static str, Vec<u8>)> {
         ("intent", encode_envelope(&receipts[0])),
         ("outcome", encode_envelope(&receipts[1])),
         ("roster", encode_envelope(&sealed_roster())),
-        ("session", encode_envelope(&Envelope::seal(&session("otto"), &key("warden"), &Proto))),
-        ("head", encode_envelope(&Envelope::seal(&head, &key("warden"), &Proto))),
+        ("session", encode_envelope(&Envelope::seal(&session("otto"), key("warden"), &Proto))),
+        ("head", encode_envelope(&Envelope::seal(&head, key("warden"), &Proto))),
         ("proof", Proto.encode(&proof())),
     ]
 }
@@ -328,6 +328,8 @@ fn k3s(root: &Path) -> Vec<Seed> {
         }
         seeds.push(seed("k3s_look", &format!("line-{number}"), &look));
     }
+    let in_order = r#"time="2026-01-05T10:30:00Z" level=error msg="Shutdown request received: \"etcd exited\"""#;
+    seeds.push(seed("k3s_journal", "in-order", &[&[0], entry(2, &in_order.into()).as_bytes()].concat()));
     let secret = format!("panic: K10{}::server:hunter2 postgres://k3s:hunter2@db/k3s", "0a".repeat(32));
     seeds.push(seed("k3s_journal", "secret", &[&[0], entry(2, &secret.as_str().into()).as_bytes()].concat()));
     let bytes: serde_json::Value = b"panic: \x1b[31mred\x08\xff".as_slice().into();

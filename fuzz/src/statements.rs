@@ -51,7 +51,7 @@ where
     let statement = decoded::<T>(bytes);
     let key = key("warden");
     let verifier = VerifyingKey::new(key.public()).expect("a key of ours");
-    let envelope = sealed(T::DOMAIN, bytes, &key);
+    let envelope = sealed(T::DOMAIN, bytes, key);
     let opened: Result<Verified<T>, OpenError> = envelope.open(&verifier, &Proto);
     match (statement, opened) {
         (Some(statement), Ok(verified)) => {

@@ -1,7 +1,8 @@
 //! The committee that the targets know: a roster of three vendors with keys that anybody can make again, and one repair of lior,
 //! as its warden would have written it.
 
-use std::sync::OnceLock;
+use std::collections::BTreeMap;
+use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 use zeta_bft::protocol::evidence::{Attestation, Evidence, FaultClass, Reason, Verdict};
 use zeta_bft::protocol::roster::{Member, Roster, RosterStatement};
@@ -23,13 +24,18 @@ pub(crate) const RUN: Incarnation = Incarnation { boot: BootId([1; 16]), invocat
 const POLICY: Digest = Digest([6; 32]);
 const INCARNATION: SessionIncarnation = SessionIncarnation(9);
 
-/// The key of a persona, of `warden` or of `operator`.
-pub(crate) fn key(of: &str) -> SigningKey {
-    SigningKey::from_seed(&Digest::of(of.as_bytes()).0)
+/// The key of a persona, of `warden`, of `operator` or of the stranger `mallory`. Made once: that costs as much as a signature.
+pub(crate) fn key(of: &str) -> &'static SigningKey {
+    static KEYS: LazyLock<BTreeMap<String, SigningKey>> = LazyLock::new(|| {
+        let personas = PERSONAS.iter().flat_map(|(name, _)| [(*name).to_owned(), format!("{name}'s session")]);
+        let all = personas.chain(["warden", "operator", "mallory"].map(str::to_owned));
+        all.map(|of| (of.clone(), SigningKey::from_seed(&Digest::of(of.as_bytes()).0))).collect()
+    });
+    &KEYS[of]
 }
 
 /// The session key of a persona.
-pub(crate) fn session_key(of: &str) -> SigningKey {
+pub(crate) fn session_key(of: &str) -> &'static SigningKey {
     key(&format!("{of}'s session"))
 }
 
@@ -59,7 +65,7 @@ pub(crate) fn roster_statement() -> RosterStatement {
 
 /// The roster as its operator signed it.
 pub(crate) fn sealed_roster() -> Envelope {
-    Envelope::seal(&roster_statement(), &key("operator"), &Proto)
+    Envelope::seal(&roster_statement(), key("operator"), &Proto)
 }
 
 /// The roster.
@@ -111,7 +117,7 @@ pub(crate) fn request(of: &str) -> SessionRequest {
 pub(crate) fn session(of: &str) -> Session {
     let persona = PersonaId::new(of).expect("a persona");
     Session {
-        request: Envelope::seal(&request(of), &key(of), &Proto),
+        request: Envelope::seal(&request(of), key(of), &Proto),
         cluster: roster().cluster().clone(),
         node: roster().node().clone(),
         boot: RUN.boot,
@@ -204,9 +210,9 @@ pub(crate) fn intent(head: JournalHead, round: u32, voters: &[&str]) -> Receipt 
         outcome: None,
         detail: String::new(),
         certificate: Some(ActionCertificate {
-            episode: Envelope::seal(&episode, &key("warden"), &Proto),
-            votes: voters.iter().map(|of| Envelope::seal(&vote(of, round), &session_key(of), &Proto)).collect(),
-            sessions: voters.iter().map(|of| Envelope::seal(&session(of), &key("warden"), &Proto)).collect(),
+            episode: Envelope::seal(&episode, key("warden"), &Proto),
+            votes: voters.iter().map(|of| Envelope::seal(&vote(of, round), session_key(of), &Proto)).collect(),
+            sessions: voters.iter().map(|of| Envelope::seal(&session(of), key("warden"), &Proto)).collect(),
         }),
         intent: None,
         at: at(),
@@ -230,9 +236,9 @@ pub(crate) fn outcome(intent: &Receipt, head: JournalHead) -> Receipt {
 
 /// Two statements of otto's under one number.
 pub(crate) fn proof() -> EquivocationProof {
-    let sealed = |health| Envelope::seal(&heartbeat("otto", 8, health), &session_key("otto"), &Proto);
+    let sealed = |health| Envelope::seal(&heartbeat("otto", 8, health), session_key("otto"), &Proto);
     EquivocationProof {
-        session: Envelope::seal(&session("otto"), &key("warden"), &Proto),
+        session: Envelope::seal(&session("otto"), key("warden"), &Proto),
         first: sealed(0),
         second: sealed(1),
     }

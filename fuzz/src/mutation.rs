@@ -1,0 +1,168 @@
+//! Changes of an input that keep its form.
+//!
+//! A byte more in a vote makes the lengths of the vote, its envelope, the certificate and the record wrong, and the decoder refuses
+//! the whole before any rule is asked. So half of libFuzzer's mutations are made here: one field is changed, left out or said again,
+//! and every length around it is written anew. In a text it is a number or a line.
+
+use super::{Reader, framed};
+use prost::encoding::{decode_varint, encode_varint};
+
+/// SplitMix64: the same throws from the same seed.
+pub struct Dice(pub u64);
+
+impl Dice {
+    /// A number below `n`; 0 where there is none.
+    pub fn below(&mut self, n: usize) -> usize {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut z = self.0;
+        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        usize::try_from((z ^ (z >> 31)) % n.max(1) as u64).expect("it is below a usize")
+    }
+
+    /// A small number, or one at the end of some type's range.
+    fn edge(&mut self) -> u64 {
+        match [0, 0, 8, 16, 31, 32, 34, 63, 64, 64][self.below(10)] {
+            0 => self.below(20) as u64,
+            bits => (u64::MAX >> (64 - bits)).wrapping_add(1).wrapping_sub(self.below(3) as u64),
+        }
+    }
+}
+
+/// Changes bytes that have no form.
+pub type Blind = fn(&[u8], &mut Dice) -> Vec<u8>;
+
+/// An input of this target with one thing changed; `None` where it has no form to keep.
+pub fn in_form(target: &str, input: &[u8], dice: &mut Dice, blind: Blind) -> Option<Vec<u8>> {
+    let (head, changed) = match (target, input.first()?) {
+        ("certificate" | "envelope" | "proof", _) => (0, message(input, dice, blind)?),
+        ("statement", _) | ("verify", 0) => (1, message(&input[1..], dice, blind)?),
+        ("verify", _) => (1, records(&input[1..], 0, dice, blind)?),
+        ("journal", 0) | ("k3s_look", _) => return None,
+        ("journal", _) => (6, records(input.get(6..)?, 1, dice, blind)?),
+        ("config", _) if dice.below(3) > 0 => (1, line(str::from_utf8(&input[1..]).ok()?, dice, blind)?),
+        _ => (0, number(input, dice)?),
+    };
+    Some([&input[..head], &changed].concat())
+}
+
+/// One of the parts left out, moved, said again, or changed by `within`.
+fn one_of<T: Clone>(parts: &mut Vec<T>, dice: &mut Dice, within: impl FnOnce(&mut T, &mut Dice)) -> Option<()> {
+    let (at, other) = (dice.below(parts.len()), dice.below(parts.len()));
+    let part = parts.get_mut(at)?;
+    match dice.below(12) {
+        0 => drop(parts.remove(at)),
+        1 => parts.swap(at, other),
+        2 => parts.insert(other, parts[at].clone()),
+        _ => within(part, dice),
+    }
+    Some(())
+}
+
+/// What a protobuf field holds.
+#[derive(Clone)]
+enum Value {
+    Number(u64),
+    Fixed(Vec<u8>),
+    Delimited(Vec<u8>),
+}
+
+/// The fields of a protobuf message, each with its key, if that is what the bytes are.
+fn fields(mut bytes: &[u8]) -> Option<Vec<(u64, Value)>> {
+    let mut fields = Vec::new();
+    while !bytes.is_empty() {
+        let key = decode_varint(&mut bytes).ok().filter(|key| *key >= 8)?;
+        let value = match key & 7 {
+            0 => Value::Number(decode_varint(&mut bytes).ok()?),
+            1 => Value::Fixed(bytes.split_off(..8)?.to_vec()),
+            2 => {
+                let len = usize::try_from(decode_varint(&mut bytes).ok()?).ok()?;
+                Value::Delimited(bytes.split_off(..len)?.to_vec())
+            }
+            5 => Value::Fixed(bytes.split_off(..4)?.to_vec()),
+            _ => return None,
+        };
+        fields.push((key, value));
+    }
+    Some(fields)
+}
+
+fn message(bytes: &[u8], dice: &mut Dice, blind: Blind) -> Option<Vec<u8>> {
+    let mut fields = fields(bytes)?;
+    let inner = |bytes: &mut Vec<u8>, dice: &mut Dice| {
+        *bytes = message(bytes, dice, blind).unwrap_or_else(|| blind(bytes, dice));
+    };
+    let mut long: Vec<_> = fields
+        .iter_mut()
+        .filter_map(|(_, value)| match value {
+            // Longer than a signature: a message, with more fields in it than beside it.
+            Value::Delimited(bytes) if bytes.len() > 64 => Some(bytes),
+            _ => None,
+        })
+        .collect();
+    if !long.is_empty() && dice.below(3) > 0 {
+        inner(long.swap_remove(dice.below(long.len())), dice);
+    } else if dice.below(8) == 0 {
+        // What is zero or empty is not written, and so is not there to be changed.
+        let key = (1 + dice.below(24) as u64) << 3;
+        fields.push(match dice.below(3) {
+            0 => (key | 2, Value::Delimited(vec![b'a'; [0, 16, 32, 300, 4097][dice.below(5)]])),
+            _ => (key, Value::Number(dice.edge())),
+        });
+    } else {
+        one_of(&mut fields, dice, |(_, value), dice| match value {
+            Value::Number(number) => {
+                *number = [dice.edge(), dice.edge(), number.wrapping_add(1), number.wrapping_sub(1)][dice.below(4)];
+            }
+            Value::Fixed(bytes) => *bytes = dice.edge().to_le_bytes()[..bytes.len()].to_vec(),
+            Value::Delimited(bytes) => inner(bytes, dice),
+        })?;
+    }
+    let mut written = Vec::new();
+    for (key, value) in fields {
+        encode_varint(key, &mut written);
+        match value {
+            Value::Number(number) => encode_varint(number, &mut written),
+            Value::Fixed(bytes) => written.extend(bytes),
+            Value::Delimited(bytes) => {
+                encode_varint(bytes.len() as u64, &mut written);
+                written.extend(bytes);
+            }
+        }
+    }
+    Some(written)
+}
+
+/// Framed messages, each with `kind` bytes before it.
+fn records(bytes: &[u8], kind: usize, dice: &mut Dice, blind: Blind) -> Option<Vec<u8>> {
+    let (mut bytes, mut records) = (Reader(bytes), Vec::new());
+    while !bytes.0.is_empty() {
+        records.push((bytes.take(kind), bytes.frame().to_vec()));
+    }
+    one_of(&mut records, dice, |(_, record), dice| {
+        *record = message(record, dice, blind).unwrap_or_else(|| blind(record, dice));
+    })?;
+    Some(records.iter().map(|(kind, record)| [kind, &framed(record)[..]].concat()).collect::<Vec<_>>().concat())
+}
+
+/// Lines of TOML: an option that is commented out holds, or what stands between quotes is changed.
+fn line(text: &str, dice: &mut Dice, blind: Blind) -> Option<Vec<u8>> {
+    let mut lines: Vec<String> = text.split_inclusive('\n').map(str::to_owned).collect();
+    one_of(&mut lines, dice, |line, dice| {
+        let mut parts: Vec<String> = line.trim_start_matches(['#', ' ']).split('"').map(str::to_owned).collect();
+        let quoted = 1 + 2 * dice.below(parts.len() / 2);
+        if let Some(part) = parts.get_mut(quoted).filter(|_| !line.starts_with('#')) {
+            *part = String::from_utf8_lossy(&blind(part.as_bytes(), dice)).into_owned();
+        }
+        *line = parts.join("\"");
+    })?;
+    Some(lines.concat().into_bytes())
+}
+
+/// A text with another number in the place of one of its own.
+fn number(text: &[u8], dice: &mut Dice) -> Option<Vec<u8>> {
+    let from = dice.below(text.len());
+    let at = from + text[from..].iter().position(u8::is_ascii_digit)?;
+    let digits = text[at..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+    Some([&text[..at], dice.edge().to_string().as_bytes(), &text[at + digits..]].concat())
+}
