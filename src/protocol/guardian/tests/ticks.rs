@@ -185,6 +185,26 @@ fn a_repair_that_starts_no_new_process_is_judged_by_the_first_tick_after_it() {
     assert_eq!(alone.says("otto"), (DOWN, Some(FaultClass::Broken), Reason::TickFailed));
 }
 
+/// Otto is silent until that is voted on, and answers again.
+fn silent_for_a_moment(alone: &mut Alone) {
+    let pid = alone.answering.remove(&subject("otto")).unwrap();
+    alone.run(1_500);
+    let votes = alone.votes();
+    assert!(votes.iter().any(|vote| vote.class == FaultClass::Hang), "{votes:?}");
+    alone.answering.insert(subject("otto"), pid);
+    alone.run(500);
+}
+
+#[test]
+fn after_a_vote_on_its_silence_it_takes_as_many_failed_ticks_as_before() {
+    let mut alone = Alone::well();
+    silent_for_a_moment(&mut alone);
+    for (failed, says) in [(1, UP), (2, UP), (3, DOWN)] {
+        alone.ticks("otto", 2, broken(failed), None);
+        assert_eq!(alone.says("otto").0, says, "after {failed}");
+    }
+}
+
 /// It is idle, and nothing has run since it was mended.
 #[test]
 fn who_was_silent_for_a_moment_after_such_a_repair_is_not_judged_by_what_was_before_it() {
@@ -194,12 +214,7 @@ fn who_was_silent_for_a_moment_after_such_a_repair_is_not_judged_by_what_was_bef
     alone.step(GuardianInput::FromWarden(receipt_for_broken(ReceiptKind::Outcome, broken(3).last.unwrap().began_at)));
     alone.publish(episode("otto", 2, 1, StateName::Settling));
     alone.votes();
-    let pid = alone.answering.remove(&subject("otto")).unwrap();
-    alone.run(1_500);
-    let votes = alone.votes();
-    assert!(votes.iter().any(|vote| vote.class == FaultClass::Hang), "{votes:?}");
-    alone.answering.insert(subject("otto"), pid);
-    alone.run(500);
+    silent_for_a_moment(&mut alone);
     assert_eq!(alone.says("otto"), (UNKNOWN, Some(FaultClass::Unknown), Reason::Grace));
 }
 
