@@ -174,7 +174,7 @@ impl Window {
             let (hour, minute) = text.split_once(':')?;
             let plain = |part: &str| part.len() == 2 && part.bytes().all(|b| b.is_ascii_digit());
             let (hours, minutes): (u64, u64) = (hour.parse().ok()?, minute.parse().ok()?);
-            (plain(hour) && plain(minute) && hours < 24 && minutes < 60).then_some((hours * 60 + minutes) * 60)
+            (plain(hour) && plain(minute) && hours < 24 && minutes < 60).then(|| (hours * 60 + minutes) * 60)
         };
         let (from, to) = text.split_once('-')?;
         let (from, to) = (second(from)?, second(to)?);

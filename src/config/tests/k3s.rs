@@ -79,6 +79,11 @@ fn the_health_ports_are_asked_on_the_loopback_of_the_api_server() {
 }
 
 #[test]
+fn an_hour_too_large_to_be_counted_in_seconds_makes_no_window() {
+    assert_eq!(Window::parse("9223372036854775807:00-05:00"), None);
+}
+
+#[test]
 fn a_window_is_a_part_of_the_day_and_may_span_midnight() {
     let holds =
         |text: &str, minute: u64| Window::parse(text).unwrap().contains(1_790_035_200 + minute * 60, Turn::default());
