@@ -262,7 +262,10 @@ pub(super) enum ReasonWord {
     DiskFull,
 }
 
-/// A duration with its unit.
+/// A hundred years: as good as never, and far from where a sum or a multiple of durations overflows.
+const LONGEST: Duration = Duration::from_hours(36_525 * 24);
+
+/// A duration with its unit, at most [`LONGEST`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Length(pub Duration);
 
@@ -275,7 +278,11 @@ impl<'de> Deserialize<'de> for Length {
                 f.write_str("a duration with its unit, such as \"250ms\", \"60s\" or \"30m\"")
             }
             fn visit_str<E: Error>(self, text: &str) -> Result<Length, E> {
-                humantime::parse_duration(text).map(Length).map_err(|_| E::invalid_value(Unexpected::Str(text), &self))
+                match humantime::parse_duration(text) {
+                    Ok(length) if length <= LONGEST => Ok(Length(length)),
+                    Ok(_) => Err(E::custom(format!("`{text}` is too long: a duration is at most \"100y\""))),
+                    Err(_) => Err(E::invalid_value(Unexpected::Str(text), &self)),
+                }
             }
         }
         deserializer.deserialize_str(Text)

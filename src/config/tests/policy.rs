@@ -1,10 +1,19 @@
 //! The policy that comes of a configuration: subjects, ladders, budgets, deadlines, and their digest.
 
-use super::{GOOD, paths, with};
+use super::{GOOD, complaint, paths, with};
 use crate::config::{never, parse, timing};
 use crate::protocol::policy::{Action, Consent, Policy, Timing};
 use crate::protocol::types::{SubjectName, VendorId};
 use std::time::Duration;
+
+#[test]
+fn a_duration_too_long_to_reckon_with_gets_a_complaint() {
+    for option in ["heartbeat", "ping", "approval", "cool_down_max", "hang.patience"] {
+        let found = complaint(&with(&format!("[policy]\n{option} = \"{}s\"\n", u64::MAX)));
+        assert!(found.starts_with("node.toml:") && found.contains("at most \"100y\""), "{option}: {found}");
+    }
+    parse(&with("[policy]\nladder_reset = \"100y\"\n"), "node.toml", &paths()).unwrap();
+}
 
 #[test]
 fn a_persona_gives_two_subjects_and_k3s_its_own_defaults() {
