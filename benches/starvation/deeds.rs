@@ -179,12 +179,8 @@ impl Stage {
 
     /// Waits until the others know it, whether they ever took it for dead or not.
     fn member_is_well(&mut self, index: usize, from: Duration) {
-        let ring = &self.ring;
-        let failed = ring.said().iter().any(|said| said.of == index && said.what == What::Failed && said.at >= from);
-        if failed {
-            let known = comes_true(LIMIT, &mut || ring.joined(index, from).is_some());
-            assert!(known, "serf's {} is not known again", MEMBERS[index]);
-        }
+        let known = comes_true(LIMIT, &mut || self.ring.is_known(index));
+        assert!(known, "serf's {} is not known again", MEMBERS[index]);
         self.serfs.push(Harm { subject: MEMBERS[index].to_owned(), from, until: clock::unix() + RING_GRACE });
     }
 

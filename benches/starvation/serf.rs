@@ -66,22 +66,22 @@ impl Ring {
 
     /// When both others first held it for dead after this moment; `None`: not yet.
     pub fn failed(&self, index: usize, since: Duration) -> Option<Duration> {
-        self.both(index, since, What::Failed)
-    }
-
-    /// When both others first knew it again.
-    pub fn joined(&self, index: usize, since: Duration) -> Option<Duration> {
-        self.both(index, since, What::Joined)
-    }
-
-    fn both(&self, index: usize, since: Duration, what: What) -> Option<Duration> {
         let said = self.said();
         let first = |by: usize| {
-            let about = |said: &&Said| said.by == by && said.of == index && said.what == what && said.at >= since;
+            let about =
+                |said: &&Said| said.by == by && said.of == index && said.what == What::Failed && said.at >= since;
             said.iter().find(about).map(|said| said.at)
         };
-        let mut others = (0..MEMBERS.len()).filter(|by| *by != index);
-        others.try_fold(Duration::ZERO, |latest, by| first(by).map(|at| latest.max(at)))
+        others(index).try_fold(Duration::ZERO, |latest, by| first(by).map(|at| latest.max(at)))
+    }
+
+    /// Whether no other holds it for dead. Only who called it failed says that it has joined again, and one that is thawed at the last
+    /// moment is called so by one alone.
+    pub fn is_known(&self, index: usize) -> bool {
+        let said = self.said();
+        let last =
+            |by: usize| said.iter().rfind(|said| said.by == by && said.of == index && said.what != What::Suspect);
+        others(index).all(|by| last(by).is_some_and(|said| said.what == What::Joined))
     }
 
     /// Another process in the place of one that is gone.
@@ -109,6 +109,10 @@ impl Drop for Ring {
     }
 }
 
+fn others(index: usize) -> impl Iterator<Item = usize> {
+    (0..MEMBERS.len()).filter(move |other| *other != index)
+}
+
 fn member(index: usize, log: &Log) -> Child {
     let place = |base: u16, index: usize| format!("127.0.0.1:{}", usize::from(base) + index);
     // A program in Go takes all that it may have, so it may not have more.
@@ -116,7 +120,7 @@ fn member(index: usize, log: &Log) -> Child {
     serf.args(["-c", &format!("ulimit -n {FILES} && exec serf \"$@\""), "serf"]);
     serf.args(["agent", "-profile=local", "-log-level=info", "-node", MEMBERS[index], "-retry-interval=1s"]);
     serf.args(["-bind", &place(PORT, index), "-rpc-addr", &place(RPC, index)]);
-    for other in (0..MEMBERS.len()).filter(|other| *other != index) {
+    for other in others(index) {
         serf.args(["-retry-join", &place(PORT, other)]);
     }
     let mut child = serf.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("serf runs");
