@@ -13,7 +13,7 @@ pub struct Args {
     #[command(flatten)]
     target: Target,
     /// For how long, such as `2h` or `30m`; until released, if not given.
-    #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long = "for", value_name = "TIME", value_parser = crate::config::duration::parse)]
     duration: Option<Duration>,
     /// Why: kept in the journal and shown to everybody who asks.
     #[arg(long)]

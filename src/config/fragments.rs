@@ -1,5 +1,6 @@
 //! The files as written: every option optional, every value with its place, no option that nobody reads.
 
+use super::duration::{self, DurationError};
 use super::faults::FaultFragment;
 use serde::Deserialize;
 use serde::de::{Error, Unexpected, Visitor};
@@ -262,10 +263,7 @@ pub(super) enum ReasonWord {
     DiskFull,
 }
 
-/// A hundred years: as good as never, and far from where a sum or a multiple of durations overflows.
-const LONGEST: Duration = Duration::from_hours(36_525 * 24);
-
-/// A duration with its unit, at most [`LONGEST`].
+/// A duration with its unit, as [`duration::parse`] reads it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Length(pub Duration);
 
@@ -278,11 +276,10 @@ impl<'de> Deserialize<'de> for Length {
                 f.write_str("a duration with its unit, such as \"250ms\", \"60s\" or \"30m\"")
             }
             fn visit_str<E: Error>(self, text: &str) -> Result<Length, E> {
-                match humantime::parse_duration(text) {
-                    Ok(length) if length <= LONGEST => Ok(Length(length)),
-                    Ok(_) => Err(E::custom(format!("`{text}` is too long: a duration is at most \"100y\""))),
-                    Err(_) => Err(E::invalid_value(Unexpected::Str(text), &self)),
-                }
+                duration::parse(text).map(Length).map_err(|error| match error {
+                    DurationError::TooLong => E::custom(format!("`{text}` is too long: {error}")),
+                    DurationError::Malformed(_) => E::invalid_value(Unexpected::Str(text), &self),
+                })
             }
         }
         deserializer.deserialize_str(Text)

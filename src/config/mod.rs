@@ -7,6 +7,7 @@
 
 mod checks;
 mod digest;
+pub mod duration;
 pub mod faults;
 mod fragments;
 mod inputs;
