@@ -6,7 +6,7 @@ use crate::signatures::Scheme;
 use std::collections::{BTreeMap, VecDeque};
 use zeta_bft::protocol::guardian::{Guardian, GuardianInput};
 use zeta_bft::protocol::statement::Envelope;
-use zeta_bft::protocol::types::{PersonaId, PublicKey, SubjectName};
+use zeta_bft::protocol::types::{Nonce, PersonaId, PublicKey, SubjectName};
 use zeta_bft::protocol::warden::{Warden, WardenInput};
 
 /// Who sits in an agent's process.
@@ -90,6 +90,8 @@ pub struct WardenProcess {
     pub began: u64,
     pub frozen: bool,
     pub backlog: VecDeque<(Option<Via>, WardenInput)>,
+    /// Challenges that were to leave while it was frozen, each with the process that it is for.
+    pub unsent: Vec<(u32, Nonce)>,
     pub timer: Timer,
     /// The newest episode of each subject, for agents that connect later.
     pub published: BTreeMap<SubjectName, Envelope>,

@@ -89,6 +89,12 @@ fn seed_705370_counts_no_vote_that_was_taken_back() {
     breaks_no_rule(705_370);
 }
 
+/// The simulator thawed a warden's machine up to 20 ms before its sockets, so a silence was judged before the challenge had left.
+#[test]
+fn seed_364878_lets_a_thawed_warden_ask_before_it_judges() {
+    breaks_no_rule(364_878);
+}
+
 #[test]
 fn a_suspend_or_a_jump_of_the_time_of_day_moves_no_healthy_subject() {
     for seed in 0..40 {

@@ -145,6 +145,25 @@ async fn an_answer_that_was_heard_goes_before_the_reading_that_judges_the_silenc
     assert!(told.contains("zeta_bft_statements_rejected_total{reason=\"unasked_answer\"} 1"), "{told}");
 }
 
+/// The core relies on it, and the simulator's warden is made after it.
+#[tokio::test]
+async fn a_challenge_leaves_before_its_silence_is_judged_however_long_the_warden_stood_still() {
+    let (mut engine, mut inbox, ends) = engine(Recovered::default());
+    let (pid, nonce) = (std::process::id(), Nonce([1; 16]));
+    assert!(engine.carry_out(WardenEffect::ReadCpu { pid, nonce, hear_out: true }).is_none());
+    // A socket's task that needs several turns, in each of which the whole thread stands still for longer than all naps together.
+    tokio::spawn(async move {
+        for _ in 0..3 {
+            std::thread::sleep(2 * HEARING_TURNS * BLINK);
+            tokio::task::yield_now().await;
+        }
+        assert!(ends.answers.try_send(WardenInput::ChallengeLeft { pid, nonce }).is_ok());
+    });
+    let reading = engine.parts.returns.1.recv().await.unwrap();
+    let heard = heard_before(&reading, &mut inbox.answers);
+    assert!(matches!(heard[..], [WardenInput::ChallengeLeft { .. }]), "{heard:?}");
+}
+
 #[tokio::test]
 async fn what_comes_back_waits_for_no_more_answers_than_were_heard_by_then() {
     let nonce = Nonce([1; 16]);

@@ -205,15 +205,7 @@ impl World {
                     self.warden_ends(Some(down));
                 }
             }
-            Event::ThawWarden { run } => {
-                let Some(process) = &mut self.warden else { return };
-                if process.run == run {
-                    process.frozen = false;
-                    for (via, input) in std::mem::take(&mut process.backlog) {
-                        self.step_warden(via, input);
-                    }
-                }
-            }
+            Event::ThawWarden { run } => self.thaw_warden(run),
             Event::Boot => self.boot(),
             Event::Fault(fault) => self.fault(fault),
             Event::Heal => self.heal(),

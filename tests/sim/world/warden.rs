@@ -63,6 +63,7 @@ impl World {
             began: self.now,
             frozen: false,
             backlog: Default::default(),
+            unsent: Vec::new(),
             timer: Timer::default(),
             published: BTreeMap::new(),
         });
@@ -139,6 +140,22 @@ impl World {
         }
         self.warden_effects(effects);
         self.rearm_warden();
+    }
+
+    /// All of the warden thaws at once, for it is one thread. Its machine may step before its sockets have their turn, but they
+    /// have had it when a silence is heard out (`HEARING_TURNS` in `src/warden/engine.rs`).
+    pub(super) fn thaw_warden(&mut self, run: u32) {
+        let Some(process) = self.warden.as_mut().filter(|process| process.run == run) else { return };
+        process.frozen = false;
+        let mut unsent = std::mem::take(&mut process.unsent);
+        let mut send = |world: &mut Self| unsent.drain(..).for_each(|(pid, nonce)| world.challenge(run, pid, nonce));
+        for (via, input) in std::mem::take(&mut process.backlog) {
+            if matches!(input, WardenInput::CpuRead { .. }) {
+                send(self);
+            }
+            self.step_warden(via, input);
+        }
+        send(self);
     }
 
     pub(super) fn rearm_warden(&mut self) {
@@ -292,9 +309,9 @@ impl World {
 
     /// A challenge leaves on the line to the accused process, if there is one.
     pub(super) fn challenge(&mut self, run: u32, pid: u32, nonce: Nonce) {
-        let Some(process) = self.warden.as_ref().filter(|process| process.run == run) else { return };
+        let Some(process) = self.warden.as_mut().filter(|process| process.run == run) else { return };
         if process.frozen {
-            return self.after(Duration::from_millis(20), Event::ChallengeLeaves { run, pid, nonce });
+            return process.unsent.push((pid, nonce));
         }
         let Some(subject) = self.pid1.subject_of(pid).cloned() else { return };
         let unit = self.pid1.unit(&subject);
