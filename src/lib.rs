@@ -51,6 +51,8 @@ pub mod setup;
 #[cfg(feature = "node")]
 pub mod suspend;
 #[cfg(feature = "node")]
+mod untrusted;
+#[cfg(feature = "node")]
 pub mod up;
 #[cfg(feature = "node")]
 pub mod warden;

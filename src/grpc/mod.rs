@@ -17,6 +17,9 @@ mod tests;
 /// `.max_decoding_message_size(MAX_MESSAGE)`; of what a guest sends, most methods take far less (`calls`).
 pub const MAX_MESSAGE: usize = 256 * 1024;
 
+/// Response header of `WrapperService.Ticks` with the last tick's error line. Agents vote on the message and never read this.
+pub(crate) const ERROR_LINE_HEADER: &str = "zeta-bft-error-line-bin";
+
 /// Longest path of a Unix socket, in bytes: `sun_path` of unix(7) holds 108 with the closing zero.
 pub const MAX_SOCKET_PATH: usize = 107;
 

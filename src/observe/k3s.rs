@@ -29,6 +29,7 @@ pub mod words;
 pub(crate) mod worker;
 
 pub(crate) use certificates::ends_of;
+pub use crate::untrusted::mask;
 pub use files::{FileFacts, Files, is_key_or_certificate};
 pub use listener::holders;
 pub use observer::{Observer, UnitRun};

@@ -1,5 +1,6 @@
 //! What every agent asks: does it live, and how do the ticks go.
 
+use crate::grpc::ERROR_LINE_HEADER;
 use crate::metrics::WrapperMetrics;
 use crate::protocol::evidence::{FaultClass, TickEnd, TickState};
 use crate::protocol::types::Timestamp;
@@ -9,6 +10,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio_stream::{Stream, StreamExt as _};
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 /// How the ticks go: written by the tick loop, read by the service.
@@ -23,13 +25,17 @@ struct Told {
     state: TickState,
     /// How often the state has changed.
     changes: u64,
+    /// The error line of `state.last`.
+    error_line: Option<String>,
+    /// The error line of the tick that is about to end.
+    next_error_line: Option<String>,
 }
 
 impl Progress {
     /// Before the first tick.
     pub fn new(interval: Duration, metrics: WrapperMetrics) -> Self {
         let state = TickState { interval, ..TickState::default() };
-        Self { told: Arc::new(Mutex::new(Told { state, changes: 0 })), metrics }
+        Self { told: Arc::new(Mutex::new(Told { state, ..Told::default() })), metrics }
     }
 
     fn told(&self) -> std::sync::MutexGuard<'_, Told> {
@@ -52,9 +58,17 @@ impl Progress {
         })
     }
 
+    /// Sets the error line that [`Self::end`] publishes with the running tick. It is for display only.
+    pub fn set_error_line(&self, line: Option<&str>) {
+        let line = line.map(crate::untrusted::line).filter(|line| !line.is_empty());
+        self.told().next_error_line = line;
+    }
+
     /// The tick ended.
     pub fn end(&self, end: TickEnd) {
         self.metrics.tick_ended(&end);
+        let line = self.told().next_error_line.take();
+        self.told().error_line = line;
         self.change(|state| {
             state.running_since = None;
             state.broken_in_a_row =
@@ -91,7 +105,12 @@ impl WrapperService for Service {
     }
 
     async fn ticks(&self, _: Request<TicksRequest>) -> Result<Response<TicksResponse>, Status> {
-        Ok(Response::new(TicksResponse::from(&self.progress.told().state)))
+        let told = self.progress.told();
+        let mut response = Response::new(TicksResponse::from(&told.state));
+        if let Some(line) = &told.error_line {
+            response.metadata_mut().insert_bin(ERROR_LINE_HEADER, MetadataValue::from_bytes(line.as_bytes()));
+        }
+        Ok(response)
     }
 }
 

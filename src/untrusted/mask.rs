@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 pub const MASK: &str = "[masked]";
 
 /// A pattern, and how much of its beginning stays (its first group).
-const SECRETS: [&str; 10] = [
+const SECRETS: [&str; 13] = [
     // A private key, whole or cut.
     r"(-----BEGIN [A-Z ]*PRIVATE KEY-----).*",
     // k3s: `K10<hash of the CA>::<user>:<secret>`; without the hash it is a secret alone.
@@ -26,6 +26,11 @@ const SECRETS: [&str; 10] = [
     r#"(?i)((?:token|passw(?:or)?d|passphrase|secret|api[_-]?key|access[_-]?key)[a-z0-9_-]*\\?["']?[=:] ?\\?["'])[^"'\\]+"#,
     r#"(?i)((?:token|passw(?:or)?d|passphrase|secret|api[_-]?key|access[_-]?key)[a-z0-9_-]*[=:])[^\s"'`\\,;&\[]+"#,
     r#"(?i)((?:^|\s)--?[a-z0-9-]*(?:token|passw(?:or)?d|secret)[a-z0-9-]*\s+)[^\s"'`\\]+"#,
+    // API keys and access tokens with a known prefix: model vendors, Google OAuth, GitHub, npm, AWS.
+    r"\b(?:sk-|xai-|ksk_|AIza|ya29\.|gh[opsur]_|github_pat_|npm_|AKIA)[A-Za-z0-9_*-]{16,}",
+    r#"([?&]key=)[^\s"'&\[]+"#,
+    // `api key: VALUE`, where the value is too long to be a word.
+    r"(?i)((?:token|passw(?:or)?d|secret|api[ _-]?key)(?: provided)?: )[a-z0-9][a-z0-9_+/=.-]{19,}",
     // What HTTP carries.
     r#"(?i)(\bauthorization:?\s*\w+\s+|\bbearer\s+)[^\s"'`\\]{8,}"#,
     // A JSON web token; a token of kubeadm's form.
