@@ -1,6 +1,6 @@
 //! Makes text from CLIs, logs and peers safe to show in a terminal, a log or a page.
 
-pub mod mask;
+pub(crate) mod mask;
 
 /// Longest line that is shown, in characters.
 const MAX_LINE: usize = 300;

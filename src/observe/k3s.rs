@@ -16,7 +16,6 @@ mod files;
 pub mod history;
 mod listener;
 pub mod lookout;
-mod mask;
 mod observer;
 mod probe;
 pub mod reading;
@@ -29,7 +28,7 @@ pub mod words;
 pub(crate) mod worker;
 
 pub(crate) use certificates::ends_of;
-pub use crate::untrusted::mask;
+
 pub use files::{FileFacts, Files, is_key_or_certificate};
 pub use listener::holders;
 pub use observer::{Observer, UnitRun};

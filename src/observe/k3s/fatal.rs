@@ -11,9 +11,9 @@
 //! Since late 2025 k3s ends in order when one of its parts cannot go on: it says why, once and as an error, and much follows until the
 //! process is gone. That, too, is its last word ([`ENDS_IN_ORDER`]); what a process says twice it only quoted.
 
-use super::mask::mask;
 use crate::observe::ticks::plain;
 use crate::protocol::types::InvocationId;
+use crate::untrusted::mask::mask;
 use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
