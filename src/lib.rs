@@ -27,6 +27,8 @@ pub mod grpc;
 #[cfg(feature = "node")]
 pub mod hand;
 #[cfg(feature = "node")]
+pub mod harness;
+#[cfg(feature = "node")]
 pub mod http;
 #[cfg(feature = "node")]
 pub mod inspect;

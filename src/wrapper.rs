@@ -9,16 +9,20 @@
 //! * Exit 0 comes after SIGTERM, SIGINT or the parent's end, and after nothing else.
 //! * An AI may remove its wrapper's socket. Before the next tick this process ends by itself, so that one with a socket follows.
 
+mod backoff;
 mod challenge;
 mod family;
 mod memory;
+mod output;
 mod probe;
+mod process;
 mod relay;
 mod repair;
 mod service;
 mod tick;
 
 pub use relay::Relay;
+pub(crate) use tick::TickOptions;
 
 use crate::config::paths::Paths;
 use crate::config::settings::PersonaSettings;
@@ -81,6 +85,16 @@ pub async fn run(
     relay: Relay,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), WrapperError> {
+    run_with(config, TickOptions::default(), relay, shutdown).await
+}
+
+/// [`run`] with the persona's remaining settings.
+pub(crate) async fn run_with(
+    config: WrapperConfig,
+    options: TickOptions,
+    relay: Relay,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) -> Result<(), WrapperError> {
     family::adopt_orphans().map_err(WrapperError::Subreaper)?;
 
     let (stop, stopped) = watch::channel(false);
@@ -102,7 +116,8 @@ pub async fn run(
     };
 
     let answering = tokio::spawn(challenge::answer(config.paths.warden_socket()));
-    let mut ticking = tokio::spawn(tick::run_all(config.clone(), progress, relay, server.file().clone(), stopped));
+    let tick_loop = tick::TickLoop { config: config.clone(), options, progress, metrics, relay, stopped };
+    let mut ticking = tokio::spawn(tick_loop.run(server.file().clone()));
     tracing::info!(persona = %config.persona, socket = %socket.display(), metrics = %scrape.addr, "wrapper ready");
     health.ready();
     notify(&[sd_notify::NotifyState::Ready]);

@@ -4,16 +4,17 @@ use super::k3s::K3sConfig;
 use super::never::Grounds;
 use super::paths::Paths;
 use super::tcp::TcpSettings;
+use crate::harness::Harness;
 use crate::observe::k3s::K3sSettings;
-use crate::protocol::evidence::Reason;
 use crate::protocol::policy::{Policy, Timing};
 use crate::protocol::types::{ClusterId, NodeId, PersonaId, SubjectName, VendorId};
-use regex::Regex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
+
+pub use crate::harness::{FaultPattern, LineRegex};
 
 /// Everything that is configured.
 #[derive(Clone, Debug)]
@@ -105,50 +106,8 @@ pub struct PersonaSettings {
     pub wrapper_metrics: SocketAddr,
 }
 
-/// Programs whose `--version` is known to need neither a login nor a vendor.
-const PROBED: &[&str] = &["claude", "codex", "gemini"];
-
 /// The probe of a command unless one is configured: `--version` of a vendor's CLI. What another program would do with that
 /// argument is not known, so it has none.
 pub fn default_probe(command: &[String]) -> Option<Vec<String>> {
-    let program = command.first()?;
-    let name = program.rsplit('/').next()?;
-    PROBED.contains(&name).then(|| vec![program.clone(), "--version".to_owned()])
-}
-
-/// A text in a tick's output that means ENVIRONMENT.
-#[derive(Clone, Debug)]
-pub struct FaultPattern {
-    /// Matched against each line, without regard to case.
-    pub regex: LineRegex,
-    /// What it means: quota, auth, setup, vendor_down, network_down or disk_full.
-    pub reason: Reason,
-    /// Whether a report on something else may say it as well: then it counts only of a tick that failed.
-    pub loose: bool,
-}
-
-/// A regular expression over a line, compiled when the first line is matched: every daemon reads the whole configuration,
-/// but only a wrapper whose tick failed matches anything.
-#[derive(Clone, Debug)]
-pub struct LineRegex {
-    text: &'static str,
-    compiled: Arc<OnceLock<Regex>>,
-}
-
-impl LineRegex {
-    /// One of ours, known to compile: ASCII alone, without regard to case.
-    pub(super) fn ours(text: &'static str) -> Self {
-        Self { text, compiled: Arc::default() }
-    }
-
-    /// Whether the line matches.
-    pub fn is_match(&self, line: &str) -> bool {
-        self.compiled.get_or_init(|| super::patterns::compile_ours(self.text)).is_match(line)
-    }
-}
-
-impl From<Regex> for LineRegex {
-    fn from(regex: Regex) -> Self {
-        Self { text: "", compiled: Arc::new(OnceLock::from(regex)) }
-    }
+    Some(Harness::of_command(command)?.probe(Some(command.first()?)))
 }

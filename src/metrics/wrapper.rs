@@ -1,6 +1,7 @@
 //! Metrics of a wrapper.
 
 use super::{Closed, Exposition, registry, seconds_histogram, unix_seconds};
+use crate::harness::Usage;
 use crate::protocol::evidence::{FaultClass, TickEnd};
 use crate::protocol::types::PersonaId;
 use prometheus_client::metrics::counter::Counter;
@@ -11,6 +12,7 @@ use std::sync::atomic::AtomicU64;
 const GOOD: &str = "good";
 const BROKEN: &str = "broken";
 const ENVIRONMENT: &str = "environment";
+const TOKEN_KINDS: [&str; 4] = ["input", "output", "cache_read", "cache_write"];
 
 /// What a wrapper shows. Clones share the numbers.
 #[derive(Clone, Debug)]
@@ -21,6 +23,8 @@ pub struct WrapperMetrics {
     running: Gauge,
     last_good: Gauge<f64, AtomicU64>,
     resume_at: Gauge,
+    tokens: Closed<Counter, 1>,
+    cost: Counter<f64, AtomicU64>,
 }
 
 impl WrapperMetrics {
@@ -55,7 +59,16 @@ impl WrapperMetrics {
             "When the vendor says that work can go on; 0 when nothing stands in its way, or no time is known",
             resume_at.clone(),
         );
-        Self { exposition: Exposition::new(r), ticks, duration, running, last_good, resume_at }
+        let tokens = Closed::new(
+            &mut r,
+            "zeta_bft_tick_tokens",
+            "Tokens used by ticks, if the CLI reports them",
+            ["kind"],
+            TOKEN_KINDS.map(|kind| [kind]),
+        );
+        let cost = Counter::<f64, AtomicU64>::default();
+        r.register("zeta_bft_tick_cost_usd", "Cost of ticks in US dollars, if the CLI reports it", cost.clone());
+        Self { exposition: Exposition::new(r), ticks, duration, running, last_good, resume_at, tokens, cost }
     }
 
     /// What `/metrics` renders.
@@ -66,6 +79,17 @@ impl WrapperMetrics {
     /// A tick began.
     pub fn tick_began(&self) {
         self.running.set(1);
+    }
+
+    /// Adds the tokens and cost of one tick.
+    pub(crate) fn add_usage(&self, usage: &Usage) {
+        let counts = [usage.input, usage.output, usage.cache_read, usage.cache_write];
+        for (kind, count) in TOKEN_KINDS.into_iter().zip(counts) {
+            if let Some(counter) = self.tokens.series([kind]) {
+                counter.inc_by(count);
+            }
+        }
+        self.cost.inc_by(usage.cost_usd.unwrap_or(0.0));
     }
 
     /// A tick ended.

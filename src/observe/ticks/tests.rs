@@ -1,7 +1,10 @@
 use super::*;
+use crate::harness::FaultPattern;
+use crate::protocol::evidence::{FaultClass, Reason};
 use jiff::civil::date;
 use jiff::tz::TimeZone;
 use jiff::{ToSpan as _, Zoned};
+use std::time::Duration;
 
 /// 27 June 2024 is a Thursday; 12:00 in Berlin is 10:00 UTC.
 fn now() -> Zoned {
@@ -249,7 +252,7 @@ fn a_resume_time_is_read_as_it_is_written() {
         ("limit reached ∙ resets at 3:30 PM", at(27, 15, 30)),
         ("5-hour limit reached ∙ resets 11am", at(28, 11, 0)),
         ("resets 12am", at(28, 0, 0)),
-        ("resets 12pm", at(28, 12, 0)),
+        ("resets 12pm", at(27, 12, 0)),
         ("try again at 15:30", at(27, 15, 30)),
         ("Access resets at 2:00 AM PDT.", unix(&now().with().hour(11).build().unwrap().checked_add(1.day()).unwrap())),
         ("resets 1pm (UTC)", at(27, 15, 0)),
@@ -299,7 +302,7 @@ fn a_time_that_makes_no_sense_is_no_time() {
     for text in [
         "reset at 1600000000",
         "resets_at=2020-01-01T00:00:00Z",
-        "try again in 9 days",
+        "try again in 36 days",
         "try again in 999999999 weeks",
         "try again at 25:00",
         "try again at 13pm",

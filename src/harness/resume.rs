@@ -3,7 +3,7 @@
 //!
 //! * A time of day is the next one in the future, in the zone that the text names, else in `now`'s. A zone that is not
 //!   known makes no time rather than a wrong one.
-//! * A time in the past, or more than [`FURTHEST`] ahead, is no time.
+//! * The current minute means now. An earlier time, or one more than [`FURTHEST`] ahead, is ignored.
 
 use jiff::Zoned;
 use jiff::civil::{Date, Time, Weekday};
@@ -12,8 +12,10 @@ use regex::{Captures, Regex};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// A vendor's quota comes back within a week.
-pub const FURTHEST: Duration = Duration::from_secs(8 * 24 * 3600);
+/// The latest reset time that is kept. It covers a monthly quota.
+const FURTHEST: Duration = Duration::from_secs(35 * 24 * 3600);
+/// CLIs print times without seconds, so a time stays current for this many seconds.
+const CURRENT_MINUTE: i64 = 60;
 
 fn pattern(text: &str) -> Regex {
     Regex::new(text).expect("a constant pattern compiles")
@@ -22,7 +24,7 @@ fn pattern(text: &str) -> Regex {
 /// What a time stands behind. The group tells whether a bare number of seconds may follow.
 static CUE: LazyLock<Regex> = LazyLock::new(|| {
     pattern(
-        r#"(?i)(?P<bare>\bretry[ _-]?after(?:[ _-]?seconds)?\b)|\bresets?(?:[ _](?:at|in|on|after))?\b|\bresets?_?at\b|\b(?:try|retry|retrying|available|retry again|try it)(?: again)?[ ](?:at|in|after|on)\b|\bretry_?delay\b|\bagain (?:at|in|after|on)\b|\bresumes? (?:at|in|on)\b|\brenews? (?:at|in|on)\b|\buntil\b|\blimit reached\|"#,
+        r#"(?i)(?P<bare>\bretry[ _-]?after(?:[ _-]?seconds)?\b|\bresets_in_seconds\b)|\bresets?(?:[ _](?:at|in|on|after))?\b|\bresets?_?at\b|\b(?:try|retry|retrying|available|retry again|try it)(?: again)?[ ](?:at|in|after|on)\b|\bretry_?delay\b|\bagain (?:at|in|after|on)\b|\b(?:resumes?|regain access) (?:at|in|on)\b|\brenews? (?:at|in|on)\b|\buntil\b|\blimit reached\|"#,
     )
 });
 static FILLER: LazyLock<Regex> =
@@ -55,10 +57,15 @@ pub fn resume_at(line: &str, now: &Zoned) -> Option<u64> {
     CUE.captures_iter(line).take(8).find_map(|cue| {
         let rest = &line[cue.get(0)?.end()..];
         let rest = &rest[FILLER.find(rest).map_or(0, |filler| filler.end())..];
-        let at = moment(rest, cue.name("bare").is_some(), now)?;
-        let wait = at.checked_sub(now.timestamp().as_second())?;
-        (wait > 0 && wait <= i64::try_from(FURTHEST.as_secs()).ok()?).then_some(u64::try_from(at).ok()?)
+        plausible(moment(rest, cue.name("bare").is_some(), now)?, now)
     })
+}
+
+/// Checks a reset time in Unix seconds. One less than a minute ago becomes `now`.
+pub(super) fn plausible(at: i64, now: &Zoned) -> Option<u64> {
+    let now = now.timestamp().as_second();
+    let wait = at.checked_sub(now)?;
+    (wait > -CURRENT_MINUTE && wait.unsigned_abs() <= FURTHEST.as_secs()).then_some(u64::try_from(at.max(now)).ok()?)
 }
 
 fn moment(text: &str, bare_seconds: bool, now: &Zoned) -> Option<i64> {
@@ -128,6 +135,10 @@ fn civil(text: &str, now: &Zoned) -> Option<i64> {
         let year = found.get(3).map(|year| year.as_str().parse()).transpose().ok()?;
         day = Day::Date(month(&found)?, found.get(2)?.as_str().parse().ok()?, year);
         rest = &rest[found.get(0)?.end()..];
+    } else if let Some((date, after)) = rest.split_once(' ')
+        && let Ok(date) = Date::strptime("%F", date)
+    {
+        (day, rest) = (Day::Date(date.month(), date.day(), Some(date.year())), after);
     }
     rest = rest.trim_start_matches([' ', ',']);
     rest = rest.strip_prefix("at ").unwrap_or(rest);
@@ -145,17 +156,18 @@ fn civil(text: &str, now: &Zoned) -> Option<i64> {
     };
     let here = now.with_time_zone(zone.clone());
     let at = |date: Date| zone.to_zoned(date.to_datetime(time)).ok();
+    let upcoming = |at: &Zoned| at.timestamp().as_second() + CURRENT_MINUTE > here.timestamp().as_second();
     let at = match day {
-        Day::Any => at(here.date()).filter(|at| *at > here).or_else(|| at(here.date().tomorrow().ok()?)),
+        Day::Any => at(here.date()).filter(upcoming).or_else(|| at(here.date().tomorrow().ok()?)),
         Day::Tomorrow => at(here.date().tomorrow().ok()?),
         Day::Week(weekday) => {
             let today = Some(here.date()).filter(|date| date.weekday() == weekday).and_then(at);
-            today.filter(|at| *at > here).or_else(|| at(here.date().nth_weekday(1, weekday).ok()?))
+            today.filter(upcoming).or_else(|| at(here.date().nth_weekday(1, weekday).ok()?))
         }
         Day::Date(month, day, Some(year)) => at(Date::new(year, month, day).ok()?),
         Day::Date(month, day, None) => {
             let of = |year| Date::new(year, month, day).ok().and_then(at);
-            of(here.year()).filter(|at| *at > here).or_else(|| of(here.year() + 1))
+            of(here.year()).filter(upcoming).or_else(|| of(here.year() + 1))
         }
     }?;
     Some(at.timestamp().as_second())

@@ -1,0 +1,62 @@
+//! The facts that each file under `clis/` states about its CLI.
+
+use super::pattern::{Pattern, Rule};
+use crate::protocol::evidence::Reason;
+
+/// The default prompt of a CLI that has no convention for unattended runs.
+pub(super) const HEALTH_PROMPT: &str =
+    "Check the health of this node and its k3s cluster. Report any problem and its likely cause in a few lines.";
+
+#[derive(Debug)]
+pub(super) struct Adapter {
+    /// The value of the `harness` setting.
+    pub name: &'static str,
+    pub program: &'static str,
+    pub vendor: &'static str,
+    /// Arguments that select headless mode and the output format.
+    pub headless: &'static [&'static str],
+    /// Precedes the prompt. If it ends with `=`, the two form one argument.
+    pub prompt_flag: &'static str,
+    pub default_prompt: &'static str,
+    /// Arguments for `permissions = "edit"`, if the CLI has such a mode.
+    pub edit: Option<&'static [&'static str]>,
+    /// Arguments for `permissions = "full"`.
+    pub full: &'static [&'static str],
+    /// Flags and flag values that let the model write files or run commands.
+    pub grants: &'static [&'static str],
+    /// Its structured output, if it has any.
+    pub format: Option<Format>,
+    pub layout: Layout,
+    /// Whether an API error makes it exit with the HTTP status modulo 256.
+    pub exits_with_http_status: bool,
+    /// Documented exit codes that mean ENVIRONMENT.
+    pub exit_codes: &'static [(i32, Reason)],
+    /// Matches a whole output that is an error even with exit 0. It must be too specific to match an answer.
+    pub error_output: Pattern,
+    /// Error types and wordings. Applied to the CLI's error text.
+    pub rules: &'static [Rule],
+    /// Errors that arise inside the CLI although it reports them like a refusal by the API.
+    pub internal_errors: Option<Pattern>,
+}
+
+/// A family of JSON events on stdout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Format {
+    Claude,
+    Codex,
+    Gemini,
+    Grok,
+}
+
+/// Where a CLI prints errors as text. All of them print crashes on stderr.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// Stdout holds only the answer.
+    Stderr,
+    /// A failed run prints its error on stdout instead of an answer.
+    ReplacesAnswer,
+    /// The error can be appended to the answer, even in a result that reports success.
+    EndsAnswer,
+    /// Stderr holds the whole conversation. Errors start with `ERROR: `.
+    Transcript,
+}

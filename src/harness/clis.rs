@@ -1,0 +1,9 @@
+//! One data file per CLI.
+
+pub(super) mod agy;
+pub(super) mod claude;
+pub(super) mod codex;
+pub(super) mod gemini;
+pub(super) mod grok;
+pub(super) mod kiro;
+pub(super) mod qwen;

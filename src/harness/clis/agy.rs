@@ -1,0 +1,32 @@
+//! Antigravity CLI. Source: public bug reports. This preset has not been run against the real program.
+
+use crate::harness::adapter::{Adapter, HEALTH_PROMPT, Layout};
+use crate::harness::pattern::{Pattern, rules};
+
+pub(in crate::harness) static ADAPTER: Adapter = Adapter {
+    name: "agy",
+    program: "agy",
+    vendor: "google-gemini",
+    headless: &[],
+    prompt_flag: "-p",
+    default_prompt: HEALTH_PROMPT,
+    edit: None,
+    full: &["--dangerously-skip-permissions"],
+    grants: &["--dangerously-skip-permissions"],
+    format: None,
+    layout: Layout::ReplacesAnswer,
+    exits_with_http_status: false,
+    exit_codes: &[],
+    error_output: Pattern::new(concat!(
+        r"^(error: )?(individual quota reached|authentication required\. please|agent execution terminated due to)",
+        r"|^error: (timed out|timeout) waiting for response|^error: authentication (failed|timed out)",
+    )),
+    rules: rules![
+        VendorDown: r"\bmodel_capacity_exhausted\b|\bno capacity available\b|\bexperiencing high traffic\b",
+        Quota: r"\bindividual quota reached\b|\b(resource|quota)_exhausted\b|\bexhausted your (quota|capacity)\b",
+        Auth: r"\bnot logged into antigravity\b|\bauthentication timed out\b|\bpermission_denied\b",
+        Setup: r"\binvalid model selection\b|\buser location is not supported\b|\bfailed_precondition\b",
+        VendorSilent: r"\b(timed out|timeout) waiting for response\b",
+    ],
+    internal_errors: None,
+};

@@ -1,0 +1,144 @@
+//! Extracts JSON objects from a stream of any length in bounded memory.
+//!
+//! An object starts at the beginning of a line or inside an array that does, and may span lines. Long strings are cut and
+//! large members become `null` before `serde_json` parses the object, so the fields after a huge answer are still read.
+
+use serde_json::Value;
+
+/// Bytes kept of one string.
+const MAX_STRING: usize = 4 * 1024;
+/// Bytes kept of one array or object inside the top-level object.
+const MAX_MEMBER: usize = 16 * 1024;
+/// Deepest nesting kept. It is below the recursion limit of `serde_json`.
+const MAX_DEPTH: usize = 32;
+/// An object that is still larger than this is dropped.
+const MAX_OBJECT: usize = 128 * 1024;
+
+pub(super) enum Item {
+    Object(Value),
+    /// A line that is not JSON.
+    Text,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct JsonStream {
+    object: Option<PartialObject>,
+    mid_line: bool,
+    in_array: bool,
+    skip_line: bool,
+}
+
+impl JsonStream {
+    /// Consumes one byte and returns the item that it completes.
+    pub fn push(&mut self, byte: u8) -> Option<Item> {
+        let line_start = !std::mem::replace(&mut self.mid_line, byte != b'\n');
+        self.skip_line &= !line_start;
+        if self.skip_line {
+            return None;
+        }
+        // A brace in the first column also recovers from an object that was cut short.
+        if byte == b'{' && (line_start || (self.in_array && self.object.is_none())) {
+            self.object = Some(PartialObject::default());
+        }
+        if let Some(object) = &mut self.object {
+            object.push(byte);
+            if object.depth == 0 {
+                let parsed = serde_json::from_str(&String::from_utf8_lossy(&object.kept));
+                self.object = None;
+                return Some(parsed.map_or(Item::Text, Item::Object));
+            }
+            return (object.kept.len() > MAX_OBJECT).then(|| self.skip());
+        }
+        match byte {
+            b'[' if line_start => self.in_array = true,
+            b']' if self.in_array => self.in_array = false,
+            b',' if self.in_array => {}
+            _ if byte.is_ascii_whitespace() => {}
+            _ => return Some(self.skip()),
+        }
+        None
+    }
+
+    fn skip(&mut self) -> Item {
+        (self.object, self.in_array, self.skip_line) = (None, false, true);
+        Item::Text
+    }
+}
+
+#[derive(Debug, Default)]
+struct PartialObject {
+    kept: Vec<u8>,
+    depth: usize,
+    string: Option<PartialString>,
+    /// Offset in `kept` of the open array or object at depth 2.
+    member_start: usize,
+    dropping_member: bool,
+}
+
+impl PartialObject {
+    fn push(&mut self, byte: u8) {
+        let keep = match &mut self.string {
+            Some(string) if string.escaped || byte != b'"' => string.keeps(byte),
+            Some(_) => {
+                self.string = None;
+                true
+            }
+            None => {
+                self.track_structure(byte);
+                !byte.is_ascii_whitespace()
+            }
+        };
+        if self.dropping_member {
+            self.dropping_member = self.depth > 1;
+        } else if self.depth > MAX_DEPTH || (self.depth > 1 && self.kept.len() > self.member_start + MAX_MEMBER) {
+            self.kept.truncate(self.member_start);
+            self.kept.extend(b"null");
+            self.dropping_member = true;
+        } else if keep {
+            self.kept.push(byte);
+            if self.string.as_ref().is_some_and(|string| string.hex_digits_left == 2) {
+                self.replace_surrogate();
+            }
+        }
+    }
+
+    fn track_structure(&mut self, byte: u8) {
+        match byte {
+            b'"' => self.string = Some(PartialString::default()),
+            b'{' | b'[' => {
+                self.depth = self.depth.saturating_add(1);
+                if self.depth == 2 {
+                    self.member_start = self.kept.len();
+                }
+            }
+            b'}' | b']' => self.depth = self.depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+
+    /// Maps `\uD8xx` to `\uDFxx` into the private use area. JavaScript prints unpaired surrogates and `serde_json` rejects them.
+    fn replace_surrogate(&mut self) {
+        if let [.., first @ (b'd' | b'D'), b'8'..=b'f'] = self.kept.as_mut_slice() {
+            *first = b'e';
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct PartialString {
+    length: usize,
+    escaped: bool,
+    hex_digits_left: u8,
+    cut: bool,
+}
+
+impl PartialString {
+    /// Whether to keep the next byte. A string is never cut inside an escape sequence.
+    fn keeps(&mut self, byte: u8) -> bool {
+        self.cut |= self.length >= MAX_STRING && !self.escaped && self.hex_digits_left == 0;
+        self.length = self.length.saturating_add(1);
+        self.hex_digits_left = if self.escaped && byte == b'u' { 4 } else { self.hex_digits_left.saturating_sub(1) };
+        self.escaped = !self.escaped && byte == b'\\';
+        !self.cut
+    }
+}

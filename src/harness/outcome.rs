@@ -1,0 +1,80 @@
+//! How a tick ended, and its classification.
+
+use super::tail::Tail;
+use crate::protocol::evidence::{FaultClass, Reason};
+use std::time::Duration;
+
+/// A command that exits 0 faster than this with no output did nothing. An empty executable behaves that way.
+pub const HOLLOW: Duration = Duration::from_millis(250);
+
+/// How a tick ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ended {
+    /// By itself, with this status.
+    Exited(i32),
+    /// By this signal, which was not ours.
+    Signalled(i32),
+    /// By the kernel, which had no memory left.
+    OutOfMemory {
+        /// Whether earlier ticks had left most of it taken: this one did not need too much.
+        left_taken: bool,
+    },
+    /// By us, at its time limit.
+    TimedOut,
+    /// It never began: no such program, or not allowed to run.
+    NotStarted,
+}
+
+impl Ended {
+    /// Accounts for an OOM kill during the tick. The kernel sends SIGKILL, which a shell reports as 137.
+    #[must_use]
+    pub fn without_memory(self, left_taken: bool) -> Self {
+        match self {
+            Self::Signalled(9) | Self::Exited(137) => Self::OutOfMemory { left_taken },
+            other => other,
+        }
+    }
+}
+
+/// The exit and output of a tick.
+#[derive(Clone, Copy, Debug)]
+pub struct Outcome<'a> {
+    /// How it ended.
+    pub ended: Ended,
+    /// How long it took.
+    pub duration: Duration,
+    /// The end of its standard output.
+    pub stdout: &'a Tail,
+    /// The end of its standard error.
+    pub stderr: &'a Tail,
+}
+
+impl Outcome<'_> {
+    /// Bytes printed on both streams.
+    pub(super) fn printed(&self) -> u64 {
+        self.stdout.total().saturating_add(self.stderr.total())
+    }
+}
+
+/// The classification of a tick.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reading {
+    /// `None`: a good tick. Otherwise BROKEN or ENVIRONMENT.
+    pub fault: Option<FaultClass>,
+    /// Why.
+    pub reason: Reason,
+    /// ENVIRONMENT only: seconds of Unix time at which work can go on, where the output names it.
+    pub resume_at: Option<u64>,
+}
+
+impl Reading {
+    pub(crate) const GOOD: Self = Self { fault: None, reason: Reason::TickOk, resume_at: None };
+
+    pub(crate) const fn broken(reason: Reason) -> Self {
+        Self { fault: Some(FaultClass::Broken), reason, resume_at: None }
+    }
+
+    pub(crate) const fn environment(reason: Reason) -> Self {
+        Self { fault: Some(FaultClass::Environment), reason, resume_at: None }
+    }
+}

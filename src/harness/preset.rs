@@ -1,0 +1,170 @@
+//! The supported CLIs and their command lines.
+
+use super::adapter::Adapter;
+use super::pattern::FaultPattern;
+use super::{clis, wordings};
+use std::time::Duration;
+
+/// Default for the longest wait between two ticks of a blocked persona.
+pub const BLOCKED_RETRY_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// A vendor CLI that has an adapter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Harness {
+    /// Claude Code.
+    Claude,
+    /// Gemini CLI.
+    Gemini,
+    /// Codex CLI.
+    Codex,
+    /// Qwen Code.
+    Qwen,
+    /// Grok Build.
+    Grok,
+    /// Kiro CLI.
+    Kiro,
+    /// Antigravity CLI.
+    Agy,
+}
+
+/// What the model may do without approval.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Permissions {
+    /// No permission flag is passed. The CLI's own settings apply.
+    #[default]
+    Default,
+    /// Edit files in the working directory.
+    Edit,
+    /// Use every tool, including the shell.
+    Full,
+}
+
+impl Permissions {
+    /// The value in the configuration.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Default => "default",
+            Self::Edit => "edit",
+            Self::Full => "full",
+        }
+    }
+}
+
+/// The operator's choices for a preset. `None` selects the default.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Invocation<'a> {
+    /// Path of the CLI.
+    pub program: Option<&'a str>,
+    /// The model.
+    pub model: Option<&'a str>,
+    /// The prompt of every tick.
+    pub prompt: Option<&'a str>,
+    /// What the model may do.
+    pub permissions: Permissions,
+    /// Inserted before the prompt.
+    pub extra_args: &'a [String],
+}
+
+/// The CLI has no flag for the requested permissions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("harness {} does not support permissions = \"edit\"; use \"default\" or \"full\"", .0.name())]
+pub struct Unsupported(Harness);
+
+impl Harness {
+    /// Every harness. A vendor's usual CLI comes before its others.
+    pub const ALL: &[Self] = &[Self::Claude, Self::Gemini, Self::Codex, Self::Qwen, Self::Grok, Self::Kiro, Self::Agy];
+
+    pub(super) fn adapter(self) -> &'static Adapter {
+        match self {
+            Self::Claude => &clis::claude::ADAPTER,
+            Self::Gemini => &clis::gemini::ADAPTER,
+            Self::Codex => &clis::codex::ADAPTER,
+            Self::Qwen => &clis::qwen::ADAPTER,
+            Self::Grok => &clis::grok::ADAPTER,
+            Self::Kiro => &clis::kiro::ADAPTER,
+            Self::Agy => &clis::agy::ADAPTER,
+        }
+    }
+
+    /// Looks up a value of the `harness` setting.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|harness| harness.name() == name)
+    }
+
+    /// Recognises a command by the file name of its program.
+    pub fn of_command(command: &[String]) -> Option<Self> {
+        let name = command.first()?.rsplit('/').next()?;
+        Self::ALL.iter().copied().find(|harness| harness.program() == name)
+    }
+
+    pub(super) fn of_vendor(vendor: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|harness| harness.vendor() == vendor)
+    }
+
+    /// The value of the `harness` setting.
+    pub fn name(self) -> &'static str {
+        self.adapter().name
+    }
+
+    /// The default program name.
+    pub fn program(self) -> &'static str {
+        self.adapter().program
+    }
+
+    /// The vendor that the CLI normally talks to.
+    pub fn vendor(self) -> &'static str {
+        self.adapter().vendor
+    }
+
+    /// The command of one tick.
+    ///
+    /// # Errors
+    /// [`Unsupported`] if the CLI cannot grant the requested permissions.
+    pub fn argv(self, invocation: &Invocation<'_>) -> Result<Vec<String>, Unsupported> {
+        let adapter = self.adapter();
+        let mut argv = vec![invocation.program.unwrap_or(adapter.program)];
+        argv.extend(adapter.headless);
+        match invocation.permissions {
+            Permissions::Default => {}
+            Permissions::Edit => argv.extend(adapter.edit.ok_or(Unsupported(self))?),
+            Permissions::Full => argv.extend(adapter.full),
+        }
+        if let Some(model) = invocation.model {
+            argv.extend(["--model", model]);
+        }
+        argv.extend(invocation.extra_args.iter().map(String::as_str));
+        let mut argv: Vec<_> = argv.into_iter().map(str::to_owned).collect();
+        let prompt = [adapter.prompt_flag, invocation.prompt.unwrap_or(adapter.default_prompt)];
+        if adapter.prompt_flag.ends_with('=') {
+            argv.push(prompt.concat());
+        } else {
+            argv.extend(prompt.map(str::to_owned));
+        }
+        Ok(argv)
+    }
+
+    /// The command that checks whether the CLI starts.
+    pub fn probe(self, program: Option<&str>) -> Vec<String> {
+        vec![program.unwrap_or(self.program()).to_owned(), "--version".to_owned()]
+    }
+
+    /// Whether `argv` lacks a flag that lets the model write or run commands. The CLI's own settings files can grant more.
+    pub fn is_read_only(self, argv: &[String]) -> bool {
+        let options = argv.iter().skip(1).take_while(|argument| *argument != "--");
+        let words: Vec<_> = options.flat_map(|option| option.split('=')).map(|word| word.trim_matches('"')).collect();
+        !self.adapter().grants.iter().any(|grant| {
+            let grant: Vec<_> = grant.split('=').collect();
+            words.windows(grant.len()).any(|window| window == grant)
+        })
+    }
+}
+
+/// The patterns for a command that is not a known CLI: those of the vendor's CLI, then the generic ones.
+pub(crate) fn default_patterns(vendor: &str) -> Vec<FaultPattern> {
+    let own = Harness::of_vendor(vendor).into_iter().flat_map(|harness| harness.adapter().rules);
+    let generic = wordings::GENERIC.iter().map(|rule| rule.to_fault_pattern(true));
+    own.map(|rule| rule.to_fault_pattern(false)).chain(generic).collect()
+}

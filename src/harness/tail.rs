@@ -1,0 +1,54 @@
+//! The end of a stream of hostile bytes, bounded.
+
+use crate::untrusted::plain;
+use std::collections::VecDeque;
+
+/// The last [`Tail::KEPT`] bytes of a stream, and how many there were.
+#[derive(Clone, Debug, Default)]
+pub struct Tail {
+    kept: VecDeque<u8>,
+    total: u64,
+}
+
+impl Tail {
+    /// How much is kept, in bytes.
+    pub const KEPT: usize = 16 * 1024;
+
+    /// Nothing yet.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// More of the stream.
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.total = self.total.saturating_add(bytes.len() as u64);
+        let bytes = &bytes[bytes.len().saturating_sub(Self::KEPT)..];
+        let excess = (self.kept.len() + bytes.len()).saturating_sub(Self::KEPT);
+        self.kept.drain(..excess);
+        self.kept.extend(bytes);
+    }
+
+    /// Bytes that the stream had in all.
+    pub fn total(&self) -> u64 {
+        self.total
+    }
+
+    /// What came after the first `seen` bytes: how many of those are kept no more, and the others.
+    pub fn after(&self, seen: u64) -> (u64, Vec<u8>) {
+        let unseen = self.total.saturating_sub(seen);
+        let kept = usize::try_from(unseen).map_or(self.kept.len(), |unseen| unseen.min(self.kept.len()));
+        let last = self.kept.range(self.kept.len() - kept..).copied().collect();
+        (unseen.saturating_sub(kept as u64), last)
+    }
+
+    /// The kept bytes as text, without terminal escapes.
+    pub(super) fn text(&self) -> String {
+        let bytes: Vec<u8> = self.kept.iter().copied().collect();
+        plain(&String::from_utf8_lossy(&bytes))
+    }
+
+    /// Its last lines that have any text, without terminal escapes, blanks at the ends, and control characters.
+    pub fn lines(&self) -> Vec<String> {
+        self.text().split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
+    }
+}

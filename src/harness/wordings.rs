@@ -1,0 +1,70 @@
+//! Error wordings that are not specific to one CLI.
+//!
+//! A match makes a tick ENVIRONMENT, which is never restarted, so keep patterns narrow. Specific causes come first.
+
+use super::pattern::{Pattern, Rule, rules};
+
+/// Captures a 4xx or 5xx status.
+pub(super) static HTTP_STATUS: Pattern = Pattern::new(concat!(
+    r#"\b(?:api ?error|http(?:_status)?|status(?:[ _]?code)?|code|rejected)[\\"':=( ]{1,8}([45]\d\d)\b"#,
+    r"|\b([45]\d\d) status code\b|\(([45]\d\d)\) from http",
+));
+
+/// Shows that an error came from the API, whatever else it says.
+pub(super) static API_MARKER: Pattern =
+    Pattern::new(r"(api ?|gaxios|invalid_request_)error\b|\berror when talking to [\w ]+ api\b|\brequest[ _]id\b");
+
+/// A 429 that is about the vendor's capacity and not the account's quota.
+pub(super) static CAPACITY: Pattern =
+    Pattern::new(r"\b(no|at) capacity\b|capacity_exhausted\b|overloaded|\bnot your usage limit\b");
+
+/// A bug or a damaged installation. Identifiers and paths in such a message are no evidence of anything else.
+pub(super) static CRASH: Pattern = Pattern::new(concat!(
+    r"^(syntax|reference)error\b|\bcannot find (module|package)\b|\bpanicked\b|\bcannot read propert",
+    r"|\bis not (a function|a constructor|an object|defined|iterable)\b|\bmaximum call stack\b",
+    r"|^(error: )?(unknown|unexpected) (option|argument)",
+));
+
+pub(super) static RESOURCES: &[Rule] = rules![
+    OutOfMemory: r"\b(heap|process|runtime:|has run) out of memory\b|\bmemory allocation of \d+ bytes failed\b",
+    OutOfMemory: r"\benomem\b|\bcannot allocate memory\b",
+    DiskFull: r"\bno space left on device\b|\benospc\b|\bdisk quota exceeded\b|\bdisk is full\b",
+];
+
+/// Wordings of model APIs and their HTTP clients. Applied only to a known CLI's error text.
+pub(super) static API: &[Rule] = rules![
+    Setup: r"\bcontext[ _](window|length|limit)|\b(prompt|input|conversation|request|image) (is |was )?too (long|large)\b",
+    Setup: r"\bmodel_not_found\b|\b(unknown|invalid|unsupported) model\b|\busage polic(y|ies)\b",
+    Setup: r"\bmodels?\b[ -~]{0,80}\b(not found|not exist|not supported|deprecated|retired|no longer available)\b",
+    Quota: r"\bspend(ing)? (limit|cap)\b|\bout of credits\b|\b(hit|reached) your [\w' -]*limits?\b",
+    Auth: r"\binvalid_grant\b|\b(token|session|login|credentials?) (has |have |is |was )?(been )?(expired|revoked)\b",
+    Auth: r"\b(log|sign) ?in again\b|\bnot authenticated\b|\baccount (has been|is|was) (suspended|disabled|deactivated)\b",
+    VendorDown: r"\boverloaded\b|\bhigh demand\b|\bat capacity\b|\btemporarily unavailable\b|\bserver[ _]error\b",
+    NetworkDown: r"\bconnection (error|failed|reset|closed|lost|was closed)\b|\berror sending request\b|\bsocket hang up\b",
+    NetworkDown: r"\bself[ -]signed certificate\b|\bcertificate (verif|has expired)|\bissuer certificate\b|\bno such host\b",
+    NetworkDown: r"\berror: terminated\b|\bpremature close\b|\berror while reading the server response\b",
+    VendorSilent: r"\b(request|operation) (timed out|timeout)\b|\b(idle|setup) timeout\b|\bdeadline[ _]exceeded\b",
+];
+
+/// Wordings that any program may print when it fails.
+pub(super) static GENERIC: &[Rule] = rules![
+    DiskFull: r"\bno space left on device\b|\benospc\b|\bdisk quota exceeded\b|\b(os )?error 28\b",
+    Quota: r"\b(usage|rate|quota|token|request|spending)[ _-]limit( has been| was| is)? (reached|exceeded|hit)\b",
+    Quota: r"\bquota[ _](has been |was )?(exceeded|exhausted|reached)\b|\bexceeded[ -~]{0,40}\bquota\b|\bout of quota\b",
+    Quota: r"\brate[ _-]?limited\b|\brate limit\b|\btoo many requests\b",
+    Quota: r"\b(http|status|code|error|api error)\b[ -/:-~]{0,12}\b429\b|\b429\b[ -~]{0,12}\btoo many\b",
+    Quota: r"\btry again (at|in|after)\b[ -~]{0,40}\d|\b(limit|quota|usage)\b[ -~]{0,40}\bresets?\b( at| in| on)?\b",
+    Quota: r"\bpayment required\b|\binsufficient (credits?|funds|balance)\b",
+    Auth: r"\b(http|status|code|error|api error)\b[ -/:-~]{0,12}\b(401|403)\b|\b401\b[ -~]{0,12}\bunauthorized\b",
+    Auth: r"\b(invalid|expired|missing|revoked|incorrect) (api[ _-]?key|x-api-key|access token|auth token|credentials)\b",
+    Auth: r"\b(not|no longer) (logged|signed) in\b|\blogin required\b|\bplease (log|sign) in\b|\bplease run [ -~]{0,20}login\b",
+    Auth: r"\bauth(entication)? (failed|required)\b|\bfailed to authenticate\b|\bunauth(oriz|enticat)ed\b",
+    NetworkDown: r"\benotfound\b|\beai_again\b|\bfailed to lookup address\b|\bcould not resolve host\b",
+    NetworkDown: r"\btemporary failure in name resolution\b|\bname or service not known\b|\bdns error\b",
+    NetworkDown: r"\beconnrefused\b|\beconnreset\b|\benetunreach\b|\behostunreach\b|\betimedout\b",
+    NetworkDown: r"\bnetwork is unreachable\b|\bnetwork unreachable\b|\bno route to host\b|\bconnection refused\b",
+    NetworkDown: r"\bunable to connect to api\b|\bfetch failed\b|\bstream disconnected before completion\b",
+    VendorDown: r"\b(http|status|code|error|api error)\b[ -/:-~]{0,12}\b(500|502|503|504|529)\b",
+    VendorDown: r"\bservice (temporarily )?unavailable\b|\bbad gateway\b|\bgateway time-?out\b|\bmodel is overloaded\b",
+    VendorDown: r"\b(529|503)\b[ -~]{0,20}\boverloaded\b|\binternal server error\b",
+];

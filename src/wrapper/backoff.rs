@@ -1,0 +1,81 @@
+//! The wait between two ticks. It grows while the persona is blocked.
+
+use crate::harness::Reading;
+use crate::protocol::evidence::FaultClass;
+use std::time::Duration;
+
+/// The share of a wait that is random, so that nodes on one account do not retry together.
+const JITTER: f64 = 0.2;
+/// The longest random delay after a reset time.
+const MAX_AFTER_RESET: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(super) struct Backoff {
+    interval: Duration,
+    cap: Duration,
+    blocked_ticks: u32,
+}
+
+impl Backoff {
+    /// No wait is shorter than `interval`. Within that bound, none is longer than `cap`.
+    pub fn new(interval: Duration, cap: Duration) -> Self {
+        Self { interval, cap, blocked_ticks: 0 }
+    }
+
+    /// The wait after a tick. `now` is Unix time and `random` is uniformly distributed.
+    pub fn after(&mut self, reading: Reading, now: Duration, random: u32) -> Duration {
+        if reading.fault != Some(FaultClass::Environment) {
+            self.blocked_ticks = 0;
+            return self.interval;
+        }
+        let jitter = |wait: Duration| wait.mul_f64(JITTER * f64::from(random) / f64::from(u32::MAX));
+        let wait = match reading.resume_at {
+            Some(at) => {
+                let left = Duration::from_secs(at).saturating_sub(now).min(self.cap);
+                // The cap applies in case the reset time was misread.
+                (left + jitter(left).min(MAX_AFTER_RESET)).min(self.cap - jitter(self.cap))
+            }
+            None => {
+                let wait = self.interval.saturating_mul(2_u32.saturating_pow(self.blocked_ticks)).min(self.cap);
+                self.blocked_ticks = self.blocked_ticks.saturating_add(1);
+                wait - jitter(wait)
+            }
+        };
+        wait.max(self.interval)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::evidence::Reason;
+
+    const BLOCKED: Reading = Reading::environment(Reason::Quota);
+
+    fn waits(interval: u64, readings: &[Reading], random: u32) -> Vec<u64> {
+        let mut backoff = Backoff::new(Duration::from_secs(interval), Duration::from_secs(900));
+        readings.iter().map(|reading| backoff.after(*reading, Duration::from_secs(1000), random).as_secs()).collect()
+    }
+
+    #[test]
+    fn the_wait_doubles_up_to_the_cap_with_jitter() {
+        assert_eq!(waits(60, &[BLOCKED; 6], 0), [60, 120, 240, 480, 900, 900]);
+        assert_eq!(waits(60, &[BLOCKED; 6], u32::MAX), [60, 96, 192, 384, 720, 720]);
+        assert_eq!(waits(60, &[BLOCKED; 100], 0)[99], 900);
+        assert_eq!(waits(3600, &[BLOCKED; 2], 0), [3600, 3600]);
+    }
+
+    #[test]
+    fn a_good_or_broken_tick_ends_the_back_off() {
+        for other in [Reading::GOOD, Reading::broken(Reason::TickFailed)] {
+            assert_eq!(waits(60, &[BLOCKED, BLOCKED, other, BLOCKED], 0), [60, 120, 60, 60]);
+        }
+    }
+
+    #[test]
+    fn a_reset_time_is_awaited_up_to_the_cap() {
+        let readings = [0, 1000, 1300, u64::MAX].map(|at| Reading { resume_at: Some(at), ..BLOCKED });
+        assert_eq!(waits(60, &readings, 0), [60, 60, 300, 900]);
+        assert_eq!(waits(60, &readings, u32::MAX), [60, 60, 330, 720]);
+    }
+}
