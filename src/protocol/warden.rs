@@ -53,7 +53,7 @@ use admission::Guardian;
 use orders::Hold;
 use records::Deferred;
 use schedule::MassAccusation;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -106,6 +106,8 @@ pub struct Warden<C: StatementCodec> {
     mass_accusation: Option<MassAccusation>,
     /// Pairs of vendors that accused each other of BROKEN, and since when.
     disputes: BTreeMap<(VendorId, VendorId), Timestamp>,
+    /// Personas whose last fault was BROKEN. A good tick resets their ladder.
+    broken: BTreeSet<SubjectName>,
     out: Vec<WardenEffect>,
 }
 
@@ -151,6 +153,7 @@ impl<C: StatementCodec> Warden<C> {
             soft_from: grace,
             mass_accusation: None,
             disputes: BTreeMap::new(),
+            broken: BTreeSet::new(),
             out: Vec::new(),
             roster,
             policy,
@@ -210,6 +213,7 @@ impl<C: StatementCodec> Warden<C> {
     /// Runs every subject to rest, publishes what changed, and hands out the effects.
     fn finish(&mut self) -> Vec<WardenEffect> {
         self.earn();
+        self.reset_ladders_after_good_ticks();
         self.keep_approvals();
         self.look_for_disputes();
         let names: Vec<_> = self.subjects.keys().cloned().collect();

@@ -46,6 +46,7 @@ impl<C: StatementCodec + Clone> Warden<C> {
             soft_from: self.soft_from,
             mass_accusation: self.mass_accusation,
             disputes: self.disputes.clone(),
+            broken: self.broken.clone(),
             // Every step hands all of it out.
             out: Vec::new(),
         }
@@ -91,12 +92,13 @@ impl<C: StatementCodec + Clone> Warden<C> {
             soft_from,
             mass_accusation,
             disputes,
+            broken,
             out: _,
         } = self;
         (boot, drawn, instance, sessions_opened, episodes_opened, head.seq).hash(into);
         (boot_record, booted, damage.is_some(), stopping, started_at, accumulated_before, accumulated_kept).hash(into);
         (now, wall_ms, set_epoch, certified, places, node, nonces, holds, known_from).hash(into);
-        (soft_from, mass_accusation, disputes).hash(into);
+        (soft_from, mass_accusation, disputes, broken).hash(into);
         subjects.values().for_each(|subject| hash_subject(subject, into));
         for (persona, guardian) in guardians {
             persona.hash(into);

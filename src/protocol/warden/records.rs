@@ -3,9 +3,10 @@
 use super::{Answer, ReplyTo, State, Subject, VOTABLE, Warden, WardenEffect};
 use crate::protocol::evidence::{FaultClass, UnitState};
 use crate::protocol::ladder::Ledger;
+use crate::protocol::policy::SubjectKind;
 use crate::protocol::record::{Record, chain_hash};
 use crate::protocol::statement::{Codec, Envelope, JournalHead, Receipt, StatementCodec};
-use crate::protocol::types::SubjectName;
+use crate::protocol::types::{Rung, SubjectName};
 use std::time::Duration;
 
 /// The most of the accumulated clock that is lost when the warden ends.
@@ -93,6 +94,36 @@ impl<C: StatementCodec> Warden<C> {
         matches!(subject.state, State::Healthy | State::Suspect | State::Held(_))
             && subject.unit.as_ref().is_some_and(UnitState::is_running)
             && !VOTABLE.iter().any(|class| self.says_down(subject, *class))
+    }
+
+    /// Remembers whether a persona's latest certified fault was failing ticks.
+    pub(super) fn note_fault(&mut self, name: &SubjectName, class: FaultClass) {
+        let has_ticks = self.policy.subject(name).is_some_and(|policy| matches!(policy.kind, SubjectKind::Wrapper(_)));
+        if has_ticks && class == FaultClass::Broken {
+            self.broken.insert(name.clone());
+        } else {
+            self.broken.remove(name);
+        }
+    }
+
+    /// Failing ticks may have been a vendor error that was misread. Once a quorum sees a good tick, the steps spent on them are
+    /// available again, so that a later crash is repaired. The budget is not refunded (S6).
+    pub(super) fn reset_ladders_after_good_ticks(&mut self) {
+        if self.damage.is_some() || !self.booted {
+            return;
+        }
+        let recovered = |subject: &&Subject| self.says_works(subject) && self.is_well(subject);
+        let subjects = self.broken.iter().filter_map(|name| self.subjects.get(name)).filter(recovered);
+        for name in subjects.map(|subject| subject.name.clone()).collect::<Vec<_>>() {
+            self.broken.remove(&name);
+            let subject = self.subjects.get_mut(&name).expect("the name was just listed");
+            if subject.ledger.rung != Rung(0) {
+                subject.ledger.reset_ladder();
+                subject.episode.rung = subject.ledger.rung;
+                self.new_round(&name);
+                self.journal_ledger(&name);
+            }
+        }
     }
 
     pub(super) fn earn(&mut self) {

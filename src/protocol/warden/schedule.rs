@@ -117,6 +117,7 @@ impl<C: StatementCodec> Warden<C> {
         detection: Duration,
     ) {
         self.certified += 1;
+        self.note_fault(name, class);
         let cool_down = self.subjects[name].ledger.cool_down_left(self.accumulated());
         let certified = Certified {
             class,
@@ -178,7 +179,11 @@ impl<C: StatementCodec> Warden<C> {
         let now = self.now;
         if accusers >= self.roster.q() {
             if self.mass_accusation.is_none() {
-                self.page("mass_accusation", None, "a quorum accuses most of this node at once: the host is in doubt");
+                self.page(
+                    "mass_accusation",
+                    None,
+                    "most subjects are reported down at once. Check the host's load and disks",
+                );
             }
             let since = self.mass_accusation.map_or(now, |mass| mass.since);
             self.mass_accusation = Some(MassAccusation { since, seen: now });
@@ -195,8 +200,7 @@ impl<C: StatementCodec> Warden<C> {
             let pair = (accuser.clone(), accused.clone());
             if mutual && !self.disputes.contains_key(&pair) {
                 self.disputes.insert(pair, now);
-                let text =
-                    format!("{accuser} and {accused} accuse each other of BROKEN: neither is touched for a while");
+                let text = format!("{accuser} and {accused} report each other as BROKEN; their repairs are delayed");
                 self.page("mutual_accusation", None, &text);
             }
         }

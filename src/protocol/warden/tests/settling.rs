@@ -587,3 +587,38 @@ fn who_waits_for_a_human_is_called_out_again_until_somebody_holds_it() {
     bench.tick(interval * 2);
     assert_eq!(calls(&bench), 1, "somebody sees to it");
 }
+
+fn held_for_failing_ticks() -> Bench {
+    let mut bench = Bench::with(|policy| policy.subjects.get_mut(&subject("otto")).unwrap().ladder.truncate(1));
+    for _ in 0..2 {
+        bench.accuse("otto", FaultClass::Broken);
+    }
+    bench.pass_saying(2 * S, &[("otto", FaultClass::Broken)]);
+    assert_eq!((bench.state("otto"), bench.acts.len()), (StateName::Held, 1));
+    bench
+}
+
+#[test]
+fn a_crash_is_repaired_once_a_quorum_sees_good_ticks_again() {
+    let mut bench = held_for_failing_ticks();
+    for voter in ["otto", "lior"] {
+        bench.heartbeat(voter, &[]);
+    }
+    assert_eq!(bench.state("otto"), StateName::Held, "its own vendor and one other are no quorum");
+    bench.heartbeat("vera", &[]);
+    assert_eq!(bench.state("otto"), StateName::Healthy);
+    bench.crash_and_certify("otto");
+    assert_eq!(bench.acts.len(), 2);
+    let otto = &bench.warden.subjects[&subject("otto")];
+    assert_eq!(otto.ledger.tokens, otto.policy.budget.capacity - 2);
+}
+
+#[test]
+fn good_ticks_reset_the_ladder_after_a_warden_restart_too() {
+    let before = held_for_failing_ticks();
+    let recovered =
+        Recovered { ledgers: before.ledgers(), receipts: vec![before.last_receipt().1], ..Recovered::default() };
+    let mut bench = Bench::recovered(Policy::clone(&before.policy), recovered);
+    bench.pass(S);
+    assert_eq!(bench.state("otto"), StateName::Healthy);
+}
