@@ -1,22 +1,24 @@
-//! What is going on, for people and programs: plain facts of the protocol turned into the views of `inspect.proto`.
+//! Turns the state of the warden or an agent into the views of `inspect.proto`. No repair rule reads a view.
 //!
-//! Rules implemented here:
-//! * `status` is `lost` when fewer than q vendors live; `degraded` when some subject cannot be repaired, or anything at all is
-//!   not as it should be; `healthy` otherwise;
-//! * whatever is missing is said in one sentence of `notes`; the margin is shown, never hidden;
-//! * times for people are RFC 3339, ages are milliseconds on the node's own clock.
-//!
-//! Nothing here decides anything: a view is read by people, never by a rule.
+//! `status` is `lost` when fewer than q vendors are live. It is `healthy` when every agent can vote and every subject is healthy,
+//! repairable, and neither under repair nor held. Otherwise it is `degraded`, and `notes` says why.
+//! Times are RFC 3339; ages are milliseconds on the node's own clock.
 
+pub(crate) mod health;
+mod notes;
 pub mod receipts;
+pub(crate) mod wording;
 
-use crate::protocol::evidence::{Attestation, FaultClass, closed_set};
+pub use wording::votes_missing;
+
+use crate::protocol::evidence::{Attestation, FaultClass, Reason, Verdict, closed_set};
 use crate::protocol::policy::{Mode, Policy, SubjectKind};
 use crate::protocol::roster::Roster;
 use crate::protocol::statement::{StateName, Vote};
 use crate::protocol::types::{PersonaId, SubjectName, Timestamp};
-use crate::protocol::view::{HeldBy, HoldStatus, PersonaStatus, SubjectStatus, WardenView};
+use crate::protocol::view::{HoldStatus, PersonaStatus, SubjectStatus, WardenView};
 use crate::wire::v1;
+use health::Health;
 use std::time::Duration;
 
 closed_set!(
@@ -66,19 +68,15 @@ pub fn quorum(
     last_action: impl Fn(&SubjectName) -> Option<v1::ActionView>,
 ) -> v1::QuorumView {
     let Background { roster, policy, isolation, .. } = background;
-    let subjects: Vec<_> = view
-        .subjects
-        .iter()
-        .filter(|status| subject.is_none_or(|wanted| *wanted == status.subject))
-        .map(|status| subject_view(status, background, last_action(&status.subject)))
-        .collect();
-    v1::QuorumView {
+    let subjects: Vec<_> =
+        view.subjects.iter().map(|status| subject_view(status, background, last_action(&status.subject))).collect();
+    let mut shown = v1::QuorumView {
         node: roster.node().to_string(),
         roster_epoch: roster.epoch(),
         f: count(roster.f()),
         threshold: count(roster.q()),
         vendors_live: count(view.vendors_live),
-        status: status(view, roster).to_string(),
+        status: String::new(),
         margin: view.subjects.iter().map(|status| status.margin).min().unwrap_or(0),
         holds: view.holds.iter().map(hold_view).collect(),
         subjects,
@@ -88,129 +86,38 @@ pub fn quorum(
         verified: true,
         warden_instance: view.instance.0.to_string(),
         personas: view.personas.iter().map(|persona| persona_view(persona, background)).collect(),
-        notes: notes(view, background),
-    }
+        notes: Vec::new(),
+    };
+    shown.status = status(view, &shown).to_string();
+    shown.notes = notes::of(&shown, view, background.disk_trouble, background.now);
+    shown.subjects.retain(|shown| subject.is_none_or(|wanted| wanted.as_str() == shown.name));
+    shown
 }
 
-fn status(view: &WardenView, roster: &Roster) -> Status {
-    if view.vendors_live < roster.q() {
+fn status(view: &WardenView, shown: &v1::QuorumView) -> Status {
+    if shown.vendors_live < shown.threshold {
         return Status::Lost;
     }
-    let well = view.journal_damage.is_none()
+    let healthy = view.journal_damage.is_none()
         && view.frozen_until.is_none()
         && view.holds.is_empty()
         && view.personas.iter().all(|p| p.live && !p.quarantined && p.policy_matches != Some(false))
-        && view.subjects.iter().all(|s| s.margin >= 0 && s.state == StateName::Healthy && environment(s).is_none());
-    if well { Status::Healthy } else { Status::Degraded }
+        && view.subjects.iter().all(|s| s.margin >= 0 && s.state == StateName::Healthy)
+        && shown.subjects.iter().all(|subject| health::assess(shown, subject).health == Health::Ok);
+    if healthy { Status::Healthy } else { Status::Degraded }
 }
 
-fn environment(status: &SubjectStatus) -> Option<&Attestation> {
-    status.verdicts.iter().map(|(_, said)| said).find(|said| said.class == Some(FaultClass::Environment))
+/// The verdicts on the subject's current run.
+fn current(status: &SubjectStatus) -> impl Iterator<Item = &(PersonaId, Attestation)> {
+    let unseen = |said: &Attestation| said.reason == Reason::CannotSee && said.verdict == Verdict::Unknown;
+    status.verdicts.iter().filter(move |(_, said)| said.incarnation == status.incarnation || unseen(said))
 }
 
-fn notes(view: &WardenView, background: Background<'_>) -> Vec<String> {
-    let Background { roster, policy, isolation, disk_trouble, now } = background;
-    let mut notes = Vec::new();
-    if let Some(damage) = &view.journal_damage {
-        notes.push(format!("everything is held, the journal is in doubt: {damage}"));
-    }
-    if view.journal_damage.is_some() && !disk_trouble {
-        notes.push(
-            "restore the journal from a copy and restart the warden; if there is none, stop the committee, move journal, \
-             roster and the warden's key away, and begin anew with `zeta-bft init`, or `up`: budgets and quarantines do, too"
-                .into(),
-        );
-    }
-    if view.vendors_live < roster.q() {
-        notes.push(format!(
-            "no quorum: {} of {} vendors live, {} must agree; nothing is repaired",
-            view.vendors_live,
-            roster.vendors().len(),
-            roster.q()
-        ));
-    }
-    if let Some((until, cause)) = view.frozen_until {
-        let left = until.saturating_since(now);
-        let long = if left.is_zero() { "as long as it lasts".to_owned() } else { format!("for {}", seconds(left)) };
-        notes.push(format!("soft evidence is not acted on {long}: {}", words(cause)));
-    }
-    for persona in &view.personas {
-        let name = &persona.persona;
-        if persona.quarantined {
-            notes.push(format!("{name} has no vote: it signed two statements under one number; `readmit` ends that"));
-        }
-        if persona.policy_matches == Some(false) {
-            notes.push(format!("{name} counts by another roster or policy, and abstains"));
-        }
-        match (persona.live, persona.session, persona.heartbeat_at) {
-            (true, ..) => {}
-            (false, None, _) => notes.push(format!("{name} has no session: its agent is not connected")),
-            (false, Some(_), None) => notes.push(format!("{name} has not been heard yet")),
-            (false, Some(_), Some(at)) => {
-                notes.push(format!("{name} has not been heard for {}", seconds(now.saturating_since(at))));
-            }
-        }
-    }
-    for hold in &view.holds {
-        let what = hold.subject.as_ref().map_or("everything", SubjectName::as_str);
-        let until = hold.until.map_or_else(|| "until released".to_owned(), |at| format!("until {}", rfc3339_s(at)));
-        notes.push(format!("{what} is held by uid {} {until}: {}", hold.uid, hold.reason));
-    }
-    for subject in &view.subjects {
-        notes.extend(subject_note(subject));
-    }
-    if policy.mode == Mode::Observe {
-        notes.push("mode observe: nothing is touched".to_owned());
-    }
-    if policy.drill {
-        notes.push("drill: budgets and cool-downs are lifted".to_owned());
-    }
-    if !isolation {
-        notes.push("isolation off: personas share a user, and one could stop another or read its key".to_owned());
-    }
-    notes
-}
-
-fn subject_note(status: &SubjectStatus) -> Option<String> {
-    let name = &status.subject;
-    match status.held_by {
-        Some(HeldBy::Ladder) => {
-            return Some(format!("{name} is held: its ladder is spent; `release {name}` ends that"));
-        }
-        Some(HeldBy::Budget) => {
-            return Some(format!(
-                "{name} is held: its budget is spent; it refills while {name} runs, and `release {name}` ends it at once"
-            ));
-        }
-        Some(HeldBy::Operator | HeldBy::Journal) => return None,
-        None => {}
-    }
-    if let Some(said) = environment(status) {
-        let resume = said.resume_at.map(|at| format!("; work can go on at {}", rfc3339_s(at))).unwrap_or_default();
-        let witnesses: Vec<_> = status
-            .verdicts
-            .iter()
-            .filter(|(_, said)| said.class == Some(FaultClass::Environment))
-            .map(|(persona, _)| persona.as_str())
-            .collect();
-        return Some(format!(
-            "{name} is kept from its work by its surroundings: {} (by {}){resume}",
-            words(said.reason.as_str()),
-            witnesses.join(", ")
-        ));
-    }
-    if status.state != StateName::Healthy {
-        return Some(format!("{name} is {}: {}", words(status.state.as_str()), words(status.reason)));
-    }
-    (status.margin < 0).then(|| format!("{name} could not be repaired now: {}", votes_missing(status.margin)))
-}
-
-/// A negative margin in words.
-pub fn votes_missing(margin: i32) -> String {
-    match margin.unsigned_abs() {
-        1 => "one vote is missing".to_owned(),
-        n => format!("{n} votes are missing"),
-    }
+/// The reset time that most agents report.
+fn resume_at(status: &SubjectStatus) -> Option<u64> {
+    let blocked = current(status).filter(|(_, said)| said.class == Some(FaultClass::Environment));
+    let times: Vec<_> = blocked.map(|(_, said)| said.resume_at).collect();
+    *times.iter().max_by_key(|time| times.iter().filter(|other| other == time).count())?
 }
 
 /// One subject.
@@ -229,9 +136,7 @@ pub fn subject_view(
         pid: status.pid,
         rung: status.rung.0,
         fault_class: status.class.map(|class| class.to_string()),
-        verdicts: status
-            .verdicts
-            .iter()
+        verdicts: current(status)
             .map(|(persona, said)| verdict_view(persona, &background.vendor_of(persona), said, background.now))
             .collect(),
         votes: status.votes.iter().map(|vote| vote_view(vote, background)).collect(),
@@ -242,7 +147,7 @@ pub fn subject_view(
         held_by: status.held_by.map(|by| by.as_str().to_owned()),
         reason: Some(status.reason.to_owned()).filter(|reason| !reason.is_empty()),
         margin: status.margin,
-        resume_at: environment(status).and_then(|said| said.resume_at).map(rfc3339_s),
+        resume_at: resume_at(status).map(rfc3339_s),
         deadline_ms: status.deadline.map(|at| millis(at.saturating_since(background.now))),
     }
 }
@@ -293,56 +198,16 @@ fn hold_view(hold: &HoldStatus) -> v1::HoldView {
     }
 }
 
-/// One sentence: why a subject stands where it stands, and what comes next.
+/// One line with a subject's health and repair state.
 pub fn summary(status: &SubjectStatus, background: Background<'_>) -> String {
-    let name = &status.subject;
-    let class = status.class.map_or("no fault", FaultClass::as_str);
-    let needed = background.roster.q();
-    let vendors = distinct_vendors(status, background);
-    let within = status
-        .deadline
-        .map(|at| format!(" within {}", seconds(at.saturating_since(background.now))))
-        .unwrap_or_default();
-    let why = words(status.reason);
-    match status.state {
-        StateName::Healthy => match environment(status) {
-            Some(_) => format!("{name} runs, but its surroundings keep it from its work; a restart would not help."),
-            None => format!("{name} is healthy; nobody's word is against it."),
-        },
-        StateName::Suspect => {
-            format!("{name} is suspected of {class}: {vendors} of {needed} vendors that must agree have voted ({why}).")
-        }
-        StateName::Challenged => {
-            format!("{name} is accused of {class} by {vendors} vendors and was asked to answer{within}.")
-        }
-        StateName::Certified => {
-            format!("{name} is certified {class} by {vendors} vendors; the repair waits for its turn ({why}).")
-        }
-        StateName::AwaitingApproval => format!(
-            "{name} is certified {class}, but its next rung needs the operator: `zeta-bft approve {}`{within}.",
-            status.episode
-        ),
-        StateName::Acting => format!("{name} is being repaired for {class}, rung {}{within}.", status.rung.0),
-        StateName::Settling => format!("{name} was repaired for {class}; whether it helped shows{within}."),
-        StateName::Unconfirmed => {
-            format!("{name} was repaired for {class}, but nobody can say yet whether it helped ({why}).")
-        }
-        StateName::Reconciling => {
-            format!("{name} was being repaired when the warden stopped; what became of it shows{within}.")
-        }
-        StateName::Frozen => format!("{name} is not repaired on soft evidence now, the host is in doubt ({why})."),
-        StateName::Held => {
-            let by = status.held_by.map_or("unknown", HeldBy::as_str);
-            format!("{name} is left alone, held by {by} ({why}).")
-        }
-        StateName::Operator => format!("{name} is left alone, the operator wants it so ({why})."),
-    }
-}
-
-fn distinct_vendors(status: &SubjectStatus, background: Background<'_>) -> usize {
-    let vendors: std::collections::BTreeSet<_> =
-        status.votes.iter().map(|vote| background.vendor_of(&vote.header.persona)).collect();
-    vendors.len()
+    let Background { roster, policy, .. } = background;
+    let subject = subject_view(status, background, None);
+    // Which agents are live is not known here, so an UP counts for as long as a vote would.
+    let k3s = subject.kind == SubjectKind::K3s.as_str();
+    let ttl = if k3s { policy.timing.broken_k3s.vote_ttl } else { policy.timing.broken.vote_ttl };
+    let found = health::tally(&subject, roster.q(), |verdict| verdict.verdict != "UP" || verdict.age_ms <= millis(ttl));
+    let repair = wording::repair(&subject, roster.q(), policy.mode == Mode::Observe);
+    wording::summary(&wording::headline(&subject, found), repair)
 }
 
 /// The view without what changes merely because time goes on: two views are news of each other when these differ.
@@ -376,14 +241,6 @@ pub fn rfc3339_ms(milliseconds: u64) -> String {
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn seconds(duration: Duration) -> String {
-    format!("{:.1} s", duration.as_secs_f64())
-}
-
-fn words(label: &str) -> String {
-    label.replace('_', " ")
 }
 
 fn count(n: usize) -> u32 {

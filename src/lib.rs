@@ -45,6 +45,8 @@ pub mod ownership;
 #[cfg(feature = "node")]
 pub mod page;
 #[cfg(feature = "node")]
+mod report;
+#[cfg(feature = "node")]
 pub mod rung;
 #[cfg(feature = "node")]
 pub mod service_manager;

@@ -7,7 +7,7 @@ use crate::grpc::MAX_MESSAGE;
 use crate::inspect::{self, Background};
 use crate::protocol::policy::Policy;
 use crate::protocol::roster::Roster;
-use crate::protocol::statement::{EpisodeStatement, StateName};
+use crate::protocol::statement::StateName;
 use crate::protocol::types::{EpisodeId, Incarnation, PersonaId, Round, Rung, SubjectName, Timestamp};
 use crate::protocol::view::{GuardianPeer, GuardianView, PersonaStatus, SubjectStatus, WardenView};
 use crate::wire::v1;
@@ -141,6 +141,7 @@ impl Inspector {
             .filter(|p| p.live && !p.quarantined && Some(&p.vendor) != own_vendor)
             .map(|p| &p.vendor)
             .collect();
+        let seen = view.attestations.iter().find(|said| said.subject == *subject);
         let class = verdicts.iter().find_map(|(_, said)| said.repairable_fault());
         SubjectStatus {
             subject: subject.clone(),
@@ -150,7 +151,8 @@ impl Inspector {
             episode: episode.map_or(EpisodeId::default(), |episode| episode.id),
             round: episode.map_or(Round::default(), |episode| episode.round),
             rung: episode.map_or(Rung::default(), |episode| episode.rung),
-            incarnation: episode.map_or(Incarnation::default(), |EpisodeStatement { incarnation, .. }| *incarnation),
+            // Not the episode's, which goes stale while the warden is down.
+            incarnation: seen.map_or(Incarnation::default(), |said| said.incarnation),
             pid: None,
             class,
             verdicts,

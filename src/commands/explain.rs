@@ -1,148 +1,166 @@
 //! `zeta-bft explain`
 
-use super::ask::{block_on, inspect, json_line, plain, print};
+use super::ask::{PATIENCE, Silence, block_on, inspect, json_line, plain, print};
 use super::history::receipt_line;
-use super::quorum::subject_lines;
+use super::quorum::{subject_json, subject_lines};
 use crate::config::paths::Paths;
 use crate::error::Failure;
-use crate::protocol::policy::SubjectKind;
-use crate::protocol::types::PersonaId;
-use crate::wire::v1::{ExplainRequest, Explanation, LookView, SubjectView};
-use std::fmt::Write as _;
+use crate::inspect::wording;
+use crate::protocol::evidence::Reason;
+use crate::protocol::policy::Mode;
+use crate::report::Report;
+use crate::wire::v1::{ExplainRequest, Explanation, LookView, QuorumRequest, QuorumView, SubjectView, VerdictView};
 use std::process::ExitCode;
+use std::time::Duration;
 
-/// Why a subject was, or was not, repaired.
+/// Show what is wrong with a subject, what was tried, and what to do next.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// An episode's number (`3.17`) or a subject's name (`lior`).
+    /// A subject (`lior`) or an episode number (`3.17`).
     #[arg(value_name = "EPISODE or SUBJECT")]
     about: String,
-    /// As JSON.
+    /// Print JSON.
     #[arg(long)]
     json: bool,
 }
 
-/// Runs the command. Exit code 3: nobody could be asked.
+/// Runs the command.
 ///
 /// # Errors
-/// [`Failure`] for people.
+/// [`Failure`] with exit code 3 when the warden does not answer or does not know the subject.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let request = ExplainRequest { about: args.about };
-    let explanation = block_on(async {
-        let socket = paths.inspect_socket();
-        let asked = inspect(&socket, async |mut client| client.explain(request).await).await;
-        let mut explanation = asked.map_err(|silence| silence.into_failure())?;
-        explanation.looks = looks(paths, explanation.subject.as_ref()).await;
-        Ok(explanation)
+    block_on(async {
+        let (socket, request) = (paths.inspect_socket(), ExplainRequest { about: args.about.clone() });
+        let (mut explanation, view) = tokio::try_join!(
+            inspect(&socket, async |mut client| client.explain(request).await),
+            inspect(&socket, async |mut client| client.quorum(QuorumRequest::default()).await),
+        )
+        .map_err(Silence::into_failure)?;
+        let subject = explanation.subject.take().unwrap_or_default();
+        let report = Report::collect(paths, &view, &subject, PATIENCE).await;
+        explanation.looks.clone_from(&report.looks);
+        let past_episode = args.about != subject.name && args.about != subject.episode;
+        if !past_episode {
+            explanation.summary = wording::summary(&report.headline, repair(&view, &subject));
+        }
+        if !args.json {
+            return print(&render(&explanation, &subject, &report));
+        }
+        let mut json = serde_json::to_value(Json { explanation: &explanation, report: &report })?;
+        json["subject"] = subject_json(&view, &subject)?;
+        print(&json_line(&json)?)
     })?;
-    print(&if args.json { json_line(&explanation)? } else { render(&explanation) })?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// What each agent saw of a k3s when it last looked. Each is asked itself: nobody passes another's look on.
-async fn looks(paths: &Paths, subject: Option<&SubjectView>) -> Vec<LookView> {
-    let Some(subject) = subject.filter(|subject| subject.kind == SubjectKind::K3s.as_str()) else { return Vec::new() };
-    let mut looks = Vec::new();
-    for verdict in &subject.verdicts {
-        let Ok(persona) = PersonaId::new(&verdict.persona) else { continue };
-        let request = ExplainRequest { about: subject.name.clone() };
-        let socket = paths.agent_socket(&persona);
-        // One that does not answer has nothing to show; that it is silent stands elsewhere.
-        if let Ok(own) = inspect(&socket, async |mut client| client.explain(request).await).await {
-            looks.extend(own.looks);
-        }
-    }
-    looks
+#[derive(serde::Serialize)]
+struct Json<'a> {
+    #[serde(flatten)]
+    explanation: &'a Explanation,
+    #[serde(flatten)]
+    report: &'a Report,
 }
 
-/// One look, for people.
+fn repair(view: &QuorumView, subject: &SubjectView) -> Option<String> {
+    wording::repair(subject, view.threshold as usize, view.mode == Mode::Observe.as_str())
+}
+
+fn render(explanation: &Explanation, subject: &SubjectView, report: &Report) -> String {
+    let mut lines = vec![explanation.summary.clone()];
+    let details = [("Node", report.node.clone())].into_iter().chain(report.lines());
+    lines.extend(details.map(|(label, text)| format!("  {:11}{text}", format!("{label}:"))));
+    let mut section = |title: &str, body: Vec<String>| {
+        if !body.is_empty() {
+            lines.extend([String::new(), title.to_owned()]);
+            lines.extend(body.iter().map(|line| format!("  {line}")));
+        }
+    };
+    let verdicts = subject.verdicts.iter().map(verdict_line).chain(subject_lines(subject));
+    section(&format!("Agent reports (episode {})", subject.episode), verdicts.collect());
+    section("k3s checks", explanation.looks.iter().flat_map(look_lines).collect());
+    section("Timeline", explanation.timeline.iter().map(|entry| format!("{}  {}", entry.at, entry.text)).collect());
+    section("Receipts", explanation.receipts.iter().map(receipt_line).collect());
+    lines.iter().map(|line| plain(line) + "\n").collect()
+}
+
+fn ago(ms: u64) -> String {
+    format!("checked {} ago", wording::span(Duration::from_millis(ms)))
+}
+
+fn verdict_line(said: &VerdictView) -> String {
+    let class = said.fault_class.as_ref().filter(|class| **class != said.verdict);
+    let class = class.map(|class| format!(" {class}")).unwrap_or_default();
+    let reason = Reason::from_word(&said.reason).map_or(said.reason.as_str(), |reason| wording::cause(reason));
+    format!("{} ({}), {}: {}{class}, {reason}", said.persona, said.vendor, ago(said.age_ms), said.verdict)
+}
+
 fn look_lines(look: &LookView) -> Vec<String> {
-    let class = look.fault_class.as_deref().unwrap_or("healthy");
-    let mut lines = vec![format!("{}: {} ({class}), {} ms ago: {}", look.persona, look.row, look.age_ms, look.says)];
+    let class = look.fault_class.as_deref().unwrap_or("UP");
+    let mut lines = vec![format!("{}: {} ({class}), {}: {}", look.persona, look.row, ago(look.age_ms), look.says)];
     lines.extend(Some(&look.seen).filter(|seen| !seen.is_empty()).map(|seen| format!("    {seen}")));
-    lines.extend(look.held_back.iter().map(|why| format!("    held back: {why}")));
-    lines.extend(look.unseen.iter().map(|what| format!("    not seen: {what}")));
+    lines.extend(look.held_back.iter().map(|why| format!("    no action: {why}")));
+    lines.extend(look.unseen.iter().map(|what| format!("    not checked: {what}")));
     lines
-}
-
-/// For people.
-fn render(explanation: &Explanation) -> String {
-    let mut text = plain(&explanation.summary) + "\n";
-    if let Some(subject) = &explanation.subject {
-        let _ = writeln!(text, "\nepisode {}, round {}, rung {}", subject.episode, subject.round, subject.rung);
-        for verdict in &subject.verdicts {
-            let class = verdict.fault_class.as_deref().map(|class| format!(" {class}")).unwrap_or_default();
-            let (persona, vendor, reason) = (&verdict.persona, &verdict.vendor, verdict.reason.replace('_', " "));
-            let said =
-                format!("{persona} ({vendor}) says {}{class}: {reason}, {} ms ago", verdict.verdict, verdict.age_ms);
-            let _ = writeln!(text, "  {}", plain(&said));
-        }
-        for line in subject_lines(subject) {
-            let _ = writeln!(text, "  {line}");
-        }
-    }
-    if !explanation.looks.is_empty() {
-        text += "\nwhat each saw\n";
-    }
-    for line in explanation.looks.iter().flat_map(look_lines) {
-        let _ = writeln!(text, "  {}", plain(&line));
-    }
-    if !explanation.timeline.is_empty() {
-        text += "\nwhat happened\n";
-    }
-    for entry in &explanation.timeline {
-        let _ = writeln!(text, "  {}  {}", plain(&entry.at), plain(&entry.text));
-    }
-    if !explanation.receipts.is_empty() {
-        text += "\nreceipts\n";
-    }
-    for entry in &explanation.receipts {
-        let _ = writeln!(text, "  {}", receipt_line(entry));
-    }
-    text
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::v1::{HistoryEntry, TimelineEntry, VerdictView};
+    use crate::wire::v1::TimelineEntry;
 
     #[test]
-    fn an_explanation_reads_from_the_answer_to_its_grounds() {
+    fn the_answer_comes_first_and_then_the_evidence() {
         let verdict = VerdictView {
             persona: "otto".into(),
             vendor: "anthropic".into(),
             verdict: "DOWN".into(),
-            fault_class: Some("CRASH".into()),
-            evidence: "HARD".into(),
+            fault_class: Some("BROKEN".into()),
+            evidence: "SOFT".into(),
             age_ms: 12,
-            reason: "killed".into(),
+            reason: "cli_broken".into(),
         };
+        let subject = SubjectView { episode: "3.2".into(), verdicts: vec![verdict], ..SubjectView::default() };
         let explanation = Explanation {
-            summary: "lior was repaired for CRASH.".into(),
-            subject: Some(SubjectView {
-                state: "healthy".into(),
-                episode: "3.2".into(),
-                verdicts: vec![verdict],
-                ..SubjectView::default()
-            }),
+            summary: "lior: failing.".into(),
             timeline: vec![TimelineEntry { at: "2026-11-23T15:00:00Z".into(), text: "certified\u{1b}[2J".into() }],
             looks: vec![LookView {
                 persona: "otto".into(),
                 row: "disk-full".into(),
                 fault_class: Some("ENVIRONMENT".into()),
                 says: "A file system is full.".into(),
-                held_back: Some("it is young".into()),
+                held_back: Some("it has just started".into()),
                 ..LookView::default()
             }],
-            receipts: vec![HistoryEntry { seq: 4, outcome: Some("ok".into()), ..HistoryEntry::default() }],
+            ..Explanation::default()
         };
-        let text = render(&explanation);
-        let wanted = "lior was repaired for CRASH.\n\nepisode 3.2, round 0, rung 0\n  \
-                      otto (anthropic) says DOWN CRASH: killed, 12 ms ago\n\nwhat each saw\n  \
-                      otto: disk-full (ENVIRONMENT), 0 ms ago: A file system is full.\n      \
-                      held back: it is young\n\nwhat happened\n  \
-                      2026-11-23T15:00:00Z  certified\u{fffd}[2J\n\nreceipts\n  4  ";
-        assert!(text.starts_with(wanted), "{text}");
+        let report = Report {
+            node: "node-1".into(),
+            error_line: Some("Cannot find module".into()),
+            exit_code: Some(1),
+            last_good_tick_age_ms: Some(1_500_000),
+            running_tick_age_ms: Some(4_000),
+            last_tick_failed: Some(true),
+            next_step: Some("Wait.".into()),
+            ..Report::default()
+        };
+        let wanted = "\
+lior: failing.
+  Node:      node-1
+  Error:     \"Cannot find module\"
+  Exit:      status 1
+  Ticks:     the last one failed; last success 25 min ago; one has been running for 4 s
+  Next step: Wait.
+
+Agent reports (episode 3.2)
+  otto (anthropic), checked 12 ms ago: DOWN BROKEN, the CLI does not start
+
+k3s checks
+  otto: disk-full (ENVIRONMENT), checked 0 ms ago: A file system is full.
+      no action: it has just started
+
+Timeline
+  2026-11-23T15:00:00Z  certified\u{fffd}[2J
+";
+        assert_eq!(render(&explanation, &subject, &report), wanted);
     }
 }

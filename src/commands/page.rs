@@ -30,8 +30,9 @@ pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     };
     let file = paths.page(&args.number);
     let page = Page::read(&file).map_err(|error| Failure::new(format!("{}: {error}", file.display())))?;
-    let Some(run) = page.command(command) else { return Err(Failure::new("the page command is empty")) };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let page = runtime.block_on(crate::report::complete_page(paths, page, super::ask::PATIENCE));
+    let Some(run) = page.command(command) else { return Err(Failure::new("the page command is empty")) };
     runtime.block_on(send(run, command.limit))
 }
 

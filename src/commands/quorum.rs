@@ -5,7 +5,9 @@ use crate::config::paths::Paths;
 use crate::error::Failure;
 use crate::grpc::client::Backoff;
 use crate::grpc::tls::Holder;
+use crate::inspect::health::{self, Health};
 use crate::inspect::{Status, votes_missing};
+use crate::protocol::evidence::Reason;
 use crate::protocol::types::{PersonaId, SubjectName};
 use crate::wire::v1::{QuorumRequest, QuorumView, SubjectView};
 use crate::wire::{MAX_ATTESTATIONS, MAX_GUARDIANS};
@@ -15,26 +17,26 @@ use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Who sees what, who voted, and how much failure can still be borne.
+/// Show the health of every subject, each agent's verdict, and how many votes can be lost.
 ///
-/// Asks the warden; if it is silent, the agents, whose word is marked unverified. From elsewhere only agents can be asked.
+/// Asks the warden. If the warden does not answer, shows one agent's view, marked unverified.
 ///
 /// Exit code: 0 healthy, 1 degraded, 2 lost, 3 the warden could not be asked.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// This subject alone.
+    /// Show only this subject. Status and exit code still cover the whole node.
     #[arg(value_parser = subject, value_name = "SUBJECT")]
     subject: Option<SubjectName>,
-    /// As JSON, one line for each view.
+    /// Print JSON, one line per view.
     #[arg(long)]
     json: bool,
-    /// Go on showing it, after every change.
+    /// Print again after every change.
     #[arg(long)]
     watch: bool,
-    /// Ask the agent that listens there on TCP, with mutual TLS, instead of this machine's warden.
+    /// Ask the agent at this address over mutual TLS instead of the local warden.
     #[arg(long, value_name = "HOST:PORT", requires = "identity")]
     connect: Option<String>,
-    /// As whom: the folder that `zeta-bft certify --inspector` made.
+    /// The client identity: a directory made by `zeta-bft certify --inspector`.
     #[arg(long, value_name = "DIR", requires = "connect")]
     identity: Option<PathBuf>,
 }
@@ -67,7 +69,22 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 }
 
 fn shown_as(view: &QuorumView, json: bool) -> Result<String, Failure> {
-    if json { json_line(view) } else { Ok(render(view)) }
+    if !json {
+        return Ok(render(view));
+    }
+    let mut json = serde_json::to_value(view)?;
+    let subjects = view.subjects.iter().take(MAX_ATTESTATIONS);
+    json["subjects"] = subjects.map(|subject| subject_json(view, subject)).collect::<Result<_, _>>()?;
+    json_line(&json)
+}
+
+/// A subject of `view` as JSON, with its health.
+pub(super) fn subject_json(view: &QuorumView, subject: &SubjectView) -> Result<serde_json::Value, Failure> {
+    let found = health::assess(view, subject);
+    let mut json = serde_json::to_value(subject)?;
+    json["health"] = found.health.as_str().into();
+    json["health_reason"] = found.reason.map(Reason::as_str).into();
+    Ok(json)
 }
 
 /// The warden's view, or else that of the first agent that answers.
@@ -209,11 +226,11 @@ fn render(view: &QuorumView) -> String {
 /// No more rows and columns than a node can have: of those that fit into a liar's answer the cells would fill the memory.
 fn table(view: &QuorumView) -> String {
     let personas: Vec<_> = view.personas.iter().take(MAX_GUARDIANS).map(|persona| persona.persona.as_str()).collect();
-    let heads = ["SUBJECT", "STATE", "PID", "INCARNATION", "RUNG", "LEFT"].map(str::to_owned);
+    let heads = ["SUBJECT", "HEALTH", "REPAIR", "PID", "BUDGET"].map(str::to_owned);
     let mut rows =
         vec![heads.into_iter().chain(personas.iter().map(|persona| cell(&persona.to_uppercase()))).collect()];
     for subject in view.subjects.iter().take(MAX_ATTESTATIONS) {
-        rows.push(row(subject, &personas));
+        rows.push(row(view, subject, &personas));
     }
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
@@ -236,23 +253,26 @@ fn cell(text: &str) -> String {
     plain(text).chars().take(100).collect()
 }
 
-fn row(subject: &SubjectView, personas: &[&str]) -> Vec<String> {
+fn row(view: &QuorumView, subject: &SubjectView, personas: &[&str]) -> Vec<String> {
     let verdict = |persona: &str| {
         let said = subject.verdicts.iter().find(|verdict| verdict.persona == persona);
-        said.map_or("-", |said| match (said.verdict.as_str(), said.fault_class.as_deref()) {
-            ("UP", None) => "up",
-            (_, Some(class)) => class,
-            _ => "unknown",
+        said.map_or("-", |said| match (health::reported(subject, said), said.fault_class.as_deref()) {
+            (Health::Ok, _) => "up",
+            (_, Some(class)) if said.verdict == "DOWN" => class,
+            (health, _) => health.as_str(),
         })
         .to_owned()
     };
-    let run = subject.incarnation.get(..8).unwrap_or(&subject.incarnation);
+    let repair = match subject.state.as_str() {
+        "healthy" => "idle",
+        "operator" => "off",
+        state => state,
+    };
     let mut cells = vec![
         cell(&subject.name),
-        cell(&subject.state),
+        health::assess(view, subject).health.as_str().to_owned(),
+        cell(repair),
         subject.pid.map_or("-".to_owned(), |pid| pid.to_string()),
-        cell(run),
-        subject.rung.to_string(),
         subject.budget.to_string(),
     ];
     cells.extend(personas.iter().map(|persona| cell(&verdict(persona))));
@@ -262,14 +282,6 @@ fn row(subject: &SubjectView, personas: &[&str]) -> Vec<String> {
 /// What there is to say of a subject beyond its row.
 pub fn subject_lines(subject: &SubjectView) -> Vec<String> {
     let mut lines = Vec::new();
-    if subject.state != "healthy" {
-        let reason = subject.reason.as_deref().map(|reason| format!(" ({})", reason.replace('_', " ")));
-        let held = subject.held_by.as_deref().map(|by| format!(", held by {by}"));
-        let deadline =
-            subject.deadline_ms.map(|ms| format!(", {:.1} s left", std::time::Duration::from_millis(ms).as_secs_f64()));
-        let extra: String = [reason, held, deadline].into_iter().flatten().collect();
-        lines.push(format!("{} in episode {}{extra}", subject.state.replace('_', " "), subject.episode));
-    }
     for vote in &subject.votes {
         let challenged = if vote.challenged { ", seen again after the challenge" } else { "" };
         lines.push(format!(
@@ -277,14 +289,10 @@ pub fn subject_lines(subject: &SubjectView) -> Vec<String> {
             vote.persona, vote.vendor, vote.fault_class, vote.age_ms
         ));
     }
-    if let Some(at) = &subject.resume_at {
-        lines.push(format!("ENVIRONMENT: work can go on at {at}"));
-    }
     if let Some(last) = &subject.last_action {
-        lines.push(format!(
-            "last: {} on rung {}, {}, {} (episode {})",
-            last.action, last.rung, last.outcome, last.at, last.episode
-        ));
+        let why = if last.outcome == "failed" { "; `zeta-bft history` gives the reason" } else { "" };
+        let outcome = if last.outcome == "would_act" { "not run (observe mode)" } else { &last.outcome };
+        lines.push(format!("last repair: {}, {outcome}, at {} (episode {}){why}", last.action, last.at, last.episode));
     }
     lines.iter().map(|line| plain(line)).collect()
 }

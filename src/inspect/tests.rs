@@ -5,12 +5,13 @@ use crate::protocol::policy::{SubjectPolicy, Timing};
 use crate::protocol::roster::fixture::{PERSONAS, cluster, key, node, persona, roster, subject, vendor};
 use crate::protocol::statement::{ActionKind, Envelope, Outcome, Receipt, ReceiptKind};
 use crate::protocol::types::{BootId, Digest, EpisodeId, Incarnation, Round, Rung, SessionIncarnation, WardenInstance};
+use crate::protocol::view::HeldBy;
 use crate::wire::{Proto, decode_envelope};
 use std::collections::BTreeMap;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn now() -> Timestamp {
+pub(crate) fn now() -> Timestamp {
     Timestamp::from_nanos(100_000_000_000)
 }
 
@@ -37,7 +38,7 @@ pub(crate) fn policy() -> Policy {
     }
 }
 
-fn said(name: &str, verdict: Verdict, class: Option<FaultClass>) -> Attestation {
+pub(crate) fn said(name: &str, verdict: Verdict, class: Option<FaultClass>) -> Attestation {
     Attestation {
         subject: subject(name),
         incarnation: Incarnation::default(),
@@ -89,7 +90,7 @@ fn live(name: &str, of: &str) -> PersonaStatus {
     }
 }
 
-fn all_well() -> WardenView {
+pub(crate) fn all_well() -> WardenView {
     WardenView {
         instance: WardenInstance(1),
         personas: PERSONAS.iter().map(|(name, of)| live(name, of)).collect(),
@@ -135,7 +136,7 @@ fn a_silent_vendor_degrades_and_two_lose_the_quorum() {
     view.subjects[0].margin = -1;
     let one = shown(&view);
     assert_eq!((one.status.as_str(), one.margin), ("degraded", -1));
-    assert!(one.notes.contains(&"vera has not been heard for 3.2 s".to_owned()), "{:?}", one.notes);
+    assert!(one.notes.contains(&"vera: no heartbeat from its agent for 3 s".to_owned()), "{:?}", one.notes);
     assert!(one.notes.iter().any(|note| note.starts_with("lior could not be repaired now")), "{:?}", one.notes);
 
     view.personas[0].live = false;
@@ -155,13 +156,13 @@ fn an_environment_fault_degrades_and_shows_when_work_can_go_on() {
         resume_at: Some(1_800_000_000),
         ..said("otto", Verdict::Up, Some(FaultClass::Environment))
     };
-    view.subjects[1].verdicts = vec![(persona("vera"), quota)];
+    view.subjects[1].verdicts = vec![(persona("lior"), quota.clone()), (persona("vera"), quota)];
     let view = shown(&view);
     assert_eq!(view.status, "degraded");
     assert_eq!(view.subjects[1].resume_at.as_deref(), Some("2027-01-15T08:00:00Z"));
     assert_eq!(
         view.notes,
-        ["otto is kept from its work by its surroundings: quota (by vera); work can go on at 2027-01-15T08:00:00Z"]
+        ["otto: blocked: quota or rate limit reached, until 2027-01-15T08:00:00Z (2 vendors agree)"]
     );
 }
 
@@ -191,7 +192,7 @@ fn whatever_weakens_the_committee_by_choice_is_said_without_degrading_it() {
     assert_eq!(
         view.notes,
         [
-            "mode observe: nothing is touched",
+            "mode observe: faults are recorded but not repaired",
             "drill: budgets and cool-downs are lifted",
             "isolation off: personas share a user, and one could stop another or read its key"
         ]
@@ -233,7 +234,7 @@ fn every_state_has_a_sentence() {
         let status =
             SubjectStatus { state: *state, deadline: Some(now() + SECOND), reason: "some_reason", ..healthy("otto") };
         let sentence = summary(&status, background);
-        assert!(sentence.starts_with("otto ") && sentence.ends_with('.') && !sentence.contains('_'), "{sentence}");
+        assert!(sentence.starts_with("otto: ") && sentence.ends_with('.') && !sentence.contains('_'), "{sentence}");
     }
 }
 

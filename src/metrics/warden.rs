@@ -2,6 +2,7 @@
 
 use super::committee::{CommitteeMetrics, Meanings};
 use super::{Closed, Exposition, PAGES, REFUSED, closed, registry, seconds_histogram};
+use crate::inspect::health::{Health, assess};
 use crate::protocol::evidence::Verdict;
 use crate::protocol::policy::Policy;
 use crate::protocol::statement::{Outcome, StateName};
@@ -25,6 +26,7 @@ pub struct WardenMetrics {
     detection: Histogram,
     budget: Closed<Gauge, 1>,
     held: Closed<Gauge, 1>,
+    health: Closed<Gauge, 2>,
     pages: Closed<Counter, 1>,
 }
 
@@ -36,7 +38,7 @@ impl WardenMetrics {
         let one = |values: &[&'static str]| values.iter().map(|v| [*v]).collect::<Vec<_>>();
 
         let meanings = Meanings {
-            subject_state: "1 for the state that the subject is in, 0 for all others",
+            subject_state: "1 for the subject's repair state (healthy: no repair in progress), 0 for all others",
             verdict: "Guardians whose latest word on the subject is this verdict",
             votes: "Votes counted",
         };
@@ -85,9 +87,17 @@ impl WardenMetrics {
             ["subject"],
             subjects.iter().map(|s| [*s]),
         );
+        let health = Closed::new(
+            &mut r,
+            "zeta_bft_subject_health",
+            "1 for the health that a quorum of vendors reports for the subject, 0 for all others",
+            ["subject", "health"],
+            subjects.iter().flat_map(|subject| Health::ALL.map(|health| [*subject, health.as_str()])),
+        );
         let pages = Closed::new(&mut r, "zeta_bft_pages", "Calls for a human", ["cause"], one(PAGES));
         for (subject, policy) in &policy.subjects {
             budget.set([subject.as_str()], policy.budget.capacity.into());
+            health.set([subject.as_str(), Health::Unknown.as_str()], 1);
         }
         Self {
             exposition: Exposition::new(r),
@@ -100,6 +110,7 @@ impl WardenMetrics {
             detection,
             budget,
             held,
+            health,
             pages,
         }
     }
@@ -141,6 +152,10 @@ impl WardenMetrics {
             for verdict in Verdict::ALL {
                 let count = subject.verdicts.iter().filter(|v| v.verdict == verdict.as_str()).count();
                 self.committee.verdict.set([name, verdict.as_str()], i64::try_from(count).unwrap_or(i64::MAX));
+            }
+            let found = assess(view, subject).health;
+            for health in Health::ALL {
+                self.health.set([name, health.as_str()], (health == found).into());
             }
             self.budget.set([name], subject.budget.into());
             let hold = view.holds.iter().any(|hold| hold.subject.as_deref().is_none_or(|held| held == name));

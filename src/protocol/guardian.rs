@@ -10,6 +10,7 @@
 //! * It doubts itself first: late timers lengthen its patience, its own sleep accuses nobody, and when it is unwell it abstains
 //!   from soft evidence. PID 1's word needs no punctuality, and the warden reads it again.
 
+mod crash_loop;
 mod exploration;
 mod link;
 mod observation;

@@ -4,6 +4,7 @@ use super::act;
 use super::pid1::{Change, Pid1, UnitName};
 use crate::backend::process::protocol::{self, Answer, LineError, OwnerReport, Request, UnitReport};
 use crate::clock;
+use crate::config::paths::Paths;
 use crate::config::settings::CommandSettings;
 use crate::files;
 use crate::rate::Sparing;
@@ -17,6 +18,8 @@ use tokio::sync::broadcast::error::RecvError;
 
 /// How long a connection may wait with its request.
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+/// Longest wait for each source of a page's details. The warden waits 2 s for the whole answer.
+const PAGE_DETAILS: Duration = Duration::from_millis(700);
 
 /// What the socket serves.
 #[derive(Clone)]
@@ -105,6 +108,7 @@ async fn converse(stream: UnixStream, served: &Arc<Served>, intruders: &Mutex<Sp
             }
         }
         Request::Page(page) => {
+            let page = crate::report::complete_page(&Paths::below(&served.dir), page, PAGE_DETAILS).await;
             let paged = served.page.as_ref().map_or(Ok(()), |settings| act::page(&served.pid1, settings, &page));
             paged.map_or_else(|error| refused(&error), |()| Answer::Done { output: String::new() })
         }

@@ -7,6 +7,7 @@ mod budgets;
 mod drill;
 mod ends;
 mod frozen;
+mod health;
 mod kills;
 mod node;
 mod operator;

@@ -1,5 +1,7 @@
 //! Claims about what people read.
 
+mod health;
+
 use super::*;
 use crate::wire::v1::{ActionView, PersonaView, VerdictView, VoteView};
 
@@ -82,13 +84,11 @@ degraded: 2 of 3 vendors live, 2 must agree; one vote is missing to repair some 
   lior is held by uid 0 until released: upgrade\u{fffd}[31m
 node n, roster 1, f = 1, mode act, warden instance 3
 
-SUBJECT  STATE    PID   INCARNATION  RUNG  LEFT  LIOR  OTTO         VERA
-lior     held     -     3f2a9c01     0     4     -     CRASH        -
-  held in episode 3.2 (operator hold), held by operator
+SUBJECT  HEALTH   REPAIR  PID   BUDGET  LIOR  OTTO         VERA
+lior     unknown  held    -     4       -     CRASH        -
   otto (anthropic) votes CRASH, 120 ms ago
-vera     healthy  4711  77           0     5     up    ENVIRONMENT  -
-  ENVIRONMENT: work can go on at 2026-11-23T15:00:00Z
-  last: restart on rung 0, ok, 2026-11-23T14:00:00Z (episode 3.1)
+vera     unknown  idle    4711  5       up    ENVIRONMENT  -
+  last repair: restart, ok, at 2026-11-23T14:00:00Z (episode 3.1)
 ";
     assert_eq!(render(&view()), wanted);
 }

@@ -21,6 +21,7 @@ use super::super::evidence::{
 use super::super::failure_detector::{HangDetector, Liveness, SelfHealth};
 use super::super::policy::{SubjectKind, SubjectPolicy, Timing};
 use super::super::types::{BootId, Digest, Incarnation, InvocationId, Nonce, PersonaId, SubjectName, Timestamp};
+use super::crash_loop::CrashLoop;
 use super::service::{Service, Word};
 use std::time::Duration;
 
@@ -58,6 +59,8 @@ pub(super) struct Observation {
     reading: Option<Reading>,
     /// What is looked at by probes, and has neither pings nor ticks.
     service: Option<Service>,
+    /// Only for k3s and plain units: wrappers and agents are restarted by the committee.
+    crash_loop: Option<CrashLoop>,
     /// The newest challenge that a reading was made for.
     challenge_met: Option<Nonce>,
     pub(super) broken: Option<KnownBroken>,
@@ -93,6 +96,7 @@ impl Observation {
             has_ticks: matches!(policy.kind, SubjectKind::Wrapper(_)),
             reading: None,
             service: (policy.kind == SubjectKind::K3s).then(Service::default),
+            crash_loop: policy.kind.persona().is_none().then(CrashLoop::default),
             challenge_met: None,
             broken: None,
             raw: Digest::default(),
@@ -129,6 +133,9 @@ impl Observation {
 
     pub(super) fn unit_changed(&mut self, now: Timestamp, state: Option<UnitState>, timing: &Timing) {
         if let Some(state) = state {
+            if let Some(crash_loop) = &mut self.crash_loop {
+                crash_loop.count(now, state.restarts);
+            }
             let known =
                 self.attestation.incarnation == state.incarnation && self.attestation.observed_at > Timestamp::ZERO;
             let begins = state.is_running() && !self.unit.is_some_and(|unit| unit.is_running());
@@ -250,7 +257,11 @@ impl Observation {
 
     /// Forms the attestation anew; returns whether the word changed (not only its time).
     pub(super) fn judge(&mut self, now: Timestamp, health: &SelfHealth, timing: &Timing) -> bool {
-        let next = self.judgement(now, health, timing);
+        let mut next = self.judgement(now, health, timing);
+        let no_fault = matches!(next.class, None | Some(FaultClass::Unknown)) && !next.reason.calls_human();
+        if no_fault && self.crash_loop.as_ref().is_some_and(|crash_loop| crash_loop.is_looping(now)) {
+            next.reason = Reason::AutoRestart;
+        }
         let was = &self.attestation;
         let changed = (was.incarnation, was.verdict, was.class, was.reason, was.resume_at)
             != (next.incarnation, next.verdict, next.class, next.reason, next.resume_at);

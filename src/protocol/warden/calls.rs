@@ -41,7 +41,7 @@ impl<C: StatementCodec> Warden<C> {
     /// Calls for everything that waits for a human. Heartbeats come often enough for the next time, too.
     pub(super) fn call_for_what_lasts(&mut self) {
         if let Some(damage) = &self.damage {
-            let text = format!("nothing is repaired while the journal is in doubt: {damage}");
+            let text = format!("all repairs are paused because the journal is unusable: {damage}");
             return self.page("journal", None, &text);
         }
         if let Some(text) = self.journal_waits() {
@@ -69,7 +69,7 @@ impl<C: StatementCodec> Warden<C> {
         let waits = self.now.saturating_since(self.unsynced?);
         (waits >= self.policy.timing.act_timeout).then(|| {
             let seconds = waits.as_secs();
-            format!("the disk has taken no record of the journal for {seconds} s: nothing is repaired until it does")
+            format!("a journal write has been pending for {seconds} s; repairs wait for it. Check the disk")
         })
     }
 
@@ -80,19 +80,18 @@ impl<C: StatementCodec> Warden<C> {
             let name = &subject.name;
             let (cause, text) = match subject.state {
                 State::Held(HeldBy::Ladder) => {
-                    let text = format!(
-                        "every rung of {name} was tried: `zeta-bft explain {name}` says why, and once it is mended `zeta-bft \
-                         release {name}` lets it be repaired again"
-                    );
+                    let text =
+                        format!("repairs of {name} are paused: no repair step is left. See `zeta-bft explain {name}`");
                     ("ladder_spent", text)
                 }
                 State::Held(HeldBy::Budget) => {
                     let spent = self.budget_allows(subject).err()?;
-                    ("budget_spent", format!("{name} is not repaired: {spent}"))
+                    ("budget_spent", format!("repairs of {name} are paused: {spent}"))
                 }
-                State::AwaitingApproval { .. } => {
-                    ("approval_wanted", format!("{name} waits: zeta-bft approve {}", subject.episode.id))
-                }
+                State::AwaitingApproval { .. } => (
+                    "approval_wanted",
+                    format!("the repair of {name} needs approval: zeta-bft approve {}", subject.episode.id),
+                ),
                 _ => return None,
             };
             Some((cause, name.clone(), text))
@@ -104,7 +103,7 @@ impl<C: StatementCodec> Warden<C> {
             let agent = SubjectName::agent(persona);
             if guardian.quarantined {
                 let text = format!(
-                    "{persona} signed two different statements with one number: it has no vote until `zeta-bft readmit \
+                    "{persona} signed two conflicting statements and has no vote until `zeta-bft readmit \
                      {persona}`"
                 );
                 return Some(("equivocation", agent, text));
@@ -112,8 +111,7 @@ impl<C: StatementCodec> Warden<C> {
             let missed = self.now.saturating_since(guardian.counted_at) >= AWAY;
             missed.then(|| {
                 let text = format!(
-                    "{persona} has had no vote for minutes, and some repairs need every vote: `zeta-bft quorum` and \
-                     the log of its agent say why"
+                    "the agent of {persona} has been unable to vote for 5 min, which can block repairs. See `zeta-bft quorum`"
                 );
                 ("no_vote", agent, text)
             })
@@ -192,23 +190,18 @@ impl<C: StatementCodec> Warden<C> {
                 None => (
                     "no_quorum",
                     format!(
-                        "{name} is said to be DOWN, and too few vote alike for a repair: `zeta-bft quorum {name}` shows \
-                         who says what"
+                        "{name} is reported down, but too few vendors agree on a repair. See `zeta-bft quorum {name}`"
                     ),
                 ),
                 Some(Fruitless::Answer) => (
                     "unheard",
                     format!(
-                        "{name} answers the warden, and is silent to the others: it is left alone. `zeta-bft quorum` may \
-                         say why; else restart it"
+                        "{name} answers the warden but not the agents. See `zeta-bft quorum`, or restart it manually"
                     ),
                 ),
-                Some(Fruitless::Abort) => (
-                    "aborted",
-                    format!(
-                        "{name} was to be repaired, and each time nothing could be done: `zeta-bft explain {name}` says why"
-                    ),
-                ),
+                Some(Fruitless::Abort) => {
+                    ("aborted", format!("several repairs of {name} were aborted. See `zeta-bft explain {name}`"))
+                }
             };
             Some((cause, name.clone(), text))
         })
@@ -226,14 +219,15 @@ impl<C: StatementCodec> Warden<C> {
             let environment = says(&is_environment).then(|| {
                 // Only what a quorum agrees on is named: one voice alone may lie about it.
                 let why = Reason::ALL.iter().find(|why| says(&|word| is_environment(word) && word.reason == **why));
-                let why = why.map_or("its voters name different causes".to_owned(), ToString::to_string);
-                ("environment", name.clone(), format!("{name} cannot work ({why}): no restart helps against that"))
+                let why = why.map_or("agents report different causes".to_owned(), ToString::to_string);
+                ("environment", name.clone(), format!("{name} is blocked ({why}) and will not be restarted"))
             });
             let wants_human =
                 |why: &&Reason| says(&|word: &Attestation| word.repairable_fault().is_none() && word.reason == **why);
             let is_k3s = subject.policy.kind == SubjectKind::K3s;
-            let human = Reason::ALL.iter().filter(|why| is_k3s && why.calls_human()).find(wants_human).map(|why| {
-                let text = format!("{name} wants a human ({why}): nothing is done, see `zeta-bft explain {name}`");
+            let human = Reason::ALL.iter().filter(|why| is_k3s && why.calls_human()).find(wants_human).map(|_| {
+                let text =
+                    format!("{name} needs attention; no automatic repair applies. See `zeta-bft explain {name}`");
                 ("wants_human", name.clone(), text)
             });
             environment.into_iter().chain(human)

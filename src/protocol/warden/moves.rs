@@ -253,7 +253,7 @@ impl<C: StatementCodec> Warden<C> {
                     self.page(
                         "unconfirmed",
                         Some(name),
-                        &format!("nobody can say whether the repair of {name} helped"),
+                        &format!("no quorum has confirmed that the repair of {name} helped"),
                     );
                 }
                 if matches!(self.subjects[name].state, State::Challenged(_)) {
@@ -297,7 +297,7 @@ impl<C: StatementCodec> Warden<C> {
                     self.page(
                         "ladder_page",
                         Some(name),
-                        &format!("the ladder of {name} calls for a human: see `zeta-bft explain {name}`"),
+                        &format!("the repair of {name} reached a page step. See `zeta-bft explain {name}`"),
                     );
                 }
                 self.climb_to(name, next, "called_human");

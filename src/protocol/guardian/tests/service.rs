@@ -133,3 +133,19 @@ fn the_operators_wish_needs_no_look() {
     assert_eq!(alone.says("k3s").1, Some(FaultClass::Operator));
     assert_eq!(alone.votes()[0].choice, Choice::Withdraw);
 }
+
+#[test]
+fn a_crash_loop_is_reported_between_crashes_until_a_run_lasts() {
+    let mut alone = with_k3s();
+    for (restarts, reason) in [(1, Reason::Running), (2, Reason::Running), (3, Reason::AutoRestart)] {
+        alone.run(8_000);
+        alone.unit("k3s", Some(UnitState { restarts: restarts.into(), ..running(RUN + restarts) }));
+        alone.look(RUN + restarts, None, Reason::Running, None);
+        assert_eq!(alone.says("k3s"), (UP, None, reason));
+    }
+    for (wait, reason) in [(15_000, Reason::AutoRestart), (2_000, Reason::Running)] {
+        alone.run(wait);
+        alone.look(RUN + 3, None, Reason::Running, None);
+        assert_eq!(alone.says("k3s"), (UP, None, reason));
+    }
+}

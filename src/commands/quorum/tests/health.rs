@@ -1,0 +1,105 @@
+//! Properties of health that hold in every output.
+
+use super::super::{exit_code, render, shown_as};
+use crate::inspect::tests::{all_well, now, policy, said};
+use crate::inspect::{self, Background};
+use crate::metrics::WardenMetrics;
+use crate::protocol::evidence::{Attestation, FaultClass, Reason, Verdict};
+use crate::protocol::policy::{Mode, Policy};
+use crate::protocol::roster::fixture::{PERSONAS, persona, roster};
+use crate::protocol::statement::StateName;
+use crate::protocol::types::InvocationId;
+use crate::protocol::view::WardenView;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+/// What the outputs say of otto.
+#[derive(Debug)]
+struct Outputs {
+    health: String,
+    exit: u8,
+    text: String,
+}
+
+fn outputs(view: &WardenView, mode: Mode) -> Outputs {
+    let (roster, policy) = (roster(), Policy { mode, ..policy() });
+    let background = Background { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now: now() };
+    let shown = inspect::quorum(view, background, Some(&view.subjects[1].subject), |_| None);
+    let json: serde_json::Value = serde_json::from_str(&shown_as(&shown, true).unwrap()).unwrap();
+    let health = json["subjects"][0]["health"].as_str().unwrap().to_owned();
+
+    let metrics = WardenMetrics::new(&policy, &[], true);
+    metrics.set_view(&shown);
+    let scrape = metrics.exposition().render(crate::metrics::Format::Text);
+    let set = |line: &&str| line.starts_with("zeta_bft_subject_health{subject=\"otto\"") && line.ends_with(" 1");
+    let wanted = format!("zeta_bft_subject_health{{subject=\"otto\",health=\"{health}\"}} 1");
+    assert_eq!(scrape.lines().filter(set).collect::<Vec<_>>(), [wanted]);
+    let text = render(&shown);
+    assert!(text.contains(&format!("\notto     {health} ")), "{text}");
+    Outputs { health, exit: exit_code(&shown), text: text + &inspect::summary(&view.subjects[1], background) }
+}
+
+fn view(state: StateName, mut verdicts: [Attestation; 3], liar: usize) -> WardenView {
+    verdicts.rotate_right(liar);
+    let mut view = all_well();
+    view.subjects[1].state = state;
+    view.subjects[1].verdicts = PERSONAS.iter().map(|(name, _)| persona(name)).zip(verdicts).collect();
+    view
+}
+
+fn verdict(among: &'static [Verdict]) -> impl Strategy<Value = Attestation> {
+    (select(among), prop::option::of(select(FaultClass::ALL)), select(Reason::ALL))
+        .prop_map(|(verdict, class, reason)| Attestation { reason, ..said("otto", verdict, class) })
+}
+
+fn mode() -> impl Strategy<Value = Mode> {
+    select(&[Mode::Act, Mode::Observe][..])
+}
+
+proptest! {
+    #[test]
+    fn no_output_calls_a_subject_healthy_while_a_quorum_reports_it_down(
+        lie in verdict(Verdict::ALL), one in verdict(&[Verdict::Down]), two in verdict(&[Verdict::Down]),
+        liar in 0..3_usize, state in select(StateName::ALL), mode in mode(),
+    ) {
+        let shown = outputs(&view(state, [lie, one, two], liar), mode);
+        prop_assert!(shown.health != "ok" && shown.exit == 1 && !shown.text.contains("healthy"), "{shown:?}");
+    }
+
+    #[test]
+    fn one_liar_cannot_change_the_health_that_the_others_report(
+        lie in verdict(Verdict::ALL), liar in 0..3_usize, state in select(StateName::ALL), mode in mode(),
+        (truth, class, health) in select(&[
+            (Verdict::Up, None, "ok"),
+            (Verdict::Down, Some(FaultClass::Hang), "failing"),
+            (Verdict::Down, Some(FaultClass::Environment), "blocked"),
+            (Verdict::Unknown, Some(FaultClass::Operator), "stopped"),
+            (Verdict::Unknown, Some(FaultClass::Unknown), "unknown"),
+        ][..]),
+    ) {
+        let truth = said("otto", truth, class);
+        prop_assert_eq!(outputs(&view(state, [lie, truth.clone(), truth], liar), mode).health, health);
+    }
+}
+
+#[test]
+fn a_crash_loop_is_failing_although_no_agent_votes() {
+    let abstains = (Verdict::Unknown, Some(FaultClass::Unknown));
+    for ((verdict, class), reason) in
+        [(abstains, Reason::AutoRestart), (abstains, Reason::WantsHuman), ((Verdict::Up, None), Reason::AutoRestart)]
+    {
+        let verdicts = [(); 3].map(|()| Attestation { reason, ..said("otto", verdict, class) });
+        let shown = outputs(&view(StateName::Healthy, verdicts, 0), Mode::Act);
+        assert_eq!((shown.health.as_str(), shown.exit), ("failing", 1));
+    }
+}
+
+#[test]
+fn verdicts_of_silent_agents_and_on_earlier_runs_do_not_count() {
+    let (mut silent, mut restarted) = (all_well(), all_well());
+    silent.personas[0].live = false;
+    restarted.subjects[1].incarnation.invocation = InvocationId([7; 16]);
+    for view in [silent, restarted] {
+        assert_eq!(outputs(&view, Mode::Act).health, "unknown");
+    }
+}

@@ -1,0 +1,95 @@
+//! The health of a subject, derived from the verdicts of a quorum.
+//!
+//! Health is independent of the repair state, the mode and holds. Every output takes it from [`assess`]; no repair rule reads it.
+//!
+//! * Only live agents count, one per vendor. The subject's own vendor counts too: any q vendors include a correct one.
+//! * A quorum that reports a fault wins over a quorum that reports none.
+//! * Without q vendors that agree, health is unknown.
+
+use crate::protocol::evidence::{FaultClass, Reason, Verdict};
+use crate::wire::v1::{QuorumView, SubjectView, VerdictView};
+use std::collections::BTreeSet;
+
+/// Whether a subject does its work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Health {
+    Ok,
+    /// Crashed, hung, crash-looping, or its ticks or probes fail.
+    Failing,
+    /// Something outside it is in the way: quota, login, vendor, network, disk, a dependency.
+    Blocked,
+    /// Stopped, masked, frozen or removed by the operator.
+    Stopped,
+    /// Fewer than q vendors agree.
+    Unknown,
+}
+
+impl Health {
+    pub(crate) const ALL: [Self; 5] = [Self::Ok, Self::Failing, Self::Blocked, Self::Stopped, Self::Unknown];
+
+    /// The value in JSON and metric labels.
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Failing => "failing",
+            Self::Blocked => "blocked",
+            Self::Stopped => "stopped",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// A subject's health and what it rests on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Assessment {
+    pub(crate) health: Health,
+    /// The cause, if q vendors name the same one.
+    pub(crate) reason: Option<Reason>,
+    /// Vendors that report this health.
+    pub(crate) vendors: usize,
+}
+
+/// The health of one subject of `view`.
+pub(crate) fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
+    let voters = view.personas.iter().filter(|p| p.live && !p.quarantined && p.policy_matches != Some(false));
+    let voters: BTreeSet<&str> = voters.map(|voter| voter.persona.as_str()).collect();
+    tally(subject, view.threshold as usize, |verdict| voters.contains(verdict.persona.as_str()))
+}
+
+/// The health that `threshold` vendors agree on, among the verdicts that `counts` accepts.
+pub(super) fn tally(subject: &SubjectView, threshold: usize, counts: impl Fn(&VerdictView) -> bool) -> Assessment {
+    let threshold = threshold.max(1);
+    let reports: Vec<_> = subject.verdicts.iter().filter(|v| counts(v)).map(|v| (reported(subject, v), v)).collect();
+    let vendors = |test: &dyn Fn(Health, &VerdictView) -> bool| {
+        let matching = reports.iter().filter(|(health, verdict)| test(*health, verdict));
+        matching.map(|(_, verdict)| &verdict.vendor).collect::<BTreeSet<_>>().len()
+    };
+    let agreed = |wanted: &Health| vendors(&|health, _| health == *wanted) >= threshold;
+    let down = vendors(&|health, _| !matches!(health, Health::Ok | Health::Unknown)) >= threshold;
+    let health = [Health::Failing, Health::Blocked, Health::Stopped].into_iter().find(agreed);
+    let health = health.unwrap_or(if !down && agreed(&Health::Ok) { Health::Ok } else { Health::Unknown });
+    let named = |reason: &Reason| vendors(&|of, v| of == health && v.reason == reason.as_str()) >= threshold;
+    Assessment { health, reason: Reason::ALL.iter().copied().find(named), vendors: vendors(&|of, _| of == health) }
+}
+
+/// The health that one verdict stands for.
+pub(crate) fn reported(subject: &SubjectView, verdict: &VerdictView) -> Health {
+    let class = verdict.fault_class.as_deref().and_then(FaultClass::from_word);
+    match (Verdict::from_word(&verdict.verdict), class, Reason::from_word(&verdict.reason)) {
+        (_, Some(FaultClass::Environment), _) => Health::Blocked,
+        // Agents do not vote while systemd is restarting a unit, but the unit has crashed all the same.
+        (Some(Verdict::Down), ..) | (_, _, Some(Reason::AutoRestart)) => Health::Failing,
+        (_, Some(FaultClass::Operator), Some(Reason::Dependency)) => Health::Blocked,
+        // Such a unit still runs, and agents no longer check it.
+        (_, Some(FaultClass::Operator), Some(Reason::Disabled | Reason::Masked | Reason::NotFound))
+            if subject.pid.is_some() =>
+        {
+            Health::Unknown
+        }
+        (_, Some(FaultClass::Operator), _) => Health::Stopped,
+        (Some(Verdict::Up), ..) => Health::Ok,
+        // A k3s failure for which no repair step is safe.
+        (_, _, Some(Reason::WantsHuman | Reason::HostInDoubt)) => Health::Failing,
+        _ => Health::Unknown,
+    }
+}

@@ -1,0 +1,126 @@
+//! Sentences about a subject's health and repair state, shared by `quorum`, `explain` and pages.
+
+use super::health::{Assessment, Health};
+use crate::protocol::evidence::Reason;
+use crate::protocol::statement::StateName;
+use crate::wire::v1::SubjectView;
+use std::time::Duration;
+
+/// For example `lior: blocked: quota used up, until 2027-01-15T08:00:00Z (3 vendors agree)`.
+pub(crate) fn headline(subject: &SubjectView, found: Assessment) -> String {
+    let (name, health) = (&subject.name, found.health.as_str());
+    match (found.health, found.reason) {
+        (Health::Ok, _) => format!("{name}: healthy ({} vendors report it up)", found.vendors),
+        (Health::Unknown, None) => format!("{name}: health unknown: too few vendors agree"),
+        (Health::Unknown, Some(reason)) => format!("{name}: health unknown: {}", cause(reason)),
+        (_, reason) => {
+            let cause = reason.map_or("agents report different causes", cause);
+            let until = subject.resume_at.as_ref().filter(|_| found.health == Health::Blocked);
+            let until = until.map(|at| format!(", until {at}")).unwrap_or_default();
+            format!("{name}: {health}: {cause}{until} ({} vendors agree)", found.vendors)
+        }
+    }
+}
+
+/// What a verdict's reason means.
+pub(crate) const fn cause(reason: Reason) -> &'static str {
+    match reason {
+        Reason::Running => "running",
+        Reason::TickOk => "running, and the last finished tick succeeded",
+        Reason::Exited => "the process exited",
+        Reason::Killed => "the process was killed by a signal",
+        Reason::StartLimit => "systemd's start limit was hit",
+        Reason::AutoRestart => "it crashed and is being restarted by its service manager",
+        Reason::Starting => "starting",
+        Reason::Stopping => "stopping",
+        Reason::JobPending => "a systemd job is pending",
+        Reason::Stopped => "the unit was stopped",
+        Reason::Disabled => "the unit is disabled",
+        Reason::Masked => "the unit is masked",
+        Reason::NotFound => "the unit does not exist",
+        Reason::Dependency => "a unit that it requires failed",
+        Reason::FrozenUnit => "the unit is frozen",
+        Reason::PingSilent => "the process does not answer",
+        Reason::Grace => "no result yet since its last start or repair",
+        Reason::TickFailed => "ticks fail",
+        Reason::TickHollow => "ticks exit 0 without output",
+        Reason::TickTimeout => "ticks exceed tick_limit",
+        Reason::TickNotStarted => "the tick command cannot be started",
+        Reason::CliBroken => "the CLI does not start",
+        Reason::Quota => "quota or rate limit reached",
+        Reason::Auth => "not logged in, or credentials refused",
+        Reason::Setup => "its configuration or account needs a change",
+        Reason::VendorDown => "the vendor's API is failing",
+        Reason::VendorSilent => "the vendor's API does not answer",
+        Reason::NetworkDown => "the network is unreachable",
+        Reason::DiskFull => "the disk is full",
+        Reason::OutOfMemory => "out of memory",
+        Reason::ProbeFailed => "health checks fail",
+        Reason::CannotSee => "it cannot be checked",
+        Reason::SelfUnwell => "the agent is overloaded",
+        Reason::WrongPeer => "an unexpected process answers on its socket or port",
+        Reason::EmptyFile => "a key or certificate file is empty",
+        Reason::Datastore => "the datastore is damaged",
+        Reason::CertificateEnds => "a certificate expires soon",
+        Reason::CameBack => "the fault returned after a repair",
+        Reason::HostInDoubt => "the host's clock or network is suspect",
+        Reason::WantsHuman => "a problem that has no automatic repair",
+    }
+}
+
+/// What the warden is doing about a subject; `None` when it is doing nothing.
+pub(crate) fn repair(subject: &SubjectView, threshold: usize, observing: bool) -> Option<String> {
+    let (name, step) = (&subject.name, subject.rung.saturating_add(1));
+    let class = subject.fault_class.as_deref().unwrap_or("a fault");
+    let left = subject.deadline_ms.map(|ms| format!(" ({} left)", span(Duration::from_millis(ms)))).unwrap_or_default();
+    let release = format!("`zeta-bft release {name} --reason ...`");
+    Some(match StateName::from_word(&subject.state)? {
+        StateName::Healthy | StateName::Operator => return None,
+        StateName::Suspect => format!("collecting votes for {class}: {} cast, {threshold} needed", subject.votes.len()),
+        StateName::Challenged => format!("checking {class} again before a repair{left}"),
+        StateName::Certified => format!("{class} confirmed; waiting for the cool-down or for another repair"),
+        StateName::AwaitingApproval => {
+            format!("step {step} for {class} needs approval{left}: `zeta-bft approve {}`", subject.episode)
+        }
+        StateName::Settling | StateName::Unconfirmed if observing => {
+            format!("step {step} would have run for {class}, but the mode is observe")
+        }
+        StateName::Acting => format!("running step {step} for {class}{left}"),
+        StateName::Settling => format!("step {step} ran for {class}; checking whether it helped{left}"),
+        StateName::Unconfirmed => format!("step {step} ran for {class}; no quorum has confirmed the result yet"),
+        StateName::Reconciling => format!("the warden restarted during a repair and is checking its result{left}"),
+        StateName::Frozen => "only crashes are repaired for now, because the host itself may be at fault".to_owned(),
+        StateName::Held => match subject.held_by.as_deref() {
+            Some("ladder") => format!("repairs paused: no repair step is left. Resume with {release}"),
+            Some("budget") => {
+                format!("repairs paused: the budget is spent. It refills while {name} runs, or resume with {release}")
+            }
+            Some("journal") => "repairs paused: the warden's journal is unusable".to_owned(),
+            Some(_) => "repairs paused by an operator's hold".to_owned(),
+            None => "repairs paused".to_owned(),
+        },
+    })
+}
+
+/// A duration, rounded for reading: `120 ms`, `4 s`, `12 min`, `3 h 5 min`.
+pub(crate) fn span(duration: Duration) -> String {
+    match duration.as_secs() {
+        0 => format!("{} ms", duration.as_millis()),
+        seconds @ 1..120 => format!("{seconds} s"),
+        seconds @ 120..7200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
+    }
+}
+
+/// A negative margin in words.
+pub fn votes_missing(margin: i32) -> String {
+    match margin.unsigned_abs() {
+        1 => "one vote is missing".to_owned(),
+        n => format!("{n} votes are missing"),
+    }
+}
+
+/// A [`headline`] and the [`repair`] state as one line.
+pub(crate) fn summary(headline: &str, repair: Option<String>) -> String {
+    repair.map_or_else(|| format!("{headline}."), |repair| format!("{headline}; {repair}."))
+}

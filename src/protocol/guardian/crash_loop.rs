@@ -1,0 +1,40 @@
+//! Notices a unit that systemd keeps restarting, so that it is not shown as healthy between two crashes.
+//!
+//! The result changes only the reason of an attestation. It never leads to a vote.
+
+use super::super::types::Timestamp;
+use std::time::Duration;
+
+/// This many automatic restarts within [`WINDOW`] are a crash loop.
+const RESTARTS: usize = 3;
+const WINDOW: Duration = Duration::from_secs(300);
+/// A loop is over once a run has lasted as long as those restarts took together, and at least this long.
+const MIN_STABLE: Duration = Duration::from_secs(10);
+
+/// The latest automatic restarts of one unit.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct CrashLoop {
+    counter: Option<u32>,
+    /// Oldest first.
+    restarts: [Option<Timestamp>; RESTARTS],
+}
+
+impl CrashLoop {
+    /// Takes systemd's `NRestarts`, which a manual start resets.
+    pub(super) fn count(&mut self, now: Timestamp, counter: u32) {
+        match self.counter.replace(counter) {
+            Some(before) if counter > before => {
+                self.restarts.rotate_left(1);
+                self.restarts[RESTARTS - 1] = Some(now);
+            }
+            Some(before) if counter < before => self.restarts = Default::default(),
+            _ => {}
+        }
+    }
+
+    pub(super) fn is_looping(&self, now: Timestamp) -> bool {
+        let [Some(first), .., Some(last)] = self.restarts else { return false };
+        let took = last.saturating_since(first);
+        took <= WINDOW && now.saturating_since(last) < took.max(MIN_STABLE)
+    }
+}
