@@ -4,8 +4,7 @@
 //! cache ([`lab`]). Anywhere else, or with `ZETA_BFT_SYSTEM=0`, every claim counts as ignored and one line says why. With
 //! `CI=true` a Debian that cannot be fetched is a failure.
 //!
-//! What k3s' claims need is built once from Debian's sources ([`kube`]): some five minutes of two cores at the lowest priority,
-//! then 130 MB of cache. The same holds for it: not fetched is ignored, or with `CI=true` a failure.
+//! The k3s tests also need `micromamba`, which fetches kube-apiserver once ([`kube`]).
 //!
 //! Nodes have no network besides `lo`. Each claim gets a node of its own over the same installed disk; at most two run at once.
 

@@ -20,7 +20,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-const BUILD: &str = include_str!("build.sh");
+const FETCH: &str = include_str!("fetch.sh");
 const LAUNCHER: &str = include_str!("k3s.sh");
 const UNIT: &str = include_str!("k3s.service");
 const ETCD: &str = include_str!("etcd.service");
@@ -35,31 +35,28 @@ pub const DATASTORE: &str = "/var/lib/rancher/k3s/server/db";
 /// The pinned CA and the narrow credential of those who probe: `ca.crt`, `client.crt`, `client.key`.
 pub const CREDENTIAL: &str = "/etc/zeta-bft/k3s";
 const FETCH_LIMIT: Duration = Duration::from_secs(15 * 60);
-/// Two idle cores need five minutes.
-const BUILD_LIMIT: Duration = Duration::from_secs(45 * 60);
 
-/// kube-apiserver, etcd and openssl, from the cache or from Debian (`$ZETA_BFT_MIRROR`) and a compiler.
+/// kube-apiserver, etcd and openssl, from the cache or from conda-forge and Debian (`$ZETA_BFT_MIRROR`).
 ///
 /// # Errors
 /// [`Unfit::NotFetched`] without the network.
 pub fn layer(lab: &Lab) -> Result<Layer, Unfit> {
     // Tried once: where there is no network, every try takes its time.
     static LAYER: OnceLock<Result<Layer, Unfit>> = OnceLock::new();
-    LAYER.get_or_init(|| lab.cached("kube", &[BUILD], make)).clone()
+    LAYER.get_or_init(|| lab.cached("kube", &[FETCH], make)).clone()
 }
 
 fn make(place: &Path) -> Result<(), Unfit> {
     let root = place.to_str().ok_or_else(|| Unfit::NotHere("the cache's path is no text".to_owned()))?;
     let mirror = std::env::var("ZETA_BFT_MIRROR").unwrap_or_else(|_| "http://deb.debian.org/debian".to_owned());
-    eprintln!("system tests: building Debian's kube-apiserver, once, some minutes, into {root}");
-    let fetched = run(FETCH_LIMIT, &["sh", "-c", BUILD, "build.sh", "fetch", root, &mirror]);
-    if !fetched.ok() {
-        let why = fetched.err.lines().find(|line| line.starts_with("E:")).unwrap_or("it took too long");
-        println!("system tests of k3s skipped: {why}");
-        return Err(Unfit::NotFetched(format!("Debian's kubernetes cannot be fetched: {why}")));
+    eprintln!("system tests: fetching kube-apiserver and etcd, once, into {root}");
+    let fetched = run(FETCH_LIMIT, &["sh", "-c", FETCH, "fetch.sh", root, &mirror]);
+    if fetched.ok() {
+        return Ok(());
     }
-    let built = run(BUILD_LIMIT, &["nice", "-n", "19", "sh", "-c", BUILD, "build.sh", "build", root]);
-    if built.ok() { Ok(()) } else { Err(Unfit::Broken(format!("Debian's kubernetes cannot be built: {}", built.err))) }
+    let why = fetched.err.lines().next_back().unwrap_or("it took too long");
+    println!("system tests of k3s skipped: {why}");
+    Err(Unfit::NotFetched(format!("cannot fetch kube-apiserver (needs micromamba) or etcd: {why}")))
 }
 
 /// Puts the stand-in for a kubelet's health port onto a machine that does not run: `kubelet.socket`.

@@ -1,0 +1,31 @@
+#!/bin/sh
+# Fetches kube-apiserver from conda-forge, and etcd and openssl from Debian 12, into FOLDER/usr. The host is not changed.
+#
+#   fetch.sh FOLDER DEBIAN_MIRROR
+set -eu
+umask 022
+place=$1
+work=$place/work
+
+mkdir -p "$work/lists/partial" "$work/cache/archives/partial"
+echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $2 bookworm main" >"$work/sources"
+cat >"$work/apt.conf" <<.
+Dir::Etc::SourceList "$work/sources";
+Dir::Etc::SourceParts "/dev/null";
+Dir::State::Lists "$work/lists";
+Dir::State::Status "/dev/null";
+Dir::Cache "$work/cache";
+APT::Sandbox::User "root";
+Acquire::Languages "none";
+APT::Update::Error-Mode "any";
+.
+export APT_CONFIG="$work/apt.conf"
+cd "$work"
+apt-get -q update
+apt-get -q download etcd-server openssl
+dpkg-deb --fsys-tarfile etcd-server_*.deb | tar -x -C "$place" ./usr/bin/etcd
+dpkg-deb --fsys-tarfile openssl_*.deb | tar -x -C "$place" ./usr/bin/openssl
+
+micromamba create --quiet --yes --no-deps --prefix "$work/conda" --channel conda-forge kubernetes-server=1.34.3
+install -D "$work/conda/bin/kube-apiserver" "$place/usr/local/bin/kube-apiserver"
+rm -r "$work"
