@@ -1,0 +1,155 @@
+//! Today's binary on a private copy of the released state.
+
+use crate::process::kill;
+use crate::{fixture, read_fixture};
+use rustix::process::Signal;
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+use std::time::Duration;
+use zeta_bft::clock;
+
+pub const JOURNAL: &str = "state/warden/warden.journal";
+const TIMEOUT: Duration = Duration::from_secs(40);
+
+pub struct Node {
+    dir: tempfile::TempDir,
+    up: Option<Child>,
+}
+
+impl Node {
+    pub fn stopped() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        copy_private(&fixture(""), dir.path());
+        restore_padding(&dir.path().join(JOURNAL));
+        Self { dir, up: None }
+    }
+
+    /// Runs `up` and waits until a quorum reports every subject up.
+    pub fn start(&mut self) {
+        let log = File::create(self.path("up.log")).unwrap();
+        self.up = Some(self.command("up").stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+        self.wait_for("three live vendors", |view| view["vendors_live"] == 3);
+        self.wait_for("every subject is up", |view| {
+            items(&view["subjects"]).iter().all(|subject| {
+                items(&subject["verdicts"]).iter().filter(|verdict| verdict["verdict"] == "UP").count() >= 2
+            })
+        });
+    }
+
+    pub fn stop(&mut self) {
+        if let Some(mut up) = self.up.take() {
+            kill(up.id(), Signal::TERM);
+            up.wait().unwrap();
+        }
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Runs a command line, split at spaces, in the node's directory.
+    pub fn run(&self, line: &str) -> Output {
+        self.command(line).output().unwrap()
+    }
+
+    /// The output of a command that must succeed.
+    pub fn stdout(&self, line: &str) -> String {
+        let output = self.run(line);
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// `quorum --json`; null while no daemon answers.
+    pub fn quorum(&self) -> Value {
+        serde_json::from_slice(&self.run("quorum --json").stdout).unwrap_or_default()
+    }
+
+    pub fn wait_for(&self, what: &str, condition: impl Fn(&Value) -> bool) {
+        let start = clock::now();
+        loop {
+            let view = self.quorum();
+            if view["verified"] == true && condition(&view) {
+                return;
+            }
+            assert!(clock::now().saturating_since(start) < TIMEOUT, "timed out waiting for: {what}\n{view}");
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+
+    /// Signals a subject's main process and returns its pid.
+    pub fn signal(&self, name: &str, signal: Signal) -> u32 {
+        let pid = subject(&self.quorum(), name)["pid"].as_u64().unwrap().try_into().unwrap();
+        kill(pid, signal);
+        pid
+    }
+
+    pub fn kill_and_await_repair(&self, name: &str) {
+        self.wait_for("a healthy subject to kill", |view| subject(view, name)["state"] == "healthy");
+        let old = self.signal(name, Signal::KILL);
+        self.wait_for("the repair", |view| {
+            let subject = subject(view, name);
+            subject["pid"].is_u64() && subject["pid"] != old && subject["state"] == "healthy"
+        });
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
+        command.arg("--dir").arg(self.dir.path()).args(line.split(' '));
+        // Keeps `doctor` independent of the host's systemd.
+        command.env("DBUS_SYSTEM_BUS_ADDRESS", format!("unix:path={}", self.path("no-bus").display()));
+        command.current_dir(self.dir.path()).stdin(Stdio::null());
+        command
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.stop();
+        if std::thread::panicking() {
+            eprintln!("{}", fs::read_to_string(self.path("up.log")).unwrap_or_default());
+        }
+    }
+}
+
+pub fn subject<'a>(view: &'a Value, name: &str) -> &'a Value {
+    items(&view["subjects"]).iter().find(|subject| subject["name"] == name).unwrap()
+}
+
+pub fn json_lines(text: &str) -> Vec<Value> {
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+fn items(array: &Value) -> &[Value] {
+    array.as_array().unwrap()
+}
+
+/// Appends the preallocated zeros that the fixture omits.
+fn restore_padding(path: &Path) {
+    let recorded = read_fixture("journal-size-sha256.txt");
+    let (size, checksum) = recorded.trim().split_once(' ').unwrap();
+    let mut journal = fs::read(path).unwrap();
+    journal.resize(size.parse().unwrap(), 0);
+    assert_eq!(
+        data_encoding::HEXLOWER.encode(&Sha256::digest(&journal)),
+        checksum,
+        "the recorded journal was modified"
+    );
+    fs::write(path, journal).unwrap();
+}
+
+/// Git does not store file modes, and a key that others can read is refused.
+fn copy_private(from: &Path, to: &Path) {
+    if from.is_dir() {
+        fs::create_dir_all(to).unwrap();
+        for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+            copy_private(&entry.path(), &to.join(entry.file_name()));
+        }
+    } else {
+        fs::copy(from, to).unwrap();
+    }
+    fs::set_permissions(to, Permissions::from_mode(if from.is_dir() { 0o700 } else { 0o600 })).unwrap();
+}

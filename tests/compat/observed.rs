@@ -1,0 +1,123 @@
+//! Interfaces observed on a running committee: exit codes, JSON fields and metrics.
+
+use crate::listing::Listing;
+use crate::node::{Node, json_lines};
+use crate::process::kill;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::io::{Read as _, Write as _};
+use zeta_bft::config::{self, paths::Paths};
+use zeta_bft::metrics::{AgentMetrics, Format};
+use zeta_bft::wire::v1::{LookView, VoteView};
+
+#[test]
+fn exit_codes_are_kept() {
+    let mut listing = Listing::default();
+    let mut run = |node: &Node, situation: &str, lines: &[&str]| {
+        for line in lines {
+            listing.add(&format!("{situation}: {line}"), [node.run(line).status.code().unwrap().to_string()]);
+        }
+    };
+    let mut node = Node::stopped();
+    std::fs::write(node.path("empty"), "").unwrap();
+    std::fs::write(node.path("garbage"), "garbage").unwrap();
+    run(
+        &node,
+        "usage",
+        &["--help", "--version", "man", "completions bash", "no-such-command", "quorum --no-such-flag"],
+    );
+    run(&node, "files", &["verify history.jsonl", "verify empty", "verify garbage", "verify missing"]);
+    run(
+        &node,
+        "files",
+        &["check-config garbage", "check-config missing", "keygen new.pem", "keygen etc/keys/otto.pem"],
+    );
+    run(&node, "stopped", &["quorum", "explain otto", "history", "hold otto --reason test", "doctor"]);
+
+    node.start();
+    run(&node, "running", &["up", "history", "history otto", "explain otto", "explain unknown", "quorum unknown"]);
+    run(&node, "running", &["hold unknown --reason test", "hold otto --for 0s --reason test"]);
+    run(&node, "running", &["release vera --reason test"]);
+    node.wait_for("healthy", |view| view["status"] == "healthy");
+    run(&node, "healthy", &["quorum", "hold --all --for 1h --reason test"]);
+
+    let first = node.signal("otto/agent", Signal::STOP);
+    node.wait_for("two live vendors", |view| view["vendors_live"] == 2);
+    run(&node, "one agent frozen", &["quorum"]);
+    let second = node.signal("lior/agent", Signal::STOP);
+    node.wait_for("one live vendor", |view| view["vendors_live"] == 1);
+    run(&node, "two agents frozen", &["quorum"]);
+    kill(first, Signal::CONT);
+    kill(second, Signal::CONT);
+    listing.assert_keeps("exit-codes");
+}
+
+#[test]
+fn json_fields_are_kept() {
+    let mut node = Node::stopped();
+    node.start();
+    node.kill_and_await_repair("otto");
+    let mut listing = Listing::default();
+    for command in ["quorum", "explain otto", "history", "doctor"] {
+        let output = node.run(&format!("{command} --json"));
+        for value in json_lines(&String::from_utf8(output.stdout).unwrap()) {
+            add_fields(&mut listing, &format!("{command}: $"), &value);
+        }
+    }
+    // Votes are shown only for milliseconds, and k3s samples need a k3s.
+    add_fields(&mut listing, "VoteView", &json!(VoteView::default()));
+    add_fields(&mut listing, "LookView", &json!(LookView::default()));
+    listing.assert_keeps("json");
+}
+
+fn add_fields(listing: &mut Listing, path: &str, value: &Value) {
+    match value {
+        Value::Object(fields) => {
+            listing.add(path, fields.keys());
+            fields.iter().for_each(|(key, value)| add_fields(listing, &format!("{path}.{key}"), value));
+        }
+        Value::Array(items) => items.iter().for_each(|item| add_fields(listing, &format!("{path}[]"), item)),
+        _ => {}
+    }
+}
+
+#[test]
+fn metrics_are_kept() {
+    let mut node = Node::stopped();
+    node.start();
+    let paths = Paths::below(&node.path(""));
+    let mut listing = Listing::default();
+    for (role, daemon) in [("warden", "warden"), ("agent", "agent-otto"), ("wrapper", "wrap-otto")] {
+        node.wait_for("the metrics address", |_| paths.metrics_address(daemon).exists());
+        let address = std::fs::read_to_string(paths.metrics_address(daemon)).unwrap();
+        let mut stream = std::net::TcpStream::connect(address.trim()).unwrap();
+        stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        add_metrics(&mut listing, role, response.split_once("\r\n\r\n").unwrap().1);
+    }
+    // The k3s series exist only where k3s is configured.
+    let settings = config::load_file(&paths, &node.path("all-options.toml")).unwrap();
+    let scrape = AgentMetrics::new(&settings.policy, &[], false).exposition().render(Format::Text);
+    for line in scrape.lines().filter(|line| line.contains("zeta_bft_k3s_")) {
+        add_metrics(&mut listing, "agent", line);
+    }
+    listing.assert_keeps("metrics");
+}
+
+/// A metric may gain label values but not labels: a new label breaks PromQL joins.
+fn add_metrics(listing: &mut Listing, role: &str, scrape: &str) {
+    let label = regex::Regex::new(r#"(\w+)="([^"]*)""#).unwrap();
+    for line in scrape.lines() {
+        if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' ')) {
+            listing.add(&format!("{role} {name}"), [kind]);
+        } else if !line.starts_with('#') {
+            let item = format!("{role} {}", line.split(['{', ' ']).next().unwrap());
+            let mut labels: Vec<[&str; 2]> = label.captures_iter(line).map(|found| found.extract().1).collect();
+            labels.sort_unstable();
+            let names: Vec<_> = labels.iter().map(|[name, _]| *name).collect();
+            listing.add(&item, [format!("{{{}}}", names.join(","))]);
+            listing.add(&item, labels.iter().filter(|[name, _]| *name != "version").map(|pair| pair.join("=")));
+        }
+    }
+}

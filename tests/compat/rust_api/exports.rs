@@ -1,0 +1,58 @@
+//! Finds every path by which a caller can name an item.
+
+use super::json::{Crate, id, tagged, text};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Namespace {
+    Type,
+    Value,
+}
+
+/// The public paths of each item, without the crate's name.
+pub fn public_paths(krate: &Crate) -> BTreeMap<u64, Vec<String>> {
+    let mut paths = BTreeMap::<u64, Vec<String>>::new();
+    let mut pending = vec![(String::new(), vec![krate.root])];
+    while let Some((prefix, ancestors)) = pending.pop() {
+        for ((name, _), item) in exports(krate, &krate.index[ancestors.last().unwrap()], &[]) {
+            let item_id = id(&item["id"]);
+            paths.entry(item_id).or_default().push(format!("{prefix}{name}"));
+            // Re-exports can form cycles. One round is followed, for `pub use crate::parent as former_child`.
+            let visits = ancestors.iter().filter(|ancestor| **ancestor == item_id).count();
+            if tagged(&item["inner"]).0 == "module" && visits < 2 {
+                pending.push((format!("{prefix}{name}::"), [&ancestors[..], &[item_id]].concat()));
+            }
+        }
+    }
+    paths
+}
+
+/// The names that a module exports. `importers` are the modules whose globs led here.
+fn exports<'a>(krate: &'a Crate, module: &'a Value, importers: &[u64]) -> BTreeMap<(&'a str, Namespace), &'a Value> {
+    let importers = [importers, &[id(&module["id"])]].concat();
+    let (mut globbed, mut explicit) = (BTreeMap::new(), BTreeMap::new());
+    for item in krate.items(&module["inner"]["module"]["items"]).filter(|item| item["visibility"] == "public") {
+        let Some(import) = item["inner"].get("use") else {
+            explicit.insert((text(&item["name"]), namespace(item)), item);
+            continue;
+        };
+        // An item of another crate is not in the index, so the `use` stands for it.
+        let target = import["id"].as_u64().and_then(|target| krate.index.get(&target)).unwrap_or(item);
+        if import["is_glob"] != true {
+            explicit.insert((text(&import["name"]), namespace(target)), target);
+        } else if !importers.contains(&id(&target["id"])) {
+            globbed.extend(exports(krate, target, &importers));
+        }
+    }
+    // Explicit names shadow globs. Clashes between globs are left to rustc's `ambiguous_glob_reexports` lint.
+    globbed.extend(explicit);
+    globbed
+}
+
+fn namespace(item: &Value) -> Namespace {
+    match tagged(&item["inner"]).0 {
+        "function" | "constant" | "static" => Namespace::Value,
+        _ => Namespace::Type,
+    }
+}

@@ -1,0 +1,93 @@
+//! State written by the released binary opens without loss.
+
+use crate::node::{JOURNAL, Node, json_lines};
+use crate::{fixture, read_fixture};
+use serde_json::Value;
+use std::fs;
+
+const VERIFY: &str = "verify state/warden/warden.journal history.jsonl state/agent-vera/last.receipt";
+
+/// Equality, except that today's objects may have more fields.
+fn contains(today: &Value, released: &Value) -> bool {
+    match (today, released) {
+        (Value::Object(today), Value::Object(released)) => {
+            released.iter().all(|(key, old)| today.get(key).is_some_and(|new| contains(new, old)))
+        }
+        (Value::Array(today), Value::Array(released)) => {
+            today.len() == released.len() && today.iter().zip(released).all(|(new, old)| contains(new, old))
+        }
+        _ => today == released,
+    }
+}
+
+/// Checks that the history begins with the released entries, and returns the rest.
+fn new_history(node: &Node) -> Vec<Value> {
+    let mut today = json_lines(&node.stdout("history --json")).into_iter();
+    for released in json_lines(&read_fixture("history.jsonl")) {
+        let entry = today.next().unwrap_or_default();
+        assert!(contains(&entry, &released), "released: {released}\nnow: {entry}");
+    }
+    today.collect()
+}
+
+#[test]
+fn released_configurations_keep_their_policy_digests() {
+    let node = Node::stopped();
+    for line in read_fixture("policy-digests.txt").lines() {
+        let (digest, file) = line.split_once(' ').unwrap();
+        assert_eq!(digest.len(), 64);
+        let output = node.stdout(&format!("check-config {file}"));
+        assert!(output.contains(digest), "{file} had policy digest {digest}:\n{output}");
+    }
+}
+
+#[test]
+fn released_keys_roster_journal_and_receipts_verify_offline() {
+    let node = Node::stopped();
+    node.stdout("check-config");
+    node.stdout(VERIFY);
+
+    let path = node.path(JOURNAL);
+    let mut journal = fs::read(&path).unwrap();
+    let middle = fs::read(fixture(JOURNAL)).unwrap().len() / 2;
+    journal[middle] ^= 1;
+    fs::write(path, journal).unwrap();
+    assert_eq!(node.run(VERIFY).status.code(), Some(1), "a flipped bit must be detected");
+}
+
+#[test]
+fn the_released_operator_key_signs_the_next_roster() {
+    let node = Node::stopped();
+    fs::remove_file(node.path("etc/keys/otto.pem")).unwrap();
+    node.stdout("keygen etc/keys/otto.pem");
+    node.stdout("roster sign");
+    node.stdout(VERIFY);
+}
+
+#[test]
+fn an_upgraded_node_keeps_its_history_and_hold_and_continues_to_repair() {
+    let mut node = Node::stopped();
+    node.start();
+    new_history(&node);
+    let (view, released) = (node.quorum(), serde_json::from_str(&read_fixture("quorum.json")).unwrap());
+    assert!(contains(&view, &released), "released: {released}\nnow: {view}");
+
+    // The released binary lifted lior's hold and left vera's in place.
+    node.kill_and_await_repair("lior");
+    node.stdout("release vera --reason upgraded");
+    node.kill_and_await_repair("vera");
+
+    node.stop();
+    node.start();
+    assert_eq!(node.quorum()["holds"], serde_json::json!([]));
+    let repairs = new_history(&node);
+    for name in ["lior", "vera"] {
+        assert!(repairs.iter().any(|entry| entry["subject"] == name && entry["outcome"] == "ok"), "{repairs:?}");
+    }
+    fs::write(node.path("today.jsonl"), node.stdout("history --json")).unwrap();
+    node.stop();
+    node.stdout(&format!("{VERIFY} today.jsonl"));
+    for file in ["etc/node.toml", "etc/roster", "etc/keys/warden.pem"] {
+        assert!(fs::read(node.path(file)).unwrap() == fs::read(fixture(file)).unwrap(), "{file} was rewritten");
+    }
+}
