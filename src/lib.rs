@@ -47,6 +47,8 @@ pub mod page;
 #[cfg(feature = "node")]
 mod report;
 #[cfg(feature = "node")]
+mod rollback;
+#[cfg(feature = "node")]
 pub mod rung;
 #[cfg(feature = "node")]
 pub mod service_manager;

@@ -6,21 +6,23 @@
 use crate::config::Settings;
 use crate::config::{
     never::{self, Aside, Never},
-    rung,
+    rung::{self, PersonaStep},
 };
 use crate::ownership::{Kind, Node, Writer, weaknesses};
 use crate::protocol::policy::Action;
+use crate::protocol::types::SubjectName;
 use std::collections::VecDeque;
 use std::io::{self, PipeReader};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 
 mod aside;
+pub(crate) mod persona;
 pub use aside::{Place, Put, copy_file, move_file};
 
 /// How much of a command's output is kept: its end, in bytes.
@@ -147,11 +149,16 @@ pub async fn carry_out(settings: &Settings, instance: &str) -> Result<String, Ru
     never::check(rung, grounds).map_err(|why| RungError::Refused { rung: instance.to_owned(), why })?;
     match &rung.action {
         Action::Run { argv, limit } => {
+            if let Some(step) = PersonaStep::of_argv(argv) {
+                let command = persona_command(settings, subject, step);
+                let command = command.map_err(|source| RungError::NotRun { program: argv.join(" "), source })?;
+                return run(command, *limit).await;
+            }
             // Below a folder of his own everybody runs what he likes.
             if settings.paths.dir().is_none() && rustix::process::geteuid().is_root() {
                 check_argv(&Node::this(), argv)?;
             }
-            run(argv, *limit).await
+            run(plain_command(argv)?, *limit).await
         }
         Action::MoveAside { path } => aside::put_aside(grounds, path, Aside::Move),
         Action::CopyAside { path } => aside::put_aside(grounds, path, Aside::Copy),
@@ -161,15 +168,31 @@ pub async fn carry_out(settings: &Settings, instance: &str) -> Result<String, Ru
     }
 }
 
+/// The command of a `run` step without a `user`.
+pub(crate) fn plain_command(argv: &[String]) -> Result<Command, RungError> {
+    let (program, args) = argv.split_first().ok_or(RungError::NoCommand)?;
+    let mut command = Command::new(program);
+    command.args(args);
+    Ok(command)
+}
+
+fn persona_command(settings: &Settings, subject: &SubjectName, step: PersonaStep<'_>) -> io::Result<Command> {
+    let mut command = persona::command(step, subject.as_str(), &std::env::current_exe()?, settings.paths.dir());
+    if settings.paths.dir().is_none() {
+        let login = persona::login(settings.policy.subject(subject).and_then(|policy| policy.uid))?;
+        persona::switch_user(&mut command, &login);
+    }
+    Ok(command)
+}
+
 /// Runs a command to its end or limit. What it leaves behind is in this process's group and unit, and ends with the unit.
-async fn run(argv: &[String], limit: Duration) -> Result<String, RungError> {
-    let [program, args @ ..] = argv else { return Err(RungError::NoCommand) };
-    let program = program.clone();
+async fn run(command: Command, limit: Duration) -> Result<String, RungError> {
+    let program = command.get_program().to_string_lossy().into_owned();
     let not_run = |source| RungError::NotRun { program: program.clone(), source };
     let (reader, writer) = io::pipe().map_err(not_run)?;
     let second = writer.try_clone().map_err(not_run)?;
-    let mut command = tokio::process::Command::new(&program);
-    command.args(args).stdin(Stdio::null()).stdout(writer).stderr(second).process_group(0).kill_on_drop(true);
+    let mut command = tokio::process::Command::from(command);
+    command.stdin(Stdio::null()).stdout(writer).stderr(second).process_group(0).kill_on_drop(true);
     let mut child = command.spawn().map_err(not_run)?;
     // The command holds the writing ends; as long as this process does, too, the output has no end.
     drop(command);
@@ -179,7 +202,8 @@ async fn run(argv: &[String], limit: Duration) -> Result<String, RungError> {
         && let Some(group) = child.id().and_then(|id| rustix::process::Pid::from_raw(i32::try_from(id).ok()?))
     {
         let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
-        let _ = child.wait().await;
+        // The command itself may have left its group.
+        let _ = child.kill().await;
     }
     let output = output.finish().await;
     match ended {
@@ -191,7 +215,7 @@ async fn run(argv: &[String], limit: Duration) -> Result<String, RungError> {
 }
 
 /// Root reads what it runs, and the files that are named to it: a script, a package to be installed.
-fn check_argv(node: &Node, argv: &[String]) -> Result<(), RungError> {
+pub(crate) fn check_argv(node: &Node, argv: &[String]) -> Result<(), RungError> {
     let (program, arguments) = argv.split_first().ok_or(RungError::NoCommand)?;
     check_program(node, program.as_ref())?;
     let paths = arguments.iter().map(Path::new).filter(|path| path.is_absolute());

@@ -15,7 +15,7 @@
 #     failure ends it, with the others on the version they had (rollout.sh).
 #   * Every daemon carries the generation that it was started with in its environment. By that the rollout knows who is
 #     old, also when an earlier one was interrupted.
-#   * Steps of repairs (zeta-bft-rung@) and pages run to their end, and the set-up never runs twice.
+#   * Steps of repairs (zeta-bft-rung@, zeta-bft-user-rung@) and pages run to their end, and the set-up never runs twice.
 #   * A persona that is taken out of `enable` is stopped, as NixOS stops every unit that is gone.
 { config, options, lib, pkgs, ... }:
 
@@ -33,7 +33,7 @@ let
     otto = { vendor = "anthropic"; command = [ "claude" "--print" "<<autonomous-loop>>" ]; };
     lior = { vendor = "google-gemini"; command = [ "gemini" "-p" "<<autonomous-loop>>" ]; };
     vera = { vendor = "openai"; command = [ "codex" "exec" "<<autonomous-loop>>" ]; };
-    # Their vendors ship no command line that was tried: whoever enables them says which it is.
+    # These two have no default command: set `harness` or `command`.
     alexa = { vendor = "alibaba-qwen"; };
     riven = { vendor = "xai-grok"; };
   };
@@ -56,7 +56,10 @@ let
   rungs = map (without null);
 
   persona = name: p: without null {
-    inherit (p) vendor command;
+    inherit (p) vendor command harness model prompt permissions program;
+    extra_args = p.extraArgs;
+    blocked_retry_max = p.blockedRetryMax;
+    install_paths = p.installPaths;
     tick_interval = "${toString p.tickIntervalSec}s";
     tick_limit = p.tickLimit;
     inherit (p) probe;
@@ -268,6 +271,7 @@ let
       # There is no /usr to reinstall a command line into: the personas' lie in their homes, each open to its own rungs.
       ReadWritePaths = writable cfg.rungWritePaths;
     });
+    "zeta-bft-user-rung@" = service "zeta-bft-user-rung@.service" (_: { });
     "zeta-bft-page@" = service "zeta-bft-page@.service" (_: { });
     "zeta-bft-room@" = service "zeta-bft-room@.service" (s: mapAttrs
       (_: builtins.replaceStrings [ "/bin/mount" "/bin/rmdir" ] [ "${pkgs.util-linux}/bin/mount" "${pkgs.coreutils}/bin/rmdir" ])
@@ -283,7 +287,9 @@ let
     let
       instance = builtins.replaceStrings [ "-" "/" ] [ "\\x2d" "-" ] subject;
       numbers = builtins.genList (n: n) (count ladder);
-      ofRoot = n: builtins.elem (builtins.elemAt ladder n).action [ "run" "move-aside" "copy-aside" ];
+      ofRoot = n:
+        let step = builtins.elemAt ladder n;
+        in builtins.elem step.action [ "run" "move-aside" "copy-aside" ] && builtins.elem (step.user or null) [ null "root" ];
     in
     map (n: "zeta-bft-rung@${instance}-${toString n}") (builtins.filter ofRoot numbers);
 
@@ -472,11 +478,12 @@ let
   rung = types.submodule {
     options = {
       action = mkOption {
-        type = types.enum [ "restart" "reset-failed" "run" "stop" "move-aside" "copy-aside" "page" ];
+        type = types.enum [ "restart" "reset-failed" "rollback" "run" "stop" "move-aside" "copy-aside" "page" ];
         description = "What is done.";
       };
       argv = nullable (types.listOf types.str) "run: program with its absolute path, and arguments; no shell.";
-      limit = nullable duration "run: longest it may take.";
+      limit = nullable duration "run, rollback: longest it may take.";
+      user = nullable types.str "run: `persona` runs it as the persona's user instead of root.";
       path = nullable types.path "move-aside, copy-aside: the file or folder.";
       consent = nullable (types.enum [ "quorum" "quorum+operator" ]) "Who must agree; the operator by `zeta-bft approve`.";
     };
@@ -494,9 +501,24 @@ let
   };
 
   personaOptions = { name, config, ... }: {
+    # Without `harness` the defaults have no rollback, so that an unchanged configuration keeps its policy digest.
+    config = {
+      command = mkIf (config.harness != null || known ? ${name}.command)
+        (mkDefault (if config.harness != null then null else known.${name}.command));
+      ladder = mkIf (config.harness != null)
+        (mkDefault (map (action: { inherit action; }) [ "restart" "reset-failed" "rollback" "page" ]));
+    };
     options = {
       vendor = mkOption { type = types.str; description = "Whose model it is; distinct vendors are what votes."; };
-      command = mkOption { type = types.listOf types.str; description = "The command of one tick; no shell."; };
+      command = mkOption { type = types.nullOr (types.listOf types.str); description = "The command of one tick; no shell."; };
+      harness = nullable types.str "The CLI's preset, such as `claude`. Replaces the default command and adds `rollback` to the default ladder.";
+      model = nullable types.str "With `harness`: the model.";
+      prompt = nullable types.str "With `harness`: the prompt of every tick.";
+      permissions = nullable (types.enum [ "default" "edit" "full" ]) "With `harness`: what the CLI may do without asking.";
+      program = nullable types.str "With `harness`: the CLI's path, or its name in PATH.";
+      extraArgs = nullable (types.listOf types.str) "With `harness`: further arguments.";
+      blockedRetryMax = nullable duration "Longest back-off of a blocked persona; 15m unless given.";
+      installPaths = nullable (types.listOf types.str) "What `rollback` copies; discovered from the program unless given.";
       probe = nullable (types.listOf types.str) "What tells whether the command starts at all; the vendor's own unless given.";
       user = mkOption {
         type = types.str;
@@ -733,7 +755,7 @@ in
         lior = mkDefault cfg.active;
         vera = mkDefault cfg.active;
       };
-      zeta.bft.personas = mapAttrs (_: mapAttrs (_: mkDefault)) known;
+      zeta.bft.personas = mapAttrs (_: p: { vendor = mkDefault p.vendor; }) known;
       zeta.bft.settings = settings;
       zeta.bft.subjects = mkIf k3s.enable {
         k3s = mapAttrs (_: mkDefault) ({

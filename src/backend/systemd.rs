@@ -107,7 +107,7 @@ impl SystemdBackend {
         let rungs = |subject: &SubjectName| {
             rung::of_root(&self.policy)
                 .filter(|(whose, ..)| *whose == subject)
-                .map(|(whose, number, _)| rung::unit(whose, number))
+                .map(|(whose, number, step)| rung::unit_for(whose, number, &step.action))
                 .collect()
         };
         let subjects = self.policy.subjects.iter();

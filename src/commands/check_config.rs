@@ -1,5 +1,8 @@
 //! `zeta-bft check-config`
 
+mod steps;
+
+use self::steps::Problem;
 use super::ask::print;
 use crate::config::paths::Paths;
 use crate::config::{self, ConfigError, Settings};
@@ -15,7 +18,8 @@ use std::process::ExitCode;
 
 /// Reads the configuration and says what is wrong with it.
 ///
-/// Without FILE it checks the whole set-up: configuration, roster, keys and journal.
+/// Without FILE it checks the whole set-up: configuration, roster, keys and journal. Ladder steps that would be refused at
+/// repair time are reported either way.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Check this file alone.
@@ -28,17 +32,17 @@ pub struct Args {
 /// [`Failure`] for people.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let mut findings = Vec::new();
-    let settings = match &args.file {
-        Some(file) => config::load_file(paths, file)?,
+    let (settings, extensions) = match &args.file {
+        Some(file) => config::load_file_extended(paths, file)?,
         None => {
-            let settings = config::load(paths).map_err(|error| match &error {
+            let (settings, extensions) = config::load_extended(paths).map_err(|error| match &error {
                 ConfigError::Unreadable { source, .. } if source.kind() == io::ErrorKind::NotFound => {
                     Failure::new(error).hint("`zeta-bft init` writes a first configuration")
                 }
                 _ => Failure::new(error),
             })?;
             findings = set_up::check(&Node::this(), &settings).findings;
-            settings
+            (settings, extensions)
         }
     };
     let (errors, notes): (Vec<_>, Vec<_>) = findings.iter().partition(|finding| finding.level == Level::Error);
@@ -51,7 +55,19 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             complain!("  fix: {fix}");
         }
     }
-    if !errors.is_empty() {
+    for (id, persona) in &extensions.personas {
+        for message in &persona.overridden {
+            complain!("note: {id}: {message}");
+        }
+    }
+    let problems = steps::check(&settings, &extensions);
+    for problem in &problems {
+        match problem {
+            Problem::Error(text) => complain!("error: {text}"),
+            Problem::Warning(text) => complain!("warning: {text}"),
+        }
+    }
+    if !errors.is_empty() || problems.iter().any(|problem| matches!(problem, Problem::Error(_))) {
         return Ok(ExitCode::FAILURE);
     }
     print(&summary(&settings))?;

@@ -32,6 +32,7 @@ pub mod polkit;
 pub mod quorum;
 pub mod readmit;
 pub mod release;
+mod restore_cli;
 pub mod roster;
 pub mod rung;
 pub mod up;
@@ -87,6 +88,8 @@ enum Command {
     #[command(hide = true)]
     Rung(rung::Args),
     #[command(hide = true)]
+    RestoreCli(restore_cli::Args),
+    #[command(hide = true)]
     Page(page::Args),
     #[command(hide = true)]
     Leash(leash::Args),
@@ -131,6 +134,7 @@ impl Cli {
             Command::Hand(args) => daemon::patiently(hand::run(&paths, args)),
             Command::Lookout(args) => daemon::patiently(lookout::run(&paths, args)),
             Command::Rung(args) => rung::run(&paths, &args),
+            Command::RestoreCli(args) => restore_cli::run(&paths, &args),
             Command::Page(args) => page::run(&paths, &args),
             Command::Polkit(args) => polkit::run(args),
         }

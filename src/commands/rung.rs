@@ -2,6 +2,7 @@
 
 use super::ask::print;
 use crate::config::paths::Paths;
+use crate::config::rung::{self, PersonaStep};
 use crate::error::Failure;
 use crate::files;
 use crate::rung::{RungError, carry_out};
@@ -17,6 +18,9 @@ use std::process::ExitCode;
 pub struct Args {
     /// The unit's instance: subject and number of the rung, such as `otto-1`.
     instance: String,
+    /// Refuse a step that runs as root: `zeta-bft-user-rung@.service` is no sandbox for one.
+    #[arg(long)]
+    persona_only: bool,
 }
 
 /// Runs the command.
@@ -33,17 +37,28 @@ pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     warn_of("an earlier output cannot be removed", &file, files::remove(&file));
 
     let settings = crate::config::load(paths).map_err(super::misconfigured)?;
+    let is_persona_step = rung::of_root(&settings.policy).any(|(subject, number, step)| {
+        rung::instance(subject, number) == instance && PersonaStep::of(&step.action).is_some()
+    });
+    if args.persona_only && !is_persona_step {
+        return Err(Failure::new(format!("rung `{instance}` is not a step that runs as a persona")));
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let done = runtime.block_on(carry_out(&settings, instance));
-    let output = match &done {
+    let mut output = match &done {
         Ok(output) => output.clone(),
         Err(error) => error.to_string(),
     };
+    if is_persona_step {
+        // The persona controls this text, which goes into the log and the receipt.
+        output.retain(|c| c == '\n' || c == '\t' || !c.is_control());
+    }
     let _ = print(&output);
     if !matches!(done, Err(RungError::Unknown(_))) {
         warn_of("the output cannot be kept, all else is done", &file, keep(&file, &output));
     }
-    done.map(|_| ExitCode::SUCCESS).map_err(Failure::new)
+    done.map(|_| ExitCode::SUCCESS)
+        .map_err(|error| if is_persona_step { Failure::new(output) } else { Failure::new(error) })
 }
 
 /// The warden, who is nobody special, puts it into the receipt, which everybody may read.
@@ -81,7 +96,7 @@ mod tests {
     }
 
     fn carry_out_rung(paths: &Paths, instance: &str) -> Result<ExitCode, Failure> {
-        run(paths, &Args { instance: instance.into() })
+        run(paths, &Args { instance: instance.into(), persona_only: false })
     }
 
     #[test]

@@ -3,9 +3,11 @@
 mod command;
 mod personas;
 mod subjects;
+mod tick_command;
 
 use self::personas::personas;
 use self::subjects::Subjects;
+use super::extensions::Extensions;
 use super::fragments::ModeWord;
 use super::inputs::{At, Inputs, List};
 use super::k3s::K3sConfig;
@@ -25,6 +27,11 @@ use std::time::Duration;
 
 /// Makes settings of all that was written.
 pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<Settings, ConfigError> {
+    extended(inputs, paths, users).map(|(settings, _)| settings)
+}
+
+/// The settings and their crate-private extensions.
+pub(super) fn extended(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<(Settings, Extensions), ConfigError> {
     let cluster = name(inputs, "cluster", inputs.last(|file| file.cluster.as_ref()), ClusterId::new)?;
     let node = name(inputs, "node", inputs.last(|file| file.node.as_ref()), NodeId::new)?;
     let mode = match inputs.last(|file| file.mode.as_ref()).map(|at| *at.value) {
@@ -35,7 +42,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
     let on_a_node = paths.dir().is_none();
     let shared_allowed = inputs.last(|file| file.allow_shared_uid.as_ref()).is_some_and(|at| *at.value);
     let users = on_a_node.then_some(users);
-    let personas = personas(inputs)?;
+    let (personas, extensions) = personas(inputs)?;
     let (f, q) = counts(inputs, &personas)?;
     let mut timing = timing::from_inputs(inputs)?;
     if let Some(longest) = personas.values().map(|persona| persona.tick_limit).max() {
@@ -91,13 +98,14 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
     }
     let drill = inputs.last(|file| file.policy.drill.enabled.as_ref()).is_some_and(|at| *at.value);
     if !drill {
-        return Ok(settings);
+        return Ok((settings, extensions));
     }
     let lifts = |written: Option<At<'_, bool>>| written.is_none_or(|at| *at.value);
-    Ok(settings.into_drill(
+    let settings = settings.into_drill(
         lifts(inputs.last(|file| file.policy.drill.lift_budgets.as_ref())),
         lifts(inputs.last(|file| file.policy.drill.lift_cool_downs.as_ref())),
-    ))
+    );
+    Ok((settings, extensions))
 }
 
 fn loopback(port: u16) -> SocketAddr {

@@ -2,6 +2,7 @@
 
 use super::duration::{self, DurationError};
 use super::faults::FaultFragment;
+use crate::harness::Permissions;
 use serde::Deserialize;
 use serde::de::{Error, Unexpected, Visitor};
 use std::collections::BTreeMap;
@@ -42,6 +43,14 @@ pub(super) struct Fragment {
 pub(super) struct PersonaFragment {
     pub vendor: Written<String>,
     pub command: Written<Vec<String>>,
+    pub harness: Written<String>,
+    pub model: Written<String>,
+    pub prompt: Written<String>,
+    pub permissions: Written<Permissions>,
+    pub program: Written<String>,
+    pub extra_args: Written<Vec<String>>,
+    pub blocked_retry_max: Written<Length>,
+    pub install_paths: Written<Vec<String>>,
     pub probe: Written<Vec<String>>,
     pub tick_interval: Written<Length>,
     pub tick_limit: Written<Length>,
@@ -111,6 +120,7 @@ pub(super) struct RungFragment {
     pub argv: Written<Vec<String>>,
     pub limit: Written<Length>,
     pub path: Written<String>,
+    pub user: Written<String>,
     pub consent: Written<ConsentWord>,
 }
 
@@ -236,6 +246,7 @@ pub(super) enum ActionWord {
     Restart,
     ResetFailed,
     Run,
+    Rollback,
     Stop,
     MoveAside,
     CopyAside,

@@ -54,6 +54,11 @@ impl Inputs {
         names
     }
 
+    /// The position of a place's file in the merge order.
+    pub fn file_index(&self, place: &Place) -> Option<usize> {
+        self.files.iter().position(|(source, _)| Arc::ptr_eq(source, &place.source))
+    }
+
     /// A complaint about the configuration as a whole.
     pub fn complain(&self, message: impl Into<String>) -> ConfigError {
         let file = self.files.first().map(|(source, _)| source.name.clone()).unwrap_or_default();

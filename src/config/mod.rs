@@ -8,6 +8,7 @@
 mod checks;
 mod digest;
 pub mod duration;
+pub(crate) mod extensions;
 pub mod faults;
 mod fragments;
 mod inputs;
@@ -31,6 +32,7 @@ pub use settings::Settings;
 pub use source::Complaint;
 pub use templates::{default_node_toml, default_up_toml, up_toml};
 
+use extensions::Extensions;
 use inputs::Inputs;
 use paths::Paths;
 use source::Source;
@@ -88,6 +90,20 @@ pub fn load(paths: &Paths) -> Result<Settings, ConfigError> {
 /// # Errors
 /// As [`load`].
 pub fn load_with(paths: &Paths, users: &Users) -> Result<Settings, ConfigError> {
+    checks::settings(&node_inputs(paths)?, paths, users)
+}
+
+/// As [`load`], with the keys that [`Settings`] has no field for.
+pub(crate) fn load_extended(paths: &Paths) -> Result<(Settings, Extensions), ConfigError> {
+    checks::extended(&node_inputs(paths)?, paths, &Users::OfThisMachine)
+}
+
+/// As [`load_file`], with the keys that [`Settings`] has no field for.
+pub(crate) fn load_file_extended(paths: &Paths, file: &Path) -> Result<(Settings, Extensions), ConfigError> {
+    checks::extended(&Inputs::new(vec![read(file)?])?, paths, &Users::OfThisMachine)
+}
+
+fn node_inputs(paths: &Paths) -> Result<Inputs, ConfigError> {
     let mut files = vec![paths.node_toml()];
     files.extend(further(&paths.conf_d())?);
     if paths.dir().is_none() {
@@ -98,7 +114,7 @@ pub fn load_with(paths: &Paths, users: &Users) -> Result<Settings, ConfigError> 
         files.iter().try_for_each(|file| owned_by_root(file))?;
     }
     let sources = files.iter().map(|file| read(file)).collect::<Result<_, _>>()?;
-    checks::settings(&Inputs::new(sources)?, paths, users)
+    Inputs::new(sources)
 }
 
 /// One file and nothing beside it (`up --config FILE`).
@@ -106,7 +122,7 @@ pub fn load_with(paths: &Paths, users: &Users) -> Result<Settings, ConfigError> 
 /// # Errors
 /// [`ConfigError`] says what is wrong and where.
 pub fn load_file(paths: &Paths, file: &Path) -> Result<Settings, ConfigError> {
-    checks::settings(&Inputs::new(vec![read(file)?])?, paths, &Users::OfThisMachine)
+    load_file_extended(paths, file).map(|(settings, _)| settings)
 }
 
 /// A text, shown in complaints as `name`.

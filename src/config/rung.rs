@@ -5,6 +5,51 @@
 
 use crate::protocol::policy::{Action, Policy, RungPolicy};
 use crate::protocol::types::SubjectName;
+use std::time::Duration;
+
+const ROLLBACK: &str = "@rollback";
+const AS_PERSONA: &str = "@persona";
+
+/// A step that runs as the user of the persona whose ladder it is in.
+///
+/// In the policy it is an [`Action::Run`] whose first argument is a reserved word, so the policy digest covers it. A
+/// configured `argv` starts with an absolute path and cannot be mistaken for one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PersonaStep<'a> {
+    /// Restores the last-known-good copy of the CLI.
+    Rollback,
+    /// Runs the operator's command.
+    Run { program: &'a str, args: &'a [String] },
+}
+
+impl<'a> PersonaStep<'a> {
+    /// The step that an action encodes, if any.
+    pub(crate) fn of(action: &'a Action) -> Option<Self> {
+        if let Action::Run { argv, .. } = action { Self::of_argv(argv) } else { None }
+    }
+
+    /// The step that the `argv` of a `run` action encodes, if any.
+    pub(crate) fn of_argv(argv: &'a [String]) -> Option<Self> {
+        match argv {
+            [word] if word == ROLLBACK => Some(Self::Rollback),
+            [word, program, args @ ..] if word == AS_PERSONA => Some(Self::Run { program, args }),
+            _ => None,
+        }
+    }
+
+    pub(super) fn into_action(self, limit: Duration) -> Action {
+        let argv = match self {
+            Self::Rollback => vec![ROLLBACK.to_owned()],
+            Self::Run { program, args } => [&[AS_PERSONA.to_owned(), program.to_owned()], args].concat(),
+        };
+        Action::Run { argv, limit }
+    }
+}
+
+/// Whether a ladder has a `rollback` step.
+pub(crate) fn has_rollback(ladder: &[RungPolicy]) -> bool {
+    ladder.iter().any(|rung| PersonaStep::of(&rung.action) == Some(PersonaStep::Rollback))
+}
 
 /// The instance of a rung, numbered from 0: the subject with `/` written `-` and `-` written `\x2d`, as systemd escapes
 /// paths, so that no two subjects share one.
@@ -12,7 +57,15 @@ pub fn instance(subject: &SubjectName, rung: usize) -> String {
     format!("{}-{rung}", subject.as_str().replace('-', "\\x2d").replace('/', "-"))
 }
 
-/// The unit of a rung.
+/// The unit that carries out `action`. Persona steps have their own template, so root's needs no access to any home.
+pub(crate) fn unit_for(subject: &SubjectName, rung: usize, action: &Action) -> String {
+    match PersonaStep::of(action) {
+        Some(_) => format!("zeta-bft-user-rung@{}.service", instance(subject, rung)),
+        None => unit(subject, rung),
+    }
+}
+
+/// The unit of a rung that runs as root.
 pub fn unit(subject: &SubjectName, rung: usize) -> String {
     format!("zeta-bft-rung@{}.service", instance(subject, rung))
 }

@@ -9,24 +9,14 @@ const EXAMPLE: &str = include_str!("../../deploy/node.toml");
 struct Example {
     persona: &'static str,
     vendor: &'static str,
-    program: &'static str,
-    cli: &'static str,
+    /// The preset, whose program has the same name.
+    harness: &'static str,
 }
 
 const PERSONAS: [Example; 3] = [
-    Example {
-        persona: "otto",
-        vendor: "anthropic",
-        program: "claude",
-        cli: r#"["claude", "--print", "<<autonomous-loop>>"]"#,
-    },
-    Example {
-        persona: "lior",
-        vendor: "google-gemini",
-        program: "gemini",
-        cli: r#"["gemini", "-p", "<<autonomous-loop>>"]"#,
-    },
-    Example { persona: "vera", vendor: "openai", program: "codex", cli: r#"["codex", "exec", "<<autonomous-loop>>"]"# },
+    Example { persona: "otto", vendor: "anthropic", harness: "claude" },
+    Example { persona: "lior", vendor: "google-gemini", harness: "gemini" },
+    Example { persona: "vera", vendor: "openai", harness: "codex" },
 ];
 
 /// What the first `up` writes: three personas that tick a small real command, or with `vendor_clis` their vendors' own.
@@ -41,14 +31,14 @@ pub fn up_toml(wanted: impl Fn(&str) -> bool) -> String {
          cluster = \"local\"\nnode = \"local\"\n# act: repairs. observe: says what it would do, and touches nothing.\n\
          mode = \"act\"\n# Vendors that may lie or fail at once, and vendors that must agree.\nf = 1\nq = 2\n",
     );
-    for Example { persona, vendor, program, cli } in PERSONAS {
-        let (command, interval) =
-            if wanted(program) { (cli, "60s") } else { (r#"["/bin/sh", "-c", "date; cat /proc/loadavg"]"#, "5s") };
-        write!(
-            text,
-            "\n[personas.{persona}]\nvendor = \"{vendor}\"\ncommand = {command}\ntick_interval = \"{interval}\"\n"
-        )
-        .expect("writing to a text does not fail");
+    for Example { persona, vendor, harness } in PERSONAS {
+        let (command, interval) = if wanted(harness) {
+            (format!("harness = \"{harness}\""), "60s")
+        } else {
+            (r#"command = ["/bin/sh", "-c", "date; cat /proc/loadavg"]"#.to_owned(), "5s")
+        };
+        write!(text, "\n[personas.{persona}]\nvendor = \"{vendor}\"\n{command}\ntick_interval = \"{interval}\"\n")
+            .expect("writing to a text does not fail");
     }
     text.push_str(METRICS);
     text

@@ -15,6 +15,9 @@ use super::source::Place;
 use crate::protocol::policy::SubjectPolicy;
 use crate::protocol::types::SubjectName;
 use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use uzers::os::unix::UserExt as _;
 
 /// The warden's user on a node.
 pub const WARDEN: &str = "zeta-bft-warden";
@@ -28,6 +31,34 @@ pub struct Account {
     pub uid: u32,
     /// Its primary group.
     pub gid: u32,
+}
+
+/// A user's entry in this machine's user database.
+#[derive(Debug)]
+pub(crate) struct Login {
+    pub uid: u32,
+    pub gid: u32,
+    pub name: OsString,
+    pub home: PathBuf,
+}
+
+impl Login {
+    /// The entry of `uid`, if there is one with a home directory.
+    pub(crate) fn of(uid: u32) -> Option<Self> {
+        let user = uzers::get_user_by_uid(uid).filter(|user| user.home_dir().is_absolute())?;
+        Some(Self { uid, gid: user.primary_group_id(), name: user.name().into(), home: user.home_dir().into() })
+    }
+
+    /// A `PATH` with the directories that the Debian and NixOS persona units search.
+    pub(crate) fn search_path(&self) -> OsString {
+        let mut path = OsString::from("/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
+        for dir in [".local/bin", ".bun/bin", ".local/share/mise/shims"] {
+            path.push(":");
+            path.push(self.home.join(dir));
+        }
+        path.push(":/run/current-system/sw/bin");
+        path
+    }
 }
 
 /// Where names of users are looked up.

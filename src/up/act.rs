@@ -5,6 +5,7 @@
 
 use super::pid1::{Claim, Pid1, Pid1Error, UnitName};
 use crate::backend::process::protocol::{self, ActOrder, ActionOrder, LineError};
+use crate::config::rung::PersonaStep;
 use crate::config::settings::CommandSettings;
 use crate::page::Page;
 use crate::protocol::evidence::FaultClass;
@@ -42,7 +43,12 @@ pub async fn act(pid1: &Pid1, dir: &Path, order: &ActOrder) -> Result<String, Ac
         ActionOrder::Restart | ActionOrder::ResetFailed => pid1.restart(&claim, hangs).await?,
         ActionOrder::Stop => pid1.stop(&claim, hangs).await?,
         ActionOrder::Run { argv, limit_ms } => {
-            let printed = run_command(pid1, argv, Duration::from_millis(*limit_ms)).await?;
+            // `up` and its personas share one user, so there is none to switch to.
+            let command = match PersonaStep::of_argv(argv) {
+                Some(step) => rung::persona::command(step, &order.subject, pid1.program(), Some(dir)),
+                None => rung::plain_command(argv)?,
+            };
+            let printed = run_command(pid1, &command, Duration::from_millis(*limit_ms)).await?;
             // What is always started again may have been, meanwhile.
             let is_same_run = pid1.state(&claim.unit).is_some_and(|state| state.incarnation == run);
             if is_same_run && ActionKind::Run.starts_anew(order.class()?) {
@@ -78,13 +84,10 @@ async fn aside(dir: &Path, path: &Path, put: rung::Put) -> Result<String, ActErr
 }
 
 /// Runs a command to its end or limit, and buries all it started.
-async fn run_command(pid1: &Pid1, argv: &[String], limit: Duration) -> Result<String, ActError> {
-    let [program, args @ ..] = argv else { return Err(RungError::NoCommand.into()) };
+async fn run_command(pid1: &Pid1, command: &Command, limit: Duration) -> Result<String, ActError> {
     let (reader, writer) = std::io::pipe().map_err(Pid1Error::kernel("no pipe for the output"))?;
     let second = writer.try_clone().map_err(Pid1Error::kernel("no pipe for the output"))?;
-    let mut command = Command::new(program);
-    command.args(args);
-    let (pid, end) = pid1.start_command(&command, [writer.into(), second.into()])?;
+    let (pid, end) = pid1.start_command(command, [writer.into(), second.into()])?;
     let output = Output::collect(reader).map_err(Pid1Error::kernel("no pipe for the output"))?;
     let ended = tokio::time::timeout(limit, end).await;
     if ended.is_err() {
@@ -92,7 +95,7 @@ async fn run_command(pid1: &Pid1, argv: &[String], limit: Duration) -> Result<St
     }
     pid1.bury().await?;
     let output = output.finish().await;
-    let program = program.clone();
+    let program = command.get_program().to_string_lossy().into_owned();
     match ended {
         Ok(Ok(status)) if status.exit_status() == Some(0) => Ok(output),
         Ok(Ok(status)) => {

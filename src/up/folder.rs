@@ -133,7 +133,7 @@ fn commands_of(node_toml: &str) -> String {
         let only_ticks = |persona: &toml::Value| -> toml::Value {
             let options = persona.as_table().into_iter().flatten();
             options
-                .filter(|(name, _)| matches!(name.as_str(), "command" | "tick_interval"))
+                .filter(|(name, _)| matches!(name.as_str(), "command" | "harness" | "tick_interval"))
                 .map(|(name, value)| (name.clone(), value.clone()))
                 .collect::<toml::Table>()
                 .into()

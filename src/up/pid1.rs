@@ -310,6 +310,11 @@ impl Pid1 {
         Ok((pid, end))
     }
 
+    /// The zeta-bft executable.
+    pub(super) fn program(&self) -> &std::path::Path {
+        &self.shared.program
+    }
+
     /// Kills a command's whole process group, and gives up what else it left: the next burial takes it.
     pub(super) fn kill_command(&self, pid: u32) {
         self.table().kill_command(pid);

@@ -14,5 +14,6 @@ mod operator;
 #[path = "../process/mod.rs"]
 mod process;
 mod quorum;
+mod rollback;
 mod ticks;
 mod turn;

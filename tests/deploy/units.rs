@@ -271,15 +271,24 @@ fn the_lookout_is_root_without_a_capability_or_network_takes_no_order_and_writes
 #[test]
 fn nobody_is_root_but_who_acts_looks_or_makes_room_and_nobody_but_root_can_read_a_key() {
     for unit in Unit::services() {
-        let root =
-            ["zeta-bft-hand.service", "zeta-bft-lookout.service", "zeta-bft-rung@.service", "zeta-bft-room@.service"]
-                .contains(&unit.name.as_str());
+        let root = [
+            "zeta-bft-hand.service",
+            "zeta-bft-lookout.service",
+            "zeta-bft-rung@.service",
+            "zeta-bft-user-rung@.service",
+            "zeta-bft-room@.service",
+        ]
+        .contains(&unit.name.as_str());
         assert_eq!(unit.value("User").is_none(), root, "{}", unit.name);
         let keys = unit.lines.iter().filter(|(_, key, value)| key != "InaccessiblePaths" && value.contains("/keys"));
         for (_, key, value) in keys {
             assert_eq!(key, "LoadCredential", "{}: {value}", unit.name);
         }
     }
+    let user_rung = Unit::read("zeta-bft-user-rung@.service");
+    user_rung.is("ExecStart", "/usr/bin/zeta-bft rung --persona-only %i");
+    user_rung.is("CapabilityBoundingSet", "CAP_SETUID CAP_SETGID CAP_KILL");
+    user_rung.is("NoNewPrivileges", "yes");
     let rung = Unit::read("zeta-bft-rung@.service");
     rung.is("Type", "oneshot");
     rung.is("ExecStart", "/usr/bin/zeta-bft rung %i");
@@ -326,7 +335,7 @@ fn every_ai_and_agent_writes_below_run_in_a_small_file_system_of_its_own() {
     assert!(mount.contains(",size=256k,nr_inodes=64,") && mount.ends_with(" /run/zeta-bft/%i"), "{mount}");
     for unit in Unit::services() {
         let Some(folder) = unit.value("RuntimeDirectory") else { continue };
-        let trusted = ["zeta-bft-warden", "zeta-bft-lookout", "zeta-bft-rung@"];
+        let trusted = ["zeta-bft-warden", "zeta-bft-lookout", "zeta-bft-rung@", "zeta-bft-user-rung@"];
         if !trusted.iter().any(|name| unit.name.starts_with(name)) {
             let room = format!("zeta-bft-room@{}.service", folder.strip_prefix("zeta-bft/").unwrap());
             for bond in ["Wants", "After"] {

@@ -47,7 +47,11 @@ pub const EVERYTHING: &str = r#"{
     tickIntervalSec = 90;
     memoryMax = "2G";
     restartSec = 15;
-    personas.alexa.command = [ "qwen" "-p" "go" ];
+    personas.alexa = {
+      harness = "qwen"; model = "m1"; prompt = "go"; permissions = "full"; program = "/opt/qwen"; extraArgs = [ "--debug" ];
+      blockedRetryMax = "5m"; installPaths = [ "/opt/qwen" ];
+      ladder = [ { action = "rollback"; } { action = "run"; user = "persona"; argv = [ "/bin/true" ]; } ];
+    };
     personas.otto = {
       command = [ "claude" "--print" "hello" ];
       tickIntervalSec = 30;
@@ -166,8 +170,14 @@ fn personas_are_enabled_one_by_one_as_in_ai_agents() {
 
 fn its_defaults_are_those_of_the_shipped_node_toml() {
     let shipped = std::fs::read_to_string(root().join("deploy/node.toml")).unwrap();
-    let (shipped, ours) =
-        (settings(&shipped), settings(&node(r#"{ zeta.bft = { active = true; node = "node"; }; }"#).node_toml()));
+    let plain = settings(&node("{ zeta.bft.active = true; }").node_toml());
+    let otto = &plain.policy.subjects[&SubjectName::new("otto").unwrap()];
+    assert_eq!(otto.ladder, zeta_bft::protocol::policy::Policy::persona_ladder(), "no rollback without `harness`");
+    let commands: Vec<_> = plain.personas.values().map(|persona| persona.command[..2].join(" ")).collect();
+    assert_eq!(commands, ["gemini -p", "claude --print", "codex exec"]);
+    let presets = r#"{ zeta.bft = { active = true; node = "node";
+      personas = { otto.harness = "claude"; lior.harness = "gemini"; vera.harness = "codex"; }; }; }"#;
+    let (shipped, ours) = (settings(&shipped), settings(&node(presets).node_toml()));
     assert_eq!(format!("{:?}", ours.policy), format!("{:?}", shipped.policy));
     assert_eq!((&ours.cluster, &ours.node), (&shipped.cluster, &shipped.node));
     assert_eq!((ours.f, ours.q, ours.warden_metrics), (shipped.f, shipped.q, shipped.warden_metrics));
@@ -195,6 +205,8 @@ fn every_option_reaches_zeta_bft_by_a_name_that_it_knows() {
     assert!(of("otto").patterns[0].regex.is_match("the Proxy says no"));
     assert_eq!(of("lior").tick_interval, Duration::from_secs(90));
     assert_eq!(of("alexa").vendor.to_string(), "alibaba-qwen");
+    let alexa = of("alexa").command.join(" ");
+    assert!(["/opt/qwen", "m1", "go", "yolo", "--debug"].iter().all(|word| alexa.contains(word)), "{alexa}");
 
     let subject = |name: &str| &settings.policy.subjects[&SubjectName::new(name).unwrap()];
     let run = Action::Run { argv: ["/bin/true", "x"].map(Into::into).into(), limit: Duration::from_secs(300) };

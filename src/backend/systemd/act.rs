@@ -284,7 +284,7 @@ impl Hand<'_> {
 
     async fn carry_out_rung(&mut self, paths: &Paths, limit: Duration) -> Result<ActReport, BackendError> {
         let (subject, number) = (&self.deed.subject, self.deed.rung);
-        let unit = rung::unit(subject, number);
+        let unit = rung::unit_for(subject, number, &self.subject.ladder[number].action);
         let manager = manager(&self.live.connection).await.map_err(refused)?;
         let job = manager.start_unit(&unit, FAIL).await.map_err(refused)?;
         self.begun = true;

@@ -1,11 +1,13 @@
 //! `[personas.NAME]`: who is in the committee, of which vendor, and what it runs.
 
-use super::{command, in_range, loopback};
+use super::{command, in_range, loopback, tick_command};
+use crate::config::extensions::{Extensions, PersonaExtensions};
 use crate::config::fragments::{Length, ReasonWord};
 use crate::config::inputs::{At, Inputs};
-use crate::config::settings::{FaultPattern, PersonaSettings, default_probe};
+use crate::config::settings::{FaultPattern, PersonaSettings};
 use crate::config::source::{Place, remark_on};
-use crate::config::{ConfigError, patterns};
+use crate::config::{ConfigError, never, patterns};
+use crate::harness::BLOCKED_RETRY_MAX;
 use crate::protocol::evidence::Reason;
 use crate::protocol::types::{PersonaId, VendorId};
 use std::collections::BTreeMap;
@@ -38,21 +40,23 @@ const TICK_INTERVAL: Duration = Duration::from_secs(60);
 const TICK_LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// Who there is, by name. Scrape addresses that are not written are given out in the order of the names.
-pub(super) fn personas(inputs: &Inputs) -> Result<BTreeMap<PersonaId, PersonaSettings>, ConfigError> {
+pub(super) fn personas(inputs: &Inputs) -> Result<(BTreeMap<PersonaId, PersonaSettings>, Extensions), ConfigError> {
     let first = |written: Option<At<'_, SocketAddr>>, port| written.map_or(loopback(port), |at| *at.value);
     let agents = first(inputs.last(|file| file.metrics.agents.as_ref()), 9465);
     let wrappers = first(inputs.last(|file| file.metrics.wrappers.as_ref()), 9475);
     let names = inputs.names(|file| &file.personas);
     let mut personas = BTreeMap::new();
+    let mut extensions = Extensions::default();
     for (index, (name, place)) in names.into_iter().enumerate() {
         let id = PersonaId::new(name).map_err(|error| place.complain(error.to_string()))?;
         if RESERVED.contains(&name) {
             return Err(place.complain(format!("a persona cannot be called `{name}`: the word is taken")).into());
         }
-        let persona = persona(inputs, name, &place, nth(agents, index), nth(wrappers, index))?;
+        let (persona, extension) = persona(inputs, name, &place, nth(agents, index), nth(wrappers, index))?;
+        extensions.personas.insert(id.clone(), extension);
         personas.insert(id, persona);
     }
-    Ok(personas)
+    Ok((personas, extensions))
 }
 
 /// The `index`-th address from the first on; port 0 stays 0.
@@ -69,7 +73,7 @@ fn persona(
     header: &Place,
     agent_metrics: SocketAddr,
     wrapper_metrics: SocketAddr,
-) -> Result<PersonaSettings, ConfigError> {
+) -> Result<(PersonaSettings, PersonaExtensions), ConfigError> {
     macro_rules! last {
         ($field:ident) => {
             inputs.last(|file| file.personas.get(name)?.$field.as_ref())
@@ -83,9 +87,7 @@ fn persona(
         return Err(vendor.place.complain_with(message, remark_on(vendor.value, VENDORS)).into());
     }
     let vendor = VendorId::new(vendor.value).map_err(|error| vendor.place.complain(error.to_string()))?;
-    let Some(command) = last!(command) else {
-        return Err(header.complain(format!("persona {name} has no `command`")).into());
-    };
+    let tick = tick_command::resolve(inputs, name, header)?;
     let length = |written: Option<At<'_, Length>>, default, least, most| {
         let Some(At { value, place }) = written else { return Ok(default) };
         in_range(value.0, least, most, &place)
@@ -114,16 +116,21 @@ fn persona(
         }
     }
     readings.extend(patterns::defaults(&vendor));
-    let command = command::program(&command)?;
     let probe = match last!(probe) {
         // An empty list: none, also where there is one by default.
         Some(at) if at.value.is_empty() => None,
         Some(at) => Some(command::program(&at)?),
-        None => default_probe(&command),
+        None => tick.default_probe,
     };
-    Ok(PersonaSettings {
+    let extensions = PersonaExtensions {
+        harness: tick.harness,
+        blocked_retry_max: length(last!(blocked_retry_max), BLOCKED_RETRY_MAX, Duration::from_millis(10), day)?,
+        install_paths: last!(install_paths).map(|at| install_paths(&at)).transpose()?.unwrap_or_default(),
+        overridden: tick.overridden,
+    };
+    let settings = PersonaSettings {
         vendor,
-        command,
+        command: tick.argv,
         probe,
         tick_interval: length(last!(tick_interval), TICK_INTERVAL, Duration::from_millis(10), day)?,
         tick_limit: length(last!(tick_limit), TICK_LIMIT, Duration::from_millis(100), week)?,
@@ -131,7 +138,16 @@ fn persona(
         patterns: readings,
         agent_metrics: last!(agent_metrics).map_or(agent_metrics, |at| *at.value),
         wrapper_metrics: last!(wrapper_metrics).map_or(wrapper_metrics, |at| *at.value),
-    })
+    };
+    Ok((settings, extensions))
+}
+
+fn install_paths(at: &At<'_, Vec<String>>) -> Result<Vec<PathBuf>, ConfigError> {
+    for path in at.value {
+        never::check_normal(path.strip_suffix('/').unwrap_or(path))
+            .map_err(|error| at.place.complain(error.to_string()))?;
+    }
+    Ok(at.value.iter().map(PathBuf::from).collect())
 }
 
 const fn reason(word: ReasonWord) -> Reason {

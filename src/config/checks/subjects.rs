@@ -5,6 +5,7 @@ use crate::config::fragments::{ActionWord, BudgetFragment, ConsentWord, ExitWord
 use crate::config::inputs::{At, Inputs, List};
 use crate::config::never::Grounds;
 use crate::config::paths::Paths;
+use crate::config::rung::{PersonaStep, has_rollback};
 use crate::config::settings::PersonaSettings;
 use crate::config::source::{Place, remark_on};
 use crate::config::users::{self, Users};
@@ -18,6 +19,7 @@ use std::time::Duration;
 use toml::Spanned;
 
 const MOST_RUNGS: usize = 16;
+const ROLLBACK_LIMIT: Duration = Duration::from_mins(5);
 
 /// All subjects, made one after the other, each with a unit of its own.
 pub(super) struct Subjects<'a> {
@@ -87,6 +89,13 @@ impl<'a> Subjects<'a> {
         let (inputs, name) = (self.inputs, id.as_str());
         let unit = inputs.last(|file| file.personas.get(name)?.unit.as_ref());
         let ladder = inputs.last_list(|file| file.personas.get(name)?.ladder.as_ref());
+        let ladder =
+            ladder.map_or_else(|| Ok(Policy::persona_ladder()), |list| self.ladder(&list, header, None, Some(id)))?;
+        let install_paths = inputs.last(|file| file.personas.get(name)?.install_paths.as_ref());
+        if let Some(at) = install_paths.filter(|at| !at.value.is_empty() && !has_rollback(&ladder)) {
+            let message = format!("`install_paths` has no effect: the ladder of {id} has no `rollback` step");
+            return Err(at.place.complain(message).into());
+        }
         Ok(SubjectPolicy {
             kind: SubjectKind::Wrapper(id.clone()),
             vendor: Some(vendor.clone()),
@@ -99,7 +108,7 @@ impl<'a> Subjects<'a> {
                 header,
             )?,
             exit_zero: ExitZero::Operator,
-            ladder: ladder.map_or_else(|| Ok(Policy::persona_ladder()), |list| self.ladder(&list, header, None))?,
+            ladder,
             budget: budget(inputs, Policy::PERSONA_BUDGET, |file| file.personas.get(name).map(|p| &p.budget))?,
         })
     }
@@ -152,7 +161,7 @@ impl<'a> Subjects<'a> {
                 Some(ExitWord::Operator) => ExitZero::Operator,
                 None => default.exit_zero,
             },
-            ladder: ladder.map_or(Ok(default.ladder), |list| self.ladder(&list, header, data.as_deref()))?,
+            ladder: ladder.map_or(Ok(default.ladder), |list| self.ladder(&list, header, data.as_deref(), None))?,
             budget: budget(inputs, default.budget, |file| file.subjects.get(name).map(|s| &s.budget))?,
             ..default
         })
@@ -202,12 +211,13 @@ impl<'a> Subjects<'a> {
         list: &List<'_, Spanned<RungFragment>>,
         header: &Place,
         data: Option<&Path>,
+        persona: Option<&PersonaId>,
     ) -> Result<Vec<RungPolicy>, ConfigError> {
         if list.items.is_empty() || list.items.len() > MOST_RUNGS {
             let message = format!("a ladder has from 1 to {MOST_RUNGS} rungs, this one has {}", list.items.len());
             return Err(header.complain(message).into());
         }
-        list.items.iter().map(|rung| self.rung(list, rung, self.grounds(data))).collect()
+        list.items.iter().map(|rung| self.rung(list, rung, self.grounds(data), persona)).collect()
     }
 
     fn rung(
@@ -215,6 +225,7 @@ impl<'a> Subjects<'a> {
         list: &List<'_, Spanned<RungFragment>>,
         rung: &Spanned<RungFragment>,
         grounds: Grounds<'_>,
+        persona: Option<&PersonaId>,
     ) -> Result<RungPolicy, ConfigError> {
         use ActionWord as Word;
         let rung = rung.get_ref();
@@ -228,12 +239,16 @@ impl<'a> Subjects<'a> {
         let stray = |at: &Place, option: &str, belongs: &str| {
             ConfigError::from(at.complain(format!("`{option}` belongs to {belongs}, not to this action")))
         };
+        let user = list.at_written(&rung.user);
         if *word != Word::Run {
             if let Some(at) = &argv {
                 return Err(stray(&at.place, "argv", "`run`"));
             }
-            if let Some(at) = &limit {
-                return Err(stray(&at.place, "limit", "`run`"));
+            if let Some(at) = &user {
+                return Err(stray(&at.place, "user", "`run`"));
+            }
+            if let Some(at) = limit.as_ref().filter(|_| *word != Word::Rollback) {
+                return Err(stray(&at.place, "limit", "`run` and `rollback`"));
             }
         }
         if !matches!(word, Word::MoveAside | Word::CopyAside)
@@ -254,7 +269,18 @@ impl<'a> Subjects<'a> {
             Word::CopyAside => Action::CopyAside { path: aside()? },
             Word::Run => {
                 let Some(at) = &argv else { return Err(place.complain("this action needs an `argv`").into()) };
-                Action::Run { argv: command::of_root(at)?, limit: command::limit(limit)? }
+                let (argv, limit) = (command::of_root(at)?, command::limit(limit)?);
+                if runs_as_persona(user, persona)? {
+                    PersonaStep::Run { program: &argv[0], args: &argv[1..] }.into_action(limit)
+                } else {
+                    Action::Run { argv, limit }
+                }
+            }
+            Word::Rollback if persona.is_none() => {
+                return Err(place.complain("`rollback` restores a persona's CLI: use it in [personas.NAME]").into());
+            }
+            Word::Rollback => {
+                PersonaStep::Rollback.into_action(limit.map_or(Ok(ROLLBACK_LIMIT), |at| command::limit(Some(at)))?)
             }
         };
         let rung = RungPolicy { action, consent };
@@ -262,6 +288,18 @@ impl<'a> Subjects<'a> {
         never::check(&rung, grounds).map_err(|error| place.complain(error.to_string()))?;
         Ok(rung)
     }
+}
+
+/// Reads the `user` of a `run` step. `persona` owns the ladder: votes about one subject never act as another's user.
+fn runs_as_persona(user: Option<At<'_, String>>, persona: Option<&PersonaId>) -> Result<bool, ConfigError> {
+    let Some(At { value, place }) = user else { return Ok(false) };
+    let remark = match persona {
+        Some(id) if value == "persona" || value == id.as_str() => return Ok(true),
+        _ if value == "root" => return Ok(false),
+        Some(id) => format!("expected `persona`, `{id}` or `root`"),
+        None => "only steps in [personas.NAME] can run as a persona".to_owned(),
+    };
+    Err(place.complain_with(format!("this step cannot run as `{value}`"), remark).into())
 }
 
 /// What a service needs may be away for a minute, and systemd starts none that has failed too often, whoever asks, until that is reset.

@@ -56,7 +56,7 @@ fn every_bad_configuration_gets_its_own_complaint() {
         ),
         (
             with("[personas.alexa]\nvendor = \"alibaba-qwen\"\n"),
-            "node.toml:13:11: persona alexa has no `command`\n  13 | [personas.alexa]\n     |           ^^^^^",
+            "node.toml:13:11: persona alexa has no `command` or `harness`\n  13 | [personas.alexa]\n     |           ^^^^^",
         ),
         (
             with("[personas.alexa]\ncommand = [\"qwen\"]\n"),

@@ -11,6 +11,8 @@ super::claims! {
     a_run_rung_runs_as_root_in_its_own_unit_and_what_had_crashed_is_started_after_it,
     a_file_is_moved_aside_by_the_rung_unit,
     a_rung_of_one_persona_can_write_no_other_home,
+    a_damaged_cli_in_a_home_is_rolled_back_as_the_personas_user,
+    a_persona_step_has_only_the_personas_rights,
 }
 
 const SLEEPER: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
@@ -141,5 +143,72 @@ fn a_rung_of_one_persona_can_write_no_other_home(stage: &'static Stage) -> Resul
     assert!(!run(2) && !wrote("roots"), "/usr");
     let why = node.ask(&["journalctl", "-o", "cat", "-u", "zeta-bft-rung@lior-2.service"]);
     assert!(why.contains("Read-only file system"), "{why}");
+    Ok(())
+}
+
+fn a_damaged_cli_in_a_home_is_rolled_back_as_the_personas_user(stage: &'static Stage) -> Result<(), Unfit> {
+    let node = Node::healthy_with(stage, &Config::drilling())?;
+    let as_lior = |script: &str| node.exec_as("zeta-lior", &["sh", "-ec", &format!("cd /var/lib/zeta/lior; {script}")]);
+    let package = ".bun/install/global/node_modules/fake";
+    as_lior(&format!(
+        "mkdir -p .bun/bin {package}; echo {{}} >{package}/package.json; ln -s ../../{package}/cli .bun/bin/fake; \
+         printf '#!/bin/sh\\ndate | tee ticked\\n' >{package}/cli; chmod +x {package}/cli"
+    ))
+    .expect_ok();
+    // The ladder is the one that `init` wrote.
+    node.sh(
+        r#"printf '[personas.lior]\ncommand = ["fake"]\ntick_interval = "300ms"\n' >/etc/zeta-bft/conf.d/60-cli.toml"#,
+    )
+    .expect_ok();
+    node.ask(&["systemctl", "restart", "zeta-lior"]);
+    node.await_until("a copy", || as_lior("test -e .local/state/zeta-bft-rollback/lior/manifest.json").ok());
+    let checked = node.sh("zeta-bft check-config 2>&1");
+    assert!(
+        checked.ok() && checked.out.contains("rung 2 of otto") && !checked.out.contains("rung 2 of lior"),
+        "{}",
+        checked.out
+    );
+    let by_root = node.sh("zeta-bft restore-cli lior 2>&1");
+    assert!(!by_root.ok() && by_root.out.contains("only the user of lior"), "{}", by_root.out);
+
+    as_lior("rm -r .bun").expect_ok();
+    let is_restore =
+        |entry: &serde_json::Value| entry["detail"].as_str().is_some_and(|text| text.starts_with("restored"));
+    node.await_until("a rollback", || node.history().iter().any(is_restore));
+    as_lior("rm ticked").expect_ok();
+    node.await_until("a tick", || as_lior("test -e ticked").ok());
+    node.await_healthy();
+    assert_eq!(node.ask(&["find", "/var/lib/zeta/lior", "!", "-user", "zeta-lior"]), "");
+    node.verify();
+    Ok(())
+}
+
+fn a_persona_step_has_only_the_personas_rights(stage: &'static Stage) -> Result<(), Unfit> {
+    let ladder = r#"[personas.lior]
+        ladder = [
+            { action = "run", user = "persona", argv = ["/var/lib/zeta/lior/sh", "-c", "id -un; id -Gn; echo $HOME; grep CapPrm /proc/self/status; touch own"] },
+            { action = "run", user = "persona", argv = ["/bin/touch", "/var/lib/zeta/otto/mark"] },
+            { action = "run", user = "persona", argv = ["/bin/sleep", "600"], limit = "200ms" },
+            { action = "run", argv = ["/var/lib/zeta/lior/sh"] },
+            { action = "run", argv = ["/bin/true"] },
+        ]"#;
+    let machine = stage.with_committee()?;
+    machine.prepare("/etc/zeta-bft/conf.d/50-steps.toml", ladder)?;
+    machine.boot()?;
+    let node = Node::on(machine);
+    node.exec_as("zeta-lior", &["cp", "/bin/sh", "/var/lib/zeta/lior/sh"]).expect_ok();
+    let run = |at: usize| node.exec(&["systemctl", "start", &format!("zeta-bft-user-rung@lior-{at}.service")]).ok();
+    let output = |at: usize| node.ask(&["cat", &format!("/run/zeta-bft/rung/lior-{at}")]);
+    assert!(run(0), "{}", node.sh("journalctl -u zeta-bft-user-rung@lior-0").out);
+    assert_eq!(output(0), "zeta-lior\nzeta-lior\n/var/lib/zeta/lior\nCapPrm:\t0000000000000000");
+    assert_eq!(node.ask(&["stat", "-c", "%U", "/var/lib/zeta/lior/own"]), "zeta-lior");
+    assert!(!run(1) && output(1).contains("Permission denied"), "{}", output(1));
+    assert!(!run(2) && output(2).contains("was killed after"), "{}", output(2));
+    assert!(!run(4), "a root step does not run in this unit");
+
+    let checked = node.sh("zeta-bft check-config 2>&1");
+    let about_lior: Vec<_> = checked.out.lines().filter(|line| line.contains(" of lior")).collect();
+    assert!(!checked.ok() && about_lior.len() == 1, "{}", checked.out);
+    assert!(about_lior[0].starts_with("error: rung 3 of lior would be refused"), "{}", checked.out);
     Ok(())
 }

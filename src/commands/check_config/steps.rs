@@ -1,0 +1,96 @@
+//! Finds ladder steps that would be refused at repair time, with the checks that the repair itself uses.
+
+use crate::config::Settings;
+use crate::config::extensions::Extensions;
+use crate::config::rung::{self, PersonaStep};
+use crate::ownership::Node;
+use crate::protocol::policy::{Action, SubjectPolicy};
+use crate::rollback::{self, Target};
+use crate::rung::{check_argv, persona};
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+/// A step that cannot work.
+pub(super) enum Problem {
+    /// It is refused until the operator changes something.
+    Error(String),
+    /// It depends on files that may be installed later, or that this process cannot see.
+    Warning(String),
+}
+
+/// The problems of all ladders.
+pub(super) fn check(settings: &Settings, extensions: &Extensions) -> Vec<Problem> {
+    let problems = rung::of_root(&settings.policy).filter_map(|(name, number, rung)| {
+        Some(match check_step(settings, extensions, settings.policy.subject(name)?, &rung.action).err()? {
+            Problem::Error(why) => Problem::Error(format!("rung {number} of {name} would be refused: {why}")),
+            Problem::Warning(why) => Problem::Warning(format!("rung {number} of {name}: {why}")),
+        })
+    });
+    problems.collect()
+}
+
+fn check_step(
+    settings: &Settings,
+    extensions: &Extensions,
+    subject: &SubjectPolicy,
+    action: &Action,
+) -> Result<(), Problem> {
+    let dir = settings.paths.dir();
+    if let Some((step, id)) = PersonaStep::of(action).zip(subject.kind.persona()) {
+        let login = dir.is_none().then(|| persona::login(subject.uid)).transpose();
+        let login = login.map_err(|error| Problem::Error(error.to_string()))?;
+        return match step {
+            PersonaStep::Run { program, .. } => {
+                check_executable(program, login.map(|login| (login.uid, login.gid))).map_err(Problem::Warning)
+            }
+            PersonaStep::Rollback => {
+                let path = login.map(|login| login.search_path()).or_else(|| std::env::var_os("PATH"));
+                Target::new(settings, extensions, id, &path.unwrap_or_default())
+                    .and_then(|target| rollback::check(&target))
+                    .map_err(|error| Problem::Warning(format!("no copy can be saved for rollback: {error}")))
+            }
+        };
+    }
+    match action {
+        Action::Run { argv, .. } => {
+            let is_hidden = std::fs::metadata(&argv[0]).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
+            if dir.is_some() || is_hidden {
+                return check_executable(&argv[0], None).map_err(Problem::Warning);
+            }
+            check_argv(&Node::this(), argv).map_err(|error| {
+                let hint =
+                    if subject.vendor.is_some() { "; for a persona's own files, set user = \"persona\"" } else { "" };
+                Problem::Error(format!("{error}{hint}"))
+            })?;
+            check_executable(&argv[0], None).map_err(Problem::Error)
+        }
+        Action::MoveAside { path } | Action::CopyAside { path } => {
+            let mut above = Path::new(path).ancestors().skip(1).take_while(|above| Some(*above) != dir);
+            above.find(|above| above.is_symlink()).map_or(Ok(()), |link| {
+                let link = link.display();
+                Err(Problem::Warning(format!("{link} is a symbolic link, which this step refuses; use a bind mount")))
+            })
+        }
+        Action::Restart | Action::ResetFailed | Action::Stop | Action::Page => Ok(()),
+    }
+}
+
+/// Checks the execute bits of a program and its directories, for a uid and gid or else for any user.
+fn check_executable(program: &str, user: Option<(u32, u32)>) -> Result<(), String> {
+    let failed = |error: std::io::Error| format!("cannot access {program}: {error}");
+    let real = Path::new(program).canonicalize().map_err(failed)?;
+    for path in real.ancestors() {
+        let meta = path.metadata().map_err(failed)?;
+        let bit = match user {
+            None => 0o111,
+            Some((uid, _)) if uid == meta.uid() => 0o100,
+            Some((_, gid)) if gid == meta.gid() => 0o010,
+            Some(_) => 0o001,
+        };
+        if meta.mode() & bit == 0 {
+            return Err(format!("cannot run {program}: the step's user has no execute permission on {path:?}"));
+        }
+    }
+    if real.is_file() { Ok(()) } else { Err(format!("{program} is not a regular file")) }
+}

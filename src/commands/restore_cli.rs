@@ -1,0 +1,33 @@
+//! `zeta-bft restore-cli`
+
+use crate::config::{self, paths::Paths};
+use crate::error::Failure;
+use crate::protocol::types::PersonaId;
+use crate::rollback::{self, Target};
+use std::ffi::OsStr;
+use std::process::ExitCode;
+
+/// Restores the last-known-good copy of a persona's CLI. A `rollback` step runs this as the persona's user.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// The persona whose CLI is restored.
+    #[arg(value_parser = PersonaId::new)]
+    persona: PersonaId,
+}
+
+pub(super) fn run(paths: &Paths, Args { persona }: &Args) -> Result<ExitCode, Failure> {
+    let (settings, extensions) = config::load_extended(paths).map_err(super::misconfigured)?;
+    if !settings.personas.contains_key(persona) {
+        return Err(Failure::new(format!("persona `{persona}` is not configured")));
+    }
+    // The manifest supplies the PATH.
+    let target = Target::new(&settings, &extensions, persona, OsStr::new(""))?;
+    // With `--dir`, the personas run as the owner of the state directory.
+    let uid = if paths.dir().is_some() { rustix::fs::stat(paths.state())?.st_uid } else { target.uid() };
+    if uid != rustix::process::geteuid().as_raw() {
+        return Err(Failure::new(format!("only the user of {persona} (uid {uid}) may restore its CLI"))
+            .hint(format!("run this command with `sudo -u '#{uid}'`")));
+    }
+    say!("{}", rollback::restore(&target)?);
+    Ok(ExitCode::SUCCESS)
+}

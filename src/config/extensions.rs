@@ -1,0 +1,29 @@
+//! Checked configuration that [`Settings`](super::settings::Settings) has no field for.
+//!
+//! `Settings` and `PersonaSettings` are public and exhaustive, so a new field would break their users. New keys go here.
+
+use crate::harness::Harness;
+use crate::protocol::types::PersonaId;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The crate-private part of the configuration.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Extensions {
+    /// One entry for every configured persona.
+    pub personas: BTreeMap<PersonaId, PersonaExtensions>,
+}
+
+/// The crate-private part of `[personas.NAME]`.
+#[derive(Clone, Debug)]
+pub(crate) struct PersonaExtensions {
+    /// The `harness` in effect; `None` for a plain `command`.
+    pub harness: Option<Harness>,
+    /// Longest wait between two ticks of a blocked persona.
+    pub blocked_retry_max: Duration,
+    /// The files and directories of the CLI's installation; discovered from the program when empty.
+    pub install_paths: Vec<PathBuf>,
+    /// One message for each key that a different key in a later file overrides.
+    pub overridden: Vec<String>,
+}

@@ -1,0 +1,157 @@
+//! Decides which paths make up a CLI's installation, and whether this persona may replace them.
+
+use super::error::{AtPath as _, RollbackError};
+use super::packages::Package;
+use super::program::{self, Resolved};
+use super::target::Target;
+use super::tree::{self, Tree};
+use crate::protocol::types::PersonaId;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+/// Programs that start a CLI installed elsewhere, without version suffix.
+const LAUNCHERS: &[&str] = &[
+    "asdf",
+    "bash",
+    "bun",
+    "busybox",
+    "dash",
+    "deno",
+    "env",
+    "mise",
+    "node",
+    "npm-cli.js",
+    "npx-cli.js",
+    "python",
+    "sh",
+    "timeout",
+    "uv",
+    "uvx",
+    "volta-shim",
+    "zsh",
+];
+/// Package scripts that start a binary in the user's home, with that binary's path there.
+const HOME_BINARIES: &[(&str, &str)] = &[("@xai-official/grok/bin/grok", ".grok/bin/grok")];
+/// Directories with logins and settings. An installation may be inside one, but may not be the whole of it.
+const SETTINGS_DIRS: &[&str] =
+    &[".claude", ".codex", ".config", ".gemini", ".grok", ".kiro", ".local", ".local/share", ".qwen"];
+
+/// The paths of an installation.
+struct Layout {
+    executable: PathBuf,
+    /// In restore order: each link comes after its destination.
+    roots: Vec<PathBuf>,
+    package: Option<Package>,
+}
+
+/// An installation as it is on disk now.
+pub(super) struct Installation {
+    /// The file that the program resolves to.
+    pub executable: PathBuf,
+    /// Each path that a restore replaces, in order, with its content.
+    pub parts: Vec<(PathBuf, Tree)>,
+}
+
+impl Installation {
+    pub fn scan(target: &Target) -> Result<Self, RollbackError> {
+        let Layout { executable, roots, package } = layout(target)?;
+        let mut parts = Vec::new();
+        for root in roots {
+            let mut tree = Tree::of_installed(&root)?;
+            if let Some(package) = package.as_ref().filter(|package| package.dir == root) {
+                package.add_hoisted(&mut tree)?;
+            }
+            parts.push((root, tree));
+        }
+        Ok(Self { executable, parts })
+    }
+
+    /// Changes whenever a file or link of the installation does.
+    pub fn fingerprint(&self) -> Vec<(PathBuf, String)> {
+        self.parts.iter().map(|(root, tree)| (root.clone(), tree.fingerprint())).collect()
+    }
+}
+
+/// Checks that the persona could roll its installation back. Opens no file, so root may call it.
+pub(crate) fn check(target: &Target) -> Result<(), RollbackError> {
+    layout(target).map(drop)
+}
+
+fn layout(target: &Target) -> Result<Layout, RollbackError> {
+    let Resolved { real: executable, mut links } = program::find(&target.cli.program, &target.search_path)?;
+    let (mut roots, mut package) = (Vec::new(), None);
+    if target.cli.install_paths.is_empty() {
+        let name = executable.file_name().unwrap_or_default().to_string_lossy();
+        if LAUNCHERS.contains(&name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.')) {
+            return Err(RollbackError::Launcher(executable));
+        }
+        package = Package::containing(&executable);
+        roots.push(package.as_ref().map_or(&executable, |package| &package.dir).clone());
+        if let Some(binary) = home_binary(target, &executable) {
+            roots.push(binary.real);
+            links.extend(binary.links);
+        }
+    } else {
+        let listed = target.cli.install_paths.iter().map(|path| program::resolve(path));
+        let listed = listed.collect::<Result<Vec<_>, _>>()?;
+        if !listed.iter().any(|path| executable.starts_with(&path.real)) {
+            links.clear();
+        }
+        for path in listed {
+            roots.push(path.real);
+            links.extend(path.links);
+        }
+        roots.sort();
+        roots.dedup_by(|inner, outer| inner.starts_with(outer));
+    }
+    for root in &roots {
+        check_owner(target, root)?;
+        check_scope(target, root)?;
+    }
+    for link in links.into_iter().rev() {
+        let is_covered = roots.iter().any(|root| link.starts_with(root));
+        if !is_covered && check_owner(target, &link).is_ok() && check_scope(target, &link).is_ok() {
+            roots.push(link);
+        }
+    }
+    Ok(Layout { executable, roots, package })
+}
+
+fn home_binary(target: &Target, executable: &Path) -> Option<Resolved> {
+    let (_, binary) = HOME_BINARIES.iter().find(|(script, _)| executable.ends_with(script))?;
+    program::resolve(&target.home.as_ref()?.join(binary)).ok()
+}
+
+/// Replacing a path takes a rename in its parent directory.
+fn check_owner(target: &Target, root: &Path) -> Result<(), RollbackError> {
+    let parent = root.parent().unwrap_or(root);
+    if root.symlink_metadata().at(root)?.uid() != target.uid {
+        return Err(RollbackError::NotOwned(root.to_owned()));
+    }
+    if parent.metadata().at(parent)?.uid() != target.uid {
+        return Err(RollbackError::NotOwned(parent.to_owned()));
+    }
+    Ok(())
+}
+
+/// Checks that replacing `root` affects only this persona's CLI.
+pub(super) fn check_scope(target: &Target, root: &Path) -> Result<(), RollbackError> {
+    let contains = |dir: &PathBuf| dir.starts_with(root) || dir.canonicalize().is_ok_and(|dir| dir.starts_with(root));
+    let is_settings = SETTINGS_DIRS.iter().any(|name| root.ends_with(name));
+    if is_settings || tree::is_credential(root) || target.protected.iter().any(contains) {
+        return Err(RollbackError::TooBroad(root.to_owned()));
+    }
+    match peer_using(target, root) {
+        Some(persona) => Err(RollbackError::Shared { path: root.to_owned(), persona: persona.clone() }),
+        None => Ok(()),
+    }
+}
+
+fn peer_using<'a>(target: &'a Target, root: &Path) -> Option<&'a PersonaId> {
+    target.peers.iter().find_map(|(persona, cli)| {
+        let listed = cli.install_paths.iter().map(|path| program::resolve(path));
+        let found = listed.chain([program::find(&cli.program, &target.search_path)]).flatten();
+        let mut used = found.flat_map(|path| path.links.into_iter().chain([path.real]));
+        used.any(|path| path.starts_with(root) || root.starts_with(path)).then_some(persona)
+    })
+}

@@ -1,0 +1,81 @@
+//! What the configuration says about one persona's CLI.
+
+use super::error::RollbackError;
+use crate::config::Settings;
+use crate::config::extensions::Extensions;
+use crate::config::users::Login;
+use crate::protocol::types::{PersonaId, SubjectName};
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+/// A CLI as configured.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Cli {
+    /// A path, or a name in `PATH`.
+    pub program: PathBuf,
+    pub install_paths: Vec<PathBuf>,
+}
+
+/// The CLI to copy or restore, and what must be left alone.
+#[derive(Clone, Debug)]
+pub(crate) struct Target {
+    pub(super) cli: Cli,
+    pub(super) uid: u32,
+    pub(super) home: Option<PathBuf>,
+    /// The directory of the copy.
+    pub(super) store: PathBuf,
+    /// The directories of `PATH`.
+    pub(super) search_path: Vec<PathBuf>,
+    /// Directories that no installation may contain.
+    pub(super) protected: Vec<PathBuf>,
+    /// The other personas' CLIs.
+    pub(super) peers: Vec<(PersonaId, Cli)>,
+}
+
+impl Target {
+    /// The target of a configured persona, whose program is looked up in `search_path`.
+    pub(crate) fn new(
+        settings: &Settings,
+        extensions: &Extensions,
+        persona: &PersonaId,
+        search_path: &std::ffi::OsStr,
+    ) -> Result<Self, RollbackError> {
+        let uid_of = |id| settings.policy.subject(&SubjectName::wrapper(id)).and_then(|subject| subject.uid);
+        let cli_of = |id: &PersonaId| {
+            let configured = &settings.personas[id];
+            let program = match (&configured.command[0], &configured.working_dir) {
+                (program, Some(dir)) if program.contains('/') => dir.join(program),
+                (program, _) => program.into(),
+            };
+            Cli { program, install_paths: extensions.personas[id].install_paths.clone() }
+        };
+        let uid = uid_of(persona).unwrap_or_else(|| rustix::process::geteuid().as_raw());
+        let home = match settings.paths.dir() {
+            Some(_) => std::env::home_dir(),
+            None => Login::of(uid).map(|login| login.home),
+        };
+        let stores = match (settings.paths.dir(), &home) {
+            (Some(_), _) => settings.paths.state().join("rollback"),
+            (None, Some(home)) => home.join(".local/state/zeta-bft-rollback"),
+            (None, None) => return Err(RollbackError::NoHome(uid)),
+        };
+        let others = settings.personas.keys().filter(|id| *id != persona);
+        // Another user has another PATH, where the same name is a different file.
+        let peers = others.filter(|id| uid_of(id) == uid_of(persona) || cli_of(id).program.is_absolute());
+        let working_dirs = settings.personas.values().filter_map(|persona| persona.working_dir.clone());
+        Ok(Self {
+            cli: cli_of(persona),
+            uid,
+            home: home.clone(),
+            store: stores.join(persona.as_str()),
+            search_path: std::env::split_paths(search_path).filter(|dir| dir.is_absolute()).collect(),
+            protected: working_dirs.chain(home).chain([stores, settings.paths.keys()]).collect(),
+            peers: peers.map(|id| (id.clone(), cli_of(id))).collect(),
+        })
+    }
+
+    /// The user who owns the installation and the copy.
+    pub(crate) const fn uid(&self) -> u32 {
+        self.uid
+    }
+}

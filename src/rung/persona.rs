@@ -1,0 +1,44 @@
+//! Builds the command of a step that runs as a persona's user.
+
+use crate::config::rung::PersonaStep;
+use crate::config::users::Login;
+use std::io;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+
+/// The step's command. `own_program` is the zeta-bft executable, and `dir` the value of `--dir`.
+pub(crate) fn command(step: PersonaStep<'_>, persona: &str, own_program: &Path, dir: Option<&Path>) -> Command {
+    let mut command;
+    match step {
+        PersonaStep::Rollback => {
+            command = Command::new(own_program);
+            if let Some(dir) = dir {
+                command.arg("--dir").arg(dir);
+            }
+            command.args(["restore-cli", persona]);
+        }
+        PersonaStep::Run { program, args } => {
+            command = Command::new(program);
+            command.args(args);
+        }
+    }
+    command
+}
+
+/// The account that a persona's steps run as on a node.
+pub(crate) fn login(uid: Option<u32>) -> io::Result<Login> {
+    let uid = uid.filter(|uid| *uid != 0).ok_or_else(|| {
+        io::Error::other("the persona's user is root, and root does not run persona-owned files; give it its own user")
+    })?;
+    Login::of(uid).ok_or_else(|| io::Error::other(format!("uid {uid} has no home directory in the user database")))
+}
+
+/// Makes `command` run as this user, in its home, without root's environment.
+///
+/// The child drops its supplementary groups and changes user before it enters the home or opens the program.
+pub(super) fn switch_user(command: &mut Command, login: &Login) {
+    command.uid(login.uid).gid(login.gid).current_dir(&login.home).env_clear();
+    command.env("HOME", &login.home).env("USER", &login.name).env("LOGNAME", &login.name);
+    command.env("PATH", login.search_path());
+}
