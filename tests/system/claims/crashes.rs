@@ -18,6 +18,7 @@ super::claims! {
     a_reboot_in_the_middle_of_an_episode_ends_in_a_healthy_node,
     a_restart_of_the_bus_and_of_pid_1_lose_nothing,
     a_full_disk_stops_no_hard_repair,
+    a_unit_that_starts_instantly_is_signed_as_repaired,
     what_k3s_does_to_the_node_ends_none_of_ours,
 }
 
@@ -237,6 +238,29 @@ fn a_full_disk_stops_no_hard_repair(stage: &'static Stage) -> Result<(), Unfit> 
     }
     assert_eq!(node.intents("worker"), 5);
     node.verify();
+    Ok(())
+}
+
+/// systemd announces the new invocation ID while the unit is still `inactive`, and the executor's reply can overtake the next signal.
+fn a_unit_that_starts_instantly_is_signed_as_repaired(stage: &'static Stage) -> Result<(), Unfit> {
+    const KILLS: usize = 12;
+    let node = Node::healthy_with(stage, &Config::drilling().service("worker", SLEEPER, ""))?;
+    // The start counter slows the start enough to hide the race.
+    node.sh("sed -i /^ExecStartPre/d /etc/systemd/system/worker.service && systemctl daemon-reload").expect_ok();
+    node.await_healthy();
+    let outcomes = || -> Vec<_> {
+        let ends = node.receipts_of("worker").into_iter().filter(|receipt| receipt.kind == ReceiptKind::Outcome);
+        ends.filter(|receipt| receipt.intent.is_some()).map(|receipt| (receipt.outcome, receipt.detail)).collect()
+    };
+    for kill in 1..=KILLS {
+        let old = node.unit("worker.service");
+        node.signal("worker.service", "KILL");
+        node.await_until("the outcome is signed", || outcomes().len() == kill);
+        node.await_replaced("worker.service", &old);
+        node.await_state("worker", "healthy");
+    }
+    let wrong: Vec<_> = outcomes().into_iter().filter(|(outcome, _)| *outcome != Some(Outcome::Ok)).collect();
+    assert!(wrong.is_empty(), "{} of {KILLS} successful restarts were signed as {wrong:?}", wrong.len());
     Ok(())
 }
 
