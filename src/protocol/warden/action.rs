@@ -13,7 +13,7 @@ use super::api::NotDone;
 use super::permit::{ActionPermit, Attempt};
 use super::{State, Subject, Warden, WardenEffect, WardenEvent, node_budget};
 use crate::protocol::episode::{Acting, Fruitless, Phase};
-use crate::protocol::evidence::{Activity, FaultClass, UnitReading, UnitState, classify_unit};
+use crate::protocol::evidence::{Activity, FaultClass, LastExit, UnitReading, UnitState, classify_unit};
 use crate::protocol::policy::{Action, SubjectKind};
 use crate::protocol::record::OpenIntent;
 use crate::protocol::statement::{
@@ -152,6 +152,9 @@ impl<C: StatementCodec> Warden<C> {
                 self.page("not_asked", Some(&name), &format!("{name} is to be repaired, and nobody acts: {text}"));
                 self.abort(&name, "not_asked", &text);
             }
+            Err(NotDone::Failed(text)) if text.trim().is_empty() => {
+                self.close(&name, Outcome::Failed, "the executor reported a failure without a message");
+            }
             Err(NotDone::Failed(text)) => self.close(&name, Outcome::Failed, &text),
             Ok(()) => {
                 if let State::Acting(acting) = &mut self.subjects.get_mut(&name).expect("it was just found").state {
@@ -171,17 +174,21 @@ impl<C: StatementCodec> Warden<C> {
             return;
         };
         let Some(action) = self.action_of(name, *attempt) else { return };
-        let anew = subject.unit.filter(|unit| unit.incarnation != *incarnation).map(|unit| unit.activity);
-        let outcome = match anew {
-            _ if !action.starts_anew(*class) => Outcome::Ok,
-            Some(Activity::Active) => Outcome::Ok,
-            // It ended at once, and PID 1 will not start it again.
-            Some(Activity::Failed | Activity::Inactive) if output.is_some() => Outcome::Failed,
+        let printed = output.clone().unwrap_or_default();
+        // systemd announces a new invocation while the unit is still down, and the executor's reply can overtake the next
+        // signal. A unit has failed to start only once its job is gone.
+        let stays_down =
+            |unit: &UnitState| matches!(unit.activity, Activity::Failed | Activity::Inactive) && !unit.job_pending;
+        let (outcome, detail) = match subject.unit.filter(|unit| unit.incarnation != *incarnation) {
+            _ if !action.starts_anew(*class) => (Outcome::Ok, printed),
+            Some(unit) if unit.activity == Activity::Active => (Outcome::Ok, printed),
+            Some(unit) if stays_down(&unit) && output.is_some() => {
+                (Outcome::Failed, format!("{}\n{printed}", start_failure(&unit)).trim_end().to_owned())
+            }
             _ => return,
         };
         if output.is_some() || action.kind().is_restart() {
-            let output = output.clone().unwrap_or_default();
-            self.close(name, outcome, &output);
+            self.close(name, outcome, &detail);
         }
     }
 
@@ -486,6 +493,18 @@ impl<C: StatementCodec> Warden<C> {
             at: self.now,
             wall_ms: self.wall_ms,
         }
+    }
+}
+
+/// Why a unit is down again right after its restart.
+fn start_failure(unit: &UnitState) -> String {
+    match unit.last_exit {
+        _ if unit.stop_requested => "the unit was stopped right after the restart".to_owned(),
+        LastExit::Code(status) => format!("the new process exited with status {status}"),
+        LastExit::Signal(signal) => format!("the new process was killed by signal {signal}"),
+        LastExit::StartLimit => "the unit hit its start limit".to_owned(),
+        LastExit::Dependency => "a dependency or condition of the unit failed".to_owned(),
+        LastExit::None => "the unit is not running after the restart".to_owned(),
     }
 }
 

@@ -369,3 +369,37 @@ fn a_process_that_could_not_be_started_is_no_repair_that_went_well() {
     let outcome = &bench.receipts(ReceiptKind::Outcome)[0];
     assert_eq!((outcome.outcome, outcome.detail.as_str()), (Some(Outcome::Failed), "no such program"));
 }
+
+/// The executor has reported success; the warden has so far seen only the new invocation ID.
+fn restart_reported_before_it_is_seen() -> Bench {
+    let mut bench = Bench::new();
+    bench.acts_return = false;
+    bench.on_act = |bench, name| {
+        bench.set(name.as_str(), |unit| {
+            unit.incarnation.invocation = InvocationId([99; 16]);
+            (unit.activity, unit.job_pending) = (Activity::Inactive, true);
+        });
+    };
+    bench.crash_and_certify("otto");
+    bench.step(WardenInput::Acted { attempt: bench.acts[0].1, result: Ok(()), output: String::new() });
+    bench
+}
+
+#[test]
+fn a_restart_is_not_judged_while_its_job_is_pending() {
+    let mut bench = restart_reported_before_it_is_seen();
+    bench.set("otto", |unit| (unit.activity, unit.job_pending) = (Activity::Active, false));
+    bench.tick(MS);
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Ok));
+}
+
+#[test]
+fn a_new_process_that_exits_at_once_fails_with_its_exit_status() {
+    let mut bench = restart_reported_before_it_is_seen();
+    bench.set("otto", |unit| {
+        (unit.activity, unit.job_pending, unit.last_exit) = (Activity::Failed, false, LastExit::Code(203))
+    });
+    bench.tick(MS);
+    let end = &bench.receipts(ReceiptKind::Outcome)[0];
+    assert_eq!((end.outcome, end.detail.as_str()), (Some(Outcome::Failed), "the new process exited with status 203"));
+}
