@@ -21,9 +21,15 @@
 //!   on the disk once is damage: the journal opens for reading only. A bad record that may never have reached the disk is
 //!   what a crash leaves behind: it and what follows it are erased, no promise rested on them.
 
+#[cfg(feature = "node")]
+pub(crate) mod archive;
 mod disk;
 mod layout;
+#[cfg(feature = "node")]
+pub(crate) mod reader;
 mod recovery;
+#[cfg(feature = "node")]
+pub(crate) mod rotation;
 mod salt;
 
 pub use disk::{Disk, FileDisk};

@@ -33,7 +33,9 @@ use crate::config::settings::Settings;
 use crate::grpc::server::{ServeError, Server, serve};
 use crate::http::{self, Health, HttpError};
 use crate::inspect::receipts::Receipts;
-use crate::journal::{Journal, JournalError, Salt, compact, last_roster, recover};
+use crate::journal::archive::Archive;
+use crate::journal::rotation::{reclaim_space, rotate};
+use crate::journal::{Journal, JournalError, last_roster, recover};
 use crate::metrics::WardenMetrics;
 use crate::protocol::roster::Roster;
 use crate::protocol::signing::{KeyError, SigningKey, VerifyingKey};
@@ -56,7 +58,7 @@ use succession::SuccessionError;
 use tokio::sync::{mpsc, watch};
 use tracing::{error, info, warn};
 
-/// A journal larger than this, in bytes, is compacted before the warden begins.
+/// A journal larger than this, in bytes, is archived and compacted before the warden begins.
 const COMPACT_ABOVE: u64 = 16 * 1024 * 1024;
 /// A warden that has written so many bytes of records has itself started again: its journal stays far below what is ever opened.
 const ROOM: u64 = 64 * 1024 * 1024;
@@ -172,13 +174,12 @@ impl OpenJournal {
         // This start may still be refused, and the journal must then be as good under the key before: it is compacted only under one
         // that it knows.
         let known = roster.as_ref().is_some_and(|roster| roster.statement().warden == key.public());
+        let archive = Archive::of(path);
         if known && journal.size() > above {
-            match compact(&mut journal, Salt::random()?, &opened.records, key, &Proto) {
-                Ok(head) => recovered.head = head,
-                Err(JournalError::NoSpace) => warn!("no space to compact the journal; it goes on as it is"),
-                Err(error) => return Err(error.into()),
-            }
+            rotate(&mut journal, &archive, &opened.records, key)?;
+            recovered.head = journal.head();
         }
+        reclaim_space(&mut journal, &archive)?;
         if journal.is_full() {
             recovered.damage = Some(no_room(path));
             return Ok(Self { journal: None, disk: Some(DiskTrouble::Full), recovered, roster });

@@ -60,7 +60,7 @@ fn file(data: &[u8]) {
             faults += 1;
         } else if line.ends_with(": empty: there is nothing to verify") {
             empty += 1;
-        } else {
+        } else if !line.ends_with(": unsigned, not checked: pass the journal that contains it") {
             let said = line.strip_suffix(": ok").map(|_| without_numbers(line));
             assert!(
                 said.as_ref().is_some_and(|said| known().contains(said)),

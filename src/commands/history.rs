@@ -1,51 +1,193 @@
 //! `zeta-bft history`
 
-use super::ask::{Silence, block_on, inspect, json_line, plain, print, subject};
+pub(super) mod order;
+pub(super) mod trail;
+
+use super::ask::{Silence, block_on, inspect, json_line, plain, print, print_to_reader, say, subject};
+use crate::clock;
 use crate::config::paths::Paths;
 use crate::error::Failure;
+use crate::protocol::statement::Outcome;
 use crate::protocol::types::SubjectName;
 use crate::wire::v1::{HistoryEntry, HistoryRequest};
+use jiff::Timestamp;
 use std::process::ExitCode;
+use tonic::Streaming;
+use trail::{Event, Trail};
 
-/// Receipts of what was done, newest last.
+/// Lists repairs and their outcomes, oldest first.
+///
+/// Reads the journal and its archive, which on a node requires root. Other users get the recent repairs only. If any
+/// history is missing, a warning on standard error says so.
+///
+/// Exit code: 0 success, 1 a file of the history cannot be read, 3 the warden is unreachable or does not know the subject.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Of this subject alone.
-    #[arg(value_parser = subject, value_name = "SUBJECT")]
+    /// Same as --subject.
+    #[arg(value_parser = subject, value_name = "SUBJECT", conflicts_with = "subject")]
+    name: Option<SubjectName>,
+    /// Show only this subject, such as `otto`, `otto/agent` or `k3s`.
+    #[arg(long, value_parser = subject)]
     subject: Option<SubjectName>,
-    /// As JSON, one receipt per line, each with what `verify` needs to check it.
+    /// Show only entries from this time on: an age (`36h`, `7d`), a UTC date (`2026-11-23`) or an RFC 3339 time.
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_since(text, clock::unix_ms()))]
+    since: Option<Timestamp>,
+    /// Also show operator commands: holds, releases, approvals and readmissions.
+    #[arg(long)]
+    operator: bool,
+    /// Do not contact the warden. Use this when it is stopped, or for a subject that is no longer configured.
+    #[arg(long)]
+    offline: bool,
+    /// Print one JSON object per line, including the signed receipts that `verify` checks.
     #[arg(long)]
     json: bool,
 }
 
-/// Runs the command. Exit code 3: nobody could be asked.
-///
-/// # Errors
-/// [`Failure`] for people.
-pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let request = HistoryRequest { subject: args.subject.map(|subject| subject.to_string()) };
-    let printed = block_on(async {
-        let failed = |silence: Silence| silence.into_failure();
-        let socket = paths.inspect_socket();
-        let mut entries = inspect(&socket, async |mut client| client.history(request).await).await.map_err(failed)?;
-        let mut printed = 0;
-        while let Some(entry) = entries.message().await.map_err(|status| failed(Silence::Refused(Box::new(status))))? {
-            print(&if args.json { json_line(&entry)? } else { receipt_line(&entry) + "\n" })?;
-            printed += 1;
-        }
-        Ok(printed)
-    })?;
-    if printed == 0 && !args.json {
-        print("nothing was done yet\n")?;
+impl Args {
+    fn subject(&self) -> Option<&str> {
+        self.subject.as_ref().or(self.name.as_ref()).map(SubjectName::as_str)
     }
-    Ok(ExitCode::SUCCESS)
+
+    fn is_too_old(&self, at: &str) -> bool {
+        self.since.is_some_and(|since| at.parse::<Timestamp>().is_ok_and(|at| at < since))
+    }
+
+    /// An entry without a subject can affect any subject.
+    fn selects(&self, subject: Option<&str>, at: &str) -> bool {
+        self.subject().zip(subject).is_none_or(|(wanted, subject)| wanted == subject) && !self.is_too_old(at)
+    }
 }
 
-/// A receipt in one line for people.
+/// Runs the command.
+///
+/// # Errors
+/// [`Failure`] if the warden is unreachable, or if the options need the journal and it cannot be opened.
+pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
+    let journal = paths.journal();
+    match Trail::open(&journal) {
+        Ok(trail) => {
+            if !args.offline {
+                // The warden rejects a misspelt subject, which would otherwise look like one without repairs.
+                block_on(async { ask_warden(paths, &args).await.map(drop) })?;
+            }
+            list(&args, trail, paths)
+        }
+        Err(error) => {
+            let problem = format!("cannot read {}: {error}", journal.display());
+            let hint = match error.kind() {
+                std::io::ErrorKind::PermissionDenied => "run as root for the full history",
+                _ => "check --dir, or run `zeta-bft doctor`",
+            };
+            if args.offline || args.operator {
+                return Err(Failure::new(problem).hint(hint));
+            }
+            let code = list(&args, block_on(recent_actions(paths, &args))?.into_iter(), paths)?;
+            warn(&format!("showing recent repairs only: {problem}; {hint}"));
+            Ok(code)
+        }
+    }
+}
+
+async fn ask_warden(paths: &Paths, args: &Args) -> Result<Streaming<HistoryEntry>, Failure> {
+    let request = HistoryRequest { subject: args.subject().map(str::to_owned) };
+    let reply = inspect(&paths.inspect_socket(), async |mut client| client.history(request).await).await;
+    reply.map_err(|error| match (error.into_failure(), paths.journal().exists()) {
+        (failure, true) => failure.hint("add --offline to read the journal without asking the warden"),
+        (failure, false) => failure,
+    })
+}
+
+/// The few hundred actions in the warden's memory.
+async fn recent_actions(paths: &Paths, args: &Args) -> Result<Vec<Event>, Failure> {
+    let (mut entries, mut actions) = (ask_warden(paths, args).await?, Vec::new());
+    while let Some(entry) = entries.message().await.map_err(|status| Silence::Refused(status.into()).into_failure())? {
+        actions.push(Event::Action(entry));
+    }
+    Ok(actions)
+}
+
+fn list(args: &Args, events: impl Iterator<Item = Event>, paths: &Paths) -> Result<ExitCode, Failure> {
+    let (mut printed, mut gaps, mut code) = (false, Vec::new(), ExitCode::SUCCESS);
+    for event in events {
+        let line =
+            match event {
+                Event::Action(entry) if args.selects(Some(&entry.subject), &entry.at) => {
+                    if args.json {
+                        json_line(&entry)?
+                    } else {
+                        receipt_line(&entry) + "\n"
+                    }
+                }
+                Event::Order(entry) if args.operator && args.selects(entry.subject.as_deref(), &entry.at) => {
+                    if args.json { json_line(&entry)? } else { entry.line() + "\n" }
+                }
+                Event::Action(entry) if args.is_too_old(&entry.at) => {
+                    // Gaps before this entry are outside the requested period.
+                    gaps.retain(|(_, last)| *last > entry.seq);
+                    continue;
+                }
+                Event::Action(_) | Event::Order(_) => continue,
+                Event::Missing { first, last } => {
+                    gaps.push((first, last));
+                    continue;
+                }
+                Event::Unreadable { path, why } => {
+                    warn(&format!("history is incomplete: {}: {why}. Restore it from a backup.", path.display()));
+                    // The warden pages for a damaged live journal, and its readable part is still a valid answer.
+                    if path != paths.journal() {
+                        code = ExitCode::FAILURE;
+                    }
+                    continue;
+                }
+            };
+        printed = true;
+        if !print_to_reader(&line)? {
+            break;
+        }
+    }
+    if !printed && !args.json {
+        print("no repairs found\n")?;
+    }
+    for (first, last) in gaps {
+        warn(&format!("history is incomplete: {}", trail::describe_gap(first, last)));
+    }
+    Ok(code)
+}
+
+fn warn(text: &str) {
+    say(std::io::stderr(), format_args!("warning: {}", plain(text)));
+}
+
+fn parse_since(text: &str, now_ms: u64) -> Result<Timestamp, &'static str> {
+    let ago = || {
+        let ms = u128::from(now_ms).saturating_sub(parse_age(text)?.as_millis());
+        Timestamp::from_millisecond(ms.try_into().ok()?).ok()
+    };
+    let absolute = text.parse().or_else(|_| format!("{text}T00:00:00Z").parse());
+    absolute.ok().or_else(ago).ok_or("expected an age (36h, 7d), a date (2026-11-23) or a time (2026-11-23T15:00:00Z)")
+}
+
+/// A day is 24 hours. Months and years are refused, since their length varies.
+fn parse_age(text: &str) -> Option<std::time::Duration> {
+    let span: jiff::Span = text.parse().ok()?;
+    Some(span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()?.unsigned_abs())
+}
+
+/// The first line of the detail; for a failure all of it, since a command's error usually comes last.
+fn detail(entry: &HistoryEntry) -> String {
+    let mut lines = entry.detail.lines().map(str::trim).filter(|line| !line.is_empty()).peekable();
+    match (entry.outcome.as_deref() == Some(Outcome::Failed.as_str()), lines.peek()) {
+        (true, None) => "no reason was recorded (written by an older zeta-bft)".to_owned(),
+        (true, Some(_)) => lines.collect::<Vec<_>>().join(" | "),
+        (false, _) => lines.next().unwrap_or_default().to_owned(),
+    }
+}
+
+/// Formats an entry as one line for a terminal.
 pub fn receipt_line(entry: &HistoryEntry) -> String {
-    let outcome = entry.outcome.as_deref().unwrap_or("under way");
+    let outcome = entry.outcome.as_deref().unwrap_or("in progress");
     let votes = if entry.voters.is_empty() { String::new() } else { format!(", votes of {}", entry.voters.join(", ")) };
-    let detail = entry.detail.trim().lines().next().unwrap_or_default();
+    let detail = detail(entry);
     let detail = if detail.is_empty() { String::new() } else { format!(": {detail}") };
     let HistoryEntry { seq, at, action, subject, fault_class, episode, rung, .. } = entry;
     let about = format!("{action} of {subject} after {fault_class}: {outcome}");
@@ -55,6 +197,26 @@ pub fn receipt_line(entry: &HistoryEntry) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn since_takes_an_age_a_date_or_a_time_with_a_zone() {
+        let since = |text| parse_since(text, 10 * 86_400_000).map(|at| at.to_string());
+        for text in ["7d", "168h", "1 week ago", "1970-01-04", "1970-01-04T02:00:00+02:00"] {
+            assert_eq!(since(text).as_deref(), Ok("1970-01-04T00:00:00Z"), "{text}");
+        }
+        for text in ["", "7", "yesterday", "2026-02-30", "2026-11-23T15:00", "99999999999999999999d"] {
+            assert!(since(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_failure_always_shows_its_whole_reason() {
+        let failed = |detail: &str| {
+            receipt_line(&HistoryEntry { outcome: Some("failed".into()), detail: detail.into(), ..Default::default() })
+        };
+        assert!(failed("installing\n\nerror: no space\n").ends_with(": installing | error: no space"));
+        assert!(failed("").contains("no reason was recorded"));
+    }
 
     #[test]
     fn a_receipt_reads_as_one_line() {

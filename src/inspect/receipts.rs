@@ -92,27 +92,35 @@ impl Receipts {
     }
 
     fn entry(&self, end: &Receipt, sealed: &Envelope) -> v1::HistoryEntry {
-        let intent = self.certified_by(end);
-        let certificate = intent.map_or(end, |(intent, _)| intent).certificate.as_ref();
-        let voters = certificate.map(|certificate| certificate.votes.as_slice()).unwrap_or_default();
-        v1::HistoryEntry {
-            seq: end.seq,
-            kind: end.kind.to_string(),
-            episode: end.episode.to_string(),
-            round: end.round.0,
-            rung: end.rung.0,
-            subject: end.subject.to_string(),
-            action: end.action.to_string(),
-            fault_class: end.class.to_string(),
-            outcome: end.outcome.map(|outcome| outcome.to_string()),
-            at: rfc3339_ms(end.wall_ms),
-            before: end.before.to_string(),
-            after: end.after.map(|after| after.to_string()),
-            detail: end.detail.clone(),
-            voters: voters.iter().filter_map(voter).collect(),
-            receipt: base64(sealed),
-            intent: intent.map(|(_, sealed)| base64(sealed)),
-        }
+        history_entry(end, sealed, self.certified_by(end))
+    }
+}
+
+/// The entry for the receipt that ends an action, with the action's INTENT if it is known.
+pub(crate) fn history_entry(
+    end: &Receipt,
+    sealed: &Envelope,
+    intent: Option<&(Receipt, Envelope)>,
+) -> v1::HistoryEntry {
+    let certificate = intent.map_or(end, |(intent, _)| intent).certificate.as_ref();
+    let voters = certificate.map(|certificate| certificate.votes.as_slice()).unwrap_or_default();
+    v1::HistoryEntry {
+        seq: end.seq,
+        kind: end.kind.to_string(),
+        episode: end.episode.to_string(),
+        round: end.round.0,
+        rung: end.rung.0,
+        subject: end.subject.to_string(),
+        action: end.action.to_string(),
+        fault_class: end.class.to_string(),
+        outcome: end.outcome.map(|outcome| outcome.to_string()),
+        at: rfc3339_ms(end.wall_ms),
+        before: end.before.to_string(),
+        after: end.after.map(|after| after.to_string()),
+        detail: end.detail.clone(),
+        voters: voters.iter().filter_map(voter).collect(),
+        receipt: base64(sealed),
+        intent: intent.map(|(_, sealed)| base64(sealed)),
     }
 }
 

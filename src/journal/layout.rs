@@ -12,7 +12,7 @@ pub const MAGIC: &[u8; 8] = b"zbftjrnl";
 /// The one version that is read. Version 1 had no salt.
 const VERSION: u32 = 2;
 pub(super) const FILE_HEADER: usize = 36;
-const RECORD_HEADER: usize = MARK + 53;
+pub(super) const RECORD_HEADER: usize = MARK + 53;
 /// Bytes of the largest record in the file.
 pub(super) const LARGEST_RECORD: u64 = (RECORD_HEADER + MAX_PAYLOAD + CHECK) as u64;
 
@@ -61,21 +61,30 @@ pub fn scan(bytes: &[u8]) -> Scan {
             }
             Err(why) => {
                 let expected = follows.map_or(1, |head| head.seq.saturating_add(1));
-                scan.damage = match durable_witness(bytes, at..written, &salt, expected) {
-                    Witness::None => None,
-                    Witness::Record(seq) => {
-                        damaged(at, format!("record {expected} {why}, though record {seq} was written after it"))
-                    }
-                    Witness::TooMany => {
-                        damaged(at, format!("record {expected} {why}, and too much after it looks like a record"))
-                    }
-                };
+                let witness = durable_witness(bytes, at..written, &salt, expected);
+                scan.damage = damage_reason(witness, expected, why).and_then(|why| damaged(at, why));
                 break;
             }
         }
     }
     scan.end = at as u64;
     scan
+}
+
+/// Why the unreadable record `lost` counts as damage; `None` if a crash can explain it.
+pub(super) fn damage_reason(witness: Witness, lost: u64, problem: &str) -> Option<String> {
+    match witness {
+        Witness::None => None,
+        Witness::Record(seq) => Some(format!("record {lost} {problem}, though record {seq} was written after it")),
+        Witness::TooMany => Some(format!("record {lost} {problem}, and too much after it looks like a record")),
+    }
+}
+
+/// Size of the record that starts with this header; `None` if the header is short or states an impossible length.
+#[cfg(feature = "node")]
+pub(super) fn record_len(header: &[u8]) -> Option<usize> {
+    let payload = u32_at(header.get(..RECORD_HEADER)?, MARK + 1) as usize;
+    (payload <= MAX_PAYLOAD).then(|| RECORD_HEADER + payload + CHECK)
 }
 
 /// Whether a record was on the disk before a later one was written.
@@ -131,7 +140,7 @@ pub(super) fn file_header(salt: &Salt) -> Vec<u8> {
     bytes
 }
 
-fn check_file_header(bytes: &[u8]) -> Result<Salt, String> {
+pub(super) fn check_file_header(bytes: &[u8]) -> Result<Salt, String> {
     let header = bytes.get(..FILE_HEADER).ok_or_else(|| format!("{} bytes are too few for a journal", bytes.len()))?;
     if &header[..8] != MAGIC {
         return Err("it does not begin as a journal does".into());
@@ -211,7 +220,7 @@ fn parse_record<'a>(bytes: &'a [u8], at: usize, salt: &Salt) -> Result<RawRecord
     Ok(RawRecord { kind, seq, previous, payload: &record[RECORD_HEADER..], next })
 }
 
-fn read_record(
+pub(super) fn read_record(
     bytes: &[u8],
     at: usize,
     salt: &Salt,

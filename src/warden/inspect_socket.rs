@@ -101,7 +101,7 @@ impl Committee {
         let told = || facts.timelines.subject_of(episode).cloned();
         let done = || facts.receipts.subject_of(episode).cloned();
         current.map(|status| status.subject.clone()).or_else(told).or_else(done).ok_or_else(|| {
-            Status::not_found(format!("episode {episode} is not known (any more); the journal may still have it"))
+            Status::not_found(format!("episode {episode} is not a recent episode; look for it with `zeta-bft history`"))
         })
     }
 }

@@ -1,16 +1,20 @@
 //! Claims about what `verify` accepts and what it finds.
 
+mod archive;
+
 use super::*;
-use crate::journal::{Journal, Salt, compact};
+use crate::journal::{self, Journal, Salt, compact};
 use crate::protocol::evidence::{Attestation, Evidence, FaultClass, Reason, Verdict};
+use crate::protocol::record::{CompactedHead, Record};
 use crate::protocol::roster::RosterStatement;
 use crate::protocol::roster::fixture::{self, key, persona, roster, session_key, subject};
 use crate::protocol::statement::{
-    ActionCertificate, ActionKind, Choice, EpisodeStatement, Header, Outcome, Receipt, Session, SessionRequest,
-    StateName, Vote,
+    ActionCertificate, ActionKind, Choice, Codec, Envelope, EpisodeStatement, EquivocationProof, Header, JournalHead,
+    Outcome, Receipt, ReceiptKind, Session, SessionRequest, StateName, Vote,
 };
 use crate::protocol::types::*;
 use crate::wire::encode_envelope;
+use crate::wire::v1::HistoryEntry;
 use std::time::Duration;
 
 /// INTENT of a restart of lior in a round, on the votes of these personas.
@@ -152,7 +156,7 @@ impl Bench {
     /// A journal with three repairs.
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let journal = Journal::create(&dir.path().join("j"), Salt::new([3; 16])).unwrap();
+        let journal = Journal::create(&dir.path().join("warden.journal"), Salt::new([3; 16])).unwrap();
         let mut bench = Self { dir, journal, roster: roster(), receipts: Vec::new() };
         bench.write(&Record::Boot { instance: WardenInstance(3), boot: BootId([1; 16]), at: Timestamp::ZERO });
         for round in 0..3 {
@@ -176,13 +180,12 @@ impl Bench {
     }
 
     fn bytes(&self) -> Vec<u8> {
-        std::fs::read(self.dir.path().join("j")).unwrap()
+        std::fs::read(self.dir.path().join("warden.journal")).unwrap()
     }
 
     fn check(&self, files: &[&[u8]]) -> (usize, String) {
-        let mut inspection = Inspection::new(self.roster.clone());
-        files.iter().for_each(|bytes| inspection.file("F", bytes));
-        inspection.compare_with_journals();
+        let files: Vec<_> = files.iter().map(|bytes| ("F", *bytes)).collect();
+        let inspection = inspect(self.roster.clone(), &files);
         (inspection.faults, inspection.lines.join("\n"))
     }
 
@@ -216,8 +219,7 @@ impl Bench {
 #[test]
 fn in_an_empty_file_there_is_nothing_to_verify_and_no_fault() {
     for empty in [&b""[..], b"\n"] {
-        let mut inspection = Inspection::new(Bench::new().roster);
-        inspection.file("h", empty);
+        let inspection = inspect(roster(), &[("h", empty)]);
         assert_eq!((inspection.faults, inspection.empty), (0, 1));
         assert_eq!(inspection.lines, ["h: empty: there is nothing to verify"]);
     }
@@ -343,14 +345,14 @@ fn a_roster_is_good_only_when_it_is_the_nodes_own_or_one_that_this_follows_from(
     let strangers = signed(1, Digest::default(), "stranger", "mallory");
     let branch = signed(2, first.digest(), "stranger", "operator");
     let newer = signed(3, second.digest(), "stranger", "mallory");
-    let unlinked = "nothing known links it to roster 2";
+    let unlinked = "cannot be linked to roster 2";
     let cases = [
         // A stranger's under the same number does not hide the one that is followed from.
-        (vec![&strangers, &first, &second], vec!["another one than the roster 1 that roster 2 follows from"]),
+        (vec![&strangers, &first, &second], vec!["differs from the trusted roster 1"]),
         (vec![&first, &second], vec![]),
         (vec![&second], vec![]),
         (vec![&strangers, &second], vec![unlinked]),
-        (vec![&first, &branch], vec!["another one than the roster 2 that this is checked with"]),
+        (vec![&first, &branch], vec!["differs from the trusted roster 2"]),
         (vec![&first, &second, &newer], vec!["newer than roster 2"]),
     ];
     for (rosters, wrong) in cases {
@@ -371,10 +373,13 @@ fn a_roster_is_good_only_when_it_is_the_nodes_own_or_one_that_this_follows_from(
         let (faults, text) = bench.check(&[&encode_envelope(envelope)]);
         assert_eq!(faults == 0, holds, "{text}");
     }
-    let mut inspection = Inspection::new(bench.roster.clone());
-    inspection.know_earlier(|_, _| Roster::open(&first, &Proto).ok());
-    inspection.file("roster.1", &encode_envelope(&first));
-    assert_eq!(inspection.lines, ["roster.1: roster 1 of node node1: ok"]);
+    let mut lines = Vec::new();
+    let mut output = |line| lines.push(line);
+    let (mut checker, mut inputs) = (Checker::new(bench.roster.clone(), &mut output), Inputs::default());
+    checker.trust_ancestors(|_, _| Roster::open(&first, &Proto).ok());
+    inputs.add_bytes("roster.1".into(), encode_envelope(&first));
+    inputs.verify(&mut checker);
+    assert_eq!(lines, ["roster.1: roster 1 of node node1: ok"]);
 }
 
 #[test]
@@ -386,7 +391,7 @@ fn one_kept_receipt_holds_alone_and_shows_a_rolled_back_journal() {
     let whole = bench.bytes();
     let cut = usize::try_from(journal::scan(&whole).records[4].at).unwrap();
     let (faults, text) = bench.check(&[&newest, &whole[..cut]]);
-    assert!(faults == 1 && text.contains("receipt 7 is above its head 4: it was rolled back"), "{text}");
+    assert!(faults == 1 && text.contains("ends at record 4, before receipt 7: it was rolled back"), "{text}");
 }
 
 #[test]
@@ -402,7 +407,7 @@ fn a_rolled_back_journal_shows_also_when_other_records_have_filled_the_lost_plac
         bench.write(&Record::Boot { instance: WardenInstance(instance), boot: BootId([1; 16]), at: Timestamp::ZERO });
     }
     let (faults, text) = bench.check(&[&kept, &std::fs::read(path).unwrap()]);
-    assert!(faults == 1 && text.contains("something else stands in the place of receipt 7"), "{text}");
+    assert!(faults == 1 && text.contains("record 7 differs from signed receipt 7"), "{text}");
 }
 
 #[test]
@@ -417,10 +422,7 @@ fn a_receipt_that_a_compaction_left_behind_shows_no_rollback() {
 
 #[test]
 fn a_file_full_of_faults_is_told_of_in_a_few_lines() {
-    let mut inspection = Inspection::new(Bench::new().roster);
-    inspection.file("h", "{\n".repeat(10_000).as_bytes());
-    inspection.file("i", b"{");
-    let report = inspection.report();
+    let report = inspect(roster(), &[("h", "{\n".repeat(10_000).as_bytes()), ("i", b"{")]);
     assert_eq!((report.lines.len(), report.faults, report.exit_code()), (103, 103, 1));
     assert_eq!(report.lines[100], "h: NOT OK: 9901 further faults");
 }

@@ -237,6 +237,21 @@ fn a_full_disk_stops_no_hard_repair(stage: &'static Stage) -> Result<(), Unfit> 
         node.await_state("worker", "healthy");
     }
     assert_eq!(node.intents("worker"), 5);
+
+    // With the reserve cut off as well, the oldest archived file (constructed here) makes way.
+    node.ask(&["systemctl", "stop", "zeta-bft-warden.service"]);
+    let used = zeta_bft::journal::scan(&std::fs::read(node.file("/var/lib/zeta-bft/warden/warden.journal"))?).end;
+    let [oldest, newest] = [1, 2].map(|last| format!("{last:020}-{:016}.journal", 0));
+    node.sh(&format!(
+        "cd /var/lib/zeta-bft/warden && rm ../filler && truncate -s {used} warden.journal && mkdir archive \
+         && chown zeta-bft-warden archive && head -c 4M /dev/zero | tee archive/{oldest} >archive/{newest} \
+         && ! cat /dev/zero >../filler && systemctl start zeta-bft-warden.service"
+    ))
+    .expect_ok();
+    node.await_healthy();
+    node.signal("worker.service", "KILL");
+    node.await_until("a sixth repair", || node.history().len() == 6);
+    assert_eq!(node.ask(&["ls", "/var/lib/zeta-bft/warden/archive"]).trim(), newest);
     node.verify();
     Ok(())
 }
@@ -261,6 +276,10 @@ fn a_unit_that_starts_instantly_is_signed_as_repaired(stage: &'static Stage) -> 
     }
     let wrong: Vec<_> = outcomes().into_iter().filter(|(outcome, _)| *outcome != Some(Outcome::Ok)).collect();
     assert!(wrong.is_empty(), "{} of {KILLS} successful restarts were signed as {wrong:?}", wrong.len());
+
+    let unprivileged = node.exec_as("zeta-otto", &["zeta-bft", "history", "--json"]);
+    assert_eq!(unprivileged.expect_ok(), node.ask(&["zeta-bft", "history", "--json"]));
+    assert!(unprivileged.err.contains("run as root for the full history"), "{unprivileged}");
     Ok(())
 }
 

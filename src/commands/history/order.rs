@@ -1,0 +1,58 @@
+//! Operator commands as `history --operator` prints them and `verify` reads them.
+
+use crate::commands::ask::plain;
+use crate::inspect::rfc3339_s;
+use crate::protocol::record::{OperatorOrder, Record};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub(super) enum Kind {
+    Hold,
+    Release,
+    Approve,
+    Readmit,
+}
+
+/// One operator command. Unlike a receipt it has no signature of its own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct OrderEntry {
+    pub(crate) seq: u64,
+    pub(super) kind: Kind,
+    pub(super) at: String,
+    /// `None` for a hold or release of all subjects, and for an approval.
+    pub(super) subject: Option<String>,
+    episode: Option<String>,
+    until: Option<String>,
+    uid: u32,
+    reason: String,
+}
+
+impl OrderEntry {
+    /// `None` if the record is not an operator command.
+    pub(crate) fn new(seq: u64, record: Record) -> Option<Self> {
+        let Record::Operator { uid, order, reason, wall, .. } = record else { return None };
+        let (kind, subject, episode, until) = match order {
+            OperatorOrder::Hold { subject, until } => (Kind::Hold, subject.map(|name| name.to_string()), None, until),
+            OperatorOrder::Release { subject } => (Kind::Release, subject.map(|name| name.to_string()), None, None),
+            OperatorOrder::Approve { episode } => (Kind::Approve, None, Some(episode.to_string()), None),
+            OperatorOrder::Readmit { persona } => (Kind::Readmit, Some(persona.to_string()), None, None),
+        };
+        Some(Self { seq, kind, at: rfc3339_s(wall), subject, episode, until: until.map(rfc3339_s), uid, reason })
+    }
+
+    /// One line for a terminal.
+    pub(super) fn line(&self) -> String {
+        let Self { seq, at, uid, reason, .. } = self;
+        let subject = self.subject.as_deref().unwrap_or("all subjects");
+        let command = match self.kind {
+            Kind::Hold => format!("hold on {subject} until {}", self.until.as_deref().unwrap_or("released")),
+            Kind::Release => format!("release of {subject}"),
+            Kind::Approve => format!("approval of episode {}", self.episode.as_deref().unwrap_or_default()),
+            Kind::Readmit => format!("readmission of {subject}"),
+        };
+        let separator = if reason.is_empty() { "" } else { ": " };
+        plain(&format!("{seq}  {at}  {command} (uid {uid}){separator}{reason}"))
+    }
+}

@@ -1,0 +1,172 @@
+//! Streams the archive and the journal as one sequence of events, oldest first and each once.
+
+use super::order::{Kind, OrderEntry};
+use crate::files;
+use crate::inspect::receipts::history_entry;
+use crate::journal::StoredRecord;
+use crate::journal::archive::{Archive, RETENTION, Segment};
+use crate::journal::reader::Reader;
+use crate::protocol::record::Record;
+use crate::protocol::statement::{Codec as _, DecodeError, Envelope, Receipt, ReceiptKind};
+use crate::wire::Proto;
+use crate::wire::v1::HistoryEntry;
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+#[derive(Debug)]
+pub(crate) enum Event {
+    /// An action that has ended.
+    Action(HistoryEntry),
+    Order(OrderEntry),
+    /// No file has these records. Copies of the newest receipts among them may follow.
+    Missing {
+        first: u64,
+        last: u64,
+    },
+    /// All or part of a file cannot be read.
+    Unreadable {
+        path: PathBuf,
+        why: String,
+    },
+}
+
+/// Explains an [`Event::Missing`].
+pub(crate) fn describe_gap(first: u64, last: u64) -> String {
+    format!(
+        "journal records {first} to {last} are not in the archive. They were deleted (by the {} MiB retention limit, on a full \
+         disk or manually), or compacted by an older zeta-bft that kept no archive.",
+        RETENTION >> 20
+    )
+}
+
+pub(crate) struct Trail {
+    journal_path: PathBuf,
+    /// Opened first, so that a compaction during the read changes nothing.
+    journal: Option<File>,
+    /// Later records may not be on disk yet and must not be published (rule S9).
+    synced: u64,
+    segments: VecDeque<Segment>,
+    /// The file being read; it has no segment if it is the journal.
+    current: Option<(Reader<File>, Option<Segment>)>,
+    ready: VecDeque<Event>,
+    /// Every record up to this one was read or reported.
+    covered: u64,
+    last_receipt: u64,
+    /// The latest command of each kind for each subject: the only ones that compaction can copy.
+    last_orders: BTreeMap<(Kind, Option<String>), Vec<u8>>,
+    open_intents: BTreeMap<u64, (Receipt, Envelope)>,
+}
+
+impl Trail {
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+        let journal = files::open_plain(path)?;
+        let synced = Reader::new(&journal).flatten().last().map_or(0, |record| record.seq);
+        match journal.sync_data() {
+            // Read-only media have nothing to sync.
+            Err(error) if matches!(error.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::InvalidInput) => {}
+            result => result?,
+        }
+        let (archive, mut ready) = (Archive::of(path), VecDeque::new());
+        let segments = archive.before(&journal).unwrap_or_else(|error| {
+            ready.push_back(Event::Unreadable { path: archive.dir, why: error.to_string() });
+            Vec::new()
+        });
+        Ok(Self {
+            journal_path: path.to_owned(),
+            journal: Some(journal),
+            synced,
+            segments: segments.into(),
+            current: None,
+            ready,
+            covered: 0,
+            last_receipt: 0,
+            last_orders: BTreeMap::new(),
+            open_intents: BTreeMap::new(),
+        })
+    }
+
+    /// Reads one record or opens the next file; `None` at the end.
+    fn advance(&mut self) -> Option<()> {
+        let Some((mut reader, segment)) = self.current.take() else { return self.open_next() };
+        match reader.next() {
+            Some(Ok(stored)) if segment.is_none() && stored.seq > self.synced => {}
+            Some(Ok(stored)) => {
+                if let Err(error) = self.record(&stored) {
+                    self.unreadable(segment.as_ref(), format!("cannot decode record {}: {error}", stored.seq));
+                }
+                self.current = Some((reader, segment));
+            }
+            Some(Err(error)) => self.unreadable(segment.as_ref(), format!("{error}; skipped the rest of the file")),
+            None => {
+                if let Some(segment) = segment.filter(|segment| !segment.ends_at(reader.head())) {
+                    let why = format!("truncated or altered: ends at record {} of {}", reader.head().seq, segment.last);
+                    self.unreadable(Some(&segment), why);
+                }
+            }
+        }
+        Some(())
+    }
+
+    fn open_next(&mut self) -> Option<()> {
+        match self.segments.pop_front() {
+            Some(segment) => match files::open_plain(&segment.path) {
+                Ok(file) => self.current = Some((Reader::new(file), Some(segment))),
+                Err(error) => self.unreadable(Some(&segment), error.to_string()),
+            },
+            None => self.current = Some((Reader::new(self.journal.take()?), None)),
+        }
+        Some(())
+    }
+
+    fn unreadable(&mut self, segment: Option<&Segment>, why: String) {
+        self.covered = self.covered.max(segment.map_or(0, |segment| segment.last));
+        let path = segment.map_or(&self.journal_path, |segment| &segment.path).clone();
+        self.ready.push_back(Event::Unreadable { path, why });
+    }
+
+    fn record(&mut self, stored: &StoredRecord) -> Result<(), DecodeError> {
+        if stored.seq.saturating_sub(self.covered) > 1 {
+            self.ready.push_back(Event::Missing { first: self.covered + 1, last: stored.seq - 1 });
+        }
+        self.covered = self.covered.max(stored.seq);
+        match Proto.decode(&stored.encoded)? {
+            Record::Receipt(envelope) => self.receipt(Proto.decode(&envelope.payload)?, envelope),
+            record => {
+                if let Some(entry) = OrderEntry::new(stored.seq, record) {
+                    let previous = self.last_orders.insert((entry.kind, entry.subject.clone()), stored.encoded.clone());
+                    if !stored.carried || previous.as_ref() != Some(&stored.encoded) {
+                        self.ready.push_back(Event::Order(entry));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn receipt(&mut self, receipt: Receipt, envelope: Envelope) {
+        // Compaction copies the newest receipts into the next file.
+        if receipt.seq <= self.last_receipt {
+            return;
+        }
+        self.last_receipt = receipt.seq;
+        if receipt.kind == ReceiptKind::Intent {
+            self.open_intents.insert(receipt.seq, (receipt, envelope));
+        } else {
+            let intent = receipt.intent.and_then(|seq| self.open_intents.remove(&seq));
+            self.ready.push_back(Event::Action(history_entry(&receipt, &envelope, intent.as_ref())));
+        }
+    }
+}
+
+impl Iterator for Trail {
+    type Item = Event;
+
+    fn next(&mut self) -> Option<Event> {
+        while self.ready.is_empty() {
+            self.advance()?;
+        }
+        self.ready.pop_front()
+    }
+}

@@ -1,0 +1,137 @@
+//! Checks single statements against the trusted rosters, and reports each result as one line.
+
+use crate::commands::ask::plain;
+use crate::protocol::certificate::{CheckedReceipt, check_receipt};
+use crate::protocol::record::CompactedHead;
+use crate::protocol::roster::Roster;
+use crate::protocol::signing::VerifyingKey;
+use crate::protocol::statement::{Envelope, EquivocationProof, JournalHead, ReceiptKind, Verified};
+use crate::protocol::types::{Digest, PersonaId, VendorId};
+use crate::wire::Proto;
+use std::fmt::Display;
+
+/// Faults listed per file. The rest are counted.
+const MAX_LISTED_FAULTS: usize = 100;
+
+pub(super) struct Checker<'a> {
+    /// The trusted roster, then its ancestors, newest first.
+    rosters: Vec<Roster>,
+    output: &'a mut dyn FnMut(String),
+    /// Lines that reported a fault.
+    pub(super) faults: usize,
+    /// Faults in the current file, listed or not.
+    found: usize,
+    /// Empty files.
+    pub(super) empty: usize,
+}
+
+impl<'a> Checker<'a> {
+    pub(super) fn new(roster: Roster, output: &'a mut dyn FnMut(String)) -> Self {
+        Self { rosters: vec![roster], output, faults: 0, found: 0, empty: 0 }
+    }
+
+    /// Trusts each earlier roster that `kept` finds and whose digest the next roster names.
+    pub(super) fn trust_ancestors(&mut self, kept: impl Fn(u64, Digest) -> Option<Roster>) {
+        while let Some(oldest) = self.rosters.last()
+            && let previous = oldest.statement().previous
+            && let Some(earlier) = oldest.epoch().checked_sub(1).and_then(|epoch| kept(epoch, previous))
+            && earlier.digest() == previous
+        {
+            self.rosters.push(earlier);
+        }
+    }
+
+    /// Succeeds if the check passes with any trusted roster; otherwise returns the error for the newest.
+    pub(super) fn by_any<T, E>(&self, check: impl Fn(&Roster) -> Result<T, E>) -> Result<T, E> {
+        check(&self.rosters[0])
+            .or_else(|error| self.rosters[1..].iter().find_map(|roster| check(roster).ok()).ok_or(error))
+    }
+
+    pub(super) fn note(&mut self, what: impl Display, text: impl Display) {
+        (self.output)(plain(&format!("{what}: {text}")));
+    }
+
+    pub(super) fn good(&mut self, what: impl Display) {
+        self.note(what, "ok");
+    }
+
+    pub(super) fn fault(&mut self, what: impl Display, why: impl Display) {
+        self.found += 1;
+        if self.found <= MAX_LISTED_FAULTS {
+            self.faults += 1;
+            self.note(what, format_args!("NOT OK: {why}"));
+        }
+    }
+
+    /// Reports how many faults were not listed, and resets the limit.
+    pub(super) fn end_file(&mut self, name: &str) {
+        let found = std::mem::take(&mut self.found);
+        if found > MAX_LISTED_FAULTS {
+            self.fault(name, format!("{} further faults", found - MAX_LISTED_FAULTS));
+        }
+    }
+
+    pub(super) fn receipt(&mut self, what: &str, envelope: &Envelope) -> Option<CheckedReceipt> {
+        let receipt = self.by_any(|roster| check_receipt(envelope, roster, &Proto));
+        receipt.map_err(|error| self.fault(what, error)).ok()
+    }
+
+    /// A roster is self-signed, so it is accepted only if it is the trusted roster or an ancestor.
+    pub(super) fn roster(&self, envelope: &Envelope) -> Result<Roster, String> {
+        let roster = Roster::open(envelope, &Proto).map_err(|error| error.to_string())?;
+        if self.rosters.iter().any(|known| known.digest() == roster.digest()) {
+            return Ok(roster);
+        }
+        let (epoch, newest) = (roster.epoch(), self.rosters[0].epoch());
+        let oldest = self.rosters.last().map_or(newest, Roster::epoch);
+        Err(if epoch > newest {
+            format!(
+                "roster {epoch} is newer than roster {newest}, the trusted one; if it is the node's, pass it with --roster"
+            )
+        } else if epoch >= oldest {
+            format!("differs from the trusted roster {epoch}")
+        } else {
+            format!(
+                "cannot be linked to roster {oldest}; put the rosters in between next to the trusted one, named roster.EPOCH"
+            )
+        })
+    }
+
+    pub(super) fn compacted_head(&self, envelope: &Envelope) -> Result<JournalHead, String> {
+        self.by_any(|roster| {
+            let key = VerifyingKey::new(roster.statement().warden).map_err(|error| error.to_string())?;
+            let head: Verified<CompactedHead> = envelope.open(&key, &Proto).map_err(|error| error.to_string())?;
+            Ok(head.0)
+        })
+    }
+
+    pub(super) fn proof(&mut self, name: &str, proof: &EquivocationProof, against: Option<&PersonaId>) {
+        match self.by_any(|roster| proof.check(roster, &Proto)) {
+            Ok(proven) if against.is_some_and(|accused| *accused != proven.persona) => {
+                self.fault(name, format!("the proof is against {}", proven.persona));
+            }
+            Ok(proven) => {
+                let (persona, vendor, seq) = (&proven.persona, &proven.vendor, proven.seq);
+                self.good(format!("{name}: {persona} ({vendor}) signed two statements with number {seq}"));
+            }
+            Err(error) => self.fault(name, error),
+        }
+    }
+}
+
+/// Describes a receipt in one line.
+pub(super) fn sentence(receipt: &CheckedReceipt) -> String {
+    let (seq, action, subject, episode) = (receipt.seq, receipt.action, &receipt.subject, receipt.episode);
+    let about = format!("receipt {seq}: {action} of {subject} in episode {episode} after {}", receipt.class);
+    let outcome = receipt.outcome.map_or("", |outcome| outcome.as_str());
+    let observed = if receipt.kind == ReceiptKind::WouldAct { " (observed, not done)" } else { "" };
+    match (receipt.certificate(), receipt.intent) {
+        (Some(certificate), _) => {
+            let vendors: Vec<_> = certificate.vendors().iter().map(VendorId::as_str).collect();
+            let (voted, eligible) = (vendors.len(), certificate.eligible());
+            format!("{about}{observed}: {voted} of {eligible} vendors ({})", vendors.join(", "))
+        }
+        (None, Some(intent)) => format!("{about}: {} {outcome}, ends receipt {intent}", receipt.kind),
+        (None, None) => format!("{about}: {} {outcome}", receipt.kind),
+    }
+}

@@ -1,0 +1,172 @@
+//! Opens the inputs of `verify`, recognises their formats and checks them, journals first.
+
+use super::checker::{Checker, sentence};
+use super::export;
+use super::journal_file::JournalFile;
+use crate::commands::history::trail::describe_gap;
+use crate::files;
+use crate::journal::archive::Archive;
+use crate::journal::{MAGIC, MAX_FILE};
+use crate::protocol::session::verify_session;
+use crate::protocol::signing::Domain;
+use crate::protocol::statement::{Codec, Envelope, EquivocationProof, JournalHead};
+use crate::wire::{Proto, decode_envelope};
+use std::fs::File;
+use std::io::{self, BufReader, Cursor, Read};
+use std::path::Path;
+
+/// Only journals and exports are larger than this, in bytes.
+pub(super) const MAX_STATEMENT: u64 = 1024 * 1024;
+
+/// An input that is not a journal.
+struct Document {
+    name: String,
+    start: Vec<u8>,
+    /// `None` if `start` is all of it.
+    rest: Option<File>,
+}
+
+#[derive(Default)]
+pub(super) struct Inputs {
+    journals: Vec<JournalFile>,
+    documents: Vec<Document>,
+    /// Parts of a directory's history that are missing: its name, the first record and the last.
+    gaps: Vec<(String, u64, u64)>,
+}
+
+impl Inputs {
+    pub(super) fn add_bytes(&mut self, name: String, bytes: Vec<u8>) {
+        if bytes.starts_with(MAGIC) {
+            self.journals.push(JournalFile::new(name, Box::new(Cursor::new(bytes)), None));
+        } else {
+            self.documents.push(Document { name, start: bytes, rest: None });
+        }
+    }
+
+    pub(super) fn add_path(&mut self, checker: &mut Checker<'_>, path: &Path) {
+        let journal = path.join("warden.journal");
+        let (path, added) = if path.is_dir() {
+            (&*journal, self.add_with_archive(checker, &journal))
+        } else {
+            (path, self.add_file(path))
+        };
+        if let Err(error) = added {
+            checker.fault(path.display(), format!("cannot be read: {error}"));
+            checker.end_file(&path.display().to_string());
+        }
+    }
+
+    fn add_file(&mut self, path: &Path) -> io::Result<()> {
+        let (name, file, mut start) = (path.display().to_string(), File::open(path)?, Vec::new());
+        let len = (&file).take(MAX_STATEMENT).read_to_end(&mut start)? as u64;
+        if !start.starts_with(MAGIC) {
+            self.documents.push(Document { name, start, rest: (len == MAX_STATEMENT).then_some(file) });
+        } else if file.metadata()?.is_file() {
+            self.journals.push(JournalFile::new(name, Box::new(file), None));
+        } else {
+            // A journal is read more than once, which a pipe does not allow.
+            if len + file.take(MAX_FILE).read_to_end(&mut start)? as u64 > MAX_FILE {
+                return Err(io::Error::other(format!("larger than {MAX_FILE} bytes")));
+            }
+            self.add_bytes(name, start);
+        }
+        Ok(())
+    }
+
+    fn add_with_archive(&mut self, checker: &mut Checker<'_>, path: &Path) -> io::Result<()> {
+        let (live, archive, mut chain) = (files::open_plain(path)?, Archive::of(path), Vec::new());
+        let dir = archive.dir.display();
+        let segments = archive.before(&live).map_err(|error| checker.fault(&dir, format!("cannot be read: {error}")));
+        for segment in segments.unwrap_or_default() {
+            let name = segment.path.display().to_string();
+            match files::open_plain(&segment.path) {
+                Ok(file) => chain.push(JournalFile::new(name, Box::new(file), Some(segment))),
+                Err(error) => checker.fault(name, format!("cannot be read: {error}")),
+            }
+        }
+        chain.push(JournalFile::new(path.display().to_string(), Box::new(live), None));
+        if let Some(start) = chain[0].follows.filter(|start| *start != JournalHead::default()) {
+            self.gaps.push((dir.to_string(), 1, start.seq));
+        }
+        for pair in chain.windows(2) {
+            if let Some(expected) = pair[1].follows.filter(|expected| *expected != pair[0].head) {
+                let (from, to) = (pair[0].head.seq, expected.seq.saturating_add(1));
+                checker.fault(
+                    &dir,
+                    format!("the chain is broken between records {from} and {to}: a file is missing or damaged"),
+                );
+            }
+        }
+        self.journals.append(&mut chain);
+        Ok(())
+    }
+
+    pub(super) fn verify(self, checker: &mut Checker<'_>) {
+        let Self { mut journals, documents, gaps } = self;
+        checker.trust_ancestors(|_, digest| journals.iter().find_map(|journal| journal.rosters.get(&digest)).cloned());
+        let starts: Vec<_> =
+            journals.iter().filter_map(|journal| journal.follows).filter(|start| start.seq > 0).collect();
+        for journal in &mut journals {
+            journal.verify(checker);
+            journal.continued |= starts.contains(&journal.head);
+        }
+        for document in documents {
+            document.verify(checker, &mut journals);
+        }
+        for (name, first, last) in gaps {
+            checker.note(name, format!("incomplete: {}", describe_gap(first, last)));
+        }
+    }
+}
+
+impl Document {
+    fn verify(self, checker: &mut Checker<'_>, journals: &mut [JournalFile]) {
+        let Self { name, start, rest } = self;
+        match (start.trim_ascii().first(), rest) {
+            (None, None) => {
+                checker.empty += 1;
+                checker.note(&name, "empty: there is nothing to verify");
+            }
+            (Some(b'{'), rest) => {
+                let read = match rest {
+                    Some(rest) => export::verify(checker, journals, &name, start.chain(BufReader::new(rest))),
+                    None => export::verify(checker, journals, &name, &start[..]),
+                };
+                read.unwrap_or_else(|error| checker.fault(&name, format!("cannot be read: {error}")));
+            }
+            (_, rest) => match (rest, decode_envelope(&start), Codec::<EquivocationProof>::decode(&Proto, &start)) {
+                (None, Ok(envelope), _) => verify_envelope(checker, journals, &name, &envelope),
+                (None, _, Ok(proof)) => checker.proof(&name, &proof, None),
+                _ => checker
+                    .fault(&name, "unknown format: expected a journal, `history --json` output, a receipt or a proof"),
+            },
+        }
+        checker.end_file(&name);
+    }
+}
+
+fn verify_envelope(checker: &mut Checker<'_>, journals: &mut [JournalFile], name: &str, envelope: &Envelope) {
+    match envelope.domain {
+        Domain::Receipt => {
+            if let Some(receipt) = checker.receipt(name, envelope) {
+                checker.good(sentence(&receipt));
+                journals.iter_mut().for_each(|journal| journal.compare(checker, &receipt));
+            }
+        }
+        Domain::Roster => match checker.roster(envelope) {
+            Ok(roster) => checker.good(format!("{name}: roster {} of node {}", roster.epoch(), roster.node())),
+            Err(why) => checker.fault(name, why),
+        },
+        Domain::Session => match checker.by_any(|roster| verify_session(envelope, roster, &Proto)) {
+            Ok(session) => checker.good(format!("{name}: session {} of {}", session.incarnation, session.persona)),
+            Err(error) => checker.fault(name, error),
+        },
+        Domain::JournalHead => match checker.compacted_head(envelope) {
+            Ok(head) => checker.good(format!("{name}: head of a journal at record {}", head.seq)),
+            Err(why) => checker.fault(name, why),
+        },
+        Domain::SessionRequest | Domain::Heartbeat | Domain::Episode | Domain::Vote => {
+            checker.fault(name, format!("{} cannot be verified on its own", envelope.domain.tag()));
+        }
+    }
+}

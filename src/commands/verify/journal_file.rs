@@ -1,0 +1,148 @@
+//! Verifies a journal file, and looks up records in it for comparison with other inputs.
+
+use super::checker::{Checker, sentence};
+use super::sequence::SlidingSequence;
+use crate::journal::StoredRecord;
+use crate::journal::archive::Segment;
+use crate::journal::reader::Reader;
+use crate::protocol::certificate::CheckedReceipt;
+use crate::protocol::record::Record;
+use crate::protocol::roster::Roster;
+use crate::protocol::statement::{Codec as _, JournalHead};
+use crate::protocol::types::Digest;
+use crate::wire::Proto;
+use std::collections::BTreeMap;
+use std::io::{Read, Seek};
+
+pub(super) trait Source: Read + Seek {}
+impl<T: Read + Seek> Source for T {}
+
+pub(super) struct JournalFile {
+    pub(super) name: String,
+    reader: Reader<Box<dyn Source>>,
+    /// The record before its first one; `None` if it has no records.
+    pub(super) follows: Option<JournalHead>,
+    pub(super) head: JournalHead,
+    pub(super) rosters: BTreeMap<Digest, Roster>,
+    /// Set if it was found in an archive directory.
+    segment: Option<Segment>,
+    /// A later file continues it, so a receipt beyond its end is no sign of a rollback.
+    pub(super) continued: bool,
+    /// The few receipts that compaction copied into it, by their original number.
+    carried: BTreeMap<u64, Digest>,
+}
+
+impl JournalFile {
+    /// Reads the file once for its extent and its rosters. Errors are reported by [`Self::verify`].
+    pub(super) fn new(name: String, source: Box<dyn Source>, segment: Option<Segment>) -> Self {
+        let (mut reader, mut follows, mut rosters) = (Reader::new(source), None, BTreeMap::new());
+        for stored in reader.by_ref().flatten() {
+            follows.get_or_insert(JournalHead { seq: stored.seq.saturating_sub(1), hash: stored.previous });
+            rosters.extend(crate::journal::last_roster(&[stored], &Proto).map(|roster| (roster.digest(), roster)));
+        }
+        let (head, continued) = (reader.head(), segment.is_some());
+        Self { name, reader, follows, head, rosters, segment, continued, carried: BTreeMap::new() }
+    }
+
+    pub(super) fn verify(&mut self, checker: &mut Checker<'_>) {
+        let (faults, mut sequence) = (checker.faults, SlidingSequence::new());
+        let (mut records, mut receipts) = (0_u64, 0_u64);
+        self.reader.rewind();
+        let read = self.reader.try_for_each(|stored| {
+            stored.map(|stored| {
+                records += 1;
+                let Some(receipt) = verify_record(checker, &stored, records == 1) else { return };
+                receipts += 1;
+                match sequence.take(&receipt) {
+                    Ok(()) => checker.good(sentence(&receipt)),
+                    Err(error) => checker.fault(sentence(&receipt), error),
+                }
+                if stored.carried {
+                    self.carried.insert(receipt.seq, receipt.envelope().digest());
+                }
+            })
+        });
+        checker.end_file(&self.name);
+        self.head = self.reader.head();
+        let what = format!("{}: {records} records, {receipts} receipts, up to record {}", self.name, self.head.seq);
+        match (read, &self.segment, self.reader.torn_bytes()) {
+            (Err(error), ..) => checker.fault(what, error),
+            (_, Some(segment), _) if !segment.ends_at(self.head) => {
+                checker.fault(what, format!("truncated or altered: it should end at record {}", segment.last));
+            }
+            _ if checker.faults > faults => checker.fault(what, "see above"),
+            (.., 0) => checker.good(format!("{what}, chained without a gap")),
+            (.., torn) => checker.good(format!("{what}, then {torn} bytes of a partly written record")),
+        }
+    }
+
+    pub(super) fn contains(&self, seq: u64) -> bool {
+        self.follows.is_some_and(|follows| follows.seq < seq) && seq <= self.head.seq
+    }
+
+    /// Lookups in ascending order read the file once in total.
+    pub(super) fn record(&mut self, seq: u64) -> Option<Record> {
+        if seq <= self.reader.head().seq {
+            self.reader.rewind();
+        }
+        let stored = self.reader.by_ref().flatten().find(|stored| stored.seq == seq)?;
+        Proto.decode(&stored.encoded).ok()
+    }
+
+    /// Reports a rollback if this journal should have the receipt and does not.
+    pub(super) fn compare(&mut self, checker: &mut Checker<'_>, receipt: &CheckedReceipt) {
+        let (seq, digest) = (receipt.seq, receipt.envelope().digest());
+        let differs = if self.contains(seq) {
+            !matches!(self.record(seq), Some(Record::Receipt(stored)) if stored.digest() == digest)
+        } else {
+            self.carried.get(&seq).is_some_and(|carried| *carried != digest)
+        };
+        if differs {
+            checker.fault(
+                &self.name,
+                format!("record {seq} differs from signed receipt {seq}: the journal was rolled back"),
+            );
+        } else if seq > self.head.seq && !self.continued {
+            let last = self.head.seq;
+            checker.fault(
+                &self.name,
+                format!("ends at record {last}, before receipt {seq}: it was rolled back or is an older copy"),
+            );
+        }
+    }
+}
+
+/// Returns the record's receipt, if it has a valid one.
+fn verify_record(checker: &mut Checker<'_>, stored: &StoredRecord, first: bool) -> Option<CheckedReceipt> {
+    let (what, position) = (format!("record {}", stored.seq), (stored.seq, stored.previous));
+    let record: Record = Proto.decode(&stored.encoded).map_err(|error| checker.fault(&what, error)).ok()?;
+    if first && position != (1, Digest::default()) && !matches!(record, Record::Head(_)) {
+        checker.fault(&what, "the journal starts with neither record 1 nor a signed compaction record");
+    }
+    match record {
+        Record::Receipt(envelope) => {
+            let receipt = checker.receipt(&what, &envelope)?;
+            if !stored.carried && (receipt.seq, receipt.previous) != position {
+                checker
+                    .fault(&what, format!("receipt {} was signed for a different position in the chain", receipt.seq));
+            }
+            return Some(receipt);
+        }
+        Record::Quarantine { persona, proof } => {
+            checker.proof(&format!("quarantine of {persona}"), &proof, Some(&persona))
+        }
+        Record::Head(envelope) => match checker.compacted_head(&envelope) {
+            Ok(head) if first && (head.seq.wrapping_add(1), head.hash) == position => {
+                checker.good(format!("compacted after record {}", head.seq));
+            }
+            Ok(_) => checker.fault(what, "the compaction record is in the wrong position"),
+            Err(why) => checker.fault(what, why),
+        },
+        Record::Roster(envelope) => match checker.roster(&envelope) {
+            Ok(roster) => checker.good(format!("{what}: roster {}", roster.epoch())),
+            Err(why) => checker.fault(what, why),
+        },
+        Record::Boot { .. } | Record::Ledger(_) | Record::Operator { .. } => {}
+    }
+    None
+}

@@ -1,0 +1,36 @@
+//! Checks receipts against their predecessors in bounded memory.
+
+use crate::protocol::certificate::{CheckedReceipt, ReceiptSequence, SequenceError};
+use crate::wire::Proto;
+
+/// Each receipt is compared with at least this many before it.
+const WINDOW: usize = 8192;
+
+/// Two overlapping sequences: the older one decides, and the newer one replaces it after a full window.
+pub(super) struct SlidingSequence {
+    older: ReceiptSequence,
+    newer: ReceiptSequence,
+    taken: usize,
+    window: usize,
+}
+
+impl SlidingSequence {
+    pub(super) fn new() -> Self {
+        Self::with_window(WINDOW)
+    }
+
+    pub(super) fn with_window(window: usize) -> Self {
+        Self { older: ReceiptSequence::default(), newer: ReceiptSequence::default(), taken: 0, window }
+    }
+
+    pub(super) fn take(&mut self, receipt: &CheckedReceipt) -> Result<(), SequenceError> {
+        self.older.take(receipt, &Proto)?;
+        // It has seen less, so its verdict adds nothing.
+        let _ = self.newer.take(receipt, &Proto);
+        self.taken += 1;
+        if self.taken.is_multiple_of(self.window) {
+            self.older = std::mem::take(&mut self.newer);
+        }
+        Ok(())
+    }
+}
