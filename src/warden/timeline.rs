@@ -56,7 +56,7 @@ impl Timelines {
                 if (*from, *to) == (StateName::Suspect, StateName::Healthy) && self.forget_suspicion(subject) {
                     return;
                 }
-                let text = format!("{from} → {to} ({})", reason.replace('_', " "));
+                let text = format!("{} → {} ({})", state_text(*from), state_text(*to), reason_text(reason));
                 let entry = Entry { wall_ms, episode: Some(*episode), text, kind: Kind::Change(*from, *to) };
                 self.push(subject, entry);
             }
@@ -64,11 +64,11 @@ impl Timelines {
                 self.tell(subject, wall_ms, Kind::Vote, format!("{persona} votes {kind}"));
             }
             WardenEvent::Refused { subject, reason } => {
-                self.tell(subject, wall_ms, Kind::Fact, format!("no repair: {}", reason.replace('_', " ")));
+                self.tell(subject, wall_ms, Kind::Fact, format!("repair not started: {}", reason_text(reason)));
             }
             WardenEvent::Repaired { subject, action, outcome, took, detection } => {
                 let text = format!(
-                    "{action}: {outcome}, {} ms after the certificate, which came {} ms after the first sight of it",
+                    "{action}: {outcome} after {} ms (the quorum formed {} ms after the first report)",
                     took.as_millis(),
                     detection.as_millis()
                 );
@@ -78,7 +78,7 @@ impl Timelines {
                 self.tell_both(persona, wall_ms, &format!("{persona}'s agent opened session {incarnation}"));
             }
             WardenEvent::Equivocated { persona } => {
-                self.tell_both(persona, wall_ms, &format!("{persona} was proven to sign two statements as one"));
+                self.tell_both(persona, wall_ms, &format!("{persona} signed two conflicting statements"));
             }
             WardenEvent::Rejected { .. } => {}
         }
@@ -144,6 +144,27 @@ impl Timelines {
     }
 }
 
+/// The repair state `Healthy` only means that no repair is in progress.
+fn state_text(state: StateName) -> &'static str {
+    if state == StateName::Healthy { "idle" } else { state.as_str() }
+}
+
+fn reason_text(label: &str) -> String {
+    let text = match label {
+        "quorum" => "quorum reached",
+        "intent" => "repair started",
+        "acted" => "repair step finished",
+        "new_incarnation" | "other_incarnation" => "the unit has restarted",
+        "ladder" | "ladder_spent" => "no repair step left",
+        "would_act" => "observe mode: repair recorded but not run",
+        "unit_unseen" => "unit state unavailable",
+        "not_asked" => "executor unavailable or misconfigured",
+        "untouched" => "cancelled by the executor",
+        other => other,
+    };
+    text.replace('_', " ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -193,7 +214,7 @@ mod tests {
             timelines.on_event(0, &event);
         }
         let told: Vec<_> = timelines.of(&otto(), None).into_iter().map(|entry| entry.text).collect();
-        let changed = "healthy → suspect (vote counted)";
+        let changed = "idle → suspect (vote counted)";
         assert_eq!(told, [changed, "vera votes APPROVE", "lior votes APPROVE", changed, "vera votes APPROVE"]);
         let second = EpisodeId::new(WardenInstance(1), 2);
         assert_eq!(timelines.of(&otto(), Some(second)).len(), 2);

@@ -149,7 +149,7 @@ impl<C: StatementCodec> Warden<C> {
             // As if the last look had shown it: no rung is spent on what nobody touched.
             Err(NotDone::Untouched(text)) => self.abort(&name, "untouched", &text),
             Err(NotDone::NotAsked(text)) => {
-                self.page("not_asked", Some(&name), &format!("{name} is to be repaired, and nobody acts: {text}"));
+                self.page("not_asked", Some(&name), &format!("{name}: cannot start the authorised repair: {text}"));
                 self.abort(&name, "not_asked", &text);
             }
             Err(NotDone::Failed(text)) if text.trim().is_empty() => {
@@ -207,12 +207,10 @@ impl<C: StatementCodec> Warden<C> {
             Some(Action::CopyAside { .. }) => {
                 let text = match outcome {
                     Outcome::Ok => {
-                        format!("the datastore of {name} was copied aside, and {name} is left stopped: {detail}")
+                        format!("{name} is stopped. Restore its datastore, then start it. Copy saved: {detail}")
                     }
                     _ => {
-                        format!(
-                            "the datastore of {name} was not copied aside, and {name} may be left stopped: {detail}"
-                        )
+                        format!("{name} may be stopped; check its unit. Copying its datastore failed: {detail}")
                     }
                 };
                 self.page("copied_aside", Some(name), &text);
@@ -239,7 +237,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// From then on PID 1 only says that somebody stopped it, and nobody is called for that.
     fn call_for_stopped(&mut self, name: &SubjectName) {
-        let text = format!("the ladder of {name} stopped it, and it stays so: mend it, then start its unit");
+        let text = format!("{name} was stopped by a repair step. Fix the fault, then start its unit.");
         self.page("left_stopped", Some(name), &text);
     }
 
@@ -343,7 +341,7 @@ impl<C: StatementCodec> Warden<C> {
             subject.would_have_acted(class);
         }
         self.refused(name, "ladder");
-        let text = format!("no step of the ladder of {name} answers what is wrong with it: it would be left alone");
+        let text = format!("{name}: no repair step applies to this fault. See `zeta-bft explain {name}`.");
         self.page("ladder_spent", Some(name), &text);
         self.enter(name, State::Suspect, "ladder_spent");
     }
@@ -403,8 +401,8 @@ impl<C: StatementCodec> Warden<C> {
         if action == ActionKind::CopyAside {
             // Of a unit that it left stopped PID 1 only says that somebody stopped it.
             let text = format!(
-                "the warden was restarted while the datastore of {name} was to be copied aside: look whether it was, and \
-                 whether {name} is left stopped"
+                "the warden was restarted while the datastore of {name} was being copied. Check that the copy exists and \
+                 whether {name} is stopped."
             );
             self.page("copied_aside", Some(name), &text);
         }
