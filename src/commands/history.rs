@@ -91,9 +91,13 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 async fn ask_warden(paths: &Paths, args: &Args) -> Result<Streaming<HistoryEntry>, Failure> {
     let request = HistoryRequest { subject: args.subject().map(str::to_owned) };
     let reply = inspect(&paths.inspect_socket(), async |mut client| client.history(request).await).await;
-    reply.map_err(|error| match (error.into_failure(), paths.journal().exists()) {
-        (failure, true) => failure.hint("add --offline to read the journal without asking the warden"),
-        (failure, false) => failure,
+    reply.map_err(|error| {
+        let hint = if error.is_refusal() {
+            "for a subject that is no longer configured, add --offline"
+        } else {
+            "is the warden running? Check `systemctl status zeta-bft-warden` or `zeta-bft up`, or add --offline"
+        };
+        error.into_failure().hint(hint)
     })
 }
 
