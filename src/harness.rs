@@ -34,3 +34,6 @@ pub use probe::{Probe, probed, wants_probe};
 pub use resume::resume_at;
 pub use tail::Tail;
 pub use usage::Usage;
+
+#[cfg(test)]
+mod tests;

@@ -1,4 +1,4 @@
-//! What the vendors' CLIs really said and how they really ended, read with the default patterns and the probe's rule.
+//! Classifies recorded output of the vendors' real CLIs.
 //!
 //! The recordings under `tests/fixtures/vendor` were made by `record.mjs` on machines without any route outside;
 //! `expected.toml` says how each must be read.
@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft::config::patterns;
-use zeta_bft::config::settings::FaultPattern;
-use zeta_bft::observe::ticks::{self, Ended, Outcome, Probe, Reading, Tail};
+use zeta_bft::harness::{Classifier, Ended, Harness, Outcome, Probe, Reading, Report, Tail};
+use zeta_bft::observe::ticks;
 use zeta_bft::protocol::evidence::FaultClass;
 use zeta_bft::protocol::types::VendorId;
 
@@ -56,16 +56,26 @@ impl Recording {
 /// All recordings of one CLI, by name.
 struct Cli {
     name: String,
-    patterns: Vec<FaultPattern>,
+    harness: Harness,
     recordings: BTreeMap<String, Recording>,
 }
 
 impl Cli {
-    fn reading(&self, name: &str) -> Reading {
+    /// Without a `harness`, the recording is read as the output of a script that calls the CLI.
+    fn report(&self, name: &str, harness: Option<Harness>) -> Report {
         let now = jiff::Timestamp::UNIX_EPOCH.to_zoned(jiff::tz::TimeZone::UTC);
+        let patterns = patterns::defaults(&VendorId::new(self.harness.vendor()).unwrap());
+        let classifier = Classifier::new(harness, &[], self.harness.vendor(), &patterns);
+        let (recording, mut capture) = (&self.recordings[name], classifier.capture());
+        capture.push_stdout(recording.stdout.as_bytes());
+        capture.push_stderr(recording.stderr.as_bytes());
+        recording.look(|tick| classifier.classify(&capture, tick.ended, tick.duration, &now))
+    }
+
+    fn reading(&self, name: &str) -> Reading {
         let probe = self.recordings.get(&format!("{name}_version")).unwrap_or(&self.recordings["version"]);
         self.recordings[name].look(|tick| {
-            let reading = ticks::classify(tick, &self.patterns, &now);
+            let reading = self.report(name, Some(self.harness)).reading;
             if ticks::wants_probe(tick, reading) { ticks::probed(reading, probe.look(Probe::read)) } else { reading }
         })
     }
@@ -92,12 +102,6 @@ fn clis() -> Vec<Cli> {
             continue;
         }
         let (name, _version) = path.file_name().unwrap().to_str().unwrap().split_once('-').expect("NAME-VERSION");
-        let vendor = match name {
-            "claude" => "anthropic",
-            "gemini" => "google-gemini",
-            "codex" => "openai",
-            other => panic!("whose is {other}?"),
-        };
         let recordings = std::fs::read_dir(&path).unwrap().map(|file| {
             let file = file.unwrap().path();
             let text = std::fs::read_to_string(&file).unwrap();
@@ -106,7 +110,7 @@ fn clis() -> Vec<Cli> {
         });
         clis.push(Cli {
             name: name.to_owned(),
-            patterns: patterns::defaults(&VendorId::new(vendor).unwrap()),
+            harness: Harness::from_name(name).unwrap(),
             recordings: recordings.collect(),
         });
     }
@@ -140,5 +144,45 @@ fn nothing_that_a_damaged_cli_says_is_taken_for_the_vendors_fault() {
         for name in cli.recordings.keys().filter(|name| name.starts_with("damaged_") && !name.ends_with("_version")) {
             assert_eq!(cli.reading(name).fault, Some(FaultClass::Broken), "{} {name}", cli.name);
         }
+    }
+}
+
+#[test]
+fn a_script_that_calls_the_cli_is_read_like_the_cli() {
+    for cli in clis() {
+        // A script may be silent, so only the probe detects an empty program behind it.
+        for name in cli.recordings.keys().filter(|name| !name.starts_with("damaged_empty")) {
+            let [script, direct] = [None, Some(cli.harness)].map(|harness| cli.report(name, harness).reading.reason);
+            assert_eq!(script, direct, "{} {name}", cli.name);
+        }
+    }
+}
+
+#[test]
+fn every_recorded_preset_reports_its_tokens() {
+    for cli in clis() {
+        let usage = cli.report("preset_ok", Some(cli.harness)).usage.unwrap();
+        assert!(usage.input > 0 && usage.output > 0, "{}: {usage:?}", cli.name);
+    }
+}
+
+#[test]
+fn the_error_line_is_the_message_and_not_a_stack_frame_or_hint() {
+    let clis = clis();
+    for (harness, name, start) in [
+        (Harness::Claude, "damaged_postinstall_missing", "Error: claude native binary not installed."),
+        (Harness::Claude, "preset_not_logged_in", "Not logged in · Please run /login"),
+        (Harness::Codex, "damaged_module_missing", "Error: Missing optional dependency"),
+        (Harness::Codex, "damaged_native_empty", "process.execve failed with error code ENOEXEC"),
+        (Harness::Codex, "wrong_arguments", "error: unexpected argument"),
+        (Harness::Gemini, "damaged_halved", "SyntaxError: Unexpected end of input"),
+        (Harness::Gemini, "damaged_module_missing", "Error [ERR_MODULE_NOT_FOUND]: Cannot find module"),
+        (Harness::Gemini, "vendor_daily_quota", "TerminalQuotaError: You have exhausted"),
+        (Harness::Gemini, "wrong_arguments", "Unknown argument"),
+        (Harness::Grok, "preset_overloaded", "API error (status 503"),
+    ] {
+        let cli = clis.iter().find(|cli| cli.harness == harness).unwrap();
+        let line = cli.report(name, Some(harness)).error_line.unwrap();
+        assert!(line.starts_with(start), "{} {name}: {line}", cli.name);
     }
 }

@@ -213,15 +213,52 @@ async fn sigterm_drains_with_exit_0_and_leaves_nothing_behind() {
 
 #[tokio::test]
 async fn a_quota_is_environment_with_its_resume_time() {
-    let node = Node::new("tick_interval = \"10ms\"\n");
-    let wrapper = node.wrap("echo 'quota exceeded, try again at 3pm' >&2; exit 1");
+    let node = Node::new("tick_interval = \"10ms\"\nblocked_retry_max = \"1s\"\n");
+    let began = zeta_bft::clock::now();
+    let wrapper = node.wrap("echo 'quota exceeded, try again in 3 hours' >&2; exit 1");
     let ticks = wrapper.ended(3).await;
     let last = ticks.last.unwrap();
     assert_eq!((last.fault, last.reason), (Some(FaultClass::Environment), Reason::Quota));
+    assert!(last.began_at.saturating_since(began) >= Duration::from_millis(1600), "two waits of 0.8 to 1 s");
     assert_eq!((last.exit_code, ticks.broken_in_a_row, ticks.last_good_at), (Some(1), 0, None));
     let now = zeta_bft::clock::unix().as_secs();
     let resume_at = last.resume_at.expect("the text names it");
-    assert!((now..=now + 26 * 3600).contains(&resume_at) && resume_at.is_multiple_of(60), "{resume_at}");
+    assert!(resume_at.abs_diff(now + 3 * 3600) <= PATIENCE.as_secs(), "{resume_at}");
+}
+
+#[tokio::test]
+async fn a_cli_that_hangs_after_its_success_result_is_stopped_early_and_the_tick_is_good() {
+    let node = Node::new("harness = \"claude\"\ntick_limit = \"10s\"\ntick_interval = \"1h\"\n");
+    let wrapper = node.wrap(r#"echo $$ >$D/pids; echo '{"type":"result","subtype":"success"}'; exec sleep 600"#);
+    let last = wrapper.ended(1).await.last.unwrap();
+    assert_eq!((last.fault, last.reason), (None, Reason::TickOk));
+    assert!(last.duration < Duration::from_secs(10), "{:?}", last.duration);
+    assert!(!alive(&node.lines("pids", 1).await[0]));
+}
+
+#[tokio::test]
+async fn a_result_printed_in_response_to_the_kill_does_not_count() {
+    let node = Node::new("tick_limit = \"500ms\"\ntick_interval = \"1h\"\n");
+    let wrapper = node.wrap(r#"bye() { echo '{"type":"result","subtype":"success"}'; }; trap bye TERM; sleep 600"#);
+    assert_eq!(wrapper.ended(1).await.last.unwrap().reason, Reason::TickTimeout);
+}
+
+#[tokio::test]
+async fn a_failed_tick_reports_its_error_line() {
+    let crash = r"printf 'Error: Cannot find module x\n    at load (a.js:1:2)\nNode.js v22.1.0\n' >&2; exit 1";
+    for (options, tick, line) in [
+        ("", ["/bin/sh", "-c", crash], "Error: Cannot find module x"),
+        ("", ["/bin/sh", "-c", "kill -KILL $$"], "killed by signal 9"),
+        ("", ["/nowhere", "", ""], "cannot start /nowhere: No such file"),
+        ("probe = ['/bin/sh', '-c', 'echo bad install; exit 1']", ["/bin/false", "", ""], "bad install"),
+    ] {
+        let node = Node::new(options);
+        let mut wrapper = node.wrap_command(&tick);
+        wrapper.ended(1).await;
+        wrapper.signal(rustix::process::Signal::TERM);
+        let log = wrapper.stderr();
+        assert!(log.contains(&format!("error=\"{line}")), "{log}");
+    }
 }
 
 #[tokio::test]
@@ -383,7 +420,8 @@ async fn a_second_wrapper_is_refused_and_a_stale_socket_is_replaced() {
 #[tokio::test]
 async fn metrics_and_latches_are_served() {
     let node = Node::new("tick_interval = \"1h\"\n");
-    let wrapper = node.wrap("echo fine");
+    let wrapper =
+        node.wrap(r#"echo '{"type":"result","subtype":"success","total_cost_usd":0.25,"usage":{"input_tokens":7}}'"#);
     wrapper.ended(1).await;
     let address = std::fs::read_to_string(node.paths().metrics_address("wrap-otto")).unwrap();
     let get = |path: &str| {
@@ -398,6 +436,8 @@ async fn metrics_and_latches_are_served() {
         "zeta_bft_ticks_total{result=\"good\"} 1\n",
         "zeta_bft_ticks_total{result=\"broken\"} 0\n",
         "zeta_bft_tick_duration_seconds_count 1\n",
+        "zeta_bft_tick_tokens_total{kind=\"input\"} 7\n",
+        "zeta_bft_tick_cost_usd_total 0.25\n",
         "zeta_bft_tick_running 0\n",
         "zeta_bft_wrapper_info{persona=\"otto\"} 1\n",
     ] {

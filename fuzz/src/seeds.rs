@@ -258,6 +258,11 @@ fn vendors(root: &Path) -> Vec<Seed> {
         (1, "gemini-0.61.0/vendor_daily_quota"),
         (1, "gemini-0.61.0/not_trusted"),
         (2, "codex-0.169.0/vendor_quota"),
+        (0, "claude-2.1.330/preset_quota"),
+        (1, "gemini-0.61.0/preset_ok"),
+        (2, "codex-0.169.0/preset_expired_login"),
+        (3, "qwen-0.24.4/preset_ok"),
+        (4, "grok-1.0.41/preset_overloaded"),
         (2, "codex-0.169.0/no_network"),
     ];
     let mut seeds: Vec<Seed> = recordings

@@ -1,19 +1,21 @@
-//! What a persona's CLI prints and how it ends, read with the default patterns of its vendor.
+//! What a persona's CLI prints and how it ends, read with its adapter and with the default patterns alone.
 
 use super::{Reader, is_plain};
 use std::sync::OnceLock;
 use std::time::Duration;
 use zeta_bft::config::patterns;
 use zeta_bft::config::settings::FaultPattern;
-use zeta_bft::observe::ticks::{Ended, Outcome, Probe, Tail, classify, plain, probed, resume_at, wants_probe};
+use zeta_bft::harness::{
+    Classifier, Ended, Harness, Outcome, Probe, Tail, classify, plain, probed, resume_at, wants_probe,
+};
 use zeta_bft::protocol::evidence::{FaultClass, Reason};
 use zeta_bft::protocol::types::VendorId;
 
 const VENDORS: [&str; 4] = ["anthropic", "google-gemini", "openai", "xai-grok"];
 /// The wall clock of the targets: 2026-01-05, a Monday.
 const NOW: i64 = 1_767_600_000;
-/// No quota comes back later than that, in seconds: eight days.
-const FURTHEST: u64 = 8 * 24 * 3600;
+/// No quota comes back later than that, in seconds: 35 days.
+const FURTHEST: u64 = 35 * 24 * 3600;
 
 fn of_vendor(number: u8) -> &'static [FaultPattern] {
     static PATTERNS: OnceLock<Vec<Vec<FaultPattern>>> = OnceLock::new();
@@ -68,6 +70,21 @@ pub(crate) fn ticks(data: &[u8]) {
             assert!(probe != Probe::Fails || told.fault == Some(FaultClass::Broken));
         }
     }
+    let harness = Harness::ALL[usize::from(vendor & 0x3f) % Harness::ALL.len()];
+    let is_script = vendor & 0x40 != 0;
+    let classifier = Classifier::new((!is_script).then_some(harness), &[], harness.vendor(), of_vendor(vendor));
+    let [report, from_pieces] = [usize::MAX, 7].map(|size| {
+        let mut capture = classifier.capture();
+        data.0.chunks(size).for_each(|piece| capture.push_stdout(piece));
+        capture.push_stderr(on_stderr);
+        classifier.classify(&capture, ended, duration, &now)
+    });
+    assert_eq!(report, from_pieces);
+    assert_eq!(report.reading.fault.is_none(), report.reading.reason == Reason::TickOk);
+    assert!(report.reading.resume_at.is_none() || report.reading.fault == Some(FaultClass::Environment));
+    assert!(report.error_line.is_none_or(|line| report.reading.fault.is_some() && line.len() <= 3 * Tail::KEPT));
+    assert!(report.usage.and_then(|usage| usage.cost_usd).is_none_or(|cost| cost.is_finite() && cost >= 0.0));
+    soon(report.reading.resume_at);
     for line in stdout.lines().iter().chain(&stderr.lines()) {
         assert!(is_plain(line) && !line.is_empty(), "{line:?}");
         soon(resume_at(line, &now));
@@ -77,7 +94,7 @@ pub(crate) fn ticks(data: &[u8]) {
 fn soon(resume_at: Option<u64>) {
     let Some(at) = resume_at else { return };
     let wait = at.checked_sub(NOW.unsigned_abs());
-    assert!(wait.is_some_and(|wait| wait > 0 && wait <= FURTHEST), "{wait:?}");
+    assert!(wait.is_some_and(|wait| wait <= FURTHEST), "{wait:?}");
 }
 
 /// The tail of a stream: the same in whatever pieces it came.

@@ -4,9 +4,11 @@ use super::daemon;
 use crate::config::paths::Paths;
 use crate::config::settings::default_probe;
 use crate::error::Failure;
+use crate::harness::Harness;
 use crate::protocol::types::PersonaId;
+use crate::rollback::Keeper;
 use crate::up::parent::leave_terminal;
-use crate::wrapper::{Relay, WrapperConfig, WrapperError, run as run_wrapper};
+use crate::wrapper::{Relay, TickOptions, WrapperConfig, WrapperError, run_with};
 use std::process::ExitCode;
 use std::time::Duration;
 use tracing_subscriber::EnvFilter;
@@ -36,13 +38,25 @@ pub struct Args {
 /// # Errors
 /// [`Failure`] for people.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let settings = crate::config::load(paths).map_err(super::misconfigured)?;
+    let (settings, extensions) = crate::config::load_extended(paths).map_err(super::misconfigured)?;
     let known: Vec<_> = settings.personas.keys().map(PersonaId::as_str).collect();
     let mut persona = settings.personas.get(&args.persona).cloned().ok_or_else(|| {
         Failure::new(format!("persona `{}` is not configured", args.persona))
             .hint(format!("configured are: {}", known.join(", ")))
     })?;
-    if !args.command.is_empty() {
+    let (relay, written) = Relay::start()?;
+    log_through(relay.clone());
+
+    let extension = &extensions.personas[&args.persona];
+    let mut options = TickOptions {
+        harness: Harness::of_command(&args.command).or(extension.harness),
+        blocked_retry_max: extension.blocked_retry_max,
+        keeper: Keeper::default(),
+    };
+    if args.command.is_empty() {
+        // Only ticks of the configured command show that the configured installation works.
+        options.keeper = Keeper::new(&settings, &extensions, &args.persona);
+    } else {
         // A configured probe is of the operator's choice; the default is the command's own.
         if persona.probe == default_probe(&persona.command) {
             persona.probe = default_probe(&args.command);
@@ -52,8 +66,6 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let users = settings.policy.users().collect();
     let config = WrapperConfig { persona: args.persona, paths: paths.clone(), settings: persona, users };
 
-    let (relay, written) = Relay::start()?;
-    log_through(relay.clone());
     if args.parent.is_some()
         && let Err(error) = leave_terminal()
     {
@@ -61,7 +73,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
     let running = relay.clone();
     let result = daemon::block_on(args.parent, |shutdown| async move {
-        let result = run_wrapper(config, running, shutdown).await;
+        let result = run_with(config, options, running, shutdown).await;
         relay.close().await;
         written.wait(LAST_LINES).await;
         result.map_err(explained)

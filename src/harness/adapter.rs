@@ -27,6 +27,8 @@ pub(super) struct Adapter {
     /// Its structured output, if it has any.
     pub format: Option<Format>,
     pub layout: Layout,
+    /// Whether an API error can make it exit 0 with no output.
+    pub hides_api_errors: bool,
     /// Whether an API error makes it exit with the HTTP status modulo 256.
     pub exits_with_http_status: bool,
     /// Documented exit codes that mean ENVIRONMENT.

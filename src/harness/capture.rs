@@ -18,6 +18,8 @@ pub struct Capture {
     json: JsonStream,
     saw_text: bool,
     background_tasks: u32,
+    /// Background tasks were running at the last result. Their completion starts another turn.
+    result_left_tasks: bool,
     /// The latest event that bears on the outcome. `None` if the output is not structured.
     pub(super) last_event: Option<Event>,
     pub(super) quota_reset: Option<u64>,
@@ -62,7 +64,7 @@ impl Capture {
 
     /// Whether the CLI has reported success and has no work left.
     pub(crate) fn is_finished(&self) -> bool {
-        matches!(self.last_event, Some(Event::Succeeded)) && self.background_tasks == 0
+        matches!(self.last_event, Some(Event::Succeeded)) && !self.result_left_tasks
     }
 
     /// Call before killing the CLI. A result that it prints in response to the signal says nothing about the tick.
@@ -82,6 +84,7 @@ impl Capture {
         }
         if matches!(event, Event::Succeeded | Event::Failed(_)) {
             self.usage = Usage::of(object).or(self.usage);
+            self.result_left_tasks = self.background_tasks > 0;
         }
         match event {
             Event::QuotaReset(at) => self.quota_reset = at,

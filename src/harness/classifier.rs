@@ -139,11 +139,7 @@ impl<'a> Classifier<'a> {
         // Unmarked lines explain a crash. After exit 0 or a hang they are usually start-up notices.
         let error = error.filter(|error| !error.unmarked || !matches!(tick.ended, Ended::Exited(0) | Ended::TimedOut));
         let reading = match (tick.ended, event) {
-            (Ended::Exited(0), _) if error.is_none() => {
-                let blank = tick.stdout.lines().is_empty() && tick.stderr.lines().is_empty();
-                let unanswered = matches!(event, Some(Event::Started | Event::Retry(_)));
-                return if blank || unanswered { hollow() } else { Report::GOOD };
-            }
+            (Ended::Exited(0), _) if error.is_none() => return clean_exit(adapter, event, tick),
             (Ended::TimedOut, Some(Event::Failed(_))) => Reading::broken(Reason::TickFailed),
             (ended, _) => unexplained(ended),
         };
@@ -208,6 +204,22 @@ fn final_error(adapter: &Adapter, event: Option<&Event>, tick: Outcome<'_>) -> O
 fn explanation(adapter: &Adapter, error: &CliError) -> Option<String> {
     let mut candidates = error.text.lines().filter(|_| error.unmarked).map(CliError::new);
     candidates.find(|line| cause::of(adapter, line).is_some()).as_ref().unwrap_or(error).line()
+}
+
+/// Judges a CLI that exited 0 with no error and no success result.
+fn clean_exit(adapter: &Adapter, event: Option<&Event>, tick: Outcome<'_>) -> Report {
+    let answered = match event {
+        Some(event) => matches!(event, Event::Progress),
+        None => !tick.stdout.lines().is_empty() || error_text::has_transcript(adapter, tick.stderr),
+    };
+    if answered {
+        Report::GOOD
+    } else if adapter.hides_api_errors {
+        let hint = format!("{} printed no result; check its own log for a quota or login error", adapter.program);
+        Report::new(Reading::environment(Reason::VendorSilent), Some(hint))
+    } else {
+        hollow()
+    }
 }
 
 fn hollow() -> Report {

@@ -42,7 +42,8 @@ pub fn wants_probe(tick: Outcome<'_>, reading: Reading) -> bool {
     match reading.fault {
         // What cannot be started needs no second proof.
         Some(FaultClass::Broken) => tick.ended != Ended::NotStarted,
-        Some(_) => false,
+        // A CLI that hides API errors looks the same as an empty executable.
+        Some(_) => silent && tick.ended == Ended::Exited(0),
         None => silent,
     }
 }

@@ -9,6 +9,7 @@ use crate::grpc::server::SocketFile;
 use crate::harness::{self, Classifier, Ended, Harness, Reading, Report};
 use crate::metrics::WrapperMetrics;
 use crate::protocol::evidence::{FaultClass, TickEnd};
+use crate::rollback::Keeper;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -20,11 +21,12 @@ const EXIT_GRACE: Duration = Duration::from_secs(15);
 pub(crate) struct TickOptions {
     pub harness: Option<Harness>,
     pub blocked_retry_max: Duration,
+    pub keeper: Keeper,
 }
 
 impl Default for TickOptions {
     fn default() -> Self {
-        Self { harness: None, blocked_retry_max: harness::BLOCKED_RETRY_MAX }
+        Self { harness: None, blocked_retry_max: harness::BLOCKED_RETRY_MAX, keeper: Keeper::default() }
     }
 }
 
@@ -39,14 +41,19 @@ pub(super) struct TickLoop {
 
 impl TickLoop {
     /// Runs ticks until the wrapper is stopped or `socket` is removed.
-    pub async fn run(self, socket: SocketFile) {
+    pub async fn run(mut self, socket: SocketFile) {
         let (persona, interval) = (&self.config.persona, self.config.settings.tick_interval);
         let inspect = self.config.paths.inspect_socket();
         let mut backoff = Backoff::new(interval, self.options.blocked_retry_max);
         while socket.is_there() {
             let under_repair = repair::subject_under_repair(&inspect, persona.as_str()).await;
             let number = self.progress.begin(crate::clock::now());
+            tokio::select! {
+                () = self.options.keeper.before_tick() => {}
+                () = until(self.stopped.clone()) => return,
+            }
             let Some((end, report)) = self.tick(number, &under_repair).await else { return };
+            self.options.keeper.after_tick(end.fault.is_none());
             self.publish(end, &report);
             let wait = backoff.after(report.reading, crate::clock::unix(), getrandom::u32().unwrap_or(0));
             if wait > interval {

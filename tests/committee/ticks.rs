@@ -73,7 +73,8 @@ fn a_persona_out_of_quota_is_never_restarted_and_shown_with_the_time_it_resumes(
     let script = format!(
         "echo tick >> {ticks}; if test -e {empty}; then echo 'quota exceeded, try again at 3pm'; exit 1; fi; date"
     );
-    let node = folder.up(&Config::default().persona("lior", tick(&script, "100ms")), &[]);
+    let node =
+        folder.up(&Config::default().persona("lior", tick(&script, "100ms") + "blocked_retry_max = \"150ms\"\n"), &[]);
     let old = node.unit("lior").incarnation;
     std::fs::write(&empty, "").unwrap();
     node.wait_until(PATIENCE, "lior's quota shows", || {

@@ -15,6 +15,7 @@ pub(in crate::harness) static ADAPTER: Adapter = Adapter {
     grants: &["--dangerously-skip-permissions"],
     format: None,
     layout: Layout::ReplacesAnswer,
+    hides_api_errors: true,
     exits_with_http_status: false,
     exit_codes: &[],
     error_output: Pattern::new(concat!(

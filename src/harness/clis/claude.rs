@@ -22,6 +22,7 @@ pub(in crate::harness) static ADAPTER: Adapter = Adapter {
     ],
     format: Some(Format::Claude),
     layout: Layout::ReplacesAnswer,
+    hides_api_errors: false,
     exits_with_http_status: false,
     exit_codes: &[],
     error_output: Pattern::new(concat!(

@@ -21,6 +21,7 @@ pub(in crate::harness) static ADAPTER: Adapter = Adapter {
     ],
     format: Some(Format::Codex),
     layout: Layout::Transcript,
+    hides_api_errors: false,
     exits_with_http_status: false,
     exit_codes: &[],
     error_output: Pattern::new(r"^(error: )?you've hit your usage limit\."),

@@ -16,6 +16,7 @@ pub(in crate::harness) static ADAPTER: Adapter = Adapter {
     grants: &["auto_edit", "yolo", "--yolo", "-y", "--allowed-tools", "--policy"],
     format: Some(Format::Gemini),
     layout: Layout::Stderr,
+    hides_api_errors: false,
     exits_with_http_status: true,
     exit_codes: &[
         (41, Reason::Auth),

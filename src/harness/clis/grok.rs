@@ -15,6 +15,7 @@ pub(in crate::harness) static ADAPTER: Adapter = Adapter {
     grants: &["acceptEdits", "bypassPermissions", "--permission-mode=auto", "--always-approve", "--yolo", "--allow"],
     format: Some(Format::Grok),
     layout: Layout::Stderr,
+    hides_api_errors: false,
     exits_with_http_status: false,
     exit_codes: &[],
     error_output: Pattern::new(r"^(error: )?(not signed in\. to|api error \(status \d)"),

@@ -15,6 +15,7 @@ pub(in crate::harness) static ADAPTER: Adapter = Adapter {
     grants: &["--trust-all-tools", "-a", "--trust-tools"],
     format: None,
     layout: Layout::Stderr,
+    hides_api_errors: false,
     exits_with_http_status: false,
     exit_codes: &[],
     error_output: Pattern::new(concat!(

@@ -16,6 +16,7 @@ pub(in crate::harness) static ADAPTER: Adapter = Adapter {
     grants: &["auto-edit", "--approval-mode=auto", "yolo", "--yolo", "-y", "--allowed-tools"],
     format: Some(Format::Claude),
     layout: Layout::EndsAnswer,
+    hides_api_errors: false,
     exits_with_http_status: false,
     exit_codes: &[
         (41, Reason::Auth),
@@ -30,8 +31,8 @@ pub(in crate::harness) static ADAPTER: Adapter = Adapter {
         r"^\[api error: |(?:\b|[.!:\n])\[api error: (?u:.)*\]$|^qwen (oauth|api) quota exceeded",
     ),
     rules: rules![
-        Quota: r"\binsufficient_quota\b|\b(allocated|qwen oauth|qwen api) quota exceeded\b|\barrearage\b",
-        Quota: r"\baccount is in good standing\b",
+        Quota: r"\binsufficient_quota\b|\b(allocated|free tier|qwen oauth|qwen api) quota exceeded\b|\barrearage\b",
+        Quota: r"\baccess denied\b[ -~]*\bin good standing\b",
         Auth: r"\bno auth type is selected\b|\bqwen oauth\b[ -~]*\b(expired|discontinued|timed out)\b",
         Auth: r"\bopenai_api_key environment variable not found\b",
         Setup: r"\bdata_?inspection_?failed\b|\brange of input length\b",
