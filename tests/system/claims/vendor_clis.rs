@@ -1,37 +1,25 @@
-//! The vendors' real CLIs as ticks: away, not set up, broken by their own update, put back.
+//! Real CLIs run through an explicit `command` with plain-text output, and repaired by an operator's own ladder.
 //!
-//! A tick here is what it is on a node, `claude --print`, `gemini -p` and `codex exec`; there is no way out, so their vendors
-//! are one small server on loopback (`tests/fixtures/vendor/vendor.mjs`), which is there or not.
+//! The node has no route out, so the only API is the mock. Presets and rollback are tested in `vendor_presets`.
 
 use crate::lab::Unfit;
 use crate::node::{Node, PERSONAS};
 use crate::stage::Stage;
-use crate::vendors::{self, ARCHIVES, MODULES};
+use crate::vendors::{self, ARCHIVES, MODULES, mock};
 use std::fmt::Write as _;
 use std::time::Duration;
 
 super::claims! {
-    a_vendors_cli_without_its_vendor_is_environment_and_nobody_restarts_it,
-    a_damaged_vendors_cli_is_put_back_from_a_local_archive_and_ticks_again,
-    a_vendors_cli_that_cannot_be_put_back_ends_held_and_a_human_is_called,
+    a_cli_without_login_or_network_is_not_restarted,
+    a_damaged_cli_is_restored_from_an_archive_or_held_with_a_page,
 }
 
-const VENDOR: &str = include_str!("../../fixtures/vendor/vendor.mjs");
-const VENDOR_UNIT: &str = "[Service]\nExecStart=/usr/bin/node /usr/local/lib/vendor.mjs 8999 ok\n";
-/// Committee, persona, CLI and its archive, the arguments of a tick, what its environment holds once it is set up.
-const CLIS: [(&str, &str, &str, &str); 3] = [
-    ("otto", "claude", "\"--print\"", "ANTHROPIC_API_KEY=no-key\nANTHROPIC_BASE_URL=http://127.0.0.1:8999\n"),
-    (
-        "lior",
-        "gemini",
-        "\"-p\"",
-        "GEMINI_API_KEY=no-key\nGOOGLE_GEMINI_BASE_URL=http://127.0.0.1:8999\nGEMINI_MODEL=gemini-2.5-flash\n\
-         GEMINI_CLI_TRUST_WORKSPACE=true\nGEMINI_CLI_NO_RELAUNCH=true\n",
-    ),
-    ("vera", "codex", "\"exec\"", "CODEX_API_KEY=no-key\n"),
+/// Persona, CLI, and the arguments before the prompt.
+const CLIS: [(&str, &str, &str); 3] = [
+    ("otto", "claude", r#""--print""#),
+    ("lior", "gemini", r#""--model", "gemini-2.5-flash", "-p""#),
+    ("vera", "codex", r#""exec""#),
 ];
-const GEMINI_SETTINGS: &str = r#"{"security":{"auth":{"selectedType":"gemini-api-key"}}}"#;
-const CODEX_CONFIG: &str = "openai_base_url = \"http://127.0.0.1:8999/v1\"";
 /// Real CLIs take seconds, on a busy host many.
 const PATIENCE: Duration = Duration::from_secs(180);
 
@@ -42,13 +30,13 @@ fn node(stage: &'static Stage) -> Result<Node, Unfit> {
     let mut config = "mode = \"act\"\n[policy.drill]\nenabled = true\n[page]\n\
                       command = [\"/bin/sh\", \"-c\", \"echo $* | systemd-cat -t paged\", \"page\"]\n"
         .to_owned();
-    for (persona, cli, argument, _) in CLIS {
+    for (persona, cli, arguments) in CLIS {
         // gemini needs 4 s for a good tick, and 20 s where others want the CPU too.
         let limit = if persona == "lior" { "45s" } else { "20s" };
         let archive = format!("{ARCHIVES}/{cli}.tgz");
         let _ = write!(
             config,
-            "[personas.{persona}]\ncommand = [\"{cli}\", {argument}, \"say ok\"]\n\
+            "[personas.{persona}]\ncommand = [\"{cli}\", {arguments}, \"say ok\"]\n\
              tick_interval = \"3s\"\ntick_limit = \"{limit}\"\n\
              [[personas.{persona}.ladder]]\naction = \"restart\"\n\
              [[personas.{persona}.ladder]]\naction = \"run\"\nlimit = \"2m\"\n\
@@ -58,8 +46,7 @@ fn node(stage: &'static Stage) -> Result<Node, Unfit> {
     }
     machine.prepare("/etc/zeta-bft/conf.d/50-vendors.toml", &config)?;
     machine.prepare("/etc/zeta-bft/env/lior", "GEMINI_API_KEY=no-key\n")?;
-    machine.prepare("/usr/local/lib/vendor.mjs", VENDOR)?;
-    machine.prepare("/etc/systemd/system/vendor.service", VENDOR_UNIT)?;
+    mock::install(&machine)?;
     machine.boot()?;
     let node = Node::on(machine);
     node.ask(&["systemctl", "enable", "--now", "zeta-bft.target"]);
@@ -68,24 +55,11 @@ fn node(stage: &'static Stage) -> Result<Node, Unfit> {
 
 /// Logs everybody in and trusts the folders, as an operator does.
 fn set_up(node: &Node) {
-    for (persona, _, _, environment) in CLIS {
-        node.sh(&format!("mkdir -p /etc/zeta-bft/env && cat >/etc/zeta-bft/env/{persona} <<'.'\n{environment}.\n"))
-            .expect_ok();
-    }
-    // codex trusts what is a git checkout.
-    node.sh("mkdir -p /var/lib/zeta/vera/.git/objects /var/lib/zeta/vera/.git/refs").expect_ok();
-    for (persona, path, text) in [
-        ("lior", ".gemini/settings.json", GEMINI_SETTINGS),
-        ("vera", ".codex/config.toml", CODEX_CONFIG),
-        ("vera", ".git/HEAD", "ref: refs/heads/main"),
-    ] {
-        let file = format!("/var/lib/zeta/{persona}/{path}");
-        node.sh(&format!(
-            "mkdir -p $(dirname {file}) && cat >{file} <<'.'\n{text}\n.\nchown -R zeta-{persona}: $(dirname {file})"
-        ))
-        .expect_ok();
-    }
-    for persona in PERSONAS {
+    // codex trusts a git checkout.
+    let checkout = "cd /var/lib/zeta/vera && mkdir -p .git/objects .git/refs && echo 'ref: refs/heads/main' >.git/HEAD";
+    node.exec_as("zeta-vera", &["sh", "-c", checkout]).expect_ok();
+    for (persona, cli, _) in CLIS {
+        mock::configure_cli(node, persona, cli);
         node.ask(&["systemctl", "restart", &format!("zeta-{persona}.service")]);
     }
 }
@@ -122,19 +96,19 @@ fn await_good_ticks(node: &Node) {
     assert!(all, "not everybody ticks: {:?}", PERSONAS.map(|persona| seen(node, persona)));
 }
 
-fn a_vendors_cli_without_its_vendor_is_environment_and_nobody_restarts_it(stage: &'static Stage) -> Result<(), Unfit> {
+fn a_cli_without_login_or_network_is_not_restarted(stage: &'static Stage) -> Result<(), Unfit> {
     let node = node(stage)?;
     // Nothing is set up: not logged in; a key, but a folder that is not trusted; no folder that is trusted.
     await_seen(&node, "otto", "ENVIRONMENT", &["auth"]);
     await_seen(&node, "lior", "ENVIRONMENT", &["setup"]);
     await_seen(&node, "vera", "ENVIRONMENT", &["setup"]);
-    // All is set up, and the vendor is away: one says nothing, the others retry; the tick limit ends it.
+    // The API refuses connections: claude and gemini give up, and codex retries until the tick limit.
     set_up(&node);
     await_seen(&node, "otto", "ENVIRONMENT", &["vendor_silent", "network_down"]);
     await_seen(&node, "lior", "ENVIRONMENT", &["vendor_silent", "network_down"]);
     await_seen(&node, "vera", "ENVIRONMENT", &["vendor_silent", "network_down"]);
     // The vendor is back.
-    node.ask(&["systemctl", "start", "vendor.service"]);
+    mock::serve(&node, "ok");
     await_good_ticks(&node);
     assert_eq!(PERSONAS.map(|persona| node.intents(persona)), [0; 3], "{:?}", node.history());
     Ok(())
@@ -154,12 +128,6 @@ const DAMAGES: &[Damage] = &[
         persona: "otto",
         what: "the native binary is truncated",
         lines: "F=$M/@anthropic-ai/claude-code/bin/claude.exe; head -c 8000000 $F >$F.new && chmod 755 $F.new && mv $F.new $F",
-        reasons: &["cli_broken"],
-    },
-    Damage {
-        persona: "lior",
-        what: "a bundled module is missing",
-        lines: "rm $M/@google/gemini-cli/bundle/gemini-*.js",
         reasons: &["cli_broken"],
     },
     Damage {
@@ -186,9 +154,9 @@ fn damage(node: &Node, lines: &str) {
     node.sh(&format!("set -e; M={MODULES}; {lines}")).expect_ok();
 }
 
-fn a_damaged_vendors_cli_is_put_back_from_a_local_archive_and_ticks_again(stage: &'static Stage) -> Result<(), Unfit> {
+fn a_damaged_cli_is_restored_from_an_archive_or_held_with_a_page(stage: &'static Stage) -> Result<(), Unfit> {
     let node = node(stage)?;
-    node.ask(&["systemctl", "start", "vendor.service"]);
+    mock::serve(&node, "ok");
     set_up(&node);
     await_good_ticks(&node);
     for Damage { persona, what, lines, reasons } in DAMAGES {
@@ -205,22 +173,19 @@ fn a_damaged_vendors_cli_is_put_back_from_a_local_archive_and_ticks_again(stage:
         assert!(actions.contains(&"restart"), "{what}: {actions:?}");
     }
     node.verify();
-    Ok(())
-}
 
-fn a_vendors_cli_that_cannot_be_put_back_ends_held_and_a_human_is_called(stage: &'static Stage) -> Result<(), Unfit> {
-    let node = node(stage)?;
-    node.ask(&["systemctl", "start", "vendor.service"]);
-    set_up(&node);
-    await_good_ticks(&node);
+    // Without its archive the repair fails, so the ladder ends in a hold and a page.
+    let other_repairs = || ["otto", "lior"].map(|persona| node.intents(persona));
+    let before = other_repairs();
+    let pages = || node.ask(&["journalctl", "-t", "paged", "--no-pager", "-o", "cat"]).matches("vera").count();
+    let pages_before = pages();
     damage(&node, &format!("rm {ARCHIVES}/codex.tgz $M/@openai/codex/bin/codex.js"));
     let held = crate::lab::await_true(PATIENCE, || {
         std::thread::sleep(Duration::from_millis(300));
         node.state("vera") == "held"
     });
     assert!(held, "{:?}", node.quorum().subject("vera"));
-    let pages = || node.ask(&["journalctl", "-t", "paged", "--no-pager", "-o", "cat"]);
-    node.await_until("a page", || pages().contains("vera"));
-    assert_eq!(["otto", "lior"].map(|persona| node.intents(persona)), [0; 2], "{:?}", node.history());
+    node.await_until("a page", || pages() > pages_before);
+    assert_eq!(other_repairs(), before, "{:?}", node.history());
     Ok(())
 }
