@@ -132,3 +132,30 @@ fn an_observing_folder_is_told_which_line_lets_it_act() {
     let said = folder.run(&["doctor"]);
     assert!(said.text.contains("write mode = \"act\" in "), "{}", said.text);
 }
+
+#[test]
+fn a_read_only_persona_gets_a_note_with_the_fix() {
+    let folder = Folder::ready();
+    std::fs::create_dir_all(folder.at("etc/conf.d")).unwrap();
+    let set = Some("set permissions = \"full\" in [personas.vera]");
+    for (keys, fix) in [
+        ("harness = 'codex'", set),
+        ("harness = 'codex'\nprogram = '/opt/renamed'", set),
+        ("harness = 'codex'\nprompt = '--sandbox=danger-full-access'", set),
+        ("command = ['codex', 'exec', 'work']", Some("replace `command` with harness = \"codex\"")),
+        ("harness = 'codex'\npermissions = 'edit'", None),
+        ("harness = 'codex'\npermissions = 'full'", None),
+        ("command = ['codex', 'exec', '--sandbox', 'workspace-write', 'work']", None),
+        ("command = ['/bin/true']", None),
+    ] {
+        std::fs::write(folder.at("etc/conf.d/vera.toml"), format!("[personas.vera]\n{keys}\n")).unwrap();
+        let (_, findings) = folder.report();
+        assert!(findings.iter().all(|finding| finding["level"] != "error"), "{keys}: {findings:?}");
+        let note = findings.iter().find(|finding| finding["id"] == "persona-read-only" && finding["subject"] == "vera");
+        assert_eq!(note.is_some(), fix.is_some(), "{keys}: {note:?}");
+        if let Some((note, fix)) = note.zip(fix) {
+            assert_eq!(note["level"], "ok");
+            assert!(note["fix"].as_str().unwrap().contains(fix), "{note}");
+        }
+    }
+}

@@ -16,6 +16,7 @@ pub mod host;
 pub mod k3s;
 pub mod lookout;
 pub mod mode;
+mod permissions;
 pub mod port;
 pub mod rights;
 pub mod runtime;
@@ -55,7 +56,9 @@ pub struct Asked {
 pub async fn examine(paths: &Paths, asked: &Asked) -> Vec<Section> {
     let node = Node::this();
     let on_node = paths.dir().is_none();
-    let loaded = config::load(paths);
+    let loaded = config::load_extended(paths);
+    let read_only = loaded.as_ref().ok().and_then(|(settings, extensions)| permissions::check(settings, extensions));
+    let loaded = loaded.map(|(settings, _)| settings);
     let mut accounts = Accounts::of(&node);
     let settings = loaded.as_ref().ok();
     let mut cast = Cast::default();
@@ -63,6 +66,7 @@ pub async fn examine(paths: &Paths, asked: &Asked) -> Vec<Section> {
         cast = Cast::find(settings, accounts);
     }
     let mut sections = vec![set_up(&node, paths, &loaded, &cast, accounts.as_ref().ok())];
+    sections.extend(read_only);
     if on_node {
         let facts = Facts { node: &node, settings, cast: &cast, accounts: accounts.as_ref().map_err(Clone::clone) };
         sections.extend(of_node(&facts).await);

@@ -7,6 +7,7 @@ use super::accounts::{Account, Accounts, Cast, Role, may_read};
 use super::finding::Section;
 use super::sudoers::{self, SudoRights};
 use crate::config::Settings;
+use crate::config::rung::PersonaStep;
 use crate::ownership::{Kind, Node, Unread, Writer, weaknesses};
 use crate::protocol::policy::Action;
 use std::collections::BTreeMap;
@@ -263,6 +264,9 @@ pub fn check_files(
     for (subject, policy) in &settings.policy.subjects {
         for (number, rung) in policy.ladder.iter().enumerate() {
             let Action::Run { argv, .. } = &rung.action else { continue };
+            if PersonaStep::of(&rung.action).is_some() {
+                continue;
+            }
             for (at, word) in argv.iter().enumerate().filter(|(_, word)| word.starts_with('/')) {
                 // Root reads its arguments too: a script, a package to install.
                 let is_file = || node.look(Path::new(word)).is_ok_and(|look| look.kind == Kind::File);

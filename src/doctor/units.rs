@@ -4,6 +4,7 @@ use super::accounts::{Accounts, Cast, Role};
 use super::finding::{Group, Section};
 use super::tools;
 use crate::config::Settings;
+use crate::config::rung::PersonaStep;
 use crate::ownership::Unread;
 use crate::protocol::policy::{Action, SubjectKind};
 use std::collections::BTreeMap;
@@ -72,12 +73,14 @@ pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
             units.insert("zeta-bft-lookout.service".to_owned(), Part::Lookout);
         }
         units.insert(policy.unit.clone(), part);
-        let by_root = |action: &Action| {
-            matches!(action, Action::Run { .. } | Action::MoveAside { .. } | Action::CopyAside { .. })
-        };
-        if policy.ladder.iter().any(|rung| by_root(&rung.action)) {
-            // Of a template only an instance can be asked about.
-            units.insert("zeta-bft-rung@doctor.service".to_owned(), Part::Instance);
+        for rung in &policy.ladder {
+            let template = match &rung.action {
+                action if PersonaStep::of(action).is_some() => "zeta-bft-user-rung",
+                Action::Run { .. } | Action::MoveAside { .. } | Action::CopyAside { .. } => "zeta-bft-rung",
+                _ => continue,
+            };
+            // systemctl shows instances, not templates.
+            units.insert(format!("{template}@doctor.service"), Part::Instance);
         }
     }
     if settings.page.is_some() {

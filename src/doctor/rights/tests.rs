@@ -130,6 +130,11 @@ fn a_rung_that_an_ai_can_write_is_an_error() {
 }
 
 #[test]
+fn a_step_that_runs_as_the_persona_may_use_its_files() {
+    assert_eq!(of_files(&rungs().owner("/opt/mend", 902, 902), &format!("{RUNG}user = 'persona'\n")), []);
+}
+
+#[test]
 fn a_file_that_root_reads_counts_like_the_command() {
     let found = of_files(&rungs().mode("/opt/cli.tgz", 0o666), RUNG);
     assert_eq!(found, [("rung-writable", "/opt/cli.tgz".to_owned(), "chmod o-w /opt/cli.tgz".to_owned())]);

@@ -1,6 +1,7 @@
 //! What is found in units as systemd tells of them, each changed in one thing.
 
 use super::*;
+use crate::config::{self, paths::Paths};
 use crate::doctor::accounts::fixture::{PASSWD, cast};
 use crate::doctor::finding::Level;
 use crate::protocol::types::PersonaId;
@@ -156,5 +157,19 @@ proptest! {
     #[test]
     fn no_answer_of_systemctl_makes_the_reader_panic(said in "(Id|User|After|[a-z=\n 0-9é]){0,80}", text in any::<String>()) {
         let _ = (found(&said), parse(&text), span(&text));
+    }
+}
+
+#[test]
+fn a_step_needs_the_template_of_the_user_that_runs_it() {
+    for (step, template) in [
+        ("action = 'run'\nargv = ['/bin/true']", "zeta-bft-rung@doctor.service"),
+        ("action = 'run'\nargv = ['/bin/true']\nuser = 'persona'", "zeta-bft-user-rung@doctor.service"),
+        ("action = 'rollback'", "zeta-bft-user-rung@doctor.service"),
+    ] {
+        let text = format!("{}\n[[personas.otto.ladder]]\n{step}\n", config::default_up_toml(false));
+        let settings = config::parse(&text, "node.toml", &Paths::below("/d".as_ref())).unwrap();
+        let templates: Vec<_> = wanted(&settings).into_keys().filter(|unit| unit.contains("rung@")).collect();
+        assert_eq!(templates, [template], "{step}");
     }
 }

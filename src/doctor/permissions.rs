@@ -1,0 +1,35 @@
+//! Reports personas whose CLI is read-only.
+
+use super::finding::{Group, Section};
+use crate::config::Settings;
+use crate::config::extensions::Extensions;
+use crate::harness::Harness;
+
+/// One note for each persona whose command line grants no write access; `None` if there is no such persona.
+///
+/// These are not warnings, which would change the exit code: read-only is the default and can be intended.
+pub(super) fn check(settings: &Settings, extensions: &Extensions) -> Option<Section> {
+    let mut section = Section::new(Group::Configuration);
+    for (name, persona) in &settings.personas {
+        let preset = extensions.personas.get(name).and_then(|extended| extended.harness);
+        let Some(harness) = preset.or_else(|| Harness::of_command(&persona.command)) else { continue };
+        if !harness.is_read_only(&persona.command) {
+            continue;
+        }
+        let cli = harness.name();
+        let text = format!(
+            "{cli} runs read-only unless its own settings grant more, so its ticks cannot repair anything; \
+             votes and ladder steps still work"
+        );
+        let change = match preset {
+            Some(_) => "set".to_owned(),
+            None => format!("replace `command` with harness = \"{cli}\" and"),
+        };
+        let fix = format!(
+            "to let it run any command as its user, {change} permissions = \"full\" in [personas.{name}], \
+             then restart the persona"
+        );
+        section.note("persona-read-only", name.as_str(), text, Some(fix));
+    }
+    (!section.findings.is_empty()).then_some(section)
+}
