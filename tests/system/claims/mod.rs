@@ -13,6 +13,7 @@ mod machines;
 mod operator;
 mod rungs;
 mod vendor_clis;
+mod vendor_presets;
 
 use super::Show;
 
@@ -24,6 +25,7 @@ pub fn all() -> impl Iterator<Item = Claim> {
     // The longest first: two nodes at a time are then done soonest.
     [
         vendor_clis::CLAIMS,
+        vendor_presets::CLAIMS,
         crashes::CLAIMS,
         k3s::CLAIMS,
         lookout::CLAIMS,
