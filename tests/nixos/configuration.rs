@@ -258,6 +258,7 @@ fn every_option_of_node_toml_can_be_written() {
         table.as_object().unwrap().keys().cloned().collect()
     };
     let of_subjects = written(&["subjects", "k3s"]);
+    let of_preset = written(&["personas", "alexa"]);
     // `user` says it by name, [metrics] for all; users and units of one's own have claims of their own.
     for (spoilt, path, otherwise) in [
         ("zzz = 1", &[][..], &["allow_shared_uid"][..]),
@@ -275,6 +276,8 @@ fn every_option_of_node_toml_can_be_written() {
         let mut missing: Vec<_> = known(spoilt).difference(&written(path)).cloned().collect();
         // No one subject can have them all.
         missing.retain(|name| path[..] != ["subjects", "tunnel"] || !of_subjects.contains(name));
+        // The keys of a preset exclude `command`.
+        missing.retain(|name| path[..] != ["personas", "otto"] || !of_preset.contains(name));
         let missing: Vec<_> = missing.iter().filter(|name| !otherwise.contains(&name.as_str())).collect();
         assert!(missing.is_empty(), "{path:?}: the module, or the example of this test, has no {missing:?}");
     }
