@@ -155,9 +155,13 @@ struct Bench {
 impl Bench {
     /// A journal with three repairs.
     fn new() -> Self {
+        Self::with_roster(roster())
+    }
+
+    fn with_roster(roster: Roster) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let journal = Journal::create(&dir.path().join("warden.journal"), Salt::new([3; 16])).unwrap();
-        let mut bench = Self { dir, journal, roster: roster(), receipts: Vec::new() };
+        let mut bench = Self { dir, journal, roster, receipts: Vec::new() };
         bench.write(&Record::Boot { instance: WardenInstance(3), boot: BootId([1; 16]), at: Timestamp::ZERO });
         for round in 0..3 {
             let begin = intent(&bench.roster, bench.journal.head(), round, &["otto", "vera"]);

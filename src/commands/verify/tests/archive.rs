@@ -213,7 +213,8 @@ fn a_repeated_attempt_is_found_wherever_the_window_slides() {
 #[test]
 #[ignore = "slow; leaves target/audit-100k for the measurements in docs/audit.md"]
 fn history_has_all_of_100_000_receipts() {
-    let mut bench = Bench::new();
+    let roster = Envelope::seal(roster().statement(), &key("operator"), &Proto);
+    let mut bench = Bench::with_roster(Roster::open(&roster, &Proto).unwrap());
     for start in (0..50_000).step_by(10_000) {
         bench.repair(start.max(3)..start + 10_000);
         bench.rotate();
@@ -223,7 +224,6 @@ fn history_has_all_of_100_000_receipts() {
     let archive = Archive::of(&paths.journal()).dir;
     fs::create_dir_all(&archive).unwrap();
     fs::create_dir_all(paths.config()).unwrap();
-    let roster = Envelope::seal(bench.roster.statement(), &key("operator"), &Proto);
     fs::write(paths.roster(), encode_envelope(&roster)).unwrap();
     fs::copy(bench.path(), paths.journal()).unwrap();
     for segment in bench.segments() {
