@@ -22,7 +22,7 @@ mod tail;
 mod usage;
 mod wordings;
 
-pub use crate::untrusted::plain;
+pub use crate::sys::untrusted::plain;
 pub use capture::Capture;
 pub use classifier::{Classifier, Report, classify};
 pub(crate) use error_text::error_line;

@@ -1,5 +1,8 @@
 //! The layers of the program, as claims about its sources: what a compiler does not refuse, this does.
 
+#[path = "architecture/imports.rs"]
+mod imports;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -27,7 +30,9 @@ fn sources(folder: &str) -> Vec<Source> {
 }
 
 fn without_comments(text: &str) -> String {
-    text.lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join("\n")
+    // A re-export for released users is no dependency.
+    let lines = text.lines().filter(|line| !line.ends_with("// released path"));
+    lines.map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join("\n")
 }
 
 /// Whether a path is named, also as one of a group: `std::{fs, io}`.
@@ -76,14 +81,6 @@ fn the_protocol_is_pure() {
         "std::thread",
         "std::time::Instant",
         "std::time::SystemTime",
-        "crate::clock",
-        "crate::config",
-        "crate::journal",
-        "crate::backend",
-        "crate::grpc",
-        "crate::commands",
-        "crate::warden",
-        "crate::agent",
     ];
     let production: Vec<_> =
         sources("src/protocol").into_iter().filter(|source| !source.name.ends_with("tests.rs")).collect();
@@ -104,24 +101,70 @@ fn the_program_signs_and_checks_by_ed25519_alone() {
 
 #[test]
 fn the_warden_calls_nobody() {
-    let mut warden = sources("src/warden");
-    warden.extend(sources("src/inspect"));
-    warden.extend(
-        sources("src")
-            .into_iter()
-            .filter(|source| ["src/warden.rs", "src/inspect.rs", "src/commands/warden.rs"].contains(&&*source.name)),
-    );
-    assert!(warden.len() > 8, "the warden has moved: {} files", warden.len());
-    refuse(&warden, &["grpc::client", "observe::http", "hyper_util", "TcpStream", "UnixStream", "Command"]);
+    let parts = ["daemon/warden", "daemon/warden.rs", "net/inspect", "net/inspect.rs", "commands/warden.rs"];
+    let warden: Vec<_> = parts.iter().flat_map(|part| sources(&format!("src/{part}"))).collect();
+    refuse(&warden, &["hyper_util", "TcpStream", "UnixStream", "Command"]);
+    let graph = import_graph();
+    for client in ["net::grpc::client", "net::grpc::tls::client", "k3s::endpoint"] {
+        assert!(graph.contains_key(client), "{client} has moved");
+        refuse(&warden, &[client]);
+    }
+}
+
+fn import_graph() -> imports::Graph {
+    imports::graph(sources("src").iter().map(|source| (source.name.as_str(), source.code.as_str())))
+}
+
+/// The top-level modules. Each imports only those before it.
+const LAYERS: [&str; 14] = [
+    "protocol",
+    "wire",
+    "sys",
+    "journal",
+    "harness",
+    "k3s",
+    "config",
+    "backend",
+    "privileged",
+    "net",
+    "daemon",
+    "admin",
+    "commands",
+    "compat",
+];
+
+#[test]
+fn each_layer_imports_only_lower_layers() {
+    let graph = import_graph();
+    let top = graph.keys().map(String::as_str).filter(|name| !name.contains("::") && !["lib", "main"].contains(name));
+    assert_eq!(top.collect::<BTreeSet<_>>(), LAYERS.into());
+    let layer = |module: &str| LAYERS.iter().position(|layer| module.split("::").next() == Some(layer));
+    for (module, imported) in &graph {
+        for other in imported {
+            assert!(layer(other) <= layer(module), "{module} imports {other}");
+        }
+    }
+    for source in sources("src") {
+        for path in imports::paths(&source.code).iter().filter_map(|path| path.strip_prefix("crate::")) {
+            assert!(layer(path).is_some(), "{} uses the released path crate::{path}", source.name);
+        }
+    }
 }
 
 #[test]
-fn nothing_below_the_commands_reaches_up_to_them() {
-    let below: Vec<_> = sources("src")
-        .into_iter()
-        .filter(|source| !source.name.starts_with("src/commands/") && source.name != "src/main.rs")
-        .collect();
-    refuse(&below, &["crate::commands"]);
+fn there_are_no_import_cycles() {
+    assert_eq!(imports::cyclic_edges(&imports::between_siblings(&import_graph())), [""; 0]);
+}
+
+#[test]
+fn an_import_cycle_is_found_through_groups_and_child_modules() {
+    let files = [
+        ("src/a/x.rs", "use super::{y::{self, Y}, Z};"),
+        ("src/a/y.rs", ""),
+        ("src/a/y/inner.rs", "fn f() { crate::a::x::g(); }"),
+    ];
+    let graph = imports::between_siblings(&imports::graph(files.into_iter()));
+    assert_eq!(imports::cyclic_edges(&graph), ["a::x -> a::y", "a::y -> a::x"]);
 }
 
 #[test]

@@ -3,13 +3,14 @@
 //! Two implementations: `process` (under `zeta-bft up`, which plays PID 1 for its children) and systemd over D-Bus.
 
 pub mod cpu;
+pub mod page;
 pub mod process;
 pub mod systemd;
 
-use crate::page::Page;
 use crate::protocol::evidence::UnitState;
 use crate::protocol::types::SubjectName;
 use crate::protocol::warden::{ActionPermit, PeerUnit};
+use page::Page;
 use std::future::Future;
 
 /// PID 1 could not be asked, or refused.

@@ -3,7 +3,7 @@
 pub mod protocol;
 
 use super::{ActReport, Backend, BackendError, BackendEvent};
-use crate::page::Page;
+use crate::backend::page::Page;
 use crate::protocol::evidence::UnitState;
 use crate::protocol::types::SubjectName;
 use crate::protocol::warden::{ActionPermit, PeerUnit};
@@ -30,7 +30,7 @@ pub struct ProcessBackend {
 }
 
 impl ProcessBackend {
-    /// A client of `up` at [`crate::config::paths::Paths::pid1_socket`] that reports on these subjects. Connects when it
+    /// A client of `up` at [`crate::sys::paths::Paths::pid1_socket`] that reports on these subjects. Connects when it
     /// is used, not before.
     pub fn new(socket: PathBuf, subjects: impl IntoIterator<Item = SubjectName>) -> Self {
         Self { socket, subjects: subjects.into_iter().collect() }

@@ -1,36 +1,40 @@
 //! systemd over D-Bus.
 //!
 //! * Agents, the warden and the hand watch by the same code ([`observer`]); reading needs no privilege. Acting ([`act`]) does,
-//!   and is done by the hand ([`crate::hand`]), which the warden asks ([`deed`]).
+//!   and is done by the hand ([`crate::privileged::executor`]), which the warden asks ([`request`]).
 //! * What systemd says is turned into a state in one place ([`facts`]), from PID 1's word and never from the service's.
 //! * The connection is made anew after any break; until then every unit is unseen and nothing can be done.
 
 mod act;
 mod bus;
-pub mod deed;
-mod door;
 mod facts;
+mod filter;
 mod observer;
 mod pages;
 mod proxy;
+pub mod request;
 mod watched;
 
+pub use request as deed; // released path
+
 use super::{ActReport, Backend, BackendError, BackendEvent};
-use crate::clock;
-use crate::config::paths::Paths;
+use crate::backend::page::Page;
 use crate::config::{self, rung};
-use crate::page::Page;
 use crate::protocol::evidence::UnitState;
 use crate::protocol::policy::{Mode, Policy};
 use crate::protocol::types::{InvocationId, SubjectName};
 use crate::protocol::warden::{ActionPermit, PeerUnit};
-use deed::Deed;
-use observer::{Live, Lost, Memories, Observer, Wanted};
+use crate::sys::clock;
+use crate::sys::paths::Paths;
+use bus::Lost;
+use observer::{Live, Memories, Observer};
 use proxy::{SERVICE, SYSTEMD, UNIT};
+use request::ActionRequest;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
+use watched::Wanted;
 use zbus::fdo::PropertiesProxy;
 use zbus::proxy::CacheProperties;
 
@@ -65,12 +69,16 @@ impl SystemdBackend {
     /// # Errors
     /// [`BackendError::Untouched`] when nothing was done, [`BackendError::NotAsked`] when nothing ever will be before a human has
     /// seen to it.
-    pub async fn perform(&self, deed: &Deed, begin: impl Future<Output = bool>) -> Result<ActReport, BackendError> {
+    pub async fn perform(
+        &self,
+        request: &ActionRequest,
+        begin: impl Future<Output = bool>,
+    ) -> Result<ActReport, BackendError> {
         if self.policy.mode != Mode::Act {
             let why = "the hand observes: where node.toml says mode = \"act\", `systemctl restart zeta-bft-hand`";
             return Err(BackendError::NotAsked(why.into()));
         }
-        if deed.policy != self.policy.digest {
+        if request.policy != self.policy.digest {
             let why =
                 "warden and hand read different configurations: `systemctl restart zeta-bft-hand zeta-bft-warden`";
             return Err(BackendError::NotAsked(why.into()));
@@ -80,23 +88,23 @@ impl SystemdBackend {
         let live = tokio::time::timeout(RECONNECT, live.wait_for(Option::is_some)).await;
         let live = live.ok().and_then(Result::ok).and_then(|live| live.clone());
         let live = live.ok_or_else(|| BackendError::Untouched(act::gone().to_string()))?;
-        if !deed.is_timely(clock::now()) {
+        if !request.is_timely(clock::now()) {
             return Err(BackendError::Untouched("the order came too late".into()));
         }
         if !begin.await {
             return Err(BackendError::Untouched("whoever ordered it has gone".into()));
         }
-        act::act(&live, &self.policy, &self.paths, deed).await
+        act::act(&live, &self.policy, &self.paths, request).await
     }
 
     /// Whether the warden counts by a configuration that is written now, and was not when this backend was made.
-    pub async fn is_outdated(&self, deed: &Deed) -> bool {
-        if deed.policy == self.policy.digest {
+    pub async fn is_outdated(&self, request: &ActionRequest) -> bool {
+        if request.policy == self.policy.digest {
             return false;
         }
         let paths = self.paths.clone();
         let written = tokio::task::spawn_blocking(move || config::load(&paths)).await;
-        written.is_ok_and(|written| written.is_ok_and(|settings| settings.policy.digest == deed.policy))
+        written.is_ok_and(|written| written.is_ok_and(|settings| settings.policy.digest == request.policy))
     }
 
     fn live(&self) -> Result<Live, BackendError> {
@@ -164,7 +172,7 @@ impl Backend for SystemdBackend {
     }
 
     async fn act(&self, permit: ActionPermit) -> Result<ActReport, BackendError> {
-        deed::ask(&self.paths.hand_socket(), &Deed::new(&permit, self.policy.digest)).await
+        request::ask(&self.paths.hand_socket(), &ActionRequest::new(&permit, self.policy.digest)).await
     }
 
     async fn page(&self, page: &Page) -> Result<(), BackendError> {

@@ -1,14 +1,14 @@
 //! `zeta-bft agent`
 
 use super::daemon;
-use crate::agent::{self, Agent, AgentError};
 use crate::backend::process::ProcessBackend;
 use crate::backend::systemd::SystemdBackend;
-use crate::config::paths::Paths;
-use crate::error::Failure;
-use crate::grpc::server::ServeError;
-use crate::keys;
+use crate::commands::error::Failure;
+use crate::daemon::agent::{self, Agent, AgentError};
+use crate::net::grpc::error::ServeError;
 use crate::protocol::types::PersonaId;
+use crate::sys::keys;
+use crate::sys::paths::Paths;
 use std::process::ExitCode;
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
 //! `zeta-bft approve`
 
 use super::ask::order;
-use crate::config::paths::Paths;
-use crate::error::Failure;
+use crate::commands::error::Failure;
 use crate::protocol::types::EpisodeId;
+use crate::sys::paths::Paths;
 use crate::wire::v1::ApproveRequest;
 use std::process::ExitCode;
 

@@ -1,12 +1,12 @@
 //! Asking the running daemons: connections, deadlines, and what to tell people when nobody answers.
 
-use crate::config::paths::Paths;
-use crate::error::Failure;
-use crate::grpc::MAX_MESSAGE;
-use crate::grpc::client::{ConnectError, connect};
-use crate::grpc::tls::{self, Holder, Identity, Material, MaterialError, Place, Wanted};
-use crate::keys;
+use crate::commands::error::Failure;
+use crate::net::grpc::MAX_MESSAGE;
+use crate::net::grpc::client::{ConnectError, connect};
+use crate::net::grpc::tls::{self, Holder, Identity, Material, MaterialError, Place, Wanted};
 use crate::protocol::types::{NameError, SubjectName};
+use crate::sys::keys;
+use crate::sys::paths::Paths;
 use crate::wire::v1;
 use crate::wire::v1::inspect_service_client::InspectServiceClient;
 use crate::wire::v1::operator_service_client::OperatorServiceClient;

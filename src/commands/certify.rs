@@ -1,14 +1,14 @@
 //! `zeta-bft certify`
 
+use crate::admin::setup::certificates::{Ca, CertifyError, check_agents};
+use crate::commands::error::Failure;
 use crate::config;
-use crate::config::paths::Paths;
 use crate::config::roster;
-use crate::error::Failure;
-use crate::grpc::tls::InspectorName;
-use crate::grpc::tls::issue::LEAF_LIFE;
-use crate::keys::KeyFileError;
+use crate::net::grpc::tls::InspectorName;
+use crate::net::grpc::tls::issue::LEAF_LIFE;
 use crate::protocol::roster::Roster;
-use crate::setup::certificates::{Ca, CertifyError, check_agents};
+use crate::sys::keys::KeyFileError;
+use crate::sys::paths::Paths;
 use crate::wire::Proto;
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -4,13 +4,13 @@ mod steps;
 
 use self::steps::Problem;
 use super::ask::print;
-use crate::config::paths::Paths;
+use crate::admin::doctor::finding::Level;
+use crate::admin::doctor::set_up;
+use crate::commands::error::Failure;
 use crate::config::{self, ConfigError, Settings};
-use crate::doctor::finding::Level;
-use crate::doctor::set_up;
-use crate::error::Failure;
-use crate::ownership::Node;
 use crate::protocol::policy::Mode;
+use crate::sys::ownership::Node;
+use crate::sys::paths::Paths;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;

@@ -2,7 +2,7 @@
 
 use super::Cli;
 use super::ask::print;
-use crate::error::Failure;
+use crate::commands::error::Failure;
 use clap::CommandFactory as _;
 use clap_complete::Shell;
 use std::process::ExitCode;

@@ -1,11 +1,11 @@
 //! What the daemons' commands share: the log, the runtime, and when to stop.
 
-use crate::config::paths::Paths;
+use crate::admin::up::parent::watch_parent;
+use crate::commands::error::Failure;
 use crate::config::{self, Settings};
-use crate::error::Failure;
 use crate::protocol::roster::Roster;
-use crate::service_manager;
-use crate::up::parent::watch_parent;
+use crate::sys::paths::Paths;
+use crate::sys::service_manager;
 use crate::wire::Proto;
 use sd_notify::NotifyState;
 use std::future::Future;
@@ -14,7 +14,6 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
-use tracing_subscriber::EnvFilter;
 
 /// How long a daemon that cannot start stays before it ends.
 const NEXT_TRY: Duration = Duration::from_secs(10);
@@ -23,7 +22,7 @@ const LAST_FILES: Duration = Duration::from_secs(1);
 
 /// Log events go to standard error, from `info` up unless `RUST_LOG` says otherwise.
 pub fn start_log() {
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
+    let filter = super::log_filter::from_env("info");
     // A second start in one process (tests) keeps the first.
     let _ = tracing_subscriber::fmt()
         .with_env_filter(filter)

@@ -1,10 +1,10 @@
 //! `zeta-bft doctor`
 
 use super::ask::{Silence, block_on, inspect, json_line, print};
-use crate::config::paths::Paths;
-use crate::doctor::finding::Report;
-use crate::doctor::{self, Asked};
-use crate::error::Failure;
+use crate::admin::doctor::finding::Report;
+use crate::admin::doctor::{self, Asked};
+use crate::commands::error::Failure;
+use crate::sys::paths::Paths;
 use crate::wire::v1::{HistoryEntry, HistoryRequest, QuorumRequest};
 use std::process::ExitCode;
 

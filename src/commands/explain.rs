@@ -3,12 +3,12 @@
 use super::ask::{PATIENCE, Silence, block_on, inspect, json_line, plain, print};
 use super::history::receipt_line;
 use super::quorum::{subject_json, subject_lines};
-use crate::config::paths::Paths;
-use crate::error::Failure;
-use crate::inspect::wording;
+use crate::admin::report::Report;
+use crate::commands::error::Failure;
+use crate::net::inspect::wording;
 use crate::protocol::evidence::Reason;
 use crate::protocol::policy::Mode;
-use crate::report::Report;
+use crate::sys::paths::Paths;
 use crate::wire::v1::{ExplainRequest, Explanation, LookView, QuorumRequest, QuorumView, SubjectView, VerdictView};
 use std::process::ExitCode;
 use std::time::Duration;

@@ -2,11 +2,11 @@
 
 use super::daemon;
 use crate::backend::systemd::SystemdBackend;
-use crate::config::paths::Paths;
+use crate::commands::error::Failure;
 use crate::config::users::{Users, WARDEN};
-use crate::error::Failure;
-use crate::hand;
-use crate::service_manager::{feed_watchdog, notify};
+use crate::privileged::executor;
+use crate::sys::paths::Paths;
+use crate::sys::service_manager::{feed_watchdog, notify};
 use sd_notify::NotifyState;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -30,11 +30,11 @@ pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
         .map(|user| user.uid)
         .ok_or_else(|| Failure::new(format!("there is no user {WARDEN}")).hint("run systemd-sysusers"))?;
     daemon::block_on(None, |shutdown| async move {
-        let listener = hand::passed_in().map_err(Failure::new)?;
+        let listener = executor::passed_in().map_err(Failure::new)?;
         let backend = SystemdBackend::new(Arc::clone(&settings.policy), settings.paths.clone(), false);
         notify(&[NotifyState::Ready]);
         tokio::select! {
-            ended = hand::run(backend, listener, warden, shutdown) => ended.map_err(Failure::new)?,
+            ended = executor::run(backend, listener, warden, shutdown) => ended.map_err(Failure::new)?,
             never = feed_watchdog() => match never {},
         }
         notify(&[NotifyState::Stopping]);

@@ -4,11 +4,11 @@ pub(super) mod order;
 pub(super) mod trail;
 
 use super::ask::{Silence, block_on, inspect, json_line, plain, print, print_to_reader, say, subject};
-use crate::clock;
-use crate::config::paths::Paths;
-use crate::error::Failure;
+use crate::commands::error::Failure;
 use crate::protocol::statement::Outcome;
 use crate::protocol::types::SubjectName;
+use crate::sys::clock;
+use crate::sys::paths::Paths;
 use crate::wire::v1::{HistoryEntry, HistoryRequest};
 use jiff::Timestamp;
 use std::process::ExitCode;

@@ -1,8 +1,8 @@
 //! `zeta-bft hold`
 
 use super::ask::{Target, order};
-use crate::config::paths::Paths;
-use crate::error::Failure;
+use crate::commands::error::Failure;
+use crate::sys::paths::Paths;
 use crate::wire::v1::HoldRequest;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -13,7 +13,7 @@ pub struct Args {
     #[command(flatten)]
     target: Target,
     /// For how long, such as `2h` or `30m`; until released, if not given.
-    #[arg(long = "for", value_name = "TIME", value_parser = crate::config::duration::parse)]
+    #[arg(long = "for", value_name = "TIME", value_parser = crate::sys::duration::parse)]
     duration: Option<Duration>,
     /// Why: kept in the journal and shown to everybody who asks.
     #[arg(long)]

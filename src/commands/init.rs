@@ -1,13 +1,13 @@
 //! `zeta-bft init`
 
-use crate::clock;
-use crate::config::paths::Paths;
+use crate::admin::setup::outside::{self, RuleFile};
+use crate::admin::setup::{self, SetupError};
+use crate::commands::error::Failure;
 use crate::config::{self, Settings, default_node_toml, roster};
-use crate::error::Failure;
 use crate::protocol::policy::Mode;
 use crate::protocol::types::{ClusterId, NodeId};
-use crate::setup::outside::{self, RuleFile};
-use crate::setup::{self, SetupError};
+use crate::sys::clock;
+use crate::sys::paths::Paths;
 use crate::wire::Proto;
 use std::path::Path;
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};

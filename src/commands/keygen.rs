@@ -1,9 +1,9 @@
 //! `zeta-bft keygen`
 
 use super::ask::print;
-use crate::config::paths::Paths;
-use crate::error::Failure;
-use crate::keys;
+use crate::commands::error::Failure;
+use crate::sys::keys;
+use crate::sys::paths::Paths;
 use std::path::PathBuf;
 use std::process::ExitCode;
 

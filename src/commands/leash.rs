@@ -1,7 +1,7 @@
 //! `zeta-bft leash`
 
-use crate::error::Failure;
-use crate::up::leash::{self, End};
+use crate::admin::up::parent_guard::{self, End};
+use crate::commands::error::Failure;
 use rustix::process::{Signal, getpid, kill_process};
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -29,7 +29,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Failure> {
         return Err(Failure::new("the command is empty"));
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    match runtime.block_on(leash::run(args.parent, program, arguments)) {
+    match runtime.block_on(parent_guard::run(args.parent, program, arguments)) {
         Ok(End::Ended(status)) => {
             // As it ended, so do we: whoever waits for us learns by which signal.
             if let Some(signal) = status.terminating_signal().and_then(Signal::from_named_raw) {

@@ -1,10 +1,10 @@
 //! `zeta-bft lookout`
 
 use super::daemon;
-use crate::config::paths::Paths;
-use crate::error::Failure;
-use crate::lookout;
-use crate::service_manager::{feed_watchdog, notify};
+use crate::commands::error::Failure;
+use crate::privileged::collector;
+use crate::sys::paths::Paths;
+use crate::sys::service_manager::{feed_watchdog, notify};
 use sd_notify::NotifyState;
 use std::process::ExitCode;
 
@@ -25,7 +25,7 @@ pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
         return Err(Failure::new("under `zeta-bft up` agents look themselves").hint("the lookout is for a node"));
     }
     let settings = crate::config::load(paths).map_err(super::misconfigured)?;
-    let watched = lookout::watched(&settings);
+    let watched = collector::watched(&settings);
     if watched.is_empty() {
         tracing::info!("no k3s is configured: there is nothing to look at");
         notify(&[NotifyState::Ready, NotifyState::Stopping]);
@@ -34,7 +34,7 @@ pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
     daemon::block_on(None, |shutdown| async move {
         notify(&[NotifyState::Ready]);
         tokio::select! {
-            ended = lookout::run(watched, shutdown) => ended.map_err(Failure::new)?,
+            ended = collector::run(watched, shutdown) => ended.map_err(Failure::new)?,
             never = feed_watchdog() => match never {},
         }
         notify(&[NotifyState::Stopping]);

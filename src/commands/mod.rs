@@ -18,6 +18,7 @@ pub mod check_config;
 pub mod completions;
 pub mod daemon;
 pub mod doctor;
+pub mod error;
 pub mod explain;
 pub mod hand;
 pub mod history;
@@ -25,6 +26,7 @@ pub mod hold;
 pub mod init;
 pub mod keygen;
 pub mod leash;
+mod log_filter;
 pub mod lookout;
 pub mod man;
 pub mod page;
@@ -40,8 +42,8 @@ pub mod verify;
 pub mod warden;
 pub mod wrap;
 
-use crate::config::paths::Paths;
-use crate::error::Failure;
+use crate::sys::paths::Paths;
+use error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
 

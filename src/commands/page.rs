@@ -1,8 +1,8 @@
 //! `zeta-bft page`
 
-use crate::config::paths::Paths;
-use crate::error::Failure;
-use crate::page::Page;
+use crate::backend::page::Page;
+use crate::commands::error::Failure;
+use crate::sys::paths::Paths;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let file = paths.page(&args.number);
     let page = Page::read(&file).map_err(|error| Failure::new(format!("{}: {error}", file.display())))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let page = runtime.block_on(crate::report::complete_page(paths, page, super::ask::PATIENCE));
+    let page = runtime.block_on(crate::admin::report::complete_page(paths, page, super::ask::PATIENCE));
     let Some(run) = page.command(command) else { return Err(Failure::new("the page command is empty")) };
     runtime.block_on(send(run, command.limit))
 }

@@ -1,8 +1,8 @@
 //! `zeta-bft polkit`
 
 use super::ask::print;
+use crate::commands::error::Failure;
 use crate::config::polkit;
-use crate::error::Failure;
 use std::process::ExitCode;
 
 /// Prints the polkit rule that lets the warden have pages sent.

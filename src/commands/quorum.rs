@@ -1,14 +1,14 @@
 //! `zeta-bft quorum`
 
 use super::ask::{Inspect, Remote, Silence, block_on, inspect, json_line, plain, print, print_to_reader, subject};
-use crate::config::paths::Paths;
-use crate::error::Failure;
-use crate::grpc::client::Backoff;
-use crate::grpc::tls::Holder;
-use crate::inspect::health::{self, Health};
-use crate::inspect::{Status, votes_missing};
+use crate::commands::error::Failure;
+use crate::net::grpc::client::Backoff;
+use crate::net::grpc::tls::Holder;
+use crate::net::inspect::health::{self, Health};
+use crate::net::inspect::{Status, votes_missing};
 use crate::protocol::evidence::Reason;
 use crate::protocol::types::{PersonaId, SubjectName};
+use crate::sys::paths::Paths;
 use crate::wire::v1::{QuorumRequest, QuorumView, SubjectView};
 use crate::wire::{MAX_ATTESTATIONS, MAX_GUARDIANS};
 use std::collections::BTreeSet;

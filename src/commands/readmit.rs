@@ -1,9 +1,9 @@
 //! `zeta-bft readmit`
 
 use super::ask::order;
-use crate::config::paths::Paths;
-use crate::error::Failure;
+use crate::commands::error::Failure;
 use crate::protocol::types::PersonaId;
+use crate::sys::paths::Paths;
 use crate::wire::v1::ReadmitRequest;
 use std::process::ExitCode;
 

@@ -1,8 +1,8 @@
 //! `zeta-bft release`
 
 use super::ask::{Target, order};
-use crate::config::paths::Paths;
-use crate::error::Failure;
+use crate::commands::error::Failure;
+use crate::sys::paths::Paths;
 use crate::wire::v1::ReleaseRequest;
 use std::process::ExitCode;
 

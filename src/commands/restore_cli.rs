@@ -1,9 +1,10 @@
 //! `zeta-bft restore-cli`
 
-use crate::config::{self, paths::Paths};
-use crate::error::Failure;
+use crate::commands::error::Failure;
+use crate::config;
+use crate::daemon::wrapper::rollback::{self, Target};
 use crate::protocol::types::PersonaId;
-use crate::rollback::{self, Target};
+use crate::sys::paths::Paths;
 use std::ffi::OsStr;
 use std::process::ExitCode;
 

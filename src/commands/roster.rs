@@ -1,10 +1,10 @@
 //! `zeta-bft roster`
 
+use crate::admin::setup::succession::{SuccessionError, sign_next};
+use crate::commands::error::Failure;
 use crate::config;
-use crate::config::paths::Paths;
-use crate::error::Failure;
-use crate::keys::{self, KeyFileError};
-use crate::setup::succession::{SuccessionError, sign_next};
+use crate::sys::keys::{self, KeyFileError};
+use crate::sys::paths::Paths;
 use std::path::PathBuf;
 use std::process::ExitCode;
 

@@ -1,11 +1,11 @@
 //! `zeta-bft rung`
 
 use super::ask::print;
-use crate::config::paths::Paths;
+use crate::commands::error::Failure;
 use crate::config::rung::{self, PersonaStep};
-use crate::error::Failure;
-use crate::files;
-use crate::rung::{RungError, carry_out};
+use crate::privileged::rung::{RungError, carry_out};
+use crate::sys::files;
+use crate::sys::paths::Paths;
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;

@@ -1,10 +1,10 @@
 //! `zeta-bft up`
 
 use super::daemon;
-use crate::config::paths::Paths;
-use crate::error::Failure;
-use crate::up::folder::{self, Options};
-use crate::up::{self, UpError};
+use crate::admin::up::folder::{self, Options};
+use crate::admin::up::{self, UpError};
+use crate::commands::error::Failure;
+use crate::sys::paths::Paths;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -7,9 +7,9 @@ mod journal_file;
 mod sequence;
 
 use super::ask::{plain, print};
-use crate::config::paths::Paths;
-use crate::error::Failure;
+use crate::commands::error::Failure;
 use crate::protocol::roster::Roster;
+use crate::sys::paths::Paths;
 use crate::wire::{Proto, decode_envelope};
 use checker::Checker;
 use inputs::{Inputs, MAX_STATEMENT};

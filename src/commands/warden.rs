@@ -3,11 +3,11 @@
 use super::daemon;
 use crate::backend::process::ProcessBackend;
 use crate::backend::systemd::SystemdBackend;
-use crate::config::paths::Paths;
-use crate::error::Failure;
-use crate::keys;
-use crate::warden::succession::SuccessionError;
-use crate::warden::{self, OpenJournal, WardenError};
+use crate::commands::error::Failure;
+use crate::daemon::warden::succession::SuccessionError;
+use crate::daemon::warden::{self, OpenJournal, WardenError};
+use crate::sys::keys;
+use crate::sys::paths::Paths;
 use std::process::ExitCode;
 use std::sync::Arc;
 

@@ -1,17 +1,16 @@
 //! `zeta-bft wrap`
 
 use super::daemon;
-use crate::config::paths::Paths;
+use crate::admin::up::parent::leave_terminal;
+use crate::commands::error::Failure;
 use crate::config::settings::default_probe;
-use crate::error::Failure;
+use crate::daemon::wrapper::rollback::Keeper;
+use crate::daemon::wrapper::{Relay, TickOptions, WrapperConfig, WrapperError, run_with};
 use crate::harness::Harness;
 use crate::protocol::types::PersonaId;
-use crate::rollback::Keeper;
-use crate::up::parent::leave_terminal;
-use crate::wrapper::{Relay, TickOptions, WrapperConfig, WrapperError, run_with};
+use crate::sys::paths::Paths;
 use std::process::ExitCode;
 use std::time::Duration;
-use tracing_subscriber::EnvFilter;
 
 /// How long the last lines of output may take to be written.
 const LAST_LINES: Duration = Duration::from_millis(500);
@@ -92,7 +91,7 @@ fn explained(error: WrapperError) -> Failure {
 
 /// Log events go the same way as output: a reader of ours who stops reading must not make us look hung.
 fn log_through(relay: Relay) {
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
+    let filter = super::log_filter::from_env("info");
     // A subscriber that is there already stays.
     let _ = tracing_subscriber::fmt()
         .with_env_filter(filter)

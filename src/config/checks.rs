@@ -10,20 +10,18 @@ use self::subjects::Subjects;
 use super::extensions::Extensions;
 use super::fragments::ModeWord;
 use super::inputs::{At, Inputs, List};
-use super::k3s::K3sConfig;
-use super::paths::Paths;
 use super::settings::{CommandSettings, PersonaSettings, Settings};
-use super::source::Place;
 use super::users::{self, Users};
 use super::{ConfigError, k3s, tcp, timing};
+use crate::k3s::options::K3sConfig;
 use crate::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy};
 use crate::protocol::roster::check_counts;
 use crate::protocol::types::{ClusterId, NameError, NodeId, PersonaId, SubjectName};
+use crate::sys::paths::Paths;
 use crate::wire::{MAX_ATTESTATIONS, MAX_GUARDIANS};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Makes settings of all that was written.
 pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<Settings, ConfigError> {
@@ -152,19 +150,6 @@ fn each_k3s(
         }
     }
     Ok(all)
-}
-
-pub(super) fn in_range(
-    value: Duration,
-    least: Duration,
-    most: Duration,
-    place: &Place,
-) -> Result<Duration, ConfigError> {
-    if (least..=most).contains(&value) {
-        return Ok(value);
-    }
-    let [value, least, most] = [value, least, most].map(|d| humantime::format_duration(d).to_string());
-    Err(place.complain(format!("{value} is out of range: it must be from {least} to {most}")).into())
 }
 
 /// Two scrape ports on one address would leave one daemon without.

@@ -1,18 +1,13 @@
 //! The files as written: every option optional, every value with its place, no option that nobody reads.
 
-use super::duration::{self, DurationError};
-use super::faults::FaultFragment;
 use crate::harness::Permissions;
+use crate::k3s::table::parse::{FaultFragment, RoleWord};
+use crate::sys::duration::Length;
+use crate::sys::toml_source::Written;
 use serde::Deserialize;
-use serde::de::{Error, Unexpected, Visitor};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::SocketAddr;
-use std::time::Duration;
 use toml::Spanned;
-
-/// A value with its place, if it was written.
-pub(super) type Written<T> = Option<Spanned<T>>;
 
 /// One file.
 #[derive(Debug, Default, Deserialize)]
@@ -223,14 +218,6 @@ pub(super) enum KindWord {
     K3s,
 }
 
-/// `role`
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum RoleWord {
-    Server,
-    Agent,
-}
-
 /// `exit0`
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -272,27 +259,4 @@ pub(super) enum ReasonWord {
     VendorDown,
     NetworkDown,
     DiskFull,
-}
-
-/// A duration with its unit, as [`duration::parse`] reads it.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Length(pub Duration);
-
-impl<'de> Deserialize<'de> for Length {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Text;
-        impl Visitor<'_> for Text {
-            type Value = Length;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a duration with its unit, such as \"250ms\", \"60s\" or \"30m\"")
-            }
-            fn visit_str<E: Error>(self, text: &str) -> Result<Length, E> {
-                duration::parse(text).map(Length).map_err(|error| match error {
-                    DurationError::TooLong => E::custom(format!("`{text}` is too long: {error}")),
-                    DurationError::Malformed(_) => E::invalid_value(Unexpected::Str(text), &self),
-                })
-            }
-        }
-        deserializer.deserialize_str(Text)
-    }
 }

@@ -1,10 +1,11 @@
 //! The files merged: `node.toml` first, then `conf.d` by name; of two values for one option the later one counts.
 
 use super::ConfigError;
-use super::fragments::{Fragment, Written};
-use super::source::{Complaint, Place, Source, from_toml};
+use super::fragments::Fragment;
+use crate::sys::toml_source::{Complaint, Place, Source, Written, from_toml};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use toml::Spanned;
 
 /// All files, in order.
@@ -95,4 +96,17 @@ impl<T> List<'_, T> {
 
 fn at<'a, T>(source: &Arc<Source>, value: &'a Spanned<T>) -> At<'a, T> {
     At { value: value.get_ref(), place: Place { source: source.clone(), span: value.span() } }
+}
+
+pub(super) fn in_range(
+    value: Duration,
+    least: Duration,
+    most: Duration,
+    place: &Place,
+) -> Result<Duration, ConfigError> {
+    if (least..=most).contains(&value) {
+        return Ok(value);
+    }
+    let [value, least, most] = [value, least, most].map(|d| humantime::format_duration(d).to_string());
+    Err(place.complain(format!("{value} is out of range: it must be from {least} to {most}")).into())
 }

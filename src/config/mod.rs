@@ -7,20 +7,16 @@
 
 mod checks;
 mod digest;
-pub mod duration;
 pub(crate) mod extensions;
-pub mod faults;
 mod fragments;
 mod inputs;
 pub mod k3s;
 pub mod never;
-pub mod paths;
 pub mod patterns;
 pub mod polkit;
 pub mod roster;
 pub mod rung;
 pub mod settings;
-mod source;
 pub mod tcp;
 mod templates;
 #[cfg(test)]
@@ -28,14 +24,18 @@ mod tests;
 pub mod timing;
 pub mod users;
 
+pub use crate::sys::{duration, paths}; // released path
+
+pub use crate::k3s::table::parse as faults; // released path
+
+pub use crate::sys::toml_source::Complaint;
 pub use settings::Settings;
-pub use source::Complaint;
 pub use templates::{default_node_toml, default_up_toml, up_toml};
 
+use crate::sys::paths::Paths;
+use crate::sys::toml_source::Source;
 use extensions::Extensions;
 use inputs::Inputs;
-use paths::Paths;
-use source::Source;
 use std::path::{Path, PathBuf};
 use users::Users;
 

@@ -6,11 +6,11 @@
 //! * it must fit `node.toml`: the same cluster and node, the same personas with the same vendors.
 
 use super::settings::Settings;
-use crate::files;
 use crate::protocol::roster::{Member, Roster, RosterError, RosterStatement};
 use crate::protocol::signing::SigningKey;
 use crate::protocol::statement::{Codec, DecodeError, Envelope, OpenError, Statement as _};
 use crate::protocol::types::{Digest, PersonaId, PublicKey, VendorId};
+use crate::sys::files;
 use crate::wire::{decode_envelope, encode_envelope};
 use std::collections::BTreeMap;
 use std::io;

@@ -1,13 +1,12 @@
 //! The checked configuration: the only form that the program sees.
 
-use super::k3s::K3sConfig;
 use super::never::Grounds;
-use super::paths::Paths;
-use super::tcp::TcpSettings;
 use crate::harness::Harness;
-use crate::observe::k3s::K3sSettings;
+use crate::k3s::K3sSettings;
+use crate::k3s::options::K3sConfig;
 use crate::protocol::policy::{Policy, Timing};
 use crate::protocol::types::{ClusterId, NodeId, PersonaId, SubjectName, VendorId};
+use crate::sys::paths::Paths;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -110,4 +109,13 @@ pub struct PersonaSettings {
 /// argument is not known, so it has none.
 pub fn default_probe(command: &[String]) -> Option<Vec<String>> {
     Some(Harness::of_command(command)?.probe(Some(command.first()?)))
+}
+
+/// Where one agent is reached over TCP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TcpSettings {
+    /// Where it listens.
+    pub listen: SocketAddr,
+    /// Where the others find it: another address where something stands between them.
+    pub address: SocketAddr,
 }

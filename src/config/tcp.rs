@@ -4,19 +4,11 @@ use super::ConfigError;
 use super::fragments::TcpFragment;
 use super::inputs::{At, Inputs};
 use super::settings::PersonaSettings;
-use super::source::{Place, remark_on};
+pub use super::settings::TcpSettings;
 use crate::protocol::types::PersonaId;
+use crate::sys::toml_source::{Place, remark_on};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-
-/// Where one agent is reached over TCP.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TcpSettings {
-    /// Where it listens.
-    pub listen: SocketAddr,
-    /// Where the others find it: another address where something stands between them.
-    pub address: SocketAddr,
-}
 
 /// Reads every `[tcp.NAME]`.
 pub(super) fn from_inputs(
@@ -31,7 +23,7 @@ pub(super) fn from_inputs(
         let Some(persona) = persona else {
             return Err(header.complain_with(format!("unknown persona `{name}`"), remark_on(name, &known)).into());
         };
-        let option = |option: fn(&TcpFragment) -> &super::fragments::Written<SocketAddr>| {
+        let option = |option: fn(&TcpFragment) -> &crate::sys::toml_source::Written<SocketAddr>| {
             inputs.last(|file| option(file.tcp.get(name)?).as_ref())
         };
         let Some(listen) = option(|agent| &agent.listen) else {

@@ -13,8 +13,8 @@ mod users;
 mod written;
 
 use super::parse;
-use super::paths::Paths;
 use super::users::{Account, Users};
+use crate::sys::paths::Paths;
 use std::path::Path;
 
 const GOOD: &str = "\

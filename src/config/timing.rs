@@ -2,9 +2,9 @@
 
 use super::ConfigError;
 use super::inputs::{At, Inputs};
-use super::source::Place;
 use crate::protocol::certificate;
 use crate::protocol::policy::{ClassTiming, Timing};
+use crate::sys::toml_source::Place;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

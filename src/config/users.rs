@@ -11,9 +11,9 @@
 
 use super::ConfigError;
 use super::inputs::{At, Inputs};
-use super::source::Place;
 use crate::protocol::policy::SubjectPolicy;
 use crate::protocol::types::SubjectName;
+use crate::sys::toml_source::Place;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;

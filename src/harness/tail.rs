@@ -1,6 +1,6 @@
 //! The end of a stream of hostile bytes, bounded.
 
-use crate::untrusted::plain;
+use crate::sys::untrusted::plain;
 use std::collections::VecDeque;
 
 /// The last [`Tail::KEPT`] bytes of a stream, and how many there were.

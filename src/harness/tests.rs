@@ -1,5 +1,7 @@
 //! Constructed outputs with model-labelled results. Recorded outputs are tested in `tests/vendor_recordings.rs`.
 
+mod plain_commands;
+
 use super::Ended::{Exited, Signalled, TimedOut};
 use super::Harness::{Agy, Claude, Codex, Gemini, Grok, Kiro, Qwen};
 use super::*;

@@ -5,8 +5,8 @@
 //!   Readers follow these references backwards, so a link left by an interrupted compaction is not read twice.
 
 use super::reader::Reader;
-use crate::files;
 use crate::protocol::statement::JournalHead;
+use crate::sys::files;
 use data_encoding::HEXLOWER;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};

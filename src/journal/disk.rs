@@ -1,7 +1,7 @@
 //! What the journal asks of a disk: few enough calls that a test can fail, tear or lose each of them.
 
 use super::JournalError;
-use crate::files;
+use crate::sys::files;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};

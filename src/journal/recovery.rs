@@ -9,11 +9,12 @@
 //! * A hold ends with a release of the same: releasing all ends the hold on all, and none on a single subject. A quarantine ends with a readmission.
 
 use super::{Damage, Disk, Journal, JournalError, Salt, StoredRecord};
+use crate::protocol::codec::StatementCodec;
 use crate::protocol::record::{CompactedHead, Forgiveness, LedgerEntry, OpenIntent, OperatorOrder, Record};
 use crate::protocol::roster::Roster;
 use crate::protocol::signing::{SigningKey, VerifyingKey};
 use crate::protocol::statement::{
-    Codec, Envelope, EquivocationProof, JournalHead, OpenError, Receipt, ReceiptKind, StatementCodec, Verified,
+    Codec, Envelope, EquivocationProof, JournalHead, OpenError, Receipt, ReceiptKind, Verified,
 };
 use crate::protocol::types::{BootId, Digest, PersonaId, SubjectName, WardenInstance};
 use crate::protocol::warden::{PlacedHold, Recovered};

@@ -18,13 +18,13 @@ mod sequence;
 
 pub use sequence::{ReceiptSequence, SequenceError};
 
+use super::codec::StatementCodec;
 use super::evidence::FaultClass;
 use super::roster::Roster;
 use super::session::{SessionError, VerifiedSession, verify_session};
 use super::signing::KeyError;
 use super::statement::{
-    ActionCertificate, Choice, Envelope, EpisodeStatement, OpenError, Outcome, Receipt, ReceiptKind, StatementCodec,
-    Verified, Vote,
+    ActionCertificate, Choice, Envelope, EpisodeStatement, OpenError, Outcome, Receipt, ReceiptKind, Verified, Vote,
 };
 use super::types::{Digest, PersonaId, SubjectName, VendorId};
 use std::collections::BTreeSet;

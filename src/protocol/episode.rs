@@ -25,7 +25,6 @@ use super::statement::{ActionKind, Envelope, EpisodeStatement, Outcome, StateNam
 use super::types::{EpisodeId, Incarnation, Nonce, PersonaId, Round, Rung, SubjectName, Timestamp, VendorId};
 use super::view::HeldBy;
 use super::vote_keeper::VoteKeeper;
-use super::warden::Attempt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -414,4 +413,15 @@ impl Subject {
             .map(|word| &word.vendor)
             .collect()
     }
+}
+
+/// One attempt to act: what may happen at most once (rule S2).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Attempt {
+    /// The episode.
+    pub episode: EpisodeId,
+    /// The rung.
+    pub rung: Rung,
+    /// The round.
+    pub round: Round,
 }

@@ -9,13 +9,12 @@
 //! * a new run ends no comparison of what was said in earlier ones: when it begins is a liar's own choice;
 //! * what is kept to find conflicts is bounded in statements and in bytes; the oldest run's lowest numbers go first.
 
+use super::codec::StatementCodec;
 use super::rejection::Rejection;
 use super::roster::Roster;
 use super::session::{SessionError, VerifiedSession, verify_session};
 use super::signing::{Domain, VerifyingKey};
-use super::statement::{
-    Codec, Envelope, EquivocationProof, Head, Header, Heartbeat, OpenError, StatementCodec, Verified, Vote,
-};
+use super::statement::{Codec, Envelope, EquivocationProof, Head, Header, Heartbeat, OpenError, Verified, Vote};
 use super::types::{Digest, PersonaId, PublicKey, SessionIncarnation, VendorId};
 use std::collections::BTreeMap;
 

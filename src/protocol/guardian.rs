@@ -22,6 +22,7 @@ mod voting;
 use self::observation::Observation;
 use self::peers::{Peer, reject};
 use self::voting::Cast;
+use super::codec::StatementCodec;
 use super::evidence::{Attestation, ServiceReading, TickState, UnitState};
 use super::failure_detector::SelfHealth;
 use super::policy::Policy;
@@ -31,7 +32,7 @@ use super::session::VerifiedSession;
 use super::signing::{SigningKey, VerifyingKey};
 use super::statement::{
     Codec, Envelope, EpisodeStatement, EquivocationProof, Header, Heartbeat, JournalHead, StateName, Statement,
-    StatementCodec, Verified,
+    Verified,
 };
 use super::types::{BootId, Digest, EpisodeId, Nonce, PersonaId, PublicKey, SubjectName, Timestamp};
 use std::collections::{BTreeMap, VecDeque};

@@ -4,6 +4,7 @@
 //! model checker run these very machines.
 
 pub mod certificate;
+pub(crate) mod codec;
 pub mod cpu;
 pub mod episode;
 pub mod equivocation;

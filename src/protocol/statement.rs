@@ -2,7 +2,9 @@
 
 mod envelope;
 
-pub use envelope::{Codec, DecodeError, Envelope, OpenError, Statement, StatementCodec, Verified};
+pub use envelope::{Codec, DecodeError, Envelope, OpenError, Statement, Verified};
+
+pub use super::codec::StatementCodec; // released path
 
 use super::evidence::{Attestation, Evidence, FaultClass, closed_set};
 use super::signing::Domain;

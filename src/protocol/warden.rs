@@ -31,12 +31,14 @@ mod show;
 #[cfg(test)]
 mod tests;
 
+pub use super::episode::Attempt;
 pub use api::{
     Answer, NotDone, Page, PeerFacts, PeerUnit, PlacedHold, Recovered, ReplyTo, WardenConfig, WardenEffect,
     WardenEvent, WardenInput,
 };
-pub use permit::{ActionPermit, Attempt};
+pub use permit::ActionPermit;
 
+use super::codec::StatementCodec;
 use super::episode::{State, Subject};
 use super::evidence::{FaultClass, UnitState};
 use super::ladder::Ledger;
@@ -44,7 +46,7 @@ use super::policy::{BudgetPolicy, Mode, Policy, SubjectKind};
 use super::record::Record;
 use super::roster::Roster;
 use super::signing::SigningKey;
-use super::statement::{JournalHead, StatementCodec};
+use super::statement::JournalHead;
 use super::types::{
     BootId, Digest, Nonce, PersonaId, Rung, SetEpoch, SubjectName, Timestamp, VendorId, WardenInstance,
 };

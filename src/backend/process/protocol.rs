@@ -8,7 +8,7 @@
 //! Anybody who may open the socket may look. [`Request::Act`] and [`Request::Page`] are the warden's: the server takes them
 //! only from the process that it started as the warden itself, as `SO_PEERCRED` tells.
 
-use crate::page::Page;
+use crate::backend::page::Page;
 use crate::protocol::evidence::{Activity, Enablement, FaultClass, LastExit, UnitState};
 use crate::protocol::policy::Action;
 use crate::protocol::types::{BootId, Incarnation, InvocationId, SubjectName, Timestamp};

@@ -14,16 +14,16 @@
 //!   be done.
 
 use super::bus::manager;
-use super::deed::Deed;
 use super::observer::{Ask, Job, Live, Order};
 use super::proxy::FAIL;
+use super::request::ActionRequest;
 use crate::backend::{ActReport, BackendError};
-use crate::clock;
-use crate::config::paths::Paths;
 use crate::config::{self, never, rung};
 use crate::protocol::evidence::{Activity, ExitZero, FaultClass, Reason, UnitReading, UnitState, classify_unit};
 use crate::protocol::policy::{Action, Consent, Policy, RungPolicy, SubjectKind, SubjectPolicy};
 use crate::protocol::types::{Incarnation, SubjectName};
+use crate::sys::clock;
+use crate::sys::paths::Paths;
 use rustix::process::Signal;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -42,18 +42,26 @@ const COPY_LIMIT: Duration = Duration::from_secs(600);
 const OUTPUT_MAX: u64 = 4096;
 
 /// Carries out what the permit allows.
-pub(super) async fn act(live: &Live, policy: &Policy, paths: &Paths, deed: &Deed) -> Result<ActReport, BackendError> {
-    let (subject, rung) = allowed(policy, deed)?;
-    let mut hand = Hand { live, subject, deed, begun: false };
+pub(super) async fn act(
+    live: &Live,
+    policy: &Policy,
+    paths: &Paths,
+    request: &ActionRequest,
+) -> Result<ActReport, BackendError> {
+    let (subject, rung) = allowed(policy, request)?;
+    let mut hand = Hand { live, subject, request, begun: false };
     let went = hand.take_step(&rung.action, paths).await;
     went.map_err(|error| if hand.begun { failed(error) } else { error })
 }
 
 /// The rung that a deed names, if root may do that at all.
-fn allowed<'a>(policy: &'a Policy, deed: &Deed) -> Result<(&'a SubjectPolicy, &'a RungPolicy), BackendError> {
-    let subject = policy.subject(&deed.subject);
-    let found = subject.and_then(|subject| Some((subject, subject.ladder.get(deed.rung)?)));
-    let (name, number) = (&deed.subject, deed.rung);
+fn allowed<'a>(
+    policy: &'a Policy,
+    request: &ActionRequest,
+) -> Result<(&'a SubjectPolicy, &'a RungPolicy), BackendError> {
+    let subject = policy.subject(&request.subject);
+    let found = subject.and_then(|subject| Some((subject, subject.ladder.get(request.rung)?)));
+    let (name, number) = (&request.subject, request.rung);
     let Some((subject, rung)) = found else {
         return Err(BackendError::Untouched(format!("the configuration has no rung {number} of {name}")));
     };
@@ -90,10 +98,10 @@ async fn can_be_copied(source: &str) -> Result<(), BackendError> {
 
 /// Whether the rung's unit, which reads the configuration anew, will find what was decided on. Warden and hand read it when
 /// they started.
-fn unchanged(paths: &Paths, deed: &Deed) -> Result<(), BackendError> {
+fn unchanged(paths: &Paths, request: &ActionRequest) -> Result<(), BackendError> {
     let digest = config::load(paths).map(|settings| settings.policy.digest);
     match digest {
-        Ok(digest) if digest == deed.policy => Ok(()),
+        Ok(digest) if digest == request.policy => Ok(()),
         Ok(_) => Err(BackendError::NotAsked(
             "node.toml is not what was decided by: `systemctl restart zeta-bft-hand zeta-bft-warden`".into(),
         )),
@@ -104,14 +112,14 @@ fn unchanged(paths: &Paths, deed: &Deed) -> Result<(), BackendError> {
 struct Hand<'a> {
     live: &'a Live,
     subject: &'a SubjectPolicy,
-    deed: &'a Deed,
+    request: &'a ActionRequest,
     /// Whether something was done.
     begun: bool,
 }
 
 impl Hand<'_> {
     async fn take_step(&mut self, action: &Action, paths: &Paths) -> Result<ActReport, BackendError> {
-        let hangs = self.deed.class == FaultClass::Hang || self.starts_for_ever().await?;
+        let hangs = self.request.class == FaultClass::Hang || self.starts_for_ever().await?;
         match action {
             Action::Restart => self.restart(hangs, false).await?,
             Action::ResetFailed => self.restart(hangs, true).await?,
@@ -119,7 +127,7 @@ impl Hand<'_> {
             Action::Run { limit, .. } => {
                 let printed = self.rung(paths, *limit + JOB_LIMIT).await?;
                 // systemd may have started it anew meanwhile, after its own wait.
-                if action.starts_anew(self.deed.class) && self.is_same_run().await? {
+                if action.starts_anew(self.request.class) && self.is_same_run().await? {
                     self.restart(false, false).await?;
                 }
                 return Ok(printed);
@@ -143,9 +151,9 @@ impl Hand<'_> {
 
     /// Queues a job, if the unit is still what was voted on right before.
     async fn order(&mut self, job: Job) -> Result<String, BackendError> {
-        let (subject, run) = (self.subject.clone(), self.deed.run);
+        let (subject, run) = (self.subject.clone(), self.request.run);
         let only_down = self.copies() && subject.kind == SubjectKind::K3s;
-        let last_look = last_look(self.deed, self.subject, self.begun);
+        let last_look = last_look(self.request, self.subject, self.begun);
         let check = Box::new(move |state: &UnitState| {
             last_look(state)?;
             // It may have come up since it was last read.
@@ -154,7 +162,7 @@ impl Hand<'_> {
             }
             Ok(())
         });
-        let order = Order { subject: self.deed.subject.clone(), run, check, job };
+        let order = Order { subject: self.request.subject.clone(), run, check, job };
         let (answer, queued) = oneshot::channel();
         self.live.asks.send(Ask::Order(order, answer)).await.map_err(|_| unasked(gone()))?;
         let job = queued.await.map_err(|_| gone())??;
@@ -164,25 +172,25 @@ impl Hand<'_> {
 
     /// The same, for what is no job of the unit's own.
     async fn check(&self) -> Result<(), BackendError> {
-        let state = read(self.live, &self.deed.subject).await.map_err(unasked)?;
-        last_look(self.deed, self.subject, self.begun)(&state)
+        let state = read(self.live, &self.request.subject).await.map_err(unasked)?;
+        last_look(self.request, self.subject, self.begun)(&state)
     }
 
     /// Whether it is a k3s that is being started and never done: its start is a job, which ends with its process.
     async fn starts_for_ever(&self) -> Result<bool, BackendError> {
-        if self.subject.kind != SubjectKind::K3s || self.deed.class != FaultClass::Broken {
+        if self.subject.kind != SubjectKind::K3s || self.request.class != FaultClass::Broken {
             return Ok(false);
         }
-        Ok(read(self.live, &self.deed.subject).await.map_err(unasked)?.activity == Activity::Activating)
+        Ok(read(self.live, &self.request.subject).await.map_err(unasked)?.activity == Activity::Activating)
     }
 
     async fn is_same_run(&self) -> Result<bool, BackendError> {
-        Ok(read(self.live, &self.deed.subject).await.map_err(unasked)?.incarnation == self.deed.run)
+        Ok(read(self.live, &self.request.subject).await.map_err(unasked)?.incarnation == self.request.run)
     }
 
     /// Whether its rung is a copy.
     fn copies(&self) -> bool {
-        self.subject.ladder.get(self.deed.rung).is_some_and(|rung| matches!(rung.action, Action::CopyAside { .. }))
+        self.subject.ladder.get(self.request.rung).is_some_and(|rung| matches!(rung.action, Action::CopyAside { .. }))
     }
 
     fn exit_zero(&self) -> ExitZero {
@@ -202,8 +210,8 @@ impl Hand<'_> {
         let went = self.done(job, JOB_LIMIT, || format!("restart of {unit}")).await;
         if matches!(went, Err(BackendError::Untouched(_))) {
             // Ours may have begun a new run before.
-            let now = read(self.live, &self.deed.subject).await;
-            self.begun = killed || !now.is_ok_and(|state| state.incarnation == self.deed.run);
+            let now = read(self.live, &self.request.subject).await;
+            self.begun = killed || !now.is_ok_and(|state| state.incarnation == self.request.run);
         }
         went
     }
@@ -211,7 +219,7 @@ impl Hand<'_> {
     /// Keeps systemd from starting it again, copies, and leaves it so: only a human knows what its data should be. One that
     /// runs is not stopped for that.
     async fn stop_and_copy(&mut self, source: &str, paths: &Paths) -> Result<ActReport, BackendError> {
-        unchanged(paths, self.deed)?;
+        unchanged(paths, self.request)?;
         can_be_copied(source).await?;
         self.stop(false).await?;
         self.carry_out_rung(paths, COPY_LIMIT).await
@@ -238,13 +246,13 @@ impl Hand<'_> {
         self.begun = true;
         let mut states = self.live.states.clone();
         let settled = states.wait_for(|states| {
-            let state = states.get(&self.deed.subject).copied().flatten();
+            let state = states.get(&self.request.subject).copied().flatten();
             state.is_some_and(|state| self.after_death(&state).is_some())
         });
         let settled = tokio::time::timeout(DEATH_LIMIT, settled).await;
         match settled {
             Ok(Ok(states)) => {
-                let state = states.get(&self.deed.subject).copied().flatten();
+                let state = states.get(&self.request.subject).copied().flatten();
                 match state.and_then(|state| self.after_death(&state)) {
                     Some(Death::Crashed) => Ok(true),
                     Some(Death::RunsAnew) => Ok(false),
@@ -265,7 +273,7 @@ impl Hand<'_> {
     /// What became of a killed unit; `None` while that is open.
     fn after_death(&self, state: &UnitState) -> Option<Death> {
         // A new run, even one that takes its time to start, is systemd's own restart.
-        if state.incarnation != self.deed.run {
+        if state.incarnation != self.request.run {
             return Some(Death::RunsAnew);
         }
         match classify_unit(state, self.exit_zero(), clock::now()) {
@@ -277,13 +285,13 @@ impl Hand<'_> {
 
     /// Has root carry the rung out.
     async fn rung(&mut self, paths: &Paths, limit: Duration) -> Result<ActReport, BackendError> {
-        unchanged(paths, self.deed)?;
+        unchanged(paths, self.request)?;
         self.check().await?;
         self.carry_out_rung(paths, limit).await
     }
 
     async fn carry_out_rung(&mut self, paths: &Paths, limit: Duration) -> Result<ActReport, BackendError> {
-        let (subject, number) = (&self.deed.subject, self.deed.rung);
+        let (subject, number) = (&self.request.subject, self.request.rung);
         let unit = rung::unit_for(subject, number, &self.subject.ladder[number].action);
         let manager = manager(&self.live.connection).await.map_err(refused)?;
         let job = manager.start_unit(&unit, FAIL).await.map_err(refused)?;
@@ -344,16 +352,16 @@ fn unasked(error: BackendError) -> BackendError {
 
 /// What must hold of a unit right before a step: it is still what was voted on, and the order in time to be begun.
 fn last_look(
-    deed: &Deed,
+    request: &ActionRequest,
     subject: &SubjectPolicy,
     begun: bool,
 ) -> impl Fn(&UnitState) -> Result<(), BackendError> + use<> {
-    let (deed, subject) = (deed.clone(), subject.clone());
+    let (request, subject) = (request.clone(), subject.clone());
     move |state| {
-        if !begun && !deed.is_timely(clock::now()) {
+        if !begun && !request.is_timely(clock::now()) {
             return Err(BackendError::Untouched("the order came too late".into()));
         }
-        check(state, &subject, deed.run)
+        check(state, &subject, request.run)
     }
 }
 
@@ -410,14 +418,14 @@ fn output(path: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::observer::Lost;
+    use super::super::bus::Lost;
     use super::*;
     use crate::protocol::types::{BootId, ClusterId, Digest, InvocationId, NodeId, Timestamp};
 
-    fn deed(policy: Digest) -> Deed {
+    fn request(policy: Digest) -> ActionRequest {
         let run = Incarnation { boot: BootId([1; 16]), invocation: InvocationId([2; 16]) };
         let subject = SubjectName::new("tunnel").unwrap();
-        Deed { policy, subject, rung: 0, run, class: FaultClass::Crash, ordered_at: clock::now() }
+        ActionRequest { policy, subject, rung: 0, run, class: FaultClass::Crash, ordered_at: clock::now() }
     }
 
     #[test]
@@ -430,7 +438,7 @@ mod tests {
             action = \"run\"\nargv = [\"/bin/echo\", \"done\"]\nlimit = \"1m\"\n";
         let write = |rung: &str| std::fs::write(paths.node_toml(), format!("{text}\n{rung}")).unwrap();
         write(rung);
-        let decided = deed(config::load(&paths).unwrap().policy.digest);
+        let decided = request(config::load(&paths).unwrap().policy.digest);
         unchanged(&paths, &decided).unwrap();
         for other in [rung.replace("done", "more"), "this is no configuration".into()] {
             write(&other);
@@ -471,7 +479,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let settings = config::parse(&config::default_up_toml(false), "node.toml", &Paths::below(dir.path())).unwrap();
         let subject = settings.policy.subjects.values().next().unwrap();
-        let late = Deed { ordered_at: Timestamp::ZERO, ..deed(Digest([0; 32])) };
+        let late = ActionRequest { ordered_at: Timestamp::ZERO, ..request(Digest([0; 32])) };
         let ended = UnitState { activity: Activity::Failed, ..UnitState::never_started(late.run) };
         let refused = |begun, state: &UnitState| last_look(&late, subject, begun)(state).map_err(|why| why.to_string());
         assert!(refused(false, &ended).unwrap_err().contains("too late"));
@@ -496,7 +504,7 @@ mod tests {
     #[test]
     fn an_order_that_nobody_looked_at_leaves_all_untouched() {
         let subject = SubjectName::new("tunnel").unwrap();
-        let run = deed(Digest([0; 32])).run;
+        let run = request(Digest([0; 32])).run;
         let order = Order { subject, run, check: Box::new(|_| Ok(())), job: Job::Restart };
         let (answer, mut queued) = oneshot::channel();
         Ask::Order(order, answer).turn_away(&Lost::Late);

@@ -1,8 +1,7 @@
 //! The connection to the system bus, and what is asked of it.
 
-use super::door::{BUS, Door};
 use super::facts::{Facts, Glance};
-use super::observer::Lost;
+use super::filter::{BUS, Filter};
 use super::proxy::{ManagerProxy, SERVICE, SYSTEMD, UNIT};
 use crate::protocol::types::InvocationId;
 use std::sync::{Arc, OnceLock};
@@ -21,12 +20,12 @@ pub(super) const SHUTDOWN: &str = "shutdown.target";
 /// Where every Linux has it.
 const SOCKET: &str = "/run/dbus/system_bus_socket";
 
-/// A connection of its own to the system bus, on which no call waits for ever. What comes in passes the [`Door`]; `systemd` is to
+/// A connection of its own to the system bus, on which no call waits for ever. What comes in passes the [`Filter`]; `systemd` is to
 /// be set once its unique name is known.
 pub(super) async fn connect(systemd: Arc<OnceLock<String>>) -> Result<Connection, Lost> {
     let building = async {
         let stream = UnixStream::connect(SOCKET).await.map_err(zbus::Error::from)?;
-        zbus::connection::Builder::socket(Door::new(stream, systemd)).method_timeout(ANSWER_LIMIT).build().await
+        zbus::connection::Builder::socket(Filter::new(stream, systemd)).method_timeout(ANSWER_LIMIT).build().await
     };
     Ok(tokio::time::timeout(ANSWER_LIMIT, building).await.map_err(|_| Lost::Late)??)
 }
@@ -114,4 +113,27 @@ pub(super) async fn properties(connection: Connection, path: String) -> Result<F
         facts.set(name, value);
     }
     Ok(facts)
+}
+
+/// Why a connection is given up.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Lost {
+    #[error("{0}")]
+    Bus(#[from] zbus::Error),
+    #[error("{0}")]
+    Call(#[from] zbus::fdo::Error),
+    #[error("the bus closed the connection")]
+    Closed,
+    #[error("systemd is not on the bus")]
+    NoSystemd,
+    #[error("systemd was executed anew, or left the bus")]
+    OwnerChanged,
+    #[error("the bus does not answer")]
+    Late,
+    #[error("systemd does not list {0}")]
+    NoUnit(String),
+    #[error("nobody listens any more")]
+    Unheard,
+    #[error("this boot's id cannot be read: {0}")]
+    Boot(#[from] std::io::Error),
 }

@@ -3,7 +3,7 @@
 //! Rules implemented here:
 //! * Nothing is polled but a frozen unit, of whose thaw systemd before 256 says nothing. Units are read once, then followed by `PropertiesChanged`, `JobNew` and `JobRemoved`; a reload or a
 //!   change of unit files makes everything be read again.
-//! * A signal counts only when systemd itself sent it ([`super::door`], [`signals`]).
+//! * A signal counts only when systemd itself sent it ([`super::filter`], [`signals`]).
 //! * Jobs are told of by the unit's own name, whichever alias is configured ([`bus::own_name`]).
 //! * The answer to a question counts after every signal that came before it ([`Observer::attend`], [`ask`]).
 //! * While the bus or systemd is away or reloads, every unit is unseen.
@@ -12,13 +12,14 @@ mod ask;
 mod signals;
 
 use super::bus;
+use super::bus::Lost;
 use super::facts::{Clocks, Facts, Memory};
 use super::proxy::ManagerProxy;
-use super::watched::Watched;
+use super::watched::{Wanted, Watched};
 use crate::backend::BackendEvent;
-use crate::clock;
 use crate::protocol::evidence::UnitState;
 use crate::protocol::types::{BootId, SubjectName, Timestamp};
+use crate::sys::clock;
 pub(super) use ask::{Ask, Job, Order};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -44,15 +45,6 @@ pub(super) struct Live {
     pub(super) units: Arc<BTreeMap<String, SubjectName>>,
     /// The newest state of every unit.
     pub(super) states: watch::Receiver<BTreeMap<SubjectName, Option<UnitState>>>,
-}
-
-/// A unit to be watched.
-#[derive(Clone, Debug)]
-pub(super) struct Wanted {
-    pub(super) subject: SubjectName,
-    pub(super) unit: String,
-    /// The units of its rungs.
-    pub(super) rungs: Vec<String>,
 }
 
 /// What is remembered of units from one connection to the next.
@@ -81,29 +73,6 @@ pub(super) struct Observer {
     waiting: Vec<(String, oneshot::Sender<String>)>,
     states: watch::Sender<BTreeMap<SubjectName, Option<UnitState>>>,
     news: Vec<BackendEvent>,
-}
-
-/// Why a connection is given up.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Lost {
-    #[error("{0}")]
-    Bus(#[from] zbus::Error),
-    #[error("{0}")]
-    Call(#[from] zbus::fdo::Error),
-    #[error("the bus closed the connection")]
-    Closed,
-    #[error("systemd is not on the bus")]
-    NoSystemd,
-    #[error("systemd was executed anew, or left the bus")]
-    OwnerChanged,
-    #[error("the bus does not answer")]
-    Late,
-    #[error("systemd does not list {0}")]
-    NoUnit(String),
-    #[error("nobody listens any more")]
-    Unheard,
-    #[error("this boot's id cannot be read: {0}")]
-    Boot(#[from] std::io::Error),
 }
 
 impl Observer {

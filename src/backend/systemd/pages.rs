@@ -8,10 +8,9 @@ use super::bus::{self, manager};
 use super::observer::{Ask, Live};
 use super::proxy::FAIL;
 use crate::backend::BackendError;
-use crate::clock;
-use crate::config::paths::Paths;
-use crate::files;
-use crate::page::Page;
+use crate::backend::page::Page;
+use crate::sys::paths::Paths;
+use crate::sys::{clock, files};
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::oneshot;
 

@@ -6,7 +6,6 @@
 //! * A stop of what had failed already leaves no trace but the end of its job: that is remembered, for this run.
 
 use super::facts::{Clocks, Facts, Memory};
-use super::observer::Wanted;
 use crate::protocol::evidence::{Activity, UnitState};
 use crate::protocol::types::{BootId, InvocationId, SubjectName, Timestamp};
 use std::collections::BTreeMap;
@@ -107,6 +106,15 @@ fn alike(a: Option<UnitState>, b: Option<UnitState>) -> bool {
         b.began_at = a.began_at;
     }
     a == b
+}
+
+/// A unit to be watched.
+#[derive(Clone, Debug)]
+pub(super) struct Wanted {
+    pub(super) subject: SubjectName,
+    pub(super) unit: String,
+    /// The units of its rungs.
+    pub(super) rungs: Vec<String>,
 }
 
 #[cfg(test)]

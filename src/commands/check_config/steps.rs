@@ -3,10 +3,10 @@
 use crate::config::Settings;
 use crate::config::extensions::Extensions;
 use crate::config::rung::{self, PersonaStep};
-use crate::ownership::Node;
+use crate::daemon::wrapper::rollback::{self, Target};
+use crate::privileged::rung::{check_argv, persona};
 use crate::protocol::policy::{Action, SubjectPolicy};
-use crate::rollback::{self, Target};
-use crate::rung::{check_argv, persona};
+use crate::sys::ownership::Node;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;

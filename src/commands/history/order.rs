@@ -1,7 +1,7 @@
 //! Operator commands as `history --operator` prints them and `verify` reads them.
 
 use crate::commands::ask::plain;
-use crate::inspect::rfc3339_s;
+use crate::net::inspect::rfc3339_s;
 use crate::protocol::record::{OperatorOrder, Record};
 use serde::{Deserialize, Serialize};
 

@@ -1,13 +1,13 @@
 //! Streams the archive and the journal as one sequence of events, oldest first and each once.
 
 use super::order::{Kind, OrderEntry};
-use crate::files;
-use crate::inspect::receipts::history_entry;
 use crate::journal::StoredRecord;
 use crate::journal::archive::{Archive, RETENTION, Segment};
 use crate::journal::reader::Reader;
+use crate::net::inspect::receipts::history_entry;
 use crate::protocol::record::Record;
 use crate::protocol::statement::{Codec as _, DecodeError, Envelope, Receipt, ReceiptKind};
+use crate::sys::files;
 use crate::wire::Proto;
 use crate::wire::v1::HistoryEntry;
 use std::collections::{BTreeMap, VecDeque};

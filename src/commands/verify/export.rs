@@ -4,7 +4,7 @@ use super::checker::{Checker, sentence};
 use super::journal_file::JournalFile;
 use super::sequence::SlidingSequence;
 use crate::commands::history::order::OrderEntry;
-use crate::inspect::rfc3339_ms;
+use crate::net::inspect::rfc3339_ms;
 use crate::protocol::certificate::{CheckedCertificate, CheckedReceipt, ReceiptSequence, SequenceError};
 use crate::protocol::statement::ReceiptKind;
 use crate::protocol::types::Digest;

@@ -1,9 +1,8 @@
 //! Commands: a program and its arguments, and how long it may take.
 
-use super::in_range;
 use crate::config::ConfigError;
-use crate::config::fragments::Length;
-use crate::config::inputs::At;
+use crate::config::inputs::{At, in_range};
+use crate::sys::duration::Length;
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(60);

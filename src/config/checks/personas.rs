@@ -1,15 +1,16 @@
 //! `[personas.NAME]`: who is in the committee, of which vendor, and what it runs.
 
-use super::{command, in_range, loopback, tick_command};
+use super::{command, loopback, tick_command};
 use crate::config::extensions::{Extensions, PersonaExtensions};
-use crate::config::fragments::{Length, ReasonWord};
-use crate::config::inputs::{At, Inputs};
+use crate::config::fragments::ReasonWord;
+use crate::config::inputs::{At, Inputs, in_range};
 use crate::config::settings::{FaultPattern, PersonaSettings};
-use crate::config::source::{Place, remark_on};
 use crate::config::{ConfigError, never, patterns};
 use crate::harness::BLOCKED_RETRY_MAX;
 use crate::protocol::evidence::Reason;
 use crate::protocol::types::{PersonaId, VendorId};
+use crate::sys::duration::Length;
+use crate::sys::toml_source::{Place, remark_on};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,18 +1,18 @@
 //! The subjects that the personas are, and those of `[subjects.NAME]`: unit, user, ladder and budget of each.
 
-use super::{command, in_range};
+use super::command;
 use crate::config::fragments::{ActionWord, BudgetFragment, ConsentWord, ExitWord, Fragment, KindWord, RungFragment};
-use crate::config::inputs::{At, Inputs, List};
+use crate::config::inputs::{At, Inputs, List, in_range};
 use crate::config::never::Grounds;
-use crate::config::paths::Paths;
 use crate::config::rung::{PersonaStep, has_rollback};
 use crate::config::settings::PersonaSettings;
-use crate::config::source::{Place, remark_on};
 use crate::config::users::{self, Users};
 use crate::config::{ConfigError, k3s, never};
 use crate::protocol::evidence::ExitZero;
 use crate::protocol::policy::{Action, BudgetPolicy, Consent, Policy, RungPolicy, SubjectKind, SubjectPolicy};
 use crate::protocol::types::{PersonaId, SubjectName, VendorId};
+use crate::sys::paths::Paths;
+use crate::sys::toml_source::{Place, remark_on};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -203,7 +203,7 @@ impl<'a> Subjects<'a> {
 
     /// Where the rungs of a subject may put files aside; `data`: what is written of a k3s' folder.
     fn grounds<'b>(&'b self, data: Option<&'b Path>) -> Grounds<'b> {
-        Grounds { state: self.paths.state(), k3s: k3s::data(data) }
+        Grounds { state: self.paths.state(), k3s: crate::k3s::options::data(data) }
     }
 
     fn ladder(

@@ -7,8 +7,8 @@ use super::command;
 use crate::config::ConfigError;
 use crate::config::inputs::{At, Inputs};
 use crate::config::settings::default_probe;
-use crate::config::source::{Place, remark_on};
 use crate::harness::{Harness, Invocation};
+use crate::sys::toml_source::{Place, remark_on};
 
 /// Linux refuses a longer argument than 128 KiB (`MAX_ARG_STRLEN`, execve(2)).
 const TEXT_MAX: usize = 100_000;

@@ -1,10 +1,10 @@
 //! Which files are read, and which is believed.
 
 use super::GOOD;
-use crate::config::paths::Paths;
 use crate::config::{load, owned_by_root};
 use crate::protocol::policy::Mode;
 use crate::protocol::types::PersonaId;
+use crate::sys::paths::Paths;
 use std::time::Duration;
 
 #[test]

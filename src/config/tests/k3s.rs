@@ -1,10 +1,11 @@
 //! `[subjects.NAME]` of kind k3s: what is refused, and what becomes of the rest.
 
 use super::{GOOD, complaint, paths, with};
-use crate::config::k3s::{GRACE, K3sConfig, Turn, Window};
 use crate::config::parse;
-use crate::observe::k3s::table::Act;
-use crate::observe::k3s::{Credential, K3sSettings, Role};
+use crate::k3s::options::{GRACE, K3sConfig};
+use crate::k3s::schedule::{Turn, Window};
+use crate::k3s::table::Act;
+use crate::k3s::{Credential, K3sSettings, Role};
 use crate::protocol::types::SubjectName;
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! Users: as whom wrappers, agents and units run, and that nobody shares one unless it is said.
 
 use super::{GOOD, NODE_USERS, complaint, paths, users, with};
-use crate::config::paths::Paths;
 use crate::config::users::{Account, Users};
 use crate::config::{Settings, parse, parse_with};
 use crate::protocol::types::SubjectName;
+use crate::sys::paths::Paths;
 
 fn on_a_node(text: &str) -> Result<Settings, String> {
     parse_with(text, "node.toml", &Paths::system(), &users(NODE_USERS)).map_err(|error| error.to_string())

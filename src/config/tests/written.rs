@@ -1,10 +1,10 @@
 //! What `up` and `init` write is a configuration, with everything that it explains.
 
 use super::{NODE_USERS, paths, users, with};
-use crate::config::paths::Paths;
 use crate::config::{Settings, default_node_toml, default_up_toml, parse, parse_with};
 use crate::protocol::policy::{Mode, Policy, Timing};
 use crate::protocol::types::{ClusterId, NodeId, PersonaId, SubjectName};
+use crate::sys::paths::Paths;
 use std::time::Duration;
 
 #[test]

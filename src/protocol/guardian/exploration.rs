@@ -4,7 +4,7 @@
 
 use super::peers::Peer;
 use super::{Guardian, Published};
-use crate::protocol::statement::StatementCodec;
+use crate::protocol::codec::StatementCodec;
 use std::hash::{Hash, Hasher};
 
 impl<C: StatementCodec> Guardian<C> {

@@ -5,13 +5,14 @@
 //!   or policy is shown, and nothing is voted under it.
 //! * The highest receipt is kept across restarts and shown to every warden: a journal that was rolled back has to face it (S9).
 
+use super::super::codec::StatementCodec;
 use super::super::evidence::FaultClass;
 use super::super::record::{Record, chain_hash};
 use super::super::rejection::Rejection;
 use super::super::session::verify_session;
 use super::super::signing::Domain;
 use super::super::statement::{
-    Envelope, EpisodeStatement, JournalHead, Receipt, ReceiptKind, SessionRequest, StatementCodec, Verified,
+    Envelope, EpisodeStatement, JournalHead, Receipt, ReceiptKind, SessionRequest, Verified,
 };
 use super::super::types::{Nonce, Timestamp};
 use super::observation::KnownBroken;

@@ -13,11 +13,12 @@
 //!   say, which gets the proof with every session of our own, and knows what it forgave.
 //! * What is kept of a peer is bounded: one window, one heartbeat, one proof.
 
+use super::super::codec::StatementCodec;
 use super::super::equivocation::{GuardianStatement, Observed, StatementWindow};
 use super::super::rejection::Rejection;
 use super::super::session::verify_session;
 use super::super::signing::Domain;
-use super::super::statement::{Envelope, EquivocationProof, Head, Heartbeat, StatementCodec};
+use super::super::statement::{Envelope, EquivocationProof, Head, Heartbeat};
 use super::super::types::{PersonaId, PublicKey, SessionIncarnation, SubjectName, Timestamp};
 use super::{Guardian, GuardianEffect, GuardianEvent};
 use std::collections::{BTreeSet, VecDeque};

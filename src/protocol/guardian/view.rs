@@ -1,6 +1,6 @@
 //! What a guardian shows of itself.
 
-use super::super::statement::StatementCodec;
+use super::super::codec::StatementCodec;
 use super::super::view::{GuardianPeer, GuardianView};
 use super::Guardian;
 

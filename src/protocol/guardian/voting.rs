@@ -9,8 +9,9 @@
 //! * One WITHDRAW as soon as the verdict is no longer the voted one.
 //! * No APPROVE while the operator has the subject, it is held, or it is being acted on.
 
+use super::super::codec::StatementCodec;
 use super::super::evidence::FaultClass;
-use super::super::statement::{Choice, EpisodeStatement, StateName, StatementCodec, Vote};
+use super::super::statement::{Choice, EpisodeStatement, StateName, Vote};
 use super::super::types::{EpisodeId, Incarnation, Nonce, Round, Rung, SetEpoch, SubjectName, Timestamp};
 use super::observation::{KnownBroken, Observation};
 use super::{Guardian, GuardianEffect, GuardianEvent};

@@ -4,10 +4,7 @@
 //! [`Envelope::open`] checks the signature over those bytes and only then lets the [`Codec`] parse them. Its result is a
 //! [`Verified`] statement, the only form in which the state machines accept one.
 
-use super::{EpisodeStatement, Heartbeat, Receipt, Session, SessionRequest, Vote};
-use crate::protocol::record::Record;
 use crate::protocol::rejection::Rejection;
-use crate::protocol::roster::RosterStatement;
 use crate::protocol::signing::{BadSignature, Domain, Signatures, SigningKey, VerifyingKey};
 use crate::protocol::types::{Digest, PublicKey};
 use std::sync::Arc;
@@ -76,31 +73,6 @@ pub trait Codec<T>: Signatures {
     /// # Errors
     /// [`DecodeError`] when a field is missing or out of its range.
     fn decode(&self, bytes: &[u8]) -> Result<T, DecodeError>;
-}
-
-/// The codec of every statement that a state machine touches.
-pub trait StatementCodec:
-    Codec<SessionRequest>
-    + Codec<Session>
-    + Codec<Heartbeat>
-    + Codec<EpisodeStatement>
-    + Codec<Vote>
-    + Codec<Receipt>
-    + Codec<RosterStatement>
-    + Codec<Record>
-{
-}
-
-impl<C> StatementCodec for C where
-    C: Codec<SessionRequest>
-        + Codec<Session>
-        + Codec<Heartbeat>
-        + Codec<EpisodeStatement>
-        + Codec<Vote>
-        + Codec<Receipt>
-        + Codec<RosterStatement>
-        + Codec<Record>
-{
 }
 
 /// Bytes that are no statement.

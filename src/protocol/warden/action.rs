@@ -10,15 +10,15 @@
 //! * **S9** OUTCOME or ABORT is on the disk before its receipt, or a new nonce, is published.
 
 use super::api::NotDone;
-use super::permit::{ActionPermit, Attempt};
+use super::permit::ActionPermit;
 use super::{State, Subject, Warden, WardenEffect, WardenEvent, node_budget};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::episode::Attempt;
 use crate::protocol::episode::{Acting, Fruitless, Phase};
 use crate::protocol::evidence::{Activity, FaultClass, LastExit, UnitReading, UnitState, classify_unit};
 use crate::protocol::policy::{Action, SubjectKind};
 use crate::protocol::record::OpenIntent;
-use crate::protocol::statement::{
-    ActionCertificate, ActionKind, JournalHead, Outcome, Receipt, ReceiptKind, StatementCodec,
-};
+use crate::protocol::statement::{ActionCertificate, ActionKind, JournalHead, Outcome, Receipt, ReceiptKind};
 use crate::protocol::types::{Digest, Incarnation, SubjectName};
 use std::time::Duration;
 

@@ -11,6 +11,7 @@
 //! * a receipt of ours that the journal does not know proves that the journal was rolled back: everything is held (S9).
 
 use super::{Answer, PeerFacts, Recovered, ReplyTo, Warden, WardenEffect, WardenEvent};
+use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Word;
 use crate::protocol::equivocation::{GuardianStatement, Observed, ProvenEquivocation, StatementWindow};
 use crate::protocol::record::{Forgiveness, Record};
@@ -18,8 +19,7 @@ use crate::protocol::rejection::Rejection;
 use crate::protocol::roster::Roster;
 use crate::protocol::session::{VerifiedSession, verify_request, verify_session};
 use crate::protocol::statement::{
-    Choice, Envelope, EquivocationProof, Head, Header, Heartbeat, Receipt, Session, SessionRequest, StatementCodec,
-    Verified, Vote,
+    Choice, Envelope, EquivocationProof, Head, Header, Heartbeat, Receipt, Session, SessionRequest, Verified, Vote,
 };
 use crate::protocol::types::{Digest, PersonaId, PublicKey, SessionIncarnation, SubjectName, Timestamp, VendorId};
 use crate::protocol::vote_keeper::Ballot;

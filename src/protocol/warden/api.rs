@@ -1,16 +1,16 @@
 //! Everything that can happen to a warden, and everything it can want done.
 
-use super::permit::{ActionPermit, Attempt};
+use super::permit::ActionPermit;
+use crate::protocol::codec::StatementCodec;
 use crate::protocol::cpu::CpuReading;
+use crate::protocol::episode::Attempt;
 use crate::protocol::evidence::UnitState;
 use crate::protocol::policy::Policy;
 use crate::protocol::record::{Forgiveness, LedgerEntry, OpenIntent, OperatorOrder, Record};
 use crate::protocol::rejection::Rejection;
 use crate::protocol::roster::Roster;
 use crate::protocol::signing::SigningKey;
-use crate::protocol::statement::{
-    ActionKind, Envelope, EquivocationProof, JournalHead, Outcome, StateName, StatementCodec,
-};
+use crate::protocol::statement::{ActionKind, Envelope, EquivocationProof, JournalHead, Outcome, StateName};
 use crate::protocol::types::{
     BootId, Digest, EpisodeId, InvocationId, Nonce, PersonaId, SessionIncarnation, SubjectName, WardenInstance,
 };

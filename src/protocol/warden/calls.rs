@@ -5,10 +5,10 @@
 //! * Whatever else is called out once, and at most once in `page_interval` for one cause and subject.
 
 use super::{Page, State, Subject, VOTABLE, Warden, WardenEffect};
+use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Accused, Fruitless};
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading};
 use crate::protocol::policy::SubjectKind;
-use crate::protocol::statement::StatementCodec;
 use crate::protocol::types::{PersonaId, SubjectName};
 use crate::protocol::view::HeldBy;
 use std::time::Duration;

@@ -9,11 +9,11 @@
 
 use super::moves::Move;
 use super::{State, Subject, VOTABLE, Warden, WardenEffect, WardenEvent};
+use crate::protocol::codec::StatementCodec;
 use crate::protocol::cpu::CpuReading;
 use crate::protocol::episode::{Challenged, Fruitless};
 use crate::protocol::evidence::{Evidence, FaultClass, UnitReading};
 use crate::protocol::rejection::Rejection;
-use crate::protocol::statement::StatementCodec;
 use crate::protocol::types::{Nonce, SubjectName};
 use std::time::Duration;
 

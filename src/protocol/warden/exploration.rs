@@ -3,7 +3,7 @@
 //! Both name every field, so that a new one makes its author decide. Nothing in production calls them.
 
 use super::{Deferred, Subject, Warden};
-use crate::protocol::statement::StatementCodec;
+use crate::protocol::codec::StatementCodec;
 use std::hash::{Hash, Hasher};
 
 impl<C: StatementCodec + Clone> Warden<C> {

@@ -6,11 +6,12 @@
 //! [`super::orders`], and each step of an action, from INTENT to its OUTCOME on the disk, in [`super::action`].
 
 use super::{State, Subject, VOTABLE, Warden};
+use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Certified, Phase};
 use crate::protocol::evidence::{Activity, Attestation, FaultClass, Remedy, UnitReading, classify_unit};
 use crate::protocol::ladder::BudgetSpent;
 use crate::protocol::policy::{Action, Consent, Mode, RungPolicy, SubjectKind};
-use crate::protocol::statement::{Outcome, StatementCodec};
+use crate::protocol::statement::Outcome;
 use crate::protocol::types::{Nonce, Rung, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
 use crate::protocol::vote_keeper::{Ballot, Tally};

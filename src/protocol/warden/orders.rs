@@ -3,11 +3,11 @@
 //! Every order is journaled with the user and the reason; it is answered when it is on the disk.
 
 use super::{Answer, Deferred, PlacedHold, Recovered, ReplyTo, State, Subject, Warden, WardenEffect};
+use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Approved, Asked};
 use crate::protocol::evidence::{FaultClass, UnitReading};
 use crate::protocol::ladder::BudgetSpent;
 use crate::protocol::record::{Forgiveness, OperatorOrder, Record};
-use crate::protocol::statement::StatementCodec;
 use crate::protocol::types::{EpisodeId, PersonaId, SessionIncarnation, SubjectName, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;

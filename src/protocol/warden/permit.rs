@@ -1,20 +1,10 @@
 //! The right to act.
 
+use crate::protocol::episode::Attempt;
 use crate::protocol::episode::{Acting, Subject};
 use crate::protocol::evidence::FaultClass;
 use crate::protocol::policy::Action;
-use crate::protocol::types::{EpisodeId, Incarnation, Round, Rung, SubjectName};
-
-/// One attempt to act: what may happen at most once (rule S2).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Attempt {
-    /// The episode.
-    pub episode: EpisodeId,
-    /// The rung.
-    pub rung: Rung,
-    /// The round.
-    pub round: Round,
-}
+use crate::protocol::types::{Incarnation, SubjectName};
 
 /// The right to act once: minted only by the warden's core, after INTENT is on the disk and the last check held.
 ///

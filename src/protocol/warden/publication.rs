@@ -1,11 +1,12 @@
 //! What the warden publishes: every subject's episode, ahead of any fault, and the numbers in it.
 
 use super::{State, Subject, Warden, WardenEffect};
+use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Certified, Challenged};
 use crate::protocol::evidence::FaultClass;
 use crate::protocol::ladder::Ledger;
 use crate::protocol::record::LedgerEntry;
-use crate::protocol::statement::{Envelope, EpisodeStatement, StateName, StatementCodec};
+use crate::protocol::statement::{Envelope, EpisodeStatement, StateName};
 use crate::protocol::types::{Digest, EpisodeId, Incarnation, Nonce, Round, SetEpoch, SubjectName};
 use crate::protocol::view::HeldBy;
 use crate::protocol::vote_keeper::VoteKeeper;

@@ -1,11 +1,12 @@
 //! What the warden writes: records in one chain, receipts, and what subjects earn back.
 
 use super::{Answer, ReplyTo, State, Subject, VOTABLE, Warden, WardenEffect};
+use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{FaultClass, UnitState};
 use crate::protocol::ladder::Ledger;
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::record::{Record, chain_hash};
-use crate::protocol::statement::{Codec, Envelope, JournalHead, Receipt, StatementCodec};
+use crate::protocol::statement::{Codec, Envelope, JournalHead, Receipt};
 use crate::protocol::types::{Rung, SubjectName};
 use std::time::Duration;
 

@@ -10,10 +10,10 @@
 //!   frozen.
 
 use super::{State, Subject, VOTABLE, Warden};
+use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Certified;
 use crate::protocol::evidence::{Attestation, Evidence, FaultClass, Reason};
 use crate::protocol::ladder::BudgetSpent;
-use crate::protocol::statement::StatementCodec;
 use crate::protocol::types::{Nonce, SubjectName, Timestamp, VendorId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,10 @@
 //! What the warden shows of itself. No rule reads it.
 
 use super::{Guardian, State, Subject, Warden};
+use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Word;
 use crate::protocol::evidence::{Evidence, FaultClass};
-use crate::protocol::statement::{StateName, StatementCodec};
+use crate::protocol::statement::StateName;
 use crate::protocol::types::{PersonaId, Timestamp};
 use crate::protocol::view::{HeldBy, HoldStatus, PersonaStatus, SubjectStatus, WardenView};
 use std::collections::{BTreeMap, BTreeSet};

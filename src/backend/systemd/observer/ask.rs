@@ -8,11 +8,12 @@
 use super::super::bus;
 use super::super::proxy::FAIL;
 use super::super::watched::Watched;
-use super::{Lost, Observer};
+use super::Observer;
+use crate::backend::systemd::bus::Lost;
 use crate::backend::{BackendError, BackendEvent};
-use crate::clock;
 use crate::protocol::evidence::UnitState;
 use crate::protocol::types::{Incarnation, SubjectName, Timestamp};
+use crate::sys::clock;
 use tokio::sync::oneshot;
 
 /// How often a reading is made anew that a change overtook; then what was signalled counts.

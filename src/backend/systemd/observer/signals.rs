@@ -6,10 +6,11 @@
 //!   is never half of one moment and half of another.
 
 use super::super::bus;
-use super::super::door::BUS;
 use super::super::facts::Facts;
+use super::super::filter::BUS;
 use super::super::proxy::{SYSTEMD, UNIT};
-use super::{Lost, Observer};
+use super::Observer;
+use crate::backend::systemd::bus::Lost;
 use std::collections::BTreeMap;
 use zbus::message::Type;
 use zbus::{Message, Variant};

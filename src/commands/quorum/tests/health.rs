@@ -1,9 +1,9 @@
 //! Properties of health that hold in every output.
 
 use super::super::{exit_code, render, shown_as};
-use crate::inspect::tests::{all_well, now, policy, said};
-use crate::inspect::{self, Background};
-use crate::metrics::WardenMetrics;
+use crate::net::inspect::tests::{all_well, now, policy, said};
+use crate::net::inspect::{self, Background};
+use crate::net::metrics::WardenMetrics;
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, Verdict};
 use crate::protocol::policy::{Mode, Policy};
 use crate::protocol::roster::fixture::{PERSONAS, persona, roster};
@@ -30,7 +30,7 @@ fn outputs(view: &WardenView, mode: Mode) -> Outputs {
 
     let metrics = WardenMetrics::new(&policy, &[], true);
     metrics.set_view(&shown);
-    let scrape = metrics.exposition().render(crate::metrics::Format::Text);
+    let scrape = metrics.exposition().render(crate::net::metrics::Format::Text);
     let set = |line: &&str| line.starts_with("zeta_bft_subject_health{subject=\"otto\"") && line.ends_with(" 1");
     let wanted = format!("zeta_bft_subject_health{{subject=\"otto\",health=\"{health}\"}} 1");
     assert_eq!(scrape.lines().filter(set).collect::<Vec<_>>(), [wanted]);

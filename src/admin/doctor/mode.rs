@@ -1,0 +1,182 @@
+//! Observing or acting; and while it observes, what the node would have done.
+
+use super::Asked;
+use super::finding::{Group, Section};
+use crate::config::Settings;
+use crate::protocol::policy::Mode;
+use crate::protocol::statement::ReceiptKind;
+use crate::wire::v1::HistoryEntry;
+use std::collections::BTreeMap;
+
+/// Says what mode the node is in. `asked`: what the warden says.
+pub fn check(settings: &Settings, asked: &Asked) -> Section {
+    let mut section = Section::new(Group::Mode);
+    let written = settings.policy.mode.as_str();
+    if let Ok(running) = &asked.view
+        && running.verified
+        && running.mode != written
+    {
+        let text = format!("the warden runs in mode {}, node.toml says {written}", running.mode);
+        section.warning("mode-not-in-force", "mode", text, restart(settings));
+    }
+    if settings.policy.drill {
+        section.warning(
+            "drill",
+            "policy",
+            "drill: budgets or cool-downs are lifted, so a repair that does not help is repeated without end",
+            "take [policy.drill] out of node.toml, then restart the warden",
+        );
+    }
+    // What `up` runs is for trying things out, in somebody's terminal.
+    if settings.page.is_none() && settings.paths.dir().is_none() {
+        nobody_is_called(settings, &mut section);
+    }
+    match settings.policy.mode {
+        Mode::Act => return section.summed_up("act: what a quorum certifies is repaired"),
+        Mode::Observe => would_have(settings, &asked.history, &mut section),
+    }
+    section
+}
+
+fn nobody_is_called(settings: &Settings, section: &mut Section) {
+    let text = "nobody is called when a human is needed: that is only logged and counted";
+    let fix = format!("write [page] in {}, then {}", settings.paths.node_toml().display(), restart(settings));
+    match settings.policy.mode {
+        Mode::Act => section.warning("no-page", "page", text, fix),
+        Mode::Observe => section.note("no-page", "page", text, Some(fix)),
+    }
+}
+
+/// What makes a change of the mode count.
+fn restart(settings: &Settings) -> &'static str {
+    match settings.paths.dir() {
+        None => "`systemctl restart zeta-bft-hand zeta-bft-warden`",
+        Some(_) => "start it again",
+    }
+}
+
+fn would_have(settings: &Settings, history: &Result<Vec<HistoryEntry>, String>, section: &mut Section) {
+    let (file, restart) = (settings.paths.node_toml(), restart(settings));
+    let switch = format!("to let it repair, write mode = \"act\" in {}, then {restart}", file.display());
+    let entries = match history {
+        Ok(entries) => entries,
+        Err(why) => {
+            section.note("observe", "observe", "nothing is touched", Some(switch));
+            let text = format!("the warden does not tell what it would have done: {why}");
+            return section.skipped("would-act", "history", text);
+        }
+    };
+    let would: BTreeMap<_, Vec<&HistoryEntry>> = entries
+        .iter()
+        .filter(|entry| entry.kind == ReceiptKind::WouldAct.as_str())
+        .map(|entry| ((&entry.subject, &entry.fault_class, &entry.action), entry))
+        .fold(BTreeMap::new(), |mut grouped, (key, entry)| {
+            grouped.entry(key).or_insert_with(Vec::new).push(entry);
+            grouped
+        });
+    let summary = match would.values().map(Vec::len).sum::<usize>() {
+        0 => "nothing is touched, and nothing would have been done so far".to_owned(),
+        1 => "nothing is touched; one repair would have been made".to_owned(),
+        n => format!("nothing is touched; {n} repairs would have been made"),
+    };
+    section.note("observe", "observe", summary, Some(switch));
+    for ((subject, class, action), entries) in would {
+        let times = match entries.len() {
+            1 => "once".to_owned(),
+            n => format!("{n} times"),
+        };
+        // RFC 3339 of one zone: the greatest text is the latest time.
+        let last = entries.iter().map(|entry| entry.at.as_str()).max().unwrap_or_default();
+        let text = format!("WOULD_ACT: {action} after {class}, {times}, last at {last}");
+        section.note("would-act", subject, text, None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::doctor::finding::{Level, Report};
+    use crate::config::settings::CommandSettings;
+    use crate::config::{self, default_up_toml};
+    use crate::sys::paths::Paths;
+    use crate::wire::v1::QuorumView;
+    use std::time::Duration;
+
+    fn settings(mode: &str) -> Settings {
+        let text = default_up_toml(false).replace("mode = \"act\"", &format!("mode = \"{mode}\""));
+        config::parse(&text, "node.toml", &Paths::below("/d".as_ref())).unwrap()
+    }
+
+    fn asked(history: Result<Vec<HistoryEntry>, String>) -> Asked {
+        Asked { view: Err("silent".into()), history }
+    }
+
+    fn entry(subject: &str, kind: &str, at: &str) -> HistoryEntry {
+        HistoryEntry {
+            subject: subject.into(),
+            kind: kind.into(),
+            at: at.into(),
+            action: "restart".into(),
+            fault_class: "CRASH".into(),
+            ..HistoryEntry::default()
+        }
+    }
+
+    #[test]
+    fn a_node_that_observes_tells_what_it_would_have_done_and_how_to_let_it() {
+        let history = vec![
+            entry("lior", "WOULD_ACT", "2026-02-01T00:00:00Z"),
+            entry("lior", "WOULD_ACT", "2026-03-01T00:00:00Z"),
+            entry("otto/agent", "WOULD_ACT", "2026-01-01T00:00:00Z"),
+            entry("vera", "OUTCOME", "2026-01-01T00:00:00Z"),
+        ];
+        let section = check(&settings("observe"), &asked(Ok(history)));
+        let report = Report::of(&[section]);
+        let text = report.render();
+        assert!(text.contains("observe: nothing is touched; 3 repairs would have been made"), "{text}");
+        assert!(text.contains("next: to let it repair, write mode = \"act\" in /d/etc/node.toml"), "{text}");
+        assert!(text.contains("lior: WOULD_ACT: restart after CRASH, 2 times, last at 2026-03-01T00:00:00Z"), "{text}");
+        assert!(text.contains("otto/agent: WOULD_ACT: restart after CRASH, once"), "{text}");
+        assert!(!text.contains("vera") && report.exit_code() == 0, "{text}");
+    }
+
+    #[test]
+    fn a_node_that_acts_says_so_in_one_line() {
+        let section = check(&settings("act"), &asked(Err("silent".into())));
+        assert_eq!((section.findings.len(), section.summary.starts_with("act: ")), (0, true));
+    }
+
+    #[test]
+    fn a_node_that_can_call_nobody_is_told_so_and_warned_once_it_acts() {
+        let found = |mode: &str, page: Option<CommandSettings>| {
+            let node = Settings { paths: Paths::system(), page, ..settings(mode) };
+            let section = check(&node, &asked(Ok(Vec::new())));
+            section.findings.iter().find(|found| found.id == "no-page").map(|found| found.level)
+        };
+        assert_eq!(found("observe", None), Some(Level::Ok));
+        assert_eq!(found("act", None), Some(Level::Warning));
+        let command = CommandSettings { argv: vec!["/bin/true".into()], limit: Duration::from_secs(1) };
+        assert_eq!(found("act", Some(command)), None);
+    }
+
+    #[test]
+    fn a_mode_that_is_written_and_not_in_force_is_told() {
+        for (running, found) in [("observe", 1), ("act", 0)] {
+            let view = QuorumView { mode: running.into(), verified: true, ..QuorumView::default() };
+            let section = check(&settings("act"), &Asked { view: Ok(view), history: Ok(Vec::new()) });
+            assert_eq!(section.findings.iter().filter(|found| found.id == "mode-not-in-force").count(), found);
+        }
+    }
+
+    #[test]
+    fn what_would_have_been_done_is_skipped_when_the_warden_does_not_tell() {
+        let section = check(&settings("observe"), &asked(Err("nothing serves it".into())));
+        assert_eq!(section.findings.last().unwrap().level, Level::Skipped);
+    }
+
+    #[test]
+    fn a_drill_on_a_node_is_a_warning() {
+        let section = check(&settings("act").into_drill(true, true), &asked(Ok(Vec::new())));
+        assert_eq!(section.findings[0].id, "drill");
+    }
+}

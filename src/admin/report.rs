@@ -1,0 +1,135 @@
+//! What `explain` and pages say about a subject beyond the warden's view: error line, exit status, tick ages and the next step.
+//!
+//! The details come from the wrapper, the agents and PID 1, and are collected by the process that shows them. They never pass
+//! through the warden and cannot influence a vote. A source that does not answer in time is left out.
+
+mod advice;
+mod sources;
+
+use crate::backend::page::Page;
+use crate::net::inspect::health::{self, Assessment, Health};
+use crate::net::inspect::wording::{self, span};
+use crate::protocol::evidence::{LastExit, TickState};
+use crate::protocol::types::Timestamp;
+use crate::sys::paths::Paths;
+use crate::wire::v1::{LookView, QuorumView, SubjectView};
+use std::time::Duration;
+
+/// A subject's health with its details. The serialised fields are part of `explain --json`.
+#[derive(Debug, Default, serde::Serialize)]
+pub(crate) struct Report {
+    pub(crate) node: String,
+    pub(crate) health: &'static str,
+    #[serde(skip)]
+    pub(crate) headline: String,
+    /// Untrusted text, already passed through [`crate::sys::untrusted::line`].
+    pub(crate) error_line: Option<String>,
+    /// How the last failed tick or the crashed process ended.
+    pub(crate) exit_code: Option<i32>,
+    pub(crate) signal: Option<i32>,
+    pub(crate) last_good_tick_age_ms: Option<u64>,
+    pub(crate) running_tick_age_ms: Option<u64>,
+    /// Absent until a tick has finished.
+    pub(crate) last_tick_failed: Option<bool>,
+    pub(crate) next_step: Option<String>,
+    /// Each agent's own finding on a k3s.
+    #[serde(skip)]
+    pub(crate) looks: Vec<LookView>,
+}
+
+impl Report {
+    /// Asks all sources at once, each for at most `limit`.
+    pub(crate) async fn collect(paths: &Paths, view: &QuorumView, subject: &SubjectView, limit: Duration) -> Self {
+        let found = health::assess(view, subject);
+        let policy = crate::config::load(paths).ok().map(|settings| settings.policy);
+        let crash = async {
+            let policy = policy.as_ref().filter(|_| matches!(found.health, Health::Failing | Health::Blocked))?;
+            sources::crash(paths, policy, subject, limit).await
+        };
+        let (ticks, looks, crash) =
+            tokio::join!(sources::ticks(paths, subject, limit), sources::looks(paths, subject, limit), crash);
+
+        let mut report = Self { looks, ..Self::new(view, subject, found) };
+        if let Some((ticks, line)) = ticks {
+            report.add_ticks(&ticks, line, crate::sys::clock::now());
+        }
+        if let Some((exit, line)) = crash {
+            report.error_line = line;
+            report.exit_code = if let LastExit::Code(code) = exit { Some(code) } else { None };
+            report.signal = if let LastExit::Signal(signal) = exit { Some(signal) } else { None };
+        }
+        let configured = policy.as_ref().and_then(|policy| policy.subject(&policy.named(&subject.name).ok()?));
+        let on_systemd = configured.filter(|_| paths.dir().is_none());
+        report.next_step = advice::next_step(view, subject, found, on_systemd);
+        if advice::is_k3s_finding(found) {
+            report.add_agreed_finding(view.threshold as usize);
+        }
+        report
+    }
+
+    /// A report without details.
+    pub(crate) fn new(view: &QuorumView, subject: &SubjectView, found: Assessment) -> Self {
+        let headline = wording::headline(subject, found);
+        Self { node: view.node.clone(), health: found.health.as_str(), headline, ..Self::default() }
+    }
+
+    fn add_ticks(&mut self, ticks: &TickState, line: Option<String>, now: Timestamp) {
+        let age = |at| u64::try_from(now.saturating_since(at).as_millis()).unwrap_or(u64::MAX);
+        self.last_good_tick_age_ms = ticks.last_good_at.map(age);
+        self.running_tick_age_ms = ticks.running_since.map(age);
+        self.last_tick_failed = ticks.last.as_ref().map(|last| last.fault.is_some());
+        if let Some(failed) = ticks.last.as_ref().filter(|last| last.fault.is_some()) {
+            (self.error_line, self.exit_code, self.signal) = (line, failed.exit_code, failed.signal);
+        }
+    }
+
+    /// Takes the advice of the k3s rule that `threshold` agents matched, so that one agent cannot dictate the next step.
+    fn add_agreed_finding(&mut self, threshold: usize) {
+        let same = |look: &LookView| self.looks.iter().filter(|other| other.says == look.says).count();
+        let seen = |look: &&LookView| self.looks.iter().filter(|other| other.seen == look.seen).count();
+        let Some(look) = self.looks.iter().filter(|look| same(look) >= threshold).max_by_key(seen) else { return };
+        if !look.seen.is_empty() {
+            self.error_line = Some(crate::sys::untrusted::line(&look.seen));
+        }
+        let steps: Vec<_> =
+            [crate::sys::untrusted::line(&look.says)].into_iter().chain(self.next_step.take()).collect();
+        self.next_step = Some(steps.join(" "));
+    }
+
+    /// The details as labelled lines.
+    pub(crate) fn lines(&self) -> Vec<(&'static str, String)> {
+        let exit = self.exit_code.map(|code| format!("status {code}"));
+        let exit = exit.or_else(|| self.signal.map(|signal| format!("killed by signal {signal}")));
+        let error = self.error_line.as_ref().map(|line| format!("\"{line}\""));
+        let lines = [("Error", error), ("Exit", exit), ("Ticks", self.ticks()), ("Next step", self.next_step.clone())];
+        lines.into_iter().filter_map(|(label, text)| Some((label, text?))).collect()
+    }
+
+    fn ticks(&self) -> Option<String> {
+        let age = |ms| span(Duration::from_millis(ms));
+        let failed = (self.last_tick_failed == Some(true)).then(|| "the last one failed".to_owned());
+        let running = self.running_tick_age_ms.map(|ms| format!("one has been running for {}", age(ms)));
+        let good = match self.last_good_tick_age_ms {
+            Some(ms) => format!("last success {} ago", age(ms)),
+            None if failed.is_none() && running.is_none() => return None,
+            None => "no success since the wrapper started".to_owned(),
+        };
+        Some([failed, Some(good), running].into_iter().flatten().collect::<Vec<_>>().join("; "))
+    }
+}
+
+/// The page with the node's name and the subject's details, on one line. Takes at most twice `limit`.
+pub(crate) async fn complete_page(paths: &Paths, page: Page, limit: Duration) -> Page {
+    let view = sources::quorum(paths, limit).await;
+    let mut parts = vec![page.text];
+    if let Some(view) = &view
+        && let Some(subject) = view.subjects.iter().find(|subject| subject.name == page.subject)
+    {
+        let report = Report::collect(paths, view, subject, limit).await;
+        let details = report.lines().into_iter().map(|(label, text)| format!("{label}: {text}"));
+        parts.extend([report.headline].into_iter().chain(details));
+    }
+    let node = view.map(|view| view.node).or_else(|| Some(crate::config::load(paths).ok()?.node.to_string()));
+    let text = node.map(|node| format!("{node}: ")).unwrap_or_default() + &parts.join(" | ");
+    Page { text, ..page }
+}

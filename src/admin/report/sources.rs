@@ -1,0 +1,135 @@
+//! Asks the warden, a wrapper, the agents and PID 1 for the details of a report. Every request has a time limit.
+
+use crate::backend::process::ProcessBackend;
+use crate::backend::systemd::SystemdBackend;
+use crate::backend::{Backend as _, BackendEvent};
+use crate::net::grpc::client::connect;
+use crate::net::grpc::{ERROR_LINE_HEADER, MAX_MESSAGE};
+use crate::protocol::evidence::{LastExit, TickState, UnitState};
+use crate::protocol::policy::{Policy, SubjectKind};
+use crate::protocol::types::{PersonaId, SubjectName};
+use crate::sys::paths::Paths;
+use crate::sys::untrusted;
+use crate::wire::v1::inspect_service_client::InspectServiceClient;
+use crate::wire::v1::wrapper_service_client::WrapperServiceClient;
+use crate::wire::v1::{ExplainRequest, LookView, QuorumRequest, QuorumView, SubjectView, TicksRequest};
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
+use tonic::transport::Channel;
+
+/// Most bytes that are read from `journalctl`.
+const MAX_LOG: u64 = 256 * 1024;
+
+async fn within<T>(limit: Duration, request: impl Future<Output = Option<T>>) -> Option<T> {
+    tokio::time::timeout(limit, request).await.ok().flatten()
+}
+
+async fn inspector(socket: &Path) -> Option<InspectServiceClient<Channel>> {
+    Some(InspectServiceClient::new(connect(socket).await.ok()?.channel).max_decoding_message_size(MAX_MESSAGE))
+}
+
+/// The warden's view of all subjects.
+pub(super) async fn quorum(paths: &Paths, limit: Duration) -> Option<QuorumView> {
+    let request = async { inspector(&paths.inspect_socket()).await?.quorum(QuorumRequest::default()).await.ok() };
+    within(limit, request).await.map(tonic::Response::into_inner)
+}
+
+/// A persona's tick state and the error line of its last tick.
+pub(super) async fn ticks(
+    paths: &Paths,
+    subject: &SubjectView,
+    limit: Duration,
+) -> Option<(TickState, Option<String>)> {
+    let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == "persona")?;
+    let request = async {
+        let channel = connect(&paths.wrapper_socket(&persona)).await.ok()?.channel;
+        WrapperServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE).ticks(TicksRequest {}).await.ok()
+    };
+    let response = within(limit, request).await?;
+    let line = response.metadata().get_bin(ERROR_LINE_HEADER).and_then(|line| line.to_bytes().ok());
+    // The wrapper runs as the persona's user, so its own masking is not relied on.
+    let line = line.map(|line| untrusted::line(&String::from_utf8_lossy(&line)));
+    Some((response.into_inner().try_into().ok()?, line))
+}
+
+/// Each agent's last finding on a k3s, one per agent.
+pub(super) async fn looks(paths: &Paths, subject: &SubjectView, limit: Duration) -> Vec<LookView> {
+    let mut requests = tokio::task::JoinSet::new();
+    let verdicts = subject.verdicts.iter().filter(|_| subject.kind == SubjectKind::K3s.as_str());
+    for persona in verdicts.filter_map(|verdict| PersonaId::new(&verdict.persona).ok()) {
+        let (socket, request) = (paths.agent_socket(&persona), ExplainRequest { about: subject.name.clone() });
+        requests.spawn(within(limit, async move {
+            let look = inspector(&socket).await?.explain(request).await.ok()?.into_inner().looks.pop()?;
+            Some(LookView { persona: persona.to_string(), ..look })
+        }));
+    }
+    let mut looks: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
+    looks.sort_by(|a, b| a.persona.cmp(&b.persona));
+    looks
+}
+
+/// How a subject that is not running ended, and its last error line if this user may read the system journal.
+pub(super) async fn crash(
+    paths: &Paths,
+    policy: &Arc<Policy>,
+    subject: &SubjectView,
+    limit: Duration,
+) -> Option<(LastExit, Option<String>)> {
+    let name = policy.named(&subject.name).ok().filter(|_| subject.pid.is_none())?;
+    if paths.dir().is_some() {
+        let pid1 = ProcessBackend::new(paths.pid1_socket(), [name.clone()]);
+        return within(limit, async { Some((pid1.read(&name).await.ok()?.last_exit, None)) }).await;
+    }
+    let (unit, log) = tokio::join!(within(limit, unit(paths, policy, &name)), within(limit, log(&subject.incarnation)));
+    let exit = unit?.last_exit;
+    // A process that was killed had no chance to say why.
+    Some((exit, log.filter(|_| exit != LastExit::Signal(9)).and_then(|log| error_line(&log))))
+}
+
+async fn unit(paths: &Paths, policy: &Arc<Policy>, name: &SubjectName) -> Option<UnitState> {
+    let systemd = SystemdBackend::new(Arc::clone(policy), paths.clone(), false);
+    let mut events = systemd.watch();
+    loop {
+        match events.recv().await? {
+            BackendEvent::Unit(of, Some(state)) if of == *name => return Some(state),
+            _ => {}
+        }
+    }
+}
+
+/// The last lines that one run of a unit logged.
+async fn log(invocation: &str) -> Option<String> {
+    let mut command = tokio::process::Command::new("journalctl");
+    command.args(["--quiet", "--output=cat", "--lines=40", &format!("_SYSTEMD_INVOCATION_ID={invocation}")]);
+    let mut child =
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn().ok()?;
+    let mut bytes = Vec::new();
+    child.stdout.take()?.take(MAX_LOG).read_to_end(&mut bytes).await.ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// The last line that names an error, or else the last line. Indented lines are stack frames.
+fn error_line(log: &str) -> Option<String> {
+    let lines = || log.lines().rev().filter(|line| line.starts_with(|c: char| !c.is_whitespace()));
+    let names_error = |line: &&str| {
+        let line = line.to_ascii_lowercase();
+        ["error", "fatal", "panic", "exception", "failed"].iter().any(|word| line.contains(word))
+    };
+    lines().find(names_error).or_else(|| lines().next()).map(untrusted::line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_line_is_not_a_stack_frame_or_a_trailer() {
+        let log = "starting\nError: Cannot find module 'x'\n    at onError (a.js:1)\n\nNode.js v22.1.0\n";
+        assert_eq!(error_line(log).as_deref(), Some("Error: Cannot find module 'x'"));
+        assert_eq!(error_line("starting\nport 80 is in use\n").as_deref(), Some("port 80 is in use"));
+        assert_eq!(error_line("\n"), None);
+    }
+}

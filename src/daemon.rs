@@ -1,0 +1,5 @@
+//! The unprivileged daemons. On a node each runs as its own user.
+
+pub mod agent;
+pub mod warden;
+pub mod wrapper;

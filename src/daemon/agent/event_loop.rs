@@ -1,0 +1,245 @@
+//! The one task that owns the guardian: inputs in, effects out, deadlines kept, challenges answered.
+//!
+//! * A challenge is taken before all else, then what this process observed and the warden's word, then what is new about the
+//!   lines to peers (one change of each, see `lines`), then what peers say.
+//! * Nobody outside this process and the warden can keep the first two full.
+
+use super::connections::{Change, ChangeLog};
+use super::mailbox::{EventReceiver, Message};
+use super::outbox::{PeerConnection, WardenConnection};
+use super::peers::{self, Gossip};
+use crate::net::http::Health;
+use crate::net::metrics::AgentMetrics;
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::guardian::{Guardian, GuardianEffect, GuardianEvent, GuardianInput};
+use crate::protocol::statement::Envelope;
+use crate::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp};
+use crate::sys::clock;
+use crate::sys::service_manager::Watchdog;
+use crate::sys::suspend::SuspendWatch;
+use crate::wire::v1;
+use crate::wire::v1::submit_request::Submission;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tracing::{debug, error, info, warn};
+
+/// Longest sleep, so that a resume from suspend is noticed and the watchdog is fed.
+const NAP: Duration = Duration::from_millis(250);
+
+/// The guardian with its lines.
+pub(super) struct EventLoop<C: StatementCodec> {
+    guardian: Guardian<C>,
+    gossip: Arc<Gossip>,
+    warden: Option<WardenConnection>,
+    /// With the number of each.
+    peers: BTreeMap<PersonaId, (u64, PeerConnection)>,
+    words: ChangeLog,
+    observers: BTreeMap<SubjectName, mpsc::Sender<Nonce>>,
+    metrics: AgentMetrics,
+    health: Health,
+    receipts: watch::Sender<Option<Envelope>>,
+    heard: BTreeMap<PersonaId, Timestamp>,
+    shown_at: Timestamp,
+    suspend: SuspendWatch,
+    /// Fed by the task that thinks: a wedged guardian is restarted.
+    watchdog: Watchdog,
+}
+
+impl<C: StatementCodec> EventLoop<C> {
+    pub(super) fn new(
+        guardian: Guardian<C>,
+        gossip: Arc<Gossip>,
+        observers: BTreeMap<SubjectName, mpsc::Sender<Nonce>>,
+        metrics: AgentMetrics,
+        health: Health,
+        receipts: watch::Sender<Option<Envelope>>,
+    ) -> Self {
+        let now = clock::now();
+        health.not_ready("no session with the warden");
+        Self {
+            guardian,
+            gossip,
+            warden: None,
+            peers: BTreeMap::new(),
+            words: ChangeLog::default(),
+            observers,
+            metrics,
+            health,
+            receipts,
+            heard: BTreeMap::new(),
+            shown_at: now,
+            suspend: SuspendWatch::begin(),
+            watchdog: Watchdog::begin(),
+        }
+    }
+
+    /// Runs for ever.
+    pub(super) async fn run(mut self, mut receiver: EventReceiver) {
+        loop {
+            let now = clock::now();
+            let nap = self.guardian.next_deadline().map_or(NAP, |due| due.saturating_since(now).min(NAP));
+            let message = receiver.next(nap).await;
+            self.notice_resume();
+            if let Some(message) = message {
+                self.take(message);
+            }
+            self.keep_deadline();
+            self.show();
+            self.watchdog.feed();
+        }
+    }
+
+    fn take(&mut self, message: Message) {
+        match message {
+            Message::Input(input) => self.step(input),
+            Message::Challenge { nonce, replies } => {
+                if replies.try_send(v1::ChallengeReply { nonce: nonce.0.to_vec() }).is_err() {
+                    warn!("a challenge cannot be answered: the warden does not read");
+                }
+            }
+            Message::WardenUp { nonce, line } => {
+                self.warden = Some(line);
+                self.step(GuardianInput::WardenConnected { nonce });
+            }
+            Message::WardenDown => {
+                if self.warden.take().is_some() {
+                    self.health.not_ready("no session with the warden");
+                    self.step(GuardianInput::WardenLost);
+                }
+            }
+            Message::Lines(changes) => changes.into_iter().for_each(|(peer, change)| self.change_line(peer, change)),
+            Message::Fetch { author, session_key, seq, answer } => {
+                answer.tell(|| self.guardian.held(&author, &session_key, seq));
+            }
+            Message::Look(answer) => answer.tell(|| self.guardian.view()),
+        }
+    }
+
+    fn change_line(&mut self, persona: PersonaId, Change { number, line }: Change) {
+        if let Some(line) = line {
+            if let Some(unsaid) = self.words.say(&persona, clock::now()) {
+                info!(peer = %persona, unsaid, "peer connected");
+            }
+            if self.peers.insert(persona.clone(), (number, line)).is_some() {
+                self.step(GuardianInput::PeerLost(persona.clone()));
+            }
+            self.step(GuardianInput::PeerConnected(persona));
+        } else if self.peers.get(&persona).is_some_and(|(held, _)| *held <= number) {
+            if let Some(unsaid) = self.words.say(&persona, clock::now()) {
+                info!(peer = %persona, unsaid, "peer lost");
+            }
+            self.peers.remove(&persona);
+            self.step(GuardianInput::PeerLost(persona));
+        }
+    }
+
+    /// A stream of inputs must not keep a deadline waiting. How late the timer is, the guardian tells from its own deadline.
+    fn keep_deadline(&mut self) {
+        if self.guardian.next_deadline().is_some_and(|due| due <= clock::now()) {
+            self.step(GuardianInput::Timer);
+        }
+    }
+
+    fn notice_resume(&mut self) {
+        if self.suspend.resumed() {
+            info!("the node resumed from suspend");
+            self.step(GuardianInput::Resumed);
+        }
+    }
+
+    fn step(&mut self, input: GuardianInput) {
+        for effect in self.guardian.step(clock::now(), input) {
+            self.carry_out(effect);
+        }
+    }
+
+    fn submit(&self, submission: Submission) {
+        if let Some(warden) = &self.warden {
+            warden.submit(submission);
+        }
+    }
+
+    fn carry_out(&mut self, effect: GuardianEffect) {
+        match effect {
+            GuardianEffect::RequestSession(request) => {
+                if let Some(warden) = &self.warden {
+                    warden.request_session(request);
+                }
+            }
+            GuardianEffect::ToWarden(statement) => self.submit(Submission::Statement((&statement).into())),
+            GuardianEffect::ProofToWarden(proof) => self.submit(Submission::Proof((&proof).into())),
+            GuardianEffect::ReceiptToWarden(receipt) => self.submit(Submission::Receipt((&receipt).into())),
+            GuardianEffect::Broadcast(statement) => self.peers.values().for_each(|(_, peer)| peer.send(&statement)),
+            GuardianEffect::BroadcastProof(proof) => self.peers.values().for_each(|(_, peer)| peer.send_proof(&proof)),
+            GuardianEffect::ProofToPeer(persona, proof) => {
+                if let Some((_, peer)) = self.peers.get(&persona) {
+                    peer.send_proof(&proof);
+                }
+            }
+            GuardianEffect::ToPeer(persona, statement) => {
+                if let Some((_, peer)) = self.peers.get(&persona) {
+                    peer.send(&statement);
+                }
+            }
+            GuardianEffect::Fetch { from, author, session_key, seq } => {
+                let session_key = session_key.0.to_vec();
+                let request = v1::FetchRequest { session_key, seq, persona: author.to_string() };
+                tokio::spawn(peers::fetch(Arc::clone(&self.gossip), from, request));
+            }
+            GuardianEffect::Observe { subject, challenge } => {
+                let asked = self.observers.get(&subject).map(|observer| observer.try_send(challenge));
+                if !matches!(asked, Some(Ok(()))) {
+                    debug!(%subject, "nobody can observe it again now");
+                }
+            }
+            GuardianEffect::KeepReceipt(receipt) => drop(self.receipts.send_replace(Some(receipt))),
+            GuardianEffect::Event(event) => self.on_event(&event),
+        }
+    }
+
+    fn on_event(&self, event: &GuardianEvent) {
+        self.metrics.on_event(event);
+        match event {
+            GuardianEvent::SessionOpened => {
+                self.health.ready();
+                info!("session opened");
+            }
+            GuardianEvent::Rejected { reason, from } => {
+                debug!(%reason, from = from.as_ref().map(PersonaId::as_str), "statement rejected");
+            }
+            GuardianEvent::VerdictChanged(said) => {
+                let class = said.class.map(|class| class.as_str());
+                info!(subject = %said.subject, verdict = %said.verdict, class, reason = %said.reason, "verdict changed");
+            }
+            GuardianEvent::Voted { subject, episode, kind } => info!(%subject, %episode, kind, "voted"),
+            GuardianEvent::Equivocated { persona, first, second } => {
+                error!(%persona, ?first, ?second, "proven to equivocate");
+            }
+            GuardianEvent::EpisodeChanged { subject, state } => info!(%subject, %state, "episode changed"),
+            GuardianEvent::Abstains { reason } => warn!(reason, "this guardian does not vote"),
+        }
+    }
+
+    /// Gauges, now and then.
+    fn show(&mut self) {
+        let now = clock::now();
+        if now.saturating_since(self.shown_at) < NAP {
+            return;
+        }
+        self.shown_at = now;
+        let view = self.guardian.view();
+        self.metrics.self_health(view.health);
+        // Its own beats too, while somebody may hear them: a 0 would read as a persona that never spoke.
+        if view.session.is_some() {
+            self.metrics.peer_heartbeat(&self.gossip.me);
+        }
+        for peer in view.peers {
+            let Some(at) = peer.heartbeat_at else { continue };
+            if self.heard.insert(peer.persona.clone(), at) != Some(at) {
+                self.metrics.peer_heartbeat(&peer.persona);
+            }
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! The bounded queues in front of the agent's event loop.
+//!
+//! In order of priority: the warden's challenges; own observations and the warden's messages; changes of peer connections; messages
+//! from peers. Only this process and the warden can fill the first two.
+
+use super::connections::{self, ChangeReceiver, ChangeSender, Changes, Gone};
+use super::outbox::WardenConnection;
+use crate::net::grpc::limits::{Inbox, InboxSender, Lane, Refused, Visit, Visitors, inbox};
+use crate::protocol::guardian::GuardianInput;
+use crate::protocol::rejection::Rejection;
+use crate::protocol::statement::{DecodeError, Envelope};
+use crate::protocol::types::{Nonce, PersonaId, PublicKey};
+use crate::protocol::view::GuardianView;
+use crate::wire::v1;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tonic::Status;
+
+/// Challenges that may wait: the warden asks one at a time.
+const CHALLENGES: usize = 4;
+
+/// Own observations and the warden's word that may wait.
+const LOCAL: usize = 256;
+
+/// Votes of peers that may wait.
+const VOTES: usize = 128;
+
+/// Everything else of peers that may wait.
+const OTHERS: usize = 128;
+
+/// What reaches the guardian's task.
+#[derive(Debug)]
+pub(super) enum Message {
+    /// Something for the core.
+    Input(GuardianInput),
+    /// The warden asks this process; the answer goes back from the guardian's own task.
+    Challenge { nonce: Nonce, replies: mpsc::Sender<v1::ChallengeReply> },
+    /// A line to the warden stands.
+    WardenUp { nonce: Nonce, line: WardenConnection },
+    /// It broke, or could not be had.
+    WardenDown,
+    /// Lines to peers stand, or broke.
+    Lines(Changes),
+    /// A peer fetches a statement.
+    Fetch { author: PersonaId, session_key: PublicKey, seq: u64, answer: Asker<Option<(Envelope, Envelope)>> },
+    /// Somebody wants to look.
+    Look(Asker<GuardianView>),
+}
+
+/// Who waits for an answer, with its place among the curious. It keeps that until its question is taken: hanging up must not make
+/// room for one more in the queue.
+#[derive(Debug)]
+pub(super) struct Asker<T> {
+    answer: oneshot::Sender<T>,
+    _visit: Visit,
+}
+
+impl<T> Asker<T> {
+    /// Who hung up needs no answer.
+    pub(super) fn tell(self, answer: impl FnOnce() -> T) {
+        if !self.answer.is_closed() {
+            let _ = self.answer.send(answer());
+        }
+    }
+}
+
+/// Where messages to the guardian's task are put.
+#[derive(Clone, Debug)]
+pub(super) struct EventSender {
+    challenges: mpsc::Sender<Message>,
+    local: mpsc::Sender<Message>,
+    pub(super) lines: ChangeSender,
+    peers: InboxSender<Message>,
+    visitors: Visitors,
+}
+
+/// Where it takes them from.
+#[derive(Debug)]
+pub(super) struct EventReceiver {
+    challenges: mpsc::Receiver<Message>,
+    local: mpsc::Receiver<Message>,
+    lines: ChangeReceiver,
+    peers: Inbox<Message>,
+}
+
+/// Both ends.
+pub(super) fn open() -> (EventSender, EventReceiver) {
+    let (challenge, challenges) = mpsc::channel(CHALLENGES);
+    let (send, local) = mpsc::channel(LOCAL);
+    let (teller, lines) = connections::open();
+    let (sender, peers) = inbox(VOTES, OTHERS);
+    let visitors = Visitors::default();
+    let sender = EventSender { challenges: challenge, local: send, lines: teller, peers: sender, visitors };
+    (sender, EventReceiver { challenges, local, lines, peers })
+}
+
+impl EventReceiver {
+    /// The next message, or `None` after a nap. Cancel safe.
+    pub(super) async fn next(&mut self, nap: Duration) -> Option<Message> {
+        tokio::select! {
+            biased;
+            Some(challenge) = self.challenges.recv() => Some(challenge),
+            Some(send) = self.local.recv() => Some(send),
+            changes = self.lines.next() => Some(Message::Lines(changes)),
+            Some(heard) = self.peers.recv() => Some(heard),
+            () = tokio::time::sleep(nap) => None,
+        }
+    }
+}
+
+impl EventSender {
+    /// The warden asks: taken before all else.
+    pub(super) async fn challenge(&self, nonce: Nonce, replies: mpsc::Sender<v1::ChallengeReply>) -> Result<(), Gone> {
+        self.challenges.send(Message::Challenge { nonce, replies }).await.map_err(|_| Gone)
+    }
+
+    /// What this process observed itself or heard from the warden: never lost, and never behind what peers say.
+    pub(super) async fn send(&self, message: Message) -> Result<(), Gone> {
+        self.local.send(message).await.map_err(|_| Gone)
+    }
+
+    /// What comes from others: refused when too much of it waits.
+    pub(super) fn offer(&self, lane: Lane, message: Message) -> Result<(), Refused> {
+        self.peers.offer(lane, message)
+    }
+
+    /// What somebody wants to know: few at once, so that the curious never crowd out the peers.
+    pub(super) async fn ask<T>(&self, question: impl FnOnce(Asker<T>) -> Message) -> Result<T, Status> {
+        let visit = self.visitors.enter().await;
+        let (answer, answered) = oneshot::channel();
+        let asked = self.offer(Lane::Other, question(Asker { answer, _visit: visit }));
+        asked.map_err(|refused| Status::resource_exhausted(refused.to_string()))?;
+        answered.await.map_err(|_| Status::unavailable(Gone.to_string()))
+    }
+}
+
+/// A peer's message as an input; the label of the rejection when it is none.
+pub(super) fn heard(from: &PersonaId, message: v1::PeerMessage) -> Result<(Lane, Message), Rejection> {
+    use v1::peer_message::Message as Kind;
+    match message.message {
+        Some(Kind::Statement(statement)) => {
+            let envelope = Envelope::try_from(statement).map_err(|_| Rejection::Malformed)?;
+            let lane = Lane::of(&envelope);
+            Ok((lane, Message::Input(GuardianInput::FromPeer { from: from.clone(), envelope })))
+        }
+        Some(Kind::Proof(proof)) => {
+            let proof = proof.try_into().map_err(|_: DecodeError| Rejection::Malformed)?;
+            Ok((Lane::Other, Message::Input(GuardianInput::ProofFromPeer(proof))))
+        }
+        Some(Kind::Hello(_)) | None => Err(Rejection::Malformed),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_challenge_is_taken_before_all_that_waits() {
+        let (sender, mut receiver) = open();
+        let lost = || Message::Input(GuardianInput::WardenLost);
+        while sender.offer(Lane::Vote, lost()).is_ok() {}
+        while sender.offer(Lane::Other, lost()).is_ok() {}
+        for _ in 0..LOCAL {
+            sender.send(Message::WardenDown).await.unwrap();
+        }
+        let (replies, _reader) = mpsc::channel(1);
+        sender.challenge(Nonce([1; 16]), replies).await.unwrap();
+        assert!(matches!(receiver.next(Duration::from_secs(1)).await, Some(Message::Challenge { .. })));
+        assert!(matches!(receiver.next(Duration::from_secs(1)).await, Some(Message::WardenDown)));
+    }
+}

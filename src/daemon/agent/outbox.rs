@@ -1,0 +1,73 @@
+//! The sending ends of the agent's connections. A full queue drops the message, so a slow reader never blocks the event loop.
+
+use crate::protocol::statement::{Envelope, EquivocationProof};
+use crate::protocol::types::PersonaId;
+use crate::wire::v1;
+use crate::wire::v1::peer_message::Message as Kind;
+use crate::wire::v1::submit_request::Submission;
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tracing::{debug, warn};
+
+/// Statements that may wait for one peer.
+const OUTGOING: usize = 128;
+
+/// The sending end of a line to a peer. The line ends with it.
+#[derive(Debug)]
+pub(super) struct PeerConnection {
+    outgoing: mpsc::Sender<v1::PeerMessage>,
+    _hold: oneshot::Sender<()>,
+}
+
+/// The other two ends: what is to be sent, and whether the line was let go.
+pub(super) struct PeerConnectionEnds {
+    pub(super) outgoing: ReceiverStream<v1::PeerMessage>,
+    pub(super) let_go: oneshot::Receiver<()>,
+}
+
+impl PeerConnection {
+    pub(super) fn greeting(me: &PersonaId) -> (Self, PeerConnectionEnds) {
+        let (outgoing, incoming) = mpsc::channel(OUTGOING);
+        let (hold, let_go) = oneshot::channel();
+        let line = Self { outgoing, _hold: hold };
+        line.put(Kind::Hello(v1::Hello { persona: me.as_str().to_owned() }));
+        (line, PeerConnectionEnds { outgoing: ReceiverStream::new(incoming), let_go })
+    }
+
+    fn put(&self, message: Kind) {
+        if self.outgoing.try_send(v1::PeerMessage { message: Some(message) }).is_err() {
+            debug!("a peer does not keep up: a statement is lost");
+        }
+    }
+
+    pub(super) fn send(&self, statement: &Envelope) {
+        self.put(Kind::Statement(statement.into()));
+    }
+
+    pub(super) fn send_proof(&self, proof: &EquivocationProof) {
+        self.put(Kind::Proof(proof.into()));
+    }
+}
+
+/// What the guardian's task holds of a line that stands.
+#[derive(Clone, Debug)]
+pub(super) struct WardenConnection {
+    pub(super) requests: mpsc::Sender<Envelope>,
+    pub(super) submissions: mpsc::Sender<v1::SubmitRequest>,
+}
+
+impl WardenConnection {
+    /// Asks for a session.
+    pub(super) fn request_session(&self, request: Envelope) {
+        if self.requests.try_send(request).is_err() {
+            warn!("a session request is lost: another one is under way");
+        }
+    }
+
+    /// Hands something to the warden.
+    pub(super) fn submit(&self, submission: Submission) {
+        if self.submissions.try_send(v1::SubmitRequest { submission: Some(submission) }).is_err() {
+            debug!("the warden does not keep up: a submission is lost");
+        }
+    }
+}

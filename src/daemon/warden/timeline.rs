@@ -1,0 +1,241 @@
+//! What happened to each subject lately, in sentences: for `explain`, never for a rule.
+//!
+//! Bounded: [`Timelines::LENGTH`] entries per configured subject. A word that only repeats what was said since the last
+//! change of state (votes are renewed all the time) is not told again. A suspicion that led to nothing is forgotten: a lone liar can
+//! begin and end one with every heartbeat.
+
+use crate::net::inspect::rfc3339_ms;
+use crate::protocol::statement::StateName;
+use crate::protocol::types::{EpisodeId, PersonaId, SubjectName};
+use crate::protocol::warden::{Page, WardenEvent};
+use crate::wire::v1;
+use std::collections::{BTreeMap, VecDeque};
+
+/// What an entry tells.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// From one state to another.
+    Change(StateName, StateName),
+    Vote,
+    Fact,
+}
+
+#[derive(Debug)]
+struct Entry {
+    wall_ms: u64,
+    episode: Option<EpisodeId>,
+    text: String,
+    kind: Kind,
+}
+
+impl Entry {
+    fn change(&self) -> Option<(StateName, StateName)> {
+        if let Kind::Change(from, to) = self.kind { Some((from, to)) } else { None }
+    }
+}
+
+/// One bounded list per subject.
+#[derive(Debug)]
+pub struct Timelines {
+    subjects: BTreeMap<SubjectName, VecDeque<Entry>>,
+}
+
+impl Timelines {
+    /// Entries kept per subject.
+    pub const LENGTH: usize = 64;
+
+    /// Empty ones for these subjects; events about any other are passed over.
+    pub fn new(subjects: impl IntoIterator<Item = SubjectName>) -> Self {
+        Self { subjects: subjects.into_iter().map(|subject| (subject, VecDeque::new())).collect() }
+    }
+
+    /// Takes note of a fact of the core's.
+    pub fn on_event(&mut self, wall_ms: u64, event: &WardenEvent) {
+        match event {
+            WardenEvent::StateChanged { subject, from, to, episode, reason } => {
+                if (*from, *to) == (StateName::Suspect, StateName::Healthy) && self.forget_suspicion(subject) {
+                    return;
+                }
+                let text = format!("{} → {} ({})", state_text(*from), state_text(*to), reason_text(reason));
+                let entry = Entry { wall_ms, episode: Some(*episode), text, kind: Kind::Change(*from, *to) };
+                self.push(subject, entry);
+            }
+            WardenEvent::VoteCounted { subject, persona, kind } => {
+                self.tell(subject, wall_ms, Kind::Vote, format!("{persona} votes {kind}"));
+            }
+            WardenEvent::Refused { subject, reason } => {
+                self.tell(subject, wall_ms, Kind::Fact, format!("repair not started: {}", reason_text(reason)));
+            }
+            WardenEvent::Repaired { subject, action, outcome, took, detection } => {
+                let text = format!(
+                    "{action}: {outcome} after {} ms (the quorum formed {} ms after the first report)",
+                    took.as_millis(),
+                    detection.as_millis()
+                );
+                self.tell(subject, wall_ms, Kind::Fact, text);
+            }
+            WardenEvent::SessionOpened { persona, incarnation } => {
+                self.tell_both(persona, wall_ms, &format!("{persona}'s agent opened session {incarnation}"));
+            }
+            WardenEvent::Equivocated { persona } => {
+                self.tell_both(persona, wall_ms, &format!("{persona} signed two conflicting statements"));
+            }
+            WardenEvent::Rejected { .. } => {}
+        }
+    }
+
+    /// Takes note of a call for a human.
+    pub fn on_page(&mut self, wall_ms: u64, page: &Page) {
+        if let Some(subject) = &page.subject {
+            self.tell(subject, wall_ms, Kind::Fact, format!("page ({}): {}", page.cause.replace('_', " "), page.text));
+        }
+    }
+
+    /// What is kept of a subject, oldest first; only of one episode, if it is named.
+    pub fn of(&self, subject: &SubjectName, episode: Option<EpisodeId>) -> Vec<v1::TimelineEntry> {
+        let entries = self.subjects.get(subject).into_iter().flatten();
+        entries
+            .filter(|entry| episode.is_none_or(|wanted| entry.episode == Some(wanted)))
+            .map(|entry| v1::TimelineEntry { at: rfc3339_ms(entry.wall_ms), text: entry.text.clone() })
+            .collect()
+    }
+
+    /// The subject that an episode was about, if any of it is kept.
+    pub fn subject_of(&self, episode: EpisodeId) -> Option<&SubjectName> {
+        let of = |entries: &VecDeque<Entry>| entries.iter().any(|entry| entry.episode == Some(episode));
+        self.subjects.iter().find(|(_, entries)| of(entries)).map(|(subject, _)| subject)
+    }
+
+    fn tell_both(&mut self, persona: &PersonaId, wall_ms: u64, text: &str) {
+        for subject in [SubjectName::wrapper(persona), SubjectName::agent(persona)] {
+            self.tell(&subject, wall_ms, Kind::Fact, text.to_owned());
+        }
+    }
+
+    fn tell(&mut self, subject: &SubjectName, wall_ms: u64, kind: Kind, text: String) {
+        let Some(entries) = self.subjects.get(subject) else { return };
+        let episode = entries.back().and_then(|entry| entry.episode);
+        let said = entries.iter().rev().take_while(|entry| entry.change().is_none()).any(|entry| entry.text == text);
+        if !said {
+            self.push(subject, Entry { wall_ms, episode, text, kind });
+        }
+    }
+
+    /// Forgets that a healthy subject was suspected, and who voted for that, if this was its last change.
+    fn forget_suspicion(&mut self, subject: &SubjectName) -> bool {
+        let Some(entries) = self.subjects.get_mut(subject) else { return false };
+        let mut changes = entries.iter().enumerate().rev().filter_map(|(at, entry)| Some((at, entry.change()?)));
+        if changes.next().is_none_or(|(_, last)| last != (StateName::Healthy, StateName::Suspect)) {
+            return false;
+        }
+        // The vote that began it was counted before.
+        let before = changes.next().map_or(0, |(at, _)| at + 1);
+        let since = entries.split_off(before);
+        entries.extend(since.into_iter().filter(|entry| entry.kind == Kind::Fact));
+        true
+    }
+
+    fn push(&mut self, subject: &SubjectName, entry: Entry) {
+        let Some(entries) = self.subjects.get_mut(subject) else { return };
+        if entries.len() == Self::LENGTH {
+            entries.pop_front();
+        }
+        entries.push_back(entry);
+    }
+}
+
+/// The repair state `Healthy` only means that no repair is in progress.
+fn state_text(state: StateName) -> &'static str {
+    if state == StateName::Healthy { "idle" } else { state.as_str() }
+}
+
+fn reason_text(label: &str) -> String {
+    let text = match label {
+        "quorum" => "quorum reached",
+        "intent" => "repair started",
+        "acted" => "repair step finished",
+        "new_incarnation" | "other_incarnation" => "the unit has restarted",
+        "ladder" | "ladder_spent" => "no repair step left",
+        "would_act" => "observe mode: repair recorded but not run",
+        "unit_unseen" => "unit state unavailable",
+        "not_asked" => "executor unavailable or misconfigured",
+        "untouched" => "cancelled by the executor",
+        other => other,
+    };
+    text.replace('_', " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::types::WardenInstance;
+
+    fn otto() -> SubjectName {
+        SubjectName::new("otto").unwrap()
+    }
+
+    fn vote(persona: &str) -> WardenEvent {
+        let persona = PersonaId::new(persona).unwrap();
+        WardenEvent::VoteCounted { subject: otto(), persona, kind: "APPROVE" }
+    }
+
+    fn change(counter: u32) -> WardenEvent {
+        changed(counter, StateName::Healthy, StateName::Suspect)
+    }
+
+    fn changed(counter: u32, from: StateName, to: StateName) -> WardenEvent {
+        let episode = EpisodeId::new(WardenInstance(1), counter);
+        WardenEvent::StateChanged { subject: otto(), from, to, episode, reason: "vote_counted" }
+    }
+
+    #[test]
+    fn a_liar_that_accuses_and_takes_it_back_without_end_wipes_out_no_timeline() {
+        use StateName::{Certified, Healthy, Suspect};
+        let mut timelines = Timelines::new([otto()]);
+        let certified = [vote("vera"), changed(1, Healthy, Suspect), vote("lior"), changed(1, Suspect, Certified)];
+        let came_back = [changed(1, Certified, Suspect), changed(1, Suspect, Healthy)];
+        certified.iter().chain(&came_back).for_each(|event| timelines.on_event(0, event));
+        let told = timelines.of(&otto(), None);
+        assert_eq!(told.len(), 6, "what led to something is told from its first vote to its end");
+        for _ in 0..1000 {
+            for event in [vote("lior"), changed(2, Healthy, Suspect), vote("lior"), changed(2, Suspect, Healthy)] {
+                timelines.on_event(1, &event);
+            }
+        }
+        assert_eq!(timelines.of(&otto(), None), told);
+        certified.iter().for_each(|event| timelines.on_event(2, event));
+        assert_eq!(timelines.of(&otto(), None).len(), 10, "who votes for what leads to something is told again");
+    }
+
+    #[test]
+    fn a_renewed_vote_is_told_once_between_two_changes_of_state() {
+        let mut timelines = Timelines::new([otto()]);
+        for event in [change(1), vote("vera"), vote("lior"), vote("vera"), change(2), vote("vera")] {
+            timelines.on_event(0, &event);
+        }
+        let told: Vec<_> = timelines.of(&otto(), None).into_iter().map(|entry| entry.text).collect();
+        let changed = "idle → suspect (vote counted)";
+        assert_eq!(told, [changed, "vera votes APPROVE", "lior votes APPROVE", changed, "vera votes APPROVE"]);
+        let second = EpisodeId::new(WardenInstance(1), 2);
+        assert_eq!(timelines.of(&otto(), Some(second)).len(), 2);
+        assert_eq!(timelines.subject_of(second), Some(&otto()));
+    }
+
+    #[test]
+    fn a_timeline_never_grows_past_its_length() {
+        let mut timelines = Timelines::new([otto()]);
+        for counter in 0..1000 {
+            timelines.on_event(u64::from(counter), &change(counter));
+        }
+        let told = timelines.of(&otto(), None);
+        assert_eq!(told.len(), Timelines::LENGTH);
+        assert_eq!(told.last().unwrap().at, "1970-01-01T00:00:00.999Z");
+    }
+
+    #[test]
+    fn a_subject_nobody_configured_has_no_timeline() {
+        let mut timelines = Timelines::new([]);
+        timelines.on_event(0, &change(1));
+        assert!(timelines.of(&otto(), None).is_empty());
+    }
+}

@@ -1,0 +1,161 @@
+//! Runs one command with a time limit and leaves none of its processes behind.
+
+use super::output::read_all;
+use super::relay::{Relay, Sink};
+use super::{memory, process_tree};
+use crate::harness::{Capture, Ended, Outcome};
+use crate::protocol::types::{PersonaId, Timestamp};
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::process::{Child, Command};
+use tokio::sync::watch;
+
+/// How often orphans of a running tick are reaped.
+const REAP: Duration = Duration::from_secs(2);
+/// How long to wait for remaining output after all processes have exited.
+const OUTPUT_DRAIN: Duration = Duration::from_millis(500);
+/// Variables that would let a tick talk to the service manager as the wrapper.
+const NOT_INHERITED: &[&str] =
+    &["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "LISTEN_FDS", "LISTEN_PID", "LISTEN_FDNAMES"];
+
+/// A command that has ended.
+#[derive(Debug)]
+pub(super) struct Run {
+    pub began_at: Timestamp,
+    pub duration: Duration,
+    pub ended: Ended,
+    pub capture: Capture,
+    pub spawn_error: Option<String>,
+}
+
+impl Run {
+    pub fn outcome(&self) -> Outcome<'_> {
+        self.capture.outcome(self.ended, self.duration)
+    }
+}
+
+/// When a command is killed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    pub total: Duration,
+    /// How long it may stay silent after a success result. It is killed within twice this time.
+    pub after_success: Option<Duration>,
+}
+
+/// The environment that a tick and its probe share.
+pub(super) struct Runner<'a> {
+    pub persona: &'a PersonaId,
+    pub working_dir: Option<&'a Path>,
+    /// The value of `ZETA_BFT_REPAIR`.
+    pub under_repair: &'a str,
+    pub stopped: &'a watch::Receiver<bool>,
+}
+
+impl Runner<'_> {
+    /// Runs `argv` until it exits or reaches a limit. `None` if the wrapper is stopped first.
+    pub async fn run(&self, argv: &[String], limits: Limits, capture: Capture, relay: Option<&Relay>) -> Option<Run> {
+        let began_at = crate::sys::clock::now();
+        let elapsed = || crate::sys::clock::now().saturating_since(began_at);
+        let killed_before = memory::killed();
+        let mut command = self.command(argv);
+        let mut child = match command.spawn() {
+            Ok(child) => child,
+            Err(error) => {
+                let program = command.as_std().get_program().display();
+                let spawn_error = Some(match self.working_dir.filter(|folder| !folder.is_dir()) {
+                    Some(folder) => format!("cannot enter working_dir {}: {error}", folder.display()),
+                    None => format!("cannot start {program}: {error}"),
+                });
+                return Some(Run { began_at, duration: elapsed(), ended: Ended::NotStarted, capture, spawn_error });
+            }
+        };
+        let capture = Arc::new(Mutex::new(capture));
+        let mut readers = tokio::task::JoinSet::new();
+        if let Some(pipe) = child.stdout.take() {
+            readers.spawn(read_all(pipe, Sink::Stdout, Arc::clone(&capture), relay.cloned()));
+        }
+        if let Some(pipe) = child.stderr.take() {
+            readers.spawn(read_all(pipe, Sink::Stderr, Arc::clone(&capture), relay.cloned()));
+        }
+        let mut stopped = self.stopped.clone();
+        let ended = tokio::select! {
+            biased;
+            _ = stopped.wait_for(|stopped| *stopped) => None,
+            ended = end_of(&mut child) => Some(ended),
+            () = tokio::time::sleep(limits.total) => Some(Ended::TimedOut),
+            () = hang_after_success(&capture, limits.after_success) => {
+                tracing::warn!(persona = %self.persona, "the CLI reported success but did not exit; stopping it");
+                Some(Ended::TimedOut)
+            }
+        };
+        let duration = elapsed();
+        if ended == Some(Ended::TimedOut) {
+            capture.lock().unwrap_or_else(PoisonError::into_inner).ignore_further_events();
+        }
+        let undead = process_tree::end(Some(&mut child)).await;
+        if undead > 0 {
+            tracing::error!(persona = %self.persona, undead, "processes of a tick cannot be killed");
+        }
+        // Readers that still wait are aborted with the set.
+        let _ = tokio::time::timeout(OUTPUT_DRAIN, async { while readers.join_next().await.is_some() {} }).await;
+        let starved = killed_before.is_some_and(|before| memory::killed().is_some_and(|now| now > before));
+        let ended = ended.map(|ended| if starved { ended.without_memory(memory::is_taken()) } else { ended })?;
+        let capture = std::mem::take(&mut *capture.lock().unwrap_or_else(PoisonError::into_inner));
+        Some(Run { began_at, duration, ended, capture, spawn_error: None })
+    }
+
+    fn command(&self, argv: &[String]) -> Command {
+        let (program, arguments) = argv.split_first().map_or(("", &[][..]), |(p, a)| (p.as_str(), a));
+        let mut command = Command::new(program);
+        command
+            .args(arguments)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .process_group(0)
+            .env("ZETA_BFT_PERSONA", self.persona.as_str())
+            .env("ZETA_BFT_REPAIR", self.under_repair);
+        for name in NOT_INHERITED {
+            command.env_remove(name);
+        }
+        if let Some(folder) = self.working_dir {
+            command.current_dir(folder);
+        }
+        command
+    }
+}
+
+/// Completes once the CLI has reported success and then printed nothing for `grace`.
+async fn hang_after_success(capture: &Mutex<Capture>, grace: Option<Duration>) {
+    let Some(grace) = grace else { return std::future::pending().await };
+    let mut printed_before = 0;
+    loop {
+        tokio::time::sleep(grace).await;
+        let capture = capture.lock().unwrap_or_else(PoisonError::into_inner);
+        let printed = capture.stdout().total() + capture.stderr().total();
+        if capture.is_finished() && printed == printed_before {
+            return;
+        }
+        printed_before = printed;
+    }
+}
+
+/// The command's own end; meanwhile its orphans are reaped.
+async fn end_of(child: &mut Child) -> Ended {
+    loop {
+        match tokio::time::timeout(REAP, child.wait()).await {
+            Ok(Ok(status)) => {
+                // One of the two is there once a process has ended.
+                return status.code().map_or_else(|| Ended::Signalled(status.signal().unwrap_or(0)), Ended::Exited);
+            }
+            Ok(Err(error)) => {
+                tracing::error!(%error, "a tick cannot be waited for");
+                return Ended::Signalled(0);
+            }
+            Err(_) => process_tree::reap_orphans(Some(child)),
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The copy on disk: `manifest.json` and two slots, `copy-0` and `copy-1`.
+//!
+//! A new copy goes into the unused slot and is synced before the manifest is replaced. A crash at any point leaves one
+//! complete copy, and the next save removes the other slot.
+
+use super::error::{AtPath as _, RollbackError};
+use super::installation::Installation;
+use super::target::{Cli, Target};
+use super::tree::{self, Tree};
+use crate::sys::files;
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File};
+use std::io::{BufReader, ErrorKind};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+const VERSION: u32 = 1;
+const MANIFEST: &str = "manifest.json";
+/// Free space left over after a copy and a later restore, in bytes.
+const RESERVE: u64 = 64 << 20;
+
+/// Describes the current copy.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    version: u32,
+    second_slot: bool,
+    pub cli: Cli,
+    /// The wrapper's `PATH`, which the restoring process does not inherit.
+    pub search_path: Vec<PathBuf>,
+    pub executable: PathBuf,
+    pub fingerprint: Vec<(PathBuf, String)>,
+    /// The path and checksum of each part, in restore order.
+    pub parts: Vec<(PathBuf, String)>,
+}
+
+/// A persona's store, locked against a concurrent save or restore.
+pub(super) struct Store<'a> {
+    dir: &'a Path,
+    _lock: File,
+}
+
+impl<'a> Store<'a> {
+    /// Creates the store if needed, and waits for its lock.
+    pub fn lock(dir: &'a Path) -> Result<Self, RollbackError> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).at(dir)?;
+        let path = dir.join("lock");
+        let lock = files::open_plain_for(File::options().create(true).append(true), &path).at(&path)?;
+        lock.lock().at(&path)?;
+        Ok(Self { dir, _lock: lock })
+    }
+
+    pub fn manifest(&self) -> Result<Manifest, RollbackError> {
+        let path = self.dir.join(MANIFEST);
+        let file = match files::open_plain(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Err(RollbackError::NoCopy(self.dir.into())),
+            opened => opened.at(&path)?,
+        };
+        let manifest = serde_json::from_reader::<_, Manifest>(BufReader::new(file)).ok();
+        manifest.filter(|manifest| manifest.version == VERSION).ok_or_else(|| RollbackError::Damaged(self.dir.into()))
+    }
+
+    /// The content of each part, checked against its checksum.
+    pub fn verified(&self, manifest: &Manifest) -> Result<Vec<Tree>, RollbackError> {
+        let part = |(index, (_, checksum)): (usize, &(PathBuf, String))| {
+            let tree = Tree::of_copy(&self.slot(manifest.second_slot).join(index.to_string())).ok()?;
+            (tree.checksum().ok()? == *checksum).then_some(tree)
+        };
+        let trees = manifest.parts.iter().enumerate().map(part).collect::<Option<_>>();
+        trees.ok_or_else(|| RollbackError::Damaged(self.dir.into()))
+    }
+
+    fn slot(&self, second: bool) -> PathBuf {
+        self.dir.join(if second { "copy-1" } else { "copy-0" })
+    }
+}
+
+/// Copies the installation if it still has the fingerprint it had before a successful tick. Returns the bytes used, or
+/// `None` if an intact copy of it exists already.
+pub(super) fn save(target: &Target, ticked: &[(PathBuf, String)]) -> Result<Option<u64>, RollbackError> {
+    let store = Store::lock(&target.store)?;
+    let previous = match store.manifest() {
+        Err(RollbackError::NoCopy(_) | RollbackError::Damaged(_)) => None,
+        manifest => Some(manifest?),
+    };
+    let second_slot = previous.as_ref().is_some_and(|manifest| !manifest.second_slot);
+    let slot = store.slot(second_slot);
+    tree::remove(&slot)?;
+    let is_current =
+        |old: &Manifest| old.fingerprint == ticked && old.cli == target.cli && old.search_path == target.search_path;
+    if previous.is_some_and(|old| is_current(&old) && store.verified(&old).is_ok()) {
+        return Ok(None);
+    }
+
+    let scan_unchanged = || {
+        let now = Installation::scan(target)?;
+        if now.fingerprint() == ticked { Ok(now) } else { Err(RollbackError::Changed) }
+    };
+    let installation = scan_unchanged()?;
+    let bytes = tree::check_size(installation.parts.iter().map(|(_, tree)| tree))?;
+    check_space(store.dir, 2 * bytes + RESERVE)?;
+    let copied = copy(&installation, &slot).and_then(|parts| scan_unchanged().map(|_| parts));
+    let manifest = Manifest {
+        version: VERSION,
+        second_slot,
+        cli: target.cli.clone(),
+        search_path: target.search_path.clone(),
+        executable: installation.executable,
+        fingerprint: ticked.to_vec(),
+        parts: copied.inspect_err(|_| _ = tree::remove(&slot))?,
+    };
+    let path = store.dir.join(MANIFEST);
+    files::replace(&path, &serde_json::to_vec_pretty(&manifest).at(&path)?, 0o600).at(&path)?;
+    tree::remove(&store.slot(!second_slot))?;
+    Ok(Some(bytes))
+}
+
+fn copy(installation: &Installation, slot: &Path) -> Result<Vec<(PathBuf, String)>, RollbackError> {
+    fs::create_dir(slot).at(slot)?;
+    let mut parts = Vec::new();
+    for (index, (root, tree)) in installation.parts.iter().enumerate() {
+        tree.copy_to(&slot.join(index.to_string()))?;
+        parts.push((root.clone(), tree.checksum()?));
+    }
+    Ok(parts)
+}
+
+/// Checks that the file system of `dir` has `needed` bytes free.
+pub(super) fn check_space(dir: &Path, needed: u64) -> Result<(), RollbackError> {
+    let stats = rustix::fs::statvfs(dir).at(dir)?;
+    let free = stats.f_bavail.saturating_mul(stats.f_frsize);
+    if free < needed { Err(RollbackError::NoSpace { path: dir.to_owned(), free, needed }) } else { Ok(()) }
+}

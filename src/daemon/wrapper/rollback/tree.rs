@@ -1,0 +1,188 @@
+//! A bounded listing of files, directories and symbolic links that can be hashed and copied. Links are never followed.
+
+use super::error::{AtPath as _, RollbackError};
+use crate::sys::files;
+use sha2::{Digest as _, Sha256};
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+pub(super) const BYTES_MAX: u64 = 2 << 30;
+const ENTRIES_MAX: u64 = 200_000;
+/// Disk use is estimated in blocks of this size.
+const BLOCK: u64 = 4096;
+
+/// Never copied.
+const CREDENTIALS: &[&str] = &[
+    ".aws",
+    ".claude.json",
+    ".credentials.json",
+    ".env",
+    ".git-credentials",
+    ".netrc",
+    ".npmrc",
+    ".ssh",
+    "oauth_creds.json",
+];
+/// Copied only below `node_modules`, where packages ship data under such names.
+const LIKELY_CREDENTIALS: &[&str] = &["auth.json", "credentials", "credentials.json"];
+
+#[derive(Debug)]
+enum Entry {
+    Directory,
+    Link(PathBuf),
+    File {
+        source: PathBuf,
+        mode: u32,
+        size: u64,
+        inode: u64,
+        /// Not mtime, which installers set to a fixed date.
+        ctime: (i64, i64),
+    },
+}
+
+/// Entries by relative path, parents first. The empty path is the root, which may be a single file or link.
+#[derive(Debug, Default)]
+pub(super) struct Tree {
+    entries: BTreeMap<PathBuf, Entry>,
+    bytes: u64,
+    skips_credentials: bool,
+}
+
+impl Tree {
+    /// Lists part of an installation, without credentials.
+    pub fn of_installed(root: &Path) -> Result<Self, RollbackError> {
+        let mut tree = Self { skips_credentials: true, ..Self::default() };
+        tree.add(root, Path::new("")).map(|()| tree)
+    }
+
+    /// Lists a copy completely.
+    pub fn of_copy(root: &Path) -> Result<Self, RollbackError> {
+        let mut tree = Self::default();
+        tree.add(root, Path::new("")).map(|()| tree)
+    }
+
+    /// Adds `source` and everything below it as `name`. Sockets, pipes and devices are left out.
+    pub fn add(&mut self, source: &Path, name: &Path) -> Result<(), RollbackError> {
+        self.add_parents(name);
+        let mut pending = vec![(source.to_owned(), name.to_owned())];
+        while let Some((source, name)) = pending.pop() {
+            let meta = source.symlink_metadata().at(&source)?;
+            let entry = if meta.is_dir() {
+                for child in source.read_dir().at(&source)? {
+                    let child = child.at(&source)?;
+                    if !(self.skips_credentials && is_credential(&child.path())) {
+                        pending.push((child.path(), name.join(child.file_name())));
+                    }
+                }
+                Entry::Directory
+            } else if meta.is_symlink() {
+                Entry::Link(source.read_link().at(&source)?)
+            } else if meta.is_file() {
+                let ctime = (meta.ctime(), meta.ctime_nsec());
+                Entry::File { source, mode: meta.mode() & 0o777, size: meta.len(), inode: meta.ino(), ctime }
+            } else {
+                continue;
+            };
+            self.entries.insert(name, entry);
+            self.bytes += meta.len().next_multiple_of(BLOCK);
+            check_size([&*self])?;
+        }
+        Ok(())
+    }
+
+    pub fn add_link_if_absent(&mut self, name: &Path, destination: PathBuf) {
+        self.add_parents(name);
+        self.entries.entry(name.to_owned()).or_insert(Entry::Link(destination));
+    }
+
+    fn add_parents(&mut self, name: &Path) {
+        for parent in name.ancestors().skip(1) {
+            self.entries.insert(parent.to_owned(), Entry::Directory);
+        }
+    }
+
+    /// A hash of the metadata. It changes with every write, and reads no file.
+    pub fn fingerprint(&self) -> String {
+        let mut hash = Sha256::new();
+        for (name, entry) in &self.entries {
+            hash.update(name.as_os_str().as_encoded_bytes());
+            hash.update(match entry {
+                Entry::Directory => "\0d".to_owned(),
+                Entry::Link(to) => format!("\0l{}\0", to.display()),
+                Entry::File { mode, size, inode, ctime, .. } => format!("\0f{mode} {size} {inode} {ctime:?}\0"),
+            });
+        }
+        data_encoding::HEXLOWER.encode(&hash.finalize())
+    }
+
+    /// A hash of names, file modes and contents. A tree and its copy have the same one.
+    pub fn checksum(&self) -> Result<String, RollbackError> {
+        let (mut hash, mut buffer) = (Sha256::new(), vec![0; 1 << 16]);
+        for (name, entry) in &self.entries {
+            hash.update(name.as_os_str().as_encoded_bytes());
+            match entry {
+                Entry::Directory => hash.update(b"\0d"),
+                Entry::Link(to) => hash.update([b"\0l", to.as_os_str().as_encoded_bytes(), b"\0"].concat()),
+                Entry::File { source, mode, size, .. } => {
+                    hash.update(format!("\0f{mode} {size}\0"));
+                    let mut file = files::open_plain(source).at(source)?.take(*size);
+                    while let read @ 1.. = file.read(&mut buffer).at(source)? {
+                        hash.update(&buffer[..read]);
+                    }
+                }
+            }
+        }
+        Ok(data_encoding::HEXLOWER.encode(&hash.finalize()))
+    }
+
+    /// Writes a durable copy at `root`, which must not exist. No hard links: an update in place would damage both.
+    pub fn copy_to(&self, root: &Path) -> Result<(), RollbackError> {
+        for (name, entry) in &self.entries {
+            // `join("")` would append a slash.
+            let path: PathBuf = root.iter().chain(name).collect();
+            match entry {
+                Entry::Directory => fs::DirBuilder::new().mode(0o755).create(&path).at(&path)?,
+                Entry::Link(to) => std::os::unix::fs::symlink(to, &path).at(&path)?,
+                Entry::File { source, mode, size, .. } => {
+                    let mut from = files::open_plain(source).at(source)?.take(*size);
+                    let mut to = File::create_new(&path).at(&path)?;
+                    to.set_permissions(Permissions::from_mode(*mode)).at(&path)?;
+                    io::copy(&mut from, &mut to).at(&path)?;
+                }
+            }
+        }
+        // One flush instead of one for each of tens of thousands of files.
+        let parent = root.parent().unwrap_or(root);
+        rustix::fs::syncfs(File::open(parent).at(parent)?).at(parent)
+    }
+}
+
+/// The disk space that copies of these trees take, if they are within the limits.
+pub(super) fn check_size<'a>(trees: impl IntoIterator<Item = &'a Tree>) -> Result<u64, RollbackError> {
+    let (bytes, entries) = trees
+        .into_iter()
+        .fold((0, 0), |(bytes, entries), tree| (bytes + tree.bytes, entries + tree.entries.len() as u64));
+    for (used, limit, unit) in [(bytes, BYTES_MAX, "bytes"), (entries, ENTRIES_MAX, "files")] {
+        if used > limit {
+            return Err(RollbackError::TooLarge { limit, unit });
+        }
+    }
+    Ok(bytes)
+}
+
+/// Whether the name of this file or directory marks it as a credential.
+pub(super) fn is_credential(path: &Path) -> bool {
+    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    CREDENTIALS.contains(&name)
+        || name.starts_with(".env.")
+        || (LIKELY_CREDENTIALS.contains(&name) && !path.iter().any(|part| part == "node_modules"))
+}
+
+/// Removes a file, link or directory tree, if it exists.
+pub(super) fn remove(path: &Path) -> Result<(), RollbackError> {
+    let is_dir = path.symlink_metadata().is_ok_and(|meta| meta.is_dir());
+    if is_dir { fs::remove_dir_all(path) } else { files::remove(path) }.at(path)
+}

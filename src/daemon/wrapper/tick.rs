@@ -1,0 +1,139 @@
+//! The tick loop: run the persona's command, classify the result, publish it, wait.
+
+use super::backoff::Backoff;
+use super::process::{Limits, Run, Runner};
+use super::relay::Relay;
+use super::service::Progress;
+use super::{WrapperConfig, probe, repair, until};
+use crate::daemon::wrapper::rollback::Keeper;
+use crate::harness::{self, Classifier, Ended, Harness, Reading, Report};
+use crate::net::grpc::server::SocketFile;
+use crate::net::metrics::WrapperMetrics;
+use crate::protocol::evidence::{FaultClass, TickEnd};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long a CLI may take to exit after its success result. A tenth of the tick limit applies if that is less.
+const EXIT_GRACE: Duration = Duration::from_secs(15);
+
+/// Persona settings that [`WrapperConfig`] does not hold.
+#[derive(Debug)]
+pub(crate) struct TickOptions {
+    pub harness: Option<Harness>,
+    pub blocked_retry_max: Duration,
+    pub keeper: Keeper,
+}
+
+impl Default for TickOptions {
+    fn default() -> Self {
+        Self { harness: None, blocked_retry_max: harness::BLOCKED_RETRY_MAX, keeper: Keeper::default() }
+    }
+}
+
+pub(super) struct TickLoop {
+    pub config: WrapperConfig,
+    pub options: TickOptions,
+    pub progress: Progress,
+    pub metrics: WrapperMetrics,
+    pub relay: Relay,
+    pub stopped: watch::Receiver<bool>,
+}
+
+impl TickLoop {
+    /// Runs ticks until the wrapper is stopped or `socket` is removed.
+    pub async fn run(mut self, socket: SocketFile) {
+        let (persona, interval) = (&self.config.persona, self.config.settings.tick_interval);
+        let inspect = self.config.paths.inspect_socket();
+        let mut backoff = Backoff::new(interval, self.options.blocked_retry_max);
+        while socket.is_there() {
+            let under_repair = repair::subject_under_repair(&inspect, persona.as_str()).await;
+            let number = self.progress.begin(crate::sys::clock::now());
+            tokio::select! {
+                () = self.options.keeper.before_tick() => {}
+                () = until(self.stopped.clone()) => return,
+            }
+            let Some((end, report)) = self.tick(number, &under_repair).await else { return };
+            self.options.keeper.after_tick(end.fault.is_none());
+            self.publish(end, &report);
+            let wait = backoff.after(report.reading, crate::sys::clock::unix(), getrandom::u32().unwrap_or(0));
+            if wait > interval {
+                tracing::info!(%persona, seconds = wait.as_secs(), "persona is blocked; delaying the next tick");
+            }
+            tokio::select! {
+                () = tokio::time::sleep(wait) => {}
+                () = until(self.stopped.clone()) => return,
+            }
+        }
+    }
+
+    /// Runs the command, and its probe if needed. `None` if the wrapper is stopped first.
+    async fn tick(&self, number: u64, under_repair: &str) -> Option<(TickEnd, Report)> {
+        let WrapperConfig { persona, settings, .. } = &self.config;
+        let runner =
+            Runner { persona, working_dir: settings.working_dir.as_deref(), under_repair, stopped: &self.stopped };
+        let classifier =
+            Classifier::new(self.options.harness, &settings.command, settings.vendor.as_str(), &settings.patterns);
+        let total = settings.tick_limit;
+        let limits = Limits { total, after_success: classifier.runs_cli().then(|| EXIT_GRACE.min(total / 10)) };
+        let mut run = runner.run(&settings.command, limits, classifier.capture(), Some(&self.relay)).await?;
+        let mut report = classifier.classify(&run.capture, run.ended, run.duration, &wall_clock());
+        report.error_line = run.spawn_error.take().or(report.error_line);
+        if harness::wants_probe(run.outcome(), report.reading)
+            && let Some(argv) = &settings.probe
+        {
+            let (probe, error_line) = probe::run(&runner, argv).await?;
+            report.reading = harness::probed(report.reading, probe);
+            report.error_line = error_line.or(report.error_line);
+        }
+        if report.reading.fault.is_some() {
+            report.error_line.get_or_insert_with(|| describe_silent_failure(run.ended, total));
+        }
+        Some((tick_end(number, &run, report.reading), report))
+    }
+
+    fn publish(&self, end: TickEnd, report: &Report) {
+        let (persona, number, reason) = (&self.config.persona, end.number, end.reason.as_str());
+        let millis = u64::try_from(end.duration.as_millis()).unwrap_or(u64::MAX);
+        match end.fault.map(FaultClass::as_str) {
+            None => tracing::info!(%persona, number, millis, "tick ended well"),
+            Some(class) => {
+                let (exit, signal, resume_at) = (end.exit_code, end.signal, end.resume_at);
+                let error = report.error_line.as_deref().map(crate::sys::untrusted::line);
+                tracing::warn!(%persona, number, millis, class, reason, exit, signal, resume_at, error, "tick failed");
+            }
+        }
+        if let Some(usage) = &report.usage {
+            self.metrics.add_usage(usage);
+        }
+        self.progress.set_error_line(report.error_line.as_deref());
+        self.progress.end(end);
+    }
+}
+
+fn describe_silent_failure(ended: Ended, limit: Duration) -> String {
+    match ended {
+        Ended::TimedOut => format!("no result within tick_limit ({})", humantime::format_duration(limit)),
+        Ended::OutOfMemory { .. } => "killed by the kernel: out of memory".to_owned(),
+        Ended::Signalled(signal) => format!("killed by signal {signal}"),
+        Ended::Exited(_) | Ended::NotStarted => "the command printed no error message".to_owned(),
+    }
+}
+
+fn tick_end(number: u64, run: &Run, reading: Reading) -> TickEnd {
+    TickEnd {
+        number,
+        began_at: run.began_at,
+        duration: run.duration,
+        exit_code: if let Ended::Exited(code) = run.ended { Some(code) } else { None },
+        signal: if let Ended::Signalled(signal) = run.ended { Some(signal) } else { None },
+        fault: reading.fault,
+        reason: reading.reason,
+        resume_at: reading.resume_at,
+    }
+}
+
+/// The wall clock, in the zone of this machine.
+fn wall_clock() -> jiff::Zoned {
+    let seconds = i64::try_from(crate::sys::clock::unix().as_secs()).unwrap_or(0);
+    jiff::Timestamp::from_second(seconds).unwrap_or_default().to_zoned(jiff::tz::TimeZone::system())
+}

@@ -1,0 +1,6 @@
+//! What the daemons serve: gRPC, the scrape port, metrics and status views.
+
+pub mod grpc;
+pub mod http;
+pub mod inspect;
+pub mod metrics;

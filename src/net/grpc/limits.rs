@@ -1,0 +1,336 @@
+//! What a peer may cost: places, calls, and queues in which votes come first. How fast it may speak is in [`crate::sys::rate`].
+//!
+//! * [`Guests`] counts connections and calls by user, or by holder of a certificate: nobody who holds many keeps the others out.
+//! * [`Neighbours`] keeps places for the committee's users that all others of the node together cannot take.
+//! * The last file descriptors are no connection's ([`leaves_files`]).
+//! * [`Visitors`] lets few of the curious in at once: what they ask is answered by the very task that keeps the deadlines.
+//! * An [`Inbox`] keeps votes in a queue of their own, so that a flood of heartbeats never delays a vote. A full queue
+//!   refuses; it never blocks and never grows.
+
+use crate::protocol::rejection::Rejection;
+use crate::protocol::signing::Domain;
+use crate::protocol::statement::Envelope;
+use rustix::process::{Resource, getrlimit};
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::fd::AsRawFd;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+
+/// Who is connected to one socket or port, by user or by holder of a certificate.
+#[derive(Debug)]
+pub struct Guests<K: Ord> {
+    by_guest: Mutex<BTreeMap<K, Held>>,
+    /// Connections at once of all.
+    most: usize,
+    calls: Arc<Semaphore>,
+}
+
+/// What one guest has.
+#[derive(Debug)]
+struct Held {
+    connections: usize,
+    /// Calls it may still begin.
+    calls: Arc<Semaphore>,
+}
+
+impl<K: Ord> Default for Guests<K> {
+    fn default() -> Self {
+        Self::at_most(Self::ALL, CALLS_IN_TOTAL)
+    }
+}
+
+impl<K: Ord> Guests<K> {
+    /// Connections at once of one user. Each persona has an agent and a wrapper: a few of each user is usual.
+    pub const OF_ONE_USER: usize = 24;
+    /// Connections at once of all users: more than f personas can hold with both of their users.
+    pub const ALL: usize = 128;
+
+    fn at_most(connections: usize, calls: usize) -> Self {
+        Self { by_guest: Mutex::default(), most: connections, calls: Arc::new(Semaphore::new(calls)) }
+    }
+}
+
+impl<K: Ord + Clone> Guests<K> {
+    /// A place for one more connection of this guest, until it is dropped; `None` when there is none left.
+    pub fn admit(self: &Arc<Self>, guest: K) -> Option<Place<K>> {
+        let mut by_guest = self.by_guest.lock().unwrap_or_else(PoisonError::into_inner);
+        if by_guest.values().map(|held| held.connections).sum::<usize>() >= self.most {
+            return None;
+        }
+        let held = by_guest
+            .entry(guest.clone())
+            .or_insert_with(|| Held { connections: 0, calls: Arc::new(Semaphore::new(CALLS_PER_CLIENT)) });
+        if held.connections >= Self::OF_ONE_USER {
+            return None;
+        }
+        held.connections += 1;
+        Some(Place { guests: Arc::clone(self), guest, calls: Arc::clone(&held.calls) })
+    }
+}
+
+/// Who is connected to a Unix socket. One user of a node may have thousands of others (subuid(5)): users who are not known have few
+/// places, all together, and none of the committee's.
+#[derive(Debug)]
+pub struct Neighbours {
+    known: BTreeSet<u32>,
+    committee: Arc<Guests<u32>>,
+    strangers: Arc<Guests<u32>>,
+}
+
+impl Neighbours {
+    /// Beside these users root and our own are known.
+    pub fn new(users: impl IntoIterator<Item = u32>) -> Self {
+        let always = [0, rustix::process::geteuid().as_raw()];
+        Self {
+            known: users.into_iter().chain(always).collect(),
+            committee: Arc::default(),
+            strangers: Arc::new(Guests::at_most(2 * Guests::<u32>::OF_ONE_USER, 2 * CALLS_PER_CLIENT)),
+        }
+    }
+
+    /// A place for one more connection of this user, as [`Guests::admit`].
+    pub fn admit(&self, uid: u32) -> Option<Place<u32>> {
+        if self.known.contains(&uid) { &self.committee } else { &self.strangers }.admit(uid)
+    }
+}
+
+/// File descriptors that no connection may take.
+const KEPT: u64 = 8;
+
+/// Whether a connection that was just accepted leaves enough file descriptors: without one for /proc, PID 1 and the hand nobody is
+/// repaired. The kernel gives out the lowest number that is free, so all below this one are taken.
+pub fn leaves_files(accepted: &impl AsRawFd) -> bool {
+    let number = u64::try_from(accepted.as_raw_fd()).unwrap_or(0);
+    getrlimit(Resource::Nofile).current.is_none_or(|limit| number + KEPT < limit)
+}
+
+/// One connection's place among [`Guests`].
+#[derive(Debug)]
+pub struct Place<K: Ord> {
+    guests: Arc<Guests<K>>,
+    guest: K,
+    calls: Arc<Semaphore>,
+}
+
+impl<K: Ord> Place<K> {
+    /// One more call of this guest, over whichever of its connections, until it is dropped; `None` when there are too many.
+    pub fn begin_call(self: &Arc<Self>) -> Option<Call<K>> {
+        let of_guest = Arc::clone(&self.calls).try_acquire_owned().ok()?;
+        let of_all = Arc::clone(&self.guests.calls).try_acquire_owned().ok()?;
+        Some(Call { _counted: [of_guest, of_all], _place: Arc::clone(self) })
+    }
+}
+
+/// A call that counts. It keeps its connection's place, so that a guest that hangs up begins no new count.
+#[derive(Debug)]
+pub struct Call<K: Ord> {
+    _counted: [OwnedSemaphorePermit; 2],
+    _place: Arc<Place<K>>,
+}
+
+impl<K: Ord> Drop for Place<K> {
+    fn drop(&mut self) {
+        let mut by_guest = self.guests.by_guest.lock().unwrap_or_else(PoisonError::into_inner);
+        match by_guest.get_mut(&self.guest) {
+            Some(held) if held.connections > 1 => held.connections -= 1,
+            _ => drop(by_guest.remove(&self.guest)),
+        }
+    }
+}
+
+/// Whoever only wants to look: few at once, the others wait in turn.
+#[derive(Clone, Debug)]
+pub struct Visitors(Arc<Semaphore>);
+
+/// A place among [`Visitors`], until it is dropped.
+#[derive(Debug)]
+pub struct Visit(#[expect(dead_code, reason = "it is held, not looked at")] OwnedSemaphorePermit);
+
+impl Default for Visitors {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(Self::AT_ONCE)))
+    }
+}
+
+impl Visitors {
+    /// Questions under way at once.
+    pub const AT_ONCE: usize = 8;
+
+    /// Waits for a place.
+    pub async fn enter(&self) -> Visit {
+        Visit(Arc::clone(&self.0).acquire_owned().await.expect("nobody closes it"))
+    }
+}
+
+/// In which queue something waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    /// Votes: taken first.
+    Vote,
+    /// Everything else.
+    Other,
+}
+
+impl Lane {
+    /// By what an envelope says it is; nothing is verified. Who mislabels gains a place in the queue and a rejection.
+    pub fn of(envelope: &Envelope) -> Self {
+        if envelope.domain == Domain::Vote { Self::Vote } else { Self::Other }
+    }
+}
+
+/// Why something was not taken in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refused {
+    /// The queue is full.
+    #[error("the queue is full")]
+    Full,
+    /// The receiver is gone.
+    #[error("the receiver is gone")]
+    Closed,
+}
+
+impl Refused {
+    /// The label of `zeta_bft_statements_rejected_total`.
+    pub const fn rejection(self) -> Rejection {
+        match self {
+            Self::Full => Rejection::RateLimited,
+            Self::Closed => Rejection::ShuttingDown,
+        }
+    }
+}
+
+/// The receiving end: two bounded queues, votes first.
+#[derive(Debug)]
+pub struct Inbox<T> {
+    votes: mpsc::Receiver<T>,
+    others: mpsc::Receiver<T>,
+}
+
+/// The sending end of an [`Inbox`].
+#[derive(Debug)]
+pub struct InboxSender<T> {
+    votes: mpsc::Sender<T>,
+    others: mpsc::Sender<T>,
+}
+
+impl<T> Clone for InboxSender<T> {
+    fn clone(&self) -> Self {
+        Self { votes: self.votes.clone(), others: self.others.clone() }
+    }
+}
+
+/// An inbox that holds at most `votes` and `others`.
+pub fn inbox<T>(votes: usize, others: usize) -> (InboxSender<T>, Inbox<T>) {
+    let (vote_sender, votes) = mpsc::channel(votes.max(1));
+    let (other_sender, others) = mpsc::channel(others.max(1));
+    (InboxSender { votes: vote_sender, others: other_sender }, Inbox { votes, others })
+}
+
+impl<T> InboxSender<T> {
+    /// Puts it in, or refuses at once: for what comes from outside.
+    ///
+    /// # Errors
+    /// [`Refused`] when the lane is full or nobody receives.
+    pub fn offer(&self, lane: Lane, item: T) -> Result<(), Refused> {
+        let queue = match lane {
+            Lane::Vote => &self.votes,
+            Lane::Other => &self.others,
+        };
+        queue.try_send(item).map_err(|error| match error {
+            mpsc::error::TrySendError::Full(_) => Refused::Full,
+            mpsc::error::TrySendError::Closed(_) => Refused::Closed,
+        })
+    }
+}
+
+impl<T> Inbox<T> {
+    /// The next one, votes first; `None` once all senders are gone and both queues are empty. Cancel safe.
+    pub async fn recv(&mut self) -> Option<T> {
+        tokio::select! {
+            biased;
+            Some(vote) = self.votes.recv() => Some(vote),
+            Some(other) = self.others.recv() => Some(other),
+            else => None,
+        }
+    }
+}
+
+/// Calls under way of one guest. Seven personas that share one user keep 28 open at their warden.
+pub(super) const CALLS_PER_CLIENT: usize = 64;
+
+/// Calls under way of all guests: more than f personas can hold with both of their users.
+pub(super) const CALLS_IN_TOTAL: usize = 320;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_who_holds_all_it_may_keeps_nobody_else_out() {
+        let guests = Arc::new(Guests::default());
+        let mut hoard: Vec<_> = std::iter::from_fn(|| guests.admit(1000)).collect();
+        assert_eq!(hoard.len(), Guests::<u32>::OF_ONE_USER);
+        // With f = 2: two personas, each with an agent's and a wrapper's user.
+        for uid in 1001..1004 {
+            hoard.extend(std::iter::from_fn(|| guests.admit(uid)));
+        }
+        let _other = guests.admit(2000).expect("a place for somebody else");
+        drop(hoard);
+        assert!(guests.admit(1000).is_some());
+        let all: Vec<_> = (0..1000).flat_map(|uid| guests.admit(uid)).collect();
+        assert_eq!(all.len(), Guests::<u32>::ALL - 1);
+    }
+
+    #[test]
+    fn a_user_with_thousands_of_others_takes_no_place_and_no_call_of_the_committee() {
+        let committee = 1000..1010;
+        let neighbours = Neighbours::new(committee.clone());
+        let mut hoard = Vec::new();
+        for stranger in 100_000..165_536 {
+            let Some(place) = neighbours.admit(stranger).map(Arc::new) else { continue };
+            hoard.push((std::iter::from_fn(|| place.begin_call()).collect::<Vec<_>>(), place));
+        }
+        assert!(neighbours.admit(2000).is_none(), "strangers have few places together");
+        for uid in committee.chain([0]) {
+            let place = Arc::new(neighbours.admit(uid).expect("a place for the committee, and for root"));
+            assert!(place.begin_call().is_some(), "{uid}");
+        }
+        hoard.pop();
+        assert!(neighbours.admit(2000).is_some(), "a place that was left is free");
+    }
+
+    #[test]
+    fn one_guest_has_so_many_calls_over_all_its_connections_and_leaves_the_others_theirs() {
+        let guests = Arc::new(Guests::default());
+        let connect = |uid: u32| Arc::new(guests.admit(uid).unwrap());
+        let mut open = Vec::new();
+        // With f = 2: two personas, each with an agent's and a wrapper's user.
+        for uid in 1000..1004 {
+            let (first, second) = (connect(uid), connect(uid));
+            let begun: Vec<_> =
+                (0..1000).filter_map(|i| if i % 2 == 0 { &first } else { &second }.begin_call()).collect();
+            assert_eq!(begun.len(), CALLS_PER_CLIENT);
+            drop((first, second));
+            assert!(connect(uid).begin_call().is_none(), "hanging up frees no call that goes on");
+            open.push(begun);
+        }
+        let _other = connect(2000).begin_call().expect("a call of somebody else");
+        drop(open);
+        assert!(connect(1000).begin_call().is_some());
+        assert_eq!(guests.by_guest.lock().unwrap().len(), 1, "who is gone is forgotten");
+    }
+
+    #[tokio::test]
+    async fn a_flood_of_heartbeats_never_delays_a_vote() {
+        let (sender, mut inbox) = inbox(4, 4);
+        let heartbeats = (0..100).filter(|i| sender.offer(Lane::Other, *i).is_ok()).count();
+        assert_eq!(heartbeats, 4, "a full queue refuses");
+        assert_eq!(sender.offer(Lane::Other, 0), Err(Refused::Full));
+        sender.offer(Lane::Vote, 1000).unwrap();
+        assert_eq!(inbox.recv().await, Some(1000));
+        assert_eq!(inbox.recv().await, Some(0));
+        drop(sender);
+        assert_eq!(inbox.recv().await, Some(1));
+        assert_eq!((inbox.recv().await, inbox.recv().await, inbox.recv().await), (Some(2), Some(3), None));
+    }
+}

@@ -1,0 +1,92 @@
+//! The import graph of `src/`, read from `use` declarations and from paths that start with `crate::` or `super::`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// For each module, the modules that it imports. Modules are paths such as `net::grpc::tls`.
+pub type Graph = BTreeMap<String, BTreeSet<String>>;
+
+/// The graph of these files, given as path and code without comments. Test code is left out.
+pub fn graph<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> Graph {
+    let production = files.filter(|(name, _)| !name.contains("/tests") && !name.ends_with("fixture.rs"));
+    let modules: BTreeMap<_, _> = production.map(|(name, code)| (module_of(name), without_tests(code))).collect();
+    let imports_of = |module: &String, code: &str| {
+        let owner = |path: Vec<&str>| {
+            (1..=path.len()).rev().map(|length| path[..length].join("::")).find(|name| modules.contains_key(name))
+        };
+        paths(code).iter().filter_map(|path| owner(absolute(module, path))).filter(|other| other != module).collect()
+    };
+    modules.iter().map(|(module, code)| (module.clone(), imports_of(module, code))).collect()
+}
+
+fn module_of(file: &str) -> String {
+    file.trim_start_matches("src/").trim_end_matches(".rs").trim_end_matches("/mod").replace('/', "::")
+}
+
+fn without_tests(code: &str) -> &str {
+    code.split("mod tests {").next().unwrap_or_default()
+}
+
+/// Every path that starts with `crate::` or `super::`, with `{a, b}` groups expanded.
+pub fn paths(code: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
+        if !code[..at].ends_with("::") && !code[..at].ends_with("(in ") {
+            expand("", &mut &code[at..], &mut found);
+        }
+    }
+    found
+}
+
+fn expand(prefix: &str, rest: &mut &str, found: &mut Vec<String>) {
+    let text = rest.trim_start();
+    let end = text.find(|c: char| !c.is_alphanumeric() && c != '_' && c != ':').unwrap_or(text.len());
+    let path = format!("{prefix}{}", &text[..end]);
+    *rest = &text[end..];
+    if !(path.ends_with("::") && rest.starts_with('{')) {
+        return found.extend((end > 0).then_some(path));
+    }
+    while !rest.starts_with('}') {
+        *rest = &rest[1..];
+        expand(&path, rest, found);
+        *rest = &rest[rest.find([',', '}']).expect("the group is closed")..];
+    }
+    *rest = &rest[1..];
+}
+
+fn absolute<'a>(module: &'a str, path: &'a str) -> Vec<&'a str> {
+    let mut parts: Vec<_> = module.split("::").collect();
+    for part in path.split("::") {
+        match part {
+            "crate" => parts.clear(),
+            "super" => drop(parts.pop()),
+            name => parts.push(name),
+        }
+    }
+    parts
+}
+
+/// The graph between siblings: an import counts for the two modules at which its ends part. `a::x` importing `b::y` is an edge
+/// from `a` to `b`. A module and its own children are one unit, so imports between them are left out.
+pub fn between_siblings(graph: &Graph) -> Graph {
+    let mut siblings = Graph::new();
+    for (from, to) in graph.iter().flat_map(|(from, all)| all.iter().map(move |to| (from, to))) {
+        let (from, to): (Vec<_>, Vec<_>) = (from.split("::").collect(), to.split("::").collect());
+        if let Some(fork) = from.iter().zip(&to).position(|(a, b)| a != b) {
+            siblings.entry(from[..=fork].join("::")).or_default().insert(to[..=fork].join("::"));
+        }
+    }
+    siblings
+}
+
+/// Every edge that is part of a cycle.
+pub fn cyclic_edges(graph: &Graph) -> Vec<String> {
+    let reaches = |from: &String, goal: &String| {
+        let (mut seen, mut open) = (BTreeSet::new(), vec![from]);
+        while let Some(module) = open.pop() {
+            open.extend(graph.get(module).into_iter().flatten().filter(|next| seen.insert(*next)));
+        }
+        seen.contains(goal)
+    };
+    let edges = graph.iter().flat_map(|(from, all)| all.iter().map(move |to| (from, to)));
+    edges.filter(|(from, to)| reaches(to, from)).map(|(from, to)| format!("{from} -> {to}")).collect()
+}
