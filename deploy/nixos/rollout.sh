@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Brings running daemons to the version and configuration that `nixos-rebuild switch` has put on the node: one agent after the
 # other, the hand, the warden, then each wrapper between two of its ticks. Run by zeta-bft-rollout.service as root.
 #
@@ -73,9 +74,9 @@ hears() {
 # Any process of this machine may answer at an address when no wrapper does: so no proxy, no redirect, no other protocol,
 # none of root's curl settings, and no name that somebody could resolve elsewhere.
 between_ticks() {
-    local persona=$1 addresses address text
-    IFS=, read -ra addresses <<<"$2"
-    for address in "${addresses[@]}"; do
+    local persona=$1 candidates address text
+    IFS=, read -ra candidates <<<"$2"
+    for address in "${candidates[@]}"; do
         [[ $address =~ ^(127\.[0-9.]+|\[::1\]):[0-9]+$ ]] || continue
         text=$(curl --disable --silent --noproxy '*' --proto '=http' --max-redirs 0 --connect-timeout 2 --max-time 5 \
             --max-filesize "$MOST" "http://$address/metrics" 2>/dev/null | head -c "$MOST" | tr -d '\0') || true
