@@ -64,7 +64,7 @@ fn a_dead_etcd_shows_in_readyz(stage: &'static Stage) -> Result<(), Unfit> {
     kube.ask(&["systemctl", "stop", "etcd.service"]);
     let moment = kube.moment();
     kube.ask(&["systemctl", "start", "--no-block", "k3s.service"]);
-    kube.await_line("k3s.service", &moment, "Error: context deadline exceeded");
+    kube.await_line("k3s.service", &moment, "error creating storage factory: context deadline exceeded");
     Ok(())
 }
 
@@ -85,14 +85,11 @@ fn what_keeps_the_api_server_from_starting_stands_in_its_journal(stage: &'static
 
     kube.squat_port();
     dies_of(
-        "Error: failed to create listener: failed to listen on 127.0.0.1:6443: listen tcp 127.0.0.1:6443: bind: address already in use",
+        "failed to create listener: failed to listen on 127.0.0.1:6443: listen tcp 127.0.0.1:6443: bind: address already in use",
     );
     kube.free_port();
     for (file, words) in [
-        (
-            SERVING_KEY,
-            "Error: missing content for serving cert \"serving-cert::/var/lib/rancher/k3s/server/tls/serving-kube-apiserver.crt::",
-        ),
+        (SERVING_KEY, "missing content for serving cert"),
         (KUBELET_KEY, "tls: failed to find any PEM data in key input"),
     ] {
         kube.empty(file);

@@ -1,6 +1,6 @@
 //! The lookout: what it tells agents of a k3s that they may not look at themselves, and what it cannot do.
 
-use crate::kube::{KUBELET_KEY, Kube, SERVING_KEY};
+use crate::kube::{KUBELET_KEY, Kube, SERVING_KEY, subject};
 use crate::lab::Unfit;
 use crate::node::Config;
 use crate::stage::Stage;
@@ -10,7 +10,6 @@ super::claims! {
     the_lookout_tells_agents_what_root_alone_may_read_and_writes_nothing_else,
 }
 
-const SUBJECT: &str = "[subjects.k3s]\nkind = \"k3s\"\n";
 const UNIT: &str = "zeta-bft-lookout.service";
 const AGENT: &str = "zeta-bft-otto";
 const SECRET: &str = "hunter2hunter2";
@@ -18,7 +17,7 @@ const SECRET: &str = "hunter2hunter2";
 fn the_lookout_tells_agents_what_root_alone_may_read_and_writes_nothing_else(
     stage: &'static Stage,
 ) -> Result<(), Unfit> {
-    let kube = Kube::with(stage, &Config::observing().with(SUBJECT))?;
+    let kube = Kube::with(stage, &Config::observing().with(&subject("")))?;
     kube.ask(&["chmod", "700", "/var/lib/rancher/k3s/agent"]);
     kube.await_until("the lookout", || kube.unit(UNIT).runs());
     sees_what_agents_may_not(&kube);
@@ -78,7 +77,7 @@ fn tells_the_line_that_k3s_ended_by(kube: &Kube) {
     };
     kube.ask(&["systemctl", "stop", "k3s.service"]);
     kube.empty(SERVING_KEY);
-    ends_by("Error: missing content for serving cert");
+    ends_by("missing content for serving cert");
     kube.refill(SERVING_KEY);
 
     // What is in the log is not what everybody reads.

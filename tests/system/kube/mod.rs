@@ -182,9 +182,9 @@ impl Kube {
         self.sh(&lines).expect_ok();
     }
 
-    /// Asks the API server for a path, for at most 3 s: it needs two to say that its datastore is silent.
+    /// Requests a path from the API server. The limit allows for `/readyz`, which waits 2 s for each of two etcd checks.
     pub fn get(&self, who: Who, path: &str) -> Answer {
-        self.call(who, &[&format!("https://127.0.0.1:6443{path}")])
+        self.call(who, &["--max-time", "8", &format!("https://127.0.0.1:6443{path}")])
     }
 
     /// Makes every object of a YAML file, by the administrator.
