@@ -1,5 +1,7 @@
 //! The layers of the program, as claims about its sources: what a compiler does not refuse, this does.
 
+#[path = "architecture/documents.rs"]
+mod documents;
 #[path = "architecture/imports.rs"]
 mod imports;
 
@@ -189,45 +191,14 @@ fn a_path_is_found_however_it_is_imported() {
     assert!(!names(&without_comments("// tokio"), "tokio"));
 }
 
-/// Names in backquotes with four or more underscores: tests, as the documents cite them.
-fn cited(document: &str) -> impl Iterator<Item = &str> {
-    document.split('`').skip(1).step_by(2).filter(|name| {
-        name.matches('_').count() >= 4
-            && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_')
-    })
-}
-
 #[test]
-fn the_readme_tells_every_row_of_the_table_of_faults_and_no_other() {
-    let readme = std::fs::read_to_string("README.md").expect("README.md is readable");
-    let section =
-        readme.split("## A broken k3s").nth(1).and_then(|rest| rest.split("\n## ").next()).expect("a section");
+fn the_k3s_page_tells_every_row_of_the_table_of_faults_and_no_other() {
+    let page = std::fs::read_to_string("docs/k3s.md").expect("docs/k3s.md is readable");
+    let section = page.split("## A broken k3s").nth(1).and_then(|rest| rest.split("\n## ").next()).expect("a section");
     let first_cells = section.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next());
     let told: BTreeSet<&str> =
         first_cells.flat_map(|cell| cell.split('`')).filter(|name| !name.trim().is_empty()).collect();
     let table = zeta_bft::observe::k3s::table::Table::built_in();
     let known: BTreeSet<&str> = table.rows().iter().map(|row| row.name.as_str()).collect();
     assert_eq!(told, known);
-}
-
-#[test]
-fn every_test_that_a_document_names_exists() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let code: String = ["src", "tests"].into_iter().flat_map(sources).map(|source| source.code).collect();
-    let mut found = 0;
-    for document in [
-        "README.md",
-        "ARCHITECTURE.md",
-        "SECURITY.md",
-        "CHANGELOG.md",
-        "docs/operations.md",
-        "docs/measurements/mutants.md",
-    ] {
-        let text = std::fs::read_to_string(root.join(document)).unwrap();
-        for name in cited(&text).filter(|name| !name.starts_with("zeta_bft_")) {
-            assert!(code.contains(&format!("fn {name}(")), "{document} names `{name}`, which is no function");
-            found += 1;
-        }
-    }
-    assert!(found > 40, "only {found} names were found: the documents or this reader changed");
 }

@@ -56,7 +56,7 @@ fn explained(error: WardenError) -> Failure {
             Some("stop the other warden, or give this one its own --dir")
         }
         WardenError::Succession(SuccessionError::RolledBack { .. } | SuccessionError::Unlinked { .. }) => Some(
-            "restore the roster, or sign the next one with `zeta-bft roster sign`; for a cloned machine see the operations page",
+            "restore the roster, or sign the next one with `zeta-bft roster sign`; for a cloned machine see docs/recovery.md",
         ),
         WardenError::Succession(SuccessionError::Unfinished { .. }) => {
             Some("start the warden once more with the old roster and key: it settles what it began")

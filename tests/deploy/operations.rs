@@ -1,4 +1,4 @@
-//! What the operations page says of pages and commands.
+//! What the manual says of pages and commands.
 
 use crate::shipped::{run, text, words};
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ fn between<'a>(text: &'a str, before: &str, after: char) -> BTreeSet<&'a str> {
 }
 
 #[test]
-fn the_operations_page_explains_every_page_and_names_only_commands_that_exist() {
+fn the_manual_explains_every_page_and_names_only_commands_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let page = std::fs::read_to_string(root.join("docs/operations.md")).unwrap();
     // That every page of the warden is among them is a claim of the metrics.
@@ -22,10 +22,16 @@ fn the_operations_page_explains_every_page_and_names_only_commands_that_exist() 
     let help = text(&run(Command::new(env!("CARGO_BIN_EXE_zeta-bft")).arg("--help")).stdout);
     let known: BTreeSet<_> =
         help.lines().filter(|line| line.starts_with("  ")).filter_map(|line| words(line).first().copied()).collect();
-    let mut named = between(&page, "\nzeta-bft ", '\n');
-    named.extend(between(&page, "`zeta-bft ", '`'));
+    let pages =
+        std::fs::read_dir(root.join("docs")).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_file());
+    let manual: String = pages.map(|path| std::fs::read_to_string(path).unwrap()).collect();
+    let blocks: String = manual.split("```").skip(1).step_by(2).collect();
+    let mut named = between(&blocks, "\nzeta-bft ", '\n');
+    named.extend(between(&manual, "`zeta-bft ", '`'));
     assert!(named.len() > 15, "{named:?}");
     for command in named {
-        assert!(known.contains(words(command)[0]), "zeta-bft {command}");
+        let name = words(command)[0];
+        let is_placeholder_or_option = !name.starts_with(|c: char| c.is_ascii_lowercase());
+        assert!(is_placeholder_or_option || known.contains(name), "zeta-bft {command}");
     }
 }

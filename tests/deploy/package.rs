@@ -12,8 +12,8 @@ fn package(output: &Path) -> Output {
     run(build.env("SOURCE_DATE_EPOCH", "1767225600"))
 }
 
-/// What pages link to beside pages: sources, which the package does not have.
-const SOURCES: [&str; 2] = ["tests/mutants/list.rs", "benches/starvation/main.rs"];
+/// Link targets in the source tree, which the package does not ship.
+const SOURCES: [&str; 6] = ["src/", "tests/", "benches/", "fuzz/", "proto/", "deploy/node.toml"];
 
 /// Every relative link of a shipped page, and what units call their documentation.
 fn pages_lead_to_what_is_shipped(unpacked: &Path) {
@@ -33,7 +33,7 @@ fn pages_lead_to_what_is_shipped(unpacked: &Path) {
             let targets = page.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
             for target in targets.filter(|target| !target.is_empty() && !target.contains("://")) {
                 links += 1;
-                let source = SOURCES.iter().any(|source| target.trim_start_matches("../") == *source);
+                let source = SOURCES.iter().any(|source| target.trim_start_matches("../").starts_with(source));
                 assert!(source || folder.join(target).exists(), "{}: {target}", path.display());
             }
         }

@@ -4,7 +4,7 @@
 //! is compiled once and every mutant is one more run of it. The shipped sources know nothing of it.
 //!
 //! Here it is checked that the list is not stale. `cargo bench --profile dev --bench mutants` asks the judges about every mutant,
-//! which takes long; `docs/measurements/mutants.md` has what they said.
+//! which takes long; `docs/measurements.md` has what they said.
 
 mod list;
 mod weave;

@@ -70,8 +70,7 @@ fn a_silent_process_is_replaced_within_patience_and_challenge() {
 }
 
 /// For seeds that found a fault of the core, and still do where its mend is taken back. Whatever draws otherwise in the harness gives a
-/// seed another course, and it finds nothing any more: for the faults that older ones found stand the core's own claims, which
-/// CHANGELOG.md names.
+/// seed another course, and it finds nothing any more: for the faults that older ones found stand the core's own unit tests.
 fn breaks_no_rule(seed: u64) {
     let run = lived(seed, World::new(seed, Plan::hostile(seed)));
     assert_eq!(run.violation, None, "seed {seed}");

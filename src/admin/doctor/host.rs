@@ -167,7 +167,7 @@ pub fn disk(spaces: &[(String, Result<Space, Unread>)], journal: &Result<u64, Un
                 mebibytes(*size),
                 mebibytes(MAX_FILE)
             ),
-            "no warden writes so much: put it aside and begin anew, as the operations page says under \"No copy\"",
+            "the warden never writes this much: see \"Start a new journal\" in docs/recovery.md",
         ),
         Ok(size) if *size > MAX_FILE / 2 => section.warning(
             "journal-size",

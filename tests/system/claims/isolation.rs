@@ -163,7 +163,7 @@ fn the_warden_has_no_network_and_its_scrape_port_comes_from_systemd(stage: &'sta
     Ok(())
 }
 
-/// What `systemd-analyze security` may at most say, in tenths: as docs/operations.md states it. The agent needs /proc of others
+/// What `systemd-analyze security` may at most say, in tenths: as SECURITY.md states it. The agent needs /proc of others
 /// and loopback.
 const EXPOSURE: [(&str, u32); 5] = [
     ("zeta-bft-warden.service", 5),

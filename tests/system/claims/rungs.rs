@@ -130,8 +130,8 @@ fn a_rung_of_one_persona_can_write_no_other_home(stage: &'static Stage) -> Resul
     assert!(!run(0) && !wrote("own"), "its own home");
     assert!(!run(1) && !wrote("ottos"), "otto's home");
 
-    // As the operations page says, for a command line that lies in the home.
-    let page = include_str!("../../../docs/operations.md");
+    // As the manual says, for a command line that lies in the home.
+    let page = include_str!("../../../docs/configuration.md");
     let lines = page.lines().skip_while(|line| !line.starts_with("mkdir /etc/systemd/system/zeta-bft-rung@"));
     let commands: Vec<_> = lines.take_while(|line| *line != "```").collect();
     assert_eq!(commands.len(), 3, "{commands:?}");

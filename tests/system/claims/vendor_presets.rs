@@ -89,7 +89,7 @@ fn a_damaged_cli_is_rolled_back(node: &Node) {
     node.verify();
 }
 
-/// Boots a node and grows its committee from three to five, as docs/operations.md describes.
+/// Boots a node and grows its committee from three to five, as docs/configuration.md describes.
 fn start_committee(stage: &'static Stage) -> Result<Node, Unfit> {
     let machine = stage.with_committee_under(&[&vendors::layer(&stage.lab)?])?;
     machine.prepare("/etc/zeta-bft/conf.d/50-presets.toml", &config())?;
