@@ -97,7 +97,8 @@ fn the_minted_credential_reads_health_and_a_nodes_object_and_is_refused_all_else
     let rules = rules["status"]["resourceRules"].as_array().expect("a list of rules");
     let may: BTreeSet<_> = rules.iter().map(|rule| format!("{} {}", rule["verbs"], rule["resources"])).collect();
     let everybody = r#"["create"] ["selfsubjectaccessreviews","selfsubjectrulesreviews"]"#;
-    assert_eq!(may, [everybody, r#"["get"] ["nodes"]"#].map(str::to_owned).into());
+    let whoami = r#"["create"] ["selfsubjectreviews"]"#;
+    assert_eq!(may, [everybody, whoami, r#"["get"] ["nodes"]"#].map(str::to_owned).into());
 
     // Renewed, it opens the same; and with a CA that is none of k3s' nothing is changed.
     let key = || kube.ask(&["sha256sum", &format!("{CREDENTIAL}/client.key")]);
