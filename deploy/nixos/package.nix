@@ -21,7 +21,7 @@ rustPlatform.buildRustPackage {
   # They need a node of their own and its root: `tests/run` in a checkout runs them.
   doCheck = false;
   meta = {
-    description = "A per-node committee of three vendors that watches its members and the node's k3s, and repairs by quorum";
+    description = "Quorum-based repair of a node's AI agents and k3s";
     license = lib.licenses.asl20;
     mainProgram = "zeta-bft";
     platforms = lib.platforms.linux;

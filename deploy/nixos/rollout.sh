@@ -1,17 +1,17 @@
 # shellcheck shell=bash
-# Brings running daemons to the version and configuration that `nixos-rebuild switch` has put on the node: one agent after the
-# other, the hand, the warden, then each wrapper between two of its ticks. Run by zeta-bft-rollout.service as root.
+# Restarts outdated daemons after `nixos-rebuild switch`: each agent, the executor, the warden, then each wrapper between two ticks.
+# zeta-bft-rollout.service runs it as root.
 #
-#   rollout KIND,UNIT,GENERATION[,PERSONA,SCRAPE-ADDRESS…]…      KIND: hand, warden, agent, wrap; only wrap has the rest
+#   rollout KIND,UNIT,GENERATION[,PERSONA,METRICS-ADDRESS...]...      KIND: hand, warden, agent or wrap; only wrap has the rest
 #
 # Rules:
-#   * one at a time, and the next only when the one before runs the new version and every agent is heard that was before;
-#   * nothing is restarted into a configuration that roster and keys do not fit: it would not come back;
-#   * what does not run is not started: it was stopped by its operator, or is the committee's to repair;
-#   * what is new already is left alone, so the script can be repeated after it was interrupted;
-#   * the first failure ends it, and whoever was not reached keeps running as before;
-#   * a wrapper is the AI's own process: nothing it owns is read as a file, what it answers is cut short in time and size,
-#     and one that is never between two ticks holds up itself, not the others.
+#   * One at a time. The next waits until the last runs the new generation and every agent that was reporting still is.
+#   * Nothing is restarted if the configuration does not fit the roster and keys, because it could not start again.
+#   * A unit that is not running is not started. The operator stopped it, or the committee will repair it.
+#   * An up-to-date unit is skipped, so an interrupted rollout can be repeated.
+#   * The first failure ends the rollout. The remaining units keep running unchanged.
+#   * A wrapper is under the AI's control. None of its files is opened, its answers are limited in time and size, and one
+#     that never finishes a tick delays only itself.
 set -euo pipefail
 
 PATIENCE=${ZETA_BFT_ROLLOUT_PATIENCE:-60}        # seconds for one daemon to come back
@@ -22,7 +22,7 @@ MOST=1048576                                     # bytes that are read of a scra
 PROC=${ZETA_BFT_ROLLOUT_PROC:-/proc}
 CONFIG=${ZETA_BFT_ROLLOUT_CONFIG:-/etc/zeta-bft}
 
-fail() { printf 'stopped: %s\n' "$*" >&2; exit 1; }
+fail() { printf 'rollout stopped: %s\n' "$*" >&2; exit 1; }
 
 # Whether the unit's main process was started with this word in its environment.
 was_started_with() {
@@ -91,11 +91,11 @@ between_ticks() {
 # Whether this unit runs and is old; says why not.
 is_old() {
     if ! systemctl is-active --quiet -- "$1"; then
-        printf '%s does not run: it will be new when it starts\n' "$1"
+        printf '%s is not running; it will be up to date when it starts\n' "$1"
         return 1
     fi
     if was_started_with "$1" "ZETA_BFT_GENERATION=$2"; then
-        printf '%s is new already\n' "$1"
+        printf '%s is up to date\n' "$1"
         return 1
     fi
 }
@@ -109,7 +109,7 @@ stop_unless_lost() {
     local code=0
     zeta-bft quorum >/dev/null 2>&1 || code=$?
     [ "$code" -eq 2 ] || fail "$*"
-    printf 'going on without it, as no quorum is left to lose: %s\n' "$*" >&2
+    printf 'continuing, because the quorum is already lost: %s\n' "$*" >&2
 }
 
 # Restarts a unit, if it still runs and is old. Fails, with nothing done, where that would end a tick.
@@ -118,7 +118,7 @@ renew() {
     heard=
     case $kind in
     hand | warden) listen || true ;;
-    *) listen || fail "the warden does not answer; $unit and all after it keep running as they are" ;;
+    *) listen || fail "the warden does not answer, so $unit and the remaining units were not restarted. See: journalctl -u zeta-bft-warden" ;;
     esac
     mapfile -t wanted < <(printf '%s' "$heard")
     # Also one that was not heard before.
@@ -127,7 +127,7 @@ renew() {
         wanted+=("${persona%.service}")
     fi
     if [ "$kind" = hand ] && ! no_rung_runs; then
-        printf 'a repair is under way: its end is awaited, for %s s at most\n' "$RUNG_PATIENCE"
+        printf 'a repair step is running; waiting up to %s s for it\n' "$RUNG_PATIENCE"
         until_true "$RUNG_PATIENCE" no_rung_runs || true
     fi
     # Not try-restart, and not restart of what ended meanwhile: both would make a unit that failed look like the operator's.
@@ -135,12 +135,13 @@ renew() {
     # A tick may have begun since it was asked.
     if [ "$kind" = wrap ] && ! between_ticks "$persona" "$addresses"; then return 1; fi
     printf 'restarting %s\n' "$unit"
+    restarted=yes
     if ! systemctl restart -- "$unit"; then
-        stop_unless_lost "$unit did not come back; all after it keep running as they are"
+        stop_unless_lost "$unit failed to restart. See: journalctl -u $unit"
         return 0
     fi
     if ! until_true "$PATIENCE" was_started_with "$unit" "ZETA_BFT_GENERATION=$generation"; then
-        stop_unless_lost "$unit does not run the new version"
+        stop_unless_lost "$unit is not running the new generation after $PATIENCE s. See: journalctl -u $unit"
         return 0
     fi
     # For a moment the warden still hears the process before.
@@ -148,19 +149,20 @@ renew() {
     # A warden that did not answer before answers when it is new, and not for a new hand.
     if [ "$kind" = hand ] && [ "${#wanted[@]}" -eq 0 ]; then return 0; fi
     until_true "$PATIENCE" hears "${wanted[@]}" ||
-        stop_unless_lost "with the new $unit an agent is no longer heard, of: ${wanted[*]}"
+        stop_unless_lost "after restarting $unit, an agent stopped reporting (expected: ${wanted[*]}). See: zeta-bft quorum"
 }
 
 zeta-bft check-config ||
-    fail "everything keeps running as it is; correct what is said above (other personas or vendors: zeta-bft roster sign), then systemctl restart zeta-bft-rollout"
+    fail "nothing was restarted. Fix the error above (after changing personas or vendors, run zeta-bft roster sign), then run: systemctl restart zeta-bft-rollout"
 
 # Whoever was taken out of the committee has no place in its roster any more, and could not start again.
 while read -r unit _; do
     [[ " $* " != *",$unit,"* ]] || continue
-    printf 'stopping %s, which is not configured any more\n' "$unit"
+    printf 'stopping %s, which is no longer configured\n' "$unit"
     systemctl stop -- "$unit" || true
 done < <(systemctl list-units --plain --no-legend --full --state=active,activating 'zeta-bft-agent@*.service')
 
+restarted=no
 daemons=() agents=() wrappers=()
 for what in "$@"; do
     case $what in
@@ -184,7 +186,7 @@ for what in "${order[@]}"; do
         persona=${unit#*@}
         if [ "$kind" = agent ] && [[ $(systemctl is-active -- "$unit") == activ* ]]; then
             until_true "$PATIENCE" hears "${persona%.service}" ||
-                stop_unless_lost "$unit is new, and the warden does not hear it: see its journal"
+                stop_unless_lost "$unit is up to date but does not report to the warden. See: journalctl -u $unit"
         fi
         continue
     fi
@@ -225,10 +227,13 @@ skipped=
 for what in "${wrappers[@]}"; do
     IFS=, read -r kind unit generation persona addresses <<<"$what"
     skipped+=" $unit"
-    printf 'SKIPPED %s: for %s s it did not say at %s that no tick runs; it keeps the old version. Look at its journal, then: systemctl restart %s\n' \
+    printf 'SKIPPED %s: in %s s, its metrics (%s) never showed a pause between ticks. Check its log, then run: systemctl restart %s\n' \
         "$unit" "$TICK_PATIENCE" "${addresses:-no address}" "$unit" >&2
 done
 
-until_true "$PATIENCE" is_well || fail "all that could be is new, but the committee is not healthy: see zeta-bft quorum"
-[ -z "$skipped" ] || fail "all but$skipped are new; systemctl restart zeta-bft-rollout tries again"
-echo "all that runs is new, and the committee is healthy"
+# This also runs at every boot. A persona that is not logged in yet must not make it fail.
+if [ "$restarted" = yes ]; then
+    until_true "$PATIENCE" is_well || fail "the restarts are done, but the committee is not healthy. See: zeta-bft quorum"
+fi
+[ -z "$skipped" ] || fail "still outdated:$skipped. To try again, run: systemctl restart zeta-bft-rollout"
+echo "all running daemons are up to date"

@@ -1,28 +1,14 @@
-# zeta-bft as a NixOS module: three or more AI personas as services beside k3s, watched and repaired by their own quorum.
+# The NixOS module. README.md is its manual, and options.nix declares its options. The units are those of ../systemd.
 #
-#   imports = [ .../deploy/nixos/zeta-bft.nix ];
-#   zeta.bft.active = true;                         # otto, lior and vera; mode "observe" until you say "act"
-#
-# Options have the names of `zeta.aiAgents` where they mean the same: enable.<persona>, user, home, tickIntervalSec,
-# memoryMax, cpuQuota, restartSec. README.md beside this file has a full example.
-#
-# What `nixos-rebuild switch` does to a running committee:
-#   * Nothing, by itself. A switch restarts all changed units at one moment: every guardian would be away at once, and
-#     every AI would be killed in the middle of a tick. So no daemon here is restarted, or stopped and started, because it
-#     changed (restartIfChanged = false, and stopIfChanged = false for whoever turns that on).
-#   * Instead it starts zeta-bft-rollout, which outlives the switch and goes one by one: hand and warden when nothing is
-#     under repair, then each agent once the one before votes again, then each wrapper between two of its ticks. The first
-#     failure ends it, with the others on the version they had (rollout.sh).
-#   * Every daemon carries the generation that it was started with in its environment. By that the rollout knows who is
-#     old, also when an earlier one was interrupted.
-#   * Steps of repairs (zeta-bft-rung@, zeta-bft-user-rung@) and pages run to their end, and the set-up never runs twice.
-#   * A persona that is taken out of `enable` is stopped, as NixOS stops every unit that is gone.
+# `nixos-rebuild switch` restarts all changed units at once, which would lose the quorum and kill running ticks. So no daemon has
+# restartIfChanged. Each carries a hash of its version and settings in ZETA_BFT_GENERATION, and zeta-bft-rollout.service
+# (rollout.sh) restarts the outdated ones one at a time.
 { config, options, lib, pkgs, ... }:
 
 let
   inherit (lib)
     concatMapStringsSep concatStringsSep escapeShellArgs filterAttrs hasPrefix mapAttrs mapAttrs' mapAttrsToList mkDefault
-    mkEnableOption mkIf mkMerge mkOption nameValuePair optional optionalAttrs optionals types unique;
+    mkIf mkMerge nameValuePair optional optionalAttrs optionals unique;
 
   cfg = config.zeta.bft;
   toml = pkgs.formats.toml { };
@@ -47,6 +33,7 @@ let
   vendors = unique (mapAttrsToList (_: p: p.vendor) personas);
   users = mapAttrsToList (_: p: p.user) personas;
   inherit (cfg) k3s;
+  k3sFlags = import ./k3s-flags.nix { inherit lib; } (config.services.k3s or { }) config.networking.hostName;
   own = name: "zeta-${name}";
   guardian = name: "zeta-bft-${name}";
 
@@ -83,7 +70,7 @@ let
   // optionalAttrs cfg.allowSharedUid { allow_shared_uid = true; }
   // optionalAttrs (cfg.subjects != { }) { subjects = mapAttrs (_: subject) cfg.subjects; }
   // optionalAttrs (cfg.policy != { }) { inherit (cfg) policy; }
-  // optionalAttrs (cfg.page != null) { page = without null cfg.page; }
+  // optionalAttrs (cfg.page != null) { page = without null (builtins.removeAttrs cfg.page [ "path" ]); }
   // optionalAttrs (cfg.tcp != { }) { tcp = mapAttrs (_: without null) cfg.tcp; };
 
   # A rung that reads as harm, an unknown vendor, two scrape ports on one address: refused when the system is built.
@@ -185,15 +172,26 @@ let
         MemoryMax = p.memoryMax;
         CPUQuota = p.cpuQuota;
         RestartSec = "${toString p.restartSec}s";
-        Environment = [
-          "HOME=${p.home}"
-          "PATH=${concatStringsSep ":" (
-            optional (p.path != [ ]) (lib.makeBinPath p.path)
-            ++ [ "${p.home}/.bun/bin" "${p.home}/.local/bin" "${p.home}/.local/share/mise/shims" ]
-            ++ [ "/run/wrappers/bin" "/run/current-system/sw/bin" ])}"
-        ];
+        Environment = mapAttrsToList assignment (environmentOf p);
+      }
+      // optionalAttrs (p.group != null) { Group = p.group; }
+      // optionalAttrs (p.environmentFile != null) {
+        EnvironmentFile = [ (rename base.serviceConfig.EnvironmentFile) p.environmentFile ];
       };
     };
+
+  environmentOf = p: {
+    HOME = toString p.home;
+    PATH = concatStringsSep ":" (
+      optional (p.path != [ ]) (lib.makeBinPath p.path)
+      ++ [ "${p.home}/.bun/bin" "${p.home}/.local/bin" "${p.home}/.local/share/mise/shims" ]
+      ++ [ "/run/wrappers/bin" "/run/current-system/sw/bin" ]);
+  } // cfg.environment // p.environment;
+
+  # One value of Environment=. systemd splits it at spaces, reads C escapes as JSON writes them, and expands `%`.
+  assignment = name: value:
+    let text = builtins.replaceStrings [ "%" ] [ "%%" ] "${name}=${value}";
+    in if builtins.match "[[:alnum:]_=/:.,+@%-]*" text != null then text else builtins.toJSON text;
 
   # As zeta-bft gives them out: the first address for the first persona by name, then port by port.
   wrapperAddress = index:
@@ -233,15 +231,20 @@ let
   # ---- the rights of the agents' credential in the cluster ----
 
   rights = "${cfg.package}/share/zeta-bft/k3s/rbac.yaml";
-  # NixOS has had the option since 24.11, and it counts only where NixOS itself runs k3s.
+  k3sDataDir = let dir = cfg.subjects.k3s.data_dir or null; in if dir == null then defaultDataDir else dir;
+  defaultDataDir = "/var/lib/rancher/k3s";
+  # The option exists since NixOS 24.11. It works only if NixOS runs k3s, and always writes to the default data directory.
   hasManifests = (options.services.k3s or { }) ? manifests;
-  byManifests = hasManifests && config.services.k3s.enable;
+  byManifests = hasManifests && config.services.k3s.enable && k3sDataDir == defaultDataDir;
   givesRights = on && k3s.enable && k3s.giveRights;
   mint = pkgs.writeShellScriptBin "zeta-bft-k3s-credential" ''
-    PATH=${lib.makeBinPath [ pkgs.openssl ]}:$PATH exec ${cfg.package}/share/zeta-bft/k3s/mint-credential "$@"
+    PATH=${lib.makeBinPath [ pkgs.openssl ]}:$PATH exec ${cfg.package}/share/zeta-bft/k3s/mint-credential ${
+      lib.optionalString (k3sDataDir != defaultDataDir) "--tls ${escapeShellArgs [ "${k3sDataDir}/server/tls" ]} "}"$@"
   '';
 
   ownUsers = filterAttrs (name: p: p.user == own name) personas;
+  # Personas of a user that is declared elsewhere, without a home of its own.
+  homeless = filterAttrs (name: p: p.user != own name && p.home == "/var/lib/zeta/${name}") personas;
 
   # A rung is root's: it may write what its own subject needs. With all homes in one list, one AI's symbolic link would turn
   # the step of its own repair against another's home.
@@ -249,6 +252,8 @@ let
   inHomes = builtins.any (path: hasPrefix "/home/" path || hasPrefix "/root" path);
   rungDropIn = paths: {
     overrideStrategy = "asDropin";
+    # NixOS writes PATH into every drop-in, which replaces the template's.
+    path = cfg.rungPath;
     serviceConfig = { ReadWritePaths = writable paths; } // optionalAttrs (inHomes paths) { ProtectHome = "no"; };
     restartIfChanged = false;
     stopIfChanged = false;
@@ -270,9 +275,9 @@ let
     "zeta-bft-rung@" = service "zeta-bft-rung@.service" (_: {
       # There is no /usr to reinstall a command line into: the personas' lie in their homes, each open to its own rungs.
       ReadWritePaths = writable cfg.rungWritePaths;
-    });
+    }) // { path = cfg.rungPath; };
     "zeta-bft-user-rung@" = service "zeta-bft-user-rung@.service" (_: { });
-    "zeta-bft-page@" = service "zeta-bft-page@.service" (_: { });
+    "zeta-bft-page@" = service "zeta-bft-page@.service" (_: { }) // { path = cfg.page.path or [ ]; };
     "zeta-bft-room@" = service "zeta-bft-room@.service" (s: mapAttrs
       (_: builtins.replaceStrings [ "/bin/mount" "/bin/rmdir" ] [ "${pkgs.util-linux}/bin/mount" "${pkgs.coreutils}/bin/rmdir" ])
       { inherit (s) ExecStart ExecStopPost; });
@@ -295,6 +300,7 @@ let
 
   agentUnits = map (name: "zeta-bft-agent@${name}.service") names;
   wrapperUnits = mapAttrsToList (_: p: p.unit) personas;
+  roomUnits = lib.concatMap (name: [ "zeta-bft-room@agent-${name}.service" "zeta-bft-room@wrap-${name}.service" ]) names;
   all = [ "zeta-bft-hand.service" "zeta-bft-warden.service" ] ++ agentUnits ++ wrapperUnits;
 
   rollout = pkgs.writeShellScript "zeta-bft-rollout" (builtins.readFile ./rollout.sh);
@@ -307,10 +313,11 @@ let
 
   extra = {
     zeta-bft-setup = {
-      description = "zeta-bft: keys, roster and journal of this node, once";
+      description = "zeta-bft first-time set-up: keys, roster and journal";
       # A finished set-up is never repeated: a roster that is there counts, and a journal that was lost stays lost.
       unitConfig.ConditionPathExists = "!/etc/zeta-bft/roster";
-      before = all ++ [ "zeta-bft-lookout.service" ];
+      # These units are skipped while there is no roster.
+      before = all ++ roomUnits ++ [ "zeta-bft-lookout.service" ];
       wantedBy = [ "zeta-bft.target" ];
       serviceConfig = {
         Type = "oneshot";
@@ -324,7 +331,7 @@ let
       restartIfChanged = false;
     };
     zeta-bft-rollout = {
-      description = "zeta-bft: takes running daemons to the current generation, one by one";
+      description = "zeta-bft rolling restart after a configuration switch";
       after = all ++ [ "zeta-bft-setup.service" ];
       wantedBy = [ "zeta-bft.target" ];
       path = [ cfg.package pkgs.coreutils pkgs.curl pkgs.gnugrep config.systemd.package ];
@@ -381,372 +388,86 @@ let
     ourServices;
   alsoAiAgents = builtins.filter (name: config.zeta.aiAgents.enable.${name} or false) names;
 
+  ownHomes = mapAttrsToList (_: p: p.home) ownUsers;
+  variables = unique (lib.concatLists (mapAttrsToList (_: p: builtins.attrNames (environmentOf p)) personas));
+  badVariables = builtins.filter (name: builtins.match "[A-Za-z_][A-Za-z0-9_]*" name == null || hasPrefix "ZETA_BFT_" name) variables;
+  privileged = builtins.filter (name: name != null && (name == "root" || hasPrefix "zeta-bft-" name));
+  badUsers = privileged (unique users);
+  badGroups = privileged (unique (mapAttrsToList (_: p: p.group) personas));
+  namedLikeK3s = builtins.filter (hasPrefix "k3s") (unique (ourUnits ++ wrapperUnits));
+
+  check = assertion: message: { inherit assertion message; };
   assertions = [
-    {
-      assertion = undeclared == [ ];
-      message = "zeta.bft.enable names ${listed undeclared}, which zeta.bft.personas does not declare: "
-        + "say at least its vendor and command there, or correct the name.";
-    }
-    {
-      assertion = count vendors >= 3;
-      message = "zeta.bft: the enabled personas (${listed names}) are of ${toString (count vendors)} vendors "
-        + "(${listed vendors}); a committee needs at least three distinct ones. "
-        + "Enable a persona of another vendor: zeta.bft.enable.<persona> = true.";
-    }
-    {
-      assertion = cfg.f >= 1 && count vendors >= 2 * cfg.f + 1;
-      message = "zeta.bft.f = ${toString cfg.f} needs ${toString (2 * cfg.f + 1)} distinct vendors, and at least f = 1; "
-        + "enabled are ${toString (count vendors)}.";
-    }
-    {
-      assertion = cfg.q >= cfg.f + 1 && cfg.q <= count vendors - 1;
-      message = "zeta.bft.q = ${toString cfg.q} must be from f+1 = ${toString (cfg.f + 1)} to vendors-1 = "
-        + "${toString (count vendors - 1)}: a subject's own vendor does not vote.";
-    }
-    {
-      assertion = cfg.allowSharedUid || shared == [ ];
-      message = "zeta.bft: ${listed shared} would run more than one persona, and one AI could end another's wrapper. "
-        + "Leave `user` alone, or accept it with zeta.bft.allowSharedUid = true (shown as \"isolation off\").";
-    }
-    {
-      assertion = !builtins.any (user: user == "root" || hasPrefix "zeta-bft-" user) users;
-      message = "zeta.bft: a persona runs as root or as a daemon of the committee (${listed users}): it could vote for itself.";
-    }
-    {
-      assertion = !builtins.any (hasPrefix "k3s") (ourUnits ++ wrapperUnits);
-      message = "zeta.bft: a unit of ours begins with k3s (${listed wrapperUnits}): k3s-killall.sh would stop it with k3s.";
-    }
-    {
-      assertion = orderedAfterK3s == [ ];
-      message = "zeta.bft: ${listed orderedAfterK3s} waits for k3s: it is there for when k3s does not start.";
-    }
-    {
-      assertion = alsoAiAgents == [ ];
-      message = "zeta.aiAgents and zeta.bft both run ${listed alsoAiAgents}: set zeta.aiAgents.enable.<persona> = false.";
-    }
-    {
-      assertion = !(config.system.etc.overlay.enable or false) || (config.system.etc.overlay.mutable or true);
-      message = "zeta.bft keeps keys and roster in /etc/zeta-bft: set system.etc.overlay.mutable = true.";
-    }
-    {
-      assertion = k3s.enable || (k3s.otherServers == [ ] && !k3s.giveRights);
-      message = "zeta.bft.k3s: otherServers and giveRights count only with zeta.bft.k3s.enable = true.";
-    }
+    (check (undeclared == [ ])
+      "zeta.bft.enable names ${listed undeclared}, which zeta.bft.personas does not declare. Declare it or correct the name.")
+    (check (count vendors >= 3)
+      ("zeta.bft needs at least three vendors, but the enabled personas have ${toString (count vendors)} (${listed vendors}). "
+        + "Enable a persona of another vendor with zeta.bft.enable.<persona> = true."))
+    (check (count vendors >= 2 * cfg.f + 1)
+      ("zeta.bft.f = ${toString cfg.f} needs ${toString (2 * cfg.f + 1)} distinct vendors, but ${toString (count vendors)} are "
+        + "enabled. Lower f or enable more personas."))
+    (check (cfg.q >= cfg.f + 1 && cfg.q <= count vendors - 1)
+      ("zeta.bft.q = ${toString cfg.q} must be from f+1 = ${toString (cfg.f + 1)} to vendors-1 = ${toString (count vendors - 1)}, "
+        + "because a vendor does not vote on its own persona."))
+    (check (cfg.allowSharedUid || shared == [ ])
+      ("zeta.bft: user ${listed shared} would run more than one persona, so one AI could kill another. "
+        + "Remove the `user` setting, or accept the risk with zeta.bft.allowSharedUid = true."))
+    (check (unique ownHomes == ownHomes)
+      "zeta.bft: personas with different users share a home (${listed (unique ownHomes)}). Remove `home`, or also set `user`.")
+    (check (badUsers == [ ])
+      "zeta.bft: a persona runs as ${listed badUsers}, which would let it forge votes. Choose an ordinary user.")
+    (check (badGroups == [ ])
+      "zeta.bft: a persona has the group ${listed badGroups}, which is reserved for root or the committee. Choose another group.")
+    (check (badVariables == [ ])
+      ("zeta.bft: cannot set the environment variable ${listed badVariables}. "
+        + "Use letters, digits and underscores, and do not start with ZETA_BFT_."))
+    (check (namedLikeK3s == [ ])
+      "zeta.bft: the unit name ${listed namedLikeK3s} starts with k3s, so k3s-killall.sh would stop it. Rename the unit.")
+    (check (orderedAfterK3s == [ ])
+      "zeta.bft: ${listed orderedAfterK3s} depends on k3s, but must run when k3s is down. Remove the dependency.")
+    (check (alsoAiAgents == [ ])
+      "zeta.aiAgents and zeta.bft both run ${listed alsoAiAgents}. Set zeta.aiAgents.enable.<persona> = false.")
+    (check (!(config.system.etc.overlay.enable or false) || (config.system.etc.overlay.mutable or true))
+      "zeta.bft stores its keys and roster in /etc/zeta-bft. Set system.etc.overlay.mutable = true.")
+    (check (k3s.enable || (k3s.otherServers == [ ] && !k3s.giveRights))
+      "zeta.bft.k3s.otherServers and giveRights need zeta.bft.k3s.enable = true.")
   ];
 
-  # ---- what the operator finds under /etc ----
+  # ---- /etc/zeta-bft/README ----
 
   k3sHint =
     if k3s.role == "server"
-    then "  Make the agents' credential for k3s:      zeta-bft-k3s-credential     (again before it ends; doctor warns)"
-    else "  Get the agents' credential for k3s:       on a server, zeta-bft-k3s-credential --for ${k3s.nodeName} --out DIR";
+    then "  Create the k3s credential:                zeta-bft-k3s-credential     (repeat before it expires)"
+    else "  Create the k3s credential on a server:    zeta-bft-k3s-credential --for ${k3s.nodeName} --out DIR";
   hint = ''
-    zeta-bft on ${cfg.node}: ${toString (count names)} AI personas of ${toString (count vendors)} vendors, as services beside k3s.
-    They repair things; a quorum of ${toString cfg.q} vendors repairs them. Mode: ${cfg.mode}.
+    zeta-bft on ${cfg.node}: ${toString (count names)} personas from ${toString (count vendors)} vendors. A repair needs ${toString cfg.q} votes. Mode: ${cfg.mode}.
 
     ${concatMapStringsSep "\n" (name: "  ${personas.${name}.unit}  ${personas.${name}.vendor}, user ${personas.${name}.user}, home ${personas.${name}.home}") names}
 
-    First
-      Log each command line in as its user:     su - ${if ownUsers == { } then builtins.head users else own (builtins.head (builtins.attrNames ownUsers))}
-      Take the operator's key off this node:    /etc/zeta-bft/keys/operator.pem (whoever has it decides who votes)
-      See what is still wrong:                  zeta-bft doctor${lib.optionalString k3s.enable "\n${k3sHint}"}
-      Watch what it would do:                   zeta-bft history     (mode "observe" touches nothing)
-      Let it act:                               zeta.bft.mode = "act"; and nixos-rebuild switch
+    Set-up
+      Log each CLI in as its user:              su - ${builtins.head users}
+      Move the operator key off this node:      /etc/zeta-bft/keys/operator.pem
+      Check the node:                           zeta-bft doctor${lib.optionalString k3s.enable "\n${k3sHint}"}
+      Review past or proposed repairs:          zeta-bft history
+      Turn on repairs:                          set zeta.bft.mode = "act" and switch
 
-    Every day
-      zeta-bft quorum [SUBJECT]                 who sees what, votes, margin
-      zeta-bft explain SUBJECT                  why it was, or was not, repaired
-      zeta-bft hold SUBJECT --for 1h --reason R hands off; --all for everything; release ends it
+    Daily use
+      zeta-bft quorum                           health of every subject
+      zeta-bft explain SUBJECT                  what is wrong, and what to do
+      zeta-bft hold SUBJECT --reason TEXT       pause repairs until `release`
       journalctl -u ${builtins.head wrapperUnits} -f
+      systemctl status zeta-bft-rollout         progress of the rolling restart after a switch
 
-    Where
-      /etc/zeta-bft/node.toml                   generated: change the options of zeta.bft instead
-      /etc/zeta-bft/conf.d/*.toml               yours, for what cannot wait; counts over node.toml
-      /etc/zeta-bft/keys, roster                made on this node by zeta-bft-setup.service; not in the store; back them up
-      /etc/zeta-bft/env/<persona>               the vendor's credentials, root 0600, if the command line has no login
-      /var/lib/zeta-bft/warden/warden.journal   receipts and budgets
-
-    After nixos-rebuild switch
-      systemctl status zeta-bft-rollout         daemons are taken to the new version one by one, an AI between two ticks
+    Files
+      /etc/zeta-bft/node.toml                   generated from the zeta.bft options
+      /etc/zeta-bft/conf.d/*.toml               local overrides
+      /etc/zeta-bft/env/<persona>               API keys (root, mode 0600)
+      /etc/zeta-bft/keys, roster                created on this node; back them up
+      /var/lib/zeta-bft/warden                  receipts and budgets; back them up
   '';
-
-  # ---- types ----
-
-  nullable = type: description: mkOption { type = types.nullOr type; default = null; inherit description; };
-  duration = types.strMatching "[0-9]+(ms|s|m|h|d)";
-  unitName = types.strMatching "[A-Za-z0-9:_\\][A-Za-z0-9:_.\\@-]*\\.service";
-  rung = types.submodule {
-    options = {
-      action = mkOption {
-        type = types.enum [ "restart" "reset-failed" "rollback" "run" "stop" "move-aside" "copy-aside" "page" ];
-        description = "What is done.";
-      };
-      argv = nullable (types.listOf types.str) "run: program with its absolute path, and arguments; no shell.";
-      limit = nullable duration "run, rollback: longest it may take.";
-      user = nullable types.str "run: `persona` runs it as the persona's user instead of root.";
-      path = nullable types.path "move-aside, copy-aside: the file or folder.";
-      consent = nullable (types.enum [ "quorum" "quorum+operator" ]) "Who must agree; the operator by `zeta-bft approve`.";
-    };
-  };
-  ladder = mkOption {
-    type = types.nullOr (types.listOf rung);
-    default = null;
-    description = "The steps of a repair, in order; null for zeta-bft's own.";
-  };
-  budget = mkOption {
-    type = types.attrsOf (types.oneOf [ types.int types.str ]);
-    default = { };
-    example = { capacity = 5; refill = "30m"; per_day = 12; };
-    description = "How often it may be repaired.";
-  };
-
-  personaOptions = { name, config, ... }: {
-    # Without `harness` the defaults have no rollback, so that an unchanged configuration keeps its policy digest.
-    config = {
-      command = mkIf (config.harness != null || known ? ${name}.command)
-        (mkDefault (if config.harness != null then null else known.${name}.command));
-      ladder = mkIf (config.harness != null)
-        (mkDefault (map (action: { inherit action; }) [ "restart" "reset-failed" "rollback" "page" ]));
-    };
-    options = {
-      vendor = mkOption { type = types.str; description = "Whose model it is; distinct vendors are what votes."; };
-      command = mkOption { type = types.nullOr (types.listOf types.str); description = "The command of one tick; no shell."; };
-      harness = nullable types.str "The CLI's preset, such as `claude`. Replaces the default command and adds `rollback` to the default ladder.";
-      model = nullable types.str "With `harness`: the model.";
-      prompt = nullable types.str "With `harness`: the prompt of every tick.";
-      permissions = nullable (types.enum [ "default" "edit" "full" ]) "With `harness`: what the CLI may do without asking.";
-      program = nullable types.str "With `harness`: the CLI's path, or its name in PATH.";
-      extraArgs = nullable (types.listOf types.str) "With `harness`: further arguments.";
-      blockedRetryMax = nullable duration "Longest back-off of a blocked persona; 15m unless given.";
-      installPaths = nullable (types.listOf types.str) "What `rollback` copies; discovered from the program unless given.";
-      probe = nullable (types.listOf types.str) "What tells whether the command starts at all; the vendor's own unless given.";
-      user = mkOption {
-        type = types.str;
-        default = if cfg.user == null then own name else cfg.user;
-        description = "The user of its wrapper. `zeta-<persona>` is declared here, any other elsewhere.";
-      };
-      home = mkOption {
-        type = types.path;
-        default = if cfg.home == null then "/var/lib/zeta/${name}" else cfg.home;
-        description = "Its home: logins and command line tools of the vendor lie here.";
-      };
-      unit = mkOption { type = unitName; default = "${own name}.service"; description = "Its wrapper's unit."; };
-      workingDir = nullable types.path "Where ticks run; its home unless given.";
-      path = mkOption { type = types.listOf types.package; default = [ ]; description = "Packages first in its PATH."; };
-      tickIntervalSec = mkOption {
-        type = types.ints.positive;
-        default = cfg.tickIntervalSec;
-        description = "Seconds from the end of a tick to the next.";
-      };
-      tickLimit = mkOption { type = duration; default = "30m"; description = "Longest tick; then it is ended, and failed."; };
-      memoryMax = mkOption { type = types.str; default = cfg.memoryMax; description = "Most memory of wrapper and tick."; };
-      cpuQuota = mkOption { type = types.str; default = cfg.cpuQuota; description = "Most CPU; 200% is two cores."; };
-      restartSec = mkOption {
-        type = types.ints.unsigned;
-        default = cfg.restartSec;
-        description = "Seconds until systemd starts the wrapper again by itself, when the committee did not.";
-      };
-      rungWritePaths = mkOption {
-        type = types.listOf types.path;
-        default = [ config.home ];
-        defaultText = lib.literalExpression "[ home ]";
-        description = "What this persona's own `run` rungs may write, as root: its home, where its command line lies.";
-      };
-      inherit ladder budget;
-      patterns = mkOption {
-        type = types.listOf (types.submodule {
-          options = {
-            regex = mkOption { type = types.str; description = "Matched against each line of a failed tick."; };
-            reason = mkOption {
-              type = types.enum [ "quota" "auth" "setup" "vendor_down" "network_down" "disk_full" ];
-              description = "What it means; never a reason to restart.";
-            };
-          };
-        });
-        default = [ ];
-        description = "Texts that mean: not the persona's fault. Tried before the vendor's own.";
-      };
-    };
-  };
-
-  subjectOptions = { name, config, ... }: {
-    options = {
-      kind = nullable (types.enum [ "unit" "k3s" ]) "What it is; not for `<persona>/agent`.";
-      unit = nullable unitName "Its systemd service.";
-      user = nullable types.str "The user that its main process must run as.";
-      exit0 = nullable (types.enum [ "operator" "fault" ]) "What it means when it ends with 0.";
-      rungWritePaths = mkOption {
-        type = types.listOf types.path;
-        default = optional (!lib.hasSuffix "/agent" name)
-          (if config.data_dir != null then config.data_dir else "/var/lib/rancher/k3s");
-        defaultText = lib.literalExpression ''[ "/var/lib/rancher/k3s" ]'';
-        description = "What its own rungs may write, as root. No persona's home: whoever owns it could lead them elsewhere.";
-      };
-      inherit ladder budget;
-      # Of a k3s only. Null is the role's default.
-      role = nullable (types.enum [ "server" "agent" ]) "Whether the node runs the control plane.";
-      data_dir = nullable types.str "Where it keeps its data, if it has another --data-dir.";
-      api = nullable types.str "Where its API server listens, such as https://127.0.0.1:6443.";
-      ca = nullable types.str "The file of the CA that may vouch for it; not in the store.";
-      credential = nullable (types.attrsOf types.str) "The files of a narrow credential: token, or certificate and key; not in the store.";
-      node_name = nullable types.str "The name of the node's object.";
-      kubelet = nullable types.bool "Whether it runs a kubelet with a health port.";
-      kube_proxy = nullable types.bool "Whether it runs kube-proxy.";
-      mounts = nullable (types.listOf types.str) "Paths whose file systems it needs.";
-      others = nullable (types.listOf types.str) "API servers of other nodes, asked only while this one fails or is to be restarted.";
-      grace = nullable duration "How long a run is left alone when it starts, and again once it is ready.";
-      failed_looks = nullable types.ints.positive "How many looks in a row must show a fault.";
-      window = nullable types.str "When planned restarts may be, in UTC, such as 02:00-05:00.";
-      faults = nullable (types.listOf toml.type) "Rows of the table of faults, before the built-in ones.";
-      ignored_faults = nullable (types.listOf types.str) "Built-in rows that are left out.";
-    };
-  };
 in
 {
-  options.zeta.bft = {
-    active = mkEnableOption "the committee of otto, lior and vera";
-
-    enable = mkOption {
-      type = types.attrsOf types.bool;
-      default = { };
-      example = { otto = true; lior = true; vera = true; alexa = false; };
-      description = "Which personas run here. otto, lior and vera unless said otherwise once `active` is set.";
-    };
-
-    package = mkOption {
-      type = types.package;
-      default = pkgs.callPackage ./package.nix { };
-      defaultText = lib.literalExpression "pkgs.callPackage ./package.nix { }";
-      description = "zeta-bft.";
-    };
-
-    user = nullable types.str "One user for every persona: no isolation between them. A user for each unless given.";
-    home = nullable types.path "Home of that one user; /var/lib/zeta/<persona> unless given.";
-    tickIntervalSec = mkOption { type = types.ints.positive; default = 60; description = "Seconds between ticks."; };
-    memoryMax = mkOption { type = types.str; default = "4G"; description = "Most memory of each persona."; };
-    cpuQuota = mkOption { type = types.str; default = "200%"; description = "Most CPU of each persona."; };
-    restartSec = mkOption { type = types.ints.unsigned; default = 30; description = "systemd's own patience with a wrapper."; };
-
-    personas = mkOption {
-      type = types.attrsOf (types.submodule personaOptions);
-      default = { };
-      description = "The personas that can be enabled. otto, lior, vera, alexa and riven are declared.";
-    };
-
-    mode = mkOption {
-      type = types.enum [ "observe" "act" ];
-      default = "observe";
-      description = "observe: runs the whole protocol and touches nothing. act: repairs.";
-    };
-    cluster = mkOption { type = types.str; default = "zeta"; description = "Name of the cluster."; };
-    node = mkOption {
-      type = types.str;
-      default = config.networking.hostName;
-      defaultText = lib.literalExpression "config.networking.hostName";
-      description = "Name of this node. Signed into the roster: where the host gets another name, set this to the old one.";
-    };
-    f = mkOption { type = types.ints.positive; default = 1; description = "Vendors that may lie or fail at once."; };
-    q = mkOption {
-      type = types.ints.positive;
-      default = cfg.f + 1;
-      defaultText = lib.literalExpression "f + 1";
-      description = "The quorum: vendors that must agree. Like f it counts when a roster is signed.";
-    };
-    subjects = mkOption {
-      type = types.attrsOf (types.submodule subjectOptions);
-      default = { };
-      example = { k3s.kind = "k3s"; };
-      description = "What else is watched and repaired, and changes to `<persona>/agent`.";
-    };
-    k3s = {
-      enable = mkEnableOption "watching this node's k3s, as the subject k3s; zeta.bft.subjects.k3s says more about it";
-      role = mkOption {
-        type = types.enum [ "server" "agent" ];
-        default = config.services.k3s.role or "server";
-        defaultText = lib.literalExpression "config.services.k3s.role";
-        description = "Whether the node runs the control plane.";
-      };
-      nodeName = mkOption {
-        type = types.str;
-        default = let name = config.services.k3s.nodeName or null; in
-          if name == null then lib.toLower config.networking.hostName else name;
-        defaultText = lib.literalExpression "lib.toLower config.networking.hostName";
-        description = "The name of the node's object in the cluster.";
-      };
-      giveRights = mkOption {
-        type = types.bool;
-        default = k3s.enable && k3s.role == "server";
-        defaultText = lib.literalExpression ''role == "server"'';
-        description = "Let k3s give the agents their rights in the cluster (../k3s/rbac.yaml). One server is enough.";
-      };
-      otherServers = mkOption {
-        type = types.listOf types.str;
-        default = [ ];
-        example = [ "https://10.0.0.2:6443" ];
-        description = "API servers of other nodes, by address. When they fail too, it is not this node's fault.";
-      };
-    };
-    policy = mkOption {
-      inherit (toml) type;
-      default = { };
-      example = { node_per_day = 30; hang.patience = "600ms"; };
-      description = "Deadlines and budgets, as in [policy] of node.toml.";
-    };
-    page = mkOption {
-      type = types.nullOr (types.submodule {
-        options = {
-          command = mkOption { type = types.listOf types.str; description = "Gets the text as its last argument, and ZETA_BFT_PAGE_CAUSE, _SUBJECT and _TEXT."; };
-          limit = nullable duration "Longest it may take.";
-        };
-      });
-      default = null;
-      description = "How a human is called, beside log and metric.";
-    };
-    metrics = {
-      warden = mkOption { type = types.str; default = "127.0.0.1:9464"; description = "The warden's scrape address."; };
-      agents = mkOption { type = types.str; default = "127.0.0.1:9465"; description = "The first agent's."; };
-      wrappers = mkOption { type = types.str; default = "127.0.0.1:9475"; description = "The first wrapper's."; };
-    };
-    tcp = mkOption {
-      type = types.attrsOf (types.submodule {
-        options = {
-          listen = mkOption { type = types.str; description = "Where the agent listens: an address and a port."; };
-          address = nullable types.str "Where the others find it, if that is elsewhere.";
-        };
-      });
-      default = { };
-      description = ''
-        Agents, by persona, that listen on TCP with mutual TLS beside their Unix socket. Certificates are made by
-        `zeta-bft certify`, on the node, once.
-      '';
-    };
-    tcpAllow = mkOption {
-      type = types.listOf types.str;
-      default = [ ];
-      description = "Addresses beyond the loopback, of peers and of those who may look, that the agents' units let through.";
-    };
-    allowSharedUid = mkOption {
-      type = types.bool;
-      default = false;
-      description = "Accept personas that share a user. Shown as \"isolation off\" wherever the state is shown.";
-    };
-    checkConfig = mkOption {
-      type = types.bool;
-      default = true;
-      description = "Let zeta-bft check its node.toml when the system is built. Off for cross builds.";
-    };
-    rungWritePaths = mkOption {
-      type = types.listOf types.path;
-      default = [ ];
-      description = "What the rungs of every subject may write beside their own `rungWritePaths`.";
-    };
-    settings = mkOption {
-      inherit (toml) type;
-      readOnly = true;
-      internal = true;
-      description = "node.toml as data, made of the options above.";
-    };
-  };
+  options.zeta.bft = import ./options.nix { inherit config lib pkgs k3sFlags; builtIn = known; };
 
   config = mkMerge [
     {
@@ -758,22 +479,27 @@ in
       zeta.bft.personas = mapAttrs (_: p: { vendor = mkDefault p.vendor; }) known;
       zeta.bft.settings = settings;
       zeta.bft.subjects = mkIf k3s.enable {
-        k3s = mapAttrs (_: mkDefault) ({
+        k3s = mapAttrs (_: mkDefault) (without null {
           kind = "k3s";
-          # NixOS names it so for both roles.
+          # NixOS uses this name for both roles.
           unit = "k3s.service";
           inherit (k3s) role;
-          node_name = k3s.nodeName;
+          inherit (k3sFlags) api;
+          data_dir = k3sFlags.dataDir;
+          node_name = if k3sFlags.isNameKnown || k3s.nodeName != k3sFlags.defaultName then k3s.nodeName else null;
+          kubelet = if k3sFlags.hasAgent then null else false;
+          kube_proxy = if k3sFlags.hasKubeProxy then null else false;
+          others = if k3s.otherServers == [ ] then null else k3s.otherServers;
           ca = "/etc/zeta-bft/k3s/ca.crt";
           credential = { certificate = "/etc/zeta-bft/k3s/client.crt"; key = "/etc/zeta-bft/k3s/client.key"; };
-        } // optionalAttrs (k3s.otherServers != [ ]) { others = k3s.otherServers; });
+        });
       };
     }
     (optionalAttrs hasManifests (mkIf (givesRights && byManifests) { services.k3s.manifests.zeta-bft.source = rights; }))
     (mkIf on {
       inherit assertions;
       warnings = optional cfg.allowSharedUid
-        "zeta.bft.allowSharedUid: isolation between personas is off; one AI can end another's wrapper.";
+        "zeta.bft.allowSharedUid: isolation between personas is off. One AI can kill another or read its files.";
 
       # Real files that belong to root.
       environment.etc = {
@@ -821,8 +547,9 @@ in
         "d /etc/zeta-bft/env 0700 root root -"
         "d /var/lib/zeta 0755 root root -"
       ] ++ optional (givesRights && !byManifests)
-        "L+ /var/lib/rancher/k3s/server/manifests/zeta-bft.yaml - - - - ${rights}"
-      ++ mapAttrsToList (_: p: "d ${p.home} 0700 ${p.user} ${p.user} -") ownUsers;
+        "L+ ${k3sDataDir}/server/manifests/zeta-bft.yaml - - - - ${rights}"
+      ++ mapAttrsToList (_: p: "d ${p.home} 0700 ${p.user} ${p.user} -") ownUsers
+      ++ mapAttrsToList (_: p: "d ${p.home} 0700 ${p.user} - -") homeless;
 
       systemd.services = daemons // steps // extra;
 

@@ -13,7 +13,7 @@ fn package(output: &Path) -> Output {
 }
 
 /// Link targets in the source tree, which the package does not ship.
-const SOURCES: [&str; 6] = ["src/", "tests/", "benches/", "fuzz/", "proto/", "deploy/node.toml"];
+const SOURCES: [&str; 7] = ["src/", "tests/", "benches/", "fuzz/", "proto/", "deploy/node.toml", "options.nix"];
 
 /// Every relative link of a shipped page, and what units call their documentation.
 fn pages_lead_to_what_is_shipped(unpacked: &Path) {

@@ -308,15 +308,19 @@ fn the_polkit_rule_is_the_one_that_zeta_bft_writes() {
 
 fn what_makes_no_committee_is_refused_with_the_reason() {
     for (configuration, says) in [
-        ("enable.vera = false;", "are of 2 vendors (google-gemini, anthropic); a committee needs at least three"),
-        (r#"personas.vera.vendor = "anthropic";"#, "are of 2 vendors (google-gemini, anthropic)"),
+        ("enable.vera = false;", "needs at least three vendors, but the enabled personas have 2"),
+        (r#"personas.vera.vendor = "anthropic";"#, "have 2 (google-gemini, anthropic)"),
         ("f = 2;", "zeta.bft.f = 2 needs 5 distinct vendors"),
         ("q = 3;", "zeta.bft.q = 3 must be from f+1 = 2 to vendors-1 = 2"),
         ("q = 1;", "zeta.bft.q = 1 must be from f+1 = 2"),
         ("enable.oto = true;", "zeta.bft.enable names oto, which zeta.bft.personas does not declare"),
-        (r#"personas.otto.unit = "k3s-otto.service";"#, "begins with k3s (zeta-lior.service, k3s-otto.service"),
+        (r#"personas.otto.unit = "k3s-otto.service";"#, "k3s-otto.service starts with k3s"),
         (r#"personas.otto.user = "root";"#, "runs as root"),
-        (r#"personas.otto.user = "zeta-bft-lior";"#, "as a daemon of the committee"),
+        (r#"personas.otto.user = "zeta-bft-lior";"#, "runs as zeta-bft-lior"),
+        (r#"group = "zeta-bft-agents";"#, "has the group zeta-bft-agents"),
+        (r#"home = "/home/zeta";"#, "different users share a home (/home/zeta)"),
+        (r#"environment."A B" = "";"#, "environment variable A B."),
+        (r#"personas.otto.environment.ZETA_BFT_DIR = "/tmp";"#, "environment variable ZETA_BFT_DIR."),
         (r#"user = "zeta";"#, "zeta would run more than one persona"),
         (r#"personas.otto.user = "zeta-vera";"#, "zeta-vera would run more than one persona"),
     ] {
@@ -325,8 +329,8 @@ fn what_makes_no_committee_is_refused_with_the_reason() {
         assert!(failed.iter().any(|message| message.contains(says)), "{configuration}: {failed:?}");
     }
     for (configuration, says) in [
-        (r#"systemd.services.zeta-otto.after = [ "k3s.service" ];"#, "zeta-otto waits for k3s"),
-        (r#"systemd.services."zeta-bft-agent@".wants = [ "k3s.service" ];"#, "zeta-bft-agent@ waits for k3s"),
+        (r#"systemd.services.zeta-otto.after = [ "k3s.service" ];"#, "zeta-otto depends on k3s"),
+        (r#"systemd.services."zeta-bft-agent@".wants = [ "k3s.service" ];"#, "zeta-bft-agent@ depends on k3s"),
         ("zeta.aiAgents.enable.otto = true;", "zeta.aiAgents and zeta.bft both run otto"),
     ] {
         let node = evaluate(&format!("{{ zeta.bft.active = true; {configuration} }}")).unwrap();

@@ -3,6 +3,7 @@
 use crate::Claim;
 use crate::configuration::settings;
 use crate::nix::{Node, evaluate, node, strings};
+use serde_json::json;
 use std::path::Path;
 use zeta_bft::config::k3s::K3sConfig;
 use zeta_bft::observe::k3s::{Credential, Role};
@@ -21,6 +22,8 @@ pub const CLAIMS: &[Claim] = &[
         "agents_reach_the_servers_that_are_named_and_nobody_else",
         agents_reach_the_servers_that_are_named_and_nobody_else,
     ),
+    ("probes_follow_the_flags_of_services_k3s", probes_follow_the_flags_of_services_k3s),
+    ("another_data_dir_moves_the_manifest_and_the_steps", another_data_dir_moves_the_manifest_and_the_steps),
     ("the_credential_is_minted_by_the_shipped_script", the_credential_is_minted_by_the_shipped_script),
 ];
 
@@ -78,7 +81,7 @@ fn a_server_gives_the_agents_their_rights_in_the_way_that_it_has() {
     assert_eq!(link(&by_nixos), None);
     // A k3s that NixOS does not run does not read that option.
     let by_others = newer("");
-    assert_eq!(by_others.0["manifests"], serde_json::json!({}));
+    assert_eq!(by_others.0["manifests"], json!({}));
     assert_eq!(link(&by_others), link(&older));
     for none in ["", "k3s = { enable = true; role = \"agent\"; };", "k3s = { enable = true; giveRights = false; };"] {
         assert_eq!(link(&with(none)), None, "{none}");
@@ -89,17 +92,17 @@ fn agents_reach_the_servers_that_are_named_and_nobody_else() {
     let named =
         with(r#"k3s = { enable = true; otherServers = [ "https://10.0.0.2:6443" "https://[fd00::3]:6443/" ]; };"#);
     let allowed = |node: &Node, unit: &str| node.service(unit)["serviceConfig"]["IPAddressAllow"].clone();
-    assert_eq!(allowed(&named, "zeta-bft-agent@"), serde_json::json!(["localhost", "10.0.0.2", "fd00::3"]));
+    assert_eq!(allowed(&named, "zeta-bft-agent@"), json!(["localhost", "10.0.0.2", "fd00::3"]));
     assert_eq!(named.service("zeta-bft-agent@")["serviceConfig"]["IPAddressDeny"], "any");
     let (k3s, _) = configured(&named);
     assert_eq!(k3s.others, ["10.0.0.2:6443", "[fd00::3]:6443"].map(|address| address.parse().unwrap()));
     // Also those that the subject itself names; and without any it is the package's unit.
     let own = with(r#"subjects.k3s = { kind = "k3s"; others = [ "https://10.0.0.9:6443" ]; };"#);
-    assert_eq!(allowed(&own, "zeta-bft-agent@"), serde_json::json!(["localhost", "10.0.0.9"]));
+    assert_eq!(allowed(&own, "zeta-bft-agent@"), json!(["localhost", "10.0.0.9"]));
     assert_eq!(allowed(&with("k3s.enable = true;"), "zeta-bft-agent@"), "localhost");
     let idle =
         evaluate(r#"{ zeta.bft = { active = true; k3s.otherServers = [ "https://10.0.0.2:6443" ]; }; }"#).unwrap();
-    assert!(idle.failed()[0].contains("count only with zeta.bft.k3s.enable"), "{:?}", idle.failed());
+    assert!(idle.failed()[0].contains("need zeta.bft.k3s.enable"), "{:?}", idle.failed());
 }
 
 fn the_credential_is_minted_by_the_shipped_script() {
@@ -121,4 +124,61 @@ fn the_credential_is_minted_by_the_shipped_script() {
         assert!(hint.contains(says), "{hint}");
     }
     assert!(!with("").0["etc"]["zeta-bft/README"]["text"].as_str().unwrap().contains("zeta-bft-k3s-credential"));
+}
+
+fn running(k3s: &str, ours: &str) -> Node {
+    node(&format!(
+        "{{ lib, ... }}: {{ {NEWER} config = {{ services.k3s = {{ enable = true; {k3s} }}; \
+         zeta.bft = {{ active = true; k3s.enable = true; {ours} }}; }}; }}"
+    ))
+}
+
+fn probes_follow_the_flags_of_services_k3s() {
+    let cases = [
+        ("", json!({})),
+        (r#"extraFlags = [ "--flannel-backend=none" "--disable-kube-proxy" ];"#, json!({ "kube_proxy": false })),
+        (r#"extraFlags = [ "--disable-kube-proxy" "--disable-kube-proxy=false" ];"#, json!({})),
+        (r#"extraFlags = [ "--node-label 'a=b --disable-agent'" ];"#, json!({})),
+        (
+            r#"extraFlags = "--https-listen-port 7443\n --data-dir=\"/mnt/k3s/\"";"#,
+            json!({ "api": "https://127.0.0.1:7443", "data_dir": "/mnt/k3s" }),
+        ),
+        (
+            r#"extraFlags = [ "-d" "/mnt/k3s" "--node-name N2" ]; nodeName = "n1";"#,
+            json!({ "data_dir": "/mnt/k3s", "node_name": "n2" }),
+        ),
+        (r#"nodeName = "n1";"#, json!({ "node_name": "n1" })),
+        (r#"extraFlags = [ "--with-node-id" ];"#, json!({ "node_name": null })),
+        ("disableAgent = true;", json!({ "kubelet": false, "kube_proxy": false, "node_name": null })),
+        (r#"configPath = "/etc/k3s.yaml";"#, json!({ "node_name": null })),
+        (r#"extraFlags = "--https-listen-port=1 --bind-address 10.0.0.2";"#, json!({})),
+        (r#"nodeIP = "fd00::2,10.0.0.2"; extraFlags = "--https-listen-port=1";"#, json!({ "api": "https://[::1]:1" })),
+        (
+            r#"nodeIP = "10.0.0.2,fd00::2"; extraFlags = "--https-listen-port=1";"#,
+            json!({ "api": "https://127.0.0.1:1" }),
+        ),
+        (r#"role = "agent"; extraFlags = "--lb-server-port=7444";"#, json!({ "api": "https://127.0.0.1:7444" })),
+    ];
+    for (flags, expected) in cases {
+        let node = running(flags, "");
+        let (subject, defaults) = (&node.0["settings"]["subjects"]["k3s"], json!({ "node_name": "nixos" }));
+        for key in ["api", "data_dir", "node_name", "kubelet", "kube_proxy"] {
+            assert_eq!(&subject[key], expected.get(key).unwrap_or(&defaults[key]), "{key} with {flags}");
+        }
+        configured(&node);
+    }
+    let overridden = running(r#"extraFlags = "--disable-kube-proxy";"#, "subjects.k3s.kube_proxy = true;");
+    assert!(configured(&overridden).0.kube_proxy);
+    let named = running(r#"extraFlags = "--with-node-id";"#, r#"k3s.nodeName = "nixos-1a";"#);
+    assert_eq!(configured(&named).0.node.as_deref(), Some("nixos-1a"));
+}
+
+fn another_data_dir_moves_the_manifest_and_the_steps() {
+    let node = running(r#"extraFlags = [ "--data-dir /mnt/k3s" ];"#, "");
+    assert_eq!(node.0["manifests"], json!({}), "services.k3s.manifests writes to the default directory");
+    let rules = strings(&node.0["tmpfiles"]);
+    assert!(rules.iter().any(|rule| rule.starts_with("L+ /mnt/k3s/server/manifests/zeta-bft.yaml ")), "{rules:?}");
+    assert_eq!(node.service("zeta-bft-rung@k3s-0")["serviceConfig"]["ReadWritePaths"], "-/mnt/k3s");
+    let mint = node.0["commands"]["zeta-bft-k3s-credential"].as_str().unwrap();
+    assert!(mint.contains("mint-credential --tls /mnt/k3s/server/tls \"$@\""), "{mint}");
 }

@@ -147,7 +147,8 @@ let
           let
             given = concatMap (discharge 100) (defs name);
             # nixpkgs puts mkOptionDefault around a default: priorities inside of it are its own affair.
-            default = optionals (option ? default) (map (d: d // { priority = 1500; }) (discharge 1500 option.default));
+            # As in nixpkgs, a default that is overridden is not evaluated.
+            default = optionals (option ? default && all (d: d.priority >= 1500) given) (map (d: d // { priority = 1500; }) (discharge 1500 option.default));
           in
           if option.readOnly or false && length given > 1 then throw "The option `${showPath at}' is read-only"
           else if given ++ default == [ ] then throw "The option `${showPath at}' was accessed but has no value defined"
@@ -163,8 +164,11 @@ let
       all' = args // { inherit config lib; inherit (result) options; };
       close = module:
         let m = load module; in
-        concatMap close (m.imports or [ ]) ++ [ m ];
-      closed = concatMap close modules;
+        concatMap close (m.imports or [ ]) ++ [{ file = if builtins.isPath module then module else null; inherit m; }];
+      # A file that is imported twice counts once.
+      isRepeated = seen: next: next.file != null && any (other: other.file == next.file) seen;
+      closed = map (entry: entry.m)
+        (foldl' (seen: next: if isRepeated seen next then seen else seen ++ [ next ]) [ ] (concatMap close modules));
       structured = m: m ? options || m ? config || m ? imports;
       options = foldl' (mergeOptions path) { } (map (m: m.options or { }) closed);
       config = evalTree path options

@@ -7,8 +7,10 @@
 mod configuration;
 #[path = "../fit/mod.rs"]
 mod fit;
+mod flake;
 mod k3s;
 mod nix;
+mod personas;
 mod rollout;
 mod units;
 
@@ -25,6 +27,7 @@ static NIX: OnceLock<Result<(), Unfit>> = OnceLock::new();
 fn main() -> ExitCode {
     let arguments = Arguments::from_args();
     let evaluated = configuration::CLAIMS.iter().chain(units::CLAIMS).chain(k3s::CLAIMS);
+    let evaluated = evaluated.chain(personas::CLAIMS).chain(flake::CLAIMS);
     let trials = evaluated.map(|&(name, show)| Trial::ignorable_test(name, move || with_nix(show)));
     let plain = rollout::CLAIMS.iter().map(|&(name, show)| {
         Trial::test(name, move || {

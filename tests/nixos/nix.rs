@@ -36,8 +36,13 @@ pub fn parse(file: &Path) -> Result<(), String> {
 /// # Errors
 /// What nix says when it cannot be evaluated.
 pub fn evaluate(configuration: &str) -> Result<Node, String> {
+    evaluate_with_rust(configuration, env!("CARGO_PKG_RUST_VERSION"))
+}
+
+/// The same, with a nixpkgs that has this version of Rust.
+pub fn evaluate_with_rust(configuration: &str, rust: &str) -> Result<Node, String> {
     let words = ["--eval", "--strict", "--json", "--store", "dummy://"];
-    let stub = ["tests/nixos/stub.nix", "--arg", "user", configuration];
+    let stub = ["tests/nixos/stub.nix", "--arg", "user", configuration, "--argstr", "rust", rust];
     let json = instantiate(&[&words[..], &stub[..]].concat())?;
     Ok(Node(serde_json::from_str(&json).unwrap()))
 }
@@ -90,7 +95,7 @@ pub fn strings(list: &Value) -> Vec<&str> {
 
 /// Every nix file of the checkout.
 pub fn nix_files() -> Vec<PathBuf> {
-    let folders = [root().join("deploy/nixos"), root().join("tests/nixos")];
+    let folders = ["", "deploy/nixos", "tests/nixos", "tests/nixos/vm"].map(|folder| root().join(folder));
     let entries = folders.iter().flat_map(|folder| std::fs::read_dir(folder).unwrap());
     let files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     files.into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "nix")).collect()

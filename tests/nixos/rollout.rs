@@ -11,6 +11,7 @@ use zeta_bft::protocol::types::PersonaId;
 pub const CLAIMS: &[Claim] = &[
     ("a_rollout_restarts_old_daemons_in_order_and_no_others", a_rollout_restarts_old_daemons_in_order_and_no_others),
     ("a_rollout_starts_nothing_that_was_stopped", a_rollout_starts_nothing_that_was_stopped),
+    ("a_boot_with_a_degraded_committee_is_no_failed_rollout", a_boot_with_a_degraded_committee_is_no_failed_rollout),
     ("a_rollout_cuts_no_repair_in_two", a_rollout_cuts_no_repair_in_two),
     ("a_daemon_that_does_not_come_back_ends_the_rollout", a_daemon_that_does_not_come_back_ends_the_rollout),
     ("a_committee_that_gets_worse_ends_the_rollout", a_committee_that_gets_worse_ends_the_rollout),
@@ -199,6 +200,17 @@ fn a_rollout_restarts_old_daemons_in_order_and_no_others() {
     assert_eq!(node.restarted().len(), 6, "what is new is left alone");
 }
 
+fn a_boot_with_a_degraded_committee_is_no_failed_rollout() {
+    let node = Node::new();
+    node.write("quorum", "1");
+    for pid in 100..100 + ALL.len() {
+        node.write(&format!("proc/{pid}/environ"), "ZETA_BFT_GENERATION=new\0");
+    }
+    let output = node.roll_out();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(node.restarted(), [""; 0]);
+}
+
 fn a_rollout_starts_nothing_that_was_stopped() {
     let node = Node::new();
     std::fs::remove_file(node.path().join(AGENTS[0]).join("pid")).unwrap();
@@ -216,7 +228,7 @@ fn a_rollout_cuts_no_repair_in_two() {
         }
         let output = node.roll_out();
         assert!(output.status.success(), "{output:?}");
-        assert!(String::from_utf8_lossy(&output.stdout).contains("a repair is under way"), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stdout).contains("a repair step is running"), "{output:?}");
         let log = node.restarted();
         let hand = log.iter().position(|line| line == HAND).unwrap();
         assert_eq!(log[hand - 1], "waited", "it was looked for before the hand was restarted");
@@ -227,7 +239,7 @@ fn a_rollout_cuts_no_repair_in_two() {
 fn a_daemon_that_does_not_come_back_ends_the_rollout() {
     let node = Node::new();
     node.write(&format!("{}/broken", AGENTS[0]), "");
-    ended(&node.roll_out(), "did not come back");
+    ended(&node.roll_out(), "failed to restart");
     assert_eq!(node.restarted(), [AGENTS[0]], "otto's agent keeps running as it was");
 }
 
@@ -236,9 +248,12 @@ fn a_committee_that_gets_worse_ends_the_rollout() {
         let node = Node::new();
         let silence = format!("mkdir \"$NODE/unheard\"; touch \"$NODE/unheard/{unheard}\"\n");
         node.write(&format!("{}/on-restart", AGENTS[0]), &silence);
-        ended(&node.roll_out(), "an agent is no longer heard");
+        ended(&node.roll_out(), "an agent stopped reporting");
         // Tried once more, the same build takes no other one along.
-        ended(&node.roll_out(), if unheard == "lior" { "does not hear it" } else { "an agent is no longer heard" });
+        ended(
+            &node.roll_out(),
+            if unheard == "lior" { "does not report to the warden" } else { "an agent stopped reporting" },
+        );
         assert_eq!(node.restarted()[0], AGENTS[0]);
         assert_eq!(node.restarted().len(), if unheard == "lior" { 1 } else { 2 });
     }
@@ -265,7 +280,7 @@ fn a_silent_warden_ends_the_rollout_before_any_agent() {
 fn a_roster_that_does_not_fit_keeps_everything_as_it_is() {
     let node = Node::new();
     node.write("check-config", "1");
-    ended(&node.roll_out(), "correct what is said above");
+    ended(&node.roll_out(), "Fix the error above");
     assert_eq!(node.restarted(), [""; 0]);
 }
 
@@ -347,7 +362,7 @@ fn a_wrapper_that_ticks_for_ever_holds_up_no_other() {
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{output:?}");
         assert!(error.starts_with("SKIPPED zeta-otto.service: ") && error.contains(OTTO), "{error}");
-        assert!(error.contains("stopped: all but zeta-otto.service are new"), "{error}");
+        assert!(error.contains("stopped: still outdated: zeta-otto.service."), "{error}");
         assert_eq!(node.restarted(), [AGENTS[0], AGENTS[1], HAND, WARDEN, WRAPPERS[1]]);
     }
 }
@@ -359,7 +374,7 @@ fn a_failed_unit_is_never_made_the_operators() {
     node.program("zeta-bft", &ZETA.replace("for name", &format!("{fails}for name")));
     let output = node.roll_out();
     assert!(output.status.success(), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stdout).contains("zeta-otto.service does not run"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("zeta-otto.service is not running"), "{output:?}");
     assert_eq!(node.restarted(), [AGENTS[0], AGENTS[1], HAND, WARDEN, WRAPPERS[1]]);
 }
 

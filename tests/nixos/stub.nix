@@ -3,7 +3,7 @@
 #   nix-instantiate --eval --strict --json --store dummy:// tests/nixos/stub.nix --arg user 'MODULE'
 #
 # gives everything that the tests look at, as JSON. MODULE is what an operator would write into configuration.nix.
-{ user ? { } }:
+{ user ? { }, rust ? "1.95.0" }:
 
 let
   lib = import ./lib.nix;
@@ -78,7 +78,12 @@ let
       systemd.sockets = units { socketConfig = table; listenStreams = strings; };
       systemd.slices = units { sliceConfig = table; };
       systemd.targets = units { };
-      # As before 24.11: without `manifests`.
+      # Without `manifests`, as before 24.11. A test that needs it declares it.
+      services.k3s.extraFlags = option (types.oneOf [ types.str (types.listOf types.str) ]) [ ];
+      services.k3s.disableAgent = option types.bool false;
+      services.k3s.nodeName = option (types.nullOr types.str) null;
+      services.k3s.nodeIP = option (types.nullOr types.str) null;
+      services.k3s.configPath = option (types.nullOr types.path) null;
       services.k3s.enable = option types.bool false;
       services.k3s.role = option (types.enum [ "server" "agent" ]) "server";
       # Of the older module, so that its clash with this one can be shown.
@@ -91,8 +96,11 @@ let
   pkgs = {
     callPackage = path: call (import path);
     rustPlatform.buildRustPackage = attrs: derivation "${attrs.pname}-${attrs.version}" { build = attrs; };
+    rustc.version = rust;
+    stdenv.hostPlatform.system = "x86_64-linux";
     coreutils = derivation "coreutils" { };
     curl = derivation "curl" { };
+    git = derivation "git" { };
     gnugrep = derivation "gnugrep" { };
     openssl = derivation "openssl" { };
     util-linux = derivation "util-linux" { };

@@ -275,6 +275,14 @@ fn the_set_up_comes_first_and_only_once() {
     ] {
         assert!(before.contains(&unit), "{before:?}");
     }
+    // A unit that starts before the roster exists is skipped for the whole first boot.
+    for unit in &before {
+        let name = unit.trim_end_matches(".service");
+        let (service, instance) = name.find('@').map_or((name, ""), |at| name.split_at(at + 1));
+        for wanted in strings(&node.service(service)["wants"]).iter().filter(|unit| unit.ends_with(".service")) {
+            assert!(before.contains(&&*wanted.replace("%i", instance)), "{unit} starts {wanted} before the set-up");
+        }
+    }
 }
 
 fn a_rung_writes_its_own_subjects_folders_and_no_other() {

@@ -1,0 +1,29 @@
+{
+  description = "zeta-bft: quorum-based repair of a node's AI agents and k3s";
+
+  inputs = {
+    nixpkgs.url = "github:NixOS/nixpkgs/nixos-25.11";
+    # Builds only the binary. The Rust of 25.11 is older than `rust-version` in Cargo.toml.
+    nixpkgs-rust.url = "github:NixOS/nixpkgs/nixos-26.05";
+  };
+
+  outputs = { self, nixpkgs, nixpkgs-rust }:
+    let
+      perSystem = nixpkgs.lib.genAttrs [ "x86_64-linux" "aarch64-linux" ];
+    in
+    {
+      packages = perSystem (system: rec {
+        zeta-bft = nixpkgs-rust.legacyPackages.${system}.callPackage ./deploy/nixos/package.nix { };
+        default = zeta-bft;
+      });
+
+      nixosModules.default = { lib, pkgs, ... }: {
+        imports = [ ./deploy/nixos/zeta-bft.nix ];
+        config.zeta.bft.package = lib.mkDefault self.packages.${pkgs.stdenv.hostPlatform.system}.default;
+      };
+
+      checks = perSystem (system: {
+        vm = nixpkgs.legacyPackages.${system}.testers.runNixOSTest (import ./tests/nixos/vm self.nixosModules.default);
+      });
+    };
+}

@@ -1,0 +1,53 @@
+//! The flake's outputs, with the stub in place of both nixpkgs inputs. Nothing is built, and the VM test is not booted.
+
+use crate::Claim;
+use crate::configuration::settings;
+use crate::nix::{evaluate_with_rust, node, root};
+
+pub const CLAIMS: &[Claim] = &[
+    ("the_vm_tests_node_gets_the_flakes_package", the_vm_tests_node_gets_the_flakes_package),
+    ("an_old_rust_without_the_flake_is_explained", an_old_rust_without_the_flake_is_explained),
+    ("the_manuals_examples_evaluate", the_manuals_examples_evaluate),
+];
+
+/// The Rust of nixos-25.11.
+const OLD_RUST: &str = "1.91.1";
+
+/// Only `nixpkgs-rust` can build here, and it marks its package.
+const VM_NODE: &str = r#"{ lib, pkgs, ... }:
+let
+  input = packages: { inherit lib; legacyPackages.x86_64-linux = packages; };
+  self = (import ./flake.nix).outputs {
+    inherit self;
+    nixpkgs = input { testers.runNixOSTest = test: test; };
+    nixpkgs-rust = input { callPackage = file: args: pkgs.callPackage file args // { outPath = "/nix/store/from-flake"; }; };
+  };
+  test = self.checks.x86_64-linux.vm;
+in
+assert test.testScript != "";
+{ imports = test.nodes.machine.imports ++ [ test.nodes.machine.specialisation.changed.configuration ]; }"#;
+
+fn the_vm_tests_node_gets_the_flakes_package() {
+    let node = evaluate_with_rust(VM_NODE, OLD_RUST).unwrap_or_else(|error| panic!("{error}"));
+    assert_eq!(node.failed(), [""; 0]);
+    assert_eq!(node.0["program"], "/nix/store/from-flake/bin/zeta-bft");
+    assert_eq!(node.environment("zeta-otto", "ADDED"), "later");
+    assert_eq!(settings(&node.node_toml()).personas.len(), 3);
+}
+
+fn an_old_rust_without_the_flake_is_explained() {
+    let error = evaluate_with_rust("{ zeta.bft.active = true; }", OLD_RUST).err().expect("the build would fail");
+    let expected = format!("needs Rust {}, but this nixpkgs has {OLD_RUST}", env!("CARGO_PKG_RUST_VERSION"));
+    assert!(error.contains(&expected), "{error}");
+}
+
+fn the_manuals_examples_evaluate() {
+    let manual = std::fs::read_to_string(root().join("deploy/nixos/README.md")).unwrap();
+    let examples: Vec<_> = manual.split("```nix\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    let example = |word: &str| *examples.iter().find(|example| example.contains(word)).expect(word);
+    let first = settings(&node(example("k3s.enable")).node_toml());
+    assert_eq!((first.personas.len(), first.k3s.len()), (3, 1));
+    let moved = node(&format!("{{ users.users.zeta.home = \"/home/zeta\"; {} }}", example("allowSharedUid")));
+    assert_eq!(moved.environment("zeta-vera", "HOME"), "/home/zeta");
+    assert_eq!(moved.service("zeta-vera")["serviceConfig"]["WorkingDirectory"], "/home/zeta/Zeta");
+}
