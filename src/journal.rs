@@ -58,8 +58,7 @@ const CHUNK: u64 = 256 * 1024;
 pub enum JournalError {
     /// No file.
     #[error(
-        "there is no journal at {}: without it nobody knows what was done before; restore it, or run `zeta-bft init` on a \
-         new node",
+        "the journal {} is missing; restore it from a backup, or run `zeta-bft init` on a new node",
         path.display()
     )]
     Missing {
@@ -67,28 +66,28 @@ pub enum JournalError {
         path: PathBuf,
     },
     /// There is one already.
-    #[error("there is a journal at {} already", path.display())]
+    #[error("the journal {} already exists", path.display())]
     Exists {
         /// Where.
         path: PathBuf,
     },
     /// Another warden has it.
-    #[error("the journal {} is in use: another warden runs on this folder", path.display())]
+    #[error("the journal {} is locked by another warden", path.display())]
     InUse {
         /// Where.
         path: PathBuf,
     },
     /// Too large to be ours.
-    #[error("the journal has {len} bytes, more than {MAX_FILE}")]
+    #[error("the journal is too large: {len} bytes, limit {MAX_FILE}")]
     TooLarge {
         /// Its size.
         len: u64,
     },
     /// It is damaged, and therefore read only.
-    #[error("the journal is damaged and is not written to: {0}")]
+    #[error("cannot write to the journal: it is damaged {0}")]
     Damaged(Damage),
     /// An earlier write failed.
-    #[error("the journal failed before ({why}) and is not written to again")]
+    #[error("cannot write to the journal after an earlier failure ({why})")]
     Poisoned {
         /// How.
         why: String,
@@ -102,19 +101,19 @@ pub enum JournalError {
         head: u64,
     },
     /// The record does not chain to the last one.
-    #[error("record {seq} names another record before it than the journal has")]
+    #[error("record {seq} does not chain to the journal's last record")]
     WrongPrevious {
         /// The record's number.
         seq: u64,
     },
     /// The record is larger than any correct one.
-    #[error("a record of {len} bytes is larger than {MAX_PAYLOAD}")]
+    #[error("record too large: {len} bytes, limit {MAX_PAYLOAD}")]
     RecordTooLarge {
         /// Its size.
         len: usize,
     },
     /// There is no room for a compacted copy; the journal itself is untouched.
-    #[error("no space to compact the journal; it goes on as it is")]
+    #[error("not enough disk space to compact the journal; it is unchanged")]
     NoSpace,
     /// The system refused.
     #[error("cannot {doing} the journal: {source}")]
@@ -413,7 +412,7 @@ impl<D: Disk> Journal<D> {
 fn put_in_place<D: Disk>(disk: &mut D) -> Result<(), (&'static str, io::Error)> {
     disk.sync_beside().map_err(|error| ("sync a copy of", error))?;
     disk.rename_beside().map_err(|error| ("rename", error))?;
-    disk.sync_folder().map_err(|error| ("sync the folder of", error))
+    disk.sync_folder().map_err(|error| ("sync the directory of", error))
 }
 
 fn is_full(error: &io::Error) -> bool {

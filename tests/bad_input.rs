@@ -257,7 +257,7 @@ fn a_folder_too_deep_for_a_socket_is_refused_with_what_to_do() {
     let said = text(&output);
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert!(!deep.exists(), "nothing was made there");
-    says(&said, &["error: the socket ", "more than the kernel takes", "hint: choose a shorter --dir"]);
+    says(&said, &["error: socket path ", "too long for a Unix socket", "hint: choose a shorter --dir"]);
 }
 
 // ---- keys and roster ----
@@ -272,7 +272,7 @@ fn two_personas_with_one_key_are_refused_by_name() {
     let output = folder.run(&["init"]);
     let said = text(&output);
     assert_eq!(output.status.code(), Some(1), "{said}");
-    says(&said, &["error: the roster breaks a rule: lior and otto have one and the same key: each needs its own"]);
+    says(&said, &["error: the roster breaks a rule: lior and otto share a key; each needs its own"]);
     assert!(!said.contains("because:"), "it says so once: {said}");
     assert!(!folder.paths.roster().exists(), "nothing was signed");
 
@@ -280,7 +280,7 @@ fn two_personas_with_one_key_are_refused_by_name() {
     let folder = Folder::ready();
     folder.sign_roster(|roster| roster.members[0].key = roster.members[1].key);
     for words in [["check-config"], ["up"], ["warden"]] {
-        says(&folder.refused(&words), &["have one and the same key"]);
+        says(&folder.refused(&words), &["share a key"]);
     }
 }
 
@@ -302,7 +302,10 @@ fn a_node_is_set_up_anew_without_the_cas_key_and_told_of_a_certificate_that_fits
     let output = again(folder.paths.persona_key(&PersonaId::new("vera").unwrap()));
     let said = text(&output);
     assert_eq!(output.status.code(), Some(1), "{said}");
-    says(&said, &["error: the certificate ", "vera.crt is not for the key", "hint: `zeta-bft certify --ca-key FILE`"]);
+    says(
+        &said,
+        &["error: certificate ", "vera.crt does not match its owner's key", "hint: `zeta-bft certify --ca-key FILE`"],
+    );
     assert!(folder.paths.roster().exists() && said.contains("next:"), "the rest is done: {said}");
 }
 
@@ -326,7 +329,7 @@ fn a_key_file_that_others_can_read_is_refused_with_its_mode_and_the_remedy() {
     for words in [&["check-config"][..], &["up"], &["agent", "--persona", "lior"]] {
         let said = folder.refused(words);
         says(&said, &[&format!("error: {wanted}")]);
-        assert!(!said.contains("ended with exit status"), "nothing was started for it: {said}");
+        assert!(!said.contains("exited with status"), "nothing was started for it: {said}");
     }
 }
 
@@ -351,7 +354,7 @@ fn a_roster_that_is_none_or_was_changed_is_refused() {
     let good = std::fs::read(folder.paths.roster()).unwrap();
     std::fs::write(folder.paths.roster(), "members = [\"otto\"]\n").unwrap();
     for words in [["check-config"], ["up"], ["warden"]] {
-        says(&folder.refused(&words), &["etc/roster is no roster: not a well-formed message"]);
+        says(&folder.refused(&words), &["etc/roster is no roster: malformed message"]);
     }
     let at = good.windows(6).position(|bytes| bytes == b"openai").unwrap();
     let mut changed = good;
@@ -370,7 +373,7 @@ fn a_lost_journal_is_not_replaced_by_an_empty_one() {
     std::fs::remove_file(folder.paths.journal()).unwrap();
     for words in [["up"], ["warden"]] {
         let said = folder.refused(&words);
-        says(&said, &["error: there is no journal at ", "state/warden/warden.journal", "restore it"]);
+        says(&said, &["error: the journal ", "state/warden/warden.journal is missing", "restore it"]);
     }
     assert!(!folder.paths.journal().exists());
 }
@@ -426,11 +429,11 @@ fn a_folder_in_use_is_left_to_those_who_use_it() {
     let folder = Folder::ready();
     let mut up = folder.up();
     up.until_ready();
-    says(&folder.refused(&["up"]), &["error: another `zeta-bft up` runs on this folder", "hint: stop that one"]);
     says(
-        &folder.refused(&["warden"]),
-        &["warden.journal is in use: another warden runs on this folder", "hint: stop the other warden"],
+        &folder.refused(&["up"]),
+        &["error: another `zeta-bft up` is running in this directory", "hint: stop the other `up`"],
     );
+    says(&folder.refused(&["warden"]), &["warden.journal is locked by another warden", "hint: stop the other warden"]);
     says(
         &folder.refused(&["agent", "--persona", "otto"]),
         &["agent-otto/agent.sock is in use by a running process (pid ", "hint: stop the other agent"],
@@ -455,7 +458,7 @@ fn a_scrape_port_in_use_is_named_and_nothing_is_left_running() {
     let output = folder.run(&["up"]);
     let said = text(&output);
     assert_eq!(output.status.code(), Some(1), "{said}");
-    says(&said, &[&address, "`warden` ended with exit status 1 before the committee was ready"]);
+    says(&said, &[&address, "`warden` exited with status 1 during start-up"]);
     let left = std::fs::read_dir(folder.paths.run()).unwrap().map(|entry| entry.unwrap().path());
     let left: Vec<_> = left.filter(|path| !path.is_dir() || path.read_dir().unwrap().next().is_some()).collect();
     assert!(left.is_empty(), "{left:?} is left");
@@ -468,7 +471,7 @@ fn a_socket_that_a_stranger_serves_is_never_taken_and_one_left_behind_is_replace
     std::fs::create_dir_all(socket.parent().unwrap()).unwrap();
     let stranger = UnixListener::bind(&socket).unwrap();
     let said = folder.refused(&["up"]);
-    says(&said, &["error: something still serves ", "warden.sock", "hint: stop the process that serves it"]);
+    says(&said, &["error: socket ", "warden.sock is still in use", "hint: stop that process"]);
     let said = folder.refused(&["warden"]);
     says(&said, &["warden.sock is in use by a running process (pid "]);
     drop(stranger);
@@ -483,7 +486,7 @@ fn a_file_where_a_socket_should_be_is_not_removed() {
     let place = folder.paths.agent_socket(&PersonaId::new("otto").unwrap());
     std::fs::create_dir_all(place.parent().unwrap()).unwrap();
     std::fs::write(&place, "somebody's").unwrap();
-    says(&folder.refused(&["agent", "--persona", "otto"]), &["agent-otto/agent.sock exists and is no socket"]);
+    says(&folder.refused(&["agent", "--persona", "otto"]), &["agent-otto/agent.sock exists and is not a socket"]);
     assert_eq!(read(&place), "somebody's");
 }
 

@@ -313,10 +313,7 @@ mod tests {
             keys::save(&paths.keys().join(name), &key).unwrap();
         }
         let error = initialise(&paths, &default_up_toml(false)).unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "the roster breaks a rule: otto and vera have one and the same key: each needs its own"
-        );
+        assert_eq!(error.to_string(), "the roster breaks a rule: otto and vera share a key; each needs its own");
         assert!(!paths.roster().exists());
     }
 }

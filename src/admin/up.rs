@@ -43,19 +43,19 @@ const READY_POLL: Duration = Duration::from_millis(100);
 #[derive(Debug, thiserror::Error)]
 pub enum UpError {
     /// Another `up` has the folder.
-    #[error("another `zeta-bft up` runs on this folder: it holds {}", lock.display())]
+    #[error("another `zeta-bft up` is running in this directory (it holds the lock {})", lock.display())]
     InUse {
         /// Its lock.
         lock: PathBuf,
     },
     /// Something else serves a socket of ours.
-    #[error("something still serves {}", path.display())]
+    #[error("socket {} is still in use by another process", path.display())]
     StillServed {
         /// The socket.
         path: PathBuf,
     },
     /// No room for a socket's name.
-    #[error("the socket {} would have a name of {} bytes, more than the kernel takes", path.display(), path.as_os_str().len())]
+    #[error("socket path {} is too long for a Unix socket ({} bytes)", path.display(), path.as_os_str().len())]
     PathTooLong {
         /// The socket.
         path: PathBuf,
@@ -87,7 +87,7 @@ pub enum UpError {
     #[error(transparent)]
     Pid1(#[from] Pid1Error),
     /// A unit failed before the committee was ready.
-    #[error("`{unit}` ended with exit status {code} before the committee was ready; its own words are above")]
+    #[error("`{unit}` exited with status {code} during start-up; its error is printed above")]
     DiedAtOnce {
         /// Which.
         unit: UnitName,
@@ -262,7 +262,7 @@ struct StopSignals([Signal; 3]);
 
 impl StopSignals {
     fn catch() -> Result<Self, UpError> {
-        let catch = |kind| signal(kind).map_err(Pid1Error::kernel("stop signals cannot be caught"));
+        let catch = |kind| signal(kind).map_err(Pid1Error::kernel("cannot install the stop signal handlers"));
         Ok(Self([catch(SignalKind::terminate())?, catch(SignalKind::interrupt())?, catch(SignalKind::hangup())?]))
     }
 

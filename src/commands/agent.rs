@@ -12,13 +12,13 @@ use crate::sys::paths::Paths;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-/// The sidecar of one persona: observes, signs, gossips, votes.
+/// Run a persona's agent, which checks every subject and votes on repairs.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Whose sidecar: a persona of the roster.
+    /// The persona that this agent votes for. It must be in the roster.
     #[arg(long, value_name = "NAME", value_parser = PersonaId::new)]
     persona: PersonaId,
-    /// The process of `up` that started this one: it drains when that one ends.
+    /// Shut down when this `up` process exits.
     #[arg(long, value_name = "PID", hide = true)]
     parent: Option<u32>,
 }
@@ -51,7 +51,7 @@ fn explained(error: AgentError) -> Failure {
         AgentError::Socket(ServeError::InUse { .. }) => Some("stop the other agent, or give this one its own --dir"),
         AgentError::Socket(ServeError::PathTooLong { .. }) => Some("choose a shorter --dir"),
         AgentError::NotTheRosters(_) => {
-            Some("`zeta-bft keygen` makes a key, `zeta-bft roster sign` signs the next roster with it")
+            Some("create a key with `zeta-bft keygen`, then add it with `zeta-bft roster sign`")
         }
         _ => None,
     };

@@ -7,13 +7,13 @@ use crate::sys::paths::Paths;
 use crate::wire::v1::ApproveRequest;
 use std::process::ExitCode;
 
-/// Let a rung that waits for the operator go on.
+/// Approve a repair step that is waiting for the operator.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The episode, as `quorum` and `explain` show it: `3.17`.
+    /// The episode number shown by `quorum` and `explain`, such as `3.17`.
     #[arg(value_name = "EPISODE")]
     episode: EpisodeId,
-    /// Why: kept in the journal.
+    /// The reason, recorded in the journal.
     #[arg(long, default_value = "approved by the operator")]
     reason: String,
 }

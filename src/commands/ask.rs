@@ -33,10 +33,10 @@ pub type Operator = OperatorServiceClient<Channel>;
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 pub struct Target {
-    /// Which: `otto`, `otto/agent`, `k3s`, …
+    /// The subject, such as `otto`, `otto/agent` or `k3s`.
     #[arg(value_parser = subject, value_name = "SUBJECT")]
     subject: Option<SubjectName>,
-    /// Every subject.
+    /// Apply to all subjects.
     #[arg(long)]
     all: bool,
 }
@@ -134,19 +134,19 @@ impl Silence {
             Self::NoConnection(ConnectError::Refused { source, .. })
                 if source.kind() == std::io::ErrorKind::PermissionDenied =>
             {
-                Some("run it as root (under `up`, as the user that runs it)")
+                Some("run this command as root, or as the user that started `zeta-bft up`")
             }
-            Self::NoConnection(ConnectError::Absent { .. }) => Some(
-                "is it running? `zeta-bft up`, or `systemctl status zeta-bft-warden`; with --dir, name the same folder",
+            Self::NoConnection(ConnectError::Absent { .. }) => {
+                Some("check `systemctl status zeta-bft-warden`, or start `zeta-bft up` (with the same --dir, if any)")
+            }
+            Self::NotThere(tls::ConnectError::NotTrusted { .. }) => Some(
+                "check that this is an agent's address and that the --identity directory has the node's current roster",
             ),
-            Self::NotThere(tls::ConnectError::NotTrusted { .. }) => {
-                Some("is this the address of an agent of that node, and the roster in the folder the present one?")
-            }
             Self::NotThere(tls::ConnectError::Unwelcome { .. }) => {
-                Some("has it ended, or was it taken back there? `zeta-bft certify --inspector` renews it")
+                Some("the certificate may be expired or revoked; renew it with `zeta-bft certify --inspector`")
             }
             Self::Refused(status) if status.code() == Code::PermissionDenied => {
-                Some("orders are root's (under `up`, those of the user that runs it)")
+                Some("run this command as root, or as the user that started `zeta-bft up`")
             }
             _ => None,
         };
@@ -187,12 +187,12 @@ impl Remote {
     /// [`Failure`] when the host has no address, or the folder makes no sense.
     pub async fn new(address: &str, folder: &Path) -> Result<Self, Failure> {
         let mut found = tokio::net::lookup_host(address).await.map_err(|error| {
-            Failure::new(format!("{address}: {error}")).hint("say host and port, such as 10.0.0.1:9484").code(3)
+            Failure::new(format!("{address}: {error}")).hint("give a host and port, such as 10.0.0.1:9484").code(3)
         })?;
-        let nowhere = || Failure::new(format!("{address} has no address")).code(3);
+        let nowhere = || Failure::new(format!("{address} does not resolve to an IP address")).code(3);
         let (address, place) = (found.next().ok_or_else(nowhere)?, Place::of_inspector(folder));
         let unfit = |error: MaterialError| {
-            Failure::new(error).hint("`--identity` names the folder that `zeta-bft certify --inspector` made").code(3)
+            Failure::new(error).hint("--identity must be a directory created by `zeta-bft certify --inspector`").code(3)
         };
         let key = keys::load(&folder.join("inspector.pem")).map_err(|error| Failure::new(error).code(3))?;
         Material::read(&place).and_then(|made| made.check_own(&key.public(), &place)).map_err(unfit)?;

@@ -7,10 +7,10 @@ use clap::CommandFactory as _;
 use clap_complete::Shell;
 use std::process::ExitCode;
 
-/// Completions for a shell, on standard output.
+/// Print a shell completion script.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Which shell.
+    /// The shell to generate the script for.
     shell: Shell,
 }
 

@@ -60,8 +60,8 @@ where
             tokio::select! {
                 () = signalled => {}
                 gone = watch_parent(parent) => match gone {
-                    Ok(()) => tracing::info!("the parent is gone"),
-                    Err(error) => tracing::error!(%error, "the parent cannot be watched"),
+                    Ok(()) => tracing::info!("parent process exited; stopping"),
+                    Err(error) => tracing::error!(%error, "cannot watch the parent process; stopping"),
                 },
             }
         };
@@ -83,7 +83,7 @@ pub fn patiently(ended: Result<ExitCode, Failure>) -> Result<ExitCode, Failure> 
     let code = failure.report();
     run(async {
         let signalled = signalled()?;
-        service_manager::notify(&[NotifyState::Status("it cannot start, and is tried again: its journal says why")]);
+        service_manager::notify(&[NotifyState::Status("failed to start and will retry; see the log for the error")]);
         // Exit 0 after a signal, as ever: what the operator stopped has not failed.
         Ok(tokio::time::timeout(NEXT_TRY, signalled).await.map_or(code, |()| ExitCode::SUCCESS))
     })?
@@ -94,8 +94,8 @@ fn signalled() -> io::Result<impl Future<Output = ()> + Send> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     Ok(async move {
         tokio::select! {
-            _ = terminate.recv() => tracing::info!("asked to stop"),
-            _ = interrupt.recv() => tracing::info!("interrupted"),
+            _ = terminate.recv() => tracing::info!("received SIGTERM; stopping"),
+            _ = interrupt.recv() => tracing::info!("received SIGINT; stopping"),
         }
     })
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// A subject (`lior`) or an episode number (`3.17`).
-    #[arg(value_name = "EPISODE or SUBJECT")]
+    #[arg(value_name = "SUBJECT|EPISODE")]
     about: String,
     /// Print JSON.
     #[arg(long)]

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use tonic::Streaming;
 use trail::{Event, Trail};
 
-/// Lists repairs and their outcomes, oldest first.
+/// List repairs and their outcomes, oldest first.
 ///
 /// Reads the journal and its archive, which on a node requires root. Other users get the recent repairs only. If any
 /// history is missing, a warning on standard error says so.

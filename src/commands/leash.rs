@@ -1,4 +1,4 @@
-//! `zeta-bft leash`
+//! `zeta-bft leash`: the hidden command that runs the parent-death guard of `up`.
 
 use crate::admin::up::parent_guard::{self, End};
 use crate::commands::error::Failure;
@@ -9,10 +9,10 @@ use std::process::ExitCode;
 /// Exit status that stands for "could not be started", as systemd has it (EXIT_EXEC).
 const EXIT_EXEC: u8 = 203;
 
-/// Runs a command for `zeta-bft up`, and ends as it does; once `up` is gone, kills it with all that it started.
+/// Run a command for `zeta-bft up`, and kill it and its descendants if `up` exits.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// End when this process does; it must be our parent.
+    /// The parent process to watch.
     #[arg(long, value_name = "PID")]
     parent: u32,
     /// The command.
@@ -38,12 +38,12 @@ pub fn run(args: &Args) -> Result<ExitCode, Failure> {
             let code = status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal));
             Ok(ExitCode::from(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)))
         }
-        Ok(End::Cut { left: 0 }) => Err(Failure::new("`zeta-bft up` is gone: its command was killed")),
+        Ok(End::Cut { left: 0 }) => Err(Failure::new("`zeta-bft up` exited, so its command was killed")),
         Ok(End::Cut { left }) => {
-            Err(Failure::new(format!("`zeta-bft up` is gone: {left} processes of its command remain")))
+            Err(Failure::new(format!("`zeta-bft up` exited; cannot kill {left} processes of its command")))
         }
         Err(error) => {
-            complain!("`{}` cannot be run: {error}", program.display());
+            complain!("cannot run `{}`: {error}", program.display());
             Ok(ExitCode::from(EXIT_EXEC))
         }
     }

@@ -47,12 +47,12 @@ use error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Three AI personas from three vendors watch over each other and over this node's k3s, and repair by quorum.
+/// Watches this node's AI personas and k3s, and repairs them when a quorum of vendors agrees on a fault.
 #[derive(Debug, clap::Parser)]
 #[command(name = "zeta-bft", version)]
 pub struct Cli {
-    /// Keep configuration, state and sockets below this folder instead of /etc, /var/lib and /run. Without it, a node that
-    /// is not configured there means the committee of `zeta-bft up`.
+    /// Keep configuration, state and sockets under DIR instead of /etc, /var/lib and /run. If this is not set and the node
+    /// has no configuration in /etc, commands use the directory of `zeta-bft up`.
     #[arg(long, global = true, env = "ZETA_BFT_DIR", value_name = "DIR")]
     pub dir: Option<PathBuf>,
     #[command(subcommand)]
@@ -81,7 +81,7 @@ enum Command {
     CheckConfig(check_config::Args),
     Doctor(doctor::Args),
     Completions(completions::Args),
-    /// The manual page, on standard output.
+    /// Print the manual page.
     Man,
     #[command(hide = true)]
     Hand(hand::Args),

@@ -110,11 +110,11 @@ async fn ask(whom: &Whom<'_>, request: &QuorumRequest) -> Result<QuorumView, Fai
         match ask_at(paths.agent_socket(&persona)).await {
             Ok(view) => {
                 let mut view = word_of(&agent, view);
-                view.notes.insert(0, format!("the warden is silent ({silence}): nothing is repaired"));
+                view.notes.insert(0, format!("the warden does not answer ({silence}); nothing is being repaired"));
                 view.notes.extend(silent);
                 return Ok(view);
             }
-            Err(why) => silent.push(format!("{agent} is silent too: {why}")),
+            Err(why) => silent.push(format!("{agent} does not answer either: {why}")),
         }
     }
     Err(silence.into_failure())
@@ -123,7 +123,7 @@ async fn ask(whom: &Whom<'_>, request: &QuorumRequest) -> Result<QuorumView, Fai
 /// An agent's view. Whose it is we know, by its key or its socket, and do not leave to it to say.
 fn word_of(agent: &Holder, mut view: QuorumView) -> QuorumView {
     view.verified = false;
-    view.notes.insert(0, format!("this is the word of {agent} alone, verified by nobody"));
+    view.notes.insert(0, format!("unverified: this view comes from {agent} alone"));
     view
 }
 
@@ -196,10 +196,10 @@ fn render(view: &QuorumView) -> String {
     vendors.dedup();
     let unverified = if view.verified { "" } else { " (unverified)" };
     let margin = match view.margin {
-        n if n < 0 => format!("{} to repair some subject", votes_missing(n)),
-        0 => "some repairs need every vote".to_owned(),
-        1 => "every repair can do without one vote".to_owned(),
-        n => format!("every repair can do without {n} votes"),
+        n if n < 0 => format!("some subjects cannot be repaired: {}", votes_missing(n)),
+        0 => "a failure can be repaired, using every remaining vote".to_owned(),
+        1 => "a failure can be repaired, with 1 vote to spare".to_owned(),
+        n => format!("a failure can be repaired, with {n} votes to spare"),
     };
     let mut text = format!(
         "{}{unverified}: {} of {} vendors live, {} must agree; {margin}\n",
@@ -283,7 +283,7 @@ fn row(view: &QuorumView, subject: &SubjectView, personas: &[&str]) -> Vec<Strin
 pub fn subject_lines(subject: &SubjectView) -> Vec<String> {
     let mut lines = Vec::new();
     for vote in &subject.votes {
-        let challenged = if vote.challenged { ", seen again after the challenge" } else { "" };
+        let challenged = if vote.challenged { ", confirmed after the challenge" } else { "" };
         lines.push(format!(
             "{} ({}) votes {}, {} ms ago{challenged}",
             vote.persona, vote.vendor, vote.fault_class, vote.age_ms

@@ -7,13 +7,15 @@ use crate::sys::paths::Paths;
 use crate::wire::v1::ReadmitRequest;
 use std::process::ExitCode;
 
-/// Give a quarantined persona its vote back.
+/// Let a quarantined persona vote again.
+///
+/// A persona is quarantined when its agent signs two conflicting statements. Find the cause before you readmit it.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Who.
+    /// The quarantined persona.
     #[arg(value_name = "PERSONA", value_parser = PersonaId::new)]
     persona: PersonaId,
-    /// Why: kept in the journal.
+    /// The reason, recorded in the journal.
     #[arg(long, default_value = "readmitted by the operator")]
     reason: String,
 }

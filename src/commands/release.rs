@@ -6,12 +6,12 @@ use crate::sys::paths::Paths;
 use crate::wire::v1::ReleaseRequest;
 use std::process::ExitCode;
 
-/// End a hold, or bring back what spent its ladder or budget.
+/// Resume repairs after a hold, or after a subject used up its repair steps or budget.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
     target: Target,
-    /// Why: kept in the journal.
+    /// The reason, recorded in the journal.
     #[arg(long, default_value = "released by the operator")]
     reason: String,
 }

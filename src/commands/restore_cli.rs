@@ -8,7 +8,7 @@ use crate::sys::paths::Paths;
 use std::ffi::OsStr;
 use std::process::ExitCode;
 
-/// Restores the last-known-good copy of a persona's CLI. A `rollback` step runs this as the persona's user.
+/// Restore the last-known-good copy of a persona's CLI. A `rollback` step runs this as the persona's user.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The persona whose CLI is restored.

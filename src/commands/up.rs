@@ -33,7 +33,7 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
     let dir = paths.dir().ok_or_else(|| {
-        Failure::new("there is no state folder: neither XDG_STATE_HOME nor HOME is set").hint("name one with --dir")
+        Failure::new("no state directory: neither XDG_STATE_HOME nor HOME is set").hint("choose one with --dir")
     })?;
     // Children and sockets must find it wherever they run.
     let dir = std::path::absolute(dir)?;
@@ -56,10 +56,10 @@ fn say(line: &str) {
 
 fn explained(error: UpError) -> Failure {
     let hint = match &error {
-        UpError::InUse { .. } => Some("stop that one, or give this one another --dir"),
-        UpError::StillServed { .. } => Some("stop the process that serves it, or choose another --dir"),
+        UpError::InUse { .. } => Some("stop the other `up`, or choose another --dir"),
+        UpError::StillServed { .. } => Some("stop that process, or choose another --dir"),
         UpError::PathTooLong { .. } => Some("choose a shorter --dir"),
-        UpError::DiedAtOnce { .. } => Some("`zeta-bft check-config` finds what is wrong with the configuration"),
+        UpError::DiedAtOnce { .. } => Some("check the configuration with `zeta-bft check-config`"),
         _ => None,
     };
     let failure = Failure::new(error);

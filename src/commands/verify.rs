@@ -18,7 +18,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Checks the signatures and hash chains of journals, receipts and proofs offline, using only the roster.
+/// Check the signatures and hash chains of journals, receipts and proofs offline, using only the roster.
 ///
 /// FILE is a journal, a directory with warden.journal and its archive (/var/lib/zeta-bft/warden), the output of
 /// `zeta-bft history --json`, a single receipt, or a proof of equivocation. Pass a journal together with receipts or history
@@ -101,7 +101,7 @@ fn read_roster(path: &Path) -> Result<Roster, Failure> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(MAX_STATEMENT).read_to_end(&mut bytes))
-        .map_err(|error| Failure::new(plain(&format!("{} cannot be read: {error}", path.display()))))?;
+        .map_err(|error| Failure::new(plain(&format!("cannot read {}: {error}", path.display()))))?;
     Ok(Roster::open(&decode_envelope(&bytes)?, &Proto)?)
 }
 

@@ -11,10 +11,10 @@ use crate::sys::paths::Paths;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-/// Counts vendors, journals, decides; the hand, or `up`, carries it out.
+/// Run the warden, which counts votes, authorises repairs and writes the journal.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The process of `up` that started this one: it drains when that one ends.
+    /// Shut down when this `up` process exits.
     #[arg(long, value_name = "PID", hide = true)]
     parent: Option<u32>,
 }
@@ -59,9 +59,11 @@ fn explained(error: WardenError) -> Failure {
             "restore the roster, or sign the next one with `zeta-bft roster sign`; for a cloned machine see docs/recovery.md",
         ),
         WardenError::Succession(SuccessionError::Unfinished { .. }) => {
-            Some("start the warden once more with the old roster and key: it settles what it began")
+            Some("start the warden once with the old roster and key, so that it records the repair's outcome")
         }
-        WardenError::NotTheRosters { .. } => Some("sign a roster that names this key, or restore the key it names"),
+        WardenError::NotTheRosters { .. } => {
+            Some("restore the key that the roster lists, or add this key with `zeta-bft roster sign`")
+        }
         _ => None,
     };
     let failure = Failure::new(error);

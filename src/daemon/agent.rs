@@ -58,7 +58,7 @@ const SOCKET_MODE: u32 = 0o666;
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
     /// Nobody of this name is configured.
-    #[error("there is no persona `{persona}` in the configuration, only {known}")]
+    #[error("persona `{persona}` is not configured; configured personas: {known}")]
     UnknownPersona {
         /// The wish.
         persona: PersonaId,
@@ -66,7 +66,7 @@ pub enum AgentError {
         known: String,
     },
     /// The key is not the one that the roster names.
-    #[error("the key of {0} is not the one that the roster names: restore it, or sign a new roster")]
+    #[error("the key of {0} does not match the roster; restore the key or sign a new roster")]
     NotTheRosters(PersonaId),
     /// The socket cannot be had.
     #[error(transparent)]
@@ -81,10 +81,10 @@ pub enum AgentError {
     #[error(transparent)]
     K3s(#[from] SettingsError),
     /// The kernel does not tell the boot.
-    #[error("cannot read this boot's id")]
+    #[error("cannot read the boot id")]
     Boot(#[source] std::io::Error),
     /// A part of the agent is gone.
-    #[error("the agent's {0} ended by itself")]
+    #[error("the agent's {0} task exited unexpectedly")]
     Ended(&'static str),
 }
 
@@ -216,7 +216,7 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
         () = event_loop.run(receiver) => Err(AgentError::Ended("guardian")),
         _ = tasks.join_next() => Err(AgentError::Ended("observer")),
     };
-    info!(%persona, "agent stops");
+    info!(%persona, "agent stopping");
     if ended.is_ok() {
         // Only then: an end by itself that says it stops would look to PID 1 as if somebody had stopped it.
         notify(&[sd_notify::NotifyState::Stopping]);

@@ -75,7 +75,7 @@ pub enum WardenError {
     #[error(transparent)]
     Journal(#[from] JournalError),
     /// The roster names another key.
-    #[error("the roster names {named} as the warden's key, but the key file holds {held}")]
+    #[error("the warden's key {held} does not match the roster, which lists {named}")]
     NotTheRosters {
         /// In the roster.
         named: PublicKey,
@@ -106,7 +106,7 @@ pub enum WardenError {
     #[error(transparent)]
     Engine(#[from] EngineError),
     /// Only a warden that starts opens a journal.
-    #[error("there is room for the journal again: the warden ends, and repairs when it is started again")]
+    #[error("disk space for the journal is available again; the warden exits and resumes repairs after its restart")]
     RoomAgain,
 }
 
@@ -150,7 +150,7 @@ impl OpenJournal {
             },
         };
         let damage = format!(
-            "{failure}. Look for disk errors in `journalctl -k`; then `rm -f {}`, and restart the warden",
+            "{failure}. Check `journalctl -k` for disk errors, then run `rm -f {}` and restart the warden",
             word.display()
         );
         Ok(Self::left_alone(DiskTrouble::Failed, damage))
@@ -164,14 +164,14 @@ impl OpenJournal {
     fn open_and_compact(path: &Path, key: &SigningKey, above: u64) -> Result<Self, WardenError> {
         let opened = Journal::open(path)?;
         if opened.erased > 0 {
-            warn!(bytes = opened.erased, "a half-written record at the journal's end was erased");
+            warn!(bytes = opened.erased, "removed a partly written record from the end of the journal");
         }
         let verifier = VerifyingKey::new(key.public())?;
         let mut recovered = recover(&opened.records, opened.damage.as_ref(), &verifier, &Proto);
         let roster = last_roster(&opened.records, &Proto);
         let mut journal = opened.journal;
         if let Some(damage) = &recovered.damage {
-            error!(damage, "everything is held, and nothing is written");
+            error!(damage, "the journal is unusable; all repairs are paused");
             return Ok(Self { journal: None, disk: None, recovered, roster });
         }
         // This start may still be refused, and the journal must then be as good under the key before: it is compacted only under one
@@ -279,7 +279,7 @@ pub async fn run<B: Backend>(
     let config =
         WardenConfig { key, roster, policy, boot, codec: Proto, entropy: entropy()?, recovered: open.recovered };
     let (core, born) = Warden::new(config, clock::now(), clock::unix_ms());
-    info!(scrape = %scrape.addr, operator = %paths.operator_socket().display(), "the warden listens");
+    info!(scrape = %scrape.addr, operator = %paths.operator_socket().display(), "warden listening");
     let engine = Engine::new(core, born, parts);
     let ended = tokio::select! {
         ended = engine.run(inbox, shutdown) => ended.map_err(WardenError::from),
@@ -296,12 +296,12 @@ pub async fn run<B: Backend>(
     let [agents, operator, inspect] = servers;
     tokio::join!(agents.stop(), operator.stop(), inspect.stop());
     let _ = scrape.task.await;
-    info!("the warden has stopped");
+    info!("warden stopped");
     ended
 }
 
 fn no_room(journal: &Path) -> String {
-    format!("there is no room for {}: make some on its disk, and the warden goes on by itself", journal.display())
+    format!("no disk space for {}; free some, and the warden resumes automatically", journal.display())
 }
 
 /// Until there is room for this journal.
@@ -322,10 +322,10 @@ fn boot() -> Result<BootId, WardenError> {
 /// Rule S10: no retry, no further step. The next warden is left word, to hold everything and call a human; not where there was only no
 /// room, which it finds by itself.
 fn fail_closed(error: &Failed<JournalError>, word: &Path, boot: BootId) {
-    error!(%error, "the journal failed; the warden ends");
+    error!(%error, "the journal failed; the warden is exiting");
     let only_full = matches!(error, Failed::Journal(error) if error.is_for_room());
     if !only_full && let Err(error) = std::fs::write(word, format!("{boot}\n{error}")) {
-        error!(%error, "the next warden cannot be told, and tries the journal again");
+        error!(%error, "cannot write the journal-failure marker; the next warden will retry the journal");
     }
     std::process::exit(1);
 }
@@ -345,7 +345,7 @@ fn failure_in(word: &Path, boot: BootId) -> Option<String> {
 fn entropy() -> Result<[u8; 32], WardenError> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes)
-        .map_err(|error| WardenError::System { what: "get randomness", source: std::io::Error::other(error) })?;
+        .map_err(|error| WardenError::System { what: "get random bytes", source: std::io::Error::other(error) })?;
     Ok(bytes)
 }
 

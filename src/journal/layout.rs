@@ -76,7 +76,7 @@ pub(super) fn damage_reason(witness: Witness, lost: u64, problem: &str) -> Optio
     match witness {
         Witness::None => None,
         Witness::Record(seq) => Some(format!("record {lost} {problem}, though record {seq} was written after it")),
-        Witness::TooMany => Some(format!("record {lost} {problem}, and too much after it looks like a record")),
+        Witness::TooMany => Some(format!("record {lost} {problem}, and the data after it looks like further records")),
     }
 }
 
@@ -141,20 +141,21 @@ pub(super) fn file_header(salt: &Salt) -> Vec<u8> {
 }
 
 pub(super) fn check_file_header(bytes: &[u8]) -> Result<Salt, String> {
-    let header = bytes.get(..FILE_HEADER).ok_or_else(|| format!("{} bytes are too few for a journal", bytes.len()))?;
+    let header = bytes.get(..FILE_HEADER).ok_or_else(|| format!("{} bytes is too short for a journal", bytes.len()))?;
     if &header[..8] != MAGIC {
-        return Err("it does not begin as a journal does".into());
+        return Err("not a journal file (wrong magic number)".into());
     }
     // First of all: where another version has its check, nobody here knows.
     let version = u32_at(header, 8);
     if version != VERSION {
         return Err(format!(
-            "it has version {version}, this program reads {VERSION}: start the program that wrote it, or begin anew"
+            "unsupported journal version {version} (expected {VERSION}); use the zeta-bft release that wrote it, or \
+             start a new journal"
         ));
     }
     let (summed, check) = header.split_at(FILE_HEADER - CHECK);
     if check != check_of(summed) {
-        return Err(format!("its first {FILE_HEADER} bytes are damaged"));
+        return Err(format!("the {FILE_HEADER}-byte file header is damaged"));
     }
     let mut salt = Salt([0; 16]);
     salt.0.copy_from_slice(&summed[12..]);
@@ -191,22 +192,22 @@ struct Header {
 }
 
 fn parse_header(bytes: &[u8], at: usize, salt: &Salt) -> Result<Header, &'static str> {
-    let rest = bytes.get(at..).ok_or("is cut off")?;
-    let header = rest.get(..RECORD_HEADER).ok_or("is cut off")?;
+    let rest = bytes.get(at..).ok_or("is truncated")?;
+    let header = rest.get(..RECORD_HEADER).ok_or("is truncated")?;
     let (mark, header) = header.split_at(MARK);
     let kind = match (mark == salt.mark(), header[0]) {
         (true, 1) => Kind::Appended,
         (true, 2) => Kind::Carried,
-        _ => return Err("does not begin as a record does"),
+        _ => return Err("has an invalid header"),
     };
     let length = u32_at(header, 1) as usize;
     if length > MAX_PAYLOAD {
-        return Err("has an impossible length");
+        return Err("has an invalid length");
     }
     if rest.len() < RECORD_HEADER + length + CHECK {
-        return Err("is cut off");
+        return Err("is truncated");
     }
-    let previous = Digest::from_slice(&header[21..]).ok_or("is cut off")?;
+    let previous = Digest::from_slice(&header[21..]).ok_or("is truncated")?;
     Ok(Header { kind, length, seq: u64_at(header, 5), durable: u64_at(header, 13), previous })
 }
 
@@ -229,10 +230,10 @@ pub(super) fn read_record(
     let raw = parse_record(bytes, at, salt)?;
     if let Some(head) = follows {
         if Some(raw.seq) != head.seq.checked_add(1) {
-            return Err("has a wrong number");
+            return Err("has a wrong sequence number");
         }
         if raw.previous != head.hash {
-            return Err("does not chain to the one before it");
+            return Err("does not chain to the previous record");
         }
     }
     let hash = chain_hash(&raw.previous, raw.seq, raw.payload);

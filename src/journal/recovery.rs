@@ -93,7 +93,7 @@ pub fn compact<D: Disk, C: StatementCodec + Codec<CompactedHead>>(
 ) -> Result<JournalHead, JournalError> {
     let doubt = |why: &str| JournalError::Damaged(Damage { at: 0, why: why.to_owned() });
     let verifier = VerifyingKey::new(key.public()).map_err(|error| doubt(&error.to_string()))?;
-    let carried = compaction_set(records, &verifier, codec).ok_or_else(|| doubt("its records are in doubt"))?;
+    let carried = compaction_set(records, &verifier, codec).ok_or_else(|| doubt("its records failed verification"))?;
     let head = Record::Head(Envelope::seal(&CompactedHead(journal.head()), key, codec));
     journal.compact(salt, &codec.encode(&head), &carried)
 }
@@ -139,9 +139,9 @@ impl Fold {
         keys: &[VerifyingKey],
         codec: &C,
     ) -> Result<(), String> {
-        let record: Record = codec.decode(&stored.encoded).map_err(|error| format!("cannot be read: {error}"))?;
+        let record: Record = codec.decode(&stored.encoded).map_err(|error| format!("cannot decode: {error}"))?;
         if at == 0 && !matches!(record, Record::Head(_)) && (stored.seq, stored.previous) != (1, Digest::default()) {
-            return Err("the journal begins in the middle, without a signed head".into());
+            return Err("the journal starts with neither record 1 nor a signed compaction record".into());
         }
         match record {
             Record::Boot { instance, boot, .. } => self.boot = Some((at, instance, boot)),
@@ -178,7 +178,7 @@ impl Fold {
                     open(&envelope, keys, |key| envelope.open(key, codec)).map_err(|e| e.to_string())?;
                 let claimed = (head.0.seq.checked_add(1), head.0.hash);
                 if at != 0 || claimed != (Some(stored.seq), stored.previous) {
-                    return Err("a carried head stands in the wrong place".into());
+                    return Err("the compaction record is in the wrong position".into());
                 }
             }
         }
@@ -187,7 +187,7 @@ impl Fold {
 
     fn take_receipt(&mut self, at: usize, stored: &StoredRecord, receipt: Verified<Receipt>) -> Result<(), String> {
         if !stored.carried && (receipt.seq, receipt.previous) != (stored.seq, stored.previous) {
-            return Err(format!("a receipt for place {} stands here", receipt.seq));
+            return Err(format!("it holds the receipt signed for position {}", receipt.seq));
         }
         let envelope = receipt.envelope().clone();
         match receipt.kind {

@@ -38,7 +38,7 @@ impl Salt {
     pub fn random() -> Result<Self, JournalError> {
         let mut bytes = [0; 16];
         let filled = getrandom::fill(&mut bytes).map_err(std::io::Error::other);
-        filled.map_err(super::io("draw a salt for"))?;
+        filled.map_err(super::io("generate a salt for"))?;
         Ok(Self(bytes))
     }
 

@@ -128,7 +128,7 @@ fn a_file_in_which_everything_looks_like_a_record_is_damage_and_looked_at_for_a_
     let search = |bytes: &[u8]| durable_witness(bytes, first.len()..bytes.len(), &SALT, 2);
     assert_eq!((search(&with(5)), search(&with(6))), (Witness::None, Witness::TooMany));
     let why = scan(&with(6)).damage.expect("nobody can tell what is lost").why;
-    assert_eq!(why, "record 2 has a wrong checksum, and too much after it looks like a record");
+    assert_eq!(why, "record 2 has a wrong checksum, and the data after it looks like further records");
 }
 
 #[test]

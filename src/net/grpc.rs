@@ -37,7 +37,7 @@ impl Peer {
     fn of(stream: &tokio::net::UnixStream) -> std::io::Result<Self> {
         let credentials = stream.peer_cred()?;
         let pid = credentials.pid().and_then(|pid| u32::try_from(pid).ok());
-        let pid = pid.ok_or_else(|| std::io::Error::other("the kernel does not tell the peer's process"))?;
+        let pid = pid.ok_or_else(|| std::io::Error::other("the kernel did not report the peer's pid"))?;
         Ok(Self { uid: credentials.uid(), pid })
     }
 }

@@ -97,7 +97,7 @@ impl Health {
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// The address cannot be listened on.
-    #[error("the scrape port cannot listen on {addr} (set another address for its metrics in node.toml)")]
+    #[error("cannot listen for metrics on {addr} (set another address under [metrics] in node.toml)")]
     Bind {
         /// As configured.
         addr: SocketAddr,
@@ -105,7 +105,7 @@ pub enum HttpError {
         source: std::io::Error,
     },
     /// What the service manager passed in is no listening socket.
-    #[error("the scrape port was to be passed in, but what came is no listening TCP socket")]
+    #[error("the metrics socket passed by systemd is not a listening TCP socket")]
     PassedIn(#[source] std::io::Error),
 }
 
@@ -150,7 +150,7 @@ pub async fn serve_when_free(
         Ok(listener) => return serve_on(listener, announce, metrics, health, shutdown),
         Err(error) => error,
     };
-    tracing::error!(%addr, %error, "nobody can scrape this daemon until its port is free; everything else goes on");
+    tracing::error!(%addr, %error, "metrics are unavailable until the port is free; retrying");
     let task = tokio::spawn(async move {
         let mut shutdown = Box::pin(shutdown);
         let listener = loop {
@@ -164,10 +164,10 @@ pub async fn serve_when_free(
         };
         match serve_on(listener, announce, metrics, health, shutdown) {
             Ok(bound) => {
-                tracing::info!(%addr, "the scrape port is free at last");
+                tracing::info!(%addr, "metrics port is free; now serving metrics");
                 let _ = bound.task.await;
             }
-            Err(error) => tracing::error!(%error, "nobody can scrape this daemon"),
+            Err(error) => tracing::error!(%error, "cannot serve metrics"),
         }
     });
     Ok(Bound { addr, task })
@@ -233,7 +233,7 @@ fn write_address(path: &Path, addr: SocketAddr) {
     if let Err(error) = written {
         // Rather no address than an earlier one.
         let _ = std::fs::remove_file(path);
-        tracing::warn!(path = %path.display(), %addr, %error, "the scrape address cannot be written down; all else goes on");
+        tracing::warn!(path = %path.display(), %addr, %error, "cannot write the metrics address file; continuing without it");
     }
 }
 

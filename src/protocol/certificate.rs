@@ -40,13 +40,13 @@ pub enum CertificateError {
     #[error(transparent)]
     WardenKey(#[from] KeyError),
     /// The episode is not the warden's.
-    #[error("the episode is not the warden's: {0}")]
+    #[error("the episode is not validly signed by the warden: {0}")]
     Episode(OpenError),
     /// Receipt and episode speak of different things.
     #[error("receipt and episode differ in `{0}`")]
     EpisodeDiffers(&'static str),
     /// It was made under another roster than the one it is checked with.
-    #[error("made under roster {found:?}, but checked with roster {given:?}")]
+    #[error("issued under roster {found:?}, but checked against roster {given:?}")]
     OtherRoster {
         /// The episode's.
         found: Digest,
@@ -54,7 +54,7 @@ pub enum CertificateError {
         given: Digest,
     },
     /// Such a class never leads to an action.
-    #[error("{0} is no fault that can be voted on")]
+    #[error("fault class {0} cannot be voted on")]
     ClassNotVotable(FaultClass),
     /// A session does not hold.
     #[error("session {index}: {source}")]
@@ -71,7 +71,7 @@ pub enum CertificateError {
         index: usize,
     },
     /// A vote does not open.
-    #[error("the vote of {persona} does not hold: {source}")]
+    #[error("invalid vote from {persona}: {source}")]
     Vote {
         /// Whose session signed it.
         persona: PersonaId,
@@ -79,7 +79,7 @@ pub enum CertificateError {
         source: OpenError,
     },
     /// A vote is for something else.
-    #[error("the vote of {persona} does not fit in `{field}`")]
+    #[error("the vote from {persona} has a mismatched `{field}`")]
     VoteDiffers {
         /// Whose.
         persona: PersonaId,
@@ -87,7 +87,7 @@ pub enum CertificateError {
         field: &'static str,
     },
     /// The subject's own vendor voted.
-    #[error("{persona} voted on {subject}, which is of its own vendor {vendor}")]
+    #[error("{persona} voted on {subject}, which belongs to its own vendor {vendor}")]
     OwnVendor {
         /// Who.
         persona: PersonaId,
@@ -98,7 +98,7 @@ pub enum CertificateError {
     },
     /// An observation was too old, or lies after the receipt.
     #[error(
-        "the observation of {persona} was made {} the receipt, it must be 0 to {} ms before it",
+        "the observation by {persona} was made {} the receipt; it must be 0 to {} ms before it",
         age.map_or("after".to_owned(), |age| format!("{} ms before", age.as_millis())), MAX_AGE.as_millis()
     )]
     Stale {
@@ -126,13 +126,13 @@ pub enum ReceiptError {
     #[error(transparent)]
     WardenKey(#[from] KeyError),
     /// It is not the warden's.
-    #[error("the receipt is not the warden's: {0}")]
+    #[error("the receipt is not validly signed by the warden: {0}")]
     Receipt(#[from] OpenError),
     /// It is of another cluster or node than the roster.
-    #[error("the receipt's `{0}` is not the roster's")]
+    #[error("the receipt's `{0}` does not match the roster")]
     Elsewhere(&'static str),
     /// A part that this kind of receipt needs is missing, or one that it must not have is there.
-    #[error("{kind} with a wrong `{field}`")]
+    #[error("{kind} receipt has an invalid `{field}`")]
     Misshapen {
         /// The kind.
         kind: ReceiptKind,
@@ -140,7 +140,7 @@ pub enum ReceiptError {
         field: &'static str,
     },
     /// Its certificate does not hold.
-    #[error("the certificate does not hold: {0}")]
+    #[error("invalid quorum certificate: {0}")]
     Certificate(#[from] CertificateError),
 }
 

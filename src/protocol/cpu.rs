@@ -56,9 +56,9 @@ impl Kept {
     /// What to tell a human that it does.
     pub const fn text(self) -> &'static str {
         match self {
-            Self::Starved => "waits for a CPU",
-            Self::Blocked => "waits for the disk or for memory",
-            Self::Traced => "is held by a debugger",
+            Self::Starved => "is waiting for a CPU",
+            Self::Blocked => "is waiting for disk or memory",
+            Self::Traced => "is stopped by a debugger",
         }
     }
 }

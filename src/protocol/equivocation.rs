@@ -278,7 +278,7 @@ pub enum WindowError {
     #[error(transparent)]
     Open(#[from] OpenError),
     /// Its header is not the session's.
-    #[error("`{0}` is not the session's")]
+    #[error("`{0}` does not match the session")]
     Inconsistent(&'static str),
 }
 
@@ -319,16 +319,16 @@ pub struct ProvenEquivocation {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProofError {
     /// Its session does not hold.
-    #[error("the proof's session does not hold: {0}")]
+    #[error("invalid session in the proof: {0}")]
     Session(#[from] SessionError),
     /// A statement is not the session's.
-    #[error("a statement of the proof does not hold: {0}")]
+    #[error("invalid statement in the proof: {0}")]
     Statement(#[from] OpenError),
     /// A statement's header is not the session's.
-    #[error("`{0}` of a statement in the proof is not the session's")]
+    #[error("`{0}` of a statement in the proof does not match the session")]
     Inconsistent(&'static str),
     /// The numbers differ: two statements, no conflict.
-    #[error("the statements have different numbers, {first} and {second}")]
+    #[error("the statements have different sequence numbers, {first} and {second}")]
     DifferentNumbers {
         /// One.
         first: u64,
@@ -336,7 +336,7 @@ pub enum ProofError {
         second: u64,
     },
     /// It is one and the same statement twice.
-    #[error("both statements are the same, {0}")]
+    #[error("the two statements are identical ({0})")]
     SameStatement(Digest),
 }
 

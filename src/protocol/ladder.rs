@@ -24,7 +24,7 @@ const AFTER_ABORT: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BudgetSpent {
     /// The subject has no repair in hand.
-    #[error("no repair left of {capacity}; one comes back after {} min of active time", refill.as_secs() / 60)]
+    #[error("its budget of {capacity} repairs is spent; it regains one per {} min of running time", refill.as_secs() / 60)]
     Subject {
         /// Its capacity.
         capacity: u32,
@@ -32,7 +32,7 @@ pub enum BudgetSpent {
         refill: Duration,
     },
     /// The subject's day is used up.
-    #[error("{spent} of {per_day} repairs of this day are spent")]
+    #[error("its daily repair limit is reached ({spent} of {per_day})")]
     Day {
         /// Spent today.
         spent: u32,
@@ -40,7 +40,7 @@ pub enum BudgetSpent {
         per_day: u32,
     },
     /// The node's day is used up.
-    #[error("{spent} of the node's {per_day} repairs of this day are spent")]
+    #[error("the node's daily repair limit is reached ({spent} of {per_day})")]
     Node {
         /// Spent today.
         spent: u32,
@@ -48,7 +48,7 @@ pub enum BudgetSpent {
         per_day: u32,
     },
     /// The vendor's share of the node's day is used up.
-    #[error("the vendor has taken {spent} of its share of {share} repairs of this day")]
+    #[error("its vendor's share of the daily repair limit is reached ({spent} of {share})")]
     Vendor {
         /// Spent today by all subjects of the vendor.
         spent: u32,

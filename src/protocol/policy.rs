@@ -382,7 +382,7 @@ impl Policy {
 
 /// Somebody asks for a subject that is not configured.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there is no subject `{name}`, only {all}")]
+#[error("unknown subject `{name}`; known subjects: {all}")]
 pub struct NoSuchSubject {
     name: String,
     all: String,

@@ -55,7 +55,7 @@ pub enum RosterError {
     #[error("persona {0} is listed twice")]
     DuplicatePersona(PersonaId),
     /// Two holders have one key: one of them could speak for the other.
-    #[error("{first} and {second} have one and the same key: each needs its own")]
+    #[error("{first} and {second} share a key; each needs its own")]
     DuplicateKey {
         /// One holder.
         first: String,
@@ -71,10 +71,10 @@ pub enum RosterError {
         source: KeyError,
     },
     /// Its signature or its bytes do not hold.
-    #[error("the roster is not as its operator signed it: {0}")]
+    #[error("the roster's operator signature is invalid: {0}")]
     NotSigned(#[from] OpenError),
     /// Somebody else than the operator it names has signed it.
-    #[error("the roster names the operator key {named}, but key {signer} has signed it")]
+    #[error("the roster lists operator key {named}, but was signed by key {signer}")]
     WrongOperator {
         /// The operator's key in the roster.
         named: PublicKey,
@@ -82,7 +82,7 @@ pub enum RosterError {
         signer: PublicKey,
     },
     /// f = 0 tolerates nobody.
-    #[error("f must be at least 1: with f = 0 a single liar moves everything")]
+    #[error("f must be at least 1: with f = 0 a single faulty vendor could trigger any repair")]
     NoFaultTolerated,
     /// Too few vendors for f.
     #[error("f = {f} needs at least {needed} distinct vendors, but there are {vendors}")]
@@ -96,7 +96,8 @@ pub enum RosterError {
     },
     /// q is too small to outvote f liars, or too large to be reached.
     #[error(
-        "q = {q} does not fit {vendors} vendors and f = {f}: it must be from {least} (f+1) to {most} (the voters a persona has)"
+        "q = {q} is invalid for {vendors} vendors and f = {f}: it must be from {least} (f+1) to {most} (the vendors \
+         that can vote on a persona)"
     )]
     BadThreshold {
         /// The wish.

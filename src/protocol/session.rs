@@ -19,10 +19,10 @@ use super::types::PersonaId;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
     /// The session itself does not open under the warden's key.
-    #[error("the session is not the warden's: {0}")]
+    #[error("the session is not validly signed by the warden: {0}")]
     Session(OpenError),
     /// The request does not open under the persona's key.
-    #[error("the session request is not the persona's: {0}")]
+    #[error("the session request is not validly signed by the persona: {0}")]
     Request(OpenError),
     /// The roster has no such persona.
     #[error("persona {0} is not in the roster")]
@@ -31,7 +31,7 @@ pub enum SessionError {
     #[error("the session's key cannot be used: {0}")]
     BadKey(#[from] KeyError),
     /// A field does not fit the roster, or request and session differ in it.
-    #[error("`{0}` does not fit the roster or the request")]
+    #[error("`{0}` does not match the roster or the request")]
     Inconsistent(&'static str),
 }
 

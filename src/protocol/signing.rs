@@ -75,13 +75,13 @@ pub enum KeyError {
     #[error("public key {0} is not a point on the curve")]
     NotAPoint(PublicKey),
     /// The point has small order: anybody could sign for it.
-    #[error("public key {0} is weak (small order): anybody could sign for it")]
+    #[error("public key {0} is weak (small order): its signatures can be forged")]
     Weak(PublicKey),
 }
 
 /// A signature that does not hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the signature does not hold under key {0}")]
+#[error("invalid signature for key {0}")]
 pub struct BadSignature(pub PublicKey);
 
 /// A public key that was checked to be usable.

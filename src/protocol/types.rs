@@ -62,7 +62,7 @@ impl Sub<Duration> for Timestamp {
 
 /// A name that does not fit its rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{name}` is no {what}: {rule}")]
+#[error("invalid {what} `{name}`: {rule}")]
 pub struct NameError {
     /// What kind of name was wanted.
     pub what: &'static str,
@@ -72,7 +72,7 @@ pub struct NameError {
     pub rule: &'static str,
 }
 
-const LABEL_RULE: &str = "use 1 to 64 of a-z, 0-9, `-`, `.`, `_`, beginning with a letter or digit";
+const LABEL_RULE: &str = "use 1 to 64 characters from a-z, 0-9, `-`, `.`, `_`, starting with a letter or digit";
 
 fn is_label(s: &str) -> bool {
     !s.is_empty()
@@ -159,11 +159,7 @@ impl SubjectName {
         if is_label(name.strip_suffix("/agent").unwrap_or(name)) {
             Ok(Self(name.into()))
         } else {
-            Err(NameError {
-                what: "subject",
-                name: shortened(name),
-                rule: "use a label such as `otto`, or `otto/agent`",
-            })
+            Err(NameError { what: "subject", name: shortened(name), rule: "use a name such as `otto` or `otto/agent`" })
         }
     }
 
@@ -313,9 +309,9 @@ macro_rules! instance_counter {
                     Some(Self::new(WardenInstance(instance.parse().ok()?), counter.parse().ok()?))
                 };
                 parse().ok_or_else(|| NameError {
-                    what: "number of the warden's",
+                    what: "episode or session number",
                     name: shortened(s),
-                    rule: "use two numbers with a dot, such as `3.17`",
+                    rule: "use two numbers joined by a dot, such as `3.17`",
                 })
             }
         }

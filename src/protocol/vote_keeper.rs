@@ -23,13 +23,13 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VoteRejection {
     /// It is about another episode, round or nonce.
-    #[error("votes on another episode, round or nonce")]
+    #[error("the vote is for another episode, round or nonce")]
     OtherRound,
     /// It is about another run of the subject.
-    #[error("votes on another incarnation")]
+    #[error("the vote is for another run of the subject")]
     OtherIncarnation,
     /// It approves another rung.
-    #[error("votes for rung {voted}, the episode is at {current}")]
+    #[error("the vote is for rung {voted}, but the episode is at rung {current}")]
     OtherRung {
         /// What it approves.
         voted: u32,
@@ -37,7 +37,7 @@ pub enum VoteRejection {
         current: u32,
     },
     /// An action on a persona has been taken since.
-    #[error("votes under guardian-set epoch {voted}, the epoch is {current}")]
+    #[error("the vote is for voter-set epoch {voted}, but the current epoch is {current}")]
     OtherSetEpoch {
         /// Its epoch.
         voted: u64,
@@ -48,19 +48,19 @@ pub enum VoteRejection {
     #[error("{0} cannot be voted on")]
     NotVotable(FaultClass),
     /// The attestation in it does not say what the vote says.
-    #[error("its attestation does not support it")]
+    #[error("the vote's attestation does not support it")]
     Unsupported,
     /// The voter's vendor is the subject's.
-    #[error("a vendor has no vote on its own subject")]
+    #[error("a vendor cannot vote on its own subject")]
     OwnVendor,
     /// The observation is from the future or too old.
-    #[error("its observation is not between 0 and {ttl:?} old")]
+    #[error("the vote's observation is in the future or older than {ttl:?}")]
     NotFresh {
         /// How old it may be.
         ttl: Duration,
     },
     /// An older word than one already kept.
-    #[error("an older word than the voter's latest")]
+    #[error("the voter has sent a newer statement")]
     Stale,
 }
 

@@ -101,7 +101,7 @@ fn while_the_warden_is_silent_the_agents_answer_unverified_and_quorum_exits_3() 
     let frozen = Frozen::new(&[node.warden().unwrap()]);
     let quorum = node.quorum();
     assert_eq!((quorum.code, &quorum.view["verified"]), (3, &false.into()), "{quorum}");
-    assert!(quorum.notes().contains("the warden is silent"), "{quorum}");
+    assert!(quorum.notes().contains("the warden does not answer"), "{quorum}");
     assert_eq!(quorum.view["subjects"].as_array().unwrap().len(), 6, "{quorum}");
     let table = node.run(&["quorum"]);
     assert_eq!(table.status.code(), Some(3));

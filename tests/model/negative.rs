@@ -168,7 +168,7 @@ fn a_vendor_that_votes_on_its_own_subject_is_found_out() {
     scope.starts = vec![vec![harm("otto"), Move::WardenSees(subject("otto"))]];
     scope.left = Left { lies: 1, ..Left::NONE };
     scope.moves = 4;
-    breaks(scope, "S1", "otto voted on otto, which is of its own vendor");
+    breaks(scope, "S1", "otto voted on otto, which belongs to its own vendor");
 }
 
 #[test]

@@ -154,7 +154,7 @@ fn certificates_are_renewed_under_a_running_committee(committee: &Committee) {
     let so_far = committee.lines_made();
     committee.until("every agent has read its new one", || {
         // All three were made within a second or two.
-        let read = (end_of_new - 2..=end_of_new).map(|end| format!("certificates read ends={end} "));
+        let read = (end_of_new - 2..=end_of_new).map(|end| format!("certificates loaded ends={end} "));
         read.map(|line| committee.log().matches(&line).count()).sum::<usize>() >= PERSONAS.len()
     });
     committee.net.proxy.reset();
@@ -176,7 +176,7 @@ fn an_inspector_looks_from_elsewhere_until_it_is_taken_away(committee: &Committe
         let said = look();
         let text = String::from_utf8_lossy(&said.stderr).into_owned();
         assert!(said.stdout.is_empty() != text.is_empty(), "{text}");
-        assert!(text.is_empty() || text.contains("does not take our certificate"), "{text}");
+        assert!(text.is_empty() || text.contains("rejected the client certificate"), "{text}");
         text.is_empty()
     });
     let seen = look();
@@ -189,7 +189,7 @@ fn an_inspector_looks_from_elsewhere_until_it_is_taken_away(committee: &Committe
     let refused = look();
     let text = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(3));
-    assert!(text.contains("does not take our certificate: AccessDenied"), "{text}");
+    assert!(text.contains("rejected the client certificate: AccessDenied"), "{text}");
 }
 
 fn an_ended_a_foreign_a_swapped_and_a_revoked_certificate_open_nothing(committee: &Committee) {
@@ -204,7 +204,7 @@ fn an_ended_a_foreign_a_swapped_and_a_revoked_certificate_open_nothing(committee
     let foreign = lior.certificate(&keys::generate(), year);
     lior.is_refused("one that ended", &ended, "lior", "CertificateExpired");
     lior.is_refused("another CA's", &foreign, "lior", "DecryptError");
-    lior.is_refused("lior's in otto's place", &good, "otto", "the certificate is that of the agent of lior");
+    lior.is_refused("lior's in otto's place", &good, "otto", "the certificate belongs to the agent of lior");
 
     // Lior's key leaves the roster, and its agent runs on with it.
     let (key, roster) = (committee.paths.persona_key(&lior.persona), committee.paths.roster());

@@ -43,7 +43,7 @@ async fn a_warden_to_which_pid_1_tells_of_no_unit_is_not_ready() {
     let _warden = node.start();
     node.booted().await;
     let (code, why) = node.http("/readyz").await.unwrap();
-    assert_eq!((code, why.contains("nothing is repaired until it does")), (503, true), "{why}");
+    assert_eq!((code, why.contains("repairs wait for it")), (503, true), "{why}");
 }
 
 #[tokio::test]
@@ -87,7 +87,7 @@ async fn a_second_warden_on_one_folder_is_refused_and_the_first_goes_on() {
     node.booted().await;
     let (code, said) = node.refused();
     assert_eq!(code, Some(1));
-    assert!(said.contains("another warden runs on this folder"), "{said}");
+    assert!(said.contains("is locked by another warden"), "{said}");
     assert_eq!(node.quorum().await.status, "lost");
 }
 
@@ -97,7 +97,7 @@ async fn a_missing_journal_is_refused_with_what_to_do() {
     std::fs::remove_file(node.paths.journal()).unwrap();
     let (code, said) = node.refused();
     assert_eq!(code, Some(1));
-    assert!(said.contains("there is no journal at") && said.contains("zeta-bft init"), "{said}");
+    assert!(said.contains("warden.journal is missing") && said.contains("zeta-bft init"), "{said}");
 }
 
 #[tokio::test]
@@ -165,7 +165,7 @@ async fn a_warden_without_room_for_its_journal_holds_everything_and_goes_on_once
     };
     let view = node.quorum().await;
     assert!(view.subjects.iter().all(|subject| subject.held_by.as_deref() == Some("journal")));
-    assert!(view.notes[0].contains("there is no room for"), "{:?}", view.notes);
+    assert!(view.notes[0].contains("no disk space for"), "{:?}", view.notes);
     assert!(!view.notes.iter().any(|note| note.contains("restore the journal")), "{:?}", view.notes);
     let metrics = node.http("/metrics").await.unwrap().1;
     assert!(metrics.contains("zeta_bft_pages_total{cause=\"journal\"} 1"), "{metrics}");
@@ -218,7 +218,7 @@ async fn a_warden_that_cannot_start_is_not_tried_ten_times_a_second_and_can_be_s
     let place = node.paths.run().join("notify");
     let told = tokio::net::UnixDatagram::bind(&place).unwrap();
     let mut warden = node.start_telling(&place);
-    is_told(&told, b"STATUS=it cannot start").await;
+    is_told(&told, b"STATUS=failed to start").await;
     // Had it ended by itself, it had failed.
     assert_eq!(warden.drained().await.code(), Some(0));
 }

@@ -182,7 +182,7 @@ impl Node {
 
     /// Until the warden does all that it can where no PID 1 tells it of a unit.
     pub async fn booted(&self) {
-        self.answers_readyz(|code, why| code == 503 && why.contains("PID 1 tells of no unit")).await;
+        self.answers_readyz(|code, why| code == 503 && why.contains("no unit state from the service manager")).await;
     }
 
     async fn answers_readyz(&self, expected: fn(u16, &str) -> bool) {

@@ -168,7 +168,7 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Sectio
             section.error("key-misfit", &file, text, "restore the key, or sign a new roster");
         }
         if let Some(first) = holders.insert(public, holder.clone()) {
-            let text = format!("{first} and {holder} have one and the same key: each needs its own");
+            let text = format!("{first} and {holder} share a key; each needs its own");
             section.error("key-shared", &file, text, "make a new key (`zeta-bft keygen`) and sign a new roster");
         }
     }
@@ -303,7 +303,7 @@ mod tests {
             std::fs::copy(paths.keys().join("otto.pem"), paths.keys().join("vera.pem")).unwrap();
         });
         assert!(found.errors[0].starts_with("DIR/etc/keys/vera.pem has public key "), "{:?}", found.errors);
-        assert_eq!(found.errors[1], "otto and vera have one and the same key: each needs its own");
+        assert_eq!(found.errors[1], "otto and vera share a key; each needs its own");
     }
 
     #[test]

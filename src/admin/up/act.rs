@@ -19,7 +19,7 @@ use std::time::Duration;
 #[derive(Debug, thiserror::Error)]
 pub enum ActError {
     /// The order makes no sense.
-    #[error("the order cannot be read: {0}")]
+    #[error("invalid action request: {0}")]
     Order(#[from] LineError),
     /// PID 1 did not do it.
     #[error(transparent)]
@@ -85,10 +85,10 @@ async fn aside(dir: &Path, path: &Path, put: rung::Put) -> Result<String, ActErr
 
 /// Runs a command to its end or limit, and buries all it started.
 async fn run_command(pid1: &Pid1, command: &Command, limit: Duration) -> Result<String, ActError> {
-    let (reader, writer) = std::io::pipe().map_err(Pid1Error::kernel("no pipe for the output"))?;
-    let second = writer.try_clone().map_err(Pid1Error::kernel("no pipe for the output"))?;
+    let (reader, writer) = std::io::pipe().map_err(Pid1Error::kernel("cannot create the output pipe"))?;
+    let second = writer.try_clone().map_err(Pid1Error::kernel("cannot create the output pipe"))?;
     let (pid, end) = pid1.start_command(command, [writer.into(), second.into()])?;
-    let output = Output::collect(reader).map_err(Pid1Error::kernel("no pipe for the output"))?;
+    let output = Output::collect(reader).map_err(Pid1Error::kernel("cannot read the output pipe"))?;
     let ended = tokio::time::timeout(limit, end).await;
     if ended.is_err() {
         pid1.kill_command(pid);
@@ -127,11 +127,11 @@ pub fn page(pid1: &Pid1, settings: &CommandSettings, page: &Page) -> Result<(), 
             Ok(Err(_)) => {}
             Err(_) => {
                 pid1.kill_command(pid);
-                tracing::warn!(program, ?limit, "the page command was killed at its limit");
+                tracing::warn!(program, ?limit, "the page command timed out and was killed");
             }
         }
         if let Err(error) = pid1.bury().await {
-            tracing::error!(error = %error, "processes of the page command remain");
+            tracing::error!(error = %error, "cannot kill the page command's remaining processes");
         }
     });
     Ok(())

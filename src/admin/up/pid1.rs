@@ -159,13 +159,14 @@ impl Pid1 {
     /// # Errors
     /// When the kernel refuses, or does not say which boot this is.
     pub fn new(program: &Path) -> Result<Self, Pid1Error> {
-        let boot = clock::boot_id().map_err(Pid1Error::kernel("the boot id cannot be read"))?;
+        let boot = clock::boot_id().map_err(Pid1Error::kernel("cannot read the boot id"))?;
         rustix::process::set_child_subreaper(Some(rustix::process::getpid()))
-            .map_err(Pid1Error::kernel("this process cannot become the subreaper of its descendants"))?;
+            .map_err(Pid1Error::kernel("cannot become a child subreaper"))?;
         let mut ends = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::child())
-            .map_err(Pid1Error::kernel("SIGCHLD cannot be caught"))?;
+            .map_err(Pid1Error::kernel("cannot install the SIGCHLD handler"))?;
         let (changes, reaps) = (broadcast::Sender::new(1024), watch::Sender::new(0));
-        let earlier = tree::children_of(std::process::id()).map_err(Pid1Error::kernel("/proc cannot be listed"))?;
+        let earlier =
+            tree::children_of(std::process::id()).map_err(Pid1Error::kernel("cannot list processes in /proc"))?;
         let table = Mutex::new(Table { earlier: earlier.into_iter().collect(), ..Table::default() });
         let pid1 = Self { shared: Arc::new(Shared { program: program.to_owned(), boot, table, changes, reaps }) };
         let reaper = pid1.clone();
@@ -372,7 +373,7 @@ impl Pid1 {
     /// Buries what an ended unit left, and starts it again if that is PID 1's to do.
     async fn after_end(self, name: UnitName, mut restart: Option<Planned>) {
         if let Err(error) = self.bury().await {
-            tracing::error!(unit = %name, error = %error, "processes of a dead unit remain");
+            tracing::error!(unit = %name, error = %error, "cannot kill the remaining processes of an exited unit");
         }
         while let Some(planned) = restart {
             tokio::time::sleep(planned.wait).await;
@@ -381,7 +382,7 @@ impl Pid1 {
                 Err(error) => Err(error),
             };
             let Err(error) = started else { return };
-            tracing::error!(unit = %name, error = %error, "not started again");
+            tracing::error!(unit = %name, error = %error, "cannot restart the unit");
             let mut table = self.table();
             let stopping = table.stopping;
             restart = table
@@ -453,7 +454,7 @@ fn kernel_pid(pid: u32) -> Option<Pid> {
 fn fresh_invocation() -> Result<InvocationId, Pid1Error> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| Pid1Error::Kernel {
-        what: "no randomness for an invocation id",
+        what: "cannot get random bytes for an invocation id",
         source: std::io::Error::other(error.to_string()),
     })?;
     Ok(InvocationId(bytes))

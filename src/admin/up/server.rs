@@ -53,13 +53,13 @@ pub async fn serve(listener: UnixListener, served: Served) {
                 let (served, intruders) = (Arc::clone(&served), Arc::clone(&intruders));
                 tokio::spawn(async move {
                     if let Err(error) = converse(stream, &served, &intruders).await {
-                        tracing::debug!(error = %error, "a client of PID 1 left");
+                        tracing::debug!(error = %error, "supervisor client disconnected");
                     }
                 });
             }
             Err(error) => {
                 if let Some(unsaid) = failed.say(clock::now()) {
-                    tracing::warn!(error = %error, unsaid, "cannot accept on PID 1's socket");
+                    tracing::warn!(error = %error, unsaid, "cannot accept a connection on the supervisor socket");
                 }
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
@@ -92,9 +92,9 @@ async fn converse(stream: UnixStream, served: &Arc<Served>, intruders: &Mutex<Sp
         Request::UnitOf { pid } => Answer::Owner(served.pid1.unit_of(pid).as_ref().map(OwnerReport::from)),
         Request::Act(_) | Request::Page(_) if !peer.is_some_and(|pid| served.pid1.is_the_warden(pid)) => {
             if let Some(unsaid) = intruders.lock().unwrap_or_else(PoisonError::into_inner).say(clock::now()) {
-                tracing::warn!(?peer, unsaid, "somebody else than the warden asked PID 1 to act");
+                tracing::warn!(?peer, unsaid, "refused an action request from a process other than the warden");
             }
-            Answer::Refused { why: "only the warden that `up` started may ask for this".into() }
+            Answer::Refused { why: "only the warden started by `up` may request actions".into() }
         }
         Request::Act(order) => {
             // In a task of its own: what was begun is ended, whether or not the warden lives to hear of it.
@@ -103,7 +103,7 @@ async fn converse(stream: UnixStream, served: &Arc<Served>, intruders: &Mutex<Sp
             match acting.await {
                 Ok(Ok(output)) => Answer::Done { output },
                 Ok(Err(error)) => refused(&error),
-                Err(_) => Answer::Refused { why: "the act was broken off".into() },
+                Err(_) => Answer::Refused { why: "the action was interrupted".into() },
             }
         }
         Request::Page(page) => {
@@ -129,7 +129,7 @@ fn read(pid1: &Pid1, subject: &str) -> Result<Answer, LineError> {
     let name = protocol::subject(subject)?;
     let state = pid1.state(&UnitName::Subject(name.clone()));
     Ok(state.map_or_else(
-        || Answer::Refused { why: format!("`{name}` is no unit of this `up`") },
+        || Answer::Refused { why: format!("unknown unit `{name}`") },
         |state| Answer::Unit(UnitReport::new(&name, &state)),
     ))
 }

@@ -80,7 +80,7 @@ fn view() -> QuorumView {
 #[test]
 fn people_read_the_status_first_then_what_is_missing_then_every_subject() {
     let wanted = "\
-degraded: 2 of 3 vendors live, 2 must agree; one vote is missing to repair some subject
+degraded: 2 of 3 vendors live, 2 must agree; some subjects cannot be repaired: one vote is missing
   lior is held by uid 0 until released: upgrade\u{fffd}[31m
 node n, roster 1, f = 1, mode act, warden instance 3
 
@@ -96,10 +96,10 @@ vera     unknown  idle    4711  5       up    ENVIRONMENT  -
 #[test]
 fn the_first_line_says_what_a_repair_can_do_without_and_nothing_worse() {
     let line = |margin| render(&QuorumView { margin, ..view() }).lines().next().unwrap_or_default().to_owned();
-    assert!(line(-2).ends_with("; 2 votes are missing to repair some subject"), "{}", line(-2));
-    assert!(line(0).ends_with("; some repairs need every vote"), "{}", line(0));
-    assert!(line(1).ends_with("; every repair can do without one vote"), "{}", line(1));
-    assert!(line(2).ends_with("; every repair can do without 2 votes"), "{}", line(2));
+    assert!(line(-2).ends_with("; some subjects cannot be repaired: 2 votes are missing"), "{}", line(-2));
+    assert!(line(0).ends_with("; a failure can be repaired, using every remaining vote"), "{}", line(0));
+    assert!(line(1).ends_with("; a failure can be repaired, with 1 vote to spare"), "{}", line(1));
+    assert!(line(2).ends_with("; a failure can be repaired, with 2 votes to spare"), "{}", line(2));
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn without_a_warden_and_agents_the_failure_says_so_with_exit_code_3() {
     let paths = Paths::below(dir.path());
     let args = Args { subject: None, json: false, watch: false, connect: None, identity: None };
     let text = run(&paths, args).unwrap_err().to_string();
-    assert!(text.contains("inspect.sock") && text.contains("hint: is it running?"), "{text}");
+    assert!(text.contains("inspect.sock") && text.contains("hint: check `systemctl status"), "{text}");
 }
 
 #[test]
@@ -160,10 +160,10 @@ fn agents_are_found_by_their_sockets() {
 
 #[test]
 fn whose_word_a_view_is_is_not_for_the_agent_to_say() {
-    let lie = "this is the word of the agent of vera alone, verified by nobody".to_owned();
+    let lie = "unverified: this view comes from the agent of vera alone".to_owned();
     let said = QuorumView { notes: vec![lie.clone()], ..view() };
     let shown = word_of(&Holder::Agent(PersonaId::new("otto").unwrap()), said);
-    assert_eq!(shown.notes, ["this is the word of the agent of otto alone, verified by nobody".to_owned(), lie]);
+    assert_eq!(shown.notes, ["unverified: this view comes from the agent of otto alone".to_owned(), lie]);
     assert_eq!(exit_code(&shown), 3);
 }
 

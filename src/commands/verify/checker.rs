@@ -124,14 +124,14 @@ pub(super) fn sentence(receipt: &CheckedReceipt) -> String {
     let (seq, action, subject, episode) = (receipt.seq, receipt.action, &receipt.subject, receipt.episode);
     let about = format!("receipt {seq}: {action} of {subject} in episode {episode} after {}", receipt.class);
     let outcome = receipt.outcome.map_or("", |outcome| outcome.as_str());
-    let observed = if receipt.kind == ReceiptKind::WouldAct { " (observed, not done)" } else { "" };
+    let observed = if receipt.kind == ReceiptKind::WouldAct { " (observe mode, not run)" } else { "" };
     match (receipt.certificate(), receipt.intent) {
         (Some(certificate), _) => {
             let vendors: Vec<_> = certificate.vendors().iter().map(VendorId::as_str).collect();
             let (voted, eligible) = (vendors.len(), certificate.eligible());
             format!("{about}{observed}: {voted} of {eligible} vendors ({})", vendors.join(", "))
         }
-        (None, Some(intent)) => format!("{about}: {} {outcome}, ends receipt {intent}", receipt.kind),
+        (None, Some(intent)) => format!("{about}: {} {outcome}, completes receipt {intent}", receipt.kind),
         (None, None) => format!("{about}: {} {outcome}", receipt.kind),
     }
 }

@@ -51,7 +51,7 @@ impl Inputs {
             (path, self.add_file(path))
         };
         if let Err(error) = added {
-            checker.fault(path.display(), format!("cannot be read: {error}"));
+            checker.fault(path.display(), format!("cannot read: {error}"));
             checker.end_file(&path.display().to_string());
         }
     }
@@ -76,12 +76,12 @@ impl Inputs {
     fn add_with_archive(&mut self, checker: &mut Checker<'_>, path: &Path) -> io::Result<()> {
         let (live, archive, mut chain) = (files::open_plain(path)?, Archive::of(path), Vec::new());
         let dir = archive.dir.display();
-        let segments = archive.before(&live).map_err(|error| checker.fault(&dir, format!("cannot be read: {error}")));
+        let segments = archive.before(&live).map_err(|error| checker.fault(&dir, format!("cannot read: {error}")));
         for segment in segments.unwrap_or_default() {
             let name = segment.path.display().to_string();
             match files::open_plain(&segment.path) {
                 Ok(file) => chain.push(JournalFile::new(name, Box::new(file), Some(segment))),
-                Err(error) => checker.fault(name, format!("cannot be read: {error}")),
+                Err(error) => checker.fault(name, format!("cannot read: {error}")),
             }
         }
         chain.push(JournalFile::new(path.display().to_string(), Box::new(live), None));
@@ -132,7 +132,7 @@ impl Document {
                     Some(rest) => export::verify(checker, journals, &name, start.chain(BufReader::new(rest))),
                     None => export::verify(checker, journals, &name, &start[..]),
                 };
-                read.unwrap_or_else(|error| checker.fault(&name, format!("cannot be read: {error}")));
+                read.unwrap_or_else(|error| checker.fault(&name, format!("cannot read: {error}")));
             }
             (_, rest) => match (rest, decode_envelope(&start), Codec::<EquivocationProof>::decode(&Proto, &start)) {
                 (None, Ok(envelope), _) => verify_envelope(checker, journals, &name, &envelope),

@@ -32,7 +32,7 @@ fn every_bad_configuration_gets_its_own_complaint() {
         (GOOD.replace("cluster = \"home\"\n", ""), "node.toml: `cluster` is missing"),
         (
             GOOD.replace("\"n1\"", "\"N 1\""),
-            "node.toml:2:8: `N 1` is no node name: use 1 to 64 of a-z, 0-9, `-`, `.`, `_`, beginning with a letter or digit\n  2 | node = \"N 1\"\n    |        ^^^^^",
+            "node.toml:2:8: invalid node name `N 1`: use 1 to 64 characters from a-z, 0-9, `-`, `.`, `_`, starting with a letter or digit\n  2 | node = \"N 1\"\n    |        ^^^^^",
         ),
         (
             GOOD.replace("\"anthropic\"", "\"antropic\""),
@@ -48,11 +48,11 @@ fn every_bad_configuration_gets_its_own_complaint() {
         ),
         (
             format!("f = 0\n{GOOD}"),
-            "node.toml:1:5: f must be at least 1: with f = 0 a single liar moves everything\n  1 | f = 0\n    |     ^",
+            "node.toml:1:5: f must be at least 1: with f = 0 a single faulty vendor could trigger any repair\n  1 | f = 0\n    |     ^",
         ),
         (
             format!("q = 3\n{GOOD}"),
-            "node.toml:1:5: q = 3 does not fit 3 vendors and f = 1: it must be from 2 (f+1) to 2 (the voters a persona has)\n  1 | q = 3\n    |     ^",
+            "node.toml:1:5: q = 3 is invalid for 3 vendors and f = 1: it must be from 2 (f+1) to 2 (the vendors that can vote on a persona)\n  1 | q = 3\n    |     ^",
         ),
         (
             with("[personas.alexa]\nvendor = \"alibaba-qwen\"\n"),

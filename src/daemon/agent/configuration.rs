@@ -22,7 +22,9 @@ pub(super) async fn outdated(paths: Paths, counted_by: Digest, sender: EventSend
         let paths = paths.clone();
         let written = tokio::task::spawn_blocking(move || config::load(&paths)).await;
         if written.is_ok_and(|written| written.is_ok_and(|settings| settings.policy.digest != counted_by)) {
-            return error!("the configuration has changed since this agent started: it starts anew, too");
+            return error!(
+                "the configuration changed since this agent started; exiting so that it restarts with the new one"
+            );
         }
     }
 }

@@ -96,7 +96,7 @@ impl<C: StatementCodec> EventLoop<C> {
             Message::Input(input) => self.step(input),
             Message::Challenge { nonce, replies } => {
                 if replies.try_send(v1::ChallengeReply { nonce: nonce.0.to_vec() }).is_err() {
-                    warn!("a challenge cannot be answered: the warden does not read");
+                    warn!("cannot answer a challenge: the queue to the warden is full");
                 }
             }
             Message::WardenUp { nonce, line } => {
@@ -128,7 +128,7 @@ impl<C: StatementCodec> EventLoop<C> {
             self.step(GuardianInput::PeerConnected(persona));
         } else if self.peers.get(&persona).is_some_and(|(held, _)| *held <= number) {
             if let Some(unsaid) = self.words.say(&persona, clock::now()) {
-                info!(peer = %persona, unsaid, "peer lost");
+                info!(peer = %persona, unsaid, "peer disconnected");
             }
             self.peers.remove(&persona);
             self.step(GuardianInput::PeerLost(persona));
@@ -191,7 +191,7 @@ impl<C: StatementCodec> EventLoop<C> {
             GuardianEffect::Observe { subject, challenge } => {
                 let asked = self.observers.get(&subject).map(|observer| observer.try_send(challenge));
                 if !matches!(asked, Some(Ok(()))) {
-                    debug!(%subject, "nobody can observe it again now");
+                    debug!(%subject, "cannot recheck the subject now");
                 }
             }
             GuardianEffect::KeepReceipt(receipt) => drop(self.receipts.send_replace(Some(receipt))),
@@ -215,10 +215,10 @@ impl<C: StatementCodec> EventLoop<C> {
             }
             GuardianEvent::Voted { subject, episode, kind } => info!(%subject, %episode, kind, "voted"),
             GuardianEvent::Equivocated { persona, first, second } => {
-                error!(%persona, ?first, ?second, "proven to equivocate");
+                error!(%persona, ?first, ?second, "agent signed two conflicting statements");
             }
             GuardianEvent::EpisodeChanged { subject, state } => info!(%subject, %state, "episode changed"),
-            GuardianEvent::Abstains { reason } => warn!(reason, "this guardian does not vote"),
+            GuardianEvent::Abstains { reason } => warn!(reason, "this agent is not voting"),
         }
     }
 

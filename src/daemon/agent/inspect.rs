@@ -25,7 +25,7 @@ use tonic::{Request, Response, Status};
 const WATCH_EVERY: Duration = Duration::from_millis(500);
 /// A heartbeat older than so many periods is none.
 const LIVE_HEARTBEATS: u32 = 8;
-const ONLY_WARDEN: &str = "only the warden keeps receipts and timelines, and it is not the one that answers here";
+const ONLY_WARDEN: &str = "receipts and timelines are available only from the warden, and this is an agent";
 
 /// What a view is made from.
 #[derive(Clone, Debug)]
@@ -55,9 +55,9 @@ impl Inspector {
         let background = Background { roster, policy, isolation: *isolation, disk_trouble: false, now };
         let mut shown = inspect::quorum(&self.as_warden_view(&view, now), background, subject, |_| None);
         shown.verified = false;
-        shown.notes.insert(0, "votes and receipts are missing: only the warden has them".to_owned());
+        shown.notes.insert(0, "votes and receipts are not shown: only the warden has them".to_owned());
         if let Some(reason) = view.abstains {
-            shown.notes.insert(1, format!("{} does not vote itself: {}", self.me, reason.replace('_', " ")));
+            shown.notes.insert(1, format!("the agent of {} is not voting: {}", self.me, reason.replace('_', " ")));
         }
         Ok(shown)
     }
@@ -147,7 +147,7 @@ impl Inspector {
             subject: subject.clone(),
             state: episode.map_or(StateName::Healthy, |episode| episode.state),
             held_by: None,
-            reason: if episode.is_none() { "the warden has published nothing of it" } else { "" },
+            reason: if episode.is_none() { "the warden has published no state for it" } else { "" },
             episode: episode.map_or(EpisodeId::default(), |episode| episode.id),
             round: episode.map_or(Round::default(), |episode| episode.round),
             rung: episode.map_or(Rung::default(), |episode| episode.rung),
@@ -200,7 +200,7 @@ impl InspectService for Inspector {
     async fn subject(&self, request: Request<v1::SubjectRequest>) -> Result<Response<v1::SubjectView>, Status> {
         let subject = self.subject(Some(&request.get_ref().subject))?;
         let mut view = self.quorum_of(subject.as_ref()).await?;
-        view.subjects.pop().map(Response::new).ok_or_else(|| Status::not_found("nothing is known of it"))
+        view.subjects.pop().map(Response::new).ok_or_else(|| Status::not_found("no state is known for this subject"))
     }
 
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Result<Response<v1::Explanation>, Status> {

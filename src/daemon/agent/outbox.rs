@@ -36,7 +36,7 @@ impl PeerConnection {
 
     fn put(&self, message: Kind) {
         if self.outgoing.try_send(v1::PeerMessage { message: Some(message) }).is_err() {
-            debug!("a peer does not keep up: a statement is lost");
+            debug!("peer's send queue is full; statement dropped");
         }
     }
 
@@ -60,14 +60,14 @@ impl WardenConnection {
     /// Asks for a session.
     pub(super) fn request_session(&self, request: Envelope) {
         if self.requests.try_send(request).is_err() {
-            warn!("a session request is lost: another one is under way");
+            warn!("session request dropped: another is in progress");
         }
     }
 
     /// Hands something to the warden.
     pub(super) fn submit(&self, submission: Submission) {
         if self.submissions.try_send(v1::SubmitRequest { submission: Some(submission) }).is_err() {
-            debug!("the warden does not keep up: a submission is lost");
+            debug!("warden's send queue is full; statement dropped");
         }
     }
 }

@@ -57,17 +57,17 @@ enum PeerError {
     Connect(#[from] ConnectError),
     #[error(transparent)]
     Tcp(#[from] tls::ConnectError),
-    #[error("the certificate is that of {holder}, not of the agent of {claimed}")]
+    #[error("the certificate belongs to {holder}, expected the agent of {claimed}")]
     OtherHolder { claimed: PersonaId, holder: Holder },
-    #[error("process {} of user {} is not the agent of {claimed}", peer.pid, peer.uid)]
+    #[error("process {} (uid {}) is not the agent of {claimed}", peer.pid, peer.uid)]
     Stranger { claimed: PersonaId, peer: Peer },
     #[error("{0}")]
     Refused(Box<Status>),
-    #[error("no answer in time")]
+    #[error("request timed out")]
     Late,
-    #[error("no greeting")]
+    #[error("the peer sent no greeting")]
     NoGreeting,
-    #[error("an answer that makes no sense: {0}")]
+    #[error("invalid response: {0}")]
     Nonsense(#[from] DecodeError),
     #[error("the peer has no such statement")]
     NotHeld,
@@ -122,9 +122,9 @@ impl Gossip {
         loop {
             let began = clock::now();
             match self.dial(&peer).await {
-                Ok(()) => debug!(%peer, "the line to the peer ended"),
+                Ok(()) => debug!(%peer, "peer connection closed"),
                 Err(PeerError::Stopping) => return,
-                Err(error) => debug!(%peer, %error, "no line to the peer"),
+                Err(error) => debug!(%peer, %error, "cannot connect to peer"),
             }
             if clock::now().saturating_since(began) >= GOOD {
                 backoff.reset();
@@ -239,7 +239,7 @@ async fn greeting(incoming: &mut Streaming<v1::PeerMessage>) -> Result<PersonaId
 pub(super) async fn fetch(gossip: Arc<Gossip>, from: PersonaId, request: v1::FetchRequest) {
     let seq = request.seq;
     let Some(_under_way) = gossip.fetches.begin(&from) else {
-        debug!(peer = %from, seq, "not fetched: it has not answered the last fetches");
+        debug!(peer = %from, seq, "fetch skipped: earlier fetches from this peer are unanswered");
         return;
     };
     let fetched = async {
@@ -255,7 +255,7 @@ pub(super) async fn fetch(gossip: Arc<Gossip>, from: PersonaId, request: v1::Fet
                 gossip.reject(refused.rejection(), &from);
             }
         }
-        Err(error) => debug!(peer = %from, seq, %error, "a statement cannot be fetched"),
+        Err(error) => debug!(peer = %from, seq, %error, "cannot fetch a statement"),
     }
 }
 
@@ -297,7 +297,7 @@ impl PeerService for PeerSocket {
         let gossip = &self.gossip;
         // Before a byte of it is read.
         if !gossip.is_an_agents(&caller) {
-            return Err(Status::permission_denied("only agents exchange statements"));
+            return Err(Status::permission_denied("only agents may exchange statements"));
         }
         let mut incoming = request.into_inner();
         let claimed = greeting(&mut incoming).await.map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -305,19 +305,19 @@ impl PeerService for PeerSocket {
             return Err(Status::permission_denied(format!("{claimed} is not in the roster")));
         }
         if claimed >= gossip.me {
-            return Err(Status::failed_precondition(format!("{} dials {claimed}, not the other way", gossip.me)));
+            return Err(Status::failed_precondition(format!("wrong direction: {} connects to {claimed}", gossip.me)));
         }
         gossip.check_caller(&claimed, &caller).map_err(|error| Status::permission_denied(error.to_string()))?;
         if !gossip.admits(&claimed) {
             gossip.reject(Rejection::RateLimited, &claimed);
             tokio::time::sleep(REFUSAL).await;
-            return Err(Status::resource_exhausted(format!("{claimed} takes too many lines")));
+            return Err(Status::resource_exhausted(format!("{claimed} is opening too many connections")));
         }
         let (line, PeerConnectionEnds { outgoing, let_go }) = PeerConnection::greeting(&gossip.me);
         let gossip = Arc::clone(gossip);
         tokio::spawn(async move {
             if let Err(error) = gossip.hear(claimed.clone(), line, let_go, incoming).await {
-                debug!(peer = %claimed, %error, "the peer's line broke");
+                debug!(peer = %claimed, %error, "peer connection failed");
             }
         });
         Ok(Response::new(Box::pin(outgoing.map(Ok))))
@@ -326,14 +326,14 @@ impl PeerService for PeerSocket {
     async fn fetch(&self, request: Request<v1::FetchRequest>) -> Result<Response<v1::FetchResponse>, Status> {
         let caller = Caller::of(&request)?;
         if !self.gossip.is_an_agents(&caller) {
-            return Err(Status::permission_denied("only agents fetch"));
+            return Err(Status::permission_denied("only agents may fetch statements"));
         }
         let v1::FetchRequest { session_key, seq, persona } = request.into_inner();
         let author = PersonaId::new(&persona).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let session_key = PublicKey::from_slice(&session_key)
-            .ok_or_else(|| Status::invalid_argument("a session key has 32 bytes"))?;
+            .ok_or_else(|| Status::invalid_argument("the session key must be 32 bytes"))?;
         let held = self.gossip.sender.ask(|answer| Message::Fetch { author, session_key, seq, answer }).await?;
-        let (session, statement) = held.ok_or_else(|| Status::not_found("no such statement is held"))?;
+        let (session, statement) = held.ok_or_else(|| Status::not_found("statement not found"))?;
         Ok(Response::new(v1::FetchResponse { session: Some((&session).into()), statement: Some((&statement).into()) }))
     }
 }

@@ -12,11 +12,11 @@ use tokio::sync::watch;
 pub(super) fn load(path: &Path) -> Option<Envelope> {
     match std::fs::read(path) {
         Ok(bytes) => decode_envelope(&bytes)
-            .inspect_err(|error| tracing::warn!(path = %path.display(), %error, "the kept receipt is damaged"))
+            .inspect_err(|error| tracing::warn!(path = %path.display(), %error, "the saved receipt is damaged"))
             .ok(),
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "the kept receipt cannot be read");
+            tracing::warn!(path = %path.display(), %error, "cannot read the saved receipt");
             None
         }
     }
@@ -31,7 +31,7 @@ pub(super) fn keeper(path: PathBuf) -> watch::Sender<Option<Envelope>> {
             let place = path.clone();
             let kept = tokio::task::spawn_blocking(move || keep(&place, &receipt)).await;
             if let Ok(Err(error)) = kept {
-                tracing::warn!(path = %path.display(), %error, "the receipt cannot be kept");
+                tracing::warn!(path = %path.display(), %error, "cannot save the receipt");
             }
         }
     });

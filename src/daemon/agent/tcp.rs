@@ -67,7 +67,7 @@ impl Tcp {
             let near = first < (clock::unix() + RENEW_BEFORE).as_secs();
             if near && said.is_none_or(|at| now.saturating_since(at) >= REMIND) {
                 said = Some(now);
-                warn!(ends = first, "a certificate for TCP is about to end, or has: `zeta-bft certify` renews it");
+                warn!(ends = first, "a TLS certificate has expired or expires soon; renew it with `zeta-bft certify`");
             }
         };
         self.identity.follow(seen).await;

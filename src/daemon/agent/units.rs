@@ -65,14 +65,14 @@ pub(super) async fn watch<B: Backend>(backend: B, units: Units, sender: EventSen
         match event {
             BackendEvent::Unit(subject, state) => {
                 if state.is_none() {
-                    warn!(%subject, "PID 1 does not show the unit");
+                    warn!(%subject, "cannot get the unit's state from the service manager");
                 }
                 units.set(subject.clone(), state);
                 if sender.send(Message::Input(GuardianInput::UnitChanged { subject, state })).await.is_err() {
                     return;
                 }
             }
-            BackendEvent::Stopping(stopping) => info!(stopping, "the system goes down, or no longer does"),
+            BackendEvent::Stopping(stopping) => info!(stopping, "system shutdown state changed"),
         }
     }
 }

@@ -32,13 +32,13 @@ enum Broken {
     Connect(#[from] ConnectError),
     #[error("{what}: {}", status.message())]
     Refused { what: &'static str, status: Box<Status> },
-    #[error("{what}: no answer in time")]
+    #[error("{what}: timed out")]
     Late { what: &'static str },
-    #[error("{what}: the stream ended")]
+    #[error("{what}: stream closed")]
     Ended { what: &'static str },
     #[error("{what}: {source}")]
     Nonsense { what: &'static str, source: DecodeError },
-    #[error("the roster has been signed anew since this agent started: it starts anew, too")]
+    #[error("the roster changed since this agent started; exiting so that it restarts with the new one")]
     Outdated,
     #[error(transparent)]
     Gone(#[from] Gone),
@@ -64,7 +64,7 @@ pub(super) async fn keep_connected(socket: PathBuf, sender: EventSender, is_outd
         // One line in the log for each cause, however often it is tried.
         let cause = broken.to_string();
         if stood || told.as_ref() != Some(&cause) {
-            warn!(%cause, "no line to the warden");
+            warn!(%cause, "not connected to the warden");
             told = Some(cause);
         }
         tokio::time::sleep(backoff.next_delay()).await;
@@ -122,7 +122,7 @@ async fn hold_line(
                     Answer::Refused { .. } if is_outdated() => return Err(Broken::Outdated),
                     Answer::Refused { why, nonce } => {
                         if told.as_ref() != Some(&why) {
-                            warn!(cause = why, "no session with the warden: this agent has no vote");
+                            warn!(cause = why, "no session with the warden; this agent cannot vote");
                             told = Some(why);
                         }
                         sender.send(Message::WardenUp { nonce, line: line.clone() }).await?;

@@ -155,7 +155,7 @@ impl Wrapper {
         match word {
             Word::Answer { at, answer } => {
                 let Some(round_trip) = line.round_trip(answer.number, at) else {
-                    debug!(subject = %self.subject, "an answer that nobody asked for");
+                    debug!(subject = %self.subject, "ignoring an unexpected ping response");
                     return Ok(false);
                 };
                 let (subject, pid) = (self.subject.clone(), line.connection.peer.pid);
@@ -191,7 +191,7 @@ impl Wrapper {
                         _hearing: hearing,
                     });
                 }
-                Err(error) => debug!(subject = %self.subject, %error, "wrapper not reached"),
+                Err(error) => debug!(subject = %self.subject, %error, "cannot reach the wrapper"),
             }
         }
         line.is_some()
@@ -218,7 +218,7 @@ impl Wrapper {
                     let _ = context.sender.send(Message::Input(read)).await;
                     let _ = context.words.send((of, Word::Read { fault })).await;
                 }
-                Err(error) => debug!(%subject, %error, "a tick state that makes no sense"),
+                Err(error) => debug!(%subject, %error, "ignoring an invalid tick state"),
             }
         });
     }

@@ -108,7 +108,7 @@ impl<B: Backend> AgentsSocket<B> {
             && !self.allowances.admits(&unit.subject, |allowance| &mut allowance.questions)
         {
             self.reject(Rejection::RateLimited);
-            return Err(Status::resource_exhausted(format!("{} asks too often", unit.subject)));
+            return Err(Status::resource_exhausted(format!("too many requests from {}", unit.subject)));
         }
         let after = self.unit_of(peer).await?;
         Ok(PeerFacts { uid: peer.uid, pid: peer.pid, before, after })
@@ -130,7 +130,7 @@ impl<B: Backend> AgentsSocket<B> {
         };
         unit.filter(is_the_peers).ok_or_else(|| {
             let Peer { uid, pid } = peer;
-            Status::permission_denied(format!("process {pid} of user {uid} is the main process of no configured unit"))
+            Status::permission_denied(format!("process {pid} (uid {uid}) is not the main process of a configured unit"))
         })
     }
 
@@ -139,7 +139,7 @@ impl<B: Backend> AgentsSocket<B> {
         let unit = self.main_process(peer).await?;
         match self.policy.subject(&unit.subject).map(|subject| &subject.kind) {
             Some(SubjectKind::Agent(_)) => Ok(unit),
-            _ => Err(Status::permission_denied(format!("{} is no agent", unit.subject))),
+            _ => Err(Status::permission_denied(format!("{} is not an agent", unit.subject))),
         }
     }
 
@@ -170,7 +170,7 @@ impl<B: Backend> AgentsSocket<B> {
             Ok(Parsed::Vote(vote)) => self.mailbox.vote(vote).await,
             Ok(Parsed::Other(input)) => self.mailbox.statement(input).await,
             Err(error) => {
-                tracing::debug!(%error, "a submission makes no statement");
+                tracing::debug!(%error, "ignoring a malformed statement");
                 self.reject(Rejection::Malformed);
                 Ok(())
             }
@@ -211,7 +211,7 @@ impl From<Stopping> for Status {
 pub(super) fn refusal(answer: Answer) -> Status {
     match answer {
         Answer::Refused { reason, text } => Status::failed_precondition(format!("{text} ({reason})")),
-        other => Status::internal(format!("unexpected answer {other:?}")),
+        other => Status::internal(format!("unexpected response {other:?}")),
     }
 }
 
@@ -232,7 +232,8 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
         request: Request<v1::OpenSessionRequest>,
     ) -> Result<Response<v1::OpenSessionResponse>, Status> {
         let from = peer(&request)?;
-        let wish = request.into_inner().request.ok_or_else(|| Status::invalid_argument("no request"))?;
+        let wish =
+            request.into_inner().request.ok_or_else(|| Status::invalid_argument("the session request is missing"))?;
         let request = Envelope::try_from(wish).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let peer = self.facts(from).await?;
         match self.mailbox.ask(|reply| WardenInput::SessionWanted { peer, request, reply }).await? {
@@ -267,7 +268,7 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
         }
         loop {
             let message = tokio::select! {
-                _ = &mut superseded => return Err(Status::aborted("a newer stream of the same unit took over")),
+                _ = &mut superseded => return Err(Status::aborted("replaced by a newer stream from the same unit")),
                 () = self.mailbox.closed() => return Err(Stopping.into()),
                 message = stream.message() => message?,
             };

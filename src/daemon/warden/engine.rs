@@ -204,7 +204,7 @@ impl<B: Backend> Engine<B> {
             self.booted = true;
             self.show_readiness();
             notify(&[sd_notify::NotifyState::Ready]);
-            info!(seq = head.seq, "the warden is ready");
+            info!(seq = head.seq, "warden ready");
         }
     }
 
@@ -220,7 +220,7 @@ impl<B: Backend> Engine<B> {
         if let Some(text) = self.core.journal_trouble() {
             self.parts.health.not_ready(text);
         } else if self.seen.is_empty() {
-            self.parts.health.not_ready("PID 1 tells of no unit: nothing is repaired until it does");
+            self.parts.health.not_ready("no unit state from the service manager; repairs wait for it");
         } else {
             self.parts.health.ready();
         }
@@ -262,7 +262,7 @@ impl<B: Backend> Engine<B> {
                 self.beside(async move {
                     let state = backend.read(&subject).await;
                     let state =
-                        state.inspect_err(|error| warn!(%subject, %error, "the last look before an act failed"));
+                        state.inspect_err(|error| warn!(%subject, %error, "cannot recheck the unit before the repair"));
                     WardenInput::Reread { attempt, state: state.ok() }
                 });
             }
@@ -286,7 +286,7 @@ impl<B: Backend> Engine<B> {
                 journal.append(Append { seq, previous, encoded });
             }
             // Never said to be durable, so nothing that rests on it will happen.
-            None => error!(seq, "the journal is damaged: a record is not written"),
+            None => error!(seq, "record not written: the journal is damaged"),
         }
     }
 
@@ -342,9 +342,11 @@ impl<B: Backend> Engine<B> {
             WardenEvent::Refused { subject, reason } => info!(%subject, reason, "repair refused"),
             WardenEvent::Repaired { subject, action, outcome, took, detection } => {
                 let (took_ms, detection_ms) = (took.as_millis(), detection.as_millis());
-                info!(%subject, %action, %outcome, took_ms, detection_ms, "repair ended");
+                info!(%subject, %action, %outcome, took_ms, detection_ms, "repair finished");
             }
-            WardenEvent::Equivocated { persona } => error!(%persona, "proven to equivocate: its vote is gone"),
+            WardenEvent::Equivocated { persona } => {
+                error!(%persona, "agent signed two conflicting statements and is quarantined")
+            }
         }
     }
 
@@ -407,10 +409,10 @@ fn heard_before(back: &WardenInput, answers: &mut mpsc::Receiver<WardenInput>) -
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
     /// The backend gave up.
-    #[error("PID 1 can no longer be watched")]
+    #[error("lost the connection to the service manager")]
     WatchEnded,
     /// Only a warden that starts compacts its journal.
-    #[error("the journal has grown large: the warden ends, and compacts it when it is started again")]
+    #[error("the journal reached its size limit; the warden exits and compacts it after its restart")]
     JournalGrown,
 }
 

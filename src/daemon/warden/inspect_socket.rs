@@ -66,13 +66,16 @@ impl Committee {
             Ok(subject) => (subject, None),
             Err(_) => {
                 let episode = about.parse::<EpisodeId>().map_err(|_| {
-                    Status::not_found(format!("`{about}` is no subject and no number of an episode, such as `3.17`"))
+                    Status::not_found(format!(
+                        "`{about}` is neither a subject nor an episode number such as `3.17`; `zeta-bft quorum` \
+                         lists the subjects"
+                    ))
                 })?;
                 (self.subject_of(facts, episode)?, Some(episode))
             }
         };
         let status = facts.view.subjects.iter().find(|status| status.subject == subject);
-        let status = status.ok_or_else(|| Status::not_found(format!("nothing is known of {subject} yet")))?;
+        let status = status.ok_or_else(|| Status::not_found(format!("no state is known for {subject} yet")))?;
         let receipts = facts.receipts.newest_ended(facts.durable, RECEIPTS_ROOM, |receipt| {
             receipt.subject == subject && episode.is_none_or(|wanted| receipt.episode == wanted)
         });
@@ -81,10 +84,10 @@ impl Committee {
             None => present,
             Some(over) => {
                 let ended = receipts.last().map_or_else(
-                    || "nothing was done".to_owned(),
-                    |last| format!("{} ended {}", last.action, last.outcome.as_deref().unwrap_or("without an outcome")),
+                    || "no repair ran".to_owned(),
+                    |last| format!("{}, outcome {}", last.action, last.outcome.as_deref().unwrap_or("unknown")),
                 );
-                format!("Episode {over} of {subject} is over: {ended}. Now {present}")
+                format!("Episode {over} of {subject} has ended: {ended}. Now {present}")
             }
         };
         Ok(v1::Explanation {
@@ -161,7 +164,7 @@ impl InspectService for InspectSocket {
     async fn subject(&self, request: Request<v1::SubjectRequest>) -> Result<Response<v1::SubjectView>, Status> {
         let subject = self.committee.subject(&request.get_ref().subject)?;
         let view = self.look(move |committee, facts| committee.quorum(facts, Some(&subject)).subjects.pop()).await?;
-        view.map(Response::new).ok_or_else(|| Status::not_found("nothing is known of it yet"))
+        view.map(Response::new).ok_or_else(|| Status::not_found("no state is known for this subject yet"))
     }
 
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Result<Response<v1::Explanation>, Status> {

@@ -53,7 +53,7 @@ impl Durable for Journal {
     fn sync(&mut self) -> Result<JournalHead, JournalError> {
         let head = Journal::sync(self)?;
         if self.is_short_of_space() {
-            tracing::error!("the disk is full: the journal lives on its reserve");
+            tracing::error!("the disk is full; the journal is using its reserved space");
         }
         Ok(head)
     }
@@ -66,7 +66,7 @@ pub enum Failed<E: std::error::Error + 'static> {
     #[error(transparent)]
     Journal(E),
     /// A defect of ours: whatever the thread held is lost.
-    #[error("the journal's thread panicked")]
+    #[error("the journal thread panicked")]
     Panicked,
 }
 
@@ -101,7 +101,7 @@ impl JournalThread {
     /// Hands a record over. The answer is [`WardenInput::Synced`].
     pub fn append(&self, append: Append) {
         if self.records.send(append).is_err() {
-            tracing::error!("the journal's thread is gone; nothing more is written");
+            tracing::error!("the journal thread has exited; no more records are written");
         }
     }
 
@@ -109,7 +109,7 @@ impl JournalThread {
     pub fn finish(self) {
         drop(self.records);
         if self.thread.join().is_err() {
-            tracing::error!("the journal's thread panicked");
+            tracing::error!("the journal thread panicked");
         }
     }
 }
@@ -195,7 +195,7 @@ mod tests {
         let fake = Fake { panics: true, ..Fake::default() };
         let thread = JournalThread::start(fake, synced, move |error| failed.send(error.to_string()).unwrap()).unwrap();
         thread.append(record(1));
-        assert_eq!(failure.recv().unwrap(), "the journal's thread panicked");
+        assert_eq!(failure.recv().unwrap(), "the journal thread panicked");
         thread.finish();
         assert!(heard.try_recv().is_err());
     }

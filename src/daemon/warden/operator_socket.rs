@@ -38,10 +38,12 @@ impl Obeyed {
         match (peer.uid, self) {
             (0, _) => Ok(()),
             (uid, Self::RootAnd { uid: own }) if uid == own => Ok(()),
-            (uid, Self::Root) => Err(Status::permission_denied(format!("only root is obeyed, not uid {uid}"))),
-            (uid, Self::RootAnd { uid: own }) => {
-                Err(Status::permission_denied(format!("only root and uid {own} are obeyed, not uid {uid}")))
+            (uid, Self::Root) => {
+                Err(Status::permission_denied(format!("permission denied for uid {uid}: this command requires root")))
             }
+            (uid, Self::RootAnd { uid: own }) => Err(Status::permission_denied(format!(
+                "permission denied for uid {uid}: this command requires root or uid {own}"
+            ))),
         }
     }
 }
@@ -80,7 +82,7 @@ impl OperatorSocket {
         self.obeyed.check(peer)?;
         let (order, reason) = read(request.get_ref())?;
         let reason = checked_reason(reason)?;
-        tracing::info!(uid = peer.uid, ?order, reason, "the operator speaks");
+        tracing::info!(uid = peer.uid, ?order, reason, "operator command received");
         match self.mailbox.ask(|reply| WardenInput::Ordered { uid: peer.uid, order, reason, reply }).await? {
             Answer::Done(text) => Ok(Response::new(v1::OperatorResponse { text })),
             other => Err(refusal(other)),
@@ -91,7 +93,9 @@ impl OperatorSocket {
 fn checked_reason(reason: &str) -> Result<String, Status> {
     let reason = reason.trim();
     if reason.is_empty() || reason.len() > MAX_REASON || reason.chars().any(char::is_control) {
-        return Err(Status::invalid_argument(format!("say why, in one line of at most {MAX_REASON} bytes")));
+        return Err(Status::invalid_argument(format!(
+            "--reason must be one non-empty line of at most {MAX_REASON} bytes"
+        )));
     }
     Ok(reason.to_owned())
 }

@@ -26,13 +26,13 @@ pub(super) async fn call<B: Backend>(backend: Arc<B>, waits: &[Duration], page: 
     let mut left = waits.iter().copied();
     while let Err(error) = backend.page(&page).await {
         let Some(wait) = left.next() else {
-            return error!(cause, subject, %error, "nobody was paged, for the last time; read the log for what it was");
+            return error!(cause, subject, %error, "page delivery failed; giving up. The page's text is earlier in this log");
         };
-        warn!(cause, subject, %error, again_in_s = wait.as_secs(), "nobody was paged");
+        warn!(cause, subject, %error, again_in_s = wait.as_secs(), "page delivery failed; will retry");
         tokio::time::sleep(wait).await;
     }
     if left.len() < waits.len() {
-        info!(cause, subject, "paged at last");
+        info!(cause, subject, "page delivered after a retry");
     }
 }
 

@@ -50,7 +50,7 @@ impl Subscribers {
         self.watchers.retain(|of, watcher| {
             let kept_up = watcher.try_send(statement.clone()).is_ok();
             if !kept_up && !watcher.is_closed() {
-                tracing::warn!(unit = %of, queue = WATCHER_QUEUE, "a watcher that does not keep up is dropped");
+                tracing::warn!(unit = %of, queue = WATCHER_QUEUE, "disconnected a subscriber that reads too slowly");
             }
             kept_up
         });

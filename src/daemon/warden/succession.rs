@@ -21,7 +21,8 @@ use crate::wire::Proto;
 pub enum SuccessionError {
     /// It is not newer than the journal's.
     #[error(
-        "the journal goes on from roster {known}, but the roster in force is another one, {given}: it was rolled back"
+        "the roster was rolled back or replaced: the journal expects roster {known}, but the file holds a different \
+         roster, number {given}"
     )]
     RolledBack {
         /// Epoch in the journal.
@@ -30,7 +31,7 @@ pub enum SuccessionError {
         given: u64,
     },
     /// It follows from something else.
-    #[error("roster {given} does not follow from roster {known} of the journal")]
+    #[error("roster {given} is not a successor of roster {known}, which the journal uses")]
     Unlinked {
         /// Epoch in the journal.
         known: u64,
@@ -38,7 +39,7 @@ pub enum SuccessionError {
         given: u64,
     },
     /// An INTENT waits that only the older key can be held to.
-    #[error("roster {given} names a new key of the warden's, while a repair under the old one waits for its outcome")]
+    #[error("roster {given} changes the warden's key, but a repair started under the old key has no recorded outcome")]
     Unfinished {
         /// Epoch in the file.
         given: u64,
@@ -80,7 +81,7 @@ pub(super) fn take_over(
     }
     let head = journal.head();
     journal.append(head.seq.saturating_add(1), head.hash, &Proto.encode(&Record::Roster(envelope)))?;
-    tracing::info!(epoch = given.epoch(), "a roster is taken over");
+    tracing::info!(epoch = given.epoch(), "switched to a new roster");
     Ok(journal.sync()?)
 }
 

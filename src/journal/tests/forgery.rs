@@ -213,7 +213,10 @@ fn a_file_of_the_former_version_is_refused_left_alone_and_says_what_to_do() {
     let disk = MemoryDisk::new(Some(former.clone()));
     let mut opened = Journal::open_on(disk.clone()).unwrap();
     let why = opened.damage.clone().expect("its records cannot be told from a liar's").why;
-    assert_eq!(why, "it has version 1, this program reads 2: start the program that wrote it, or begin anew");
+    assert_eq!(
+        why,
+        "unsupported journal version 1 (expected 2); use the zeta-bft release that wrote it, or start a new journal"
+    );
     assert!(matches!(append(&mut opened.journal, b"x"), Err(JournalError::Damaged(_))));
     assert!(matches!(opened.journal.compact(OTHER_SALT, b"", &[]), Err(JournalError::Damaged(_))));
     assert_eq!((opened.records, disk.calls(), disk.clone().read().unwrap()), (Vec::new(), 0, former));

@@ -202,7 +202,7 @@ fn a_receipt_of_another_key_or_another_place_is_damage_and_what_stood_before_is_
     bench.receipt(ReceiptKind::Intent, None);
     let Record::Receipt(copied) = Proto.decode(&bench.records()[0].encoded).unwrap() else { panic!("a receipt") };
     bench.write(&Record::Receipt(copied));
-    assert!(bench.recover().damage.unwrap().contains("receipt for place 1"));
+    assert!(bench.recover().damage.unwrap().contains("receipt signed for position 1"));
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn bytes_that_are_no_record_and_a_journal_without_its_beginning_are_damage() {
     bench.write(&boot(1));
     bench.write(&boot(2));
     let found = recover(&bench.records()[1..], None, &VerifyingKey::new(bench.key.public()).unwrap(), &Proto);
-    assert!(found.damage.unwrap().contains("begins in the middle"));
+    assert!(found.damage.unwrap().contains("starts with neither record 1"));
 }
 
 fn roster(epoch: u64, warden: &SigningKey) -> Record {

@@ -69,10 +69,10 @@ pub(super) trait Visitor: Clone + Send + Sync + 'static {
 /// Holds one call to the rules above.
 pub(super) async fn limit<I: Visitor>(request: Request, next: Next) -> Response {
     let Some(visitor) = request.extensions().get::<I>() else {
-        return Status::unauthenticated("the transport does not tell who asks").into_http();
+        return Status::unauthenticated("cannot identify the caller").into_http();
     };
     let Some(call) = visitor.place().begin_call() else {
-        return Status::resource_exhausted("too many calls at once").into_http();
+        return Status::resource_exhausted("too many concurrent calls").into_http();
     };
     let call: Arc<dyn Send + Sync> = Arc::new(call);
     let path = request.uri().path();
@@ -84,7 +84,7 @@ pub(super) async fn limit<I: Visitor>(request: Request, next: Next) -> Response 
     let answer = if timed {
         tokio::time::timeout(PATIENCE, next.run(request))
             .await
-            .unwrap_or_else(|_| Status::deadline_exceeded("no answer in time").into_http())
+            .unwrap_or_else(|_| Status::deadline_exceeded("request timed out").into_http())
     } else {
         next.run(request).await
     };
@@ -137,7 +137,7 @@ async fn take(body: Body, messages: mpsc::UnboundedSender<Result<Bytes, Status>>
                 true => frames.next().await,
                 false => tokio::time::timeout_at(whole_by, frames.next())
                     .await
-                    .map_err(|_| Status::deadline_exceeded("a message was not whole in time"))?,
+                    .map_err(|_| Status::deadline_exceeded("timed out waiting for the rest of a message"))?,
             };
             let Some(frame) = frame else { break };
             let frame = frame.map_err(|error| Status::cancelled(error.to_string()))?;
@@ -150,7 +150,7 @@ async fn take(body: Body, messages: mpsc::UnboundedSender<Result<Bytes, Status>>
                 let message = Bytes::copy_from_slice(&begun[..len]);
                 let cost = len + OVERHEAD;
                 if waiting.fetch_add(cost, Ordering::Relaxed) + cost > UNREAD {
-                    return Err(Status::resource_exhausted("answers are not taken, and questions go on"));
+                    return Err(Status::resource_exhausted("too many requests with unread responses"));
                 }
                 if messages.send(Ok(message)).is_err() {
                     return Ok(());
@@ -159,7 +159,7 @@ async fn take(body: Body, messages: mpsc::UnboundedSender<Result<Bytes, Status>>
                 whole_by = clock::deadline(PATIENCE);
             }
         }
-        if begun.is_empty() { Ok(()) } else { Err(Status::invalid_argument("the last message is not whole")) }
+        if begun.is_empty() { Ok(()) } else { Err(Status::invalid_argument("the last message is truncated")) }
     };
     let end = tokio::select! {
         () = messages.closed() => return,
@@ -176,7 +176,7 @@ fn first_message(bytes: &[u8]) -> Result<Option<usize>, Status> {
     let Some(&[_, a, b, c, d]) = bytes.first_chunk::<PREFIX>() else { return Ok(None) };
     let len = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap_or(usize::MAX);
     if len > SMALL_MESSAGE {
-        let why = format!("a message of {len} bytes, at most {SMALL_MESSAGE} are read here");
+        let why = format!("message too large: {len} bytes, limit {SMALL_MESSAGE}");
         return Err(Status::out_of_range(why));
     }
     Ok((bytes.len() >= PREFIX + len).then_some(PREFIX + len))

@@ -30,7 +30,7 @@ pub struct Connection {
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The path cannot be a socket's.
-    #[error("the socket path {path} is {len} bytes long, at most {MAX_SOCKET_PATH} are possible")]
+    #[error("socket path {path} is too long: {len} bytes, limit {MAX_SOCKET_PATH}")]
     PathTooLong {
         /// Which.
         path: PathBuf,
@@ -38,7 +38,7 @@ pub enum ConnectError {
         len: usize,
     },
     /// Nothing is there.
-    #[error("nothing serves {path}")]
+    #[error("no process is listening on {path}")]
     Absent {
         /// Which.
         path: PathBuf,
@@ -54,13 +54,13 @@ pub enum ConnectError {
         source: std::io::Error,
     },
     /// Not in time.
-    #[error("{path} took longer than {} s to connect", CONNECT_LIMIT.as_secs())]
+    #[error("connecting to {path} timed out after {} s", CONNECT_LIMIT.as_secs())]
     TimedOut {
         /// Which.
         path: PathBuf,
     },
     /// The other end speaks no HTTP/2.
-    #[error("{path} does not speak gRPC")]
+    #[error("gRPC handshake with {path} failed")]
     Handshake {
         /// Which.
         path: PathBuf,

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// The path cannot be a socket's.
-    #[error("the socket path {path} is {len} bytes long, at most {MAX_SOCKET_PATH} are possible")]
+    #[error("socket path {path} is too long: {len} bytes, limit {MAX_SOCKET_PATH}")]
     PathTooLong {
         /// Which.
         path: PathBuf,
@@ -23,7 +23,7 @@ pub enum ServeError {
         pid: Option<u32>,
     },
     /// Something else is there, and is not ours to remove.
-    #[error("{path} exists and is no socket")]
+    #[error("{path} exists and is not a socket")]
     NotASocket {
         /// Which.
         path: PathBuf,
@@ -39,6 +39,6 @@ pub enum ServeError {
         source: std::io::Error,
     },
     /// The descriptors in the binary are damaged.
-    #[error("the descriptors for server reflection cannot be read")]
+    #[error("cannot load the gRPC reflection descriptors")]
     Reflection(#[from] tonic_reflection::server::Error),
 }

@@ -185,7 +185,7 @@ pub enum Refused {
     #[error("the queue is full")]
     Full,
     /// The receiver is gone.
-    #[error("the receiver is gone")]
+    #[error("the receiver is closed")]
     Closed,
 }
 

@@ -76,7 +76,7 @@ impl Running {
                 reporter.set_service_status(name, tonic_health::ServingStatus::Serving).await;
             }
             if let Err(error) = server.await {
-                tracing::error!(place, %error, "server ended");
+                tracing::error!(place, %error, "gRPC server exited");
             }
         });
         Ok(Self { phase, task, health })

@@ -105,7 +105,7 @@ pub fn serve(
 /// `UNAUTHENTICATED` when the transport does not tell.
 pub fn peer<T>(request: &tonic::Request<T>) -> Result<Peer, Status> {
     let guest = request.extensions().get::<Guest>();
-    guest.map(|guest| guest.peer).ok_or_else(|| Status::unauthenticated("the kernel does not tell who asks"))
+    guest.map(|guest| guest.peer).ok_or_else(|| Status::unauthenticated("cannot identify the caller"))
 }
 
 /// A connection's process and its place.
@@ -130,7 +130,7 @@ fn listen(path: &Path, mode: u32) -> Result<(UnixListener, SocketFile), ServeErr
     }
     let io = |what| move |source| ServeError::Io { what, path: path.to_owned(), source };
     if let Some(parent) = path.parent() {
-        std::fs::DirBuilder::new().recursive(true).mode(0o755).create(parent).map_err(io("make the folder of"))?;
+        std::fs::DirBuilder::new().recursive(true).mode(0o755).create(parent).map_err(io("create the directory of"))?;
     }
     clear_stale(path)?;
     let listener = std::os::unix::net::UnixListener::bind(path).map_err(|source| match source.kind() {
@@ -138,7 +138,7 @@ fn listen(path: &Path, mode: u32) -> Result<(UnixListener, SocketFile), ServeErr
         _ => io("listen on")(source),
     })?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).map_err(io("set the mode of"))?;
-    let inode = std::fs::symlink_metadata(path).map_err(io("look at"))?.ino();
+    let inode = std::fs::symlink_metadata(path).map_err(io("inspect"))?.ino();
     listener.set_nonblocking(true).map_err(io("listen on"))?;
     let file = SocketFile { path: path.to_owned(), inode };
     Ok((UnixListener::from_std(listener).map_err(io("listen on"))?, file))
@@ -149,7 +149,7 @@ fn clear_stale(path: &Path) -> Result<(), ServeError> {
     let io = |what| move |source| ServeError::Io { what, path: path.to_owned(), source };
     match std::fs::symlink_metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(io("look at")(error)),
+        Err(error) => return Err(io("inspect")(error)),
         Ok(file) if !file.file_type().is_socket() => return Err(ServeError::NotASocket { path: path.to_owned() }),
         Ok(_) => {}
     }
@@ -167,7 +167,7 @@ fn clear_stale(path: &Path) -> Result<(), ServeError> {
         Err(error) if error.kind() == ErrorKind::WouldBlock => {
             Err(ServeError::InUse { path: path.to_owned(), pid: None })
         }
-        Err(error) => Err(io("try the existing socket")(error)),
+        Err(error) => Err(io("probe the existing socket")(error)),
     }
 }
 
@@ -185,7 +185,7 @@ async fn accept(
             next = listener.accept() => next,
         };
         let connection = match next {
-            Ok((stream, _)) if !leaves_files(&stream) => Err(std::io::Error::other("hardly a file descriptor is left")),
+            Ok((stream, _)) if !leaves_files(&stream) => Err(std::io::Error::other("too few file descriptors left")),
             Ok((stream, _)) => Peer::of(&stream).map(|peer| (stream, peer, neighbours.admit(peer.uid))),
             Err(error) => {
                 if let Some(unsaid) = failed.say(clock::now()) {
@@ -210,7 +210,7 @@ async fn accept(
             }
             Err(error) => {
                 if let Some(unsaid) = refused.say(clock::now()) {
-                    tracing::warn!(%error, unsaid, "a connection was refused");
+                    tracing::warn!(%error, unsaid, "connection rejected");
                 }
             }
         }

@@ -155,6 +155,6 @@ async fn an_answer_that_never_begins_is_cut_off() {
     let mut client = v1::wrapper_service_client::WrapperServiceClient::new(channel);
     let answer = client.ping(Request::new(tokio_stream::pending()));
     let answer = tokio::time::timeout(Duration::from_secs(60), answer).await.expect("it is cut off");
-    assert_eq!(answer.unwrap_err().message(), "no answer in time");
+    assert_eq!(answer.unwrap_err().message(), "request timed out");
     server.stop().await;
 }

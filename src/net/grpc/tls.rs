@@ -74,7 +74,8 @@ impl InspectorName {
         match PersonaId::new(name) {
             Ok(_) => Ok(Self(name.into())),
             Err(_) => Err(format!(
-                "bad inspector name `{}`: use 1 to 64 of a-z 0-9 - . _, beginning with a letter or digit",
+                "invalid inspector name `{}`: use 1 to 64 characters from a-z 0-9 - . _, starting with a letter or \
+                 digit",
                 name.chars().take(64).filter(|c| !c.is_control()).collect::<String>()
             )),
         }

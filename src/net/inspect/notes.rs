@@ -48,7 +48,7 @@ pub(super) fn of(view: &QuorumView, facts: &WardenView, disk_trouble: bool, now:
         notes.push("mode observe: faults are recorded but not repaired".to_owned());
     }
     if view.drill {
-        notes.push("drill: budgets and cool-downs are lifted".to_owned());
+        notes.push("drill: repair budgets and cool-downs are disabled".to_owned());
     }
     if !view.isolation {
         notes.push("isolation off: personas share a user, and one could stop another or read its key".to_owned());
@@ -85,6 +85,6 @@ fn of_subject(view: &QuorumView, subject: &SubjectView) -> Vec<String> {
     let repair = wording::repair(subject, view.threshold as usize, view.mode == Mode::Observe.as_str());
     let repair = repair.filter(|_| !noted).map(|repair| format!("{name}: {repair}"));
     let margin =
-        (subject.margin < 0).then(|| format!("{name} could not be repaired now: {}", votes_missing(subject.margin)));
+        (subject.margin < 0).then(|| format!("{name} cannot be repaired now: {}", votes_missing(subject.margin)));
     [health, repair, margin].into_iter().flatten().collect()
 }

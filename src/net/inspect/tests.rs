@@ -137,7 +137,7 @@ fn a_silent_vendor_degrades_and_two_lose_the_quorum() {
     let one = shown(&view);
     assert_eq!((one.status.as_str(), one.margin), ("degraded", -1));
     assert!(one.notes.contains(&"vera: no heartbeat from its agent for 3 s".to_owned()), "{:?}", one.notes);
-    assert!(one.notes.iter().any(|note| note.starts_with("lior could not be repaired now")), "{:?}", one.notes);
+    assert!(one.notes.iter().any(|note| note.starts_with("lior cannot be repaired")), "{:?}", one.notes);
 
     view.personas[0].live = false;
     view.personas[0].session = None;
@@ -193,7 +193,7 @@ fn whatever_weakens_the_committee_by_choice_is_said_without_degrading_it() {
         view.notes,
         [
             "mode observe: faults are recorded but not repaired",
-            "drill: budgets and cool-downs are lifted",
+            "drill: repair budgets and cool-downs are disabled",
             "isolation off: personas share a user, and one could stop another or read its key"
         ]
     );

@@ -30,7 +30,7 @@ impl AgentMetrics {
     pub fn new(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
         let mut r = registry();
         let meanings = Meanings {
-            subject_state: "1 for the state that the warden last published of the subject, 0 for all others",
+            subject_state: "1 for the subject's repair state as last published by the warden, 0 for all others",
             verdict: "1 for this agent's own verdict on the subject, 0 for all others",
             votes: "Votes signed",
         };
@@ -41,20 +41,20 @@ impl AgentMetrics {
         let peer_progress = of_personas(
             &mut r,
             "zeta_bft_peer_last_progress_timestamp_seconds",
-            "When the persona's last good tick ended, as this agent read it",
+            "Unix time at which the persona's last successful tick ended, as seen by this agent",
             personas,
         );
         let self_health = Gauge::default();
         r.register(
             "zeta_bft_self_health_score",
-            "How unwell this agent is itself: 0 is well, each point lengthens its patience",
+            "This agent's overload score: 0 is healthy, and each point lengthens its timeouts",
             self_health.clone(),
         );
         let k3s = policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s);
         let k3s_probe = Closed::new(
             &mut r,
             "zeta_bft_k3s_probe",
-            "Of this agent's last look at k3s: 1 well, 0 not well, -1 not to be told",
+            "Result of this agent's last k3s probe: 1 passed, 0 failed, -1 unknown",
             ["subject", "check"],
             k3s.flat_map(|(name, _)| Check::ALL.iter().map(|check| [name.as_str(), check.as_str()])),
         );
@@ -64,14 +64,15 @@ impl AgentMetrics {
         let tls_handshakes = Closed::new(
             &mut r,
             "zeta_bft_tls_handshakes",
-            "Handshakes of who connected over TCP, by how they ended",
+            "Incoming TLS handshakes, by outcome",
             ["result"],
             Outcome::ALL.iter().map(|outcome| [outcome.as_str()]),
         );
         let tls_end = Closed::new(
             &mut r,
             "zeta_bft_tls_certificate_end_timestamp_seconds",
-            "When the certificate ends that this agent shows over TCP, and when the one of the CA does; 0 while there is none of use",
+            "Unix time at which this agent's TLS certificate or the CA certificate expires; 0 if there is no usable \
+             certificate",
             ["certificate"],
             [["own"], ["ca"]],
         );

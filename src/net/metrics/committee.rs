@@ -40,7 +40,7 @@ impl CommitteeMetrics {
         isolated.set(isolation.into());
         r.register(
             "zeta_bft_isolation",
-            "1 when every wrapper and agent runs as a user of its own, 0 when they share",
+            "1 if every wrapper and agent runs as a separate user, 0 if any share one",
             isolated,
         );
         let subjects: Vec<&str> = policy.subjects.keys().map(SubjectName::as_str).collect();
@@ -65,7 +65,7 @@ impl CommitteeMetrics {
         let peer_heartbeat = of_personas(
             r,
             "zeta_bft_peer_last_heartbeat_timestamp_seconds",
-            "When the persona's last heartbeat came",
+            "Unix time of the last heartbeat from the persona's agent",
             personas,
         );
         let votes = Closed::new(
@@ -76,11 +76,12 @@ impl CommitteeMetrics {
             of_subjects(&Choice::ALL.iter().map(|choice| choice.as_str()).collect::<Vec<_>>()),
         );
         let reasons = Rejection::ALL.iter().map(|reason| [reason.as_str()]);
-        let rejected = Closed::new(r, "zeta_bft_statements_rejected", "Statements refused", ["reason"], reasons);
+        let rejected =
+            Closed::new(r, "zeta_bft_statements_rejected", "Statements rejected, by reason", ["reason"], reasons);
         let equivocations = of_personas(
             r,
             "zeta_bft_equivocations",
-            "Proofs that the persona signed two statements with one number",
+            "Proofs that the persona's agent signed two conflicting statements",
             personas,
         );
         Self { subject_state, verdict, peer_heartbeat, votes, rejected, equivocations }

@@ -39,7 +39,7 @@ impl WardenMetrics {
 
         let meanings = Meanings {
             subject_state: "1 for the subject's repair state (healthy: no repair in progress), 0 for all others",
-            verdict: "Guardians whose latest word on the subject is this verdict",
+            verdict: "Number of agents whose latest verdict on the subject is this one",
             votes: "Votes counted",
         };
         let committee = CommitteeMetrics::new(&mut r, policy, personas, isolation, &meanings);
@@ -50,7 +50,7 @@ impl WardenMetrics {
         let repairs = Closed::new(
             &mut r,
             "zeta_bft_repairs",
-            "Repairs that ended, by how they ended",
+            "Finished repairs, by outcome",
             ["subject", "action", "result"],
             policy.subjects.iter().flat_map(|(subject, policy)| {
                 policy.ladder.iter().flat_map(move |rung| {
@@ -60,17 +60,23 @@ impl WardenMetrics {
                 })
             }),
         );
-        let refused = Closed::new(&mut r, "zeta_bft_repairs_refused", "Repairs refused", ["reason"], one(REFUSED));
+        let refused = Closed::new(
+            &mut r,
+            "zeta_bft_repairs_refused",
+            "Repairs that were not started, by reason",
+            ["reason"],
+            one(REFUSED),
+        );
         let repair_duration = seconds_histogram();
         r.register(
             "zeta_bft_repair_duration_seconds",
-            "From the certification to the new process",
+            "Time from the quorum's decision to the new process",
             repair_duration.clone(),
         );
         let detection = seconds_histogram();
         r.register(
             "zeta_bft_detection_seconds",
-            "From the oldest counted observation to the certification",
+            "Time from the oldest counted observation to the quorum's decision",
             detection.clone(),
         );
         let budget = Closed::new(
@@ -83,7 +89,7 @@ impl WardenMetrics {
         let held = Closed::new(
             &mut r,
             "zeta_bft_held",
-            "1 while the subject is left alone until released or refilled",
+            "1 while repairs of the subject are paused, until a release or a budget refill",
             ["subject"],
             subjects.iter().map(|s| [*s]),
         );
@@ -94,7 +100,7 @@ impl WardenMetrics {
             ["subject", "health"],
             subjects.iter().flat_map(|subject| Health::ALL.map(|health| [*subject, health.as_str()])),
         );
-        let pages = Closed::new(&mut r, "zeta_bft_pages", "Calls for a human", ["cause"], one(PAGES));
+        let pages = Closed::new(&mut r, "zeta_bft_pages", "Pages raised, by cause", ["cause"], one(PAGES));
         for (subject, policy) in &policy.subjects {
             budget.set([subject.as_str()], policy.budget.capacity.into());
             health.set([subject.as_str(), Health::Unknown.as_str()], 1);

@@ -35,7 +35,7 @@ impl WrapperMetrics {
         Closed::<Gauge, 1>::new(
             &mut r,
             "zeta_bft_wrapper_info",
-            "Always 1; whose wrapper this is stands in the label",
+            "Always 1; the persona is in the label",
             ["persona"],
             [[persona.as_str()]],
         )
@@ -43,20 +43,24 @@ impl WrapperMetrics {
         let ticks = Closed::new(
             &mut r,
             "zeta_bft_ticks",
-            "Ticks that ended, by how they ended",
+            "Finished ticks, by outcome",
             ["result"],
             [GOOD, BROKEN, ENVIRONMENT].map(|result| [result]),
         );
         let duration = seconds_histogram();
-        r.register("zeta_bft_tick_duration_seconds", "How long ticks took", duration.clone());
+        r.register("zeta_bft_tick_duration_seconds", "Duration of ticks", duration.clone());
         let running = Gauge::default();
         r.register("zeta_bft_tick_running", "1 while a tick runs", running.clone());
         let last_good = Gauge::<f64, AtomicU64>::default();
-        r.register("zeta_bft_tick_last_good_timestamp_seconds", "When the last good tick ended", last_good.clone());
+        r.register(
+            "zeta_bft_tick_last_good_timestamp_seconds",
+            "Unix time at which the last successful tick ended",
+            last_good.clone(),
+        );
         let resume_at = Gauge::default();
         r.register(
             "zeta_bft_tick_resume_timestamp_seconds",
-            "When the vendor says that work can go on; 0 when nothing stands in its way, or no time is known",
+            "Unix time at which the vendor says ticks can resume; 0 if the persona is not blocked or no time is known",
             resume_at.clone(),
         );
         let tokens = Closed::new(

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SequenceError {
     /// Two receipts claim one place.
-    #[error("two different receipts claim place {seq} of the journal")]
+    #[error("two different receipts have journal position {seq}")]
     Forked {
         /// The place.
         seq: u64,
@@ -26,7 +26,7 @@ pub enum SequenceError {
         seq: u64,
     },
     /// They are not in the order of their places.
-    #[error("receipt {seq} stands after receipt {last}")]
+    #[error("receipt {seq} is out of order: it comes after receipt {last}")]
     OutOfOrder {
         /// The place.
         seq: u64,
@@ -34,7 +34,7 @@ pub enum SequenceError {
         last: u64,
     },
     /// An attempt was made twice (rule S2).
-    #[error("episode {episode}, rung {}, round {} was begun twice, in {first} and {second}", rung.0, round.0)]
+    #[error("episode {episode}, rung {}, round {} was started twice, in receipts {first} and {second}", rung.0, round.0)]
     BegunTwice {
         /// The episode.
         episode: EpisodeId,
@@ -48,7 +48,7 @@ pub enum SequenceError {
         second: u64,
     },
     /// An end without a beginning.
-    #[error("receipt {seq} ends INTENT {intent}, which is not there")]
+    #[error("receipt {seq} completes INTENT {intent}, which is missing")]
     NoIntent {
         /// The end's place.
         seq: u64,
@@ -56,7 +56,7 @@ pub enum SequenceError {
         intent: u64,
     },
     /// An end that does not fit its beginning.
-    #[error("receipt {seq} ends INTENT {intent}, but differs in `{field}`")]
+    #[error("receipt {seq} completes INTENT {intent}, but differs in `{field}`")]
     IntentDiffers {
         /// The end's place.
         seq: u64,
@@ -66,7 +66,7 @@ pub enum SequenceError {
         field: &'static str,
     },
     /// Two ends of one beginning.
-    #[error("INTENT {intent} ended twice, in {first} and {second}")]
+    #[error("INTENT {intent} was completed twice, in receipts {first} and {second}")]
     EndedTwice {
         /// The INTENT's place.
         intent: u64,

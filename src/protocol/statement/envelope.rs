@@ -79,7 +79,7 @@ pub trait Codec<T>: Signatures {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Not the encoding at all.
-    #[error("not a well-formed message")]
+    #[error("malformed message")]
     Malformed,
     /// A field is absent.
     #[error("field `{0}` is missing")]

@@ -173,7 +173,7 @@ fn refuse(reason: &'static str, text: impl Into<String>) -> Answer {
 impl<C: StatementCodec> Warden<C> {
     pub(super) fn hand_out_nonce(&mut self, peer: &PeerFacts, reply: ReplyTo) {
         let answer = if let Some(damage) = &self.damage {
-            refuse("journal", format!("the journal is in doubt: {damage}"))
+            refuse("journal", format!("the journal is unusable: {damage}"))
         } else if self.booted {
             let nonce = self.draw();
             while self.nonces.len() >= NONCES {
@@ -199,49 +199,50 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn session_for(&mut self, peer: &PeerFacts, request: &Envelope) -> Result<Envelope, (Rejection, String)> {
-        let nonce = self.nonces.remove(&peer.pid).ok_or((Rejection::NoNonce, "ask for a number first".to_owned()))?;
+        let nonce = self.nonces.remove(&peer.pid).ok_or((Rejection::NoNonce, "request a nonce first".to_owned()))?;
         let unit = match (&peer.before, &peer.after) {
             (Some(before), Some(after)) if before == after => before,
             (None, None) => {
-                return Err((Rejection::NoUnit, format!("process {} belongs to no configured unit", peer.pid)));
+                return Err((Rejection::NoUnit, format!("process {} does not belong to a configured unit", peer.pid)));
             }
-            _ => return Err((Rejection::UnitChanged, "the unit changed while it was looked at: try again".to_owned())),
+            _ => return Err((Rejection::UnitChanged, "the unit changed during the check; try again".to_owned())),
         };
         let persona = self
             .guardians
             .keys()
             .find(|persona| SubjectName::agent(persona) == unit.subject)
             .cloned()
-            .ok_or_else(|| (Rejection::NotAnAgent, format!("{} is no agent of the roster", unit.subject)))?;
+            .ok_or_else(|| (Rejection::NotAnAgent, format!("{} is not an agent in the roster", unit.subject)))?;
         if unit.main_pid != peer.pid {
             let text =
-                format!("process {} is not the main process of {}: {} is", peer.pid, unit.subject, unit.main_pid);
+                format!("process {} is not the main process of {} (pid {})", peer.pid, unit.subject, unit.main_pid);
             return Err((Rejection::NotMainProcess, text));
         }
         let configured = self.policy.subject(&unit.subject).and_then(|subject| subject.uid);
         if let Some(uid) = configured.filter(|uid| *uid != peer.uid) {
             return Err((
                 Rejection::WrongUser,
-                format!("{persona} runs as user {uid}, the caller is user {}", peer.uid),
+                format!("the agent of {persona} must run as uid {uid}, but the caller is uid {}", peer.uid),
             ));
         }
         let (verified, _) = verify_request(request, &persona, &self.roster, &self.codec)
             .map_err(|error| (error.rejection(), error.to_string()))?;
         if verified.nonce != nonce {
-            return Err((Rejection::WrongNonce, "the request answers another number".to_owned()));
+            return Err((Rejection::WrongNonce, "the request has the wrong nonce".to_owned()));
         }
         if verified.roster != self.roster.digest() {
-            return Err((Rejection::RosterMismatch, "agent and warden count by different rosters".to_owned()));
+            return Err((Rejection::RosterMismatch, "the agent and the warden loaded different rosters".to_owned()));
         }
         let burnt = &self.guardians[&persona].burnt;
         if burnt.len() > BURNT {
             let text = format!(
-                "{persona} equivocated under more than {BURNT} session keys: only `readmit {persona}` lets it in"
+                "{persona} signed conflicting statements under more than {BURNT} session keys; it is refused until \
+                 `zeta-bft readmit {persona}`"
             );
             return Err((Rejection::BurntKey, text));
         }
         if burnt.contains(&verified.session_key) {
-            let text = format!("{persona} equivocated under this session key: restart its agent");
+            let text = format!("{persona} signed conflicting statements under this session key; restart its agent");
             return Err((Rejection::BurntKey, text));
         }
         let session = self.mint_session(&verified, request, peer.uid, unit);
@@ -520,7 +521,8 @@ impl<C: StatementCodec> Warden<C> {
         let lost = known.is_none() && receipt.seq >= self.known_from;
         if lost || known.is_some_and(|known| known != digest) {
             let text = format!(
-                "an agent holds receipt {} of this warden, which the journal (at {}) does not: it was rolled back",
+                "the journal was rolled back: an agent holds this warden's receipt {}, but the journal ends at \
+                 record {}",
                 receipt.seq, self.head.seq
             );
             self.damage = Some(text);

@@ -129,7 +129,10 @@ impl<C: StatementCodec> Warden<C> {
         }
         let (class, detection) = (challenged.class, challenged.detection);
         let Some((before, after)) = challenged.cpu_before.zip(reading) else {
-            let text = format!("{name} is silent, but whether it had a CPU cannot be read: it is left alone");
+            let text = format!(
+                "{name} does not answer, but its CPU time cannot be read, so it is not restarted. Check the process \
+                 manually"
+            );
             self.page("cpu_time_unknown", Some(&name), &text);
             return self.left_alone(&name, "cpu_time_unknown");
         };
@@ -146,8 +149,8 @@ impl<C: StatementCodec> Warden<C> {
                 subject.kept = subject.kept.saturating_add(1);
                 if subject.kept >= KEPT_FOR_LONG {
                     let text = format!(
-                        "{name} was silent in {} challenges in a row, and each time could not have answered; now it {}: \
-                         it is left alone",
+                        "{name} missed {} challenges in a row while unable to run; it now {}. It is not restarted. \
+                         Check the host's load",
                         subject.kept,
                         kept.text()
                     );

@@ -70,11 +70,11 @@ impl<C: StatementCodec> Warden<C> {
 
     pub(super) fn ordered(&mut self, uid: u32, order: OperatorOrder, reason: String, reply: ReplyTo) {
         let refusal = if let Some(damage) = &self.damage {
-            Some(("journal", format!("the journal is in doubt, nothing can be written: {damage}")))
+            Some(("journal", format!("cannot record the command because the journal is unusable: {damage}")))
         } else if !self.booted {
-            Some(("starting", "the warden is starting: try again".to_owned()))
+            Some(("starting", "the warden is starting; try again".to_owned()))
         } else if reason.len() > MAX_REASON {
-            Some(("reason_too_long", format!("a reason has at most {MAX_REASON} bytes, this one has {}", reason.len())))
+            Some(("reason_too_long", format!("--reason is limited to {MAX_REASON} bytes, got {}", reason.len())))
         } else {
             self.check_order(&order).err()
         };
@@ -101,7 +101,7 @@ impl<C: StatementCodec> Warden<C> {
         let known = |subject: &Option<SubjectName>| match subject {
             Some(name) if !self.subjects.contains_key(name) => {
                 let names: Vec<_> = self.subjects.keys().map(SubjectName::as_str).collect();
-                Err(("unknown_subject", format!("there is no subject {name}; there are: {}", names.join(", "))))
+                Err(("unknown_subject", format!("unknown subject `{name}`; known subjects: {}", names.join(", "))))
             }
             _ => Ok(()),
         };
@@ -116,7 +116,7 @@ impl<C: StatementCodec> Warden<C> {
             OperatorOrder::Readmit { persona } => match self.guardians.get(persona) {
                 None => Err(("unknown_persona", format!("{persona} is not in the roster"))),
                 Some(guardian) if !guardian.quarantined => {
-                    Err(("not_quarantined", format!("{persona} is not quarantined: it has its vote")))
+                    Err(("not_quarantined", format!("{persona} is not quarantined; there is nothing to readmit")))
                 }
                 Some(_) => Ok(()),
             },
@@ -125,8 +125,8 @@ impl<C: StatementCodec> Warden<C> {
 
     fn hold(&mut self, uid: u32, subject: Option<SubjectName>, until: Option<u64>, reason: String) -> String {
         let text = match &subject {
-            Some(name) => format!("{name} is held: it is left alone whatever happens to it"),
-            None => "every subject is held: nothing is repaired".to_owned(),
+            Some(name) => format!("{name} is held: it will not be repaired until the hold ends"),
+            None => "all subjects are held: nothing will be repaired until the hold ends".to_owned(),
         };
         let ends = until.map(|until| self.now + time_until(until, self.wall_ms));
         self.holds.insert(subject, Hold { uid, reason, until, ends, recovered: false });
@@ -169,17 +169,22 @@ impl<C: StatementCodec> Warden<C> {
         }
         match which {
             Some(name) if self.hold_on(name).is_some() => {
-                format!("{name} is released, but every subject is still held: release --all ends that")
+                format!(
+                    "{name} is released, but the hold on all subjects still applies; end it with `zeta-bft release \
+                     --all`"
+                )
             }
             Some(name) => match self.budget_allows(&self.subjects[name]) {
                 Ok(()) => format!("{name} is released"),
                 Err(spent @ BudgetSpent::Subject { .. }) => format!("{name} is released, but {spent}"),
-                Err(spent) => format!("{name} is released, but {spent}: release --all begins the day anew"),
+                Err(spent) => {
+                    format!("{name} is released, but {spent}; `zeta-bft release --all` resets the daily limits")
+                }
             },
-            None if still_held.is_empty() => "every subject is released".to_owned(),
+            None if still_held.is_empty() => "all subjects are released".to_owned(),
             None => {
                 let names = still_held.join(", ");
-                format!("released, but for what is held by itself: {names}: release each to end that")
+                format!("all subjects are released, except those with their own hold: {names}. Release each by name")
             }
         }
     }
@@ -205,7 +210,7 @@ impl<C: StatementCodec> Warden<C> {
         // The next question is news.
         self.pages.remove(&("approval_wanted", Some(name.clone())));
         self.enter(&name, State::Suspect, "approved");
-        format!("episode {episode} of {name} is approved: it goes on as soon as a quorum votes again")
+        format!("episode {episode} of {name} is approved; the repair starts when a quorum votes for it again")
     }
 
     /// Whether the operator said yes to what is to be done now.
@@ -233,10 +238,14 @@ impl<C: StatementCodec> Warden<C> {
     /// For whoever approves by a number that was told earlier: one fault may have followed another since.
     fn who_waits(&self, episode: EpisodeId) -> String {
         let waiting = self.subjects.values().filter(|subject| matches!(subject.state, State::AwaitingApproval { .. }));
-        let waiting: Vec<_> = waiting.map(|subject| format!("{} as {}", subject.name, subject.episode.id)).collect();
-        let others =
-            if waiting.is_empty() { "nothing does".to_owned() } else { format!("what does: {}", waiting.join(", ")) };
-        format!("episode {episode} waits for no approval; {others}")
+        let waiting: Vec<_> =
+            waiting.map(|subject| format!("{} (episode {})", subject.name, subject.episode.id)).collect();
+        let others = if waiting.is_empty() {
+            "no episode is".to_owned()
+        } else {
+            format!("awaiting approval: {}", waiting.join(", "))
+        };
+        format!("episode {episode} is not awaiting approval; {others}")
     }
 
     /// Sees to it that a number stands for this fault and this step alone. What PID 1 starts again and again has the same fault each
@@ -269,6 +278,9 @@ impl<C: StatementCodec> Warden<C> {
         }
         self.pages.remove(&("equivocation", Some(SubjectName::agent(persona))));
         self.raise_set_epoch();
-        format!("{persona} has its vote back; if its agent still runs as it did then, restart that agent")
+        format!(
+            "{persona} is readmitted and can vote again; restart its agent if it has not restarted since the \
+             quarantine"
+        )
     }
 }

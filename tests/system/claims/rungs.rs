@@ -65,7 +65,7 @@ fn a_page_whose_command_fails_is_sent_again(stage: &'static Stage) -> Result<(),
     node.sh("touch /etc/pager-is-away").expect_ok();
     node.signal("worker.service", "KILL");
     let log = || node.ask(&["journalctl", "-u", "zeta-bft-warden", "--no-pager", "-o", "cat"]);
-    node.await_until("a page that failed", || log().contains("nobody was paged"));
+    node.await_until("a page that failed", || log().contains("page delivery failed"));
     let sent = || node.ask(&["journalctl", "-t", "paged", "--no-pager", "-o", "cat"]);
     assert!(!sent().contains("worker"), "{}", sent());
     node.sh("rm /etc/pager-is-away").expect_ok();

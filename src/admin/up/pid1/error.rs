@@ -7,10 +7,10 @@ use crate::protocol::types::Incarnation;
 #[derive(Debug, thiserror::Error)]
 pub enum Pid1Error {
     /// No such unit.
-    #[error("`{0}` is no unit of this `up`")]
+    #[error("unknown unit `{0}`")]
     NoSuchUnit(String),
     /// Another run than the one voted on (rule S3).
-    #[error("`{unit}` is in run {current}, not in {wanted}")]
+    #[error("`{unit}` has restarted since the vote (invocation {current}, expected {wanted})")]
     OtherRun {
         /// The unit.
         unit: UnitName,
@@ -20,13 +20,13 @@ pub enum Pid1Error {
         wanted: Incarnation,
     },
     /// Something else is being done to it.
-    #[error("`{0}` is being acted on already")]
+    #[error("another action on `{0}` is in progress")]
     Busy(UnitName),
     /// Everything is being stopped.
     #[error("`up` is stopping")]
     Stopping,
     /// A process outlived SIGKILL.
-    #[error("process {pid} of `{unit}` is still there {seconds} s after SIGKILL", seconds = STOP_LIMIT.as_secs())]
+    #[error("process {pid} of `{unit}` still exists {seconds} s after SIGKILL", seconds = STOP_LIMIT.as_secs())]
     WillNotDie {
         /// The unit.
         unit: UnitName,
@@ -34,7 +34,7 @@ pub enum Pid1Error {
         pid: u32,
     },
     /// Processes of dead units outlived SIGKILL.
-    #[error("{left} processes of dead units are still there after {seconds} s, one of them {example}", seconds = SWEEP_LIMIT.as_secs())]
+    #[error("{left} processes of exited units still exist after {seconds} s, including pid {example}", seconds = SWEEP_LIMIT.as_secs())]
     StraysRemain {
         /// How many.
         left: usize,
@@ -42,7 +42,7 @@ pub enum Pid1Error {
         example: u32,
     },
     /// A program could not be started.
-    #[error("`{program}` cannot be started")]
+    #[error("cannot start `{program}`")]
     Start {
         /// Which.
         program: String,

@@ -100,7 +100,7 @@ async fn a_certificate_speaks_for_its_own_persona_and_no_other() {
     let channel = dial(&lior, address(&node, "vera")).await;
     let status = greet(channel.clone(), "otto").await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::PermissionDenied);
-    assert_eq!(status.message(), "the certificate is that of the agent of lior, not of the agent of otto");
+    assert_eq!(status.message(), "the certificate belongs to the agent of lior, expected the agent of otto");
     assert_eq!(greet(channel.clone(), "lior").await.unwrap(), "vera");
     let fetch = v1::FetchRequest { session_key: vec![0; 32], seq: 1, persona: "vera".into() };
     assert_eq!(PeerServiceClient::new(channel).fetch(fetch).await.unwrap_err().code(), tonic::Code::NotFound);

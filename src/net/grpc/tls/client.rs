@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The own files make no sense; the log says which.
-    #[error("our own certificates cannot be used: `zeta-bft doctor` says why")]
+    #[error("the local TLS certificates are unusable; run `zeta-bft doctor`")]
     Unable,
     /// Nobody is there, or none may reach it.
     #[error("cannot connect to {address}: {source}")]
@@ -28,13 +28,13 @@ pub enum ConnectError {
         source: io::Error,
     },
     /// Not in time.
-    #[error("{address} took longer than {} s to connect", CONNECT_LIMIT.as_secs())]
+    #[error("connecting to {address} timed out after {} s", CONNECT_LIMIT.as_secs())]
     TimedOut {
         /// Where.
         address: SocketAddr,
     },
     /// Whoever is there does not take our certificate.
-    #[error("{address} does not take our certificate: {alert:?}")]
+    #[error("{address} rejected the client certificate: {alert:?}")]
     Unwelcome {
         /// Where.
         address: SocketAddr,
@@ -42,7 +42,7 @@ pub enum ConnectError {
         alert: AlertDescription,
     },
     /// Whoever is there is not who is wanted, or hung up.
-    #[error("{address} is not who is wanted, or hung up: {source}")]
+    #[error("TLS handshake with {address} failed (unexpected certificate, or connection closed): {source}")]
     NotTrusted {
         /// Where.
         address: SocketAddr,
@@ -50,7 +50,7 @@ pub enum ConnectError {
         source: io::Error,
     },
     /// The other end speaks no HTTP/2.
-    #[error("{address} does not speak gRPC")]
+    #[error("gRPC handshake with {address} failed")]
     Handshake {
         /// Where.
         address: SocketAddr,

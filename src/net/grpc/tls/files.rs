@@ -63,7 +63,7 @@ pub enum MaterialError {
         source: io::Error,
     },
     /// It holds something else.
-    #[error("{} holds no certificate in PEM: {why}", path.display())]
+    #[error("{} is not a valid PEM certificate: {why}", path.display())]
     Malformed {
         /// Which.
         path: PathBuf,
@@ -74,19 +74,19 @@ pub enum MaterialError {
     #[error(transparent)]
     Roster(#[from] RosterFileError),
     /// The roster is no roster.
-    #[error("{} is no roster", path.display())]
+    #[error("{} is not a valid roster", path.display())]
     NoRoster {
         /// Which.
         path: PathBuf,
     },
     /// A certificate's key is not the one that it should be for.
-    #[error("the certificate {} is not for the key of its holder: `zeta-bft certify` makes it anew", path.display())]
+    #[error("certificate {} does not match its owner's key; reissue it with `zeta-bft certify`", path.display())]
     OtherKey {
         /// Which.
         path: PathBuf,
     },
     /// A key would name two.
-    #[error("{}: {first} and {second} have one and the same key: each needs its own", path.display())]
+    #[error("{}: {first} and {second} share a key; each needs its own", path.display())]
     DuplicateKey {
         /// The other's file.
         path: PathBuf,
@@ -285,7 +285,7 @@ pub(super) fn spki_of(key: &PublicKey) -> Vec<u8> {
 }
 
 fn key_of(leaf: Option<&CertificateDer<'_>>, path: &Path) -> Result<Vec<u8>, MaterialError> {
-    let leaf = leaf.ok_or_else(|| malformed(path, "there is none in it"))?;
+    let leaf = leaf.ok_or_else(|| malformed(path, "no certificate found"))?;
     let parsed = ParsedCertificate::try_from(leaf).map_err(|error| malformed(path, error))?;
     Ok(parsed.subject_public_key_info().to_vec())
 }
@@ -293,7 +293,7 @@ fn key_of(leaf: Option<&CertificateDer<'_>>, path: &Path) -> Result<Vec<u8>, Mat
 fn chain(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, MaterialError> {
     let chain: Vec<_> =
         CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|error| malformed(path, error))?;
-    if chain.is_empty() { Err(malformed(path, "there is none in it")) } else { Ok(chain) }
+    if chain.is_empty() { Err(malformed(path, "no certificate found")) } else { Ok(chain) }
 }
 
 /// When the first of them to end does.
@@ -342,7 +342,7 @@ fn list(folder: &Path) -> io::Result<Vec<PathBuf>> {
             paths.push(path);
         }
         if paths.len() > MOST_INSPECTORS {
-            return Err(io::Error::other(format!("more than {MOST_INSPECTORS} certificates lie there")));
+            return Err(io::Error::other(format!("it contains more than {MOST_INSPECTORS} certificates")));
         }
     }
     Ok(paths)

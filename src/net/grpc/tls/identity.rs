@@ -81,16 +81,16 @@ impl Identity {
                 info!(
                     ends = standing.material.own_end(),
                     pinned = standing.material.holders().count(),
-                    "certificates read"
+                    "certificates loaded"
                 );
             }
             Err(error) => {
-                error!(%error, "nobody is let in over TCP, and nobody dialled, until this is mended: see `zeta-bft doctor`")
+                error!(%error, "TCP connections are disabled until the certificates are fixed; run `zeta-bft doctor`")
             }
         }
         for error in made.iter().flat_map(|standing| standing.material.pins_nobody()) {
             let file = error.path().unwrap_or(Path::new("it")).display();
-            warn!(%error, "an inspector's file pins nobody, all else goes on: `rm {file}`, or `zeta-bft certify --inspector`");
+            warn!(%error, "ignoring an invalid inspector file; run `rm {file}` or reissue it with `zeta-bft certify --inspector`");
         }
         self.stood.send_modify(|stood| {
             stood.now = made.ok().map(Arc::new);
@@ -121,7 +121,7 @@ impl Identity {
             if let Some(standing) = last
                 && standing.holder(&chain).is_none_or(|now| now != holder)
             {
-                info!(%holder, "cut: its certificate does not count any more");
+                info!(%holder, "closed a connection whose certificate is no longer valid");
                 return;
             }
             // Certificates end also while nothing changes.

@@ -23,7 +23,7 @@ const SKEW: Duration = Duration::from_secs(24 * 3600);
 
 /// It was not made.
 #[derive(Debug, thiserror::Error)]
-#[error("a certificate cannot be made: {0}")]
+#[error("cannot create a certificate: {0}")]
 pub struct IssueError(#[from] rcgen::Error);
 
 /// From when to when, since 1970.

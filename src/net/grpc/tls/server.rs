@@ -126,8 +126,8 @@ impl Door {
                     if let Some(unsaid) = failed.say(clock::now()) {
                         tracing::warn!(
                             %address, %error, unsaid,
-                            "cannot listen yet: peers dial this address and nothing else, so none hears this agent over TCP. \
-                             `ss -ltnp` says who has the port; it is tried again by itself"
+                            "cannot listen, so peers cannot reach this agent over TCP; retrying. Find the process on \
+                             the port with `ss -ltnp`"
                         );
                     }
                     tokio::time::sleep(TRY_AGAIN).await;
@@ -136,7 +136,7 @@ impl Door {
         };
         let address = listener.local_addr().unwrap_or(address);
         binds.send_replace(Some(address));
-        tracing::info!(%address, "listening, mutual TLS");
+        tracing::info!(%address, "listening with mutual TLS");
         let mut under_way = UnderWay::default();
         let mut crowded = Sparing::default();
         loop {
@@ -155,7 +155,7 @@ impl Door {
                         if let Some(unsaid) = crowded.say(clock::now()) {
                             tracing::warn!(
                                 from = %ended, most = HANDSHAKES, unsaid,
-                                "too many handshakes under way: one was ended for the next. Who has no business here belongs behind a firewall"
+                                "too many concurrent TLS handshakes; dropped one. Restrict this port with a firewall"
                             );
                         }
                     }
@@ -181,7 +181,7 @@ impl Door {
         if outcome != Outcome::Welcome {
             let mut refusals = self.refusals.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             if let Some(unsaid) = refusals.say(clock::now()) {
-                tracing::warn!(%from, why = outcome.as_str(), unsaid, "not let in");
+                tracing::warn!(%from, why = outcome.as_str(), unsaid, "TLS client rejected");
             }
         }
     }

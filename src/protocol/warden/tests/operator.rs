@@ -366,7 +366,7 @@ fn nobody_is_sent_to_release_all_for_what_that_does_not_give_back() {
     bench.crash_and_certify("otto");
     let release = OperatorOrder::Release { subject: Some(subject("otto")) };
     let Answer::Done(text) = bench.order(release) else { panic!("refused") };
-    assert!(text.contains("no repair left") && !text.contains("--all"), "{text}");
+    assert!(text.contains("repairs is spent") && !text.contains("--all"), "{text}");
 }
 
 /// Else a power loss takes back what was confirmed.
