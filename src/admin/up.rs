@@ -1,11 +1,12 @@
-//! `zeta-bft up`: the whole committee as child processes, with this process as their PID 1.
+//! `zeta-bft up`: runs the whole committee as child processes, with this process as their service manager ("PID 1").
 //!
-//! * [`folder`] takes the state folder and sets it up; [`pid1`] runs the units; [`act`] carries out the warden's word;
-//!   [`server`] is the socket at which warden and agents see all this; [`parent`] is how children notice our end,
-//!   and [`parent_guard`] how commands do that know nothing of us.
-//! * A unit that ends with a failure before the committee was ever ready stops everything: a port in use does not end in a
-//!   loop of restarts.
-//! * After SIGTERM, SIGINT or SIGHUP wrappers are stopped first, then agents, then the warden; nothing of ours outlives that.
+//! * [`folder`] locks and initialises the state directory, [`pid1`] supervises the units, and [`act`] runs the repairs
+//!   that the warden authorises. [`server`] is the socket through which the warden and agents reach them.
+//! * [`parent`] and [`parent_guard`] make sure that no child outlives `up`.
+//! * `banner` and `events` are what the operator sees.
+//! * A unit that fails before the committee is ready stops everything, so that a port in use does not cause a restart
+//!   loop.
+//! * SIGTERM, SIGINT or SIGHUP stops the wrappers, then the agents, then the warden.
 
 pub mod act;
 pub mod folder;

@@ -1,13 +1,13 @@
-//! The agent as a process: senses, peers and warden around one guardian.
+//! The agent daemon: connects the protocol's guardian to probes, peers and the warden.
 //!
-//! * One task owns the [`Guardian`](crate::protocol::guardian::Guardian) (`mind`). Everything else only brings it inputs
-//!   or carries its effects out, and nothing that can block is done there. It also answers the warden's challenges itself:
-//!   an agent whose guardian is wedged does not answer.
-//! * Every observation is the agent's own: PID 1's word, pings and ticks of every wrapper, each on a connection whose
-//!   process the kernel names.
-//! * What peers send is cut to a rate per peer before anything is verified, and waits in bounded queues in which votes come
-//!   first; own observations and the warden's word do not wait behind it, and a challenge waits behind nothing.
-//! * Every connection is made anew after a break, with backoff. No vendor is ever asked for anything.
+//! * One task (`event_loop`) owns the [`Guardian`](crate::protocol::guardian::Guardian) and never blocks. Other tasks
+//!   deliver its inputs and carry out its effects. It answers the warden's challenges itself, so a stuck agent fails
+//!   them.
+//! * The agent makes its own observations: unit states from the service manager, and pings and tick states from each
+//!   wrapper, whose process is identified by the kernel.
+//! * Peer messages are rate-limited per peer before verification and wait in bounded queues, votes first. Challenges,
+//!   own observations and the warden's messages have priority over them.
+//! * Every connection reconnects with backoff. The agent never contacts a vendor.
 
 mod configuration;
 mod connections;

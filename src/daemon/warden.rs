@@ -1,12 +1,12 @@
-//! The warden as a process: sockets and PID 1 around the core, the journal under it.
+//! The warden daemon: connects the protocol core to its sockets, the service manager and the journal.
 //!
-//! Rules implemented here:
-//! * One task owns the core ([`engine`]); sockets only hand inputs over ([`mailbox`]).
-//! * The journal is opened first, alone: a second warden on one folder gets no further. Damage lets the warden run, hold
-//!   everything and say so, but write nothing. A failed write or sync ends the process at once ([`journal_thread`]), and counts as
-//!   damage to the next one, until a human has looked. Where there was only no room, it goes on by itself once there is some.
-//! * The warden calls nobody: it listens on Unix sockets and on its scrape port, and speaks to PID 1 through
-//!   [`crate::backend`].
+//! * One task owns the core ([`engine`]); sockets only queue inputs for it ([`mailbox`]).
+//! * The journal is opened and locked first, so a second warden in the same directory fails early. With a damaged
+//!   journal the warden runs and reports it, but repairs and writes nothing.
+//! * A failed write or sync ends the process ([`journal_thread`]), and the next warden treats the journal as damaged
+//!   until the operator clears it. After a full disk, the warden resumes automatically once there is space.
+//! * The warden is not a network client. It listens on Unix sockets and its metrics port, and reaches the service
+//!   manager through [`crate::backend`].
 //!
 //! ```text
 //! agents, wrappers ─▶ agents_socket ──┐

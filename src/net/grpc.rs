@@ -1,7 +1,7 @@
-//! gRPC over Unix sockets, and over TCP with mutual TLS ([`tls`]): servers, clients, limits.
+//! gRPC servers, clients and limits, over Unix sockets and over TCP with mutual TLS ([`tls`]).
 //!
-//! The transport is a seam: services and callers see [`Peer`], [`tls::Holder`], `Routes` and `Channel` only. What listens and
-//! what dials is behind [`server::serve`] and [`client::connect`], [`tls::serve`] and [`tls::Identity::connect`].
+//! Services and callers see only [`Peer`], [`tls::Holder`], `Routes` and `Channel`. The transport is hidden behind
+//! [`server::serve`] and [`client::connect`], or [`tls::serve`] and [`tls::Identity::connect`].
 
 mod calls;
 pub mod client;

@@ -1,11 +1,10 @@
-//! The scrape port: `/metrics`, `/livez`, `/readyz`.
+//! The metrics port: `/metrics`, `/livez` and `/readyz`.
 //!
-//! * `/metrics` speaks text format 0.0.4, or OpenMetrics to those who prefer it in their `Accept` header.
-//! * `/livez` and `/readyz` are latches ([`Health`]): 200 `ok`, or 503 with the reason as plain text.
-//! * The bound address is written down for those who look for it. Where it cannot be, as on a full `/run`, that is said, and
-//!   keeps no daemon from its work.
-//! * Strangers on loopback cannot hurt the daemon: connections are limited in number and in time, and only GET is known, one at
-//!   a time on each: who begins to speak HTTP/2, which would have hundreds, is hung up on.
+//! * `/metrics` serves text format 0.0.4, or OpenMetrics if the `Accept` header prefers it.
+//! * `/livez` and `/readyz` report [`Health`]: 200 `ok`, or 503 with the reason as plain text.
+//! * The bound address is written to a file. If that fails, as on a full `/run`, the daemon logs it and continues.
+//! * Connections are limited in number and duration. Only GET is served, one request at a time per connection. HTTP/2,
+//!   which would allow hundreds, is rejected.
 
 use crate::net::grpc::limits::leaves_files;
 use crate::net::metrics::{Exposition, Format};

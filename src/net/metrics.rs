@@ -1,10 +1,10 @@
-//! Metric families of every daemon.
+//! The metric families of every daemon.
 //!
-//! * Label values are closed sets: subjects of the policy, personas of the roster, words of this program. Nothing that a
-//!   peer wrote becomes a label; a word outside its set is counted as `other`.
-//! * Every label set exists from the start, with 0.
-//! * Times are absolute, in seconds of Unix time; 0 means never.
-//! * Two formats: text 0.0.4 and OpenMetrics 1.0.0. The registry writes the latter; the former is derived from it.
+//! * Label values come from closed sets: configured subjects, roster personas and constants. Text from a peer never
+//!   becomes a label; an unknown value is counted as `other`.
+//! * Every series exists from the start, with the value 0.
+//! * Timestamps are Unix time in seconds; 0 means never.
+//! * The registry writes OpenMetrics 1.0.0, from which text format 0.0.4 is derived.
 
 mod agent;
 mod committee;

@@ -1,7 +1,7 @@
-//! What the warden may have done: each rung of a ladder, on `up`'s own children and files.
+//! Runs the repair steps that the warden authorises, on the child processes and files of `up`.
 //!
-//! Every act first takes the unit in the very run that was voted on (rule S3); a second act on it meanwhile is refused.
-//! A HANG is killed before anything else: a stopped process would otherwise use up its whole stop limit.
+//! An action first claims the unit in the invocation that was voted on (rule S3); a concurrent action on that unit is
+//! refused. For a HANG the process is killed first, because a stopped process would use up the whole stop timeout.
 
 use super::pid1::{Claim, Pid1, Pid1Error, UnitName};
 use crate::backend::page::Page;

@@ -1,9 +1,10 @@
-//! The folder of one committee: taken by one `up` at a time, set up once, and adjusted for each run.
+//! The state directory of `up`: locked by one process at a time, initialised once, and adjusted for each run.
 //!
-//! * `state/up.lock` is locked for as long as `up` runs.
-//! * The first run writes configuration, keys, roster and journal; later runs find them, so budgets and receipts go on.
-//! * `--config` and `--vendor-clis` on a later run, and `--drill` on any, hold for that run alone: they are written to
-//!   `conf.d` and taken away by the next run that does not ask for them.
+//! * `state/up.lock` is locked while `up` runs.
+//! * The first run writes the configuration, keys, roster and journal. Later runs reuse them, so budgets and receipts
+//!   persist.
+//! * `--drill`, and on later runs `--config` and `--vendor-clis`, apply to one run only. They are written to `conf.d`
+//!   and removed by the next run without them.
 
 use super::UpError;
 use crate::admin::setup;

@@ -1,8 +1,7 @@
-//! A daemon that `up` started does not outlive it.
+//! Makes a daemon started by `up` exit when `up` does.
 //!
-//! `up` names itself to its children with `--parent PID`; each child waits for that process's end on a pidfd and then
-//! drains as after SIGTERM. The kernel's own `PR_SET_PDEATHSIG` would have to be set between fork and exec, which only
-//! unsafe code can do.
+//! `up` passes `--parent PID`. The child waits on a pidfd for that process and then shuts down as after SIGTERM.
+//! `PR_SET_PDEATHSIG` would have to be set between fork and exec, which needs unsafe code.
 
 use rustix::process::{Pid, PidfdFlags, getpgid, getppid, pidfd_open, setpgid, setsid};
 use tokio::io::Interest;

@@ -1,8 +1,8 @@
-//! A command that `up` started does not outlive it: a `run` rung, or one that calls a human.
+//! The parent-death guard: kills a `run` step or page command when `up` exits.
 //!
-//! The daemons watch `up` themselves ([`super::parent`]); a command of the operator's does not. So `up` starts `zeta-bft leash
-//! --parent PID -- COMMAND`, which runs the command, ends as it does, and kills it with all that it started once `up` is gone:
-//! nobody else keeps its limit then, and the next `up` must not repair beside it.
+//! Daemons watch `up` themselves ([`super::parent`]), but an operator's command does not. `up` therefore starts it
+//! through `zeta-bft leash --parent PID -- COMMAND`, which passes on its exit status and kills it and its descendants
+//! if `up` exits. Otherwise nothing would enforce its timeout, and the next `up` could repair concurrently with it.
 
 use super::parent::watch_parent;
 use super::tree;

@@ -1,15 +1,14 @@
-//! The engine: starts units, learns of their ends at once, restarts those that are always restarted, acts on the warden's
-//! word, and leaves no process of a dead unit behind.
+//! The supervisor: starts, reaps and restarts units, and kills the processes that an exited unit leaves behind.
 //!
-//! Rules:
-//! * One reaper for every child (`waitpid(-1)` after SIGCHLD); starting and reaping hold the same lock, so no end is lost.
-//! * Each start is a new run with a fresh random [`InvocationId`]; an act names the run that was voted on, and on any other
-//!   it is refused (rule S3).
-//! * Warden and agents are started again by themselves, after [`RESTART_WAIT`], and up to [`RESTART_WAIT_MAX`] later while
-//!   they live for less than [`SHORT_LIFE`]. Wrappers start once, then only on the warden's word.
-//! * This process is the subreaper: what a dead unit leaves behind becomes our child. Before a unit starts again every child
-//!   that is neither a unit nor a running command, nor carries the [`tree::INVOCATION_ENV`] of a run that lives, is killed; each kill
-//!   hands its own children on to us; this repeats until nothing is left.
+//! * One reaper handles all children (`waitpid(-1)` after SIGCHLD). Starting and reaping share a lock, so no exit is
+//!   missed.
+//! * Each start gets a random [`InvocationId`]. An action names the invocation that was voted on and is refused for any
+//!   other (rule S3).
+//! * The warden and agents restart automatically after [`RESTART_WAIT`]. The delay grows to [`RESTART_WAIT_MAX`] while
+//!   they exit within [`SHORT_LIFE`]. Wrappers restart only when the warden requests it.
+//! * This process is a subreaper, so orphans become its children. Before a unit restarts, every child is killed that is
+//!   not a unit or a running command and does not carry the [`tree::INVOCATION_ENV`] of a live invocation. This repeats
+//!   until no orphan is left.
 
 mod ending;
 mod error;

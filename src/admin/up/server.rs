@@ -1,4 +1,4 @@
-//! The socket at which `up` plays PID 1: see [`crate::backend::process::protocol`] for what is said there.
+//! The supervisor's socket. [`crate::backend::process::protocol`] defines its messages.
 
 use super::act;
 use super::pid1::{Change, Pid1, UnitName};

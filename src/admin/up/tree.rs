@@ -1,4 +1,4 @@
-//! Processes as `/proc` shows them: who is whose child, and to which run of a unit an orphan belonged.
+//! Reads the process tree from `/proc`, and finds the unit invocation that an orphan came from.
 
 use crate::protocol::types::InvocationId;
 use std::io::Read as _;

@@ -1,4 +1,4 @@
-//! Whether this agent still counts by what is configured.
+//! Detects that the configuration on disk differs from the one this agent loaded.
 
 use super::mailbox::{EventSender, Message};
 use crate::config;

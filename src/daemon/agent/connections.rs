@@ -1,9 +1,10 @@
-//! What is new about the lines to peers, on its way to the guardian's task.
+//! Queues changes of peer connections for the event loop.
 //!
-//! * Of each peer the newest alone waits: a line that is taken again and again crowds out neither another peer's line nor
-//!   what anybody says. What waits is bounded by the roster.
-//! * A newer line replaces an older one, also one that still waits. A line that nobody holds any more ends.
-//! * The log says of each peer so much at once, then one line a minute, and counts the rest.
+//! * Only the newest change per peer is kept. The roster bounds the queue, and a peer that reconnects in a loop cannot
+//!   displace other peers or messages.
+//! * A new connection replaces the older one, even if that is still queued. A connection closes when its handle is
+//!   dropped.
+//! * Log lines are limited per peer to a burst and then one per minute; the rest are counted.
 
 use super::outbox::PeerConnection;
 use crate::protocol::types::{PersonaId, Timestamp};

@@ -1,8 +1,7 @@
-//! The one task that owns the guardian: inputs in, effects out, deadlines kept, challenges answered.
+//! The task that owns the guardian: feeds it inputs, carries out its effects, keeps its deadlines and answers
+//! challenges.
 //!
-//! * A challenge is taken before all else, then what this process observed and the warden's word, then what is new about the
-//!   lines to peers (one change of each, see `lines`), then what peers say.
-//! * Nobody outside this process and the warden can keep the first two full.
+//! Inputs are taken in the priority order of `mailbox`.
 
 use super::connections::{Change, ChangeLog};
 use super::mailbox::{EventReceiver, Message};

@@ -1,4 +1,4 @@
-//! `InspectService` of an agent: its own sight, for when the warden is silent. Nobody has verified it.
+//! An agent's `InspectService`: its own unverified view, used when the warden does not answer.
 
 use super::k3s::{Findings, Shown};
 use super::mailbox::{EventSender, Message};

@@ -1,10 +1,11 @@
-//! The lines between agents: one bidirectional stream for each pair, dialled by the one whose name comes first.
+//! Connections between agents: one bidirectional stream per pair, opened by the agent whose name sorts first.
 //!
-//! * The process at the other end must be the main process of the agent unit that it claims to be, by PID 1's word to this
-//!   agent, and of the configured user. So no stranger can push a peer off its line; what the peer says proves itself.
-//! * The newest line of a peer replaces an older one. To take one costs a part of what the peer may send, as at the warden's
-//!   socket; who has nothing left gets none. So nobody is kept busy, or made deaf to others, by lines that come and go.
-//! * A peer that does not keep up loses statements, never the guardian its time.
+//! * The remote process must be the main process of the agent unit that it claims, according to the service manager,
+//!   and run as the configured user. No other process can displace a peer. Statements are authenticated by their
+//!   signatures.
+//! * A peer's new connection replaces its old one. Connecting is charged to the peer's rate limit and refused beyond
+//!   it, so reconnecting in a loop cannot starve other peers.
+//! * A slow peer loses statements; it never blocks the event loop.
 
 use super::mailbox::{self, EventSender, Message};
 use super::outbox::{PeerConnection, PeerConnectionEnds};

@@ -1,4 +1,5 @@
-//! The highest receipt an agent has seen, kept across restarts: a warden whose journal was rolled back is shown it.
+//! Stores the highest receipt that the agent has seen. It is sent to the warden, which uses it to detect a journal
+//! rollback.
 
 use crate::protocol::statement::Envelope;
 use crate::sys::files;

@@ -1,9 +1,9 @@
-//! TCP with mutual TLS, where it is configured: how peers that listen there are reached, and listening oneself.
+//! Listens for and connects to peers over TCP with mutual TLS, where configured.
 //!
-//! * Nothing listens and nobody is dialled over TCP without `[tcp.NAME]`. Who has one is dialled there and nowhere else: a line
-//!   that is to go through TLS does not silently take another way.
-//! * What is served is what the Unix socket serves. A certificate in the place of the kernel's word says who a peer is; an
-//!   inspector may look and nothing else.
+//! * TCP is used only for agents with a `[tcp.NAME]` table. Such a peer is dialled only at that address, with no
+//!   fallback to its Unix socket.
+//! * The services are those of the Unix socket. A certificate identifies the caller instead of peer credentials.
+//!   Inspectors have read-only access.
 
 use super::AgentError;
 use crate::config::Settings;

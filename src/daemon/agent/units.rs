@@ -1,4 +1,4 @@
-//! Hard evidence: what PID 1 says of every unit, as it says it.
+//! Hard evidence: forwards each unit state change from the service manager.
 
 use super::mailbox::{EventSender, Message};
 use crate::backend::{Backend, BackendEvent};

@@ -1,4 +1,4 @@
-//! The line to the warden: session, episodes, submissions, and the challenges that this process answers for itself.
+//! The agent's connection to the warden: session, episode updates, submitted statements and challenges.
 
 use super::connections::Gone;
 use super::mailbox::{EventSender, Message};

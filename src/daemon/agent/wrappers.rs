@@ -1,12 +1,12 @@
-//! Soft evidence: pings and tick states of one wrapper, each on a connection of this agent's own.
+//! Soft evidence: pings one wrapper and reads its tick state, over this agent's own connection.
 //!
-//! * A ping is counted as sent before anything is tried: a wrapper that cannot even be connected to is silent.
-//! * Who answered is the process that listens on the other end of the connection, as the kernel names it.
-//! * Liveness and progress never refresh one another: pings and ticks are separate calls and separate inputs. What an answer
-//!   to a ping says of the ticks is only that there is something new to be read.
-//! * Ticks are read when there is something new, and again and again while what was read is a fault: a vote on it is as old
-//!   as the reading.
-//! * An answer that nobody asked for ends the connection, and so does one that does not come for [`ANSWER_LIMIT`].
+//! * A ping counts as sent before connecting, so an unreachable wrapper counts as silent.
+//! * Peer credentials identify the process that answered.
+//! * Pings (liveness) and tick states (progress) are separate calls and inputs; neither refreshes the other. A ping
+//!   response only signals that there is a new tick state.
+//! * The tick state is read when it changes, and repeatedly while it shows a fault, because a vote is only as fresh as
+//!   its reading.
+//! * An unsolicited response closes the connection, as does no response within [`ANSWER_LIMIT`].
 
 use super::connections::Gone;
 use super::mailbox::{EventSender, Message};
@@ -46,7 +46,7 @@ pub(super) struct Wrapper {
 }
 
 /// A connection with its pings.
-struct Line {
+struct WrapperConnection {
     /// Tells a newer line from an older one, whose last words must not end it.
     number: u64,
     connection: Connection,
@@ -68,7 +68,7 @@ enum Word {
     Broken,
 }
 
-impl Line {
+impl WrapperConnection {
     /// An answer to the oldest open ping, or to a later one that was never sent on. `None`: nobody asked for it.
     fn round_trip(&mut self, number: u64, at: Timestamp) -> Option<Duration> {
         let place = self.open.iter().position(|(open, _)| *open == number)?;
@@ -102,7 +102,7 @@ impl Wrapper {
         let (words, mut heard) = mpsc::channel(UNREAD);
         let context = Context { sender, units: units.clone(), metrics, words };
         let (mut pings, mut readings) = (in_step(self.ping), in_step(READ_AGAIN));
-        let (mut line, mut lines, mut number, mut run) = (None::<Line>, 0, 0, None);
+        let (mut line, mut lines, mut number, mut run) = (None::<WrapperConnection>, 0, 0, None);
         loop {
             tokio::select! {
                 biased;
@@ -151,7 +151,7 @@ impl Wrapper {
     }
 
     /// Takes in what came on the line that stands; false when it is to be given up.
-    async fn hear(&self, line: &mut Line, word: Word, context: &Context) -> Result<bool, Gone> {
+    async fn hear(&self, line: &mut WrapperConnection, word: Word, context: &Context) -> Result<bool, Gone> {
         match word {
             Word::Answer { at, answer } => {
                 let Some(round_trip) = line.round_trip(answer.number, at) else {
@@ -172,7 +172,7 @@ impl Wrapper {
     }
 
     /// Makes sure of a line; false when there is none to be had.
-    async fn reach(&self, line: &mut Option<Line>, lines: &mut u64, context: &Context) -> bool {
+    async fn reach(&self, line: &mut Option<WrapperConnection>, lines: &mut u64, context: &Context) -> bool {
         if line.is_none() {
             match connect(&self.socket).await {
                 Ok(connection) => {
@@ -181,7 +181,7 @@ impl Wrapper {
                     let mut hearing = JoinSet::new();
                     let answers = hear_answers(client(&connection), sent, *lines, context.words.clone());
                     hearing.spawn(answers);
-                    *line = Some(Line {
+                    *line = Some(WrapperConnection {
                         number: *lines,
                         connection,
                         pings,
@@ -197,7 +197,7 @@ impl Wrapper {
         line.is_some()
     }
 
-    fn read_ticks(&self, line: Option<&Line>, challenge: Option<Nonce>, context: &Context) {
+    fn read_ticks(&self, line: Option<&WrapperConnection>, challenge: Option<Nonce>, context: &Context) {
         let Some(line) = line else { return };
         let (mut client, Peer { pid, .. }, of) = (client(&line.connection), line.connection.peer, line.number);
         let (subject, persona, context) = (self.subject.clone(), self.persona.clone(), context.clone());

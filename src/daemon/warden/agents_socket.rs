@@ -1,11 +1,11 @@
-//! `WardenService`, on the socket of agents and wrappers.
+//! `WardenService`, the socket for agents and wrappers.
 //!
-//! * The caller is the process that the kernel names, and it must be the main process of a configured unit by PID 1's word:
-//!   of an agent for sessions, episodes and statements, of any unit for challenges. Nothing it says about itself counts.
-//! * Of each unit there is one stream of statements and one of episodes: the newest ends the older. So the number of
-//!   streams, and with their rates the work that a flood can cause, is bounded by the configuration.
-//! * What exceeds a unit's rate is dropped before anything is verified, and the stream is not read for a while. A new stream
-//!   brings no new allowance, and costs a part of it. Numbers and sessions have a rate of their own, and are refused beyond it.
+//! * Callers are identified by peer credentials only, and must be the main process of a configured unit: an agent for
+//!   sessions, episodes and statements, any unit for challenges.
+//! * Each unit has one statement stream and one episode stream; a new one replaces the old. The configuration therefore
+//!   bounds the number of streams and the work that a flood can cause.
+//! * Messages over a unit's rate limit are dropped before verification, and its stream is paused. Opening a stream is
+//!   charged to the same limit. Nonce and session requests have a separate limit.
 
 use super::lookups::Lookups;
 use super::mailbox::{Mailbox, Stopping};

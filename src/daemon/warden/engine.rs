@@ -1,8 +1,7 @@
-//! The one task that owns the core: inputs in, effects out, in the core's order.
+//! The task that owns the protocol core: feeds it inputs and carries out its effects in order.
 //!
-//! The core orders by itself what depends on the disk (it holds an effect back until [`WardenInput::Synced`]), so effects
-//! are carried out as they come. What takes time (reading a unit, acting, paging) runs beside the engine and comes back as
-//! an input.
+//! The core holds back effects that depend on the disk until [`WardenInput::Synced`], so the engine runs each effect at
+//! once. Slow work (reading a unit, repairing, paging) runs in separate tasks, and its result returns as an input.
 
 use super::journal_thread::{Append, JournalThread};
 use super::mailbox::{Call, Facts, Inbox};

@@ -1,8 +1,8 @@
-//! `InspectService`: everybody on the node may look.
+//! The warden's `InspectService`: read-only, and open to every user of the node.
 //!
-//! * A look is taken inside the engine, which keeps deadlines: it is short, however much there is to tell.
-//! * What is held for one reader is bounded: strangers may open many calls and read none.
-//! * A look is for a reader: who hangs up no longer waits for one.
+//! * Queries run inside the engine, which has deadlines to keep, so each is short regardless of the amount of data.
+//! * Memory per reader is bounded, because a client can open many calls and read none.
+//! * A query is cancelled when its client disconnects.
 
 use super::mailbox::{Facts, Mailbox};
 use crate::net::grpc::MAX_MESSAGE;

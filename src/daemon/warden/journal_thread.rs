@@ -1,6 +1,6 @@
-//! The journal's own thread: appends in order, one fdatasync for all that wait, and only then [`WardenInput::Synced`].
+//! The journal thread: appends records in order, calls fdatasync once per batch, then sends [`WardenInput::Synced`].
 //!
-//! Rule S10: after any error nothing is retried and nothing more is written; the process ends.
+//! Rule S10: after any error nothing is retried or written, and the process exits.
 
 use crate::journal::{Journal, JournalError};
 use crate::protocol::statement::JournalHead;

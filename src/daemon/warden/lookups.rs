@@ -1,7 +1,8 @@
-//! Places for questions to PID 1 about who a caller is.
+//! Limits concurrent service manager queries that identify a caller.
 //!
-//! Anybody may connect to the warden's socket, and each call costs PID 1's answers before its caller is known. The bus lets one
-//! connection wait for 128 of them and cuts it off beyond that, and by the same connection the warden takes its last look before an act.
+//! Any process can connect to the warden's socket, and each call needs such queries before its caller is known. D-Bus
+//! allows 128 pending replies per connection and cuts it off beyond that. The warden needs the same connection to
+//! recheck a unit before a repair.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};

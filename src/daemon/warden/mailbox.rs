@@ -1,9 +1,9 @@
-//! How the sockets talk to the engine: bounded queues, one per kind, so that no kind can crowd out another.
+//! Bounded queues from the sockets to the engine, one per kind of input so that no kind displaces another.
 //!
-//! The engine empties them in this order: answers to challenges, votes, heartbeats and proofs, calls. A full queue holds its
-//! sender back (senders wait in turn, so a flood on one connection slows that connection), and nothing is dropped.
+//! The engine drains them in this order: challenge answers, votes, heartbeats and proofs, calls. A full queue drops
+//! nothing. Senders wait in turn, so a flood slows only its own connection.
 //!
-//! Anybody on the node may look, and a look is taken inside the engine: [`Visitors`] lets few wait there at once.
+//! Read-only queries are open to every user and run inside the engine, so [`Visitors`] limits how many can wait.
 
 use crate::daemon::warden::timeline::Timelines;
 use crate::net::grpc::limits::Visitors;

@@ -1,6 +1,6 @@
-//! `OperatorService`: root's word, known by the kernel and by nothing else.
+//! `OperatorService`: hold, release, approve and readmit, authorised by peer credentials.
 //!
-//! Root may speak; with `--dir`, where one user runs the whole committee, that user too. The socket's mode (0600) says the
+//! Only root is accepted, and with `--dir` also the user that runs the committee. The socket's mode (0600) enforces the
 //! same, but is not relied on.
 
 use super::agents_socket::refusal;

@@ -1,8 +1,8 @@
-//! Calls a human, and calls again where nobody was reached.
+//! Sends pages and retries failed ones.
 //!
-//! PID 1 and polkit may be too busy to answer, or be kept so by whoever floods them; the way to a pager's service may be cut for
-//! as long as what it is told of lasts. So a page that could not be sent, or whose command failed, is sent again after
-//! [`WAITS`]. Twice is better than never: a command that was cut off after it had reached somebody is run again.
+//! The service manager or polkit can be overloaded, and the paging service can be unreachable during the very fault
+//! being reported. A page that was not sent, or whose command failed, is retried after [`WAITS`]. Delivery can repeat:
+//! a command that timed out after delivering is run again.
 
 use crate::backend::Backend;
 use crate::backend::page::Page;

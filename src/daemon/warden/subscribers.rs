@@ -1,8 +1,8 @@
-//! Who listens to the warden: agents that watch episodes, and processes that answer challenges for themselves.
+//! The warden's subscribers: agents that watch episodes, and processes that answer challenges.
 //!
-//! * A watcher first gets every subject's episode as it stands, then every change, then receipts that are on the disk. Its
-//!   queue is bounded; one that does not keep up is dropped and has to connect again.
-//! * There is at most one watcher per configured unit, and one line to each main process: the newest ends the older.
+//! * A watcher gets every subject's current episode, then each change, and receipts once they are on disk. Its queue is
+//!   bounded; a slow watcher is disconnected and must reconnect.
+//! * There is one watcher per configured unit and one challenge stream per main process. A new one replaces the old.
 
 pub use Subscribers as Audience; // released path
 

@@ -1,11 +1,9 @@
-//! Which roster the journal goes on from.
+//! Checks the configured roster against the rosters in the journal.
 //!
-//! Rules:
-//! * the journal holds every roster that a warden counted by, from the first on: what an earlier key of the warden's signed
-//!   can still be told from forgery;
-//! * a roster that follows from the last one there is taken over before anything else is written. Each link must be there:
-//!   of rosters that no warden saw, the files `roster.EPOCH`;
-//! * an older roster, or one that follows from another, is refused: it was rolled back, or belongs to another journal.
+//! * The journal holds every roster that a warden has used, so signatures by earlier warden keys can still be verified.
+//! * A successor of the journal's last roster is recorded before anything else is written. The chain must be complete:
+//!   rosters that no warden loaded are read from the files `roster.EPOCH`.
+//! * An older or unrelated roster is refused: it was rolled back or belongs to another journal.
 
 use crate::config::roster::{self, RosterFileError};
 use crate::journal::{Journal, JournalError};

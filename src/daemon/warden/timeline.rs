@@ -1,8 +1,8 @@
-//! What happened to each subject lately, in sentences: for `explain`, never for a rule.
+//! Each subject's recent events as text for `explain`. No repair rule reads them.
 //!
-//! Bounded: [`Timelines::LENGTH`] entries per configured subject. A word that only repeats what was said since the last
-//! change of state (votes are renewed all the time) is not told again. A suspicion that led to nothing is forgotten: a lone liar can
-//! begin and end one with every heartbeat.
+//! At most [`Timelines::LENGTH`] entries are kept per subject. An entry that repeats one since the last state change,
+//! such as a renewed vote, is skipped. A suspicion that led to nothing is removed, because one faulty agent could raise
+//! one with every heartbeat.
 
 use crate::net::inspect::rfc3339_ms;
 use crate::protocol::statement::StateName;

@@ -1,21 +1,22 @@
-//! What calls may hold of this process, whoever makes them: nobody is asked for a key before a first message is read.
+//! Bounds the memory that gRPC calls can use. The limits apply to every caller, because a first message is read before
+//! any key is checked.
 //!
-//! * One guest (a user, or the holder of a certificate) has at most [`CALLS_PER_CLIENT`] calls under way on one socket, all together
-//!   [`CALLS_IN_TOTAL`]. One more is refused at once. A call counts until both its request and its answer are gone.
-//! * A message is at most [`SMALL_MESSAGE`] long. Only the methods of [`LARGE`] take more (up to [`super::MAX_MESSAGE`]); both
-//!   learn from the kernel or the certificate who calls before they read.
-//! * The messages of all other calls are taken off the connection at once, whole, and wait here. Where more than [`UNREAD`]
-//!   bytes wait because nobody takes the answers, the call ends. So it does when a message that has begun is not whole within
-//!   [`PATIENCE`], also long after its answer began.
-//! * One connection holds at most [`STREAM_WINDOW`] unread bytes for each call, [`CONNECTION_WINDOW`] for all, and headers of
-//!   [`HEADERS`] bytes.
+//! * One client (a user or a certificate holder) can have [`CALLS_PER_CLIENT`] calls in progress per socket, and all
+//!   clients together [`CALLS_IN_TOTAL`]. Further calls are refused. A call counts until its request and response are
+//!   both dropped.
+//! * Messages are limited to [`SMALL_MESSAGE`]. The methods in [`LARGE`] accept up to [`super::MAX_MESSAGE`]; they
+//!   identify the caller before they read.
+//! * Messages of other calls are read at once and buffered here. The call ends if more than [`UNREAD`] bytes are
+//!   buffered because the client reads no responses, or if a started message is not complete within [`PATIENCE`], even
+//!   after the response began.
+//! * A connection buffers at most [`STREAM_WINDOW`] bytes per call, [`CONNECTION_WINDOW`] in total, and [`HEADERS`]
+//!   bytes of headers.
 //!
-//! So what one guest sends holds at most 10 MiB of a process on each of its sockets: 64 calls with 96 KiB each (16 KiB that
-//! wait, 48 KiB of room for an unfinished message with its newest frame, tonic's own buffer, headers), and 24 connections with
-//! 128 KiB each (64 KiB unread, and what belongs to a connection itself). Answers that it asks for and does not take come on top:
-//! 64, each at most 256 KiB, 16 MiB. All guests together: five times that; all strangers together: twice that. One thing is not in
-//! the sum: unread frames keep the buffers that they were read into, so until PID 1 has said who calls a method of [`LARGE`], a
-//! connection can hold up to 3 MiB.
+//! One client's requests thus use at most 10 MiB per socket: 64 calls of 96 KiB (16 KiB buffered, 48 KiB for a partial
+//! message with its newest frame, tonic's buffer, headers) and 24 connections of 128 KiB (64 KiB unread, plus
+//! connection state). Unread responses add up to 16 MiB (64 of 256 KiB). All clients together can use five times that,
+//! and users outside the committee twice that. In addition, unread frames keep their read buffers, so a connection can
+//! hold up to 3 MiB while the caller of a [`LARGE`] method is being identified.
 
 use super::limits::Place;
 use crate::sys::clock;

@@ -1,7 +1,7 @@
-//! Clients of Unix sockets: one connection to one process, with deadlines and backoff.
+//! Unix socket clients: one connection to one process, with timeouts and backoff.
 //!
-//! A [`Connection`] never reconnects behind the caller's back: the process at the other end is known and stays the same,
-//! and a break is seen as a failed call. Reconnecting is the caller's, with [`Backoff`].
+//! A [`Connection`] never reconnects by itself, so the remote process stays the same and a broken connection shows as a
+//! failed call. The caller reconnects, using [`Backoff`].
 
 use super::{MAX_SOCKET_PATH, Peer};
 use std::os::unix::ffi::OsStrExt as _;

@@ -1,11 +1,12 @@
-//! What a peer may cost: places, calls, and queues in which votes come first. How fast it may speak is in [`crate::sys::rate`].
+//! Limits on a peer's connections, calls and queued messages. Rate limits are in [`crate::sys::rate`].
 //!
-//! * [`Guests`] counts connections and calls by user, or by holder of a certificate: nobody who holds many keeps the others out.
-//! * [`Neighbours`] keeps places for the committee's users that all others of the node together cannot take.
-//! * The last file descriptors are no connection's ([`leaves_files`]).
-//! * [`Visitors`] lets few of the curious in at once: what they ask is answered by the very task that keeps the deadlines.
-//! * An [`Inbox`] keeps votes in a queue of their own, so that a flood of heartbeats never delays a vote. A full queue
-//!   refuses; it never blocks and never grows.
+//! * [`Guests`] counts connections and calls per user or certificate holder, so that one client cannot lock out the
+//!   others.
+//! * [`Neighbours`] reserves slots for the committee's users.
+//! * [`leaves_files`] keeps the last file descriptors from being used for connections.
+//! * [`Visitors`] limits concurrent read-only queries, which run on the task that keeps the protocol's deadlines.
+//! * [`Inbox`] queues votes separately, so that a flood of heartbeats cannot delay them. A full queue rejects; it never
+//!   blocks or grows.
 
 use crate::protocol::rejection::Rejection;
 use crate::protocol::signing::Domain;

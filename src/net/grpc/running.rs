@@ -1,4 +1,4 @@
-//! What all servers share, whatever they listen on: routes, limits, health, reflection, and how they end.
+//! The transport-independent part of a server: routes, limits, health, reflection and shutdown.
 
 use super::calls::{self, Visitor};
 use super::error::ServeError;

@@ -1,9 +1,9 @@
-//! Servers on Unix sockets, with peer credentials, limits, health and reflection.
+//! Unix socket servers with peer credentials, limits, health and reflection.
 //!
-//! * A socket that a dead process left behind is replaced; one that a running process serves is never taken over.
-//! * Every connection's process is known ([`peer`]) before a byte of it is read; one that the kernel will not name is closed.
-//! * Connections and calls (of each user, and of all), message sizes, and the time until an answer begins are bounded (`calls`).
-//!   Streams themselves may live for ever: HTTP/2 pings find the dead ones.
+//! * A stale socket file is replaced. A socket that a running process listens on is never taken over.
+//! * The connecting process is identified ([`peer`]) before anything is read. If that fails, the connection is closed.
+//! * Connections and calls (per user and in total), message sizes and the time to the first response are limited
+//!   (`calls`). Streams have no time limit; HTTP/2 pings detect dead ones.
 
 use super::calls::Visitor;
 pub use super::error::ServeError;

@@ -1,19 +1,19 @@
-//! TCP with mutual TLS 1.3, beside the Unix sockets, for agents that are configured for it and for those who look from elsewhere.
+//! TCP with mutual TLS 1.3, for agents that are configured for it and for remote inspectors.
 //!
-//! Rules:
-//! * A certificate counts when two say so: the node's own CA signed it, and its *key* is pinned. The key of an agent's certificate
-//!   is the very key that the roster names for its persona; an inspector's is that of a certificate which root laid into
-//!   `tls/inspectors`. So the CA alone makes nobody, least of all a guardian, and a key without a certificate opens nothing.
-//!   Sharing the persona's key is sound: what TLS signs begins with 64 spaces, what the protocol signs with a length and a tag.
-//! * Both ends show a certificate, and each is judged within the handshake. Who is refused there has sent no byte of gRPC, and no
-//!   statement. There is no older version, no resumed session and no early data.
-//! * Who dials names whom it wants; the certificate of another member of the roster is a stranger's there.
-//! * All files are followed ([`Identity::follow`]). A connection whose holder would not be let in any more is cut, also when its
-//!   certificate has ended. An inspector's file that makes no sense pins nobody, and spoils nothing else. While any other makes none
-//!   nobody is let in, nobody is dialled, and what is open is judged by what made sense last.
-//! * Handshakes that are under way are bounded; when there are too many, the oldest of the network that has the
-//!   most gives way: loopback is one, and so is each /64 of IPv6.
-//! * Whom a certificate names is no process: sessions with the warden stay with its Unix socket, and the kernel's word.
+//! * A certificate is accepted only if the node's CA signed it and its key is pinned. An agent's pinned key is its
+//!   persona's roster key; an inspector's is that of a certificate that root placed in `tls/inspectors`. Neither the CA
+//!   nor a key alone grants access. Reusing the persona's key is safe: TLS signs data that starts with 64 spaces, the
+//!   protocol data that starts with a length and a tag.
+//! * Both certificates are verified during the handshake, before any gRPC data is read. Older TLS versions, session
+//!   resumption and early data are disabled.
+//! * A client names the peer that it expects and rejects the certificate of any other roster member.
+//! * Files are reloaded when they change ([`Identity::follow`]). A connection is closed once its certificate is expired
+//!   or no longer accepted. An invalid inspector file is ignored. While any other file is invalid, no connection is
+//!   accepted or opened, and open ones are checked against the last valid files.
+//! * Concurrent handshakes are limited. At the limit, the oldest one from the network with the most is dropped.
+//!   Loopback counts as one network, as does each IPv6 /64.
+//! * A certificate does not identify a process, so sessions with the warden always use its Unix socket and peer
+//!   credentials.
 
 mod client;
 mod files;

@@ -1,4 +1,4 @@
-//! Receipts as people and programs read them: one entry per action that ended, with the signed receipts themselves.
+//! Turns receipts into history entries: one per finished action, with its signed receipts.
 
 use super::rfc3339_ms;
 use crate::protocol::statement::{Codec, Envelope, Receipt, ReceiptKind, Vote};

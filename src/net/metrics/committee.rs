@@ -1,4 +1,4 @@
-//! Families that the warden and every agent have: what there is to say of subjects, votes and personas.
+//! Metrics about subjects, votes and personas, shared by the warden and the agents.
 
 use super::{Closed, FloatGauge};
 use crate::protocol::evidence::Verdict;

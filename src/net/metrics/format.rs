@@ -1,4 +1,4 @@
-//! The two text formats, and how a scraper chooses.
+//! The two exposition formats, and content negotiation between them.
 
 /// A format of `/metrics`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

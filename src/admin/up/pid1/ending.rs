@@ -1,4 +1,4 @@
-//! How units end: asked to, killed, and buried with all that they started; one of them, or everything.
+//! Stops or kills one unit or all of them, including their descendants.
 
 use super::{Claim, Pid1, Pid1Error, STOP_LIMIT, SWEEP_LIMIT, UnitName, kernel_pid};
 use crate::admin::up::pid1::Change;

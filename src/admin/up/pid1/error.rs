@@ -1,4 +1,4 @@
-//! Why PID 1 did not do what was asked.
+//! Errors of the supervisor.
 
 use super::{STOP_LIMIT, SWEEP_LIMIT, UnitName};
 use crate::protocol::types::Incarnation;

@@ -1,4 +1,4 @@
-//! Dialling over TCP: one connection to one holder of a certificate.
+//! The TLS client: one connection to one certificate holder.
 
 use super::identity::Identity;
 use super::{Holder, Wanted};

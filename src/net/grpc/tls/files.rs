@@ -1,4 +1,4 @@
-//! The files of one end, and what is made of them: its own certificate, the CA, and the pinned keys.
+//! Loads an endpoint's TLS files: its certificate, the CA and the pinned keys.
 
 use super::judge::Pins;
 use super::{Holder, InspectorName};

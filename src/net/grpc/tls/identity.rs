@@ -1,4 +1,4 @@
-//! One end: its key, its files as they stand, and how it judges others.
+//! A TLS endpoint's identity: its key, its current files, and the verifier built from them.
 
 use super::files::{Files, Material, MaterialError, Place};
 use super::judge::{Judge, PinnedClients, PinnedServer, client_verifier, provider};

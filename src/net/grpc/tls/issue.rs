@@ -1,7 +1,7 @@
-//! Certificates: the node's own CA, and what it signs.
+//! Creates the node's CA and issues certificates.
 //!
-//! All keys are Ed25519. An agent's certificate is made from the public key that the roster names, so neither its private key nor
-//! the agent is needed to renew it. An inspector's can be used to ask and not to serve.
+//! All keys are Ed25519. An agent's certificate is issued for the public key in the roster, so renewal needs neither
+//! the agent nor its private key. An inspector's certificate is valid for client authentication only.
 
 use super::InspectorName;
 use crate::protocol::signing::SigningKey;

@@ -1,4 +1,4 @@
-//! Who is let in: a chain that the CA vouches for, and a key that is pinned. Both, always.
+//! Verifies a peer's certificate: it must chain to the CA and have a pinned key.
 
 use super::{Holder, Wanted};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};

@@ -1,4 +1,4 @@
-//! The listening end: handshakes side by side, each with a deadline, and only then gRPC.
+//! The TLS listener: runs handshakes concurrently, each with a timeout, and passes accepted connections to gRPC.
 
 use super::identity::Identity;
 use super::{HANDSHAKE_LIMIT, HANDSHAKES, Holder, Outcome};
@@ -88,7 +88,7 @@ pub fn serve(
 ) -> Result<TcpServer, ServeError> {
     let (accepted, incoming) = mpsc::channel(1);
     let running = Running::start(services, routes, incoming, address.to_string())?;
-    let door = Arc::new(Door {
+    let acceptor = Arc::new(Acceptor {
         identity,
         accepted,
         phases: running.phases(),
@@ -98,16 +98,16 @@ pub fn serve(
     });
     let (binds, bound) = watch::channel(None);
     tokio::spawn(async move {
-        let stopped = reached(door.phases.clone(), Phase::Draining);
+        let stopped = reached(acceptor.phases.clone(), Phase::Draining);
         tokio::select! {
             () = stopped => {}
-            () = Arc::clone(&door).listen(address, binds) => {}
+            () = Arc::clone(&acceptor).listen(address, binds) => {}
         }
     });
     Ok(TcpServer { running, bound })
 }
 
-struct Door {
+struct Acceptor {
     identity: Identity,
     accepted: mpsc::Sender<std::io::Result<Accepted<TlsStream<TcpStream>, Guest>>>,
     phases: watch::Receiver<Phase>,
@@ -116,7 +116,7 @@ struct Door {
     refusals: std::sync::Mutex<Sparing>,
 }
 
-impl Door {
+impl Acceptor {
     async fn listen(self: Arc<Self>, address: SocketAddr, binds: watch::Sender<Option<SocketAddr>>) {
         let mut failed = Sparing::default();
         let listener = loop {
