@@ -277,7 +277,7 @@ async fn questions_about_what_does_not_exist_are_answered_with_what_does() {
     let subject = inspect.subject(v1::SubjectRequest { subject: "oto".into() }).await.unwrap_err();
     assert!(subject.message().contains("otto"), "{subject}");
     let otto = inspect.explain(v1::ExplainRequest { about: "otto".into() }).await.unwrap().into_inner();
-    assert!(otto.summary.starts_with("otto "), "{}", otto.summary);
+    assert!(otto.summary.starts_with("otto: "), "{}", otto.summary);
     assert!(otto.receipts.is_empty());
 
     let mut operator = node.operator().await;

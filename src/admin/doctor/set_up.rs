@@ -318,7 +318,7 @@ mod tests {
         assert_eq!(found.errors[0], "there is no roster at DIR/etc/roster: `zeta-bft init` makes one");
         assert!(found.errors[1].contains("others can read the key file DIR/etc/keys/warden.pem"), "{:?}", found.errors);
         assert!(
-            found.errors[2].starts_with("there is no journal at DIR/state/warden/warden.journal"),
+            found.errors[2].starts_with("the journal DIR/state/warden/warden.journal is missing"),
             "{:?}",
             found.errors
         );

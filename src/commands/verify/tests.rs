@@ -238,7 +238,7 @@ fn a_journal_is_told_line_by_line() {
     assert_eq!(lines.len(), 7, "{text}");
     let first = "receipt 2: restart of lior in episode 3.2 after CRASH: 2 of 2 vendors (anthropic, openai): ok";
     assert_eq!(lines[0], first);
-    assert_eq!(lines[1], "receipt 3: restart of lior in episode 3.2 after CRASH: OUTCOME ok, ends receipt 2: ok");
+    assert_eq!(lines[1], "receipt 3: restart of lior in episode 3.2 after CRASH: OUTCOME ok, completes receipt 2: ok");
     assert_eq!(lines[6], "F: 7 records, 6 receipts, up to record 7, chained without a gap: ok");
 }
 

@@ -296,7 +296,7 @@ fn whether_personas_share_a_user_is_shown_by_warden_and_agents() {
             WardenMetrics::new(&policy(), &personas(), isolation).exposition().render(Format::Text),
             AgentMetrics::new(&policy(), &personas(), isolation).exposition().render(Format::Text),
         ] {
-            assert!(text.contains(&line) && text.contains("# HELP zeta_bft_isolation 1 when"), "{text}");
+            assert!(text.contains(&line) && text.contains("# HELP zeta_bft_isolation 1 if"), "{text}");
         }
     }
 }

@@ -358,7 +358,7 @@ fn whoever_burnt_too_many_keys_is_told_that_only_a_readmission_helps() {
     let Answer::Refused { reason: "burnt_key", text } = bench.ask_session("lior", 200) else {
         panic!("it got a session after {} lies", keys.count())
     };
-    assert!(text.contains("`readmit lior`") && !text.contains("restart"), "{text}");
+    assert!(text.contains("`zeta-bft readmit lior`") && !text.contains("restart"), "{text}");
     assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
     assert!(matches!(bench.ask_session("lior", 200), Answer::Session(_)));
 }

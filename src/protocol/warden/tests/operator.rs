@@ -240,7 +240,7 @@ fn whatever_its_faults_are_a_human_is_called_once_an_hour_and_told_the_present_n
     let Answer::Refused { text, .. } = bench.order(OperatorOrder::Approve { episode: numbers[0] }) else {
         panic!("another fault was approved")
     };
-    assert!(text.contains(&format!("otto as {}", numbers[9])), "{text}");
+    assert!(text.contains(&format!("otto (episode {})", numbers[9])), "{text}");
     assert!(matches!(bench.order(OperatorOrder::Approve { episode: numbers[9] }), Answer::Done(_)));
 }
 
