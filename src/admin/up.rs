@@ -9,6 +9,8 @@
 //! * SIGTERM, SIGINT or SIGHUP stops the wrappers, then the agents, then the warden.
 
 pub mod act;
+mod banner;
+pub(crate) mod events;
 pub mod folder;
 pub mod parent;
 pub mod parent_guard;
@@ -18,17 +20,15 @@ mod tree;
 
 pub use parent_guard as leash; // released path
 
-use crate::config::settings::PersonaSettings;
-use crate::config::{self, ConfigError, Settings, default_up_toml};
+use crate::config::{self, ConfigError, Settings};
 use crate::net::grpc::client;
 use crate::net::inspect::Status;
 use crate::protocol::evidence::LastExit;
-use crate::protocol::types::{PersonaId, SubjectName};
+use crate::protocol::types::SubjectName;
 use crate::wire::v1::inspect_service_client::InspectServiceClient;
 use crate::wire::v1::{QuorumRequest, QuorumView};
 use folder::Folder;
 use pid1::{Change, Pid1, Pid1Error, Restart, UnitName, UnitSpec};
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -103,13 +103,32 @@ impl UpError {
     }
 }
 
-/// Runs the committee until it is asked to stop, or fails before it was ready.
+/// How much `up` and its children write to standard error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verbosity {
+    /// One line per event (see [`events`]), and the daemons' warnings and errors.
+    Events,
+    /// Every process's full log, and the output of ticks.
+    Full,
+}
+
+/// Runs the committee, with full logs, until it is asked to stop or fails during start-up.
 ///
 /// `dir` is the absolute folder, `say` gets each line that is meant for the operator.
 ///
 /// # Errors
 /// [`UpError`]; whatever it is, no child is left.
 pub async fn run(folder: Folder, dir: &Path, say: impl Fn(&str)) -> Result<(), UpError> {
+    run_with(folder, dir, Verbosity::Full, say).await
+}
+
+/// Like [`run`], with a choice of logs.
+pub(crate) async fn run_with(
+    folder: Folder,
+    dir: &Path,
+    verbosity: Verbosity,
+    say: impl Fn(&str),
+) -> Result<(), UpError> {
     let stop = StopSignals::catch()?;
     let program = std::env::current_exe().map_err(UpError::io(Path::new("/proc/self/exe")))?;
     let pid1 = Pid1::new(&program)?;
@@ -118,7 +137,13 @@ pub async fn run(folder: Folder, dir: &Path, say: impl Fn(&str)) -> Result<(), U
     let page = folder.settings.page.clone();
     let served = server::Served { pid1: pid1.clone(), dir: dir.to_owned(), page };
     let server = tokio::spawn(server::serve(listener, served));
-    let run = committee(&pid1, &program, &folder, dir, stop, say).await;
+    let units = units(&folder.settings, &program, dir, verbosity);
+    let run = tokio::select! {
+        // Events first: they subscribe before any unit starts.
+        biased;
+        never = events::report(&pid1, &folder.paths), if verbosity == Verbosity::Events => match never {},
+        run = committee(&pid1, units, &folder, dir, stop, say) => run,
+    };
     let drained = pid1.drain().await;
     server.abort();
     folder.clear();
@@ -127,14 +152,14 @@ pub async fn run(folder: Folder, dir: &Path, say: impl Fn(&str)) -> Result<(), U
 
 async fn committee(
     pid1: &Pid1,
-    program: &Path,
+    units: Vec<(UnitName, UnitSpec)>,
     folder: &Folder,
     dir: &Path,
     mut stop: StopSignals,
     say: impl Fn(&str),
 ) -> Result<(), UpError> {
     let (_, mut changes) = pid1.watch();
-    for (unit, spec) in units(&folder.settings, program, dir) {
+    for (unit, spec) in units {
         pid1.add(unit.clone(), spec);
         pid1.start(&unit)?;
     }
@@ -143,15 +168,14 @@ async fn committee(
         error = early_end(&mut changes) => return Err(error),
         () = stop.come() => return Ok(()),
     };
-    remarks(&folder.settings, folder.vendor_clis).iter().for_each(|remark| say(remark));
-    say(&ready_line(folder, dir, view.as_ref()));
+    banner::lines(folder, dir, view.as_ref()).iter().for_each(|line| say(line));
     stop.come().await;
     say("stopping");
     Ok(())
 }
 
 /// Every unit of the committee, in the order of their start.
-fn units(settings: &Settings, program: &Path, dir: &Path) -> Vec<(UnitName, UnitSpec)> {
+fn units(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbosity) -> Vec<(UnitName, UnitSpec)> {
     let spec = |words: &[&str], restart, stop_order| {
         let mut args: Vec<OsString> = vec!["--dir".into(), dir.into()];
         args.extend(words.iter().map(Into::into));
@@ -166,6 +190,12 @@ fn units(settings: &Settings, program: &Path, dir: &Path) -> Vec<(UnitName, Unit
     for persona in settings.personas.keys() {
         let wrapper = spec(&["wrap", "--persona", persona.as_str()], Restart::OnWord, 0);
         units.push((UnitName::Subject(SubjectName::wrapper(persona)), wrapper));
+    }
+    if verbosity == Verbosity::Events {
+        // A flag rather than RUST_LOG, which the CLIs and repair commands would inherit.
+        for (unit, spec) in &mut units {
+            spec.args.push(format!("--brief-log={unit}").into());
+        }
     }
     units
 }
@@ -207,56 +237,6 @@ async fn early_end(changes: &mut Receiver<Change>) -> UpError {
             Ok(Change::Stopping) | Err(_) => std::future::pending().await,
         }
     }
-}
-
-/// What the operator should know of this run.
-fn remarks(settings: &Settings, asked_for_clis: bool) -> Vec<String> {
-    let ticking = |vendor_clis| -> Vec<&str> {
-        let usual = config::parse(&default_up_toml(vendor_clis), "default", &settings.paths);
-        let usual = usual.map_or_else(|_| BTreeMap::new(), |usual| usual.personas);
-        let same = |(name, persona): &(&PersonaId, &PersonaSettings)| {
-            usual.get(name).is_some_and(|usual| usual.command == persona.command)
-        };
-        settings.personas.iter().filter(same).map(|(name, _)| name.as_str()).collect()
-    };
-    let (local, real) = (ticking(false), ticking(true));
-    let ticks = if local.len() + real.len() < settings.personas.len() {
-        "ticks: the commands of your configuration".to_owned()
-    } else if local.is_empty() {
-        "ticks: the vendors' own CLIs, with your credentials".to_owned()
-    } else if !real.is_empty() {
-        let (real, local) = (real.join(", "), local.join(", "));
-        format!("ticks: the vendor's own CLI for {real}, with your credentials; a small local command for {local}")
-    } else if asked_for_clis {
-        "ticks: a small local command; of claude, gemini and codex none is installed".to_owned()
-    } else {
-        "ticks: a small local command; nobody's credentials are used; --vendor-clis runs the real ones".to_owned()
-    };
-    let mut remarks = vec![ticks];
-    if !settings.isolation {
-        remarks.push("isolation off: one user runs all personas".into());
-    }
-    if settings.policy.drill {
-        remarks.push("drill: budgets and cool-downs are lifted".into());
-    }
-    remarks
-}
-
-fn ready_line(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> String {
-    let announced = std::fs::read_to_string(folder.paths.metrics_address("warden"));
-    let metrics = announced.map_or_else(|_| folder.settings.warden_metrics.to_string(), |text| text.trim().to_owned());
-    let Settings { f, q, .. } = folder.settings;
-    let vendors = match view {
-        Some(view) if view.status == Status::Healthy.as_str() => format!("{} vendors", view.vendors_live),
-        Some(view) => format!(
-            "{} vendors live and {} after {} s (see `zeta-bft quorum`)",
-            view.vendors_live,
-            view.status,
-            READY_LIMIT.as_secs()
-        ),
-        None => format!("the warden has not answered within {} s", READY_LIMIT.as_secs()),
-    };
-    format!("ready: {vendors}, q={q} of f={f}, metrics http://{metrics}/metrics, state in {}", dir.display())
 }
 
 struct StopSignals([Signal; 3]);

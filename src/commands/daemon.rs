@@ -22,8 +22,9 @@ const LAST_FILES: Duration = Duration::from_secs(1);
 
 /// Log events go to standard error, from `info` up unless `RUST_LOG` says otherwise.
 pub fn start_log() {
+    super::brief_log::start_if_selected(std::io::stderr);
     let filter = super::log_filter::from_env("info");
-    // A second start in one process (tests) keeps the first.
+    // A log that is already set up (the brief log, or in tests) stays.
     let _ = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)

@@ -39,9 +39,9 @@ const MOVED: &[(&str, &str)] = &[
     ("wrapper::tick", "daemon::wrapper::process"),
 ];
 
-/// The filter in `RUST_LOG`, or `default` if that is unset or invalid.
+/// The filter in `RUST_LOG`, or `default` if that is unset, empty or invalid.
 pub(super) fn from_env(default: &str) -> EnvFilter {
-    let given = std::env::var(EnvFilter::DEFAULT_ENV).ok();
+    let given = std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|filter| !filter.is_empty());
     let given = given.and_then(|filter| EnvFilter::try_new(with_present_paths(&filter)).ok());
     given.unwrap_or_else(|| EnvFilter::new(default))
 }

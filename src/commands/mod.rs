@@ -13,6 +13,7 @@ macro_rules! complain {
 pub mod agent;
 pub mod approve;
 pub mod ask;
+mod brief_log;
 pub mod certify;
 pub mod check_config;
 pub mod completions;
@@ -55,6 +56,9 @@ pub struct Cli {
     /// has no configuration in /etc, commands use the directory of `zeta-bft up`.
     #[arg(long, global = true, env = "ZETA_BFT_DIR", value_name = "DIR")]
     pub dir: Option<PathBuf>,
+    /// Log only warnings and errors, labelled with NAME, and no tick output. `up` passes this to its children.
+    #[arg(long, global = true, hide = true, value_name = "NAME")]
+    brief_log: Option<String>,
     #[command(subcommand)]
     command: Command,
 }
@@ -104,6 +108,9 @@ impl Cli {
     /// # Errors
     /// [`Failure`] for people.
     pub fn run(self) -> Result<ExitCode, Failure> {
+        if let Some(process) = &self.brief_log {
+            brief_log::select(process);
+        }
         let paths = match (&self.dir, &self.command) {
             (Some(dir), _) => Paths::below(dir),
             (None, Command::Up(_)) => Paths::of_up().unwrap_or_else(Paths::system),

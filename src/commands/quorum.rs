@@ -5,7 +5,7 @@ use crate::commands::error::Failure;
 use crate::net::grpc::client::Backoff;
 use crate::net::grpc::tls::Holder;
 use crate::net::inspect::health::{self, Health};
-use crate::net::inspect::{Status, votes_missing};
+use crate::net::inspect::{Status, votes_missing, wording};
 use crate::protocol::evidence::Reason;
 use crate::protocol::types::{PersonaId, SubjectName};
 use crate::sys::paths::Paths;
@@ -291,7 +291,7 @@ pub fn subject_lines(subject: &SubjectView) -> Vec<String> {
     }
     if let Some(last) = &subject.last_action {
         let why = if last.outcome == "failed" { "; `zeta-bft history` gives the reason" } else { "" };
-        let outcome = if last.outcome == "would_act" { "not run (observe mode)" } else { &last.outcome };
+        let outcome = wording::outcome(&last.outcome);
         lines.push(format!("last repair: {}, {outcome}, at {} (episode {}){why}", last.action, last.at, last.episode));
     }
     lines.iter().map(|line| plain(line)).collect()

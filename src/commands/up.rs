@@ -1,29 +1,34 @@
 //! `zeta-bft up`
 
-use super::daemon;
+use super::{brief_log, daemon};
 use crate::admin::up::folder::{self, Options};
-use crate::admin::up::{self, UpError};
+use crate::admin::up::{self, UpError, Verbosity};
 use crate::commands::error::Failure;
 use crate::sys::paths::Paths;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// The whole committee in the foreground, as child processes of this one.
+/// Run a whole committee in the foreground, without root or systemd.
 ///
-/// Without --dir the state folder of this user is taken: $XDG_STATE_HOME/zeta-bft, or ~/.local/state/zeta-bft. Commands in
-/// other terminals find it there. Ctrl-C stops everything.
+/// Prints a line that starts with `ready:`, then one line per event on standard error. Ctrl-C stops everything.
+///
+/// State is kept in --dir, by default $XDG_STATE_HOME/zeta-bft or ~/.local/state/zeta-bft, where commands in other
+/// terminals find it.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Lift budgets and cool-downs, for experiments.
+    /// Disable repair budgets and cool-downs, for experiments.
     #[arg(long)]
     drill: bool,
-    /// Tick claude, gemini and codex as installed, instead of a small local command.
+    /// Run the installed claude, gemini and codex with your credentials, instead of a demo command.
     #[arg(long, conflicts_with = "config")]
     vendor_clis: bool,
-    /// A configuration to begin with; on a folder that has one, it is laid above that for this run.
+    /// The initial configuration. If the directory already has one, FILE overrides it for this run only.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Print the full logs and the output of ticks instead of one line per event. Setting RUST_LOG does the same.
+    #[arg(short, long)]
+    verbose: bool,
 }
 
 /// Runs the command.
@@ -31,6 +36,12 @@ pub struct Args {
 /// # Errors
 /// [`Failure`] for people.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
+    let verbosity = if args.verbose || std::env::var_os("RUST_LOG").is_some_and(|filter| !filter.is_empty()) {
+        Verbosity::Full
+    } else {
+        brief_log::select("up");
+        Verbosity::Events
+    };
     daemon::start_log();
     let dir = paths.dir().ok_or_else(|| {
         Failure::new("no state directory: neither XDG_STATE_HOME nor HOME is set").hint("choose one with --dir")
@@ -42,7 +53,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let run = runtime.block_on(async {
         let folder = folder::take(&paths, &options).await?;
-        up::run(folder, &dir, say).await
+        up::run_with(folder, &dir, verbosity, say).await
     });
     run.map_err(explained)?;
     Ok(ExitCode::SUCCESS)

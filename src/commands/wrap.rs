@@ -70,7 +70,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     {
         tracing::warn!(%error, "a tick that asks on the terminal will hang until its limit");
     }
-    let running = relay.clone();
+    let running = if super::brief_log::is_selected() { Relay::discard() } else { relay.clone() };
     let result = daemon::block_on(args.parent, |shutdown| async move {
         let result = run_with(config, options, running, shutdown).await;
         relay.close().await;
@@ -91,6 +91,8 @@ fn explained(error: WrapperError) -> Failure {
 
 /// Log events go the same way as output: a reader of ours who stops reading must not make us look hung.
 fn log_through(relay: Relay) {
+    let brief = relay.clone();
+    super::brief_log::start_if_selected(move || brief.clone());
     let filter = super::log_filter::from_env("info");
     // A subscriber that is there already stays.
     let _ = tracing_subscriber::fmt()

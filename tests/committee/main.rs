@@ -15,5 +15,6 @@ mod operator;
 mod process;
 mod quorum;
 mod rollback;
+mod snapshots;
 mod ticks;
 mod turn;

@@ -78,7 +78,7 @@ impl Config {
         self
     }
 
-    fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let mut text = format!("cluster = \"test\"\nnode = \"test\"\n{}f = 1\nq = 2\n", self.head);
         for (persona, vendor) in PERSONAS {
             let _ = write!(text, "[personas.{persona}]\nvendor = \"{vendor}\"\n{}", self.personas[persona]);
@@ -115,8 +115,13 @@ impl Folder {
         self.dir.path().join(name).display().to_string()
     }
 
-    /// Starts the committee and waits until it says that it is ready.
+    /// Starts the committee with full logs and waits until it is ready.
     pub fn up(self, config: &Config, args: &[&str]) -> Node {
+        self.up_with(config, &[args, &["--verbose"]].concat())
+    }
+
+    /// Starts the committee with exactly these flags and waits until it is ready.
+    pub fn up_with(self, config: &Config, args: &[&str]) -> Node {
         let given = self.dir.path().join("given.toml");
         std::fs::write(&given, config.text()).unwrap();
         let mut all = vec!["--config", given.to_str().unwrap()];
@@ -316,6 +321,11 @@ impl Node {
         self.up.end(PATIENCE).expect("`up` ends");
     }
 
+    /// What `up` printed on stdout up to the end of its banner.
+    pub fn banner(&self) -> &str {
+        &self.up.banner
+    }
+
     /// What `up` and its children said on stderr so far.
     pub fn log(&self) -> String {
         self.up.log()
@@ -333,7 +343,8 @@ struct Up {
     child: Child,
     log: PathBuf,
     dir: PathBuf,
-    /// Kept open: lines after `ready:` must find a reader.
+    banner: String,
+    /// Kept open: lines after the banner must find a reader.
     _out: BufReader<std::process::ChildStdout>,
 }
 
@@ -347,8 +358,8 @@ impl Up {
         let mut out = BufReader::new(child.stdout.take().unwrap());
         let mut said = String::new();
         while out.read_line(&mut said).unwrap() > 0 {
-            if said.lines().next_back().is_some_and(|line| line.starts_with("ready:")) {
-                return Self { child, log, dir: dir.to_owned(), _out: out };
+            if said.ends_with("Ctrl-C to stop.\n") {
+                return Self { child, log, dir: dir.to_owned(), banner: said, _out: out };
             }
         }
         let log = std::fs::read_to_string(&log).unwrap_or_default();
@@ -394,9 +405,10 @@ impl Drop for Up {
     }
 }
 
-fn command(dir: &Path) -> Command {
+pub fn command(dir: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
     command.arg("--dir").arg(dir).env_remove("ZETA_BFT_DIR").env_remove("NOTIFY_SOCKET").env_remove("INVOCATION_ID");
+    command.env_remove("RUST_LOG");
     command
 }
 

@@ -74,6 +74,11 @@ impl Relay {
         }
     }
 
+    /// A relay that drops every line.
+    pub(crate) fn discard() -> Self {
+        Self { lines: mpsc::channel(1).0, dropped: Arc::default() }
+    }
+
     /// After what waits now, nothing more is written.
     pub async fn close(&self) {
         let _ = tokio::time::timeout(PATIENCE, self.lines.send(Order::End)).await;

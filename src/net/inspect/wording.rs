@@ -102,6 +102,11 @@ pub(crate) fn repair(subject: &SubjectView, threshold: usize, observing: bool) -
     })
 }
 
+/// The outcome of a repair step.
+pub(crate) fn outcome(outcome: &str) -> &str {
+    if outcome == "would_act" { "not run (observe mode)" } else { outcome }
+}
+
 /// A duration, rounded for reading: `120 ms`, `4 s`, `12 min`, `3 h 5 min`.
 pub(crate) fn span(duration: Duration) -> String {
     match duration.as_secs() {

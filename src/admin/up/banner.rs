@@ -1,0 +1,121 @@
+//! What `up` prints once the committee has started: the `ready:` line, notes on this run, and commands to try.
+
+use super::READY_LIMIT;
+use super::folder::Folder;
+use crate::config::settings::PersonaSettings;
+use crate::config::{self, Settings, default_up_toml};
+use crate::net::inspect::Status;
+use crate::protocol::types::PersonaId;
+use crate::sys::paths::Paths;
+use crate::wire::v1::QuorumView;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// The banner. `view` is the warden's last answer, if it gave one.
+pub(super) fn lines(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> Vec<String> {
+    let settings = &folder.settings;
+    let mut lines = vec![ready_line(folder, dir, view), format!("  ticks: {}", ticks(settings, folder.vendor_clis))];
+    if !settings.isolation {
+        lines.push("  isolation off: all personas run as one user".into());
+    }
+    if settings.policy.drill {
+        lines.push("  drill: repair budgets and cool-downs are disabled".into());
+    }
+    let observing = settings.policy.mode == crate::protocol::policy::Mode::Observe;
+    if observing {
+        lines.push("  mode observe: faults are recorded but not repaired".into());
+    }
+    lines.extend([String::new(), "Try in another terminal:".into()]);
+    lines.extend(suggestions(&invocation(dir), view, observing));
+    lines.extend([String::new(), "Events appear below. Use --verbose for full logs, Ctrl-C to stop.".into()]);
+    lines
+}
+
+/// Scripts wait for this line and read the metrics address from it.
+fn ready_line(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> String {
+    let announced = std::fs::read_to_string(folder.paths.metrics_address("warden"));
+    let metrics = announced.map_or_else(|_| folder.settings.warden_metrics.to_string(), |text| text.trim().to_owned());
+    let (q, limit) = (folder.settings.q, READY_LIMIT.as_secs());
+    let vendors = match view {
+        Some(view) if view.status == Status::Healthy.as_str() => format!("{} vendors", view.vendors_live),
+        Some(view) => {
+            format!("{} vendors live, but {} after {limit} s (see `zeta-bft quorum`)", view.vendors_live, view.status)
+        }
+        None => format!("no answer from the warden after {limit} s"),
+    };
+    format!("ready: {vendors}, quorum of {q}, metrics http://{metrics}/metrics, state in {}", dir.display())
+}
+
+/// What the personas run, and whether that uses the operator's credentials.
+fn ticks(settings: &Settings, asked_for_clis: bool) -> String {
+    let with_default_command = |vendor_clis| -> Vec<&str> {
+        let default = config::parse(&default_up_toml(vendor_clis), "default", &settings.paths);
+        let default = default.map_or_else(|_| BTreeMap::new(), |default| default.personas);
+        let same = |(name, persona): &(&PersonaId, &PersonaSettings)| {
+            default.get(name).is_some_and(|default| default.command == persona.command)
+        };
+        settings.personas.iter().filter(same).map(|(name, _)| name.as_str()).collect()
+    };
+    let (local, real) = (with_default_command(false), with_default_command(true));
+    if local.len() + real.len() < settings.personas.len() {
+        "the commands in your configuration".to_owned()
+    } else if local.is_empty() {
+        "the vendor CLIs, with your credentials".to_owned()
+    } else if !real.is_empty() {
+        format!(
+            "the vendor CLI for {}, with your credentials; a demo command for {}",
+            real.join(", "),
+            local.join(", ")
+        )
+    } else if asked_for_clis {
+        "a demo command, because claude, gemini and codex are not installed".to_owned()
+    } else {
+        "a demo command that uses no credentials (--vendor-clis runs the real CLIs)".to_owned()
+    }
+}
+
+fn suggestions(zeta_bft: &str, view: Option<&QuorumView>, observing: bool) -> Vec<String> {
+    let mut commands = vec![(format!("{zeta_bft} quorum"), "show the health of every subject".to_owned())];
+    let mut personas = view.into_iter().flat_map(|view| &view.subjects).filter(|subject| subject.kind == "persona");
+    if let Some((name, pid)) = personas.find_map(|persona| Some((&persona.name, persona.pid?))) {
+        let result = if observing { "detected" } else { "repaired" };
+        commands.push((format!("kill -9 {pid}"), format!("crash {name} and watch it get {result}")));
+        commands.push((format!("{zeta_bft} explain {name}"), "show what happened and why".into()));
+    }
+    commands.push((format!("{zeta_bft} history"), "list the repairs".into()));
+    let width = commands.iter().map(|(command, _)| command.chars().count()).max().unwrap_or(0);
+    commands.iter().map(|(command, purpose)| format!("  {command:width$}  # {purpose}")).collect()
+}
+
+/// The shell words that reach this committee: the program as it was called, and `--dir` unless it is found without.
+fn invocation(dir: &Path) -> String {
+    let program = std::env::args_os().next().unwrap_or_else(|| "zeta-bft".into());
+    let program = shell_word(&program.to_string_lossy());
+    if Paths::found().dir() == Some(dir) {
+        program
+    } else {
+        format!("{program} --dir {}", shell_word(&dir.to_string_lossy()))
+    }
+}
+
+fn shell_word(text: &str) -> String {
+    if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_is_quoted_so_that_the_shell_reads_it_back() {
+        for dir in ["/tmp/plain-1.0", "/tmp/two words", "/tmp/it's $HOME; `id`"] {
+            let script = format!("printf %s {}", shell_word(dir));
+            let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+            assert_eq!(String::from_utf8_lossy(&output.stdout), dir);
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Logs one line per event while `up` runs: process exits, changes of health, repairs, holds and loss of quorum.
+//!
+//! Exits come from the supervisor. The rest comes from comparing the warden's views, which arrive at most every 100 ms, so a
+//! shorter-lived state can be missed; `zeta-bft history` has every repair. Pages are logged by the warden itself.
+
+use super::pid1::{Change, Pid1, UnitName};
+use crate::net::grpc::MAX_MESSAGE;
+use crate::net::grpc::client::{Backoff, connect};
+use crate::net::inspect::health::{self, Health};
+use crate::net::inspect::wording;
+use crate::protocol::evidence::{LastExit, UnitState};
+use crate::sys::clock;
+use crate::sys::paths::Paths;
+use crate::wire::v1::inspect_service_client::InspectServiceClient;
+use crate::wire::v1::{QuorumRequest, QuorumView, SubjectView};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use tokio::sync::broadcast::error::RecvError;
+
+/// The log target of the events.
+pub(crate) const TARGET: &str = module_path!();
+
+/// Logs events until dropped.
+pub(super) async fn report(pid1: &Pid1, paths: &Paths) -> Infallible {
+    tokio::select! {
+        never = report_processes(pid1) => never,
+        never = report_views(paths) => never,
+    }
+}
+
+async fn report_processes(pid1: &Pid1) -> Infallible {
+    let (_, mut changes) = pid1.watch();
+    let mut pids = BTreeMap::new();
+    loop {
+        match changes.recv().await {
+            Ok(Change::Unit(unit, state)) => {
+                let before = pids.insert(unit.clone(), state.main_pid).flatten();
+                if let Some(line) = process_event(&unit, before, &state) {
+                    tracing::info!("{line}");
+                }
+            }
+            Err(RecvError::Lagged(_)) => {}
+            Ok(Change::Stopping) | Err(RecvError::Closed) => return std::future::pending().await,
+        }
+    }
+}
+
+fn process_event(unit: &UnitName, before: Option<u32>, state: &UnitState) -> Option<String> {
+    match (before, state.main_pid, state.last_exit) {
+        (Some(pid), None, LastExit::Signal(signal)) => Some(format!("{unit}: pid {pid} was killed by signal {signal}")),
+        (Some(pid), None, LastExit::Code(code)) => Some(format!("{unit}: pid {pid} exited with status {code}")),
+        (None, Some(pid), _) if state.restarts > 0 => Some(format!("{unit}: restarted automatically as pid {pid}")),
+        _ => None,
+    }
+}
+
+async fn report_views(paths: &Paths) -> Infallible {
+    let (mut reported, mut backoff) = (Reported::since(clock::unix_ms()), Backoff::new());
+    loop {
+        // The warden may be starting or restarting; its exit is reported separately.
+        if let Some(mut views) = subscribe(paths).await {
+            while let Ok(Some(view)) = views.message().await {
+                backoff.reset();
+                reported.update(&view).iter().for_each(|line| tracing::info!("{line}"));
+            }
+        }
+        tokio::time::sleep(backoff.next_delay()).await;
+    }
+}
+
+async fn subscribe(paths: &Paths) -> Option<tonic::Streaming<QuorumView>> {
+    let channel = connect(&paths.inspect_socket()).await.ok()?.channel;
+    let mut client = InspectServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
+    client.watch(QuorumRequest::default()).await.ok().map(tonic::Response::into_inner)
+}
+
+/// Something that has one state at a time.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Topic {
+    Quorum,
+    Health(String),
+    Repair(String),
+    Pause(String),
+    /// `None` is the hold on all subjects.
+    Hold(Option<String>),
+    Quarantine(String),
+}
+
+/// What has been reported so far, so that each change is reported once.
+#[derive(Debug, Default)]
+struct Reported {
+    /// Earlier repairs belong to a previous run.
+    since_ms: u64,
+    had_quorum: bool,
+    /// Topics in their normal state are absent.
+    states: BTreeMap<Topic, String>,
+    lines: Vec<String>,
+}
+
+impl Reported {
+    fn since(since_ms: u64) -> Self {
+        Self { since_ms, ..Self::default() }
+    }
+
+    /// The lines for what is new in `view`.
+    fn update(&mut self, view: &QuorumView) -> Vec<String> {
+        let (live, needed) = (view.vendors_live, view.threshold);
+        if live >= needed {
+            self.had_quorum = true;
+            self.leave(&Topic::Quorum, format!("quorum restored: {live} vendors live"));
+        } else if self.had_quorum {
+            self.enter(
+                Topic::Quorum,
+                "",
+                format!("quorum lost: {live} of {needed} required vendors live; nothing is repaired"),
+            );
+        }
+        for persona in &view.personas {
+            let (name, topic) = (&persona.persona, Topic::Quarantine(persona.persona.clone()));
+            if persona.quarantined {
+                self.enter(topic, "", format!("{name}: quarantined; it cannot vote until `zeta-bft readmit {name}`"));
+            } else {
+                self.leave(&topic, format!("{name}: readmitted"));
+            }
+        }
+        self.update_hold(view, None);
+        for subject in &view.subjects {
+            self.update_hold(view, Some(&subject.name));
+            self.update_repair(subject);
+            self.update_health(view, subject);
+            self.update_pause(view, subject);
+        }
+        std::mem::take(&mut self.lines)
+    }
+
+    fn update_hold(&mut self, view: &QuorumView, subject: Option<&str>) {
+        let (name, topic) = (subject.unwrap_or("all subjects"), Topic::Hold(subject.map(str::to_owned)));
+        match view.holds.iter().find(|hold| hold.subject.as_deref() == subject) {
+            Some(hold) => {
+                let until = hold.until.as_deref().unwrap_or("released");
+                let line = format!("{name}: held by uid {} until {until}: {}", hold.uid, hold.reason);
+                // The end time is derived from the wall clock and can jitter between views.
+                self.enter(topic, &format!("{} {}", hold.until.is_some(), hold.reason), line);
+            }
+            None => self.leave(&topic, format!("{name}: hold ended")),
+        }
+    }
+
+    fn update_repair(&mut self, subject: &SubjectView) {
+        let Some(last) = &subject.last_action else { return };
+        let at = last.at.parse::<jiff::Timestamp>().ok().and_then(|at| u64::try_from(at.as_millisecond()).ok());
+        if at.is_some_and(|at| at >= self.since_ms) {
+            let (name, outcome) = (&subject.name, wording::outcome(&last.outcome));
+            let line = format!("{name}: repair: {}, {outcome} (episode {})", last.action, last.episode);
+            self.enter(Topic::Repair(name.clone()), &last.certificate, line);
+        }
+    }
+
+    fn update_health(&mut self, view: &QuorumView, subject: &SubjectView) {
+        let (name, found) = (&subject.name, health::assess(view, subject));
+        let topic = Topic::Health(name.clone());
+        match found.health {
+            // Normal for a moment after every start.
+            Health::Unknown => {}
+            Health::Ok => self.leave(&topic, format!("{name}: healthy again")),
+            health => self.enter(topic, health.as_str(), wording::headline(subject, found)),
+        }
+    }
+
+    fn update_pause(&mut self, view: &QuorumView, subject: &SubjectView) {
+        let (name, topic) = (&subject.name, Topic::Pause(subject.name.clone()));
+        match (subject.held_by.as_deref(), wording::repair(subject, view.threshold as usize, false)) {
+            (Some(cause @ ("ladder" | "budget")), Some(text)) => self.enter(topic, cause, format!("{name}: {text}")),
+            (None, _) => self.leave(&topic, format!("{name}: repairs resumed")),
+            _ => {}
+        }
+    }
+
+    /// Reports `line` unless the topic is already in `state`.
+    fn enter(&mut self, topic: Topic, state: &str, line: String) {
+        if self.states.insert(topic, state.to_owned()).as_deref() != Some(state) {
+            self.lines.push(line);
+        }
+    }
+
+    /// Reports `line` if the topic was not in its normal state.
+    fn leave(&mut self, topic: &Topic, line: String) {
+        if self.states.remove(topic).is_some() {
+            self.lines.push(line);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::v1::ActionView;
+
+    #[test]
+    fn a_quorum_is_reported_lost_only_after_it_has_formed_and_only_once() {
+        let mut reported = Reported::since(0);
+        let mut live = |vendors_live| reported.update(&QuorumView { vendors_live, threshold: 2, ..Default::default() });
+        assert!(live(0).is_empty() && live(3).is_empty());
+        assert_eq!(live(1), ["quorum lost: 1 of 2 required vendors live; nothing is repaired"]);
+        assert!(live(0).is_empty());
+        assert_eq!(live(2), ["quorum restored: 2 vendors live"]);
+    }
+
+    #[test]
+    fn a_repair_is_reported_once_and_not_if_it_is_from_an_earlier_run() {
+        let mut reported = Reported::since(5_000);
+        let mut repaired = |at: &str| {
+            let (action, outcome, episode) = ("restart".into(), "ok".into(), "1.2".into());
+            let last = ActionView { action, outcome, episode, at: at.into(), certificate: at.into(), rung: 0 };
+            let lior = SubjectView { name: "lior".into(), last_action: Some(last), ..Default::default() };
+            reported.update(&QuorumView { subjects: vec![lior], ..Default::default() })
+        };
+        assert!(repaired("1970-01-01T00:00:04Z").is_empty());
+        assert_eq!(repaired("1970-01-01T00:00:06Z"), ["lior: repair: restart, ok (episode 1.2)"]);
+        assert!(repaired("1970-01-01T00:00:06Z").is_empty());
+    }
+}

@@ -1,0 +1,79 @@
+//! The default log of `up` and its children: events, pages, warnings and errors, one short line each.
+
+use super::ask::plain;
+use crate::admin::up::events;
+use crate::sys::clock;
+use std::fmt::{self, Write as _};
+use std::sync::OnceLock;
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter};
+use tracing_subscriber::registry::LookupSpan;
+
+/// Modules that warn at every start or failed tick. The events report the result instead.
+const ERRORS_ONLY: [&str; 3] = ["agent::event_loop", "agent::warden", "wrapper::tick"];
+
+/// This process's name in warnings and errors. Set only if the brief log is selected.
+static PROCESS: OnceLock<String> = OnceLock::new();
+
+/// Selects the brief log for this process. Call it before the log is started.
+pub(super) fn select(process: &str) {
+    PROCESS.get_or_init(|| process.to_owned());
+}
+
+pub(super) fn is_selected() -> bool {
+    PROCESS.get().is_some()
+}
+
+/// Starts the brief log if it is selected. A log that is started afterwards has no effect.
+pub(super) fn start_if_selected(writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static) {
+    let Some(process) = PROCESS.get() else { return };
+    let errors_only = ERRORS_ONLY.map(|module| format!("zeta_bft::daemon::{module}=error")).join(",");
+    let _ = tracing_subscriber::fmt()
+        .with_env_filter(EnvFilter::new(format!("warn,{errors_only},{}=info", events::TARGET)))
+        .with_writer(writer)
+        .log_internal_errors(false)
+        .event_format(Brief { process })
+        .try_init();
+}
+
+struct Brief {
+    process: &'static str,
+}
+
+impl<S, N> FormatEvent<S, N> for Brief
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+        let mut text = Text::default();
+        event.record(&mut text);
+        let (Text { message, fields }, process) = (text, self.process);
+        let line = match *event.metadata().level() {
+            _ if message.starts_with("page: ") => message,
+            Level::ERROR => format!("{process}: error: {message}{fields}"),
+            Level::WARN => format!("{process}: warning: {message}{fields}"),
+            _ => message + &fields,
+        };
+        let seconds = clock::unix().as_secs();
+        writeln!(writer, "{:02}:{:02}:{:02}Z {}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60, plain(&line))
+    }
+}
+
+#[derive(Default)]
+struct Text {
+    message: String,
+    fields: String,
+}
+
+impl Visit for Text {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        let _ = match field.name() {
+            "message" => write!(self.message, "{value:?}"),
+            name => write!(self.fields, " {name}={value:?}"),
+        };
+    }
+}
