@@ -17,7 +17,7 @@ use std::future::Future;
 #[derive(Debug, thiserror::Error)]
 pub enum BackendError {
     /// Not reachable: everything is UNKNOWN until it is back.
-    #[error("PID 1 cannot be reached at {place}: {why}")]
+    #[error("cannot reach the service manager at {place}: {why}")]
     Unreachable {
         /// Socket or bus.
         place: String,
@@ -25,16 +25,16 @@ pub enum BackendError {
         why: String,
     },
     /// It refused.
-    #[error("PID 1 refused: {0}")]
+    #[error("request failed: {0}")]
     Refused(String),
     /// Nothing was touched: the unit is no longer what was voted on, or PID 1 would not queue the job.
-    #[error("left untouched: {0}")]
+    #[error("no action taken: {0}")]
     Untouched(String),
     /// Whoever acts for the warden could not be asked: nothing was touched.
-    #[error("nobody could be asked to act: {0}")]
+    #[error("the executor cannot act: {0}")]
     NotAsked(String),
     /// It answered something that makes no sense.
-    #[error("PID 1 answered nonsense: {0}")]
+    #[error("invalid reply: {0}")]
     Nonsense(String),
 }
 

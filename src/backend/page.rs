@@ -1,7 +1,7 @@
-//! A page: a human is called, by the command that root configured.
+//! A page: an alert for the operator, delivered by the `[page]` command.
 //!
-//! Where PID 1 is systemd the warden has no network: it leaves the page in a file and starts `zeta-bft-page@NUMBER.service`,
-//! whose `zeta-bft page NUMBER` reads it and runs the command with cause, subject and text.
+//! Under systemd the warden has no network access. It writes the page to a file and starts `zeta-bft-page@NUMBER.service`,
+//! which reads the file and runs the command with the cause, subject and text.
 
 use crate::config::settings::CommandSettings;
 use std::io::{self, Read as _};
@@ -37,7 +37,7 @@ impl Page {
         let mut bytes = Vec::new();
         crate::sys::files::open_plain(path)?.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
         if bytes.len() as u64 > MAX_BYTES {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("it is longer than {MAX_BYTES} bytes")));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("page file exceeds {MAX_BYTES} bytes")));
         }
         serde_json::from_slice(&bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }

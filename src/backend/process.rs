@@ -41,7 +41,7 @@ impl ProcessBackend {
         match protocol::read_line::<Answer, _>(&mut stream).await {
             Ok(Some(Answer::Refused { why })) => Err(BackendError::Refused(why)),
             Ok(Some(answer)) => Ok(answer),
-            Ok(None) => Err(self.unreachable("it closed the connection without an answer")),
+            Ok(None) => Err(self.unreachable("connection closed without a reply")),
             Err(LineError::Io(error)) => Err(self.unreachable(error)),
             Err(error) => Err(BackendError::Nonsense(error.to_string())),
         }
@@ -50,7 +50,7 @@ impl ProcessBackend {
     async fn ask_briefly(&self, request: &Request) -> Result<Answer, BackendError> {
         match tokio::time::timeout(ANSWER_LIMIT, self.ask(request)).await {
             Ok(answer) => answer,
-            Err(_) => Err(self.unreachable(format!("no answer within {} s", ANSWER_LIMIT.as_secs()))),
+            Err(_) => Err(self.unreachable(format!("no reply within {} s", ANSWER_LIMIT.as_secs()))),
         }
     }
 
@@ -124,8 +124,8 @@ async fn follow(socket: PathBuf, subjects: BTreeSet<SubjectName>, events: mpsc::
             followed = follow_once(&socket, &subjects, &events, &mut wait) => followed,
             () = events.closed() => return,
         };
-        let why = followed.err().map_or_else(|| "it closed the connection".into(), |error| error.to_string());
-        tracing::debug!(socket = %socket.display(), why, "PID 1 cannot be seen");
+        let why = followed.err().map_or_else(|| "connection closed".into(), |error| error.to_string());
+        tracing::debug!(socket = %socket.display(), why, "lost the connection to `zeta-bft up`");
         for subject in &subjects {
             if events.send(BackendEvent::Unit(subject.clone(), None)).await.is_err() {
                 return;

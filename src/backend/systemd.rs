@@ -75,12 +75,12 @@ impl SystemdBackend {
         begin: impl Future<Output = bool>,
     ) -> Result<ActReport, BackendError> {
         if self.policy.mode != Mode::Act {
-            let why = "the hand observes: where node.toml says mode = \"act\", `systemctl restart zeta-bft-hand`";
+            let why = "it started in observe mode. If node.toml now has mode = \"act\", run `systemctl restart zeta-bft-hand`";
             return Err(BackendError::NotAsked(why.into()));
         }
         if request.policy != self.policy.digest {
             let why =
-                "warden and hand read different configurations: `systemctl restart zeta-bft-hand zeta-bft-warden`";
+                "its configuration differs from the warden's. Run `systemctl restart zeta-bft-hand zeta-bft-warden`";
             return Err(BackendError::NotAsked(why.into()));
         }
         // Whoever asks has a connection already; when the bus came back just now, this one's may be a moment late.
@@ -89,10 +89,10 @@ impl SystemdBackend {
         let live = live.ok().and_then(Result::ok).and_then(|live| live.clone());
         let live = live.ok_or_else(|| BackendError::Untouched(act::gone().to_string()))?;
         if !request.is_timely(clock::now()) {
-            return Err(BackendError::Untouched("the order came too late".into()));
+            return Err(BackendError::Untouched(request::EXPIRED.into()));
         }
         if !begin.await {
-            return Err(BackendError::Untouched("whoever ordered it has gone".into()));
+            return Err(BackendError::Untouched("the warden disconnected before the action began".into()));
         }
         act::act(&live, &self.policy, &self.paths, request).await
     }
@@ -164,7 +164,8 @@ impl Backend for SystemdBackend {
             async move { unit.get(interface.try_into()?, name).await }
         };
         let (pid, run) = tokio::join!(of(SERVICE, "MainPID"), of(UNIT, "InvocationID"));
-        let nonsense = |what: &str| BackendError::Nonsense(format!("systemd's {what} of {subject}"));
+        let nonsense =
+            |what: &str| BackendError::Nonsense(format!("systemd returned a malformed {what} for {subject}"));
         let main_pid = u32::try_from(pid.map_err(unseen)?).map_err(|_| nonsense("MainPID"))?;
         let run = Vec::<u8>::try_from(run.map_err(unseen)?).map_err(|_| nonsense("InvocationID"))?;
         let invocation = InvocationId::from_slice(&run).ok_or_else(|| nonsense("InvocationID"))?;
@@ -195,7 +196,7 @@ async fn keep_following(
         let lost = match Observer::connect(&wanted, &memories, asks, events.clone()).await {
             Ok((mut observer, connected)) => {
                 (wait, told) = (BACKOFF.0, None);
-                tracing::info!("systemd is seen");
+                tracing::info!("connected to systemd");
                 live.send_replace(Some(connected));
                 let Err(lost) = observer.run(&mut asked).await;
                 memories = observer.memories();
@@ -214,7 +215,7 @@ async fn keep_following(
         // One line for each cause, however often it is tried.
         let cause = lost.to_string();
         if told.as_ref() != Some(&cause) {
-            tracing::warn!(cause, "systemd cannot be seen");
+            tracing::warn!(cause, "no connection to systemd; unit states are unknown until it is back");
             told = Some(cause);
         }
         for Wanted { subject, .. } in &wanted {

@@ -11,7 +11,7 @@ use sd_notify::NotifyState;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-/// Carries out what the warden decided: what `zeta-bft-hand.service` runs.
+/// Run the executor, which carries out authorised repairs as root (started by `zeta-bft-hand.service`).
 #[derive(Debug, clap::Args)]
 pub struct Args {}
 
@@ -22,13 +22,14 @@ pub struct Args {}
 pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
     if paths.dir().is_some() {
-        return Err(Failure::new("under `zeta-bft up` it is `up` that acts").hint("the hand is for systemd's units"));
+        return Err(Failure::new("the executor only runs under systemd, without --dir")
+            .hint("`zeta-bft up` carries out repairs itself"));
     }
     let settings = crate::config::load(paths).map_err(super::misconfigured)?;
     let warden = Users::OfThisMachine
         .find(WARDEN)
         .map(|user| user.uid)
-        .ok_or_else(|| Failure::new(format!("there is no user {WARDEN}")).hint("run systemd-sysusers"))?;
+        .ok_or_else(|| Failure::new(format!("user {WARDEN} does not exist")).hint("run systemd-sysusers"))?;
     daemon::block_on(None, |shutdown| async move {
         let listener = executor::passed_in().map_err(Failure::new)?;
         let backend = SystemdBackend::new(Arc::clone(&settings.policy), settings.paths.clone(), false);

@@ -11,14 +11,14 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// Carries one rung of a ladder out: what `zeta-bft-rung@.service` runs.
+/// Run one repair step (started by `zeta-bft-rung@.service`).
 ///
-/// The action is the configuration's; the name only says which. What it printed is left where the warden reads it.
+/// The action comes from the configuration. Its output is saved for the repair's receipt.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The unit's instance: subject and number of the rung, such as `otto-1`.
+    /// Subject and rung number, such as `otto-1`.
     instance: String,
-    /// Refuse a step that runs as root: `zeta-bft-user-rung@.service` is no sandbox for one.
+    /// Refuse a step that runs as root: `zeta-bft-user-rung@.service` is not sandboxed for root.
     #[arg(long)]
     persona_only: bool,
 }
@@ -34,7 +34,7 @@ pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
     // First of all: whatever fails from here on, no receipt quotes an earlier run.
     let file = paths.rung_output(instance);
-    warn_of("an earlier output cannot be removed", &file, files::remove(&file));
+    warn_of("cannot remove the previous output", &file, files::remove(&file));
 
     let settings = crate::config::load(paths).map_err(super::misconfigured)?;
     let is_persona_step = rung::of_root(&settings.policy).any(|(subject, number, step)| {
@@ -55,7 +55,7 @@ pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
     let _ = print(&output);
     if !matches!(done, Err(RungError::Unknown(_))) {
-        warn_of("the output cannot be kept, all else is done", &file, keep(&file, &output));
+        warn_of("the step ran, but its output cannot be saved", &file, keep(&file, &output));
     }
     done.map(|_| ExitCode::SUCCESS)
         .map_err(|error| if is_persona_step { Failure::new(output) } else { Failure::new(error) })

@@ -1,17 +1,16 @@
-//! The hand: the only process of root's that acts.
+//! The executor (`zeta-bft hand`): the root service that carries out the warden's repairs.
 //!
-//! The warden counts votes, keeps the journal and decides; it parses what guardians send, and so it has no privilege. The hand
-//! has root's, and parses one line of JSON from one user. Rules:
-//! * Only the warden's user is heard: the socket is its own, and the kernel is asked again.
-//! * The action is what root's configuration says of the named rung; nothing but its number is taken from the warden.
-//! * The unit is looked at right before, on PID 1's word, by the code that voters use: another run, a job, a stop, or a unit
-//!   that was disabled, is left untouched. PID 1 obeys root at once, without asking polkit: a daemon that anybody on the bus
-//!   can keep busy must not stand between the last look and the act.
-//! * An order is for now: one that is late, or whose caller has gone, is not carried out.
-//! * A node that observes is left alone, whatever the warden says.
-//! * Where `node.toml` has changed, and the warden counts by it already, the hand ends and starts anew, once nothing is under way.
-//! * It remembers nothing. That no rung is carried out twice is the warden's journal's matter (rule S2); that no second run is
-//!   touched is this one's.
+//! The warden parses network input, so it has no privileges. The executor has root's, and parses one JSON line from one user.
+//!
+//! * Only the warden's user may connect. The socket's mode and the peer's credentials both enforce this.
+//! * A request names a rung by number. The action comes from root's configuration.
+//! * The unit's state is read again just before acting, with the code that the agents use. A new run, a pending job, a stop or
+//!   a disabled unit cancels the action. systemd obeys root without asking polkit, which any bus client could stall between
+//!   that check and the action.
+//! * A request that has expired, or whose sender has disconnected, is not carried out.
+//! * In observe mode every request is refused.
+//! * If the warden already uses a newer `node.toml`, the executor exits once idle, and systemd restarts it.
+//! * The executor keeps no state. The warden's journal ensures that no rung runs twice (S2).
 
 pub use ExecutorError as HandError; // released path
 
@@ -41,16 +40,16 @@ const TOLD: usize = 64;
 #[derive(Debug, thiserror::Error)]
 pub enum ExecutorError {
     /// It was not started by systemd.
-    #[error("systemd passed no socket in: zeta-bft-hand.socket starts the hand")]
+    #[error("no socket from systemd: start the executor with `systemctl start zeta-bft-hand.socket`")]
     NoSocket,
     /// The socket is of another kind.
-    #[error("what systemd passed in is no Unix socket")]
+    #[error("the socket from systemd is not a listening Unix socket")]
     Socket(#[source] io::Error),
     /// Nothing follows PID 1 any more.
-    #[error("nothing follows PID 1 any more")]
+    #[error("the task that watches systemd has stopped")]
     Blind,
     /// What is configured is another thing by now.
-    #[error("the configuration has changed since the hand started: it starts anew, too")]
+    #[error("the configuration changed; the executor restarts to load it")]
     Outdated,
 }
 
@@ -90,8 +89,8 @@ pub async fn run(
             // It acts on what it reads at the moment; that there was a change is of no use to it.
             change = changes.recv() => drop(change.ok_or(ExecutorError::Blind)?),
             Some(error) = failures.recv() => {
-                if let Some(unsaid) = complaints.say(clock::now()) {
-                    warn!(%error, unsaid, "a caller was not served");
+                if let Some(suppressed) = complaints.say(clock::now()) {
+                    warn!(%error, suppressed, "request rejected");
                 }
             }
             accepted = listener.accept() => match accepted {
@@ -102,7 +101,7 @@ pub async fn run(
                         let served = match (&place, &busy) {
                             (Ok(_), _) => serve(&backend, stream, warden, &outdated).await,
                             (Err(_), Ok(_)) => refuse(stream, warden).await,
-                            (Err(_), Err(_)) => Err(io::Error::other("too many callers at once")),
+                            (Err(_), Err(_)) => Err(io::Error::other("too many concurrent connections")),
                         };
                         if let Err(error) = served {
                             // One complaint waits: more would say the same.
@@ -125,13 +124,13 @@ fn known(stream: UnixStream, warden: u32) -> io::Result<BufReader<UnixStream>> {
     if caller == warden {
         Ok(BufReader::new(stream))
     } else {
-        Err(io::Error::other(format!("user {caller} is not the warden's, {warden}")))
+        Err(io::Error::other(format!("uid {caller} is not the warden's uid ({warden})")))
     }
 }
 
 /// Says that there is too much to be done already.
 async fn refuse(stream: UnixStream, warden: u32) -> io::Result<()> {
-    let why = format!("{AT_ONCE} deeds are under way: no more are begun");
+    let why = format!("the executor is at its limit of {AT_ONCE} concurrent actions");
     request::tell(&mut known(stream, warden)?, Err(BackendError::Untouched(why))).await
 }
 
@@ -145,14 +144,14 @@ async fn serve(backend: &SystemdBackend, stream: UnixStream, warden: u32, outdat
             return Err(error);
         }
     };
-    info!(subject = %request.subject, rung = request.rung, run = %request.run, class = %request.class, "asked to act");
+    info!(subject = %request.subject, rung = request.rung, run = %request.run, class = %request.class, "action requested");
     if backend.is_outdated(&request).await {
         outdated.notify_one();
         return request::tell(&mut stream, Err(BackendError::Untouched(ExecutorError::Outdated.to_string()))).await;
     }
     let went = backend.perform(&request, request::begin(&mut stream)).await;
     if let Err(error) = &went {
-        warn!(subject = %request.subject, %error, "not done");
+        warn!(subject = %request.subject, %error, "action not completed");
     }
     request::tell(&mut stream, went).await
 }

@@ -1,7 +1,7 @@
-//! The hands of a rung: running a command to its end or limit, and putting files aside ([`aside`]).
+//! Carries out repair steps: runs a command with a time limit, or moves or copies files aside ([`aside`]).
 //!
-//! `up` uses them on its own children and files. Where PID 1 is systemd, `zeta-bft rung INSTANCE` does, as root in a unit of
-//! its own ([`carry_out`]): the action comes from root's configuration, found by the instance's name, and from nowhere else.
+//! `up` calls these functions directly. Under systemd, `zeta-bft rung INSTANCE` calls [`carry_out`] as root in its own unit.
+//! The instance name only selects a step; the action comes from root's configuration.
 
 use crate::config::Settings;
 use crate::config::{
@@ -34,10 +34,10 @@ const OUTPUT_WAIT: Duration = Duration::from_millis(200);
 #[derive(Debug, thiserror::Error)]
 pub enum RungError {
     /// The configuration has no such rung.
-    #[error("no rung of the configuration is called `{0}`")]
+    #[error("the configuration has no rung `{0}`")]
     Unknown(String),
     /// What no rung may do.
-    #[error("rung `{rung}` is not carried out: {why}")]
+    #[error("refusing to run rung `{rung}`: {why}")]
     Refused {
         /// Its name.
         rung: String,
@@ -48,7 +48,7 @@ pub enum RungError {
     #[error("the command is empty")]
     NoCommand,
     /// A command could not be started or waited for.
-    #[error("`{program}` cannot be run: {source}")]
+    #[error("cannot run `{program}`: {source}")]
     NotRun {
         /// Program.
         program: String,
@@ -56,7 +56,7 @@ pub enum RungError {
         source: io::Error,
     },
     /// Somebody else than root can put another program in its place.
-    #[error("root does not run `{}`: {} {why} (fix: {fix})", program.display(), step.display())]
+    #[error("refusing to run `{}` as root: {} {why} (fix: {fix})", program.display(), step.display())]
     NotRoots {
         /// Program.
         program: PathBuf,
@@ -68,7 +68,7 @@ pub enum RungError {
         fix: String,
     },
     /// A command failed.
-    #[error("`{program}` ended with {how}: {output}")]
+    #[error("`{program}` failed with {how}: {output}")]
     Failed {
         /// Program.
         program: String,
@@ -78,7 +78,7 @@ pub enum RungError {
         output: String,
     },
     /// A command ran into its limit and was killed with all its children.
-    #[error("`{program}` was killed after {limit:?}: {output}")]
+    #[error("`{program}` timed out and was killed after {limit:?}: {output}")]
     OverTime {
         /// Program.
         program: String,
@@ -88,7 +88,7 @@ pub enum RungError {
         output: String,
     },
     /// A file outside of the folders that may be touched.
-    #[error("{path} is not below {allowed}: no other file is touched")]
+    #[error("{path} is outside the allowed directories ({allowed})")]
     Outside {
         /// The file.
         path: PathBuf,
@@ -96,7 +96,7 @@ pub enum RungError {
         allowed: String,
     },
     /// A path leads where no rung may touch anything.
-    #[error("{} is really {real}: {why}", path.display())]
+    #[error("{} resolves to {real}: {why}", path.display())]
     Never {
         /// As configured.
         path: PathBuf,
@@ -107,7 +107,7 @@ pub enum RungError {
     },
     /// A copy would fill the file system.
     #[error(
-        "{path} is not copied: it holds {bytes} bytes, and {free} are free beside it, less than twice as many; make room there"
+        "not enough space to copy {path}: it holds {bytes} bytes and {free} are free. Free up at least twice its size"
     )]
     NoRoom {
         /// The folder.
@@ -118,7 +118,7 @@ pub enum RungError {
         free: u64,
     },
     /// A file could not be moved or copied.
-    #[error("{path} cannot be put aside: {source}")]
+    #[error("cannot move or copy {path}: {source}")]
     Aside {
         /// The file.
         path: PathBuf,
@@ -237,14 +237,14 @@ fn check_program(node: &Node, program: &Path) -> Result<(), RungError> {
     if let Some(weak) = weaknesses(&steps).first() {
         let why = match weak.writer {
             Writer::User(uid) => format!("belongs to uid {uid}"),
-            Writer::Group(gid) => format!("can be written by group {gid}"),
-            Writer::Everybody => "can be written by everybody".into(),
+            Writer::Group(gid) => format!("is writable by group {gid}"),
+            Writer::Everybody => "is world-writable".into(),
         };
         return refused(&weak.path, why, weak.fix());
     }
     match steps.last() {
         Some(end) if end.kind == Kind::File => Ok(()),
-        _ => refused(program, "is no regular file".into(), "change argv in node.toml".into()),
+        _ => refused(program, "is not a regular file".into(), "change argv in node.toml".into()),
     }
 }
 

@@ -94,7 +94,7 @@ async fn of_a_commands_output_the_end_is_kept() {
     let output = stage.act(&unit, "BROKEN", run("seq 1 5000; echo end >&2")).await.unwrap();
     assert!(output.len() == rung::OUTPUT_MAX && output.ends_with("5000\nend\n"), "{output}");
     let failed = stage.act(&unit, "BROKEN", run("echo no disk; exit 7")).await;
-    assert_eq!(failed.unwrap_err().to_string(), "`sh` ended with exit status 7: no disk\n");
+    assert_eq!(failed.unwrap_err().to_string(), "`sh` failed with exit status 7: no disk\n");
     stage.pid1.drain().await.unwrap();
 }
 

@@ -167,13 +167,13 @@ pub enum LineError {
     #[error("{0}")]
     Io(#[from] std::io::Error),
     /// Too long.
-    #[error("a line of more than {LINE_MAX} bytes")]
+    #[error("line exceeds {LINE_MAX} bytes")]
     TooLong,
     /// Not JSON, or not of this protocol.
     #[error("{0}")]
     Json(#[from] serde_json::Error),
     /// A field makes no sense.
-    #[error("field `{0}` makes no sense")]
+    #[error("invalid value in field `{0}`")]
     Field(&'static str),
 }
 

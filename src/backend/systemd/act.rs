@@ -16,7 +16,7 @@
 use super::bus::manager;
 use super::observer::{Ask, Job, Live, Order};
 use super::proxy::FAIL;
-use super::request::ActionRequest;
+use super::request::{ActionRequest, EXPIRED};
 use crate::backend::{ActReport, BackendError};
 use crate::config::{self, never, rung};
 use crate::protocol::evidence::{Activity, ExitZero, FaultClass, Reason, UnitReading, UnitState, classify_unit};
@@ -85,15 +85,15 @@ async fn can_be_copied(source: &str) -> Result<(), BackendError> {
     });
     let why = match tokio::time::timeout(LOOK_LIMIT, look).await {
         Ok(Ok((Some(link), _))) => format!(
-            "{} is a symbolic link, which no copy follows: write where it leads to as `data_dir`, or mount the place there",
+            "{} is a symbolic link, and backups do not follow links. Set `data_dir` to its target, or use a bind mount",
             link.display()
         ),
         Ok(Ok((None, Err(error)))) if error.kind() == ErrorKind::NotFound => {
-            format!("{source} is not there: does k3s keep its data elsewhere, write `data_dir`")
+            format!("{source} does not exist. If k3s keeps its data elsewhere, set `data_dir`")
         }
         _ => return Ok(()),
     };
-    Err(BackendError::NotAsked(format!("nothing is stopped for a copy that cannot be made: {why}")))
+    Err(BackendError::NotAsked(format!("k3s was not stopped because its data cannot be copied: {why}")))
 }
 
 /// Whether the rung's unit, which reads the configuration anew, will find what was decided on. Warden and hand read it when
@@ -103,9 +103,10 @@ fn unchanged(paths: &Paths, request: &ActionRequest) -> Result<(), BackendError>
     match digest {
         Ok(digest) if digest == request.policy => Ok(()),
         Ok(_) => Err(BackendError::NotAsked(
-            "node.toml is not what was decided by: `systemctl restart zeta-bft-hand zeta-bft-warden`".into(),
+            "node.toml changed after this repair was authorised. Run `systemctl restart zeta-bft-hand zeta-bft-warden`"
+                .into(),
         )),
-        Err(error) => Err(BackendError::NotAsked(format!("the configuration cannot be read any more: {error}"))),
+        Err(error) => Err(BackendError::NotAsked(format!("cannot reload the configuration: {error}"))),
     }
 }
 
@@ -158,7 +159,10 @@ impl Hand<'_> {
             last_look(state)?;
             // It may have come up since it was last read.
             if only_down && state.is_running() {
-                return Err(BackendError::Untouched(format!("{} runs: it is not stopped for a copy", subject.unit)));
+                return Err(BackendError::Untouched(format!(
+                    "{} is running again, so it was not stopped for a copy",
+                    subject.unit
+                )));
             }
             Ok(())
         });
@@ -256,17 +260,18 @@ impl Hand<'_> {
                 match state.and_then(|state| self.after_death(&state)) {
                     Some(Death::Crashed) => Ok(true),
                     Some(Death::RunsAnew) => Ok(false),
-                    Some(Death::Operator(reason)) => {
-                        Err(BackendError::Refused(format!("{unit} was stopped meanwhile ({reason}): it stays so")))
-                    }
-                    None => Err(BackendError::Nonsense(format!("{unit} is not to be read after its death"))),
+                    Some(Death::Operator(reason)) => Err(BackendError::Refused(format!(
+                        "the operator took over {unit} during the repair ({reason}); not restarting it"
+                    ))),
+                    None => Err(BackendError::Nonsense(format!("the state of {unit} is unknown after it was killed"))),
                 }
             }
-            Ok(Err(_)) => Err(BackendError::Unreachable { place: "the system bus".into(), why: "it is gone".into() }),
-            Err(_) => Err(BackendError::Refused(format!(
-                "{unit} was killed, but systemd has not seen it end within {} s",
-                DEATH_LIMIT.as_secs()
-            ))),
+            Ok(Err(_)) => {
+                Err(BackendError::Unreachable { place: "the system bus".into(), why: "connection lost".into() })
+            }
+            Err(_) => {
+                Err(BackendError::Refused(format!("{unit} did not exit within {} s of SIGKILL", DEATH_LIMIT.as_secs())))
+            }
         }
     }
 
@@ -314,7 +319,7 @@ impl Hand<'_> {
         match tokio::time::timeout(limit, ended).await {
             Ok(Ok(result)) => job_went(&result, &what()),
             Ok(Err(_)) => Err(gone()),
-            Err(_) => Err(BackendError::Refused(format!("{} has not ended in {} s", what(), limit.as_secs()))),
+            Err(_) => Err(BackendError::Refused(format!("{} did not finish within {} s", what(), limit.as_secs()))),
         }
     }
 }
@@ -323,8 +328,8 @@ impl Hand<'_> {
 fn job_went(result: &str, what: &str) -> Result<(), BackendError> {
     match result {
         "done" => Ok(()),
-        "canceled" => Err(BackendError::Untouched(format!("somebody else's job took the place of the {what}"))),
-        other => Err(BackendError::Refused(format!("{what} ended as `{other}`"))),
+        "canceled" => Err(BackendError::Untouched(format!("{what} was cancelled by another systemd job"))),
+        other => Err(BackendError::Refused(format!("{what} ended with result `{other}`"))),
     }
 }
 
@@ -359,7 +364,7 @@ fn last_look(
     let (request, subject) = (request.clone(), subject.clone());
     move |state| {
         if !begun && !request.is_timely(clock::now()) {
-            return Err(BackendError::Untouched("the order came too late".into()));
+            return Err(BackendError::Untouched(EXPIRED.into()));
         }
         check(state, &subject, request.run)
     }
@@ -369,18 +374,25 @@ fn last_look(
 fn check(state: &UnitState, subject: &SubjectPolicy, wanted: Incarnation) -> Result<(), BackendError> {
     let unit = &subject.unit;
     if state.incarnation != wanted {
-        return Err(BackendError::Untouched(format!("{unit} is run {} now, not {wanted}", state.incarnation)));
+        return Err(BackendError::Untouched(format!(
+            "{unit} has restarted since the vote (current run {}, voted on {wanted})",
+            state.incarnation
+        )));
     }
     let reading = classify_unit(state, subject.exit_zero, clock::now());
     if reading != UnitReading::Running && subject.may_be_unwell(state, reading) {
         return Ok(());
     }
     if state.job_pending {
-        return Err(BackendError::Untouched(format!("a job is queued for {unit}")));
+        return Err(BackendError::Untouched(format!("a systemd job is pending for {unit}")));
     }
     match reading {
-        UnitReading::Operator(reason) => Err(BackendError::Untouched(format!("{unit} is the operator's ({reason})"))),
-        UnitReading::Unknown(reason) => Err(BackendError::Untouched(format!("{unit} is not to be judged ({reason})"))),
+        UnitReading::Operator(reason) => {
+            Err(BackendError::Untouched(format!("{unit} is under operator control ({reason})")))
+        }
+        UnitReading::Unknown(reason) => {
+            Err(BackendError::Untouched(format!("the state of {unit} is unknown ({reason})")))
+        }
         UnitReading::Running | UnitReading::Crashed(_) => Ok(()),
     }
 }
@@ -393,7 +405,7 @@ pub(super) async fn read(live: &Live, subject: &SubjectName) -> Result<UnitState
 }
 
 pub(super) fn gone() -> BackendError {
-    BackendError::Unreachable { place: "the system bus".into(), why: "the connection is being made anew".into() }
+    BackendError::Unreachable { place: "the system bus".into(), why: "connection lost, reconnecting".into() }
 }
 
 pub(super) fn refused(error: zbus::Error) -> BackendError {
@@ -482,13 +494,13 @@ mod tests {
         let late = ActionRequest { ordered_at: Timestamp::ZERO, ..request(Digest([0; 32])) };
         let ended = UnitState { activity: Activity::Failed, ..UnitState::never_started(late.run) };
         let refused = |begun, state: &UnitState| last_look(&late, subject, begun)(state).map_err(|why| why.to_string());
-        assert!(refused(false, &ended).unwrap_err().contains("too late"));
+        assert!(refused(false, &ended).unwrap_err().contains("expired"));
         // As a restart after a `move-aside` that took a minute.
         refused(true, &ended).unwrap();
         for (change, why) in [
-            (UnitState { stop_requested: true, ..ended }, "the operator's"),
-            (UnitState { job_pending: true, ..ended }, "a job is queued"),
-            (UnitState { incarnation: Incarnation::default(), ..ended }, "is run"),
+            (UnitState { stop_requested: true, ..ended }, "operator control"),
+            (UnitState { job_pending: true, ..ended }, "job is pending"),
+            (UnitState { incarnation: Incarnation::default(), ..ended }, "has restarted"),
         ] {
             assert!(refused(true, &change).unwrap_err().contains(why), "{why}");
         }

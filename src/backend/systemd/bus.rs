@@ -122,18 +122,18 @@ pub(super) enum Lost {
     Bus(#[from] zbus::Error),
     #[error("{0}")]
     Call(#[from] zbus::fdo::Error),
-    #[error("the bus closed the connection")]
+    #[error("D-Bus closed the connection")]
     Closed,
-    #[error("systemd is not on the bus")]
+    #[error("systemd is not connected to D-Bus")]
     NoSystemd,
-    #[error("systemd was executed anew, or left the bus")]
+    #[error("systemd re-executed or disconnected from D-Bus")]
     OwnerChanged,
-    #[error("the bus does not answer")]
+    #[error("timed out connecting to D-Bus")]
     Late,
     #[error("systemd does not list {0}")]
     NoUnit(String),
-    #[error("nobody listens any more")]
+    #[error("shutting down")]
     Unheard,
-    #[error("this boot's id cannot be read: {0}")]
+    #[error("cannot read the boot ID: {0}")]
     Boot(#[from] std::io::Error),
 }

@@ -1,10 +1,8 @@
-//! What comes in from the bus. Anybody on it may send anything to anybody, and the bus passes it on.
+//! Filters incoming D-Bus messages. Any client of the system bus can send any message to any other.
 //!
-//! Rules implemented here:
-//! * What nobody here waits for is dropped as it is read, before it takes a place in a queue or in memory: every signal that
-//!   neither systemd nor the bus itself sent, and every call.
-//! * No descriptor is taken. A connection that takes them can be made to run out of them, and breaks; to one that does not,
-//!   the bus passes no message with any.
+//! * Method calls, and signals from senders other than systemd and the bus daemon, are dropped as they are read, so they
+//!   cannot fill a queue.
+//! * File descriptor passing is off. Otherwise a client could exhaust this process's descriptors and break the connection.
 
 use crate::sys::clock;
 use crate::sys::rate::Sparing;
@@ -67,10 +65,10 @@ impl Inward {
             Type::Signal => {
                 let own = self.systemd.get();
                 if own.is_some_and(|systemd| systemd != sender)
-                    && let Some(unsaid) = self.forged.say(clock::now())
+                    && let Some(suppressed) = self.forged.say(clock::now())
                 {
                     let member = header.member().map(|name| name.as_str()).unwrap_or_default();
-                    tracing::warn!(sender, member, unsaid, "a signal that systemd did not send");
+                    tracing::warn!(sender, member, suppressed, "ignoring a D-Bus signal that is not from systemd");
                 }
                 own.is_some_and(|systemd| systemd == sender)
             }
@@ -125,7 +123,7 @@ pub(super) struct Outward(OwnedWriteHalf);
 impl WriteHalf for Outward {
     async fn sendmsg(&mut self, buffer: &[u8], fds: &[BorrowedFd<'_>]) -> io::Result<usize> {
         if !fds.is_empty() {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "no descriptor goes over this connection"));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "this connection does not pass file descriptors"));
         }
         loop {
             self.0.writable().await?;

@@ -23,25 +23,29 @@ static COUNTER: AtomicU64 = AtomicU64::new(0);
 pub(super) async fn send(live: &Live, paths: &Paths, page: &Page) -> Result<(), BackendError> {
     let number = format!("{}{:03}", clock::unix_ms(), COUNTER.fetch_add(1, Ordering::Relaxed) % 1000);
     let file = paths.page(&number);
-    let failed =
-        |error: std::io::Error| BackendError::Refused(format!("{} cannot be written: {error}", file.display()));
+    let failed = |error: std::io::Error| BackendError::Refused(format!("cannot write {}: {error}", file.display()));
     if let Some(folder) = file.parent() {
         std::fs::create_dir_all(folder).map_err(failed)?;
         clear_old(folder).map_err(failed)?;
         if std::fs::read_dir(folder).map_err(failed)?.count() >= WAITING {
-            return Err(BackendError::Refused(format!("{WAITING} pages wait in {}", folder.display())));
+            return Err(BackendError::Refused(format!(
+                "page queue is full: {WAITING} undelivered pages in {}",
+                folder.display()
+            )));
         }
     }
     files::create(&file, &page.to_bytes(), 0o644).map_err(failed)?;
     let sent = run(live, &format!("zeta-bft-page@{number}.service")).await;
     match sent {
         // The unit may still be about to read it.
-        Ok(None) => tracing::warn!(cause = page.cause, "whether the page was sent is not known"),
+        Ok(None) => tracing::warn!(cause = page.cause, "lost the connection to systemd; page delivery is unconfirmed"),
         Ok(Some(_)) | Err(_) => drop(std::fs::remove_file(&file)),
     }
     match sent?.as_deref() {
         None | Some("done") => Ok(()),
-        Some(result) => Err(BackendError::Refused(format!("the page command's job ended as {result}"))),
+        Some(result) => Err(BackendError::Refused(format!(
+            "the page command's job ended with result `{result}`. See `journalctl -u zeta-bft-page@{number}`"
+        ))),
     }
 }
 

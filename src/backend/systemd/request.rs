@@ -1,10 +1,10 @@
-//! What the warden asks the hand for: one line of JSON there, one back.
+//! The protocol between the warden and the executor: one JSON line per message.
 //!
-//! The warden names a rung and the run that was voted on. What the rung is stands in root's configuration, which the hand
-//! reads itself (rule S7). An order is for now: it says when it was given, and whoever gave it waits for the answer.
+//! A request names a rung and the run that was voted on. The executor looks the rung's action up in root's configuration
+//! (S7). A request carries its time of issue and expires if it is not started promptly, or if the warden disconnects.
 //!
-//! The hand says that it begins before it touches anything. What it said reaches the warden even if it dies in the next moment,
-//! so one that ended without that word has touched nothing.
+//! The executor sends `begun` before it changes anything. That line reaches the warden even if the executor then dies, so a
+//! connection that closes without it means that nothing was changed.
 
 pub use ActionRequest as Deed; // released path
 
@@ -27,7 +27,10 @@ const MAX_LINE: u64 = 64 * 1024;
 /// How long an order may wait until it is begun: much less than the `act_timeout` after which it counts as failed.
 const BEGUN_WITHIN: Duration = Duration::from_secs(5);
 
-/// A deed: one rung of one subject, on one run.
+/// Why a request older than [`BEGUN_WITHIN`] is refused.
+pub(super) const EXPIRED: &str = "the action request expired before it could start";
+
+/// An action request: one rung of one subject, on one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActionRequest {
     /// Whose.
@@ -132,7 +135,7 @@ impl ActionRequest {
 pub async fn ask(socket: &Path, request: &ActionRequest) -> Result<ActReport, BackendError> {
     let not_asked = |error: io::Error| {
         let place = socket.display();
-        BackendError::NotAsked(format!("the hand at {place}: {error}: `systemctl status zeta-bft-hand` says why"))
+        BackendError::NotAsked(format!("{place}: {error}. See `systemctl status zeta-bft-hand`"))
     };
     let mut stream = BufReader::new(UnixStream::connect(socket).await.map_err(not_asked)?);
     stream.get_mut().write_all(request.to_line().as_bytes()).await.map_err(not_asked)?;
@@ -146,7 +149,7 @@ pub async fn ask(socket: &Path, request: &ActionRequest) -> Result<ActReport, Ba
 pub async fn answer(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<ActReport, BackendError> {
     let mut told = hear(stream).await;
     if told.is_none() {
-        let why = "the hand ended before it began: `journalctl -u zeta-bft-hand` says why";
+        let why = "it disconnected before starting the action. See `journalctl -u zeta-bft-hand`";
         return Err(BackendError::NotAsked(why.into()));
     }
     if matches!(told, Some(Told::Begun {})) {
@@ -158,7 +161,7 @@ pub async fn answer(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<ActRepor
         Some(Told::Untouched { why }) => Err(BackendError::Untouched(why)),
         Some(Told::Failed { why }) => Err(BackendError::Refused(why)),
         Some(Told::Begun {}) | None => {
-            Err(BackendError::Nonsense("the hand began, and ended without an answer".into()))
+            Err(BackendError::Nonsense("the executor started the action but reported no result".into()))
         }
     }
 }
@@ -173,7 +176,8 @@ async fn hear(stream: &mut (impl AsyncBufRead + Unpin)) -> Option<Told> {
 /// What the system says; `InvalidData` when it is none.
 pub async fn take(stream: &mut (impl AsyncBufRead + Unpin)) -> io::Result<ActionRequest> {
     let line = line(stream).await?;
-    ActionRequest::from_line(&line).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it is no deed"))
+    ActionRequest::from_line(&line)
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "malformed action request"))
 }
 
 /// Says that it begins now. False when the caller no longer waits: then it does not want it done.
@@ -193,6 +197,7 @@ pub async fn tell(stream: &mut (impl AsyncWrite + Unpin), went: Result<ActReport
         Ok(ActReport { output }) => Told::Done { output },
         Err(BackendError::NotAsked(why)) => Told::Unwilling { why },
         Err(BackendError::Untouched(why)) => Told::Untouched { why },
+        Err(BackendError::Refused(why)) => Told::Failed { why },
         Err(error) => Told::Failed { why: error.to_string() },
     };
     say(stream, &told).await

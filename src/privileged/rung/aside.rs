@@ -1,10 +1,9 @@
-//! Putting files aside: by another name in the same folder, without following any link.
+//! Moves or copies a file to a new name in the same directory, without following symbolic links.
 //!
-//! Rules:
-//! * Nothing is removed and nothing is written over: what was moved or copied aside bears the time of day in its name.
-//! * Root touches only what the configuration could have named, wherever a path leads by now ([`never`]).
-//! * Of a folder of k3s' agent only empty keys are moved, never the folder itself ([`folder`]).
-//! * A folder that is copied is copied whole, for root alone, or not at all.
+//! * Nothing is deleted or overwritten: the new name ends in `.aside-` and a timestamp.
+//! * The resolved path must be one that the configuration is allowed to name ([`never`]).
+//! * In the k3s agent directory only empty key files are moved, never the directory itself ([`folder`]).
+//! * A directory is copied completely or not at all, and only root can read the copy.
 
 use super::RungError;
 use crate::config::never::{self, Aside, Grounds};
@@ -60,7 +59,7 @@ pub fn copy_file(folder: BorrowedFd<'_>, from: &OsStr, to: &OsStr) -> io::Result
 /// `ELOOP` in words: nobody thinks of a loop when a link is refused.
 fn named(error: rustix::io::Errno) -> io::Error {
     match error {
-        rustix::io::Errno::LOOP => io::Error::other("a symbolic link lies on the way; mount the place there instead"),
+        rustix::io::Errno::LOOP => io::Error::other("the path contains a symbolic link; use a bind mount instead"),
         error => error.into(),
     }
 }

@@ -113,12 +113,12 @@ fn the_hand_hears_the_wardens_user_alone_and_touches_only_what_was_voted_on(
     untouched(&node, &order(&node, "worker", 9, &run("worker")), "no rung 9 of worker");
     untouched(&node, &order(&node, "dbus", 0, &run("dbus")), "no rung 0 of dbus");
     // What was not voted on: another run, another boot.
-    untouched(&node, &order(&node, "worker", 0, NO_RUN), "is run");
-    untouched(&node, &given(&worker.replace(&boot(&node), NO_RUN), clock::now()), "is run");
+    untouched(&node, &order(&node, "worker", 0, NO_RUN), "has restarted");
+    untouched(&node, &given(&worker.replace(&boot(&node), NO_RUN), clock::now()), "has restarted");
     // What was ordered too long ago, or is yet to be.
     let now = clock::now();
     for at in [now - Duration::from_secs(6), now + Duration::from_secs(3600)] {
-        untouched(&node, &given(&worker, at), "too late");
+        untouched(&node, &given(&worker, at), "expired");
     }
     // What was decided by another configuration.
     unwilling(&node, &worker.replace(&policy(&node), &NO_RUN.repeat(2)), "configuration");
@@ -145,7 +145,7 @@ fn the_hand_hears_the_wardens_user_alone_and_touches_only_what_was_voted_on(
     let said = say(&node, &worker);
     assert!(said.ok() && said.out.starts_with("{\"begun\":{}}\n{\"done\""), "{said}");
     assert!(node.unit("worker.service").runs() && node.unit("worker.service").run() != before.run());
-    untouched(&node, &given(&worker, clock::now()), "is run");
+    untouched(&node, &given(&worker, clock::now()), "has restarted");
     assert_eq!(started("worker"), 2);
     Ok(())
 }
@@ -155,7 +155,7 @@ fn an_observing_node_is_left_alone_whatever_the_warden_says(stage: &'static Stag
     let node = Node::healthy_with(stage, &config)?;
     driver::put(&node)?;
     let run = node.unit("worker.service").run().to_owned();
-    unwilling(&node, &order(&node, "worker", 0, &run), "observes");
+    unwilling(&node, &order(&node, "worker", 0, &run), "observe mode");
     assert_eq!(node.unit("worker.service").run(), run);
     Ok(())
 }
@@ -242,7 +242,7 @@ fn a_flood_of_forged_signals_delays_no_repair(stage: &'static Stage) -> Result<(
     let unit = "/org/freedesktop/systemd1/unit/worker_2eservice";
     node.ask(&["systemd-run", "--quiet", "--unit=forger", "--uid=zeta-otto", PROGRAM, "forge", unit, "1000000"]);
     let heard = || {
-        let of_hand = ["journalctl", "-q", "-u", "zeta-bft-hand.service", "-g", "a signal that systemd did not send"];
+        let of_hand = ["journalctl", "-q", "-u", "zeta-bft-hand.service", "-g", "signal that is not from systemd"];
         node.exec(&of_hand)
     };
     node.await_until("the hand hears them", || heard().ok());

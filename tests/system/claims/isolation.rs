@@ -92,7 +92,7 @@ fn a_forged_signal_on_the_bus_moves_nothing(stage: &'static Stage) -> Result<(),
         node.exec_as("zeta-lior", &words).expect_ok();
     }
     let heard = || node.ask(&["journalctl", "-o", "cat", "-u", "zeta-bft-*"]);
-    let refused = "a signal that systemd did not send";
+    let refused = "signal that is not from systemd";
     node.await_until("every listener refuses it", || heard().matches(refused).count() >= listeners.len());
     assert_eq!(node.state("worker"), "healthy");
     assert_eq!(node.unit("worker.service").run(), before.run());

@@ -112,17 +112,17 @@ impl Observer {
     async fn look(&mut self, subject: &SubjectName) -> Result<Result<(String, UnitState), BackendError>, Lost> {
         let found = self.units.iter().find(|(_, watched)| watched.subject == *subject);
         let Some(path) = found.map(|(path, _)| path.clone()) else {
-            return Ok(Err(BackendError::Refused(format!("{subject} is no configured subject"))));
+            return Ok(Err(BackendError::Refused(format!("{subject} is not a configured subject"))));
         };
         if self.confirmed(&path).await?.is_none() {
             self.read(&path).await?;
         }
         self.ask_whether_stopping().await?;
         if self.stopping {
-            return Ok(Err(BackendError::Untouched("the system is going down".into())));
+            return Ok(Err(BackendError::Untouched("the system is shutting down".into())));
         }
         let state = self.units.get(&path).and_then(Watched::state);
-        let unseen = || BackendError::Untouched(format!("systemd does not say how {subject} is"));
+        let unseen = || BackendError::Untouched(format!("systemd reports no usable state for {subject}"));
         Ok(state.map(|state| (path, state)).ok_or_else(unseen))
     }
 
@@ -154,7 +154,7 @@ impl Observer {
         let Order { subject, run, check, job } = order;
         let found = self.units.iter().find(|(_, watched)| watched.subject == subject);
         let Some((path, unit)) = found.map(|(path, watched)| (path.clone(), watched.unit.clone())) else {
-            return Ok(Err(BackendError::Refused(format!("{subject} is no configured subject"))));
+            return Ok(Err(BackendError::Refused(format!("{subject} is not a configured subject"))));
         };
         let began = clock::monotonic();
         let mut looked = self.confirmed(&path).await?;
@@ -163,9 +163,9 @@ impl Observer {
             looked = self.confirmed(&path).await?;
         }
         if self.stopping || self.ask_whether_stopping {
-            return Ok(Err(BackendError::Untouched("the system is going down".into())));
+            return Ok(Err(BackendError::Untouched("the system is shutting down".into())));
         }
-        let unseen = || BackendError::Untouched(format!("systemd does not say how {unit} is"));
+        let unseen = || BackendError::Untouched(format!("systemd reports no usable state for {unit}"));
         let looked = looked.ok_or_else(unseen).and_then(|state| check(&state));
         Ok(looked.map(|()| Allowed { path, unit, run, job, began }))
     }
@@ -191,13 +191,13 @@ impl Observer {
             Ok(job) => job.to_string(),
             Err(error) => return refusal(error),
         };
-        tracing::info!(unit, ?job, window_us, "the job is queued");
+        tracing::info!(unit, ?job, window_us, "queued systemd job");
         let stopped = self.units.get(&path).and_then(|watched| watched.memory.stopped);
         if job != Job::Stop && stopped == Some(run.invocation) {
-            tracing::warn!(unit, "stopped by the operator in the very moment of the restart: it is stopped again");
+            tracing::warn!(unit, "the operator stopped the unit during the restart; stopping it again");
             // Not `fail`: this undoes our own job.
             self.attend(manager.stop_unit(&unit, "replace")).await??;
-            let why = format!("{unit} was stopped in the very moment of its restart: it was stopped again");
+            let why = format!("the operator stopped {unit} during the restart, so the restart was undone");
             return Ok(Err(BackendError::Refused(why)));
         }
         Ok(Ok(queued))
@@ -214,7 +214,7 @@ impl Ask {
 }
 
 fn unlooked(lost: &Lost) -> BackendError {
-    BackendError::Untouched(format!("the last look was not answered: {lost}"))
+    BackendError::Untouched(format!("the final state check failed: {lost}"))
 }
 
 /// What PID 1 answered to a job that it did not queue. Only its own word, or the bus's that it may not be asked, says that

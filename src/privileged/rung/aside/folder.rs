@@ -1,7 +1,7 @@
-//! Putting aside what is in a folder: the empty keys of k3s' agent by moving, a datastore by copying it whole.
+//! Directory steps: moves the k3s agent's empty keys aside, and copies a datastore.
 //!
-//! Below the folder every step is taken from an open folder to a name in it, and no link is followed: whoever can put
-//! something else in a file's place while root works leads root nowhere else.
+//! Every file is opened relative to an open directory and no link is followed, so a user who swaps a file during the step
+//! cannot redirect root elsewhere.
 
 use super::{Place, READING, RungError, WRITING, aside, named};
 use crate::k3s::is_key_or_certificate;
@@ -29,10 +29,12 @@ pub(super) fn move_empty(place: &Place) -> Result<String, RungError> {
         open(&place.folder, &place.name).and_then(|folder| move_empty_in(&folder, &place.real, true, &mut moved));
     let said = moved.join(", ");
     match done {
-        Ok(()) if moved.is_empty() => Ok(format!("nothing was empty in {}", place.real.display())),
+        Ok(()) if moved.is_empty() => {
+            Ok(format!("no empty key, certificate or kubeconfig in {}", place.real.display()))
+        }
         Ok(()) => Ok(said),
         Err(error) if moved.is_empty() => Err(place.failed(error)),
-        Err(error) => Err(place.failed(io::Error::new(error.kind(), format!("{error}, after {said}")))),
+        Err(error) => Err(place.failed(io::Error::new(error.kind(), format!("{error}; already moved: {said}")))),
     }
 }
 
@@ -109,10 +111,10 @@ fn copy_with(place: &Place, free: impl Fn(&OwnedFd) -> io::Result<u64>) -> Resul
     }
     let (from, to) = (place.real.display(), place.real.with_file_name(name));
     let Content { files, bytes, links, others } = content;
-    let left_out = if others == 0 { String::new() } else { format!(", {others} that are no files left out") };
+    let left_out = if others == 0 { String::new() } else { format!(", {others} special files skipped") };
     let not_whole = match links {
         0 => String::new(),
-        _ => format!(". NOT WHOLE: {links} symbolic links, and what they lead to, are left out"),
+        _ => format!(". INCOMPLETE: {links} symbolic links and their targets were skipped"),
     };
     Ok(format!("{from} -> {} ({files} files, {bytes} bytes{left_out}){not_whole}", to.display()))
 }
@@ -199,11 +201,11 @@ fn names(folder: &OwnedFd) -> io::Result<Vec<OsString>> {
 }
 
 fn deeper(depth: usize) -> io::Result<usize> {
-    depth.checked_sub(1).ok_or_else(|| io::Error::other(format!("more than {DEPTH} folders lie in one another")))
+    depth.checked_sub(1).ok_or_else(|| io::Error::other(format!("directories are nested more than {DEPTH} deep")))
 }
 
 fn too_many() -> io::Error {
-    io::Error::other(format!("it holds more than {ENTRIES} files"))
+    io::Error::other(format!("it contains more than {ENTRIES} files"))
 }
 
 #[cfg(test)]
@@ -294,12 +296,12 @@ mod tests {
         bench.write("full.key", "k");
         bench.write("full.crt", "c");
         let said = move_empty(&bench.place()).unwrap();
-        assert!(said.starts_with("nothing was empty in "), "{said}");
+        assert!(said.starts_with("no empty key, certificate or kubeconfig in "), "{said}");
         assert_eq!(Bench::all(&bench.folder).len(), 2);
         // What was moved once is not found again.
         bench.write("client.key", "");
         assert!(move_empty(&bench.place()).unwrap().contains("client.key -> "));
-        assert!(move_empty(&bench.place()).unwrap().starts_with("nothing was empty in "));
+        assert!(move_empty(&bench.place()).unwrap().starts_with("no empty key, certificate or kubeconfig in "));
     }
 
     #[test]
@@ -309,7 +311,7 @@ mod tests {
         std::fs::create_dir(&elsewhere).unwrap();
         std::fs::write(elsewhere.join("theirs.key"), "").unwrap();
         symlink(&elsewhere, bench.folder.join("inside")).unwrap();
-        assert!(move_empty(&bench.place()).unwrap().starts_with("nothing was empty in "));
+        assert!(move_empty(&bench.place()).unwrap().starts_with("no empty key, certificate or kubeconfig in "));
         let link = bench.folder.parent().unwrap().join("link");
         symlink(&elsewhere, &link).unwrap();
         let place = Place::open(&[bench.folder.parent().unwrap().into()], &link).unwrap();
@@ -344,8 +346,8 @@ mod tests {
         let _kine = std::os::unix::net::UnixListener::bind(bench.folder.join("kine.sock")).unwrap();
         fs::mknodat(fs::CWD, bench.folder.join("pipe"), FileType::Fifo, Mode::RWXU, 0).unwrap();
         let said = copy(&bench.place()).unwrap();
-        let not_whole = "NOT WHOLE: 2 symbolic links, and what they lead to, are left out";
-        assert!(said.ends_with(&format!("(1 files, 4 bytes, 2 that are no files left out). {not_whole}")), "{said}");
+        let not_whole = "INCOMPLETE: 2 symbolic links and their targets were skipped";
+        assert!(said.ends_with(&format!("(1 files, 4 bytes, 2 special files skipped). {not_whole}")), "{said}");
         assert_eq!(Bench::all(&bench.copies()[0]), [("state.db".to_owned(), "rows".to_owned())]);
     }
 
@@ -356,7 +358,7 @@ mod tests {
         bench.write("b/c", "12345");
         let refused = copy_with(&bench.place(), |_| Ok(19)).unwrap_err();
         assert!(matches!(refused, RungError::NoRoom { bytes: 10, free: 19, .. }), "{refused}");
-        assert!(refused.to_string().contains("make room"), "{refused}");
+        assert!(refused.to_string().contains("Free up"), "{refused}");
         assert!(bench.copies().is_empty());
         copy_with(&bench.place(), |_| Ok(20)).unwrap();
         assert_eq!(bench.copies().len(), 1);
@@ -388,7 +390,7 @@ mod tests {
             std::fs::create_dir_all(bench.folder.join(&deep))?;
             Ok(u64::MAX)
         });
-        assert!(refused.unwrap_err().to_string().contains("in one another"));
+        assert!(refused.unwrap_err().to_string().contains("nested more than"));
         assert_eq!(bench.copies(), Vec::<PathBuf>::new());
     }
 }
