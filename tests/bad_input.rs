@@ -260,6 +260,55 @@ fn a_folder_too_deep_for_a_socket_is_refused_with_what_to_do() {
     says(&said, &["error: socket path ", "too long for a Unix socket", "hint: choose a shorter --dir"]);
 }
 
+#[test]
+fn a_huge_file_a_pipe_or_a_device_in_place_of_any_input_is_refused() {
+    let folder = Folder::ready();
+    std::fs::create_dir_all(folder.paths.conf_d()).unwrap();
+    let fragment = folder.paths.conf_d().join("x.toml");
+    std::fs::write(&fragment, "").unwrap();
+    let paths = &folder.paths;
+    for (path, limit) in
+        [(paths.node_toml(), 4 << 20), (fragment, 4 << 20), (paths.roster(), 128 << 10), (paths.warden_key(), 4096)]
+    {
+        let (name, saved) = (path.to_str().unwrap(), folder.dir.path().join("saved"));
+        let refused_with = |reason: &str| {
+            for words in [["check-config"], ["up"], ["warden"]] {
+                says(&folder.refused(&words), &[name, reason]);
+            }
+            std::fs::remove_file(&path).unwrap();
+        };
+        std::fs::rename(&path, &saved).unwrap();
+        std::fs::copy(&saved, &path).unwrap();
+        std::fs::File::options().write(true).open(&path).unwrap().set_len(3 << 30).unwrap();
+        refused_with(&format!("larger than the limit of {limit} bytes"));
+        assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
+        refused_with("not a regular file");
+        std::os::unix::fs::symlink("/dev/zero", &path).unwrap();
+        refused_with("not a regular file");
+        std::fs::rename(&saved, &path).unwrap();
+    }
+}
+
+#[test]
+fn a_file_argument_may_be_a_pipe_but_not_an_endless_or_abandoned_one() {
+    let folder = Folder::ready();
+    let fifo = folder.dir.path().join("fifo");
+    assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
+    for (file, reason) in [(fifo.to_str().unwrap(), "nothing was written"), ("/dev/zero", "not a regular file")] {
+        says(&folder.refused(&["check-config", file]), &[reason]);
+        says(&folder.refused(&["up", "--config", file]), &[reason]);
+    }
+    for (writer, expected) in [("cat etc/node.toml", "OK: node"), ("yes", "larger than the limit")] {
+        let mut shell = Command::new("sh");
+        shell.args([
+            "-c",
+            &format!("{writer} | \"$0\" --dir . check-config /dev/stdin"),
+            env!("CARGO_BIN_EXE_zeta-bft"),
+        ]);
+        says(&text(&shell.current_dir(folder.paths.dir().unwrap()).output().unwrap()), &[expected]);
+    }
+}
+
 // ---- keys and roster ----
 
 #[test]
@@ -272,7 +321,7 @@ fn two_personas_with_one_key_are_refused_by_name() {
     let output = folder.run(&["init"]);
     let said = text(&output);
     assert_eq!(output.status.code(), Some(1), "{said}");
-    says(&said, &["error: the roster breaks a rule: lior and otto share a key; each needs its own"]);
+    says(&said, &["error: invalid roster: lior and otto share a key; each needs its own"]);
     assert!(!said.contains("because:"), "it says so once: {said}");
     assert!(!folder.paths.roster().exists(), "nothing was signed");
 
@@ -316,7 +365,7 @@ fn a_weak_key_in_a_roster_is_refused_by_name() {
     let weak = PublicKey(std::array::from_fn(|at| u8::from(at == 0)));
     folder.sign_roster(|roster| roster.members[0].key = weak);
     for words in [["check-config"], ["up"], ["warden"]] {
-        says(&folder.refused(&words), &["error: the roster breaks a rule: ", "lior", "weak"]);
+        says(&folder.refused(&words), &["error: invalid roster: ", "lior", "weak"]);
     }
 }
 
@@ -325,7 +374,7 @@ fn a_key_file_that_others_can_read_is_refused_with_its_mode_and_the_remedy() {
     let folder = Folder::ready();
     let file = folder.paths.persona_key(&PersonaId::new("lior").unwrap());
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
-    let wanted = format!("others can read the key file {0} (mode 0644): run `chmod 600 {0}`", file.display());
+    let wanted = format!("other users can access key file {0} (mode 0644): run `chmod 600 {0}`", file.display());
     for words in [&["check-config"][..], &["up"], &["agent", "--persona", "lior"]] {
         let said = folder.refused(words);
         says(&said, &[&format!("error: {wanted}")]);
@@ -341,10 +390,7 @@ fn a_persona_without_a_place_in_the_roster_is_refused_by_name() {
         "[personas.alexa]\nvendor = \"alibaba-qwen\"\ncommand = [\"echo\", \"done\"]\n\n[metrics]",
     );
     for words in [["check-config"], ["up"], ["warden"]] {
-        says(
-            &folder.refused(&words),
-            &["persona alexa of node.toml is missing in the roster: sign a new roster with it"],
-        );
+        says(&folder.refused(&words), &["persona alexa is in node.toml but not in the roster: sign a new roster"]);
     }
 }
 
@@ -354,7 +400,7 @@ fn a_roster_that_is_none_or_was_changed_is_refused() {
     let good = std::fs::read(folder.paths.roster()).unwrap();
     std::fs::write(folder.paths.roster(), "members = [\"otto\"]\n").unwrap();
     for words in [["check-config"], ["up"], ["warden"]] {
-        says(&folder.refused(&words), &["etc/roster is no roster: malformed message"]);
+        says(&folder.refused(&words), &["etc/roster is not a valid roster: malformed message"]);
     }
     let at = good.windows(6).position(|bytes| bytes == b"openai").unwrap();
     let mut changed = good;

@@ -123,14 +123,14 @@ fn a_folder_that_was_never_set_up_is_told_to_run_init() {
     let folder = Folder { dir: tempfile::tempdir().unwrap() };
     let said = folder.run(&["doctor"]);
     assert_eq!(said.code, Some(2), "{}", said.text);
-    assert!(said.text.contains("fix: `zeta-bft init`"), "{}", said.text);
+    assert!(said.text.contains("fix: run `zeta-bft init`"), "{}", said.text);
 }
 
 #[test]
 fn an_observing_folder_is_told_which_line_lets_it_act() {
     let folder = Folder::ready();
     let said = folder.run(&["doctor"]);
-    assert!(said.text.contains("write mode = \"act\" in "), "{}", said.text);
+    assert!(said.text.contains("set mode = \"act\" in "), "{}", said.text);
 }
 
 #[test]

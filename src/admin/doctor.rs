@@ -1,12 +1,10 @@
-//! Finds and explains what is wrong on a node, with the fix for each finding (`zeta-bft doctor`).
+//! `zeta-bft doctor`: checks a node and reports each problem with its fix.
 //!
-//! Rules:
-//! * It reads, and changes nothing.
-//! * Each check is a function over facts: the node's files through [`Node`], answers of programs and daemons as
-//!   arguments. Gathering them is here and in [`tools`].
-//! * What may not be read, or does not answer, is [`finding::Level::Skipped`] with the reason: unknown is neither unhealthy
-//!   nor healthy.
-//! * A finding has a stable `id`, says what was found, where and why it matters, and what to do.
+//! * It changes nothing and never runs a persona's program.
+//! * Each check is a function of its inputs: files are read through [`Node`], and the output of programs and daemons is
+//!   passed in. This module and [`tools`] collect those inputs.
+//! * A check that cannot run is [`finding::Level::Skipped`] with the reason. It never counts as passed.
+//! * Each finding has a stable `id`.
 
 pub mod accounts;
 pub mod bus;
@@ -39,8 +37,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Why the checks of a node say nothing about a folder.
-const ONLY_OF_A_NODE: &str = "a folder with --dir, or of `zeta-bft up`, has none of its own: this is checked on a node";
-const NO_SETTINGS: &str = "there is no good configuration that says what should be there";
+const ONLY_OF_A_NODE: &str = "not used by `zeta-bft up` or with --dir";
+const NO_SETTINGS: &str = "not checked, because the configuration could not be loaded";
 static NOBODY: Accounts = Accounts::none();
 
 /// What the warden says, asked by those who know its services.
@@ -126,7 +124,7 @@ async fn of_node(facts: &Facts<'_>) -> Vec<Section> {
     let accounts = match accounts {
         Ok(accounts) => *accounts,
         Err(error) => {
-            let why = format!("/etc/passwd or /etc/group: {error}");
+            let why = format!("cannot list users and groups: {error}");
             let groups = [Group::Users, Group::Rights, Group::Units];
             let mut sections: Vec<_> = groups.map(|group| Section::skipped_whole(group, &why)).into();
             sections.push(check_bus(node, *settings, None).await);
@@ -137,7 +135,7 @@ async fn of_node(facts: &Facts<'_>) -> Vec<Section> {
     let polkit_unit = "polkit.service".to_owned();
     let said = match bus::is_pid_1(node) {
         true => units::ask(wanted.keys().chain([&polkit_unit])).await,
-        false => Err(Unread::Other("systemd is not PID 1 here".into())),
+        false => Err(Unread::Other("systemd is not PID 1".into())),
     };
     let files = said.as_ref().map(units::files).unwrap_or_default();
 
@@ -151,7 +149,7 @@ async fn of_node(facts: &Facts<'_>) -> Vec<Section> {
             Some(settings) => users::check(cast, accounts, !settings.isolation),
             None => Section::skipped_whole(Group::Users, NO_SETTINGS),
         },
-        rights.summed_up("no AI is root by group, sudo, socket or file"),
+        rights.summed_up("no persona can become root through a group, sudo, a socket or a writable file"),
         match (settings, &said) {
             (None, _) => Section::skipped_whole(Group::Units, NO_SETTINGS),
             (_, Err(error)) => Section::skipped_whole(Group::Units, &error.to_string()),

@@ -284,12 +284,15 @@ mod tests {
         let error = roster::check_fits(&made.roster, &settings).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "persona vara of node.toml is missing in the roster: sign a new roster with it (`zeta-bft roster sign`), or take it out of node.toml"
+            "persona vara is in node.toml but not in the roster: sign a new roster (`zeta-bft roster sign`), or remove it from node.toml"
         );
         let other = default_up_toml(false).replace("\"openai\"", "\"mistral\"");
         let settings = config::parse(&other, "node.toml", &paths).unwrap();
         let error = roster::check_fits(&made.roster, &settings).unwrap_err();
-        assert_eq!(error.to_string(), "persona vera is of vendor openai in the roster, but of mistral in node.toml");
+        assert_eq!(
+            error.to_string(),
+            "persona vera has vendor openai in the roster but mistral in node.toml: correct node.toml, or sign a new roster (`zeta-bft roster sign`)"
+        );
     }
 
     #[test]
@@ -313,7 +316,7 @@ mod tests {
             keys::save(&paths.keys().join(name), &key).unwrap();
         }
         let error = initialise(&paths, &default_up_toml(false)).unwrap_err();
-        assert_eq!(error.to_string(), "the roster breaks a rule: otto and vera share a key; each needs its own");
+        assert_eq!(error.to_string(), "invalid roster: otto and vera share a key; each needs its own");
         assert!(!paths.roster().exists());
     }
 }

@@ -16,13 +16,15 @@ use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Reads the configuration and says what is wrong with it.
+/// Validate the configuration.
 ///
-/// Without FILE it checks the whole set-up: configuration, roster, keys and journal. Ladder steps that would be refused at
-/// repair time are reported either way.
+/// Without FILE, checks node.toml, conf.d, the roster, the keys and the journal. Also reports ladder steps that would be
+/// refused at repair time. A configuration file must be UTF-8 and at most 4 MiB.
+///
+/// Exit code: 0 valid, 1 invalid.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Check this file alone.
+    /// Check only this file.
     file: Option<PathBuf>,
 }
 
@@ -37,7 +39,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         None => {
             let (settings, extensions) = config::load_extended(paths).map_err(|error| match &error {
                 ConfigError::Unreadable { source, .. } if source.kind() == io::ErrorKind::NotFound => {
-                    Failure::new(error).hint("`zeta-bft init` writes a first configuration")
+                    Failure::new(error).hint("run `zeta-bft init` to create a configuration")
                 }
                 _ => Failure::new(error),
             })?;
@@ -80,12 +82,12 @@ fn summary(settings: &Settings) -> String {
     let vendors: BTreeSet<_> = settings.personas.values().map(|persona| &persona.vendor).collect();
     let (f, q) = (settings.f as usize, settings.q as usize);
     let mode = match policy.mode {
-        Mode::Observe => "observe: writes what it would do, touches nothing",
-        Mode::Act => "act: repairs",
+        Mode::Observe => "observe (records the repairs it would make and changes nothing)",
+        Mode::Act => "act (makes repairs)",
     };
     let margin = |whose: &str, eligible: usize| {
         format!(
-            "  {whose}: {eligible} vendors may vote, {q} must agree; bears {} of them silent or faulty, {} wrongly suspicious\n",
+            "  {whose}: needs {q} of {eligible} votes; tolerates {} unavailable and {} mistaken voters\n",
             eligible.saturating_sub(q),
             q.saturating_sub(f + 1),
         )
@@ -93,18 +95,19 @@ fn summary(settings: &Settings) -> String {
     let listeners: Vec<_> = settings.tcp.iter().map(|(persona, tcp)| format!("{persona} on {}", tcp.listen)).collect();
     let tcp = match listeners[..] {
         [] => String::new(),
-        _ => format!("tcp, mutual TLS: {}\n", listeners.join(", ")),
+        _ => format!("TCP (mutual TLS): {}\n", listeners.join(", ")),
     };
     let subjects: Vec<_> = policy.subjects.keys().map(|subject| subject.as_str()).collect();
     format!(
-        "OK: node {} of cluster {}\nmode {mode}{}\n{} personas of {} vendors, f = {f}, q = {q}\n{}{}subjects: {}\n{tcp}policy {}\n",
+        "OK: node {} of cluster {}\nmode: {mode}{}\ncommittee: {} personas from {} vendors, f = {f}, q = \
+         {q}\n{}{}subjects: {}\n{tcp}policy {}\n",
         settings.node,
         settings.cluster,
-        if policy.drill { " (DRILL: budgets or cool-downs are lifted)" } else { "" },
+        if policy.drill { "; DRILL: budgets or cool-downs are disabled" } else { "" },
         settings.personas.len(),
         vendors.len(),
         margin("repair of a persona or its agent", vendors.len().saturating_sub(1)),
-        margin("repair of anything else", vendors.len()),
+        margin("repair of any other subject", vendors.len()),
         subjects.join(", "),
         policy.digest,
     )

@@ -8,14 +8,14 @@ use crate::sys::paths::Paths;
 use crate::wire::v1::{HistoryEntry, HistoryRequest, QuorumRequest};
 use std::process::ExitCode;
 
-/// Finds and explains what is wrong on this node, with the fix for each finding.
+/// Check this node and print each problem with its fix.
 ///
-/// Changes nothing. Run it as root: what another user may not read is skipped, with the reason.
+/// Changes nothing. Run it as root: checks that need more access are reported as skipped.
 ///
-/// Exit code: 0 nothing wrong, 1 warnings, 2 errors.
+/// Exit code: 0 no problems, 1 warnings, 2 errors.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// As one JSON object.
+    /// Print the report as one JSON object.
     #[arg(long)]
     json: bool,
 }

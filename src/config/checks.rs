@@ -91,7 +91,7 @@ pub(super) fn extended(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         ("subjects", settings.policy.subjects.len(), MAX_ATTESTATIONS),
     ] {
         if has > most {
-            return Err(inputs.complain(format!("{has} {what} are too many: {most} fit into one heartbeat")));
+            return Err(inputs.complain(format!("too many {what}: {has}; the limit is {most}")));
         }
     }
     let drill = inputs.last(|file| file.policy.drill.enabled.as_ref()).is_some_and(|at| *at.value);
@@ -117,7 +117,7 @@ fn name<T>(
     make: impl Fn(&str) -> Result<T, NameError>,
 ) -> Result<T, ConfigError> {
     let Some(At { value, place }) = written else {
-        return Err(inputs.complain(format!("`{option}` is missing")));
+        return Err(inputs.complain(format!("`{option}` is missing: add {option} = \"NAME\" above the first [table]")));
     };
     make(value).map_err(|error| place.complain(error.to_string()).into())
 }
@@ -163,15 +163,17 @@ fn addresses(inputs: &Inputs, settings: &Settings) -> Result<(), ConfigError> {
             continue;
         }
         if let Some(first) = taken.insert(address, whose.clone()) {
-            return Err(
-                inputs.complain(format!("{first} and {whose} have one scrape address, {address}: see [metrics]"))
-            );
+            return Err(inputs.complain(format!(
+                "{first} and {whose} both use metrics address {address}: change one of them in [metrics]"
+            )));
         }
     }
     for (id, tcp) in &settings.tcp {
         if let Some(first) = taken.get(&tcp.listen) {
             let listen = tcp.listen;
-            return Err(inputs.complain(format!("[tcp.{id}] listens on {listen}, the scrape address of {first}")));
+            return Err(inputs.complain(format!(
+                "[tcp.{id}] listens on {listen}, which is the metrics address of {first}: use another port"
+            )));
         }
     }
     Ok(())

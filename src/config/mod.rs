@@ -8,6 +8,7 @@
 mod checks;
 mod digest;
 pub(crate) mod extensions;
+pub(crate) mod files;
 mod fragments;
 mod inputs;
 pub mod k3s;
@@ -51,7 +52,7 @@ pub enum ConfigError {
         source: std::io::Error,
     },
     /// Somebody other than root could have written it.
-    #[error("{} cannot be believed: {why}", path.display())]
+    #[error("refusing to use {}: {why}", path.display())]
     Insecure {
         /// Which.
         path: PathBuf,
@@ -100,12 +101,12 @@ pub(crate) fn load_extended(paths: &Paths) -> Result<(Settings, Extensions), Con
 
 /// As [`load_file`], with the keys that [`Settings`] has no field for.
 pub(crate) fn load_file_extended(paths: &Paths, file: &Path) -> Result<(Settings, Extensions), ConfigError> {
-    checks::extended(&Inputs::new(vec![read(file)?])?, paths, &Users::OfThisMachine)
+    checks::extended(&Inputs::new(vec![files::read_argument(file)?])?, paths, &Users::OfThisMachine)
 }
 
 fn node_inputs(paths: &Paths) -> Result<Inputs, ConfigError> {
     let mut files = vec![paths.node_toml()];
-    files.extend(further(&paths.conf_d())?);
+    files.extend(files::fragments_in(&paths.conf_d())?);
     if paths.dir().is_none() {
         owned_by_root(paths.config())?;
         if paths.conf_d().exists() {
@@ -113,7 +114,7 @@ fn node_inputs(paths: &Paths) -> Result<Inputs, ConfigError> {
         }
         files.iter().try_for_each(|file| owned_by_root(file))?;
     }
-    let sources = files.iter().map(|file| read(file)).collect::<Result<_, _>>()?;
+    let sources = files.iter().map(|file| files::read(file)).collect::<Result<_, _>>()?;
     Inputs::new(sources)
 }
 
@@ -159,37 +160,12 @@ pub fn owned_by_root(path: &Path) -> Result<(), ConfigError> {
     let meta = std::fs::metadata(path).map_err(|source| ConfigError::Unreadable { path: path.into(), source })?;
     let insecure = |why| Err(ConfigError::Insecure { path: path.into(), why });
     if meta.uid() != 0 {
-        return insecure(format!("it belongs to user {}, not to root", meta.uid()));
+        return insecure(format!("it is owned by uid {}, not by root", meta.uid()));
     }
     if meta.mode() & 0o022 != 0 {
-        return insecure(format!("its mode {:04o} lets others than root write it", meta.mode() & 0o7777));
+        return insecure(format!("its mode {:04o} lets users other than root write to it", meta.mode() & 0o7777));
     }
     Ok(())
-}
-
-fn read(file: &Path) -> Result<Source, ConfigError> {
-    let unreadable = |source| ConfigError::Unreadable { path: file.into(), source };
-    let text = std::fs::read_to_string(file).map_err(unreadable)?;
-    Ok(Source { name: file.display().to_string(), text })
-}
-
-/// The files of `conf.d`, by name. None when there is no such folder.
-fn further(folder: &Path) -> Result<Vec<PathBuf>, ConfigError> {
-    let unreadable = |source| ConfigError::Unreadable { path: folder.into(), source };
-    let entries = match std::fs::read_dir(folder) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(unreadable(error)),
-    };
-    let mut files = Vec::new();
-    for entry in entries {
-        let path = entry.map_err(unreadable)?.path();
-        if is_fragment(&path) {
-            files.push(path);
-        }
-    }
-    files.sort();
-    Ok(files)
 }
 
 /// Whether a file of `conf.d` is read, by its name.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Never {
     /// No consent makes it automatic.
-    #[error("`{what}` is never automatic: {why}")]
+    #[error("`{what}` is not allowed in a repair step: {why}")]
     Always {
         /// What was found.
         what: &'static str,
@@ -19,7 +19,7 @@ pub enum Never {
         why: &'static str,
     },
     /// Only with the operator's approval.
-    #[error("`{what}` needs the operator: {why}; write consent = \"quorum+operator\"")]
+    #[error("`{what}` needs operator approval because {why}: add consent = \"quorum+operator\"")]
     WithoutOperator {
         /// What was found.
         what: &'static str,
@@ -27,10 +27,10 @@ pub enum Never {
         why: &'static str,
     },
     /// Not a plain absolute path.
-    #[error("`{0}` must be an absolute path without `.`, `..`, `//` or a slash at its end")]
+    #[error("`{0}` must be an absolute path without `.`, `..`, `//` or a trailing slash")]
     NotNormal(String),
     /// Outside of the folders in which files may be touched.
-    #[error("`{path}` lies outside of {allowed}: nothing else may be touched")]
+    #[error("`{path}` is outside the directories that a repair step may change: {allowed}")]
     Outside {
         /// The path.
         path: String,
@@ -39,12 +39,12 @@ pub enum Never {
     },
 }
 
-const LOST_DATA: &str = "what it destroys cannot be made good";
-const TRUST: &str = "it breaks the trust of every node in the cluster";
+const LOST_DATA: &str = "it can destroy data permanently";
+const TRUST: &str = "it can invalidate the credentials of every node in the cluster";
 
 /// Never, whoever consents.
 const ALWAYS: &[(&str, &str)] = &[
-    ("cluster-reset", "it makes this node forget all others"),
+    ("cluster-reset", "it removes all other members from the etcd cluster"),
     ("rotate-ca", TRUST),
     ("server/tls", TRUST),
     ("server/cred", TRUST),
@@ -61,28 +61,28 @@ const ALWAYS: &[(&str, &str)] = &[
     ("k3s/storage", LOST_DATA),
     ("k3s-uninstall", LOST_DATA),
     ("k3s-agent-uninstall", LOST_DATA),
-    ("get.k3s.io", "a reinstallation hides what was wrong"),
-    ("delete node", "the node comes back by itself"),
-    ("delete no ", "the node comes back by itself"),
+    ("get.k3s.io", "reinstalling hides the cause of the failure"),
+    ("delete node", "deleting the node evicts its pods, and a recovered node rejoins without it"),
+    ("delete no ", "deleting the node evicts its pods, and a recovered node rejoins without it"),
     ("mkfs", LOST_DATA),
     ("wipefs", LOST_DATA),
-    ("date -s", "certificates and timers rest on the clock"),
-    ("date --set", "certificates and timers rest on the clock"),
-    ("set-time", "certificates and timers rest on the clock"),
-    ("hwclock", "certificates and timers rest on the clock"),
-    ("makestep", "certificates and timers rest on the clock"),
-    ("ntpdate", "certificates and timers rest on the clock"),
-    ("chronyd -q", "certificates and timers rest on the clock"),
+    ("date -s", "certificates and timers depend on the clock"),
+    ("date --set", "certificates and timers depend on the clock"),
+    ("set-time", "certificates and timers depend on the clock"),
+    ("hwclock", "certificates and timers depend on the clock"),
+    ("makestep", "certificates and timers depend on the clock"),
+    ("ntpdate", "certificates and timers depend on the clock"),
+    ("chronyd -q", "certificates and timers depend on the clock"),
 ];
 
 /// Only after the operator's approval.
 const WITH_OPERATOR: &[(&str, &str)] = &[
-    ("k3s-killall", "it ends every container of the node"),
-    ("certificate rotate", "every client on the node must take the new ones"),
-    ("reboot", "it takes the whole node away"),
-    ("poweroff", "it takes the whole node away"),
-    ("shutdown", "it takes the whole node away"),
-    ("kexec", "it takes the whole node away"),
+    ("k3s-killall", "it kills every container on the node"),
+    ("certificate rotate", "every client on the node must load the new certificates"),
+    ("reboot", "it takes the whole node down"),
+    ("poweroff", "it takes the whole node down"),
+    ("shutdown", "it takes the whole node down"),
+    ("kexec", "it takes the whole node down"),
 ];
 
 /// Checks a whole rung: what `check-config` refuses, and whoever acts refuses once more, because a rung may have come into
@@ -111,7 +111,10 @@ pub fn check_command(argv: &[String], operator_consents: bool) -> Result<(), Nev
         line = line.replace("//", "/").replace("/./", "/");
     }
     if flushes(&line) {
-        return Err(Never::Always { what: "flush", why: "it cuts every connection of the node's containers" });
+        return Err(Never::Always {
+            what: "flush",
+            why: "it breaks the network connections of all containers on the node",
+        });
     }
     find(&line, operator_consents)
 }
@@ -196,7 +199,7 @@ pub fn check_path(path: &str, aside: Aside, grounds: Grounds<'_>) -> Result<(), 
     if below(grounds.state) {
         // The warden's own memory: losing it would give every budget back.
         let journal = path.contains("warden.journal");
-        let (what, why) = ("warden.journal", "it holds the receipts and the budgets");
+        let (what, why) = ("warden.journal", "it stores the receipts and the repair budgets");
         return if journal { Err(Never::Always { what, why }) } else { Ok(()) };
     }
     let agent = grounds.agent();

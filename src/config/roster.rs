@@ -24,7 +24,7 @@ const MAX_BYTES: u64 = 128 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub enum RosterFileError {
     /// It is not there.
-    #[error("there is no roster at {}: `zeta-bft init` makes one", path.display())]
+    #[error("roster {} not found: run `zeta-bft init` to create it", path.display())]
     Missing {
         /// Where.
         path: PathBuf,
@@ -40,7 +40,7 @@ pub enum RosterFileError {
         source: io::Error,
     },
     /// It holds something else.
-    #[error("{} is no roster: {source}", path.display())]
+    #[error("{} is not a valid roster: {source}", path.display())]
     Malformed {
         /// Where.
         path: PathBuf,
@@ -48,14 +48,15 @@ pub enum RosterFileError {
         source: DecodeError,
     },
     /// Its signature does not hold, or it is something else that was signed.
-    #[error("the roster was changed after it was signed, or is none: {0}")]
+    #[error("the roster was changed after it was signed, or is not a roster: {0}")]
     BadSignature(#[from] OpenError),
     /// It breaks a rule.
-    #[error("the roster breaks a rule: {0}")]
+    #[error("invalid roster: {0}")]
     Refused(#[from] RosterError),
     /// It is for another cluster or node.
     #[error(
-        "the roster is for {what} `{roster}`, but node.toml says `{configured}`: on the same machine write {what} = \"{roster}\" again (on NixOS zeta.bft.{what} = \"{roster}\";); another machine begins anew, with keys of its own"
+        "the roster is for {what} `{roster}`, but node.toml says `{configured}`: restore {what} = \"{roster}\" \
+         (on NixOS: zeta.bft.{what} = \"{roster}\";). If this is a different machine, set it up with its own keys"
     )]
     Elsewhere {
         /// `cluster` or `node`.
@@ -67,16 +68,21 @@ pub enum RosterFileError {
     },
     /// node.toml has a persona that the roster does not have.
     #[error(
-        "persona {0} of node.toml is missing in the roster: sign a new roster with it (`zeta-bft roster sign`), or take it out of node.toml"
+        "persona {0} is in node.toml but not in the roster: sign a new roster (`zeta-bft roster sign`), or remove \
+         it from node.toml"
     )]
     MissingMember(PersonaId),
     /// The roster has a persona that node.toml does not have.
     #[error(
-        "persona {0} of the roster is missing in node.toml: write [personas.{0}], or sign a new roster without it (`zeta-bft roster sign`)"
+        "persona {0} is in the roster but not in node.toml: add [personas.{0}], or sign a new roster (`zeta-bft \
+         roster sign`)"
     )]
     MissingPersona(PersonaId),
     /// The two disagree on a vendor.
-    #[error("persona {persona} is of vendor {roster} in the roster, but of {configured} in node.toml")]
+    #[error(
+        "persona {persona} has vendor {roster} in the roster but {configured} in node.toml: correct node.toml, or \
+         sign a new roster (`zeta-bft roster sign`)"
+    )]
     OtherVendor {
         /// Who.
         persona: PersonaId,
@@ -86,7 +92,7 @@ pub enum RosterFileError {
         configured: VendorId,
     },
     /// A key that the roster needs was not given.
-    #[error("there is no key for persona {0}")]
+    #[error("persona {0} has no key: create one with `zeta-bft keygen`")]
     NoKey(PersonaId),
 }
 
@@ -107,9 +113,7 @@ pub fn read(path: &Path) -> Result<Envelope, RosterFileError> {
         io::ErrorKind::NotFound => RosterFileError::Missing { path: path.into() },
         _ => RosterFileError::Io { doing: "read", path: path.into(), source },
     };
-    let mut bytes = Vec::new();
-    io::Read::read_to_end(&mut io::Read::take(std::fs::File::open(path).map_err(io)?, MAX_BYTES), &mut bytes)
-        .map_err(io)?;
+    let bytes = files::read_regular(path, MAX_BYTES).map_err(io)?;
     decode_envelope(&bytes).map_err(|source| RosterFileError::Malformed { path: path.into(), source })
 }
 

@@ -43,7 +43,7 @@ pub(super) fn from_inputs(
         };
         for used in [*listen.value, address] {
             if let Some(first) = taken.insert(used, persona.clone()).filter(|first| *first != persona) {
-                let message = format!("{first} and {name} have one and the same address, {used}");
+                let message = format!("{first} and {name} both use address {used}: give each its own");
                 return Err(listen.place.complain(message).into());
             }
         }
@@ -53,15 +53,15 @@ pub(super) fn from_inputs(
 }
 
 fn with_port(option: &str, at: &At<'_, SocketAddr>) -> Result<(), ConfigError> {
-    let message = format!("`{option}` needs a port that the others know, not 0");
+    let message = format!("`{option}` needs a fixed port, not 0");
     if at.value.port() == 0 { Err(complain(&at.place, message)) } else { Ok(()) }
 }
 
 fn reachable(option: &str, at: &At<'_, SocketAddr>) -> Result<(), ConfigError> {
     let message = if option == "listen" {
-        format!("{} does not tell the others where to find it: write `address` as well", at.value)
+        format!("other agents cannot connect to the wildcard address {}: also set `address`", at.value)
     } else {
-        format!("{} is no address of anybody", at.value)
+        format!("{} is a wildcard address: use one that other agents can connect to", at.value)
     };
     if at.value.ip().is_unspecified() { Err(complain(&at.place, message)) } else { Ok(()) }
 }

@@ -27,9 +27,9 @@ pub fn default_up_toml(vendor_clis: bool) -> String {
 /// The same, with a vendor's own CLI only where `wanted` says so of its program.
 pub fn up_toml(wanted: impl Fn(&str) -> bool) -> String {
     let mut text = String::from(
-        "# Written by `zeta-bft up`. Yours to change; `zeta-bft check-config` says what is wrong with it.\n\n\
-         cluster = \"local\"\nnode = \"local\"\n# act: repairs. observe: says what it would do, and touches nothing.\n\
-         mode = \"act\"\n# Vendors that may lie or fail at once, and vendors that must agree.\nf = 1\nq = 2\n",
+        "# Written by `zeta-bft up`. After editing it, run `zeta-bft check-config`.\n\n\
+         cluster = \"local\"\nnode = \"local\"\n# act: make repairs. observe: only record them.\n\
+         mode = \"act\"\n# f: faulty vendors to tolerate. q: vendors that must agree on a repair.\nf = 1\nq = 2\n",
     );
     for Example { persona, vendor, harness } in PERSONAS {
         let (command, interval) = if wanted(harness) {
@@ -44,9 +44,9 @@ pub fn up_toml(wanted: impl Fn(&str) -> bool) -> String {
     text
 }
 
-const METRICS: &str = "\n[metrics]\n# The warden's scrape address, and the first agent's and wrapper's: the others follow \
-                       by name of persona.\nwarden = \"127.0.0.1:9464\"\nagents = \"127.0.0.1:9465\"\nwrappers = \
-                       \"127.0.0.1:9475\"\n";
+const METRICS: &str = "\n[metrics]\n# Prometheus addresses of the warden, the first agent and the first wrapper; the \
+                       others use the following ports.\nwarden = \"127.0.0.1:9464\"\nagents = \"127.0.0.1:9465\"\n\
+                       wrappers = \"127.0.0.1:9475\"\n";
 
 /// What `init` writes for a real node: it observes until the operator lets it act.
 pub fn default_node_toml(cluster: &ClusterId, node: &NodeId) -> String {

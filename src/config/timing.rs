@@ -46,14 +46,20 @@ pub fn check(t: &Timing) -> Result<(), TimingError> {
         ("ladder_reset", t.ladder_reset),
         ("page_interval", t.page_interval),
     ] {
-        rule(value >= least, (name, value), "not be below", ("the least", least), "it would keep the node busy")?;
+        rule(
+            value >= least,
+            (name, value),
+            "not be below",
+            ("the minimum", least),
+            "a shorter interval would overload the node",
+        )?;
     }
     rule(
         t.approval >= t.act_timeout,
         ("approval", t.approval),
         "not be below",
         ("act_timeout", t.act_timeout),
-        "no operator could answer in time",
+        "the operator would have no time to approve",
     )?;
     for (name, class) in classes(t) {
         let of = |option: &str| format!("{name}.{option}");
@@ -65,22 +71,28 @@ pub fn check(t: &Timing) -> Result<(), TimingError> {
             challenge,
             "be less than half of",
             ttl,
-            "an answer must come while the votes still hold",
+            "the answer must arrive before the votes expire",
         )?;
-        rule(class.challenge <= t.act_timeout, challenge, "not exceed", act, "it would outlast the repair itself")?;
+        rule(
+            class.challenge <= t.act_timeout,
+            challenge,
+            "not exceed",
+            act,
+            "the challenge would take longer than the repair",
+        )?;
         rule(
             class.vote_ttl <= t.act_timeout * 2,
             ttl,
             "not exceed twice",
             act,
-            "votes would outlive the repair they were cast for",
+            "votes would stay valid long after their repair",
         )?;
         rule(
             class.vote_ttl <= certificate::MAX_AGE,
             ttl,
             "not exceed",
-            ("the oldest vote in a certificate", certificate::MAX_AGE),
-            "`zeta-bft verify` would not believe the receipt",
+            ("the maximum vote age", certificate::MAX_AGE),
+            "`zeta-bft verify` would reject the receipt",
         )?;
         rule(
             t.heartbeat * 4 <= class.vote_ttl,
@@ -95,7 +107,7 @@ pub fn check(t: &Timing) -> Result<(), TimingError> {
             (&settle, class.settle),
             "be at least twice",
             ("heartbeat", t.heartbeat),
-            "nobody could have said a word on the repair",
+            "agents need time to report whether the repair worked",
         )?;
     }
     for (name, class) in [("hang", t.hang), ("broken", t.broken), ("broken_k3s", t.broken_k3s)] {
@@ -103,8 +115,8 @@ pub fn check(t: &Timing) -> Result<(), TimingError> {
             class.challenge >= least,
             (&format!("{name}.challenge"), class.challenge),
             "not be below",
-            ("the least", least),
-            "soft evidence is always challenged",
+            ("the minimum", least),
+            "a subject needs time to answer before it is repaired",
         )?;
     }
     rule(
@@ -112,28 +124,28 @@ pub fn check(t: &Timing) -> Result<(), TimingError> {
         ("hang.patience", t.hang.patience),
         "be at least twice",
         ("ping", t.ping),
-        "at least two pings must have been missed",
+        "one missed ping must not count as a hang",
     )?;
     rule(
         t.cool_down <= t.cool_down_max,
         ("cool_down", t.cool_down),
         "not exceed",
         ("cool_down_max", t.cool_down_max),
-        "it doubles up to there",
+        "the cool-down doubles up to that maximum",
     )?;
     rule(
         t.unconfirmed_max > t.act_timeout,
         ("unconfirmed_max", t.unconfirmed_max),
         "exceed",
         ("act_timeout", t.act_timeout),
-        "an action must have ended before it is given up",
+        "an action must finish before it counts as unconfirmed",
     )?;
     rule(
         t.broken_k3s.settle > t.broken_k3s.vote_ttl,
         ("broken_k3s.settle", t.broken_k3s.settle),
         "exceed",
         ("broken_k3s.vote_ttl", t.broken_k3s.vote_ttl),
-        "a new k3s would be judged by votes on the old one",
+        "a restarted k3s would be judged by votes about its previous run",
     )
 }
 

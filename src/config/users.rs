@@ -102,8 +102,7 @@ pub(super) fn resolve(
     header: &Place,
 ) -> Result<Option<u32>, ConfigError> {
     if let (Some(user), Some(uid)) = (&user, &uid) {
-        let message =
-            format!("both user = \"{}\" and uid = {} are written: one of them is enough", user.value, uid.value);
+        let message = format!("both user = \"{}\" and uid = {} are set: remove one of them", user.value, uid.value);
         return Err(user.place.complain(message).into());
     }
     let Some(users) = users else { return Ok(None) };
@@ -117,8 +116,8 @@ pub(super) fn resolve(
     };
     let account = users.find(&name).ok_or_else(|| {
         place.complain_with(
-            format!("there is no user `{name}` on this node"),
-            "`systemd-sysusers` makes those that come with zeta-bft; user = \"NAME\" names another",
+            format!("user `{name}` does not exist"),
+            "run `systemd-sysusers` to create zeta-bft's users, or set user = \"NAME\"",
         )
     })?;
     Ok(Some(account.uid))
@@ -145,8 +144,8 @@ pub(super) fn each_its_own(
         let Some(uid) = policy.uid else { continue };
         let Some(other) = taken.insert(uid, subject.to_string()) else { continue };
         let message = format!(
-            "{other} and {subject} have one user, {uid}: one could kill the other or speak for it; give each its own, or write \
-             allow_shared_uid = true at the top, which turns isolation off"
+            "{other} and {subject} both run as uid {uid}: either could kill or impersonate the other. Give each \
+             its own user, or set allow_shared_uid = true above the first [table] to turn isolation off"
         );
         return Err(inputs.complain_at(place_of(inputs, subject).as_ref(), message));
     }

@@ -1,4 +1,4 @@
-//! The only place that reads a clock.
+//! Clock access. No other module reads a clock; clippy enforces this.
 
 use crate::protocol::types::{BootId, Timestamp};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -54,5 +54,5 @@ pub fn boot_id() -> std::io::Result<BootId> {
         .decode(hex.as_bytes())
         .ok()
         .and_then(|bytes| BootId::from_slice(&bytes))
-        .ok_or_else(|| std::io::Error::other(format!("/proc/sys/kernel/random/boot_id holds no UUID: {text:?}")))
+        .ok_or_else(|| std::io::Error::other(format!("/proc/sys/kernel/random/boot_id is not a UUID: {text:?}")))
 }

@@ -1,4 +1,4 @@
-//! Durations as an operator writes them, in a file or on the command line: `250ms`, `1h 30m`.
+//! Parses durations such as `250ms` and `1h 30m`, in configuration files and on the command line.
 
 use serde::Deserialize;
 use serde::de::{Error, Unexpected, Visitor};
@@ -15,7 +15,7 @@ pub enum DurationError {
     #[error(transparent)]
     Malformed(#[from] humantime::DurationError),
     /// It is more than a hundred years.
-    #[error("a duration is at most \"100y\"")]
+    #[error("a duration must be at most \"100y\"")]
     TooLong,
 }
 

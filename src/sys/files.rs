@@ -1,9 +1,8 @@
-//! Files written whole or not at all, and on the disk before they count.
+//! Atomic, durable file writes, and reads that cannot block or exhaust memory.
 //!
-//! * Text is written to a new file beside the place, synced, and only then given its name; then the folder is synced.
-//! * What an interrupted attempt left beside the place is taken away. The new file is always made anew: a link that
-//!   somebody put there is never written through.
-//! * What others may have put in a file's place is opened by [`open_plain`].
+//! * A write goes to a temporary file, which is synced and renamed; then the directory is synced.
+//! * The temporary file is always created fresh, so a symbolic link in its place is never followed.
+//! * Use [`open_plain`] for a path that another user can replace.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
@@ -60,7 +59,50 @@ pub fn open_plain_for(options: &mut OpenOptions, path: &Path) -> io::Result<File
     let flags = rustix::fs::OFlags::NONBLOCK | rustix::fs::OFlags::NOFOLLOW;
     let flags = i32::try_from(flags.bits()).map_err(io::Error::other)?;
     let file = options.custom_flags(flags).open(path)?;
-    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is no regular file")) }
+    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("not a regular file")) }
+}
+
+/// Reads a regular file of at most `limit` bytes, following symbolic links. Pipes and devices are refused.
+#[cfg(feature = "node")]
+pub(crate) fn read_regular(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+    let file = open_nonblocking(path)?;
+    if !file.metadata()?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    read_limited(file, limit)
+}
+
+/// As [`read_regular`], but also reads a pipe that has a writer, as in `/dev/stdin` or `<(command)`.
+#[cfg(feature = "node")]
+pub(crate) fn read_regular_or_pipe(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+    use std::os::unix::fs::FileTypeExt as _;
+    if !path.metadata()?.file_type().is_fifo() {
+        return read_regular(path, limit);
+    }
+    // Opening does not wait for a writer. Reading then waits only while there is one.
+    let pipe = open_nonblocking(path)?;
+    rustix::fs::fcntl_setfl(&pipe, rustix::fs::OFlags::empty())?;
+    let bytes = read_limited(pipe, limit)?;
+    if bytes.is_empty() { Err(io::Error::other("nothing was written to this pipe")) } else { Ok(bytes) }
+}
+
+#[cfg(feature = "node")]
+fn open_nonblocking(path: &Path) -> io::Result<File> {
+    use rustix::fs::{Mode, OFlags};
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
+}
+
+/// Reads an open file whole. One of more than `limit` bytes is [`ErrorKind::FileTooLarge`], never cut short.
+#[cfg(feature = "node")]
+pub(crate) fn read_limited(file: File, limit: u64) -> io::Result<Vec<u8>> {
+    use std::io::Read as _;
+    let mut bytes = Vec::new();
+    // The size in the metadata refuses a huge file unread; pipes and growing files need the second test.
+    if file.metadata()?.len() > limit || file.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
+        return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than the limit of {limit} bytes")));
+    }
+    Ok(bytes)
 }
 
 /// Makes the name of a file durable.

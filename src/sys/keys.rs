@@ -1,11 +1,10 @@
-//! Key files: one Ed25519 private key each, PKCS#8 **version 1** in PEM (OpenSSL 3.0 cannot read version 2), mode 0600.
+//! Key files: one Ed25519 private key each, as PKCS#8 version 1 PEM (OpenSSL 3.0 cannot read version 2), mode 0600.
 //!
-//! Rules:
-//! * a key file is created once and never overwritten;
-//! * a file that group or others may read is refused, except what systemd lays into `$CREDENTIALS_DIRECTORY`. On a ramfs
-//!   (systemd 252) that belongs to the service's user, mode 0400; on a tmpfs (newer ones) to root, mode 0440, where the group
-//!   bits are the mask of an access list that names the service's user alone;
-//! * every copy of the private bytes is zeroed.
+//! * A key file is never overwritten, and is at most 4096 bytes.
+//! * A file that its group or other users can access is refused. The exception is `$CREDENTIALS_DIRECTORY`: systemd
+//!   after 252 creates credentials as root with mode 0440, where the group bits are the mask of an ACL that names only
+//!   the service's user.
+//! * Every copy of the private key is zeroed when dropped.
 
 use crate::protocol::signing::SigningKey;
 use crate::protocol::types::PublicKey;
@@ -25,13 +24,13 @@ const MAX_BYTES: u64 = 4096;
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
     /// It is not there.
-    #[error("there is no key file {}", path.display())]
+    #[error("key file {} not found", path.display())]
     Missing {
         /// Which.
         path: PathBuf,
     },
     /// Others could read it, and so may already have.
-    #[error("others can read the key file {} (mode {mode:04o}): run `chmod 600 {}`", path.display(), path.display())]
+    #[error("other users can access key file {} (mode {mode:04o}): run `chmod 600 {}`", path.display(), path.display())]
     Exposed {
         /// Which.
         path: PathBuf,
@@ -39,13 +38,13 @@ pub enum KeyFileError {
         mode: u32,
     },
     /// It would have been overwritten.
-    #[error("the key file {} exists already; a key is never overwritten", path.display())]
+    #[error("key file {} already exists and is never overwritten", path.display())]
     Exists {
         /// Which.
         path: PathBuf,
     },
     /// It holds something else.
-    #[error("{} holds no Ed25519 private key in PKCS#8 PEM: {why}", path.display())]
+    #[error("{} is not an Ed25519 private key in PKCS#8 PEM format: {why}", path.display())]
     Malformed {
         /// Which.
         path: PathBuf,
@@ -53,7 +52,7 @@ pub enum KeyFileError {
         why: String,
     },
     /// Its stated public key is not that of its private key.
-    #[error("{} pairs a private key with the public key of another", path.display())]
+    #[error("the public key in {} does not match its private key", path.display())]
     Mismatched {
         /// Which.
         path: PathBuf,
@@ -113,15 +112,17 @@ pub fn load(path: &Path) -> Result<SigningKey, KeyFileError> {
         return Err(KeyFileError::Exposed { path: path.to_owned(), mode: meta.mode() & 0o7777 });
     }
     if meta.len() > MAX_BYTES {
-        return Err(malformed("it is too large"));
+        return Err(malformed(&format!("it is larger than the limit of {MAX_BYTES} bytes")));
     }
     // Room for all of it from the start, so that growing leaves no copy behind.
     let mut pem = Zeroizing::new(String::with_capacity(MAX_BYTES as usize + 1));
     (&mut file).take(MAX_BYTES).read_to_string(&mut pem).map_err(|error| match error.kind() {
-        io::ErrorKind::InvalidData => malformed("it is no text"),
+        io::ErrorKind::InvalidData => malformed("it is not UTF-8 text"),
         _ => io(error),
     })?;
-    let pair = KeypairBytes::from_pkcs8_pem(&pem).map_err(|error| malformed(&error.to_string()))?;
+    // Editors and copy-and-paste add a byte order mark or blank lines.
+    let text = pem.trim_start_matches('\u{feff}').trim();
+    let pair = KeypairBytes::from_pkcs8_pem(text).map_err(|error| malformed(&error.to_string()))?;
     let key = SigningKey::from_seed(&pair.secret_key);
     match pair.public_key {
         Some(public) if PublicKey(public.to_bytes()) != key.public() => {
@@ -200,6 +201,18 @@ mod tests {
         wanted.extend([7; 32]);
         assert_eq!(der, wanted);
         assert!(text.starts_with("-----BEGIN PRIVATE KEY-----\n") && text.ends_with("-----END PRIVATE KEY-----\n"));
+    }
+
+    #[test]
+    fn a_key_file_that_went_through_an_editor_still_loads() {
+        let dir = folder();
+        let (path, key) = (dir.path().join("k.pem"), generate());
+        save(&path, &key).unwrap();
+        let pem = std::fs::read_to_string(&path).unwrap();
+        for text in [format!("\u{feff}{pem}"), pem.replace('\n', "\r\n"), format!("\n{pem}\n\n")] {
+            std::fs::write(&path, text).unwrap();
+            assert_eq!(load(&path).unwrap().public(), key.public());
+        }
     }
 
     #[test]

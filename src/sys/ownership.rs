@@ -1,11 +1,10 @@
-//! Who could change what lies at the end of a path: root runs nothing that another could ([`weaknesses`]).
+//! Finds out whether a user other than root can modify a file or replace it through a parent directory.
 //!
-//! The gate of what root runs (`rung`) and the doctor judge by this alone, so what the doctor finds well is run.
+//! Repair steps and `doctor` both use [`weaknesses`], so they agree on what root may run.
 //!
-//! * The node's files are only read, below a root that tests replace.
-//! * Links are followed inside the root, by hand, so that every folder and link on the way is seen: who can write any of
-//!   them can replace what lies at the end.
-//! * What may not be read is [`Unread::Denied`], what is not there [`Unread::Absent`]: never mixed up.
+//! * Access is read-only, below a root directory that tests replace.
+//! * Symbolic links are resolved one component at a time, because every directory and link on the path matters.
+//! * "Permission denied" ([`Unread::Denied`]) is never reported as "not found" ([`Unread::Absent`]).
 
 #[cfg(test)]
 pub(crate) mod tree;
@@ -47,8 +46,8 @@ impl From<io::Error> for Unread {
 impl fmt::Display for Unread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Absent => f.write_str("it is not there"),
-            Self::Denied => f.write_str("only root may read it: run `zeta-bft doctor` as root"),
+            Self::Absent => f.write_str("not found"),
+            Self::Denied => f.write_str("permission denied; run `zeta-bft doctor` as root"),
             Self::Other(why) => f.write_str(why),
         }
     }
@@ -180,7 +179,10 @@ impl Node {
                     if look.kind == Kind::Link {
                         links += 1;
                         if links > MOST_LINKS {
-                            return Err(Unread::Other(format!("{} leads through too many links", path.display())));
+                            return Err(Unread::Other(format!(
+                                "{}: too many levels of symbolic links",
+                                path.display()
+                            )));
                         }
                         let target = std::fs::read_link(self.real(&next))?;
                         parts(&target).into_iter().rev().for_each(|part| todo.push_front(part));
@@ -226,7 +228,7 @@ impl Node {
     pub fn read(&self, path: impl AsRef<Path>) -> Result<String, Unread> {
         let end = self.look(path.as_ref())?;
         if end.kind != Kind::File {
-            return Err(Unread::Other("it is no regular file".into()));
+            return Err(Unread::Other("not a regular file".into()));
         }
         // Something else may have been put in its place since.
         let mut bytes = Vec::new();

@@ -1,7 +1,7 @@
-//! Where everything lies: `/etc`, `/var/lib` and `/run`, or one folder with `--dir`.
+//! File locations: under `/etc`, `/var/lib` and `/run`, or under one directory with `--dir`.
 //!
-//! Each daemon writes below folders of its own in `run` and `state` (`warden`, `agent-otto`, `wrap-otto`), so that on a node
-//! each can belong to the daemon's user and nobody can put a socket in another's place.
+//! Each daemon has its own subdirectory of `run` and `state` (`warden`, `agent-otto`, `wrap-otto`). On a node it is
+//! owned by the daemon's user, so no daemon can replace another's socket.
 
 use crate::protocol::types::{PersonaId, SubjectName};
 use std::path::{Path, PathBuf};

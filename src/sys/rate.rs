@@ -1,8 +1,8 @@
-//! How much of one thing is let through. Pure: time is an argument.
+//! Rate limiters. They are pure: the time is an argument.
 //!
-//! * Each sender of statements, a unit or a peer, has one [`Admission`], whatever it opens. What exceeds it is dropped unverified:
-//!   checking a signature is the dearest thing a stranger can make us do.
-//! * [`Sparing`] keeps the log: what a stranger can bring about again and again is said once a minute, and counted.
+//! * [`Admission`] is a token bucket, one per sender across all its connections. Excess statements are dropped before
+//!   their signature is checked, which is the most expensive work that a sender can cause.
+//! * [`Sparing`] logs a repeating event once a minute and counts the suppressed ones.
 
 use crate::protocol::types::Timestamp;
 use std::time::Duration;

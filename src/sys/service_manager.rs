@@ -1,4 +1,4 @@
-//! What a daemon tells the service manager that started it, if one did (`sd_notify(3)`).
+//! Readiness, status and watchdog notifications to systemd (`sd_notify(3)`).
 
 use crate::protocol::types::Timestamp;
 use crate::sys::clock;
@@ -16,7 +16,7 @@ pub fn notify(state: &[NotifyState<'_>]) {
         READY.store(true, Ordering::Relaxed);
     }
     if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(%error, "the service manager cannot be told");
+        tracing::warn!(%error, "cannot notify systemd");
     }
 }
 

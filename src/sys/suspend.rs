@@ -1,4 +1,4 @@
-//! Notices that the node slept: `CLOCK_BOOTTIME` went on, `CLOCK_MONOTONIC` did not.
+//! Detects a system suspend: `CLOCK_BOOTTIME` advances during one and `CLOCK_MONOTONIC` does not.
 
 use crate::sys::clock;
 use std::time::Duration;

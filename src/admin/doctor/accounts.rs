@@ -1,4 +1,4 @@
-//! Users and groups of the node, and which of them the committee runs as.
+//! The node's users and groups, and the user that each daemon runs as.
 
 use crate::config::{Settings, users};
 use crate::protocol::policy::SubjectKind;
@@ -184,8 +184,8 @@ impl fmt::Display for Role {
         match self {
             Self::Warden => f.write_str("the warden"),
             Self::Agent(persona) => write!(f, "{persona}'s agent"),
-            Self::Wrapper(persona) => write!(f, "{persona} itself"),
-            Self::Page => f.write_str("the unit that sends pages"),
+            Self::Wrapper(persona) => write!(f, "{persona}'s wrapper"),
+            Self::Page => f.write_str("the page unit"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What is acted and called through: systemd as PID 1, the system bus, and for pages polkit and its rule.
+//! Checks systemd, the D-Bus system bus, polkit, and the polkit rule that lets the warden send pages.
 
 use super::finding::{Group, Section};
 use super::rights::OUR_RULE;
@@ -36,8 +36,8 @@ pub fn check(node: &Node, answers: &Answers, rule: Option<&str>) -> Section {
         section.error(
             "systemd-absent",
             "PID 1",
-            "systemd is not PID 1 here (/run/systemd/system is missing): nothing can be watched, and nothing repaired",
-            "run this on a node that systemd booted; elsewhere `zeta-bft up` needs none",
+            "systemd is not PID 1 (/run/systemd/system is missing), so no unit can be watched or repaired",
+            "use a node that runs systemd, or try `zeta-bft up`, which does not need it",
         );
     }
     systemd(&answers.systemd, &mut section);
@@ -45,13 +45,11 @@ pub fn check(node: &Node, answers: &Answers, rule: Option<&str>) -> Section {
     polkit(answers, &mut section);
     match rule {
         Some(rule) => compare(node, rule, &mut section),
-        None => section.skipped(
-            "polkit-rule",
-            "polkit",
-            "its rule was not compared: there is no good configuration to make it from",
-        ),
+        None => {
+            section.skipped("polkit-rule", "polkit", "rule not checked, because the configuration could not be loaded")
+        }
     }
-    section.summed_up("systemd is PID 1, the bus answers, polkit's rule is the configuration's")
+    section.summed_up("systemd is PID 1, D-Bus responds, the polkit rule is current")
 }
 
 /// Whether systemd booted this node.
@@ -68,21 +66,20 @@ fn systemd(said: &Result<String, Unread>, section: &mut Section) {
         (Some(version), _) if version < LEAST_SYSTEMD => section.error(
             "systemd-old",
             "systemd",
-            format!("version {version}: keys reach the daemons by LoadCredential=, which {LEAST_SYSTEMD} brought"),
-            "upgrade the node: Debian 12 has 252",
+            format!("version {version} is too old: LoadCredential= needs {LEAST_SYSTEMD} or newer"),
+            "upgrade systemd (Debian 12 has 252)",
         ),
         (Some(_), _) => {}
         (None, Err(error)) => section.skipped("systemd-old", "systemd", format!("`systemctl --version`: {error}")),
-        (None, Ok(_)) => section.skipped("systemd-old", "systemd", "`systemctl --version` said nothing that is known"),
+        (None, Ok(_)) => section.skipped("systemd-old", "systemd", "cannot parse the output of `systemctl --version`"),
     }
 }
 
 fn bus(node: &Node, connected: &Result<(), Unread>, section: &mut Section) {
-    let start = "`systemctl start dbus.socket`; if it is not installed, `apt-get install dbus`";
+    let start = "run `systemctl start dbus.socket`, or install D-Bus with `apt-get install dbus`";
     match (node.look(Path::new(SOCKET)), connected) {
         (Err(Unread::Absent), _) => {
-            let text =
-                format!("there is no {SOCKET}: agents cannot see units, and the warden cannot act; all is UNKNOWN");
+            let text = format!("{SOCKET} does not exist, so agents cannot see units and no repair is possible");
             section.error("bus-absent", "system bus", text, start);
         }
         (Err(error), _) => section.skipped("bus-absent", "system bus", error.to_string()),
@@ -90,7 +87,7 @@ fn bus(node: &Node, connected: &Result<(), Unread>, section: &mut Section) {
         (Ok(_), Err(Unread::Denied)) => section.skipped("bus-silent", "system bus", Unread::Denied.to_string()),
         (Ok(_), Err(error)) => {
             let text =
-                format!("nobody answers at {SOCKET} ({error}): agents cannot see units, and the warden cannot act");
+                format!("cannot connect to {SOCKET} ({error}), so agents cannot see units and no repair is possible");
             section.error("bus-silent", "system bus", text, start);
         }
     }
@@ -98,9 +95,9 @@ fn bus(node: &Node, connected: &Result<(), Unread>, section: &mut Section) {
 
 fn polkit(answers: &Answers, section: &mut Section) {
     let install = "`apt-get install polkitd` (NixOS: security.polkit.enable = true)";
-    let without = "without it the warden, who is not root, cannot have a page sent";
+    let without = "the warden needs polkit to send pages";
     match &answers.polkit_unit {
-        None => section.skipped("polkit", "polkit", "systemd was not asked about polkit.service"),
+        None => section.skipped("polkit", "polkit", "cannot query systemd about polkit.service"),
         Some(facts) => {
             let get = |property: &str| facts.get(property).map_or("", String::as_str);
             match (get("LoadState"), get("ActiveState")) {
@@ -110,7 +107,7 @@ fn polkit(answers: &Answers, section: &mut Section) {
                         "polkit-failed",
                         "polkit",
                         text,
-                        "`systemctl restart polkit`; `journalctl -u polkit` says why",
+                        "check `journalctl -u polkit`, then run `systemctl restart polkit`",
                     );
                 }
                 // The bus starts it when somebody asks.
@@ -119,7 +116,7 @@ fn polkit(answers: &Answers, section: &mut Section) {
                     let text = format!("polkit.service is masked: {without}");
                     section.error("polkit-absent", "polkit", text, "systemctl unmask polkit.service");
                 }
-                ("", _) => section.skipped("polkit", "polkit", "systemd did not say whether polkit.service is loaded"),
+                ("", _) => section.skipped("polkit", "polkit", "systemd reported no LoadState for polkit.service"),
                 (state, _) => {
                     let text = format!("polkit.service is {state}: {without}");
                     section.error("polkit-absent", "polkit", text, install);
@@ -130,28 +127,28 @@ fn polkit(answers: &Answers, section: &mut Section) {
     // `pkaction version 0.105`, and after 0.120 `pkaction version 121`.
     let version = answers.polkit.as_ref().ok().and_then(|said| said.split_whitespace().last());
     let minor = version.and_then(|version| version.strip_prefix("0.").unwrap_or(version).parse::<u32>().ok());
-    if let (Some(minor), Some(version)) = (minor.filter(|minor| *minor < LEAST_POLKIT), version) {
-        let text = format!("version {version} (`{minor}`) does not read rules.d, so the warden's rule is ignored");
-        section.error("polkit-old", "polkit", text, "upgrade the node: Debian 12 has 122");
+    if let Some(version) = version.filter(|_| minor.is_some_and(|minor| minor < LEAST_POLKIT)) {
+        let text =
+            format!("version {version} ignores rules.d (needs 0.{LEAST_POLKIT} or newer), so pages cannot be sent");
+        section.error("polkit-old", "polkit", text, "upgrade polkit (Debian 12 has 122)");
     }
 }
 
 fn compare(node: &Node, rule: &str, section: &mut Section) {
-    let write = "`zeta-bft init --refresh` writes it anew, and polkit sees it at once";
+    let write = "run `zeta-bft init --refresh` to write the rule";
     for folder in RULE_FOLDERS {
         let path = format!("{folder}/{OUR_RULE}");
         match node.read(&path) {
             Ok(text) if text.trim() == rule.trim() => return,
             Ok(_) => {
-                let text = "it is not the rule that `zeta-bft polkit` prints: where it allows less, no page can be sent; where it \
-                            allows more, that is a right nobody needs";
+                let text = "differs from the output of `zeta-bft polkit`: it may block pages or grant too much";
                 return section.error("polkit-rule-differs", &path, text, write);
             }
             Err(Unread::Absent) => {}
             Err(error) => return section.skipped("polkit-rule-differs", &path, error.to_string()),
         }
     }
-    let text = format!("there is no {OUR_RULE}: systemd refuses to start a page for the warden, so nobody is called");
+    let text = format!("{OUR_RULE} is missing, so the warden cannot send pages");
     section.error("polkit-rule-missing", "polkit", text, write);
 }
 

@@ -1,4 +1,4 @@
-//! Which addresses a unit lets through, by systemd's own word: `IPAddressAllow=` and `IPAddressDeny=`, all drop-ins counted.
+//! A unit's effective IP filter: `IPAddressAllow=` and `IPAddressDeny=` as systemd reports them, drop-ins included.
 
 use super::units::UnitFacts;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! What the doctor says: one finding per thing found, in groups.
+//! Findings, their groups, and the report that `doctor` prints.
 
 use serde::Serialize;
 use std::fmt::{self, Write as _};
@@ -249,7 +249,7 @@ impl Report {
             Level::Error | Level::Warning => {
                 format!("{}, {}{skipped}", counted(self.errors, "error"), counted(self.warnings, "warning"))
             }
-            Level::Ok | Level::Skipped => format!("nothing wrong was found{skipped}"),
+            Level::Ok | Level::Skipped => format!("no problems found{skipped}"),
         }
     }
 }
@@ -266,14 +266,14 @@ mod tests {
     #[test]
     fn a_theme_in_which_nothing_was_found_is_one_line() {
         let report = Report::of(&[Section::new(Group::Clock).summed_up("synchronised")]);
-        assert_eq!(report.render(), "ok       clock: synchronised\nnothing wrong was found\n");
+        assert_eq!(report.render(), "ok       clock: synchronised\nno problems found\n");
         assert_eq!(report.exit_code(), 0);
     }
 
     #[test]
     fn what_was_skipped_is_neither_healthy_nor_unhealthy() {
         let report = Report::of(&[Section::skipped_whole(Group::Units, "no systemd here")]);
-        assert_eq!(report.render(), "skipped  units: no systemd here\nnothing wrong was found; 1 not checked\n");
+        assert_eq!(report.render(), "skipped  units: no systemd here\nno problems found; 1 not checked\n");
         assert_eq!(report.exit_code(), 0);
     }
 

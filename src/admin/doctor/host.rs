@@ -1,4 +1,4 @@
-//! The machine below: clocks, disks, kernel.
+//! Checks the host's clocks, disk space and kernel features.
 
 use super::finding::{Group, Section};
 use crate::journal::{MAX_FILE, RESERVE};
@@ -37,15 +37,15 @@ pub fn clock(node: &Node, clocks: &Clocks) -> Section {
             "boot-id",
             "boot_id",
             format!(
-                "/proc/sys/kernel/random/boot_id holds {:?}, no UUID: no statement can be tied to this boot",
+                "/proc/sys/kernel/random/boot_id contains {:?}, which is not a UUID; the daemons cannot start",
                 text.trim()
             ),
-            "mount a real /proc",
+            "mount procfs on /proc",
         ),
         Err(error) => section.error(
             "boot-id",
             "boot_id",
-            format!("/proc/sys/kernel/random/boot_id cannot be read ({error}): no daemon starts"),
+            format!("cannot read /proc/sys/kernel/random/boot_id ({error}); the daemons cannot start"),
             "mount /proc",
         ),
     }
@@ -54,11 +54,11 @@ pub fn clock(node: &Node, clocks: &Clocks) -> Section {
             "boottime",
             "CLOCK_BOOTTIME",
             format!(
-                "it stands at {:.1} s and CLOCK_MONOTONIC at {:.1} s: every age that the protocol judges is wrong",
+                "reads {:.1} s while CLOCK_MONOTONIC reads {:.1} s, so vote and heartbeat ages would be wrong",
                 clocks.boottime.as_secs_f64(),
                 clocks.monotonic.as_secs_f64()
             ),
-            "leave the time namespace that this runs in, or update the kernel",
+            "run outside the time namespace, or update the kernel",
         );
     }
     let earliest = clocks.program_made.map_or(FIRST_RELEASE, |made| made.max(FIRST_RELEASE));
@@ -66,22 +66,29 @@ pub fn clock(node: &Node, clocks: &Clocks) -> Section {
         let [is, earliest] = [clocks.unix, earliest].map(|time| crate::net::inspect::rfc3339_s(time.as_secs()));
         section.error(
             "clock-past",
-            "real time",
-            format!("it is {is} by the clock, before this program was made ({earliest}): logins and certificates of vendors and k3s fail, and receipts carry wrong dates"),
-            "set the clock: `timedatectl set-ntp true`, or mend the battery of the hardware clock",
+            "system time",
+            format!(
+                "{is} is earlier than this program's build date ({earliest}); TLS certificates and vendor logins \
+                 will fail, and receipts get wrong dates"
+            ),
+            "run `timedatectl set-ntp true`; if this recurs, replace the hardware clock's battery",
         );
     }
     match clocks.synchronised.or_else(|| node.look(Path::new(SYNCHRONISED)).is_ok().then_some(true)) {
         Some(true) => {}
         Some(false) => section.warning(
             "clock-unsynchronised",
-            "real time",
-            "nothing synchronises the clock: no safety rule rests on it, but receipts are dated by it and logins fail when it drifts",
-            "`timedatectl set-ntp true`, or install chrony",
+            "system time",
+            "not synchronised; drift makes receipt dates wrong and can break vendor logins",
+            "run `timedatectl set-ntp true`, or install chrony",
         ),
-        None => section.skipped("clock-unsynchronised", "real time", "`timedatectl` does not answer: whether the clock is synchronised is not known"),
+        None => section.skipped(
+            "clock-unsynchronised",
+            "system time",
+            "synchronisation not checked: no answer from `timedatectl`",
+        ),
     }
-    section.summed_up("boot id readable, clocks sane and synchronised")
+    section.summed_up("boot ID is readable, clocks are consistent and synchronised")
 }
 
 fn is_uuid(text: &str) -> bool {
@@ -129,32 +136,41 @@ pub fn disk(spaces: &[(String, Result<Space, Unread>)], journal: &Result<u64, Un
         };
         free.push(format!("{} in {path}", mebibytes(space.bytes)));
         if space.read_only {
-            let text = "it is mounted read-only: the journal cannot be written, and without it nothing is repaired";
+            let text = "mounted read-only; repairs stop when the journal cannot be written";
             section.error(
                 "disk-read-only",
                 path,
                 text,
-                "look for disk errors in `journalctl -k`, then mount it writable",
+                "check `journalctl -k` for disk errors, then remount it read-write",
             );
         }
         if space.bytes < RESERVE {
-            let text =
-                format!("{} are left: no receipt can be written soon, and no repair done", mebibytes(space.bytes));
-            section.error("disk-full", path, text, "make room: `journalctl --vacuum-size=200M`, `crictl rmi --prune`");
+            let text = format!("only {} free; repairs stop when the journal cannot be written", mebibytes(space.bytes));
+            section.error(
+                "disk-full",
+                path,
+                text,
+                "free some space, for example with `journalctl --vacuum-size=200M` or `crictl rmi --prune`",
+            );
         } else if space.bytes < LITTLE_BYTES {
             let text = format!(
-                "only {} are left: k3s and the vendors' CLIs fail before the journal does, and on ZFS or bcachefs with it",
+                "only {} free; k3s and the vendor CLIs may fail, and on ZFS or bcachefs so may the journal",
                 mebibytes(space.bytes)
             );
-            section.warning("disk-low", path, text, "make room: `journalctl --vacuum-size=200M`, `crictl rmi --prune`");
+            section.warning(
+                "disk-low",
+                path,
+                text,
+                "free some space, for example with `journalctl --vacuum-size=200M` or `crictl rmi --prune`",
+            );
         }
         if let Some(files) = space.files.filter(|files| *files < LITTLE_FILES) {
-            let text = format!("only {files} more files can be made there, however many bytes are free");
+            let text = format!("only {files} inodes are free");
             section.warning(
                 "inodes-low",
                 path,
                 text,
-                "find the folder with the most files: `du --inodes -x / | sort -n`",
+                "find the directory with the most files: `du --inodes -x / | sort -n`",
             );
         }
     }
@@ -163,16 +179,16 @@ pub fn disk(spaces: &[(String, Result<Space, Unread>)], journal: &Result<u64, Un
             "journal-size",
             "journal",
             format!(
-                "it has {}, more than {} are never opened: the warden does not start",
+                "its size is {}, above the limit of {}; the warden will not start",
                 mebibytes(*size),
                 mebibytes(MAX_FILE)
             ),
-            "the warden never writes this much: see \"Start a new journal\" in docs/recovery.md",
+            "restore the journal from a backup, or start a new one (see docs/recovery.md)",
         ),
         Ok(size) if *size > MAX_FILE / 2 => section.warning(
             "journal-size",
             "journal",
-            format!("it has {}: it should have been compacted long before", mebibytes(*size)),
+            format!("its size is {}; the warden should have compacted it", mebibytes(*size)),
             "restart the warden: `systemctl restart zeta-bft-warden`",
         ),
         // That it is missing is told with the configuration.
@@ -199,7 +215,7 @@ pub fn kernel(node: &Node) -> Section {
         Err(error) => section.warning(
             "pressure",
             "/proc/pressure",
-            format!("pressure cannot be read ({error}): a starved node is told from a hung process less well"),
+            format!("cannot read CPU pressure ({error}), so an overloaded node is harder to tell from a hung process"),
             "boot with psi=1, on a kernel with CONFIG_PSI",
         ),
     }
@@ -208,7 +224,10 @@ pub fn kernel(node: &Node) -> Section {
         Err(error) => section.warning(
             "schedstat",
             "/proc/PID/schedstat",
-            format!("it cannot be read ({error}): whether a silent process waited for a CPU is not known, so no HANG is repaired"),
+            format!(
+                "cannot be read ({error}); a hung process cannot be told from one that waits for a CPU, so hangs \
+                 are not repaired"
+            ),
             "use a kernel with CONFIG_SCHED_INFO",
         ),
     }
@@ -223,15 +242,13 @@ pub fn kernel(node: &Node) -> Section {
         Some(version) if version < NEEDED_KERNEL => section.error(
             "kernel-old",
             "kernel",
-            format!(
-                "{release} has no pidfd_open (5.3): a process cannot be held on to while its number may be given anew"
-            ),
+            format!("{release} is too old: pidfd_open needs Linux 5.3 or newer"),
             "update the kernel",
         ),
         Some(_) => {}
-        None => section.skipped("kernel-old", "kernel", format!("its release `{release}` is no version")),
+        None => section.skipped("kernel-old", "kernel", format!("cannot parse kernel release `{release}`")),
     }
-    section.summed_up(format!("{release}, cgroup v2, /proc shows every process, pressure readable"))
+    section.summed_up(format!("{release}, cgroup v2, /proc is not restricted, CPU pressure is readable"))
 }
 
 fn version(release: &str) -> Option<(u32, u32)> {
@@ -259,7 +276,7 @@ fn mounted(mounts: &str, section: &mut Section) {
         section.error(
             "cgroup",
             "/sys/fs/cgroup",
-            "cgroup v2 is not mounted there: limits and the killing of whole process trees rest on it",
+            "cgroup v2 is not mounted; the units need it for resource limits and to kill process trees",
             "boot with systemd.unified_cgroup_hierarchy=1",
         );
     }
@@ -267,8 +284,8 @@ fn mounted(mounts: &str, section: &mut Section) {
         section.warning(
             "hidepid",
             "/proc",
-            format!("it is mounted with {option}: agents cannot see the processes of other users, so to them wrappers are UNKNOWN and they abstain"),
-            "take hidepid out of /etc/fstab for /proc, then `mount -o remount,hidepid=0 /proc`",
+            format!("mounted with {option}, so agents cannot see the wrappers' processes and do not vote on them"),
+            "remove hidepid from /etc/fstab, then run `mount -o remount,hidepid=0 /proc`",
         );
     }
 }

@@ -1,5 +1,5 @@
-//! Whether the agents can ask k3s: the pinned CA, the credential, who can read and who can change them, and the way to the API
-//! servers of other nodes. What is amiss here makes a k3s UNKNOWN to its guardians: nobody votes, nothing is repaired.
+//! Checks what agents need to probe k3s: the pinned CA, the credential, their permissions, and access to the other API
+//! servers. Without these, agents report k3s as UNKNOWN and do not vote on it.
 
 use super::accounts::{Account, Accounts, Cast, Role};
 use super::filter::Filter;
@@ -23,7 +23,7 @@ const GROUP: &str = "zeta-bft-agents";
 const MINT: &str = "/usr/share/zeta-bft/k3s/mint-credential";
 /// Warned of so long before the end, in seconds: 30 days.
 const AHEAD: u64 = 30 * 86_400;
-const UNKNOWN: &str = "to it k3s is UNKNOWN, and it abstains";
+const UNKNOWN: &str = "k3s cannot be probed or voted on without it";
 
 /// A persona's agent: which user, in which unit, and what systemd says of that.
 #[derive(Debug)]
@@ -85,9 +85,7 @@ pub fn check(facts: &Facts<'_>, configured: &BTreeMap<SubjectName, K3sConfig>) -
         }
         check.others(&observer);
     }
-    section.summed_up(
-        "the agents can read CA and credential, no AI can read or change them, and they are not about to end",
-    )
+    section.summed_up("the CA and credential are valid, readable by the agents and protected from personas")
 }
 
 /// A file that the agents need.
@@ -117,8 +115,8 @@ impl File {
 
     const fn lack(self) -> &'static str {
         match self {
-            Self::Ca => "the agents know nobody who may vouch for an API server",
-            Self::Certificate | Self::Secret => "the agents have nothing to show",
+            Self::Ca => "agents cannot verify the API server",
+            Self::Certificate | Self::Secret => "agents cannot authenticate to the API server",
         }
     }
 }
@@ -131,9 +129,8 @@ struct Check<'a> {
 
 impl Check<'_> {
     fn nobody(&mut self) {
-        let text =
-            "the API server is asked as nobody, and answers 401: that it answers is known, whether it is ready is not";
-        let fix = format!("run {MINT} on a server of the cluster, and write what it prints into node.toml");
+        let text = "no credential is configured, so the API server answers 401 and its readiness is unknown";
+        let fix = format!("run {MINT} on a k3s server and add its output to node.toml");
         self.section.warning("k3s-no-credential", self.subject, text, fix);
     }
 
@@ -142,8 +139,8 @@ impl Check<'_> {
         if let Some(data) = &config.data_dir
             && let Err(Unread::Absent) = self.facts.node.steps(data)
         {
-            let text = "`data_dir` names it, and it is not there: neither its disk nor its keys are seen, and no damage is copied";
-            let fix = "write the folder that k3s has as --data-dir, or take the line away if it has none";
+            let text = "`data_dir` does not exist, so k3s's disk, keys and datastore are not checked";
+            let fix = "set `data_dir` to k3s's --data-dir, or remove it if k3s uses the default";
             self.section.error("k3s-data-missing", &data.display().to_string(), text, fix);
         }
     }
@@ -156,8 +153,8 @@ impl Check<'_> {
         }
         let Some(pinned) = self.text(path) else { return };
         if ends_of(pinned.as_bytes()).is_empty() {
-            let text = "it holds no certificate: no API server is believed";
-            return self.section.error("k3s-ca-bad", &place, text, format!("run {MINT}: it copies k3s' own CA"));
+            let text = "contains no certificate, so agents cannot verify the API server";
+            return self.section.error("k3s-ca-bad", &place, text, format!("run {MINT} to copy k3s's current CA"));
         }
         // Only root may read that, and it need not be there.
         if own != path
@@ -165,10 +162,10 @@ impl Check<'_> {
             && blocks(&pinned).is_disjoint(&blocks(&theirs))
         {
             let text = format!(
-                "{} holds another CA, as after a rotation: no API server is believed, and k3s is UNKNOWN to all",
+                "differs from k3s's CA in {} (was it rotated?), so agents cannot verify the API server",
                 own.display()
             );
-            self.section.error("k3s-ca-other", &place, text, format!("run {MINT}: it copies k3s' own CA"));
+            self.section.error("k3s-ca-other", &place, text, format!("run {MINT} to copy k3s's current CA"));
         }
     }
 
@@ -179,24 +176,24 @@ impl Check<'_> {
         }
         let place = certificate.display().to_string();
         let Some(pem) = self.text(certificate) else { return };
-        let fix = format!("run {MINT} again; agents read the new files by themselves");
+        let fix = format!("run {MINT} again; agents reload the files automatically");
         let Some(end) = ends_of(pem.as_bytes()).first().copied() else {
-            return self.section.error("k3s-certificate-bad", &place, "it holds no certificate", fix);
+            return self.section.error("k3s-certificate-bad", &place, "contains no certificate", fix);
         };
         let (now, day) = (self.facts.now, rfc3339_s(end));
         if end <= now {
-            let text =
-                format!("it ended at {day}: the API server refuses the agents, and whether it is ready is not known");
+            let text = format!("expired at {day}, so the API server rejects the agents and its readiness is unknown");
             self.section.error("k3s-certificate-ended", &place, text, fix);
         } else if end - now < AHEAD {
-            let text =
-                format!("it ends at {day}, in {} days: then the API server refuses the agents", (end - now) / 86_400);
+            let text = format!(
+                "expires at {day}, in {} days; the API server will then reject the agents",
+                (end - now) / 86_400
+            );
             self.section.warning("k3s-certificate-ends", &place, text, fix);
         } else if let Ok(secret) = self.facts.node.read(key)
             && !fit(&pem, &secret)
         {
-            let text =
-                format!("it and {} do not fit together, as after a power cut while they were written", key.display());
+            let text = format!("does not match the key {}", key.display());
             self.section.error("k3s-key-other", &place, text, fix);
         }
     }
@@ -212,11 +209,11 @@ impl Check<'_> {
             .map(|(role, _)| role.to_string())
             .collect();
         if steps.last().is_some_and(|end| end.mode & 0o004 != 0) {
-            who = vec!["everybody".to_owned()];
+            who = vec!["every user".to_owned()];
         }
         if !who.is_empty() {
             let place = path.display().to_string();
-            let text = format!("{} can read it, and then ask the API server as an agent does", who.join(" and "));
+            let text = format!("{} can read it and use the agents' access to the API server", who.join(" and "));
             self.section.error("k3s-key-open", &place, text, format!("chgrp {GROUP} {place} && chmod 640 {place}"));
         }
     }
@@ -227,8 +224,8 @@ impl Check<'_> {
         let steps = match self.facts.node.steps(path) {
             Ok(steps) => steps,
             Err(Unread::Absent) => {
-                let text = format!("it is not there: {}, and k3s is UNKNOWN to them", file.lack());
-                let fix = format!("run {MINT} on a server of the cluster; with `--for NODE` for an agent node");
+                let text = format!("not found, so {}", file.lack());
+                let fix = format!("run {MINT} on a k3s server (add `--for NODE` for a worker)");
                 self.section.error(file.missing(), &place, text, fix);
                 return None;
             }
@@ -249,16 +246,14 @@ impl Check<'_> {
             let who = cannot.join(", ");
             let fix = if file == File::Secret {
                 format!(
-                    "chgrp {GROUP} {place} && chmod 640 {place}; the unit must say SupplementaryGroups={GROUP}, as the package's does"
+                    "chgrp {GROUP} {place} && chmod 640 {place}; the agent unit also needs SupplementaryGroups={GROUP}"
                 )
             } else {
-                format!(
-                    "run {MINT}, and write the paths that it prints into node.toml: its copies can be read by everybody"
-                )
+                format!("run {MINT}, which makes world-readable copies, and put the paths it prints in node.toml")
             };
             self.section.error(file.unreadable(), &place, format!("{who} cannot read it: {UNKNOWN}"), fix);
         } else if unknown {
-            self.section.skipped(file.unreadable(), &place, "systemd did not say in which groups the agents are");
+            self.section.skipped(file.unreadable(), &place, "systemd did not report the agents' SupplementaryGroups");
         }
         self.untouchable(&place, &steps);
         Some(steps)
@@ -283,12 +278,10 @@ impl Check<'_> {
             let who = match weak.writer {
                 Writer::User(uid) => accounts.name_of(uid),
                 Writer::Group(gid) => format!("group {}", accounts.group_name(gid)),
-                Writer::Everybody => "everybody".to_owned(),
+                Writer::Everybody => "every user".to_owned(),
             };
             let at = weak.path.display();
-            let text = format!(
-                "{who} can change {at}: who does can pass off another API server as k3s, or silence the agents"
-            );
+            let text = format!("{who} can modify {at}, and so impersonate the API server or break the agents' probes");
             self.section.error("k3s-file-writable", place, text, weak.fix());
         }
     }
@@ -301,13 +294,14 @@ impl Check<'_> {
             if !blocked.is_empty() {
                 let blocked = blocked.join(" ");
                 let text = format!(
-                    "its unit keeps it from {blocked}, which `others` names, so that these servers seem to fail: where half of `others` \
-                     do, a k3s that fails counts as a fault of the whole cluster, and is not restarted"
+                    "the unit's IP filter blocks {blocked} (listed in `others`). If half of `others` seem down, a \
+                     local k3s failure counts as a cluster outage and k3s is not restarted"
                 );
                 let folder = "/etc/systemd/system/zeta-bft-agent@.service.d";
                 let fix = format!(
-                    "mkdir -p {folder} && printf '[Service]\\nIPAddressAllow={blocked}\\n' > {folder}/k3s.conf, `systemctl \
-                     daemon-reload`, and restart the agents; on NixOS zeta.bft.k3s.otherServers does it"
+                    "mkdir -p {folder} && printf '[Service]\\nIPAddressAllow={blocked}\\n' > {folder}/k3s.conf, \
+                     then run `systemctl daemon-reload` and restart the agents (NixOS: set \
+                     zeta.bft.k3s.otherServers)"
                 );
                 self.section.error("k3s-others-blocked", agent.unit, text, fix);
             }

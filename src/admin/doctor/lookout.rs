@@ -1,4 +1,4 @@
-//! What the lookout tells agents of each k3s: whether it does, and whether agents believe it.
+//! Checks that the k3s collector (`zeta-bft-lookout.service`) publishes samples that agents accept.
 
 use super::finding::Section;
 use crate::config::Settings;
@@ -28,14 +28,11 @@ pub fn check(lookouts: &[(SubjectName, CollectedFile)], now: Timestamp, section:
             // as the lookout does.
             Err(Disbelief::OtherBoot) => section.skipped("lookout-unread", subject, Disbelief::OtherBoot.to_string()),
             Err(disbelief) => {
-                let text = format!(
-                    "{disbelief}; so agents see neither its empty keys nor the line that it ended by, and judge it without"
-                );
-                let fix = format!("`journalctl -u {UNIT}` says what it does; then `systemctl restart {UNIT}`");
+                let text = format!("{disbelief}; agents cannot see k3s's error log or detect empty key files");
+                let fix = format!("check `journalctl -u {UNIT}`, then run `systemctl restart {UNIT}`");
                 match disbelief {
                     Disbelief::NotRoots(_) | Disbelief::Writable(_) => {
-                        let fix =
-                            "find out who wrote it, with root's rights; then make its folder anew: ".to_owned() + &fix;
+                        let fix = "find out what changed the file (this takes root access); ".to_owned() + &fix;
                         section.error("lookout-forged", subject, text, fix);
                     }
                     _ => section.warning("lookout-silent", subject, text, fix),

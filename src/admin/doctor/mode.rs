@@ -1,4 +1,4 @@
-//! Observing or acting; and while it observes, what the node would have done.
+//! Reports the mode and, in observe mode, the repairs that would have been made.
 
 use super::Asked;
 use super::finding::{Group, Section};
@@ -16,15 +16,15 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
         && running.verified
         && running.mode != written
     {
-        let text = format!("the warden runs in mode {}, node.toml says {written}", running.mode);
+        let text = format!("the warden is running in {} mode, but node.toml says {written}", running.mode);
         section.warning("mode-not-in-force", "mode", text, restart(settings));
     }
     if settings.policy.drill {
         section.warning(
             "drill",
             "policy",
-            "drill: budgets or cool-downs are lifted, so a repair that does not help is repeated without end",
-            "take [policy.drill] out of node.toml, then restart the warden",
+            "drill mode disables budgets or cool-downs, so a failing repair can repeat without limit",
+            "remove [policy.drill] from node.toml, then restart the warden",
         );
     }
     // What `up` runs is for trying things out, in somebody's terminal.
@@ -32,15 +32,15 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
         nobody_is_called(settings, &mut section);
     }
     match settings.policy.mode {
-        Mode::Act => return section.summed_up("act: what a quorum certifies is repaired"),
+        Mode::Act => return section.summed_up("act: faults confirmed by a quorum are repaired"),
         Mode::Observe => would_have(settings, &asked.history, &mut section),
     }
     section
 }
 
 fn nobody_is_called(settings: &Settings, section: &mut Section) {
-    let text = "nobody is called when a human is needed: that is only logged and counted";
-    let fix = format!("write [page] in {}, then {}", settings.paths.node_toml().display(), restart(settings));
+    let text = "no page command is configured; pages appear only in the log and metrics";
+    let fix = format!("add [page] to {}, then {}", settings.paths.node_toml().display(), restart(settings));
     match settings.policy.mode {
         Mode::Act => section.warning("no-page", "page", text, fix),
         Mode::Observe => section.note("no-page", "page", text, Some(fix)),
@@ -50,19 +50,19 @@ fn nobody_is_called(settings: &Settings, section: &mut Section) {
 /// What makes a change of the mode count.
 fn restart(settings: &Settings) -> &'static str {
     match settings.paths.dir() {
-        None => "`systemctl restart zeta-bft-hand zeta-bft-warden`",
-        Some(_) => "start it again",
+        None => "run `systemctl restart zeta-bft-hand zeta-bft-warden`",
+        Some(_) => "restart `zeta-bft up`",
     }
 }
 
 fn would_have(settings: &Settings, history: &Result<Vec<HistoryEntry>, String>, section: &mut Section) {
     let (file, restart) = (settings.paths.node_toml(), restart(settings));
-    let switch = format!("to let it repair, write mode = \"act\" in {}, then {restart}", file.display());
+    let switch = format!("to enable repairs, set mode = \"act\" in {}, then {restart}", file.display());
     let entries = match history {
         Ok(entries) => entries,
         Err(why) => {
-            section.note("observe", "observe", "nothing is touched", Some(switch));
-            let text = format!("the warden does not tell what it would have done: {why}");
+            section.note("observe", "observe", "repairs are disabled", Some(switch));
+            let text = format!("cannot read the history from the warden: {why}");
             return section.skipped("would-act", "history", text);
         }
     };
@@ -75,9 +75,9 @@ fn would_have(settings: &Settings, history: &Result<Vec<HistoryEntry>, String>, 
             grouped
         });
     let summary = match would.values().map(Vec::len).sum::<usize>() {
-        0 => "nothing is touched, and nothing would have been done so far".to_owned(),
-        1 => "nothing is touched; one repair would have been made".to_owned(),
-        n => format!("nothing is touched; {n} repairs would have been made"),
+        0 => "repairs are disabled; none would have been made so far".to_owned(),
+        1 => "repairs are disabled; 1 would have been made".to_owned(),
+        n => format!("repairs are disabled; {n} would have been made"),
     };
     section.note("observe", "observe", summary, Some(switch));
     for ((subject, class, action), entries) in would {
@@ -133,8 +133,8 @@ mod tests {
         let section = check(&settings("observe"), &asked(Ok(history)));
         let report = Report::of(&[section]);
         let text = report.render();
-        assert!(text.contains("observe: nothing is touched; 3 repairs would have been made"), "{text}");
-        assert!(text.contains("next: to let it repair, write mode = \"act\" in /d/etc/node.toml"), "{text}");
+        assert!(text.contains("observe: repairs are disabled; 3 would have been made"), "{text}");
+        assert!(text.contains("next: to enable repairs, set mode = \"act\" in /d/etc/node.toml"), "{text}");
         assert!(text.contains("lior: WOULD_ACT: restart after CRASH, 2 times, last at 2026-03-01T00:00:00Z"), "{text}");
         assert!(text.contains("otto/agent: WOULD_ACT: restart after CRASH, once"), "{text}");
         assert!(!text.contains("vera") && report.exit_code() == 0, "{text}");

@@ -1,4 +1,4 @@
-//! An agent's TCP port: whether it is the agent that has it. The kernel lets the first who comes have a port, and keep it.
+//! Checks that an agent's TCP port is held by that agent and not by another process.
 
 use super::accounts::{Accounts, Cast, Role};
 use super::finding::Section;
@@ -25,7 +25,7 @@ impl Port {
     pub fn of(address: SocketAddr, agent: Option<UCred>) -> Self {
         let pid = agent.and_then(|agent| agent.pid()).map_or_else(|| "self".to_owned(), |pid| pid.to_string());
         let holders = holders(&Path::new("/proc").join(pid).join("net"), address).map_err(|error| match error.kind() {
-            io::ErrorKind::FileTooLarge => Unread::Other("more sockets listen than are looked through".into()),
+            io::ErrorKind::FileTooLarge => Unread::Other("too many listening sockets to search".into()),
             _ => error.into(),
         });
         Self { address, holders, served_by: agent.map(|agent| agent.uid()) }
@@ -34,31 +34,31 @@ impl Port {
     /// Whether it is the agent that has the port.
     pub fn check(&self, agent: &Role, (cast, accounts): (&Cast, &Accounts), section: &mut Section) {
         let (address, who) = (self.address, agent.to_string());
-        let without = "peers dial it there and nowhere else, so neither hears the other over TCP";
+        let without = "other agents cannot reach this agent over TCP";
         let own = cast.account(agent, accounts).map(|account| account.uid).or(self.served_by);
         match (&self.holders, own) {
             (Err(why), _) => {
-                section.skipped("tcp-port-unread", &who, format!("who listens on {address} is not known: {why}"))
+                section.skipped("tcp-port-unread", &who, format!("cannot identify the listener on {address}: {why}"))
             }
             // That the agent is not there is told already.
             (Ok(holders), _) if holders.is_empty() && self.served_by.is_none() => {}
             (Ok(holders), _) if holders.is_empty() => {
-                let text = format!("nobody listens on {address}: {without}");
-                let fix = format!("the log of {who} says why it cannot listen; it tries again by itself");
+                let text = format!("not listening on {address}: {without}");
+                let fix = format!("check the log of {who} for the cause; it retries automatically");
                 section.error("tcp-not-listening", &who, text, fix);
             }
             (Ok(_), None) => {
                 section.skipped(
                     "tcp-port-unread",
                     &who,
-                    format!("whose {address} should be is not known: no agent runs"),
+                    format!("listener on {address} not checked: the agent is not running"),
                 );
             }
             (Ok(holders), Some(own)) => {
                 if let Some(other) = holders.iter().find(|uid| **uid != own) {
-                    let text = format!("{} has {address}, not the agent: {without}", accounts.name_of(*other));
+                    let text = format!("a process of {} is using {address}: {without}", accounts.name_of(*other));
                     let fix = format!(
-                        "`ss -ltnp 'sport = :{}'` says which process: end it; the agent takes the port by itself",
+                        "find the process with `ss -ltnp 'sport = :{}'` and stop it; the agent retries automatically",
                         address.port()
                     );
                     section.error("tcp-port-taken", &who, text, fix);

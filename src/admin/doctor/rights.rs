@@ -1,7 +1,8 @@
-//! What makes one AI root: groups, sudo, container sockets, polkit rules, files that root runs and others can write.
+//! Finds ways for a persona to become root: groups, sudo, container sockets, polkit rules, and writable files that root
+//! runs.
 //!
-//! The committee holds one vendor's AI to be possibly hostile. Whichever of them becomes root owns the other two, the warden
-//! and its journal: no vote counts for anything then. So these are errors, however the committee itself fares.
+//! Any one persona may be hostile. With root it would control the other personas, the warden and the journal, so these
+//! findings are errors even when the committee is healthy.
 
 use super::accounts::{Account, Accounts, Cast, Role, may_read};
 use super::finding::Section;
@@ -14,29 +15,31 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// What follows from it.
-const VOID: &str = "this one AI is then root, and the committee's isolation is void";
+const VOID: &str = "this gives it root access and defeats the committee's isolation";
 
 /// Groups whose members are root, and by what.
 const ROOT_GROUPS: &[(&str, &str)] = &[
-    ("sudo", "sudo obeys it"),
-    ("wheel", "sudo, su and polkit obey it"),
-    ("admin", "sudo and polkit obey it"),
-    ("docker", "it starts containers that own the host"),
-    ("podman", "it starts containers that own the host"),
-    ("lxd", "it starts containers that own the host"),
-    ("incus-admin", "it starts containers that own the host"),
-    ("libvirt", "it gives virtual machines the host's disks"),
-    ("disk", "it writes the raw disks"),
-    ("shadow", "it reads the password hashes"),
+    ("sudo", "members can use sudo"),
+    ("wheel", "members are administrators for sudo, su and polkit"),
+    ("admin", "members are administrators for sudo and polkit"),
+    ("docker", "members can start privileged containers"),
+    ("podman", "members can start privileged containers"),
+    ("lxd", "members can start privileged containers"),
+    ("incus-admin", "members can start privileged containers"),
+    ("libvirt", "members can attach the host's disks to a virtual machine"),
+    ("disk", "members can write to raw disks"),
+    ("shadow", "members can read password hashes"),
 ];
 /// Groups that give more than a persona needs.
-const WIDE_GROUPS: &[(&str, &str)] =
-    &[("root", "it writes what root's group may write"), ("staff", "on Debian it may write /usr/local")];
+const WIDE_GROUPS: &[(&str, &str)] = &[
+    ("root", "members can write files of group root"),
+    ("staff", "on Debian, members may be able to write to /usr/local"),
+];
 /// Groups that only read what is not meant for everybody.
 const READING_GROUPS: &[(&str, &str)] = &[
-    ("adm", "reads the logs in /var/log"),
-    ("systemd-journal", "reads the journal of every unit"),
-    ("kvm", "uses /dev/kvm"),
+    ("adm", "members can read /var/log"),
+    ("systemd-journal", "members can read every unit's journal"),
+    ("kvm", "members can use /dev/kvm"),
 ];
 
 /// Sockets whose clients are root.
@@ -94,10 +97,10 @@ pub fn check_users(
     if !readers.is_empty() {
         let who = readers.join(", ");
         let text = format!(
-            "the cluster administrator's credentials can be read by {who}: whoever does rules the cluster, and through a \
-             privileged pod this node"
+            "{who} can read the cluster admin credentials, and so control the cluster and, through a privileged \
+             pod, this node"
         );
-        let fix = format!("chmod 600 {KUBECONFIG}, and take `write-kubeconfig-mode` out of k3s's configuration");
+        let fix = format!("chmod 600 {KUBECONFIG}, and remove `write-kubeconfig-mode` from k3s's configuration");
         section.warning("kubeconfig-readable", KUBECONFIG, text, fix);
     }
 }
@@ -108,7 +111,7 @@ fn groups(account: &Account, role: &Role, accounts: &Accounts, section: &mut Sec
     for group in accounts.groups_of(account) {
         let (user, name) = (&account.name, &group.name);
         let fix = if group.gid == account.gid {
-            format!("give {user} a group of its own as its first one")
+            format!("give {user} its own primary group")
         } else {
             format!("gpasswd --delete {user} {name}, then restart its units")
         };
@@ -149,17 +152,17 @@ fn sudo(
     for right in &found.rights {
         let password = if right.nopasswd { "without a password" } else { "with its password" };
         let (place, command) = (&right.place, &right.command);
-        let fix = format!("take the right out of sudo's configuration ({place}): an AI asks the operator instead");
+        let fix = format!("remove the rule from sudoers (see `sudo -l -U {user}`)");
         if !right.as_root() {
             let text = format!("{role} may run `{command}` as {} {password}", right.runas);
             section.warning("sudo-other", user, text, fix);
         } else if right.is_everything() {
-            let text = format!("{role} may run everything as root through sudo, {password} ({place}): {VOID}");
+            let text = format!("{role} may run any command as root through sudo, {password} ({place}): {VOID}");
             section.error("sudo-root", user, text, fix);
         } else {
             let text = format!(
-                "{role} may run `{command}` as root {password} ({place}): few commands cannot be turned into a shell, and \
-                 one that restarts units acts past the quorum"
+                "{role} may run `{command}` as root {password} ({place}); many commands can start a shell, and \
+                 restarting units bypasses the quorum"
             );
             section.warning("sudo-command", user, text, fix);
         }
@@ -172,8 +175,11 @@ fn sockets(node: &Node, account: &Account, accounts: &Accounts, section: &mut Se
             Ok(steps) if accounts.reaches(account, &steps, 2) => section.error(
                 "root-socket",
                 &account.name,
-                format!("it may connect to {socket}, whose clients start containers that own the host: {VOID}"),
-                format!("chmod 660 {socket} and take {} out of its group, or switch the socket off", account.name),
+                format!("can connect to {socket} and start privileged containers: {VOID}"),
+                format!(
+                    "chmod 660 {socket} and remove {} from the socket's group, or disable the socket",
+                    account.name
+                ),
             ),
             Ok(_) | Err(Unread::Absent) => {}
             // A folder on the way that this user may not enter is no folder that the other may not.
@@ -202,12 +208,14 @@ fn polkit(node: &Node, account: &Account, accounts: &Accounts, section: &mut Sec
                         .iter()
                         .find(|name| [format!("\"{name}\""), format!("'{name}'")].iter().any(|q| text.contains(q)));
                     if let Some(name) = named {
-                        let what = if text.contains("manage-units") { "units" } else { "something of root's" };
+                        let what = if text.contains("manage-units") { "units" } else { "system resources" };
                         section.warning(
                             "polkit-rule",
                             &account.name,
-                            format!("the polkit rule {path} names `{name}`: it may let this AI manage {what} past the quorum"),
-                            format!("read {path}, and take the name out unless you want just that"),
+                            format!(
+                                "polkit rule {path} mentions `{name}` and may let it manage {what} without a quorum"
+                            ),
+                            format!("review {path} and remove `{name}` unless this is intended"),
                         );
                     }
                 }
@@ -233,7 +241,7 @@ pub fn check_files(
             Ok(steps) => steps,
             Err(Unread::Absent) if least => {
                 let fix = "install it, or correct the path in node.toml";
-                return section.error("command-missing", path, format!("{what} does not exist: it can only fail"), fix);
+                return section.error("command-missing", path, format!("{what} does not exist"), fix);
             }
             Err(Unread::Absent) => return,
             Err(error) => return section.skipped(id, path, error.to_string()),
@@ -243,22 +251,22 @@ pub fn check_files(
                 Writer::User(uid) => accounts.name_of(uid),
                 Writer::Group(gid) => {
                     let members: Vec<_> = accounts.members_of(gid).map(|user| user.name.as_str()).collect();
-                    let of = if members.is_empty() { "nobody today".to_owned() } else { members.join(", ") };
+                    let of = if members.is_empty() { "no members".to_owned() } else { members.join(", ") };
                     format!("group {} ({of})", accounts.group_name(gid))
                 }
-                Writer::Everybody => "everybody".to_owned(),
+                Writer::Everybody => "every user".to_owned(),
             };
             let place = weak.path.display();
-            let text = format!("{what} can be changed by {who} through {place}: what they write there runs as root");
+            let text = format!("{who} can replace {what} through {place}, and so run code with its privileges");
             section.error(id, path, text, weak.fix());
         }
     };
-    trust("the program zeta-bft", &program.display().to_string(), "program-writable", false);
+    trust("the zeta-bft binary", &program.display().to_string(), "program-writable", false);
     for folder in UNIT_FOLDERS {
-        trust("the folder of units", folder, "unit-writable", false);
+        trust("the unit directory", folder, "unit-writable", false);
     }
     for file in unit_files {
-        trust("a unit's file", file, "unit-writable", false);
+        trust("this unit file", file, "unit-writable", false);
     }
     let Some(settings) = settings else { return };
     for (subject, policy) in &settings.policy.subjects {
@@ -278,7 +286,7 @@ pub fn check_files(
         }
     }
     if let Some(program) = settings.page.as_ref().and_then(|page| page.argv.first()) {
-        trust("the command that sends pages", program, "page-writable", true);
+        trust("the page command", program, "page-writable", true);
     }
 }
 

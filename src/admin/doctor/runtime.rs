@@ -1,4 +1,4 @@
-//! The running daemons: folders, sockets, sessions, scrape ports.
+//! Checks the running daemons: runtime directories, sockets, sessions and metrics ports.
 
 use super::accounts::{Accounts, Cast, Role};
 use super::finding::{Group, Section};
@@ -121,7 +121,7 @@ pub(super) async fn peer(socket: &Path) -> Result<UCred, Unread> {
         Ok(Ok(stream)) => Ok(stream.peer_cred()?),
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => Err(Unread::Absent),
         Ok(Err(error)) => Err(error.into()),
-        Err(_) => Err(Unread::Other(format!("it does not accept within {} s", PATIENCE.as_secs()))),
+        Err(_) => Err(Unread::Other(format!("connection timed out after {} s", PATIENCE.as_secs()))),
     }
 }
 
@@ -157,7 +157,7 @@ pub fn check(
         rooms(node, daemons, &mut section);
     }
     if daemons.iter().all(|daemon| daemon.connected == Err(Unread::Absent)) {
-        let text = "no part of the committee runs: nobody watches, nothing is repaired";
+        let text = "no daemon is running, so nothing is watched or repaired";
         match paths.dir() {
             Some(dir) => {
                 let fix = format!("zeta-bft --dir {} up", dir.display());
@@ -179,13 +179,16 @@ pub fn check(
             .error(
                 "warden-silent",
                 "warden",
-                format!("it accepts connections, but does not answer: {why}"),
-                "`journalctl -u zeta-bft-warden` says what it does; then `systemctl restart zeta-bft-warden`",
+                format!("accepts connections but does not respond: {why}"),
+                "check `journalctl -u zeta-bft-warden`, then run `systemctl restart zeta-bft-warden`",
             ),
         // Told already.
         Err(_) => {}
     }
-    section.summed_up(format!("{} daemons answer, every agent has its session, scrape ports answer", daemons.len()))
+    section.summed_up(format!(
+        "{} daemons respond, all agents are connected to the warden, all metrics ports respond",
+        daemons.len()
+    ))
 }
 
 fn folders(
@@ -201,7 +204,7 @@ fn folders(
     let root = accounts.user_of(0);
     for (path, owner, unit) in [(paths.run().to_owned(), root, &target)].into_iter().chain(of_daemons) {
         let place = path.display().to_string();
-        let fix = format!("systemctl restart {unit}: its RuntimeDirectory= makes the folder anew");
+        let fix = format!("run `systemctl restart {unit}` to recreate the directory");
         match node.look(&path) {
             // A daemon that does not run has no folder.
             Err(Unread::Absent) => {}
@@ -209,17 +212,14 @@ fn folders(
             Ok(look) => {
                 if let Some(owner) = owner.filter(|owner| owner.uid != look.uid) {
                     let text = format!(
-                        "it belongs to {}, not to {}: whoever owns it can put a socket of his own in the place of the daemon's",
+                        "owned by {} instead of {}; the owner can replace the daemon's socket",
                         accounts.name_of(look.uid),
                         owner.name
                     );
                     section.error("run-owner", &place, text, fix.clone());
                 }
                 if look.mode & 0o022 != 0 {
-                    let text = format!(
-                        "its mode {:04o} lets others write it: they can put a socket of their own in the place of the daemon's",
-                        look.mode
-                    );
+                    let text = format!("mode {:04o} lets other users replace the daemon's socket", look.mode);
                     section.error("run-mode", &place, text, fix);
                 }
             }
@@ -245,7 +245,7 @@ fn rooms(node: &Node, daemons: &[Daemon], section: &mut Section) {
         section.warning(
             "run-shared",
             &daemon.folder.display().to_string(),
-            "it is no file system of its own: its user can use up /run, and then nobody's unit can be started again",
+            "not a separate file system: its user could fill /run and prevent all units from starting",
             format!("systemctl stop {unit} zeta-bft-room@{name}.service && systemctl start {unit}"),
         );
     }
@@ -256,26 +256,26 @@ fn answers(daemon: &Daemon, paths: &Paths, section: &mut Section) {
     let socket = daemon.socket.display();
     let fix = match paths.dir() {
         None => {
-            format!("`systemctl status {0}` and `journalctl -u {0}` say why; then `systemctl start {0}`", daemon.unit)
+            format!("check `systemctl status {0}` and `journalctl -u {0}`, then run `systemctl start {0}`", daemon.unit)
         }
-        Some(_) => "what `zeta-bft up` printed says why".to_owned(),
+        Some(_) => "check the output of `zeta-bft up`".to_owned(),
     };
     match &daemon.connected {
         Ok(()) => {}
         Err(Unread::Denied) => section.skipped("socket-silent", &who, format!("{socket}: {}", Unread::Denied)),
         Err(error) => {
-            let why = if *error == Unread::Absent { "nobody listens there".to_owned() } else { error.to_string() };
+            let why = if *error == Unread::Absent { "not listening".to_owned() } else { error.to_string() };
             match daemon.role {
                 Role::Warden => {
-                    section.error("socket-silent", &who, format!("{socket}: {why}: nothing is repaired"), fix)
+                    section.error("socket-silent", &who, format!("{socket}: {why}; no repairs are possible"), fix)
                 }
                 Role::Agent(_) => {
-                    section.error("socket-silent", &who, format!("{socket}: {why}: its vendor has no vote"), fix)
+                    section.error("socket-silent", &who, format!("{socket}: {why}; this agent cannot vote"), fix)
                 }
                 _ => section.warning(
                     "socket-silent",
                     &who,
-                    format!("{socket}: {why}: the persona does not tick, unless you stopped it"),
+                    format!("{socket}: {why}; the persona is not running (ignore this if you stopped it)"),
                     fix,
                 ),
             }
@@ -297,11 +297,11 @@ fn sessions(view: &QuorumView, section: &mut Section) {
     for persona in &view.personas {
         let who = format!("{}'s agent", persona.persona);
         if persona.session.is_none() {
-            let text = "it has no session with the warden: its vendor has no vote";
-            let fix = format!("`journalctl -u zeta-bft-agent@{}` says why it was refused", persona.persona);
+            let text = "not connected to the warden, so it cannot vote";
+            let fix = format!("check `journalctl -u zeta-bft-agent@{}`", persona.persona);
             section.error("agent-no-session", &who, text, fix);
         } else if !persona.live {
-            let text = "it has a session but is not heard: its vendor has no vote";
+            let text = "connected to the warden but sends no heartbeats, so it cannot vote";
             section.error(
                 "agent-not-heard",
                 &who,
@@ -310,15 +310,17 @@ fn sessions(view: &QuorumView, section: &mut Section) {
             );
         }
         if persona.quarantined {
-            let text = "it signed two statements under one number, so it has no vote";
-            let fix =
-                format!("find out why (`zeta-bft explain {0}/agent`), then `zeta-bft readmit {0}`", persona.persona);
+            let text = "quarantined for signing two conflicting statements, so it cannot vote";
+            let fix = format!(
+                "investigate with `zeta-bft explain {0}/agent`, then run `zeta-bft readmit {0}`",
+                persona.persona
+            );
             section.error("agent-quarantined", &who, text, fix);
         }
         if persona.policy_matches == Some(false) {
-            let text = "it counts by another roster or policy than the warden, and abstains";
+            let text = "uses a different roster or policy than the warden, so it does not vote";
             let fix = format!(
-                "restart what was started before the configuration changed: `systemctl restart zeta-bft-agent@{} zeta-bft-hand zeta-bft-warden`",
+                "load the current configuration: `systemctl restart zeta-bft-agent@{} zeta-bft-hand zeta-bft-warden`",
                 persona.persona
             );
             section.warning("agent-other-policy", &who, text, fix);

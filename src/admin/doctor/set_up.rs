@@ -1,4 +1,4 @@
-//! Configuration, roster, keys and journal: whether they are there, fit each other, and belong to those they should.
+//! Checks that the configuration, roster, keys and journal exist, match each other, and have safe owners and modes.
 
 use super::accounts::{Accounts, Cast, Role};
 use super::finding::{Group, Section};
@@ -29,23 +29,18 @@ pub fn unreadable(error: &ConfigError) -> Section {
             section.skipped("config-unread", "node.toml", text);
         }
         ConfigError::Unreadable { source, .. } if source.kind() == io::ErrorKind::NotFound => {
-            section.error("config-missing", "node.toml", text, "`zeta-bft init` writes a first configuration");
+            section.error("config-missing", "node.toml", text, "run `zeta-bft init` to create a configuration");
         }
         ConfigError::Insecure { path, .. } => {
             let path = path.display();
             section.error(
                 "config-insecure",
                 &path.to_string(),
-                format!("{text}: whoever writes it decides what root does"),
-                format!("read what is in it, then `chown root {path}; chmod go-w {path}`"),
+                format!("{text}; this file controls what runs as root"),
+                format!("review its contents, then run `chown root {path}; chmod go-w {path}`"),
             );
         }
-        _ => section.error(
-            "config-bad",
-            "node.toml",
-            text,
-            "correct it; `zeta-bft check-config` says whether it is good",
-        ),
+        _ => section.error("config-bad", "node.toml", text, "correct the file and run `zeta-bft check-config`"),
     }
     section
 }
@@ -67,17 +62,22 @@ pub fn check(node: &Node, settings: &Settings) -> Section {
     let roster = match roster::load(&paths.roster(), &Proto) {
         Ok(roster) => {
             if let Err(error) = roster::check_fits(&roster, settings) {
-                section.error("roster-misfit", "roster", error.to_string(), "correct node.toml, or `zeta-bft roster sign` for other personas; another node or cluster begins anew");
+                section.error(
+                    "roster-misfit",
+                    "roster",
+                    error.to_string(),
+                    "correct node.toml, or run `zeta-bft roster sign` if the personas changed",
+                );
             }
             let (f, q) = (settings.f as usize, settings.q as usize);
             if (roster.f(), roster.q()) != (f, q) {
-                let counts = format!("f = {}, q = {} of the signed roster count", roster.f(), roster.q());
-                let text = format!("{counts}, not f = {f}, q = {q} of node.toml");
+                let counts = format!("the signed roster's f = {}, q = {} apply", roster.f(), roster.q());
+                let text = format!("{counts}, not f = {f}, q = {q} from node.toml");
                 section.warning(
                     "roster-counts",
                     "roster",
                     text,
-                    "write the roster's numbers in node.toml, or sign a new roster",
+                    "set the roster's values in node.toml, or run `zeta-bft roster sign`",
                 );
             }
             Some(roster)
@@ -87,7 +87,7 @@ pub fn check(node: &Node, settings: &Settings) -> Section {
                 "roster-bad",
                 "roster",
                 error.to_string(),
-                "restore it from a copy; on a new node run `zeta-bft init`",
+                "restore it from a backup; on a new node, run `zeta-bft init`",
             );
             None
         }
@@ -99,11 +99,11 @@ pub fn check(node: &Node, settings: &Settings) -> Section {
         Ok(true) => section.warning(
             "operator-key",
             "operator.pem",
-            format!("{} is still on this node: it belongs offline", operator.display()),
-            "move it off this node: whoever has it decides who votes",
+            format!("the operator key {} is still on this node", operator.display()),
+            "move it to offline storage: it can sign a roster with different voters",
         ),
         Err(error) => {
-            let why = format!("whether {} is still on this node is not known: {error}", operator.display());
+            let why = format!("cannot check whether {} exists: {error}", operator.display());
             section.skipped("operator-key", "operator.pem", why);
         }
     }
@@ -111,7 +111,7 @@ pub fn check(node: &Node, settings: &Settings) -> Section {
     check_journal(&paths.journal(), &mut section);
     let epoch = roster.map_or_else(String::new, |roster| format!("roster {}, ", roster.epoch()));
     let personas = settings.personas.len();
-    section.summed_up(format!("node {}, {epoch}{} keys, journal", settings.node, personas + 1))
+    section.summed_up(format!("node {}: {epoch}{} keys and the journal are valid", settings.node, personas + 1))
 }
 
 /// Checks what each daemon reads as a user of its own. Root reads it all the same, and what it wrote under a strict umask looks well.
@@ -127,7 +127,7 @@ fn check_readable(node: &Node, paths: &Paths, section: &mut Section) {
         if look.mode & open != open {
             let place = path.display().to_string();
             let text = format!(
-                "{place} has mode {:04o}: warden, agents and wrappers are not root, cannot read it, and would not start",
+                "{place} has mode {:04o}: the daemons do not run as root, so they cannot read it and will not start",
                 look.mode
             );
             section.error("unreadable", &place, text, format!("chmod {grant} {place}"));
@@ -148,16 +148,19 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Sectio
         let public = match keys::load(&path) {
             Ok(key) => key.public(),
             Err(KeyFileError::Io { source, .. }) if source.kind() == io::ErrorKind::PermissionDenied => {
-                let why = format!("the key of {holder} was not checked: only root may read it");
+                let why = format!("the key of {holder} was not checked: run as root to read it");
                 section.skipped("key-unread", &file, why);
                 continue;
             }
             Err(error) => {
                 let fix = match &error {
                     KeyFileError::Exposed { path, .. } => {
-                        format!("chmod 600 {}; if anybody may have read it, make a new key and roster", path.display())
+                        format!(
+                            "chmod 600 {}; if it may have been read, create a new key and sign a new roster",
+                            path.display()
+                        )
                     }
-                    _ => "restore it from a copy, or make a new key and sign a new roster".to_owned(),
+                    _ => "restore it from a backup, or run `zeta-bft keygen` and sign a new roster".to_owned(),
                 };
                 section.error("key-bad", &file, error.to_string(), fix);
                 continue;
@@ -169,29 +172,27 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Sectio
         }
         if let Some(first) = holders.insert(public, holder.clone()) {
             let text = format!("{first} and {holder} share a key; each needs its own");
-            section.error("key-shared", &file, text, "make a new key (`zeta-bft keygen`) and sign a new roster");
+            section.error("key-shared", &file, text, "create a new key with `zeta-bft keygen` and sign a new roster");
         }
     }
 }
 
 fn check_journal(path: &Path, section: &mut Section) {
     let file = path.display().to_string();
-    let restore = "restore it from a copy; if there is none, stop the committee, move journal, roster and the warden's key \
-                   away, and run `zeta-bft init`, or `up`";
+    let restore = "restore it from a backup. Without one, stop the committee, move the journal, the roster and the warden's \
+         key away, and run `zeta-bft init` (or `zeta-bft up`)";
     // Its folder is the warden's, which is not root.
     let mut bytes = Vec::new();
     let most = journal::MAX_FILE + 1;
     match files::open_plain(path).and_then(|file| file.take(most).read_to_end(&mut bytes)) {
         Ok(_) => {
             if let Some(damage) = journal::scan(&bytes).damage {
-                let text = format!(
-                    "the journal {file} is damaged {damage}: nothing is repaired until it is restored from a copy"
-                );
+                let text = format!("the journal {file} is damaged {damage}; repairs are paused until it is restored");
                 section.error("journal-damaged", &file, text, restore);
             }
         }
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            section.skipped("journal-unread", &file, "the journal was not checked: only root may read it");
+            section.skipped("journal-unread", &file, "the journal was not checked: run as root to read it");
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let text = journal::JournalError::Missing { path: path.into() }.to_string();
@@ -199,7 +200,7 @@ fn check_journal(path: &Path, section: &mut Section) {
         }
         Err(error) => {
             let text = format!("cannot read the journal {file}: {error}");
-            section.error("journal-unreadable", &file, text, "look for disk errors in `journalctl -k`");
+            section.error("journal-unreadable", &file, text, "check `journalctl -k` for disk errors");
         }
     }
 }
@@ -234,12 +235,12 @@ pub fn check_owners(node: &Node, paths: &Paths, cast: &Cast, accounts: &Accounts
         };
         if let Some(owner) = owner.filter(|owner| *owner != look.uid) {
             let (is, should) = (accounts.name_of(look.uid), accounts.name_of(owner));
-            let text = format!("it belongs to {is}, not to {should}: {}", harm(&path, paths));
+            let text = format!("owned by {is} instead of {should}: {}", harm(&path, paths));
             section.error("owner", &place, text, format!("chown {should} {place}"));
         }
         if look.mode & closed != 0 {
             let may = if look.mode & closed & 0o022 != 0 { "write" } else { "read" };
-            let text = format!("its mode {:04o} lets others {may} it: {}", look.mode, harm(&path, paths));
+            let text = format!("mode {:04o} lets other users {may} it: {}", look.mode, harm(&path, paths));
             let mode = match (closed, look.kind) {
                 (0o022, _) => "755",
                 (_, Kind::Folder) => "700",
@@ -252,13 +253,13 @@ pub fn check_owners(node: &Node, paths: &Paths, cast: &Cast, accounts: &Accounts
 
 fn harm(path: &Path, paths: &Paths) -> &'static str {
     if path.starts_with(paths.keys()) {
-        "whoever holds a key signs as its persona"
+        "a key lets its holder sign as that daemon"
     } else if path.starts_with(paths.config().join("env")) {
-        "whoever reads it has the persona's account with its vendor"
+        "it contains the persona's vendor credentials"
     } else if path.starts_with(paths.config()) {
-        "whoever writes there decides what root does"
+        "these files control what runs as root"
     } else {
-        "the journal is the memory of what was done, and only the warden's"
+        "only the warden may access the journal of repairs"
     }
 }
 
@@ -294,7 +295,7 @@ mod tests {
     fn a_fresh_set_up_has_no_errors_and_the_operators_key_is_pointed_out() {
         let found = findings(|_| {});
         assert_eq!(found.errors, [""; 0]);
-        assert_eq!(found.notes, ["DIR/etc/keys/operator.pem is still on this node: it belongs offline"]);
+        assert_eq!(found.notes, ["the operator key DIR/etc/keys/operator.pem is still on this node"]);
     }
 
     #[test]
@@ -315,8 +316,12 @@ mod tests {
             std::fs::remove_file(paths.journal()).unwrap();
             std::fs::remove_file(paths.roster()).unwrap();
         });
-        assert_eq!(found.errors[0], "there is no roster at DIR/etc/roster: `zeta-bft init` makes one");
-        assert!(found.errors[1].contains("others can read the key file DIR/etc/keys/warden.pem"), "{:?}", found.errors);
+        assert_eq!(found.errors[0], "roster DIR/etc/roster not found: run `zeta-bft init` to create it");
+        assert!(
+            found.errors[1].contains("other users can access key file DIR/etc/keys/warden.pem"),
+            "{:?}",
+            found.errors
+        );
         assert!(
             found.errors[2].starts_with("the journal DIR/state/warden/warden.journal is missing"),
             "{:?}",

@@ -1,4 +1,4 @@
-//! Certificates for TCP: whether they are there, whole, in time, and root's; and whether anybody can come through to a port.
+//! Checks the TLS certificates for `[tcp.NAME]`, and that the units' IP filters let peers through.
 
 use super::filter::Filter;
 use super::finding::Section;
@@ -14,7 +14,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
-const RENEW: &str = "`zeta-bft certify --ca-key FILE` makes new ones; agents take them up by themselves";
+const RENEW: &str = "run `zeta-bft certify --ca-key FILE`; agents reload certificates automatically";
 const DAY: u64 = 24 * 3600;
 
 /// Checks what goes with `[tcp.NAME]`. `now`: seconds since 1970.
@@ -25,11 +25,11 @@ pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &m
         Ok(true) => section.warning(
             "ca-key",
             "ca.pem",
-            format!("{} is still on this node: it belongs offline", paths.ca_key().display()),
-            "move it off this node, beside the operator's key: it signs certificates for TCP",
+            format!("the CA key {} is still on this node", paths.ca_key().display()),
+            "move it to offline storage: it can issue certificates for TCP access",
         ),
         Err(error) => {
-            let why = format!("whether {} is still on this node is not known: {error}", paths.ca_key().display());
+            let why = format!("cannot check whether {} exists: {error}", paths.ca_key().display());
             section.skipped("ca-key", "ca.pem", why);
         }
     }
@@ -40,7 +40,7 @@ pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &m
         for path in [paths.tls(), paths.tls_ca(), paths.tls_inspectors()].iter().filter(|path| path.exists()) {
             if let Err(error) = config::owned_by_root(path) {
                 let place = path.display();
-                let text = format!("{error}: whoever writes it decides who is let in over TCP");
+                let text = format!("{error}; it controls which clients can connect over TCP");
                 section.error(
                     "tls-insecure",
                     &place.to_string(),
@@ -82,7 +82,7 @@ fn of_agent(
             if material.own_end() > now
                 && let Err(error) = material.check_vouched()
             {
-                let text = format!("the CA does not vouch for the certificate of {persona}: {error}");
+                let text = format!("the certificate of {persona} does not verify against the CA: {error}");
                 section.error("tls-foreign", &subject, text, RENEW);
             }
             material.pins_nobody().iter().for_each(|error| pins_nobody(error, section));
@@ -90,8 +90,8 @@ fn of_agent(
         }
         Err(MaterialError::Unreadable { path, source }) if source.kind() == io::ErrorKind::NotFound => {
             let path = path.display();
-            let text = format!("{path} is missing: {persona} lets nobody in over TCP, and reaches nobody there");
-            section.error("tls-missing", &subject, text, "`zeta-bft certify` makes it");
+            let text = format!("{path} is missing, so {persona} cannot accept or make TCP connections");
+            section.error("tls-missing", &subject, text, "run `zeta-bft certify`");
             None
         }
         Err(MaterialError::Unreadable { path, source }) if source.kind() == io::ErrorKind::PermissionDenied => {
@@ -99,7 +99,7 @@ fn of_agent(
             None
         }
         Err(error) => {
-            let text = format!("{error}: {persona} lets nobody in over TCP, and reaches nobody there");
+            let text = format!("{error}; {persona} cannot accept or make TCP connections");
             section.error("tls-bad", &subject, text, RENEW);
             None
         }
@@ -114,17 +114,17 @@ fn pins_nobody(error: &MaterialError, section: &mut Section) {
     {
         return section.skipped("inspector-unread", &file, format!("{file} was not checked: {source}"));
     }
-    let fix = format!("rm {file}, or `zeta-bft certify --inspector NAME --into DIR --ca-key FILE` to let somebody in");
-    section.warning("inspector-bad", &file, format!("{error}: it lets nobody in"), fix);
+    let fix = format!("remove {file}, or replace it with `zeta-bft certify --inspector NAME --into DIR --ca-key FILE`");
+    section.warning("inspector-bad", &file, format!("{error}; this inspector file is ignored"), fix);
 }
 
 fn ends(what: &str, path: &Path, end: u64, now: u64, section: &mut Section) {
     let subject = path.display().to_string();
     if end <= now {
-        let text = format!("{what} ended {} days ago: nobody takes it any more", (now - end) / DAY);
+        let text = format!("{what} expired {} days ago and is rejected by peers", (now - end) / DAY);
         section.error("tls-ended", &subject, text, RENEW);
     } else if end - now < RENEW_BEFORE.as_secs() {
-        section.warning("tls-ends", &subject, format!("{what} ends in {} days", (end - now) / DAY), RENEW);
+        section.warning("tls-ends", &subject, format!("{what} expires in {} days", (end - now) / DAY), RENEW);
     }
 }
 
@@ -134,7 +134,8 @@ fn ca_ends(path: &Path, end: u64, now: u64, section: &mut Section) {
     if end > now {
         return ends(what, path, end, now, section);
     }
-    let text = format!("{what} ended {} days ago: agents go on by its key, other programs may not", (now - end) / DAY);
+    let text =
+        format!("{what} expired {} days ago; agents still accept it, but other clients may not", (now - end) / DAY);
     section.warning("tls-ended", &path.display().to_string(), text, RENEW);
 }
 
@@ -152,17 +153,17 @@ pub fn filters(settings: &Settings, said: &BTreeMap<String, UnitFacts>, section:
         if !blocked.is_empty() {
             let blocked: Vec<_> = blocked.iter().map(IpAddr::to_string).collect();
             let blocked = blocked.join(" ");
-            let text = format!(
-                "{unit} keeps {persona} from {blocked}, where other agents are: neither hears the other over TCP"
-            );
+            let text = format!("the unit's IP filter blocks {blocked}, so {persona} cannot reach the agents there");
             let fix = format!(
-                "`systemctl edit {unit}`: [Service] and IPAddressAllow={blocked}, then restart it; on NixOS zeta.bft.tcpAllow does it"
+                "run `systemctl edit {unit}`, add IPAddressAllow={blocked} under [Service], and restart it \
+                 (NixOS: set zeta.bft.tcpAllow)"
             );
             section.warning("tcp-filtered", unit, text, fix);
         } else if let Some(own) = own.filter(|own| filter.allows_loopback_alone() && filter.blocks(own.ip())) {
-            let text = format!("{persona} listens on {own}, but {unit} lets loopback through alone");
+            let text = format!("{persona} listens on {own}, but the unit's IP filter allows only loopback");
             let fix = format!(
-                "`systemctl edit {unit}`: [Service] and IPAddressAllow= with the addresses of peers and inspectors, then restart it"
+                "run `systemctl edit {unit}`, add the addresses of peers and inspectors to IPAddressAllow= under \
+                 [Service], and restart it"
             );
             section.warning("tcp-filtered", unit, text, fix);
         }

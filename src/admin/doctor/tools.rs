@@ -1,5 +1,4 @@
-//! Programs of the system that are asked: `systemctl`, `timedatectl`, `sudo`, `pkaction`. Never a shell, a time limit each,
-//! untranslated answers.
+//! Runs system tools (`systemctl`, `timedatectl`, `sudo`, `pkaction`) without a shell, in the C locale, with a timeout.
 
 use crate::sys::ownership::Unread;
 use std::process::Stdio;
@@ -23,12 +22,12 @@ pub async fn ask(argv: &[&str]) -> Result<String, Unread> {
     command.stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(LIMIT, command.output())
         .await
-        .map_err(|_| Unread::Other(format!("{program} did not end within {} s", LIMIT.as_secs())))??;
+        .map_err(|_| Unread::Other(format!("{program} timed out after {} s", LIMIT.as_secs())))??;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     if said.trim().is_empty() && !output.status.success() {
         let complaint = String::from_utf8_lossy(&output.stderr);
         let complaint = complaint.lines().next().unwrap_or_default();
-        return Err(Unread::Other(format!("{program} {} said: {complaint}", arguments.join(" "))));
+        return Err(Unread::Other(format!("`{program} {}` failed: {complaint}", arguments.join(" "))));
     }
     Ok(said)
 }
@@ -46,7 +45,7 @@ mod tests {
     async fn a_program_that_is_not_there_or_only_complains_gives_no_answer() {
         assert_eq!(ask(&["no-such-program-as-this"]).await, Err(Unread::Absent));
         assert!(
-            matches!(ask(&["sh", "-c", "echo no >&2; exit 3"]).await, Err(Unread::Other(why)) if why.ends_with("said: no"))
+            matches!(ask(&["sh", "-c", "echo no >&2; exit 3"]).await, Err(Unread::Other(why)) if why.ends_with("failed: no"))
         );
         assert_eq!(ask(&["sh", "-c", "echo a=b; exit 3"]).await, Ok("a=b\n".to_owned()));
     }

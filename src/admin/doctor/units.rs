@@ -1,4 +1,4 @@
-//! The units as systemd has loaded them: there, enabled, of the right user, and bound to nothing that may break first.
+//! Checks the units as systemd has loaded them: presence, enablement, user, restart settings and dependencies.
 
 use super::accounts::{Accounts, Cast, Role};
 use super::finding::{Group, Section};
@@ -17,7 +17,7 @@ const PROPERTIES: &str = "Id,LoadState,ActiveState,LoadError,UnitFileState,NeedD
 
 /// The longest that a unit of ours may take to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(15);
-const REINSTALL: &str = "install the package again; on NixOS import the module";
+const REINSTALL: &str = "reinstall the package (NixOS: import the module)";
 
 /// What systemd says of one unit, by property.
 pub type UnitFacts = BTreeMap<String, String>;
@@ -139,11 +139,11 @@ pub fn check(
     for (unit, part) in wanted {
         match said.get(unit) {
             Some(facts) => Unit { unit, part, facts, section: &mut section }.check(&k3s, cast, accounts),
-            None => section.skipped("unit-unread", unit, "systemd said nothing of it, or knows it by another name"),
+            None => section.skipped("unit-unread", unit, "systemd did not report this unit; the name may be an alias"),
         }
     }
     section.summed_up(format!(
-        "{} units are loaded, enabled, of their own users, and wait for neither k3s nor network",
+        "{} units are loaded and enabled, run as the expected users, and do not wait for k3s or the network",
         wanted.len()
     ))
 }
@@ -170,7 +170,7 @@ impl Unit<'_> {
 
     fn drop_in(&self, lines: &str) -> String {
         let unit = self.unit.replace("@doctor.", "@.");
-        format!("`systemctl edit {unit}` and write {lines}, or {REINSTALL}")
+        format!("run `systemctl edit {unit}` and set {lines}, or {REINSTALL}")
     }
 
     fn check(mut self, k3s: &[&str], cast: &Cast, accounts: &Accounts) {
@@ -178,11 +178,7 @@ impl Unit<'_> {
             return;
         }
         if self.get("NeedDaemonReload") == "yes" {
-            self.warning(
-                "unit-stale",
-                "its file was changed after systemd read it: what runs is not what is written",
-                "systemctl daemon-reload",
-            );
+            self.warning("unit-stale", "the unit file changed after systemd loaded it", "systemctl daemon-reload");
         }
         if self.part.is_ours() {
             self.ordering(k3s);
@@ -208,10 +204,9 @@ impl Unit<'_> {
     /// Without the lookout agents see of k3s what anybody may see.
     fn lookout(&mut self) {
         if let Some(state) = self.away() {
-            let text = format!(
-                "it is {state}: agents see neither empty keys of k3s nor the line that it ended by, and judge it without"
-            );
-            let fix = format!("`journalctl -u {0}` says why; then `systemctl start {0}`", self.unit);
+            let text =
+                format!("the k3s collector is {state}, so agents cannot see k3s's error log or detect empty key files");
+            let fix = format!("check `journalctl -u {0}`, then run `systemctl start {0}`", self.unit);
             self.warning("lookout-away", text, fix);
         }
     }
@@ -219,8 +214,8 @@ impl Unit<'_> {
     /// Without the hand the committee decides, and nobody acts.
     fn hand(&mut self) {
         if let Some(state) = self.away() {
-            let text = format!("it is {state}: whatever the committee decides, nothing is repaired");
-            let fix = format!("`journalctl -u {0}` says why; then `systemctl start {0}`", self.unit);
+            let text = format!("the executor is {state}, so nothing is repaired");
+            let fix = format!("check `journalctl -u {0}`, then run `systemctl start {0}`", self.unit);
             self.error("hand-away", text, fix);
         }
     }
@@ -230,22 +225,18 @@ impl Unit<'_> {
             "loaded" => return true,
             "not-found" => {
                 let fix =
-                    if self.part.is_ours() { REINSTALL } else { "install the service, or take it out of node.toml" };
-                let text = "systemd knows no such unit: it can be neither watched nor repaired";
+                    if self.part.is_ours() { REINSTALL } else { "install the service, or remove it from node.toml" };
+                let text = "the unit does not exist, so it cannot be watched or repaired";
                 self.error("unit-missing", text, fix);
             }
             "masked" => {
-                let fix = format!("`systemctl unmask {}` if you want it back", self.unit);
-                self.warning("unit-masked", "it is masked: the operator's word, so the committee leaves it alone", fix);
+                let fix = format!("if this is not intended, run `systemctl unmask {}`", self.unit);
+                self.warning("unit-masked", "the unit is masked, so it is not repaired", fix);
             }
-            "" => self.section.skipped("unit-unread", self.unit, "systemd did not say whether it is loaded"),
+            "" => self.section.skipped("unit-unread", self.unit, "systemd reported no LoadState"),
             state => {
                 let text = format!("systemd cannot load it ({state}): {}", self.get("LoadError"));
-                self.error(
-                    "unit-bad",
-                    text,
-                    format!("`systemd-analyze verify {}` says what is wrong in it", self.unit),
-                );
+                self.error("unit-bad", text, format!("run `systemd-analyze verify {}` for details", self.unit));
             }
         }
         false
@@ -263,15 +254,14 @@ impl Unit<'_> {
                 self.get(property).split_whitespace().filter(|name| foreign(name)).map(str::to_owned).collect();
             for name in named {
                 let text = format!(
-                    "{property}={name}: when {name} does not come up, neither does this, and what shall repair it waits for it: \
-                     a deadlock that nobody ends"
+                    "has {property}={name}, so it cannot start while {name} is down, which is when repairs are needed"
                 );
-                self.error("unit-order", text, format!("take {property}={name} out of the unit and its drop-ins"));
+                self.error("unit-order", text, format!("remove {property}={name} from the unit and its drop-ins"));
             }
         }
         if self.unit.starts_with("k3s") {
-            let text = "its name begins with k3s: k3s-killall.sh stops it together with k3s";
-            self.error("unit-name", text, "give it another name, and write that as `unit` in node.toml");
+            let text = "the name starts with k3s, so k3s-killall.sh would stop it";
+            self.error("unit-name", text, "rename the unit and set `unit` in node.toml");
         }
     }
 
@@ -279,12 +269,12 @@ impl Unit<'_> {
         let pulled_in = !self.get("WantedBy").is_empty() || !self.get("RequiredBy").is_empty();
         match self.get("UnitFileState") {
             "disabled" if !pulled_in && *self.part != Part::Instance => {
-                let text = "it is disabled, so it does not come back after a boot; the committee takes that for the operator's word";
+                let text = "the unit is disabled, so it is not repaired and does not start at boot";
                 self.warning("unit-disabled", text, format!("systemctl enable {}", self.unit));
             }
             "masked" | "masked-runtime" => {
-                let fix = format!("`systemctl unmask {}` if you want it back", self.unit);
-                self.warning("unit-masked", "it is masked: the operator's word, so the committee leaves it alone", fix);
+                let fix = format!("if this is not intended, run `systemctl unmask {}`", self.unit);
+                self.warning("unit-masked", "the unit is masked, so it is not repaired", fix);
             }
             _ => {}
         }
@@ -295,7 +285,7 @@ impl Unit<'_> {
         let is = self.get("User");
         let number = |name: &str| accounts.user(name).map(|user| user.uid).or_else(|| name.parse().ok());
         if self.get("DynamicUser") == "yes" {
-            let text = format!("DynamicUser=yes gives it another user at each start, where {wanted} is expected");
+            let text = format!("DynamicUser=yes changes its user at each start, but {wanted} is expected");
             let fix = self.drop_in(&format!("DynamicUser=no and User={wanted}"));
             return self.error("unit-user", text, fix);
         }
@@ -306,13 +296,13 @@ impl Unit<'_> {
         };
         if !same {
             let why = if number(is) == Some(0) {
-                "it runs as root, and whatever it does, root does"
+                "it has full root privileges"
             } else {
-                "its sessions and pings are refused"
+                "its connections to the other daemons are rejected"
             };
-            let text = format!("it runs as {is}, but {wanted} is expected: {why}");
+            let text = format!("runs as {is} instead of {wanted}, so {why}");
             let fix = self.drop_in(&format!("User={wanted}"));
-            self.error("unit-user", text, format!("{fix}; or write user = \"{is}\" in node.toml"));
+            self.error("unit-user", text, format!("{fix}; or set user = \"{is}\" in node.toml"));
         }
     }
 
@@ -321,22 +311,22 @@ impl Unit<'_> {
         let kind = self.get("Type").to_owned();
         if !matches!(kind.as_str(), "notify" | "notify-reload") {
             let text =
-                format!("Type={kind}: systemd calls it running before it is ready, and repairs are judged too early");
+                format!("Type={kind} reports the unit as started before it is ready, so repairs are judged too early");
             let fix = self.drop_in("Type=notify");
             self.error("unit-type", text, fix);
         }
         let limit = self.get("StartLimitIntervalUSec").to_owned();
         if span(&limit) != Some(Duration::ZERO) {
             let text = format!(
-                "StartLimitIntervalSec={limit}: after a few quick restarts systemd refuses further ones, the committee's too; \
-                 its own budgets limit them"
+                "StartLimitIntervalSec={limit} makes systemd refuse repeated restarts, including repairs; the \
+                 repair budgets already limit those"
             );
-            let fix = self.drop_in("StartLimitIntervalSec=0 below [Unit]");
+            let fix = self.drop_in("StartLimitIntervalSec=0 under [Unit]");
             self.warning("unit-start-limit", text, fix);
         }
         let stop = self.get("TimeoutStopUSec").to_owned();
         if span(&stop).is_none_or(|stop| stop > STOP_LIMIT) {
-            let text = format!("TimeoutStopSec={stop}: a repair waits that long for a process that does not end");
+            let text = format!("TimeoutStopSec={stop} delays the repair of a process that ignores SIGTERM");
             let fix = self.drop_in("TimeoutStopSec=10s");
             self.warning("unit-stop-timeout", text, fix);
         }
@@ -345,12 +335,12 @@ impl Unit<'_> {
             let fix = self.drop_in("Restart=always");
             match self.part {
                 Part::Warden => {
-                    let text = format!("Restart={restart}: nobody votes on the warden, so only systemd brings it back");
+                    let text = format!("Restart={restart}, but only systemd can restart the warden");
                     self.error("unit-restart", text, fix);
                 }
                 Part::Of(Role::Agent(_)) => {
                     let text =
-                        format!("Restart={restart}: when two agents die at once, no quorum is left to bring them back");
+                        format!("Restart={restart}: if two agents crash together, no quorum is left to restart them");
                     self.error("unit-restart", text, fix);
                 }
                 _ => {}
@@ -361,10 +351,9 @@ impl Unit<'_> {
     fn k3s(&mut self) {
         let watchdog = self.get("WatchdogUSec").to_owned();
         if span(&watchdog) != Some(Duration::ZERO) && !watchdog.is_empty() {
-            let text = format!(
-                "WatchdogSec={watchdog}: k3s sends no pings to systemd, which kills it again and again, past the quorum"
-            );
-            self.error("k3s-watchdog", text, format!("`systemctl edit {}` and write WatchdogSec=0", self.unit));
+            let text =
+                format!("WatchdogSec={watchdog}, but k3s sends no watchdog pings, so systemd will keep killing it");
+            self.error("k3s-watchdog", text, format!("run `systemctl edit {}` and set WatchdogSec=0", self.unit));
         }
     }
 }

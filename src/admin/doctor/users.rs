@@ -1,11 +1,11 @@
-//! Every part has a user of its own, and none of them is root: what keeps one AI from another, and all of them from the
-//! warden's journal and keys.
+//! Checks that each daemon has its own non-root user. This isolates personas from each other and from the warden's
+//! journal and keys.
 
 use super::accounts::{Accounts, Cast};
 use super::finding::{Group, Section};
 use std::collections::BTreeMap;
 
-const MAKE: &str = "run `systemd-sysusers`: the package ships /usr/lib/sysusers.d/zeta-bft.conf";
+const MAKE: &str = "run `systemd-sysusers` to create the users in /usr/lib/sysusers.d/zeta-bft.conf";
 
 /// Checks the users of the committee. `may_share`: the configuration says `allow_shared_uid`.
 pub fn check(cast: &Cast, accounts: &Accounts, may_share: bool) -> Section {
@@ -13,27 +13,27 @@ pub fn check(cast: &Cast, accounts: &Accounts, may_share: bool) -> Section {
     let mut holders: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     for (role, name) in &cast.names {
         let Some(account) = accounts.user(name) else {
-            let text = format!("there is no such user, so {role} cannot start");
+            let text = format!("the user does not exist, so {role} cannot start");
             section.error("user-missing", name, text, MAKE);
             continue;
         };
         if account.uid == 0 {
-            let text = format!("{role} would run as root: nothing that it does could be contained");
-            section.error("user-is-root", name, text, "give it a system user of its own; `user` in node.toml names it");
+            let text = format!("{role} would run as root, without any isolation");
+            section.error("user-is-root", name, text, "create a system user for it and set `user` in node.toml");
         }
         holders.entry(account.uid).or_default().push(role.to_string());
     }
     for (uid, roles) in holders.iter().filter(|(uid, roles)| **uid != 0 && roles.len() > 1) {
         let (name, roles) = (accounts.name_of(*uid), roles.join(" and "));
-        let text = format!("isolation off: {roles} run as one user, and each can read, trace and kill the other");
+        let text = format!("isolation off: {roles} share this user and can read, trace and kill each other");
         let fix = "give each its own system user";
         if may_share {
-            section.warning("shared-uid", &name, text, format!("{fix} and take `allow_shared_uid` out of node.toml"));
+            section.warning("shared-uid", &name, text, format!("{fix} and remove `allow_shared_uid` from node.toml"));
         } else {
             section.error("shared-uid", &name, text, fix);
         }
     }
-    section.summed_up(format!("{} users, each of its own, none is root", cast.names.len()))
+    section.summed_up(format!("{} separate users, none of them root", cast.names.len()))
 }
 
 #[cfg(test)]
@@ -70,6 +70,6 @@ mod tests {
         assert_eq!(found(passwd, false), [("shared-uid", Level::Error, "zeta-bft-otto".to_owned())]);
         assert_eq!(found(passwd, true), [("shared-uid", Level::Warning, "zeta-bft-otto".to_owned())]);
         let text = &check(&cast(), &Accounts::parse(passwd, ""), true).findings[0].text;
-        assert!(text.contains("isolation off: otto's agent and otto itself"), "{text}");
+        assert!(text.contains("isolation off: otto's agent and otto's wrapper"), "{text}");
     }
 }

@@ -65,22 +65,23 @@ pub async fn take(paths: &Paths, options: &Options) -> Result<Folder, UpError> {
     }
     let lock = lock(&paths.state().join("up.lock"))?;
     let first_run = !setup::is_initialised(paths);
-    let given = options.config.as_deref().map(|file| std::fs::read_to_string(file).map_err(UpError::io(file)));
+    let given = options.config.as_deref().map(config::files::read_argument);
     let given = given.transpose()?;
     let conf_d = paths.conf_d();
     DirBuilder::new().recursive(true).mode(0o700).create(&conf_d).map_err(UpError::io(&conf_d))?;
     adjust(&conf_d.join(DRILL_OVERRIDE), options.drill.then_some(DRILL))?;
     if first_run {
         adjust(&conf_d.join(RUN_OVERRIDE), None)?;
-        if let Some(file) = &options.config {
+        if let Some(file) = &given {
             // For complaints that name the file as the operator does.
-            config::load_file(paths, file)?;
+            config::parse(&file.text, &file.name, paths)?;
         }
+        let given = given.map(|file| file.text);
         let node_toml = given.unwrap_or_else(|| config::up_toml(|cli| options.vendor_clis && is_installed(cli)));
         setup::initialise(paths, &node_toml)?;
     } else {
         let commands = options.vendor_clis.then(|| commands_of(&config::up_toml(is_installed)));
-        adjust(&conf_d.join(RUN_OVERRIDE), given.or(commands).as_deref())?;
+        adjust(&conf_d.join(RUN_OVERRIDE), given.map(|file| file.text).or(commands).as_deref())?;
     }
     let settings = config::load(paths)?;
     config::roster::check_fits(&*config::roster::load(&paths.roster(), &Proto)?, &settings)?;

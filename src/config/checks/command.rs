@@ -11,10 +11,10 @@ const LIMIT_MAX: Duration = Duration::from_secs(3600);
 /// A program and its arguments.
 pub(super) fn program(argv: &At<'_, Vec<String>>) -> Result<Vec<String>, ConfigError> {
     if argv.value.first().is_none_or(|program| program.trim().is_empty()) {
-        return Err(argv.place.complain("a command needs at least a program").into());
+        return Err(argv.place.complain("the command is empty: write [\"PROGRAM\", \"ARGUMENT\", ...]").into());
     }
     if argv.value.iter().any(|argument| argument.contains('\0')) {
-        return Err(argv.place.complain("an argument cannot hold a NUL").into());
+        return Err(argv.place.complain("an argument cannot contain a NUL character").into());
     }
     Ok(argv.value.clone())
 }
@@ -23,7 +23,7 @@ pub(super) fn program(argv: &At<'_, Vec<String>>) -> Result<Vec<String>, ConfigE
 pub(super) fn of_root(argv: &At<'_, Vec<String>>) -> Result<Vec<String>, ConfigError> {
     let checked = program(argv)?;
     if !checked[0].starts_with('/') {
-        let message = format!("`{}` must be an absolute path: no PATH is searched here", checked[0]);
+        let message = format!("`{}` must be an absolute path: PATH is not searched", checked[0]);
         return Err(argv.place.complain(message).into());
     }
     Ok(checked)

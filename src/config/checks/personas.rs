@@ -51,7 +51,9 @@ pub(super) fn personas(inputs: &Inputs) -> Result<(BTreeMap<PersonaId, PersonaSe
     for (index, (name, place)) in names.into_iter().enumerate() {
         let id = PersonaId::new(name).map_err(|error| place.complain(error.to_string()))?;
         if RESERVED.contains(&name) {
-            return Err(place.complain(format!("a persona cannot be called `{name}`: the word is taken")).into());
+            return Err(place
+                .complain(format!("`{name}` is a reserved name: choose another name for this persona"))
+                .into());
         }
         let (persona, extension) = persona(inputs, name, &place, nth(agents, index), nth(wrappers, index))?;
         extensions.personas.insert(id.clone(), extension);
@@ -107,10 +109,14 @@ fn persona(
             let regex = patterns::compile(value).map_err(|error| {
                 let why = error.to_string();
                 let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
-                place.complain_with("no regular expression", why)
+                place.complain_with("invalid regular expression", why)
             })?;
             if regex.is_match("") {
-                return Err(place.complain("this pattern matches every line: no failed tick would ever count").into());
+                return Err(place
+                    .complain(
+                        "this pattern matches every line, so it would hide every failed tick: make it more specific",
+                    )
+                    .into());
             }
             let reason = reason(*list.at(&pattern.reason).value);
             readings.push(FaultPattern { regex: regex.into(), reason, loose: false });

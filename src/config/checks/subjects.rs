@@ -76,7 +76,7 @@ impl<'a> Subjects<'a> {
                 continue;
             }
             if known.contains(&name) {
-                let message = format!("`{name}` is a persona: write its options below [personas.{name}]");
+                let message = format!("`{name}` is a persona: configure it in [personas.{name}]");
                 return Err(place.complain(message).into());
             }
             let policy = self.named(&subject, name, &place)?;
@@ -141,7 +141,7 @@ impl<'a> Subjects<'a> {
         let (inputs, name) = (self.inputs, subject.as_str());
         let of_persona = default.kind.persona().is_some();
         if of_persona && let Some(at) = inputs.last(|file| file.subjects.get(name)?.kind.as_ref()) {
-            return Err(at.place.complain(format!("{subject} is a persona's agent: it has no other kind")).into());
+            return Err(at.place.complain(format!("{subject} is a persona's agent: remove `kind`")).into());
         }
         let unit = inputs.last(|file| file.subjects.get(name)?.unit.as_ref());
         let ladder = inputs.last_list(|file| file.subjects.get(name)?.ladder.as_ref());
@@ -180,22 +180,22 @@ impl<'a> Subjects<'a> {
             None => (default, header),
         };
         if unit.is_empty() {
-            return Err(place.complain(format!("subject {subject} has no `unit`")).into());
+            return Err(place.complain(format!("subject {subject} has no `unit`: add unit = \"NAME.service\"")).into());
         }
         let plain = |c: char| c.is_ascii_alphanumeric() || ":_.\\@-".contains(c);
         let stem = unit.strip_suffix(".service").unwrap_or_default();
         // systemd knows no state of a template, only of an instance.
         let template = stem.starts_with('@') || stem.ends_with('@');
         if stem.is_empty() || template || unit.len() > 255 || !stem.chars().all(plain) || stem.starts_with(['-', '.']) {
-            let message = format!("`{unit}` is no name of a service, such as `zeta-otto.service`");
+            let message = format!("`{unit}` is not a valid service name: expected a name such as `zeta-otto.service`");
             return Err(place.complain(message).into());
         }
         if ours && unit.starts_with("k3s") {
-            let message = format!("`{unit}` begins with `k3s`: k3s-killall.sh would stop it together with k3s");
+            let message = format!("`{unit}` starts with `k3s`, so k3s-killall.sh would stop it: rename the unit");
             return Err(place.complain(message).into());
         }
         if let Some(first) = self.units.insert(unit.clone(), subject.clone()) {
-            let message = format!("{first} and {subject} have one and the same unit, {unit}");
+            let message = format!("{first} and {subject} both use unit {unit}: give each its own");
             return Err(place.complain(message).into());
         }
         Ok(unit)
@@ -214,7 +214,7 @@ impl<'a> Subjects<'a> {
         persona: Option<&PersonaId>,
     ) -> Result<Vec<RungPolicy>, ConfigError> {
         if list.items.is_empty() || list.items.len() > MOST_RUNGS {
-            let message = format!("a ladder has from 1 to {MOST_RUNGS} rungs, this one has {}", list.items.len());
+            let message = format!("a ladder must have 1 to {MOST_RUNGS} steps; this one has {}", list.items.len());
             return Err(header.complain(message).into());
         }
         list.items.iter().map(|rung| self.rung(list, rung, self.grounds(data), persona)).collect()

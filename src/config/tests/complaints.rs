@@ -29,7 +29,10 @@ fn every_bad_configuration_gets_its_own_complaint() {
             GOOD.replace("mode = \"act\"\n", ""),
             "node.toml: `mode` is missing: write mode = \"observe\" or mode = \"act\"",
         ),
-        (GOOD.replace("cluster = \"home\"\n", ""), "node.toml: `cluster` is missing"),
+        (
+            GOOD.replace("cluster = \"home\"\n", ""),
+            "node.toml: `cluster` is missing: add cluster = \"NAME\" above the first [table]",
+        ),
         (
             GOOD.replace("\"n1\"", "\"N 1\""),
             "node.toml:2:8: invalid node name `N 1`: use 1 to 64 characters from a-z, 0-9, `-`, `.`, `_`, starting with a letter or digit\n  2 | node = \"N 1\"\n    |        ^^^^^",
@@ -64,11 +67,11 @@ fn every_bad_configuration_gets_its_own_complaint() {
         ),
         (
             with("[personas.warden]\nvendor = \"openai\"\ncommand = [\"x\"]\n"),
-            "node.toml:13:11: a persona cannot be called `warden`: the word is taken\n  13 | [personas.warden]\n     |           ^^^^^^",
+            "node.toml:13:11: `warden` is a reserved name: choose another name for this persona\n  13 | [personas.warden]\n     |           ^^^^^^",
         ),
         (
             with("[personas.alexa]\nvendor = \"alibaba-qwen\"\ncommand = []\n"),
-            "node.toml:15:11: a command needs at least a program\n  15 | command = []\n     |           ^^",
+            "node.toml:15:11: the command is empty: write [\"PROGRAM\", \"ARGUMENT\", ...]\n  15 | command = []\n     |           ^^",
         ),
         (
             with("[personas.alexa]\nvendor = \"alibaba-qwen\"\ncommand = [\"x\"]\ntick_intervall = \"60s\"\n"),
@@ -88,19 +91,19 @@ fn every_bad_configuration_gets_its_own_complaint() {
         ),
         (
             with("[personas.alexa]\nvendor = \"alibaba-qwen\"\ncommand = [\"x\"]\nunit = \"zeta-otto.service\"\n"),
-            "node.toml:4:11: alexa and otto have one and the same unit, zeta-otto.service\n  4 | [personas.otto]\n    |           ^^^^",
+            "node.toml:4:11: alexa and otto both use unit zeta-otto.service: give each its own\n  4 | [personas.otto]\n    |           ^^^^",
         ),
         (
             with("[personas.alexa]\nvendor = \"alibaba-qwen\"\ncommand = [\"x\"]\nunit = \"k3s-alexa.service\"\n"),
-            "node.toml:16:8: `k3s-alexa.service` begins with `k3s`: k3s-killall.sh would stop it together with k3s\n  16 | unit = \"k3s-alexa.service\"\n     |        ^^^^^^^^^^^^^^^^^^^",
+            "node.toml:16:8: `k3s-alexa.service` starts with `k3s`, so k3s-killall.sh would stop it: rename the unit\n  16 | unit = \"k3s-alexa.service\"\n     |        ^^^^^^^^^^^^^^^^^^^",
         ),
         (
             with("[personas.alexa]\nvendor = \"alibaba-qwen\"\ncommand = [\"x\"]\nunit = \"../alexa.service\"\n"),
-            "node.toml:16:8: `../alexa.service` is no name of a service, such as `zeta-otto.service`\n  16 | unit = \"../alexa.service\"\n     |        ^^^^^^^^^^^^^^^^^^",
+            "node.toml:16:8: `../alexa.service` is not a valid service name: expected a name such as `zeta-otto.service`\n  16 | unit = \"../alexa.service\"\n     |        ^^^^^^^^^^^^^^^^^^",
         ),
         (
             with("[personas.alexa]\nvendor = \"alibaba-qwen\"\ncommand = [\"x\"]\nunit = \"wg-quick@.service\"\n"),
-            "node.toml:16:8: `wg-quick@.service` is no name of a service, such as `zeta-otto.service`\n  16 | unit = \"wg-quick@.service\"\n     |        ^^^^^^^^^^^^^^^^^^^",
+            "node.toml:16:8: `wg-quick@.service` is not a valid service name: expected a name such as `zeta-otto.service`\n  16 | unit = \"wg-quick@.service\"\n     |        ^^^^^^^^^^^^^^^^^^^",
         ),
         (
             with("[personas.alexa]\nvendor = \"alibaba-qwen\"\ncommand = [\"x\"]\nworking_dir = \"home\"\n"),
@@ -108,19 +111,19 @@ fn every_bad_configuration_gets_its_own_complaint() {
         ),
         (
             with("[[personas.otto.patterns]]\nregex = \"(\"\nreason = \"quota\"\n"),
-            "node.toml:14:9: no regular expression\n  14 | regex = \"(\"\n     |         ^^^ unclosed group",
+            "node.toml:14:9: invalid regular expression\n  14 | regex = \"(\"\n     |         ^^^ unclosed group",
         ),
         (
             with(
                 "[personas.alexa]\nvendor = \"alibaba-qwen\"\ncommand = [\"x\"]\n[[personas.alexa.patterns]]\nregex = \".*\"\nreason = \"quota\"\n",
             ),
-            "node.toml:17:9: this pattern matches every line: no failed tick would ever count\n  17 | regex = \".*\"\n     |         ^^^^",
+            "node.toml:17:9: this pattern matches every line, so it would hide every failed tick: make it more specific\n  17 | regex = \".*\"\n     |         ^^^^",
         ),
         (
             with(
                 "[personas.alexa]\nvendor = \"alibaba-qwen\"\ncommand = [\"x\"]\n[[personas.alexa.patterns]]\nregex = \"a(\"\nreason = \"quota\"\n",
             ),
-            "node.toml:17:9: no regular expression\n  17 | regex = \"a(\"\n     |         ^^^^ unclosed group",
+            "node.toml:17:9: invalid regular expression\n  17 | regex = \"a(\"\n     |         ^^^^ unclosed group",
         ),
         (
             with(
@@ -134,7 +137,7 @@ fn every_bad_configuration_gets_its_own_complaint() {
         ),
         (
             with("[subjects.otto]\nexit0 = \"fault\"\n"),
-            "node.toml:13:11: `otto` is a persona: write its options below [personas.otto]\n  13 | [subjects.otto]\n     |           ^^^^",
+            "node.toml:13:11: `otto` is a persona: configure it in [personas.otto]\n  13 | [subjects.otto]\n     |           ^^^^",
         ),
         (
             with("[subjects.tunnel]\nunit = \"tunnel.service\"\n"),
@@ -142,7 +145,7 @@ fn every_bad_configuration_gets_its_own_complaint() {
         ),
         (
             with("[subjects.tunnel]\nkind = \"unit\"\n"),
-            "node.toml:13:11: subject tunnel has no `unit`\n  13 | [subjects.tunnel]\n     |           ^^^^^^",
+            "node.toml:13:11: subject tunnel has no `unit`: add unit = \"NAME.service\"\n  13 | [subjects.tunnel]\n     |           ^^^^^^",
         ),
         (
             with("[subjects.k3s]\nkind = \"k8s\"\n"),
@@ -154,11 +157,11 @@ fn every_bad_configuration_gets_its_own_complaint() {
         ),
         (
             with("[policy.hang]\nchallenge = \"1s\"\n"),
-            "node.toml:14:13: hang.challenge = 1s must be less than half of hang.vote_ttl = 2s: an answer must come while the votes still hold\n  14 | challenge = \"1s\"\n     |             ^^^^",
+            "node.toml:14:13: hang.challenge = 1s must be less than half of hang.vote_ttl = 2s: the answer must arrive before the votes expire\n  14 | challenge = \"1s\"\n     |             ^^^^",
         ),
         (
             with("[policy.broken]\nvote_ttl = \"900ms\"\n"),
-            "node.toml:14:12: broken.challenge = 500ms must be less than half of broken.vote_ttl = 900ms: an answer must come while the votes still hold\n  14 | vote_ttl = \"900ms\"\n     |            ^^^^^^^",
+            "node.toml:14:12: broken.challenge = 500ms must be less than half of broken.vote_ttl = 900ms: the answer must arrive before the votes expire\n  14 | vote_ttl = \"900ms\"\n     |            ^^^^^^^",
         ),
         (
             with("[policy]\nbroken_ticks = 0\n"),
@@ -170,11 +173,11 @@ fn every_bad_configuration_gets_its_own_complaint() {
         ),
         (
             with("[page]\ncommand = [\"mail\"]\n"),
-            "node.toml:14:11: `mail` must be an absolute path: no PATH is searched here\n  14 | command = [\"mail\"]\n     |           ^^^^^^^^",
+            "node.toml:14:11: `mail` must be an absolute path: PATH is not searched\n  14 | command = [\"mail\"]\n     |           ^^^^^^^^",
         ),
         (
             with("[metrics]\nwarden = \"127.0.0.1:9465\"\n"),
-            "node.toml: the warden and lior's agent have one scrape address, 127.0.0.1:9465: see [metrics]",
+            "node.toml: the warden and lior's agent both use metrics address 127.0.0.1:9465: change one of them in [metrics]",
         ),
         (
             with("[subjects.k3s]\nkind = \"k3s\"\n[subjects.k3s.budget]\ncapacity = 0\n"),
@@ -186,7 +189,7 @@ fn every_bad_configuration_gets_its_own_complaint() {
         ),
         (
             with("[subjects.k3s]\nkind = \"k3s\"\nladder = []\n"),
-            "node.toml:13:11: a ladder has from 1 to 16 rungs, this one has 0\n  13 | [subjects.k3s]\n     |           ^^^",
+            "node.toml:13:11: a ladder must have 1 to 16 steps; this one has 0\n  13 | [subjects.k3s]\n     |           ^^^",
         ),
         (
             with("[subjects.k3s]\nkind = \"k3s\"\nladder = [{ action = \"restart\", path = \"/x\" }]\n"),
@@ -202,19 +205,19 @@ fn every_bad_configuration_gets_its_own_complaint() {
         ),
         (
             run("[\"k3s\"]"),
-            "node.toml:15:8: `k3s` must be an absolute path: no PATH is searched here\n  15 | argv = [\"k3s\"]\n     |        ^^^^^^^",
+            "node.toml:15:8: `k3s` must be an absolute path: PATH is not searched\n  15 | argv = [\"k3s\"]\n     |        ^^^^^^^",
         ),
         (
             run("[\"/bin/k3s\", \"server\", \"--cluster-reset\"]"),
-            "node.toml:15:8: `cluster-reset` is never automatic: it makes this node forget all others\n  15 | argv = [\"/bin/k3s\", \"server\", \"--cluster-reset\"]\n     |        ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^",
+            "node.toml:15:8: `cluster-reset` is not allowed in a repair step: it removes all other members from the etcd cluster\n  15 | argv = [\"/bin/k3s\", \"server\", \"--cluster-reset\"]\n     |        ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^",
         ),
         (
             run("[\"/bin/k3s-killall.sh\"]"),
-            "node.toml:15:8: `k3s-killall` needs the operator: it ends every container of the node; write consent = \"quorum+operator\"\n  15 | argv = [\"/bin/k3s-killall.sh\"]\n     |        ^^^^^^^^^^^^^^^^^^^^^^^",
+            "node.toml:15:8: `k3s-killall` needs operator approval because it kills every container on the node: add consent = \"quorum+operator\"\n  15 | argv = [\"/bin/k3s-killall.sh\"]\n     |        ^^^^^^^^^^^^^^^^^^^^^^^",
         ),
         (
             aside("move-aside", "/etc/passwd"),
-            "node.toml:15:8: `/etc/passwd` lies outside of /var/lib/rancher/k3s/agent/, /tmp/x/state: nothing else may be touched\n  15 | path = \"/etc/passwd\"\n     |        ^^^^^^^^^^^^^",
+            "node.toml:15:8: `/etc/passwd` is outside the directories that a repair step may change: /var/lib/rancher/k3s/agent/, /tmp/x/state\n  15 | path = \"/etc/passwd\"\n     |        ^^^^^^^^^^^^^",
         ),
     ];
     let mut wrong = Vec::new();

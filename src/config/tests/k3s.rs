@@ -64,7 +64,7 @@ fn all_that_is_looked_at_and_put_aside_lies_where_k3s_keeps_its_data() {
     assert!(observer.ca.starts_with("/mnt/ssd/k3s") && observer.agent_folder.starts_with("/mnt/ssd/k3s"));
     assert!(observer.certificates.iter().chain(&observer.mounts[..1]).all(|path| path.starts_with("/mnt/ssd/k3s")));
     let outside = complaint(&k3s(&format!("{lines}\"/var/lib/rancher/k3s/agent/client-kubelet.key\"")));
-    assert!(outside.contains("lies outside of /mnt/ssd/k3s/agent/"), "{outside}");
+    assert!(outside.contains("may change: /mnt/ssd/k3s/agent/"), "{outside}");
     let back = complaint(&k3s("data_dir = \"/mnt/../etc\""));
     assert!(back.contains("`/mnt/../etc` must be an absolute path without"), "{back}");
 }

@@ -138,5 +138,5 @@ fn a_vendors_cli_is_probed_by_its_version_and_nothing_else_unless_configured() {
     assert_eq!(probe("command = [\"claude\"]\nprobe = []"), None);
     assert_eq!(probe("command = [\"/bin/sh\"]\nprobe = [\"claude\", \"doctor\"]"), argv("claude doctor"));
     let text = GOOD.replace("command = [\"claude\"]", "command = [\"claude\"]\nprobe = [\" \"]");
-    assert!(complaint(&text).contains("a command needs at least a program"));
+    assert!(complaint(&text).contains("the command is empty"));
 }

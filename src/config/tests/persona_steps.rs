@@ -31,7 +31,7 @@ fn misplaced_persona_steps_are_errors() {
     for (table, step, expected) in [
         ("personas.otto", "'run'\nargv = ['/bin/true']\nuser = 'lior'", "cannot run as `lior`"),
         ("personas.otto", "'run'\nargv = ['@rollback']", "must be an absolute path"),
-        ("personas.otto", "'run'\nargv = ['/sbin/mkfs']\nuser = 'persona'", "is never automatic"),
+        ("personas.otto", "'run'\nargv = ['/sbin/mkfs']\nuser = 'persona'", "is not allowed in a repair step"),
         ("personas.otto", "'rollback'\nuser = 'root'", "`user` belongs to `run`"),
         ("subjects.'otto/agent'", "'rollback'", "use it in [personas.NAME]"),
         ("subjects.'otto/agent'", "'run'\nargv = ['/bin/true']\nuser = 'persona'", "only steps in [personas.NAME]"),

@@ -29,15 +29,15 @@ fn every_bad_address_gets_its_own_complaint() {
         ("[tcp.otto]\n", "node.toml:13:6: [tcp.otto] has no `listen`\n  13 | [tcp.otto]\n     |      ^^^^"),
         (
             "[tcp.otto]\nlisten = \"10.0.0.1:0\"\n",
-            "node.toml:14:10: `listen` needs a port that the others know, not 0\n  14 | listen = \"10.0.0.1:0\"\n     |          ^^^^^^^^^^^^",
+            "node.toml:14:10: `listen` needs a fixed port, not 0\n  14 | listen = \"10.0.0.1:0\"\n     |          ^^^^^^^^^^^^",
         ),
         (
             "[tcp.otto]\nlisten = \"0.0.0.0:9484\"\n",
-            "node.toml:14:10: 0.0.0.0:9484 does not tell the others where to find it: write `address` as well\n  14 | listen = \"0.0.0.0:9484\"\n     |          ^^^^^^^^^^^^^^",
+            "node.toml:14:10: other agents cannot connect to the wildcard address 0.0.0.0:9484: also set `address`\n  14 | listen = \"0.0.0.0:9484\"\n     |          ^^^^^^^^^^^^^^",
         ),
         (
             "[tcp.otto]\nlisten = \"10.0.0.1:1\"\naddress = \"[::]:1\"\n",
-            "node.toml:15:11: [::]:1 is no address of anybody\n  15 | address = \"[::]:1\"\n     |           ^^^^^^^^",
+            "node.toml:15:11: [::]:1 is a wildcard address: use one that other agents can connect to\n  15 | address = \"[::]:1\"\n     |           ^^^^^^^^",
         ),
         (
             "[tcp.otto]\nport = 9484\n",
@@ -45,11 +45,11 @@ fn every_bad_address_gets_its_own_complaint() {
         ),
         (
             "[tcp.lior]\nlisten = \"10.0.0.1:1\"\n[tcp.otto]\nlisten = \"10.0.0.1:1\"\n",
-            "node.toml:16:10: lior and otto have one and the same address, 10.0.0.1:1\n  16 | listen = \"10.0.0.1:1\"\n     |          ^^^^^^^^^^^^",
+            "node.toml:16:10: lior and otto both use address 10.0.0.1:1: give each its own\n  16 | listen = \"10.0.0.1:1\"\n     |          ^^^^^^^^^^^^",
         ),
         (
             "[tcp.otto]\nlisten = \"127.0.0.1:9464\"\n",
-            "node.toml: [tcp.otto] listens on 127.0.0.1:9464, the scrape address of the warden",
+            "node.toml: [tcp.otto] listens on 127.0.0.1:9464, which is the metrics address of the warden: use another port",
         ),
     ];
     for (written, wanted) in cases {

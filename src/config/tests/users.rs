@@ -31,40 +31,40 @@ fn a_user_that_is_not_there_or_written_twice_is_a_complaint_with_place_and_cure(
     let otto = |more: &str| GOOD.replace("[\"claude\"]\n", &format!("[\"claude\"]\n{more}"));
     assert_eq!(
         on_a_node(&otto("user = \"zeta-ottto\"\n")).unwrap_err(),
-        "node.toml:7:8: there is no user `zeta-ottto` on this node\n  7 | user = \"zeta-ottto\"\n    |        ^^^^^^^^^^^^ \
-         `systemd-sysusers` makes those that come with zeta-bft; user = \"NAME\" names another"
+        "node.toml:7:8: user `zeta-ottto` does not exist\n  7 | user = \"zeta-ottto\"\n    |        ^^^^^^^^^^^^ \
+         run `systemd-sysusers` to create zeta-bft's users, or set user = \"NAME\""
     );
     assert!(
         on_a_node(&GOOD.replace("otto]", "otta]"))
             .unwrap_err()
-            .starts_with("node.toml:4:11: there is no user `zeta-otta` on this node\n  4 | [personas.otta]")
+            .starts_with("node.toml:4:11: user `zeta-otta` does not exist\n  4 | [personas.otta]")
     );
     assert!(
         on_a_node(&otto("uid = 1\nuser = \"zeta-otto\"\n"))
             .unwrap_err()
-            .starts_with("node.toml:8:8: both user = \"zeta-otto\" and uid = 1 are written: one of them is enough")
+            .starts_with("node.toml:8:8: both user = \"zeta-otto\" and uid = 1 are set: remove one of them")
     );
-    assert!(complaint(&otto("uid = 1\nuser = \"x\"\n")).contains("one of them is enough"), "below a folder as well");
+    assert!(complaint(&otto("uid = 1\nuser = \"x\"\n")).contains("remove one of them"), "below a folder as well");
 }
 
 #[test]
 fn nobody_shares_the_user_of_a_wrapper_or_an_agent_unless_it_is_said() {
     let otto = |more: &str| GOOD.replace("[\"claude\"]\n", &format!("[\"claude\"]\n{more}"));
     for (text, place, both) in [
-        (otto("user = \"zeta-lior\"\n"), "node.toml:7:8: ", "lior and otto have one user, 902"),
-        (otto("uid = 907\n"), "node.toml: ", "otto and vera/agent have one user, 907"),
-        (otto("uid = 0\n"), "node.toml:7:7: ", "root and otto have one user, 0"),
-        (otto("user = \"zeta-bft-warden\"\n"), "node.toml:7:8: ", "the warden and otto have one user, 900"),
-        (otto("user = \"zeta-bft-page\"\n"), "node.toml:7:8: ", "the page unit and otto have one user, 901"),
+        (otto("user = \"zeta-lior\"\n"), "node.toml:7:8: ", "lior and otto both run as uid 902"),
+        (otto("uid = 907\n"), "node.toml: ", "otto and vera/agent both run as uid 907"),
+        (otto("uid = 0\n"), "node.toml:7:7: ", "root and otto both run as uid 0"),
+        (otto("user = \"zeta-bft-warden\"\n"), "node.toml:7:8: ", "the warden and otto both run as uid 900"),
+        (otto("user = \"zeta-bft-page\"\n"), "node.toml:7:8: ", "the page unit and otto both run as uid 901"),
         (
             with("[subjects.\"otto/agent\"]\nuser = \"zeta-otto\"\n"),
             "node.toml:14:8: ",
-            "otto and otto/agent have one user, 904",
+            "otto and otto/agent both run as uid 904",
         ),
         (
             with("[subjects.tunnel]\nkind = \"unit\"\nunit = \"t.service\"\nuser = \"zeta-vera\"\n"),
             "node.toml: ",
-            "tunnel and vera have one user, 906",
+            "tunnel and vera both run as uid 906",
         ),
     ] {
         let found = on_a_node(&text).unwrap_err();

@@ -1,4 +1,4 @@
-//! A fake node for the tests: files in a temporary folder.
+//! A fake root file system in a temporary directory, for tests.
 
 use super::Node;
 use std::fs::Permissions;

@@ -1,8 +1,7 @@
-//! Takes secrets out of a line that is shown to everybody.
+//! Masks secrets in a line before it is shown or paged.
 //!
-//! What masks too much costs an operator a glance into the journal, which has the whole line; what masks too little gives a
-//! cluster away. Words that only speak of secrets (`token CA hash does not match`, `Node password rejected`) stay: they tell
-//! one fault from another.
+//! When in doubt it masks: the system journal still has the whole line, while a leaked token exposes the cluster.
+//! Phrases that only mention a secret (`token CA hash does not match`) stay, because they identify the fault.
 
 use regex::Regex;
 use std::borrow::Cow;

@@ -1,4 +1,4 @@
-//! The cast of the tests: the warden, and otto with its agent, each as a user of its own.
+//! Users for tests: the warden, and otto's wrapper and agent.
 
 use super::{Cast, Role};
 use crate::protocol::types::PersonaId;

@@ -1,4 +1,4 @@
-//! What is found in units as systemd tells of them, each changed in one thing.
+//! Each test changes one property of a correct unit and checks the finding.
 
 use super::*;
 use crate::admin::doctor::accounts::fixture::{PASSWD, cast};

@@ -12,7 +12,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::server::ParsedCertificate;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use x509_cert::der::Decode as _;
@@ -315,9 +315,7 @@ fn bytes(path: &Path) -> Result<Vec<u8>, MaterialError> {
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    crate::sys::files::open_plain(path)?.take(MAX_BYTES).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    crate::sys::files::read_limited(crate::sys::files::open_plain(path)?, MAX_BYTES)
 }
 
 /// The certificates of a folder; none where there is no folder.
