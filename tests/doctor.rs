@@ -20,6 +20,16 @@ impl Folder {
         let said = folder.run(&["init", "--node", "test"]);
         assert_eq!(said.code, Some(0), "{}", said.text);
         std::fs::remove_file(folder.at("etc/keys/operator.pem")).unwrap();
+        for dir in ["bin", "etc/conf.d"] {
+            std::fs::create_dir_all(folder.at(dir)).unwrap();
+        }
+        let any_port = "[metrics]\nwarden = '127.0.0.1:0'\nagents = '127.0.0.1:0'\nwrappers = '127.0.0.1:0'\n";
+        std::fs::write(folder.at("etc/conf.d/metrics.toml"), any_port).unwrap();
+        for cli in ["claude", "gemini", "codex", "renamed"] {
+            let file = folder.at("bin").join(cli);
+            std::fs::write(&file, format!("#!/bin/sh\n: >{}\n", folder.at("ran").display())).unwrap();
+            std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o755)).unwrap();
+        }
         folder
     }
 
@@ -30,7 +40,7 @@ impl Folder {
     fn run(&self, words: &[&str]) -> Said {
         let mut command = Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
         command.arg("--dir").arg(self.dir.path()).args(words).stdin(Stdio::null()).env_remove("ZETA_BFT_DIR");
-        let output = command.output().unwrap();
+        let output = command.env("PATH", self.at("bin")).output().unwrap();
         let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap()).concat();
         assert!(!text.contains("panicked"), "{text}");
         Said { code: output.status.code(), text }
@@ -140,7 +150,7 @@ fn a_read_only_persona_gets_a_note_with_the_fix() {
     let set = Some("set permissions = \"full\" in [personas.vera]");
     for (keys, fix) in [
         ("harness = 'codex'", set),
-        ("harness = 'codex'\nprogram = '/opt/renamed'", set),
+        ("harness = 'codex'\nprogram = 'renamed'", set),
         ("harness = 'codex'\nprompt = '--sandbox=danger-full-access'", set),
         ("command = ['codex', 'exec', 'work']", Some("replace `command` with harness = \"codex\"")),
         ("harness = 'codex'\npermissions = 'edit'", None),
@@ -158,4 +168,30 @@ fn a_read_only_persona_gets_a_note_with_the_fix() {
             assert!(note["fix"].as_str().unwrap().contains(fix), "{note}");
         }
     }
+}
+
+#[test]
+fn a_missing_cli_is_an_error_and_an_installed_one_is_never_run() {
+    let folder = Folder::ready();
+    std::fs::remove_file(folder.at("bin/gemini")).unwrap();
+    assert_eq!(folder.ids("error"), ["cli-missing"]);
+    let text = folder.run(&["doctor"]).text;
+    assert!(text.contains("lior: `gemini` was not found in the persona's PATH"), "{text}");
+    assert!(!folder.at("ran").exists());
+}
+
+#[test]
+fn a_missing_working_directory_is_an_error() {
+    let folder = Folder::ready();
+    std::fs::write(folder.at("etc/conf.d/otto.toml"), "[personas.otto]\nworking_dir = '/no/such/dir'\n").unwrap();
+    assert_eq!(folder.ids("error"), ["working-dir-missing"]);
+}
+
+#[test]
+fn a_metrics_port_that_another_process_holds_is_an_error() {
+    let folder = Folder::ready();
+    let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let setting = format!("[personas.otto]\nagent_metrics = '{}'\n", other.local_addr().unwrap());
+    std::fs::write(folder.at("etc/conf.d/otto.toml"), setting).unwrap();
+    assert_eq!(folder.ids("error"), ["scrape-port-taken"]);
 }

@@ -10,12 +10,15 @@ pub mod accounts;
 pub mod bus;
 pub mod filter;
 pub mod finding;
+mod health;
 pub mod host;
 pub mod k3s;
 pub mod lookout;
+mod metrics;
 pub mod mode;
 mod permissions;
 pub mod port;
+mod programs;
 pub mod rights;
 pub mod runtime;
 pub mod set_up;
@@ -35,10 +38,12 @@ use finding::{Group, Section};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
+use units::UnitFacts;
 
 /// Why the checks of a node say nothing about a folder.
 const ONLY_OF_A_NODE: &str = "not used by `zeta-bft up` or with --dir";
 const NO_SETTINGS: &str = "not checked, because the configuration could not be loaded";
+const POLKIT_UNIT: &str = "polkit.service";
 static NOBODY: Accounts = Accounts::none();
 
 /// What the warden says, asked by those who know its services.
@@ -63,11 +68,17 @@ pub async fn examine(paths: &Paths, asked: &Asked) -> Vec<Section> {
     if let (true, Ok(accounts)) = (on_node, &mut accounts) {
         cast = Cast::find(settings, accounts);
     }
-    let mut sections = vec![set_up(&node, paths, &loaded, &cast, accounts.as_ref().ok())];
+    let known = (&cast, accounts.as_ref().unwrap_or(&NOBODY));
+    let units = ask_systemd(&node, settings, on_node).await;
+    let mut configuration = set_up(&node, paths, &loaded, &cast, accounts.as_ref().ok());
+    if let Some(settings) = settings {
+        programs::check(&node, settings, units.as_ref().unwrap_or(&BTreeMap::new()), known, &mut configuration).await;
+    }
+    let mut sections = vec![configuration];
     sections.extend(read_only);
     if on_node {
         let facts = Facts { node: &node, settings, cast: &cast, accounts: accounts.as_ref().map_err(Clone::clone) };
-        sections.extend(of_node(&facts).await);
+        sections.extend(of_node(&facts, units).await);
     } else {
         let k3s = settings.is_some_and(|settings| !settings.k3s.is_empty()).then_some(Group::K3s);
         let groups = [Group::Users, Group::Rights, Group::Units].into_iter().chain(k3s).chain([Group::Bus]);
@@ -75,10 +86,12 @@ pub async fn examine(paths: &Paths, asked: &Asked) -> Vec<Section> {
     }
     sections.push(match settings {
         Some(settings) => {
-            let known = (&cast, accounts.as_ref().unwrap_or(&NOBODY));
             let mut section = runtime::check(&node, paths, &runtime::ask(settings).await, &asked.view, known);
             if on_node {
                 lookout::check(&lookout::of(settings), clock::now(), &mut section);
+            }
+            if let Ok(view) = &asked.view {
+                health::check(paths, view, &mut section).await;
             }
             section
         }
@@ -86,7 +99,8 @@ pub async fn examine(paths: &Paths, asked: &Asked) -> Vec<Section> {
     });
     sections.push(host::clock(&node, &clocks().await));
     sections.push(disk(paths));
-    sections.push(host::kernel(&node));
+    let is_up = !on_node && asked.view.is_ok();
+    sections.push(if is_up { host::kernel_for_up(&node) } else { host::kernel(&node) });
     sections.push(match settings {
         Some(settings) => mode::check(settings, asked),
         None => Section::skipped_whole(Group::Mode, NO_SETTINGS),
@@ -111,6 +125,19 @@ fn set_up(
     section
 }
 
+/// The properties of the configured units and of polkit.
+async fn ask_systemd(
+    node: &Node,
+    settings: Option<&Settings>,
+    on_node: bool,
+) -> Result<BTreeMap<String, UnitFacts>, Unread> {
+    if !on_node || !bus::is_pid_1(node) {
+        return Err(Unread::Other("systemd is not PID 1".into()));
+    }
+    let wanted = settings.map(units::wanted).unwrap_or_default();
+    units::ask(wanted.keys().chain([&POLKIT_UNIT.to_owned()])).await
+}
+
 struct Facts<'a> {
     node: &'a Node,
     settings: Option<&'a Settings>,
@@ -119,7 +146,7 @@ struct Facts<'a> {
 }
 
 /// What there is on a node alone: users, their rights, units, bus.
-async fn of_node(facts: &Facts<'_>) -> Vec<Section> {
+async fn of_node(facts: &Facts<'_>, said: Result<BTreeMap<String, UnitFacts>, Unread>) -> Vec<Section> {
     let Facts { node, settings, cast, accounts } = facts;
     let accounts = match accounts {
         Ok(accounts) => *accounts,
@@ -132,11 +159,6 @@ async fn of_node(facts: &Facts<'_>) -> Vec<Section> {
         }
     };
     let wanted = settings.map(units::wanted).unwrap_or_default();
-    let polkit_unit = "polkit.service".to_owned();
-    let said = match bus::is_pid_1(node) {
-        true => units::ask(wanted.keys().chain([&polkit_unit])).await,
-        false => Err(Unread::Other("systemd is not PID 1".into())),
-    };
     let files = said.as_ref().map(units::files).unwrap_or_default();
 
     let mut rights = Section::new(Group::Rights);
@@ -165,11 +187,11 @@ async fn of_node(facts: &Facts<'_>) -> Vec<Section> {
         let facts = k3s::Facts { node, cast, accounts, agents: &agents, now: clock::unix().as_secs() };
         sections.push(k3s::check(&facts, &settings.k3s));
     }
-    sections.push(check_bus(node, *settings, said.ok().and_then(|mut said| said.remove(&polkit_unit))).await);
+    sections.push(check_bus(node, *settings, said.ok().and_then(|mut said| said.remove(POLKIT_UNIT))).await);
     sections
 }
 
-async fn check_bus(node: &Node, settings: Option<&Settings>, polkit_unit: Option<units::UnitFacts>) -> Section {
+async fn check_bus(node: &Node, settings: Option<&Settings>, polkit_unit: Option<UnitFacts>) -> Section {
     let answers = bus::Answers {
         systemd: tools::ask(&["systemctl", "--version"]).await,
         polkit: tools::ask(&["pkaction", "--version"]).await,
@@ -180,7 +202,7 @@ async fn check_bus(node: &Node, settings: Option<&Settings>, polkit_unit: Option
     bus::check(node, &answers, rule.as_deref())
 }
 
-/// What sudo says of each user; who it was not asked about is judged by its files.
+/// What sudo says of each user. A user that sudo was not asked about is left out.
 async fn said_by_sudo(cast: &Cast, accounts: &Accounts) -> BTreeMap<String, sudoers::SudoRights> {
     let mut said = BTreeMap::new();
     // Anybody else would be asked for a password.

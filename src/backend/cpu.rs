@@ -3,59 +3,48 @@
 //! Every process that is challenged answers on its main thread: the runtimes of this program have one thread.
 
 use crate::protocol::cpu::{CpuReading, Standing};
+use procfs_core::FromRead as _;
+use procfs_core::process::{Schedstat, Stat};
 use std::time::Duration;
 
 /// Reads it; `None`: it cannot be told.
 pub fn read(pid: u32) -> Option<CpuReading> {
-    let text = |name| std::fs::read(format!("/proc/{pid}/{name}")).ok();
     // In this order: see [`CpuReading::standing`].
-    let standing = standing(&text("stat")?)?;
-    let (ran, waited) = times(&text("schedstat")?)?;
+    let standing = standing(&Stat::from_file(format!("/proc/{pid}/stat")).ok()?)?;
+    let times = Schedstat::from_file(format!("/proc/{pid}/schedstat")).ok()?;
+    let [ran, waited] = [times.sum_exec_runtime, times.run_delay].map(Duration::from_nanos);
     Some(CpuReading { standing, ran, waited })
 }
 
-/// The letter behind the name. A process chooses its name, brackets and blanks included, but nothing behind it.
-fn standing(stat: &[u8]) -> Option<Standing> {
-    let end_of_name = stat.iter().rposition(|byte| *byte == b')')?;
-    match stat.get(end_of_name + 1..)? {
-        [b' ', letter, b' ', ..] => match letter {
-            b'R' => Some(Standing::Runnable),
-            b'D' => Some(Standing::Blocked),
-            b't' => Some(Standing::Traced),
-            b'S' | b'I' | b'T' | b'Z' | b'X' => Some(Standing::Still),
-            _ => None,
-        },
+fn standing(stat: &Stat) -> Option<Standing> {
+    match stat.state {
+        'R' => Some(Standing::Runnable),
+        'D' => Some(Standing::Blocked),
+        't' => Some(Standing::Traced),
+        'S' | 'I' | 'T' | 'Z' | 'X' => Some(Standing::Still),
         _ => None,
     }
-}
-
-/// CPU time and wait, in nanoseconds.
-fn times(schedstat: &[u8]) -> Option<(Duration, Duration)> {
-    let mut numbers = std::str::from_utf8(schedstat).ok()?.split_ascii_whitespace();
-    let mut next = || numbers.next()?.parse().ok().map(Duration::from_nanos);
-    Some((next()?, next()?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_process_cannot_name_itself_into_another_standing() {
-        assert_eq!(standing(b"7 (x) D 1 (y) S 1 7 7 0 -1"), Some(Standing::Still));
-        assert_eq!(standing(b"7 () R) D 1 7 7 0 -1"), Some(Standing::Blocked));
-        assert_eq!(standing(b"7 (a\nb) R 1 7"), Some(Standing::Runnable));
+    fn standing_of(name: &[u8], state: char) -> Option<Standing> {
+        let line = [b"7 (", name, format!(") {state}{}\n", " 1".repeat(49)).as_bytes()].concat();
+        standing(&Stat::from_read(line.as_slice()).unwrap())
     }
 
     #[test]
-    fn what_the_kernel_never_wrote_cannot_be_told() {
-        for text in ["", ")", "7 (x)", "7 (x) ", "7 (x) Q 1", "7 (x)R 1", "7 (x) RS 1"] {
-            assert_eq!(standing(text.as_bytes()), None, "{text}");
-        }
-        for text in ["", "1", "1 x", "-1 2 3", "99999999999999999999 1 1"] {
-            assert_eq!(times(text.as_bytes()), None, "{text}");
-        }
-        assert_eq!(times(b"5 7 9\n"), Some((Duration::from_nanos(5), Duration::from_nanos(7))));
+    fn a_process_cannot_name_itself_into_another_standing() {
+        assert_eq!(standing_of(b"x) D 1 (y", 'S'), Some(Standing::Still));
+        assert_eq!(standing_of(b") R", 'D'), Some(Standing::Blocked));
+        assert_eq!(standing_of(b"a\nb\xff", 'R'), Some(Standing::Runnable));
+    }
+
+    #[test]
+    fn an_unknown_state_or_process_gives_no_reading() {
+        assert_eq!(standing_of(b"x", 'Q'), None);
         assert_eq!(read(0), None);
     }
 

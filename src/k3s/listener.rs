@@ -2,6 +2,8 @@
 //!
 //! Plain health ports prove nothing of who answers, and silence proves nothing anywhere. The kernel knows the uid of the
 //! listener. It prefers the socket that is bound to the very address, then IPv4's wildcard, then IPv6's.
+//!
+//! `procfs-core` is not used here: it reads every connection of a busy node, where this stops after the listeners.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};

@@ -16,11 +16,15 @@ use std::fmt;
 use std::io::{self, Read as _};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Component, Path, PathBuf};
+use uzers::os::unix::UserExt as _;
 
 /// Most of a file that is read, in bytes.
 const MOST: u64 = 4 * 1024 * 1024;
 /// As many links as the kernel follows.
 const MOST_LINKS: usize = 40;
+
+/// Directories whose contents normally belong to root.
+const SYSTEM_DIRS: &[&str] = &["/bin", "/etc", "/lib", "/nix", "/opt", "/run/systemd", "/sbin", "/usr"];
 
 /// Why something was not read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,10 +110,27 @@ pub struct Weakness {
 }
 
 impl Weakness {
-    /// The command that takes it away.
+    /// Whether it belongs to a user by right, as a home directory does. Giving it to root would lock that user out.
+    pub(crate) fn is_users_own(&self) -> bool {
+        let Writer::User(uid) = self.writer else { return false };
+        let is_system = self.path == Path::new("/") || SYSTEM_DIRS.iter().any(|dir| self.path.starts_with(dir));
+        // System accounts often have `/`, `/bin` or `/usr/sbin` as a placeholder home, which they do not own.
+        let is_in_home = |user: uzers::User| {
+            let home = user.home_dir();
+            self.path.starts_with(home) && home.metadata().is_ok_and(|meta| meta.uid() == uid)
+        };
+        !is_system || uzers::get_user_by_uid(uid).is_some_and(is_in_home)
+    }
+
+    /// What the operator should do about it.
     pub fn fix(&self) -> String {
         let place = self.path.display();
         match self.writer {
+            Writer::User(_) if self.is_users_own() => {
+                format!(
+                    "leave {place} as it is; review the file, install a root-owned copy under /usr/local, and use that"
+                )
+            }
             // A link itself, and not what it leads to.
             Writer::User(_) => format!("chown -h root {place}"),
             Writer::Group(_) => format!("chmod g-w {place}"),
@@ -279,6 +300,12 @@ pub fn weaknesses(steps: &[Look]) -> Vec<Weakness> {
     found
 }
 
+/// [`weaknesses`] for a report. If one is a user's own directory, the file has to move, and the others do not matter.
+pub(crate) fn weaknesses_to_report(steps: &[Look]) -> Vec<Weakness> {
+    let all = weaknesses(steps);
+    all.iter().find(|weak| weak.is_users_own()).cloned().map_or(all, |own| vec![own])
+}
+
 #[cfg(test)]
 mod tests {
     use super::tree::Tree;
@@ -335,9 +362,9 @@ mod tests {
 
     #[test]
     fn a_link_itself_is_given_to_root_and_not_what_it_leads_to() {
-        let tree = Tree::new().file("/usr/bin/tar", "x").link("/tmp/tar", "/usr/bin/tar").mode("/tmp", 0o1777);
-        let node = tree.node().owned("/tmp/tar", 1001, 1001);
-        let found = weaknesses(&node.steps(Path::new("/tmp/tar")).unwrap());
-        assert_eq!(found.iter().map(Weakness::fix).collect::<Vec<_>>(), ["chown -h root /tmp/tar"]);
+        let tree = Tree::new().file("/usr/bin/tar", "x").link("/opt/tar", "/usr/bin/tar").mode("/opt", 0o1777);
+        let node = tree.node().owned("/opt/tar", 1001, 1001);
+        let found = weaknesses(&node.steps(Path::new("/opt/tar")).unwrap());
+        assert_eq!(found.iter().map(Weakness::fix).collect::<Vec<_>>(), ["chown -h root /opt/tar"]);
     }
 }

@@ -86,6 +86,12 @@ impl Complaint {
             remark: remark.as_deref().map(shorten),
         }
     }
+
+    /// The position, message and remark, without the excerpt.
+    pub(crate) fn one_line(&self) -> String {
+        let remark = self.remark.as_ref().map(|remark| format!(" ({remark})")).unwrap_or_default();
+        format!("{}:{}:{}: {}{remark}", self.file, self.line, self.column, self.message)
+    }
 }
 
 /// The part of `line` around character `at`, with `…` where it is cut, and the position of `at` in that part.

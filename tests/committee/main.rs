@@ -4,6 +4,7 @@
 //! However many threads the tests have, at most two committees run at once ([`turn`]), and one alone where time is measured.
 
 mod budgets;
+mod doctor;
 mod drill;
 mod ends;
 mod frozen;

@@ -1,4 +1,8 @@
 //! The node's users and groups, and the user that each daemon runs as.
+//!
+//! The daemons' users and their groups come from the name service (`uzers`), so LDAP and systemd-userdb count. The two
+//! files are parsed only to list the other users and groups: `uzers` enumerates them only through `unsafe` functions,
+//! which this crate forbids.
 
 use crate::config::{Settings, users};
 use crate::protocol::policy::SubjectKind;
@@ -65,11 +69,9 @@ impl Accounts {
         Self { users: users.filter(|user| !user.name.is_empty()).collect(), groups: groups.collect() }
     }
 
-    /// Asks the machine's other sources of users (LDAP, systemd's own) for a name that the files do not have.
+    /// Adds a user and its groups from the name service. A user in `/etc/passwd` can have groups from LDAP, too.
     pub fn ask_for(&mut self, name: &str) {
-        if self.user(name).is_none()
-            && let Some(user) = uzers::get_user_by_name(name)
-        {
+        if let Some(user) = uzers::get_user_by_name(name) {
             self.take_in(name, &user);
         }
     }
@@ -89,6 +91,7 @@ impl Accounts {
         for group in uzers::get_user_groups(name, gid).unwrap_or_default() {
             let known = self.groups.iter_mut().find(|known| known.gid == group.gid());
             match known {
+                Some(known) if known.members.iter().any(|member| member == name) => {}
                 Some(known) => known.members.push(name.to_owned()),
                 None => self.groups.push(GroupEntry {
                     name: group.name().to_string_lossy().into_owned(),
@@ -97,7 +100,9 @@ impl Accounts {
                 }),
             }
         }
-        self.users.push(Account { name: name.to_owned(), uid, gid });
+        if self.user(name).is_none() {
+            self.users.push(Account { name: name.to_owned(), uid, gid });
+        }
     }
 
     /// A user by name.

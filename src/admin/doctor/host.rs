@@ -3,6 +3,7 @@
 use super::finding::{Group, Section};
 use crate::journal::{MAX_FILE, RESERVE};
 use crate::sys::ownership::{Node, Unread};
+use procfs_core::{FromBufRead as _, MountEntry};
 use std::path::Path;
 use std::time::Duration;
 
@@ -202,23 +203,20 @@ fn mebibytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / (1024.0 * 1024.0))
 }
 
-/// Checks what the kernel offers and shows.
+/// Checks the kernel features that a node needs.
 pub fn kernel(node: &Node) -> Section {
-    let mut section = Section::new(Group::Kernel);
+    let mut section = kernel_for_up(node);
     match node.read("/proc/self/mounts") {
         Ok(mounts) => mounted(&mounts, &mut section),
         Err(error) => section.skipped("mounts", "/proc/self/mounts", error.to_string()),
     }
-    match node.read("/proc/pressure/cpu") {
-        Ok(_) => {}
-        Err(Unread::Denied) => section.skipped("pressure", "/proc/pressure", Unread::Denied.to_string()),
-        Err(error) => section.warning(
-            "pressure",
-            "/proc/pressure",
-            format!("cannot read CPU pressure ({error}), so an overloaded node is harder to tell from a hung process"),
-            "boot with psi=1, on a kernel with CONFIG_PSI",
-        ),
-    }
+    section.summary.push_str(", cgroup v2, /proc is not restricted");
+    section
+}
+
+/// Checks the kernel features that `up` needs. It uses no cgroups and runs everything as one user.
+pub(super) fn kernel_for_up(node: &Node) -> Section {
+    let mut section = Section::new(Group::Kernel);
     match node.read("/proc/self/schedstat") {
         Ok(_) => {}
         Err(error) => section.warning(
@@ -248,7 +246,7 @@ pub fn kernel(node: &Node) -> Section {
         Some(_) => {}
         None => section.skipped("kernel-old", "kernel", format!("cannot parse kernel release `{release}`")),
     }
-    section.summed_up(format!("{release}, cgroup v2, /proc is not restricted, CPU pressure is readable"))
+    section.summed_up(format!("Linux {release}, scheduler statistics are readable"))
 }
 
 fn version(release: &str) -> Option<(u32, u32)> {
@@ -257,17 +255,14 @@ fn version(release: &str) -> Option<(u32, u32)> {
 }
 
 fn mounted(mounts: &str, section: &mut Section) {
-    let lines = mounts.lines().map(|line| line.split_ascii_whitespace().collect::<Vec<_>>());
     let (mut unified, mut hidden) = (false, None);
-    for line in lines {
-        let [_, place, kind, options, ..] = line[..] else { continue };
-        match (place, kind) {
+    for mount in Vec::<MountEntry>::from_buf_read(mounts.as_bytes()).unwrap_or_default() {
+        // A later mount hides an earlier one on the same path.
+        match (mount.fs_file.as_str(), mount.fs_vfstype.as_str()) {
             ("/sys/fs/cgroup", kind) => unified = kind == "cgroup2",
-            // The last mount on a place is the one that is seen.
             ("/proc", "proc") => {
-                let hides =
-                    |option: &&str| option.strip_prefix("hidepid=").is_some_and(|how| !matches!(how, "0" | "off"));
-                hidden = options.split(',').find(hides).map(str::to_owned);
+                let level = mount.fs_mntops.get("hidepid").cloned().flatten();
+                hidden = level.filter(|level| level != "0" && level != "off").map(|level| format!("hidepid={level}"));
             }
             _ => {}
         }
@@ -377,7 +372,6 @@ mod tests {
     fn machine() -> Tree {
         Tree::new()
             .file("/proc/self/mounts", MOUNTS)
-            .file("/proc/pressure/cpu", "some")
             .file("/proc/self/schedstat", "1 2 3")
             .file("/proc/sys/kernel/osrelease", "6.1.0-18-amd64\n")
     }
@@ -388,14 +382,14 @@ mod tests {
     }
 
     #[test]
-    fn a_hidden_proc_a_missing_cgroup_v2_no_pressure_and_an_old_kernel_are_found() {
+    fn a_hidden_proc_a_missing_cgroup_v2_and_an_old_kernel_are_found() {
         let tree = machine().file("/proc/self/mounts", &MOUNTS.replace("nosuid", "hidepid=invisible"));
         assert_eq!(ids(kernel(&tree.node())), [("hidepid", Level::Warning)]);
         let tree = machine().file("/proc/self/mounts", &MOUNTS.replace("nosuid", "hidepid=off"));
         assert_eq!(ids(kernel(&tree.node())), []);
         let tree = machine().file("/proc/self/mounts", &MOUNTS.replace("cgroup2 rw", "tmpfs rw"));
         assert_eq!(ids(kernel(&tree.node())), [("cgroup", Level::Error)]);
-        assert_eq!(ids(kernel(&machine().gone("/proc/pressure/cpu").node())), [("pressure", Level::Warning)]);
+        assert_eq!(ids(kernel_for_up(&tree.node())), []);
         assert_eq!(ids(kernel(&machine().gone("/proc/self/schedstat").node())), [("schedstat", Level::Warning)]);
         let tree = machine().file("/proc/sys/kernel/osrelease", "4.19.0");
         assert_eq!(ids(kernel(&tree.node())), [("kernel-old", Level::Error)]);

@@ -11,7 +11,7 @@ use crate::k3s::{Credential, K3sSettings, ends_of};
 use crate::net::inspect::rfc3339_s;
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::types::SubjectName;
-use crate::sys::ownership::{Look, Node, Unread, Writer, weaknesses};
+use crate::sys::ownership::{Look, Node, Unread, Writer, weaknesses_to_report};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -274,7 +274,7 @@ impl Check<'_> {
 
     fn untouchable(&mut self, place: &str, steps: &[Look]) {
         let accounts = self.facts.accounts;
-        for weak in weaknesses(steps) {
+        for weak in weaknesses_to_report(steps) {
             let who = match weak.writer {
                 Writer::User(uid) => accounts.name_of(uid),
                 Writer::Group(gid) => format!("group {}", accounts.group_name(gid)),

@@ -10,8 +10,8 @@ use super::sudoers::{self, SudoRights};
 use crate::config::Settings;
 use crate::config::rung::PersonaStep;
 use crate::protocol::policy::Action;
-use crate::sys::ownership::{Kind, Node, Unread, Writer, weaknesses};
-use std::collections::BTreeMap;
+use crate::sys::ownership::{Kind, Node, Unread, Writer, weaknesses_to_report};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// What follows from it.
@@ -85,7 +85,7 @@ pub fn check_users(
         }
         seen.push(account.uid);
         groups(account, role, accounts, section);
-        sudo(node, account, role, accounts, said_by_sudo.get(&account.name), section);
+        sudo(node, account, role, said_by_sudo.get(&account.name), section);
         sockets(node, account, accounts, section);
         polkit(node, account, accounts, section);
         match may_read(node, accounts, account, Path::new(KUBECONFIG)) {
@@ -125,26 +125,14 @@ fn groups(account: &Account, role: &Role, accounts: &Accounts, section: &mut Sec
     }
 }
 
-fn sudo(
-    node: &Node,
-    account: &Account,
-    role: &Role,
-    accounts: &Accounts,
-    said: Option<&SudoRights>,
-    section: &mut Section,
-) {
+fn sudo(node: &Node, account: &Account, role: &Role, said: Option<&SudoRights>, section: &mut Section) {
     let user = &account.name;
     let found = match said {
         Some(found) => found.clone(),
-        None => {
-            let names = accounts.groups_of(account).map(|group| group.name.clone()).collect();
-            let mut gids: std::collections::BTreeSet<_> = accounts.groups_of(account).map(|group| group.gid).collect();
-            gids.insert(account.gid);
-            match sudoers::of_files(node, user, account.uid, &names, &gids) {
-                Ok(found) => found,
-                Err(error) => return section.skipped("sudo", user, format!("/etc/sudoers: {error}")),
-            }
-        }
+        None => match sudoers::of_files(node, user, account.uid, &BTreeSet::new(), &BTreeSet::new()) {
+            Ok(found) => found,
+            Err(error) => return section.skipped("sudo", user, format!("/etc/sudoers: {error}")),
+        },
     };
     for why in &found.unread {
         section.skipped("sudo", user, why.clone());
@@ -246,7 +234,7 @@ pub fn check_files(
             Err(Unread::Absent) => return,
             Err(error) => return section.skipped(id, path, error.to_string()),
         };
-        for weak in weaknesses(&steps) {
+        for weak in weaknesses_to_report(&steps) {
             let who = match weak.writer {
                 Writer::User(uid) => accounts.name_of(uid),
                 Writer::Group(gid) => {
@@ -258,7 +246,12 @@ pub fn check_files(
             };
             let place = weak.path.display();
             let text = format!("{who} can replace {what} through {place}, and so run code with its privileges");
-            section.error(id, path, text, weak.fix());
+            let as_persona = if id == "rung-writable" && weak.is_users_own() {
+                "; or, in a persona's ladder, add user = \"persona\" to the step"
+            } else {
+                ""
+            };
+            section.error(id, path, text, weak.fix() + as_persona);
         }
     };
     trust("the zeta-bft binary", &program.display().to_string(), "program-writable", false);

@@ -2,22 +2,23 @@
 
 use super::accounts::{Accounts, Cast, Role};
 use super::finding::{Group, Section};
+use super::metrics;
 use super::port::Port;
 use crate::config::Settings;
 use crate::sys::files;
 use crate::sys::ownership::{Node, Unread};
 use crate::sys::paths::Paths;
 use crate::wire::v1::QuorumView;
+use procfs_core::process::MountInfo;
 use std::io::Read as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::net::unix::UCred;
 
 /// A daemon on this machine that has not answered by then is silent.
-const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 /// More than any address and port in text, in bytes.
 const LONGEST_ADDRESS: u64 = 128;
 
@@ -72,8 +73,9 @@ pub async fn ask(settings: &Settings) -> Vec<Daemon> {
     }
     let mut daemons = Vec::new();
     for (role, unit, folder, socket, configured) in wanted {
-        let address = address(&paths.metrics_address(&folder), configured);
         let peer = peer(&socket).await;
+        let announced = announced(&paths.metrics_address(&folder), configured).filter(|_| peer.is_ok());
+        let address = announced.unwrap_or(configured);
         let listens = match &role {
             Role::Agent(persona) => settings.tcp.get(persona).map(|tcp| tcp.listen),
             _ => None,
@@ -81,8 +83,8 @@ pub async fn ask(settings: &Settings) -> Vec<Daemon> {
         let port = listens.map(|address| Port::of(address, peer.as_ref().ok().copied()));
         let connected = peer.map(drop);
         let scrape = match &connected {
-            Ok(()) => scrape(address).await,
-            // Nobody is asked for numbers who is not there.
+            Ok(()) => metrics::scrape(&role, address, announced.is_some()).await,
+            Err(Unread::Absent) => metrics::is_free(&role, address, paths),
             Err(_) => Ok(()),
         };
         daemons.push(Daemon {
@@ -100,11 +102,11 @@ pub async fn ask(settings: &Settings) -> Vec<Daemon> {
 
 /// Where a daemon says that it is scraped, if that can be true: its folder is its own, an AI's even, and nobody chooses
 /// where in the network root asks.
-fn address(file: &Path, configured: SocketAddr) -> SocketAddr {
+fn announced(file: &Path, configured: SocketAddr) -> Option<SocketAddr> {
     let mut written = String::new();
     let read = files::open_plain(file).and_then(|file| file.take(LONGEST_ADDRESS).read_to_string(&mut written));
     let written = read.ok().and_then(|_| written.trim().parse::<SocketAddr>().ok());
-    written.filter(|written| *written == configured || written.ip().is_loopback()).unwrap_or(configured)
+    written.filter(|written| *written == configured || written.ip().is_loopback())
 }
 
 /// Whether somebody accepts connections at a socket.
@@ -125,24 +127,6 @@ pub(super) async fn peer(socket: &Path) -> Result<UCred, Unread> {
     }
 }
 
-async fn scrape(address: SocketAddr) -> Result<(), String> {
-    let request = async {
-        let mut stream = tokio::net::TcpStream::connect(address).await?;
-        stream
-            .write_all(format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes())
-            .await?;
-        let mut head = [0; 12];
-        stream.read_exact(&mut head).await?;
-        Ok::<_, std::io::Error>(head)
-    };
-    match tokio::time::timeout(PATIENCE, request).await {
-        Ok(Ok(head)) if head.ends_with(b" 200") => Ok(()),
-        Ok(Ok(head)) => Err(format!("it answers `{}`", String::from_utf8_lossy(&head))),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no answer within {} s", PATIENCE.as_secs())),
-    }
-}
-
 /// Checks the daemons. `view`: the warden's own word on the committee, or why there is none.
 pub fn check(
     node: &Node,
@@ -156,6 +140,7 @@ pub fn check(
         folders(node, paths, daemons, known, &mut section);
         rooms(node, daemons, &mut section);
     }
+    daemons.iter().for_each(|daemon| metrics::report(daemon, &mut section));
     if daemons.iter().all(|daemon| daemon.connected == Err(Unread::Absent)) {
         let text = "no daemon is running, so nothing is watched or repaired";
         match paths.dir() {
@@ -234,8 +219,8 @@ fn rooms(node: &Node, daemons: &[Daemon], section: &mut Section) {
         Ok(mounts) => mounts,
         Err(error) => return section.skipped("run-shared", place, error.to_string()),
     };
-    // The fifth word is where it is mounted (proc(5)).
-    let is_room = |daemon: &Daemon| mounts.lines().any(|line| line.split(' ').nth(4) == daemon.folder.to_str());
+    let mounts: Vec<_> = mounts.lines().filter_map(|line| MountInfo::from_line(line).ok()).collect();
+    let is_room = |daemon: &Daemon| mounts.iter().any(|mount| mount.mount_point == daemon.folder);
     for daemon in daemons.iter().filter(|daemon| daemon.role != Role::Warden && !is_room(daemon)) {
         // A daemon that does not run has no folder.
         if node.look(&daemon.folder).is_err() {
@@ -279,17 +264,7 @@ fn answers(daemon: &Daemon, paths: &Paths, section: &mut Section) {
                     fix,
                 ),
             }
-            return;
         }
-    }
-    if let (address, Err(why)) = &daemon.scrape {
-        let text = format!("its scrape port {address} does not answer as it should ({why}): alerts do not see it");
-        section.warning(
-            "scrape-silent",
-            &who,
-            text,
-            format!("see [metrics] in node.toml; `ss -ltnp` says who has {address}"),
-        );
     }
 }
 
@@ -397,7 +372,7 @@ mod tests {
         let (file, configured) = (dir.path().join("metrics"), SocketAddr::from(([192, 0, 2, 1], 9464)));
         let said = |text: &str| {
             std::fs::write(&file, text).unwrap();
-            address(&file, configured)
+            announced(&file, configured).unwrap_or(configured)
         };
         assert_eq!(said("127.0.0.1:7\n"), SocketAddr::from(([127, 0, 0, 1], 7)));
         assert_eq!(said("[::1]:7\n").port(), 7);
@@ -415,7 +390,7 @@ mod tests {
         std::os::unix::fs::symlink("/dev/zero", &link).unwrap();
         let mode = rustix::fs::Mode::from_raw_mode(0o600);
         rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, mode, 0).unwrap();
-        assert_eq!([address(&link, configured), address(&pipe, configured)], [configured; 2]);
+        assert_eq!([announced(&link, configured), announced(&pipe, configured)], [None; 2]);
     }
 
     #[test]

@@ -24,6 +24,10 @@ pub fn unreadable(error: &ConfigError) -> Section {
     {
         text = format!("{text}: {cause}");
     }
+    // A finding is one line; `check-config` shows the excerpt.
+    if let ConfigError::Written(complaint) = error {
+        text = complaint.one_line();
+    }
     match error {
         ConfigError::Unreadable { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
             section.skipped("config-unread", "node.toml", text);

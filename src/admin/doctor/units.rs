@@ -13,7 +13,7 @@ use std::time::Duration;
 /// What is asked of each unit.
 const PROPERTIES: &str = "Id,LoadState,ActiveState,LoadError,UnitFileState,NeedDaemonReload,FragmentPath,DropInPaths,User,DynamicUser,Type,\
     StartLimitIntervalUSec,TimeoutStopUSec,WatchdogUSec,Restart,After,Requires,Requisite,BindsTo,PartOf,WantedBy,RequiredBy,SupplementaryGroups,\
-    IPAddressAllow,IPAddressDeny";
+    IPAddressAllow,IPAddressDeny,Environment,EnvironmentFiles,WorkingDirectory";
 
 /// The longest that a unit of ours may take to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(15);
@@ -113,7 +113,11 @@ pub fn parse(said: &str) -> BTreeMap<String, UnitFacts> {
                 units.insert(id, facts);
             }
         } else if let Some((key, value)) = line.split_once('=') {
-            open.insert(key.to_owned(), value.to_owned());
+            match open.get_mut(key) {
+                // The one property here that is printed once per item.
+                Some(files) if key == "EnvironmentFiles" => *files = format!("{files}\n{value}"),
+                _ => _ = open.insert(key.to_owned(), value.to_owned()),
+            }
         }
     }
     units

@@ -1,6 +1,8 @@
 //! Reads the process tree from `/proc`, and finds the unit invocation that an orphan came from.
 
 use crate::protocol::types::InvocationId;
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 use std::io::Read as _;
 
 /// Set for every unit and every command that `up` starts, as systemd does: children inherit it.
@@ -15,9 +17,9 @@ pub fn children_of(parent: u32) -> std::io::Result<Vec<u32>> {
     for entry in std::fs::read_dir("/proc")? {
         let name = entry?.file_name();
         let Some(pid) = name.to_str().and_then(|name| name.parse::<u32>().ok()) else { continue };
-        if let Some(stat) = Stat::of(pid)
-            && stat.parent == parent
-            && stat.alive
+        if let Some(stat) = stat(pid)
+            && stat.ppid.cast_unsigned() == parent
+            && !matches!(stat.state, 'Z' | 'X')
         {
             children.push(pid);
         }
@@ -33,8 +35,8 @@ pub fn descends_from(pid: u32, ancestor: u32) -> bool {
         if current == ancestor {
             return true;
         }
-        match Stat::of(current) {
-            Some(stat) if stat.parent > 1 => current = stat.parent,
+        match stat(current) {
+            Some(stat) if stat.ppid > 1 => current = stat.ppid.cast_unsigned(),
             _ => return false,
         }
     }
@@ -43,7 +45,7 @@ pub fn descends_from(pid: u32, ancestor: u32) -> bool {
 
 /// Whether the process leads a process group of its own.
 pub fn leads_a_group(pid: u32) -> bool {
-    Stat::of(pid).is_some_and(|stat| stat.group == pid)
+    stat(pid).is_some_and(|stat| stat.pgrp.cast_unsigned() == pid)
 }
 
 /// The run of a unit that a process was started in, as its environment says: a process that wants to can lie here.
@@ -56,21 +58,8 @@ pub fn invocation_of(pid: u32) -> Option<InvocationId> {
     InvocationId::from_slice(&data_encoding::HEXLOWER.decode(value).ok()?)
 }
 
-struct Stat {
-    alive: bool,
-    parent: u32,
-    group: u32,
-}
-
-impl Stat {
-    /// proc_pid_stat(5): `pid (comm) state ppid pgrp …`, where comm may hold anything.
-    fn of(pid: u32) -> Option<Self> {
-        let text = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
-        let after_comm = text.iter().rposition(|byte| *byte == b')')? + 1;
-        let mut fields = std::str::from_utf8(&text[after_comm..]).ok()?.split_ascii_whitespace();
-        let alive = !matches!(fields.next()?, "Z" | "X");
-        Some(Self { alive, parent: fields.next()?.parse().ok()?, group: fields.next()?.parse().ok()? })
-    }
+fn stat(pid: u32) -> Option<Stat> {
+    Stat::from_file(format!("/proc/{pid}/stat")).ok()
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! What the kernel says of the memory where this process and its ticks run: their control group's. Without cgroup v2 it says nothing.
 
+use procfs_core::{FromBufRead as _, ProcessCGroups};
 use std::path::{Path, PathBuf};
 
 /// Processes of our control group that the OOM killer has ended so far. `None` where the kernel does not say.
@@ -18,7 +19,9 @@ fn own_group() -> Option<PathBuf> {
 }
 
 fn group_in(root: &Path, groups: &str) -> Option<PathBuf> {
-    groups.lines().find_map(|line| line.strip_prefix("0::/")).map(|group| root.join(group))
+    let groups = ProcessCGroups::from_buf_read(groups.as_bytes()).ok()?;
+    let unified = groups.into_iter().find(|group| group.hierarchy == 0)?;
+    Some(root.join(unified.pathname.strip_prefix('/')?))
 }
 
 fn killed_in(group: &Path) -> Option<u64> {

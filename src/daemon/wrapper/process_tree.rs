@@ -78,7 +78,7 @@ fn descendants() -> Vec<Pid> {
     family
 }
 
-/// The children of all threads of a process, zombies among them.
+/// The children of all threads of a process, zombies among them. `procfs-core` has no parser for this list of pids.
 fn children_of(pid: Pid) -> std::io::Result<Vec<Pid>> {
     let mut children = Vec::new();
     let mut seen = Err(std::io::Error::from(std::io::ErrorKind::NotFound));

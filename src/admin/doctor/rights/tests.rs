@@ -21,7 +21,7 @@ fn of_user(tree: &Tree, groups: &str) -> Vec<(&'static str, Level)> {
 }
 
 fn plain() -> Tree {
-    Tree::new().file("/etc/sudoers", "root ALL=(ALL) ALL\n%sudo ALL=(ALL:ALL) ALL\n").mode("/", 0o755)
+    Tree::new().mode("/", 0o755)
 }
 
 #[test]
@@ -31,12 +31,10 @@ fn an_ai_with_nothing_beyond_its_own_is_well() {
 
 #[test]
 fn an_ai_in_a_group_that_is_root_is_an_error() {
-    for group in ["wheel", "admin", "docker", "lxd", "disk", "shadow", "libvirt"] {
+    for group in ["sudo", "wheel", "admin", "docker", "lxd", "disk", "shadow", "libvirt"] {
         let found = of_user(&plain(), &format!("{group}:x:998:zeta-otto\n"));
         assert_eq!(found, [("root-group", Level::Error)], "{group}");
     }
-    let found = of_user(&plain(), "sudo:x:27:zeta-otto\n");
-    assert_eq!(found, [("root-group", Level::Error), ("sudo-root", Level::Error)]);
 }
 
 #[test]
@@ -47,10 +45,22 @@ fn a_group_that_only_reads_is_noted_and_no_more() {
 
 #[test]
 fn sudo_for_everything_is_an_error_and_for_one_command_a_warning() {
-    let sudoers = |line: &str| Tree::new().file("/etc/sudoers", line);
-    assert_eq!(of_user(&sudoers("zeta-otto ALL=(ALL) NOPASSWD: ALL\n"), ""), [("sudo-root", Level::Error)]);
-    assert_eq!(of_user(&sudoers("zeta-otto ALL=(root) /bin/true\n"), ""), [("sudo-command", Level::Warning)]);
-    assert_eq!(of_user(&sudoers("zeta-otto ALL=(ann) /bin/true\n"), ""), [("sudo-other", Level::Warning)]);
+    for (rule, expected) in [
+        ("(ALL) NOPASSWD: ALL", ("sudo-root", Level::Error)),
+        ("(root) /bin/true", ("sudo-command", Level::Warning)),
+        ("(ann) /bin/true", ("sudo-other", Level::Warning)),
+    ] {
+        let listed = sudoers::of_sudo(&format!("User zeta-otto may run the following commands on n:\n    {rule}\n"));
+        let said = BTreeMap::from([("zeta-otto".to_owned(), listed.unwrap())]);
+        let mut section = Section::new(Group::Rights);
+        check_users(&plain().node(), &cast(), &Accounts::parse(PASSWD, ""), &said, &mut section);
+        assert_eq!(section.findings.iter().map(|found| (found.id, found.level)).collect::<Vec<_>>(), [expected]);
+    }
+}
+
+#[test]
+fn sudo_rights_are_skipped_when_sudo_is_configured_but_cannot_be_asked() {
+    assert_eq!(of_user(&plain().file("/etc/sudoers", ""), ""), [("sudo", Level::Skipped)]);
 }
 
 #[test]
@@ -154,4 +164,16 @@ fn a_program_unit_folder_or_page_command_that_others_can_write_is_an_error() {
     let found = of_files(&tree, "[page]\ncommand = [\"/opt/page\"]\n");
     let ids: Vec<_> = found.iter().map(|(id, ..)| *id).collect();
     assert_eq!(ids, ["program-writable", "unit-writable", "page-writable"]);
+}
+
+#[test]
+fn a_file_in_a_users_directory_gets_one_finding_that_does_not_take_the_directory_away() {
+    for home in ["/home/zeta", "/var/lib/zeta/otto", "/srv/work"] {
+        let (bin, script) = (format!("{home}/bin"), format!("{home}/bin/mend"));
+        let tree = rungs().file(&script, "").mode(&bin, 0o775);
+        let tree = tree.owner(home, 902, 902).owner(&bin, 902, 902).owner(&script, 902, 902);
+        let found = of_files(&tree, &RUNG.replace("/opt/mend", &script));
+        let [("rung-writable", _, fix)] = &found[..] else { panic!("{found:?}") };
+        assert!(!fix.contains("chown") && fix.contains("copy") && fix.contains("user = \"persona\""), "{fix}");
+    }
 }

@@ -1,0 +1,114 @@
+//! Checks that each daemon's metrics port is served by that daemon.
+//!
+//! A daemon whose port is taken keeps running without metrics, and the other process may well answer `200 OK`. So the
+//! response must contain a series that only this daemon exports.
+
+use super::accounts::Role;
+use super::finding::Section;
+use super::runtime::{Daemon, PATIENCE};
+use crate::k3s::holders;
+use crate::sys::paths::Paths;
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+/// The error in [`Daemon::scrape`] for a port clash. That field is a released `String`.
+const TAKEN: &str = "in use by another process";
+/// Most bytes of a response that are read.
+const MAX_RESPONSE: u64 = 4 * 1024 * 1024;
+
+/// Scrapes a running daemon. `is_bound`: it wrote the address file, which it does once it has the port.
+pub(super) async fn scrape(role: &Role, address: SocketAddr, is_bound: bool) -> Result<(), String> {
+    let timed_out = |_| format!("no response within {} s", PATIENCE.as_secs());
+    let stream = tokio::time::timeout(PATIENCE, TcpStream::connect(address)).await.map_err(timed_out)?;
+    let stream = stream.map_err(|error| error.to_string())?;
+    let response = tokio::time::timeout(PATIENCE, get(stream, address)).await.map_err(timed_out);
+    match response.and_then(|response| response.map_err(|error| error.to_string())) {
+        Ok(response) if is_from(role, &response, is_bound) => Ok(()),
+        Err(why) if is_bound => Err(why),
+        _ => Err(TAKEN.to_owned()),
+    }
+}
+
+async fn get(mut stream: TcpStream, address: SocketAddr) -> io::Result<String> {
+    let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await?;
+    let mut response = Vec::new();
+    stream.take(MAX_RESPONSE).read_to_end(&mut response).await?;
+    Ok(String::from_utf8_lossy(&response).into_owned())
+}
+
+fn is_from(role: &Role, response: &str, is_bound: bool) -> bool {
+    match role {
+        Role::Wrapper(persona) => response.contains(&format!("\nzeta_bft_wrapper_info{{persona=\"{persona}\"}}")),
+        // No series names an agent's own persona.
+        Role::Agent(_) => is_bound && response.contains("\nzeta_bft_self_health_score"),
+        Role::Warden | Role::Page => response.contains("\nzeta_bft_quorum_threshold"),
+    }
+}
+
+/// Checks that the port of a stopped daemon is free. It does not connect, which would socket-activate the warden.
+pub(super) fn is_free(role: &Role, address: SocketAddr, paths: &Paths) -> Result<(), String> {
+    let systemd_holds_it = *role == Role::Warden && paths.dir().is_none();
+    let uids = holders(Path::new("/proc/self/net"), address).unwrap_or_default();
+    if uids.iter().any(|uid| !systemd_holds_it || *uid != 0) { Err(TAKEN.to_owned()) } else { Ok(()) }
+}
+
+/// Adds the finding for a daemon's metrics port, if there is one.
+pub(super) fn report(daemon: &Daemon, section: &mut Section) {
+    let (address, Err(why)) = &daemon.scrape else { return };
+    let (who, unit) = (daemon.role.to_string(), &daemon.unit);
+    if why == TAKEN {
+        let setting = match &daemon.role {
+            Role::Agent(persona) => format!("agent_metrics in [personas.{persona}]"),
+            Role::Wrapper(persona) => format!("wrapper_metrics in [personas.{persona}]"),
+            Role::Warden | Role::Page => "`warden` in [metrics] (under systemd: in zeta-bft-warden.socket)".to_owned(),
+        };
+        let text = format!("metrics address {address} is {TAKEN}, so this daemon cannot be scraped");
+        let fix = format!("find the process with `ss -ltnp 'sport = :{}'`, or change {setting}", address.port());
+        section.error("scrape-port-taken", &who, text, fix);
+    } else {
+        let text = format!("cannot scrape {address}: {why}");
+        section.warning("scrape-silent", &who, text, format!("check the log of {unit}, and [metrics] in node.toml"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::types::PersonaId;
+    use tokio::net::TcpListener;
+
+    async fn scraped(role: &Role, body: &str, is_bound: bool) -> Result<(), String> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let serve = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+            stream.write_all(format!("HTTP/1.1 200 OK\r\n\r\n{body}\n").as_bytes()).await.unwrap();
+        };
+        tokio::join!(scrape(role, listener.local_addr().unwrap(), is_bound), serve).0
+    }
+
+    #[tokio::test]
+    async fn a_200_from_another_exporter_or_another_daemon_is_a_clash() {
+        let otto = PersonaId::new("otto").unwrap();
+        let (wrapper, agent, taken) = (Role::Wrapper(otto.clone()), Role::Agent(otto), Err(TAKEN.to_owned()));
+        for role in [&wrapper, &agent, &Role::Warden] {
+            assert_eq!(scraped(role, "node_load1 0.5", true).await, taken);
+        }
+        assert_eq!(scraped(&wrapper, "zeta_bft_wrapper_info{persona=\"otto\"} 1", true).await, Ok(()));
+        assert_eq!(scraped(&wrapper, "zeta_bft_wrapper_info{persona=\"lior\"} 1", true).await, taken);
+        assert_eq!(scraped(&agent, "zeta_bft_self_health_score 0", true).await, Ok(()));
+        assert_eq!(scraped(&agent, "zeta_bft_self_health_score 0", false).await, taken);
+    }
+
+    #[tokio::test]
+    async fn a_silent_listener_is_a_clash_unless_the_daemon_bound_the_port() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let scraped = |is_bound| scrape(&Role::Warden, listener.local_addr().unwrap(), is_bound);
+        let (foreign, own) = tokio::join!(scraped(false), scraped(true));
+        assert_eq!((foreign.unwrap_err().as_str(), own.unwrap_err().as_str()), (TAKEN, "no response within 2 s"));
+    }
+}
