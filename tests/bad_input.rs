@@ -112,7 +112,9 @@ impl Folder {
                 if path.is_dir() {
                     folders.push(path);
                 } else if path.extension().is_none_or(|kind| kind != "lock") {
-                    found.insert(path.clone(), std::fs::read(&path).unwrap());
+                    // Some tests put a pipe, a device or a huge sparse file in a file's place.
+                    let is_readable = path.metadata().is_ok_and(|meta| meta.is_file() && meta.len() < 1 << 30);
+                    found.insert(path.clone(), if is_readable { std::fs::read(&path).unwrap() } else { Vec::new() });
                 }
             }
         }

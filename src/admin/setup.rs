@@ -302,8 +302,8 @@ mod tests {
         let renamed = default_up_toml(false).replace("node = \"local\"", "node = \"renamed\"");
         let fits = |text: &str| roster::check_fits(&made.roster, &config::parse(text, "node.toml", &paths).unwrap());
         let advice = fits(&renamed).unwrap_err().to_string();
-        assert!(advice.contains("(on NixOS zeta.bft.node = \"local\";)"), "{advice}");
-        let line = advice.split_once("write ").unwrap().1.split_once(" again").unwrap().0;
+        assert!(advice.contains("(on NixOS: zeta.bft.node = \"local\";)"), "{advice}");
+        let line = advice.split_once("restore ").unwrap().1.split_once(" (").unwrap().0;
         fits(&renamed.replace("node = \"renamed\"", line)).unwrap();
     }
 
