@@ -1,7 +1,9 @@
-//! `doctor` on a running committee.
+//! `doctor` and `check-config` on real committees.
 
 use super::node::{Config, Folder, Node, PATIENCE, tick};
+use super::snapshots::{assert_snapshot, run};
 use serde_json::Value;
+use std::path::Path;
 
 /// Errors and warnings, as `LEVEL ID SUBJECT: TEXT`. The host's clock and disk are left out.
 fn problems(node: &Node) -> Vec<String> {
@@ -15,6 +17,30 @@ fn problems(node: &Node) -> Vec<String> {
     lines.collect()
 }
 
+/// The output of `doctor`, without the findings and totals that depend on the host.
+fn doctor_without_host(dir: &Path) -> String {
+    let host = r"(?m)^\w+ +(clock|disk|kernel): .*\n( +fix: .*\n)?|^(\d+ errors?, |no problems found|\[exit ).*\n";
+    regex::Regex::new(host).unwrap().replace_all(&run(dir, &["doctor"]), "").into_owned()
+}
+
+#[test]
+fn doctor_and_check_config_snapshots() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, etc) = (dir.path(), dir.path().join("etc"));
+    assert_snapshot("check-config-missing", &run(dir, &["check-config"]));
+
+    std::fs::create_dir_all(etc.join("conf.d")).unwrap();
+    let config = Config::default().persona("lior", "harness = 'gemini'\nprogram = '/no/such/gemini'\n".into());
+    std::fs::write(etc.join("node.toml"), config.text()).unwrap();
+    assert!(run(dir, &["init"]).ends_with("[exit 0]\n"));
+    assert_snapshot("check-config-valid", &run(dir, &["check-config"]));
+    assert_snapshot("doctor-stopped", &doctor_without_host(dir));
+
+    std::fs::write(etc.join("conf.d/typo.toml"), "[personas.otto]\ntick_limt = '5m'\n").unwrap();
+    assert_snapshot("check-config-typo", &run(dir, &["check-config"]));
+    assert_snapshot("doctor-typo", &doctor_without_host(dir));
+}
+
 #[test]
 fn doctor_finds_no_error_on_a_healthy_committee_and_one_for_each_broken_persona() {
     let folder = Folder::new();
@@ -24,6 +50,12 @@ fn doctor_finds_no_error_on_a_healthy_committee_and_one_for_each_broken_persona(
     node.wait_healthy();
     let found = problems(&node);
     assert!(matches!(&found[..], [only] if only.starts_with("warning operator-key")), "{found:#?}");
+    let mut text = String::new();
+    node.wait_until(PATIENCE, "every subject's health is known", || {
+        text = doctor_without_host(node.path());
+        !text.contains("health unknown")
+    });
+    assert_snapshot("doctor-healthy", &text);
 
     std::fs::write(&broken, "").unwrap();
     node.wait_until(PATIENCE, "doctor reports all three with their error line", || {

@@ -40,7 +40,7 @@ fn masked(dir: &Path, text: &str) -> String {
     MASKS.iter().fold(text, |text, (pattern, mask)| pattern.replace_all(&text, *mask).into_owned())
 }
 
-fn assert_snapshot(name: &str, text: &str) {
+pub fn assert_snapshot(name: &str, text: &str) {
     insta::with_settings!({ prepend_module_to_snapshot => false, omit_expression => true }, {
         insta::assert_snapshot!(name, text);
     });
@@ -51,7 +51,7 @@ fn transcript(line: &str, output: &Output) -> String {
     format!("$ zeta-bft {line}\n{stdout}{stderr}[exit {}]\n", output.status.code().unwrap())
 }
 
-fn run(dir: &Path, lines: &[&str]) -> String {
+pub fn run(dir: &Path, lines: &[&str]) -> String {
     let run = |line: &&str| transcript(line, &command(dir).args(line.split(' ')).output().unwrap());
     masked(dir, &lines.iter().map(run).collect::<Vec<_>>().join("\n"))
 }

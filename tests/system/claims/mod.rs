@@ -1,6 +1,7 @@
 //! The claims, by area.
 
 mod crashes;
+mod doctor;
 mod faults;
 mod hand;
 mod install;
@@ -35,6 +36,7 @@ pub fn all() -> impl Iterator<Item = Claim> {
         faults::CLAIMS,
         install::CLAIMS,
         isolation::CLAIMS,
+        doctor::CLAIMS,
         rungs::CLAIMS,
         k3s_credential::CLAIMS,
         machines::CLAIMS,
