@@ -30,7 +30,7 @@ pub enum RosterFileError {
         path: PathBuf,
     },
     /// The system refused.
-    #[error("cannot {doing} the roster {}", path.display())]
+    #[error("cannot {doing} the roster {}: {source}", path.display())]
     Io {
         /// What was tried.
         doing: &'static str,
