@@ -54,7 +54,7 @@ pub struct Complaint {
     pub column: usize,
     /// What is wrong.
     pub message: String,
-    excerpt: String,
+    excerpt: Box<str>,
     /// Position of the caret in `excerpt`, in characters.
     indent: usize,
     width: usize,
@@ -80,7 +80,7 @@ impl Complaint {
             line: text[..line_start].matches('\n').count() + 1,
             column: before + 1,
             message: shorten(&message),
-            excerpt,
+            excerpt: excerpt.into(),
             indent,
             width: covered.trim_end().chars().count().min(room).max(1),
             remark: remark.as_deref().map(shorten),
