@@ -78,7 +78,7 @@ fn with_two_of_three_agents_stopped_nothing_is_done_and_what_is_missing_is_said_
     assert_eq!((&quorum.view["status"], &quorum.view["vendors_live"]), (&"lost".into(), &1.into()));
     let notes = quorum.notes();
     assert!(
-        ["no quorum: 1 of 3", "otto has not been heard", "vera has not been heard"].iter().all(|n| notes.contains(n)),
+        ["no quorum: 1 of 3", "otto: no heartbeat", "vera: no heartbeat"].iter().all(|n| notes.contains(n)),
         "{notes}"
     );
     node.holds_for(Duration::from_secs(5), "nothing is done without a quorum", || {

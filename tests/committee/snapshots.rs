@@ -22,7 +22,7 @@ static MASKS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         (r"(?m)^Timeline\n(  .*\n)+", "Timeline\n  [entries]\n"),
         (r"(?m)^  \w+ \(\S+\) votes .*\n", ""),
         (r"; one has been running for .*", ""),
-        (r"(?m)^\d+  (\d{4}-)", "[seq]  $1"),
+        (r"(?m)^( *)\d+  (\d{4}-)", "$1[seq]  $2"),
         (r"(\d{4}-\d\d-\d\dT)?\d\d:\d\d:\d\d(\.\d+)?Z", "[time]"),
         (r"\b\d+ (ms|s|min) ago", "[age] ago"),
         (r"\b(pid|uid|episode|kill -9) \d+(\.\d+)?", "$1 [n]"),

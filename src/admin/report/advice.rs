@@ -17,7 +17,8 @@ pub(super) fn next_step(
     found: Assessment,
     unit: Option<&SubjectPolicy>,
 ) -> Option<String> {
-    let log = unit.map_or("the log of `zeta-bft up`".to_owned(), |unit| format!("`journalctl -u {}`", unit.unit));
+    let log = unit
+        .map_or("the output of `zeta-bft up --verbose`".to_owned(), |unit| format!("`journalctl -u {}`", unit.unit));
     let systemctl = |verb: &str| {
         unit.map_or("restart `zeta-bft up`".to_owned(), |unit| format!("run `systemctl {verb} {}`", unit.unit))
     };

@@ -241,9 +241,9 @@ impl<C: StatementCodec> Warden<C> {
         let waiting: Vec<_> =
             waiting.map(|subject| format!("{} (episode {})", subject.name, subject.episode.id)).collect();
         let others = if waiting.is_empty() {
-            "no episode is".to_owned()
+            "no approval is pending".to_owned()
         } else {
-            format!("awaiting approval: {}", waiting.join(", "))
+            format!("pending: {}", waiting.join(", "))
         };
         format!("episode {episode} is not awaiting approval; {others}")
     }
