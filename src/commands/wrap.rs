@@ -62,7 +62,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         }
         persona.command = args.command;
     }
-    let users = settings.policy.users().collect();
+    let users = crate::net::grpc::limits::unit_users(&settings.policy);
     let config = WrapperConfig { persona: args.persona, paths: paths.clone(), settings: persona, users };
 
     if args.parent.is_some()

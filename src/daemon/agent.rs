@@ -31,6 +31,7 @@ use crate::config::{self, Settings};
 use crate::k3s::SettingsError;
 use crate::k3s::collected::CollectedFile;
 use crate::net::grpc::error::ServeError;
+use crate::net::grpc::limits::unit_users;
 use crate::net::grpc::{server, tls};
 use crate::net::http;
 use crate::net::metrics::AgentMetrics;
@@ -190,7 +191,7 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
     };
     let routes = || peers::routes(Arc::clone(&gossip)).add_service(inspect::service(inspector.clone()));
     let place = paths.agent_socket(&persona);
-    let socket = server::serve(&place, SOCKET_MODE, policy.users(), &[PEER, INSPECT], routes())?;
+    let socket = server::serve(&place, SOCKET_MODE, unit_users(policy), &[PEER, INSPECT], routes())?;
     let mut door = None;
     if let Some(tcp) = tcp {
         door = tcp.serve(routes(), metrics.clone())?;

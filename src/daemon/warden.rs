@@ -34,6 +34,7 @@ use crate::journal::archive::Archive;
 use crate::journal::rotation::{reclaim_space, rotate};
 use crate::journal::{Journal, JournalError, last_roster, recover};
 use crate::net::grpc::error::ServeError;
+use crate::net::grpc::limits::unit_users;
 use crate::net::grpc::server::{Server, serve};
 use crate::net::http::{self, Health, HttpError};
 use crate::net::inspect::receipts::Receipts;
@@ -247,9 +248,9 @@ pub async fn run<B: Backend>(
     let operator = OperatorSocket::new(obeyed, Arc::clone(&policy), mailbox.clone());
     let inspect = InspectSocket::new(committee, mailbox);
     let servers: [Server; 3] = [
-        serve(&paths.warden_socket(), shared, policy.users(), &[AgentsSocket::<B>::NAME], agents.routes())?,
+        serve(&paths.warden_socket(), shared, unit_users(&policy), &[AgentsSocket::<B>::NAME], agents.routes())?,
         serve(&paths.operator_socket(), 0o600, [], &[OperatorSocket::NAME], operator.routes())?,
-        serve(&paths.inspect_socket(), shared, policy.users(), &[InspectSocket::NAME], inspect.routes())?,
+        serve(&paths.inspect_socket(), shared, unit_users(&policy), &[InspectSocket::NAME], inspect.routes())?,
     ];
     // Only now that nothing of the outside can keep it from starting is anything written.
     open.take_over(&roster, paths)?;
@@ -275,6 +276,7 @@ pub async fn run<B: Backend>(
         metrics,
         health: health.clone(),
         returns,
+        refusals: servers[0].refusals(),
     };
     let config =
         WardenConfig { key, roster, policy, boot, codec: Proto, entropy: entropy()?, recovered: open.recovered };

@@ -7,6 +7,7 @@ mod calls;
 pub mod client;
 pub(crate) mod error;
 pub mod limits;
+pub(crate) mod refusals;
 mod running;
 pub mod server;
 pub mod tls;

@@ -35,6 +35,7 @@ pub const REFUSED: &[&str] = &[
     "ladder",
     "challenge_answered",
     "starved",
+    "connection_refused",
     "blocked",
     "traced",
     "cpu_time_unknown",

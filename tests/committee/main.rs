@@ -10,6 +10,7 @@ mod ends;
 mod frozen;
 mod health;
 mod kills;
+mod limits;
 mod node;
 mod operator;
 #[path = "../process/mod.rs"]

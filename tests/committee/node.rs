@@ -122,13 +122,18 @@ impl Folder {
 
     /// Starts the committee with exactly these flags and waits until it is ready.
     pub fn up_with(self, config: &Config, args: &[&str]) -> Node {
+        let node = self.up_unchecked(config, args);
+        assert_eq!(node.quorum().code, 0, "{}", node.quorum());
+        node
+    }
+
+    /// Starts the committee and waits for its banner, healthy or not.
+    pub fn up_unchecked(self, config: &Config, args: &[&str]) -> Node {
         let given = self.dir.path().join("given.toml");
         std::fs::write(&given, config.text()).unwrap();
         let mut all = vec!["--config", given.to_str().unwrap()];
         all.extend(args);
-        let node = Node { up: Up::start(self.dir.path(), &all), paths: Paths::below(self.dir.path()), folder: self };
-        assert_eq!(node.quorum().code, 0, "{}", node.quorum());
-        node
+        Node { up: Up::start(self.dir.path(), &all), paths: Paths::below(self.dir.path()), folder: self }
     }
 }
 

@@ -9,6 +9,7 @@ use super::pager;
 use super::subscribers::Subscribers;
 use super::timeline::Timelines;
 use crate::backend::{Backend, BackendError, BackendEvent, cpu};
+use crate::net::grpc::refusals::Refusals;
 use crate::net::http::Health;
 use crate::net::inspect::receipts::Receipts;
 use crate::net::inspect::{self, Background};
@@ -57,6 +58,8 @@ pub(super) struct Parts<B> {
     pub(super) health: Health,
     /// Both ends of the channel on which the journal, and whatever runs beside the engine, come back.
     pub(super) returns: (mpsc::UnboundedSender<WardenInput>, mpsc::UnboundedReceiver<WardenInput>),
+    /// Processes that the agents' socket refused.
+    pub(super) refusals: Refusals,
 }
 
 /// See the module.
@@ -190,6 +193,10 @@ impl<B: Backend> Engine<B> {
                 self.on_synced(*head);
             }
             self.stepped_at = clock::now();
+            if let WardenInput::CpuRead { nonce, .. } = &input {
+                let (subscribers, refusals, now) = (&self.subscribers, &self.parts.refusals, self.stepped_at);
+                self.core.excuse_if_refused(*nonce, |pid| !subscribers.has_line(pid) && refusals.includes(pid, now));
+            }
             for effect in self.core.step(self.stepped_at, clock::unix_ms(), input) {
                 next.extend(self.carry_out(effect));
             }

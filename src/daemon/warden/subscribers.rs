@@ -66,6 +66,11 @@ impl Subscribers {
     pub fn challenge(&self, pid: u32, nonce: Nonce) -> bool {
         self.lines.get(&pid).is_some_and(|line| line.try_send(nonce).is_ok())
     }
+
+    /// Whether a process has an open challenge stream.
+    pub(super) fn has_line(&self, pid: u32) -> bool {
+        self.lines.get(&pid).is_some_and(|line| !line.is_closed())
+    }
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //! any key is checked.
 //!
 //! * One client (a user or a certificate holder) can have [`CALLS_PER_CLIENT`] calls in progress per socket, and all
-//!   clients together [`CALLS_IN_TOTAL`]. Further calls are refused. A call counts until its request and response are
-//!   both dropped.
+//!   clients together [`CALLS_IN_TOTAL`], plus a few per configured unit. Further calls are refused. A call counts
+//!   until its request and response are both dropped.
 //! * Messages are limited to [`SMALL_MESSAGE`]. The methods in [`LARGE`] accept up to [`super::MAX_MESSAGE`]; they
 //!   identify the caller before they read.
 //! * Messages of other calls are read at once and buffered here. The call ends if more than [`UNREAD`] bytes are
@@ -65,6 +65,9 @@ pub(super) trait Visitor: Clone + Send + Sync + 'static {
 
     /// Its place among the connections.
     fn place(&self) -> &Arc<Place<Self::Guest>>;
+
+    /// Called when one of its calls is refused for lack of capacity.
+    fn refused(&self) {}
 }
 
 /// Holds one call to the rules above.
@@ -73,6 +76,7 @@ pub(super) async fn limit<I: Visitor>(request: Request, next: Next) -> Response 
         return Status::unauthenticated("cannot identify the caller").into_http();
     };
     let Some(call) = visitor.place().begin_call() else {
+        visitor.refused();
         return Status::resource_exhausted("too many concurrent calls").into_http();
     };
     let call: Arc<dyn Send + Sync> = Arc::new(call);

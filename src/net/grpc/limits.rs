@@ -2,12 +2,13 @@
 //!
 //! * [`Guests`] counts connections and calls per user or certificate holder, so that one client cannot lock out the
 //!   others.
-//! * [`Neighbours`] reserves slots for the committee's users.
+//! * [`Neighbours`] reserves slots for the committee's users, in proportion to the units that each runs.
 //! * [`leaves_files`] keeps the last file descriptors from being used for connections.
 //! * [`Visitors`] limits concurrent read-only queries, which run on the task that keeps the protocol's deadlines.
 //! * [`Inbox`] queues votes separately, so that a flood of heartbeats cannot delay them. A full queue rejects; it never
 //!   blocks or grows.
 
+use crate::protocol::policy::Policy;
 use crate::protocol::rejection::Rejection;
 use crate::protocol::signing::Domain;
 use crate::protocol::statement::Envelope;
@@ -24,6 +25,8 @@ pub struct Guests<K: Ord> {
     /// Connections at once of all.
     most: usize,
     calls: Arc<Semaphore>,
+    /// For a guest that runs several units: how many beyond the first.
+    further_units: BTreeMap<K, usize>,
 }
 
 /// What one guest has.
@@ -47,7 +50,19 @@ impl<K: Ord> Guests<K> {
     pub const ALL: usize = 128;
 
     fn at_most(connections: usize, calls: usize) -> Self {
-        Self { by_guest: Mutex::default(), most: connections, calls: Arc::new(Semaphore::new(calls)) }
+        let calls = Arc::new(Semaphore::new(calls));
+        Self { by_guest: Mutex::default(), most: connections, calls, further_units: BTreeMap::new() }
+    }
+
+    /// Limits for a committee. `users` has one entry per unit.
+    fn for_units(users: impl IntoIterator<Item = K>) -> Self {
+        let (mut further_units, mut units) = (BTreeMap::new(), 0);
+        for user in users {
+            further_units.entry(user).and_modify(|further| *further += 1).or_insert(0);
+            units += 1;
+        }
+        let (connections, calls) = (Self::ALL + units * CONNECTIONS_PER_UNIT, CALLS_IN_TOTAL + units * CALLS_PER_UNIT);
+        Self { further_units, ..Self::at_most(connections, calls) }
     }
 }
 
@@ -58,10 +73,10 @@ impl<K: Ord + Clone> Guests<K> {
         if by_guest.values().map(|held| held.connections).sum::<usize>() >= self.most {
             return None;
         }
-        let held = by_guest
-            .entry(guest.clone())
-            .or_insert_with(|| Held { connections: 0, calls: Arc::new(Semaphore::new(CALLS_PER_CLIENT)) });
-        if held.connections >= Self::OF_ONE_USER {
+        let further = self.further_units.get(&guest).copied().unwrap_or(0);
+        let calls = || Arc::new(Semaphore::new(CALLS_PER_CLIENT + further * CALLS_PER_UNIT));
+        let held = by_guest.entry(guest.clone()).or_insert_with(|| Held { connections: 0, calls: calls() });
+        if held.connections >= Self::OF_ONE_USER + further * CONNECTIONS_PER_UNIT {
             return None;
         }
         held.connections += 1;
@@ -79,21 +94,37 @@ pub struct Neighbours {
 }
 
 impl Neighbours {
-    /// Beside these users root and our own are known.
+    /// `users` has one entry per unit of the committee. Root and this process's user are known as well.
     pub fn new(users: impl IntoIterator<Item = u32>) -> Self {
+        let users: Vec<u32> = users.into_iter().collect();
         let always = [0, rustix::process::geteuid().as_raw()];
         Self {
-            known: users.into_iter().chain(always).collect(),
-            committee: Arc::default(),
+            known: users.iter().copied().chain(always).collect(),
+            committee: Arc::new(Guests::for_units(users)),
             strangers: Arc::new(Guests::at_most(2 * Guests::<u32>::OF_ONE_USER, 2 * CALLS_PER_CLIENT)),
         }
     }
 
     /// A place for one more connection of this user, as [`Guests::admit`].
     pub fn admit(&self, uid: u32) -> Option<Place<u32>> {
-        if self.known.contains(&uid) { &self.committee } else { &self.strangers }.admit(uid)
+        if self.knows(uid) { &self.committee } else { &self.strangers }.admit(uid)
+    }
+
+    pub(super) fn knows(&self, uid: u32) -> bool {
+        self.known.contains(&uid)
     }
 }
+
+/// The user of each configured unit. Units without one, as under `up`, count for this process's user.
+pub(crate) fn unit_users(policy: &Policy) -> Vec<u32> {
+    let own = rustix::process::geteuid().as_raw();
+    policy.subjects.values().map(|subject| subject.uid.unwrap_or(own)).collect()
+}
+
+/// Connections added to the limits for each unit. A daemon needs up to two per socket, and its successor may overlap.
+const CONNECTIONS_PER_UNIT: usize = 4;
+/// Calls added to the limits for each unit.
+const CALLS_PER_UNIT: usize = 8;
 
 /// File descriptors that no connection may take.
 const KEPT: u64 = 8;
@@ -280,6 +311,18 @@ mod tests {
         assert!(guests.admit(1000).is_some());
         let all: Vec<_> = (0..1000).flat_map(|uid| guests.admit(uid)).collect();
         assert_eq!(all.len(), Guests::<u32>::ALL - 1);
+    }
+
+    #[test]
+    fn the_largest_committee_fits_when_it_shares_one_user() {
+        let units = 2 * crate::wire::MAX_GUARDIANS;
+        let neighbours = Neighbours::new(vec![1000; units]);
+        let places: Vec<_> = (0..2 * units).map(|_| Arc::new(neighbours.admit(1000).unwrap())).collect();
+        let calls: Vec<_> = places.iter().flat_map(|place| [place.begin_call(), place.begin_call()]).collect();
+        assert!(calls.iter().all(Option::is_some));
+        let rest: Vec<_> = std::iter::from_fn(|| neighbours.admit(1000)).collect();
+        assert!(rest.len() < 4 * units, "there is still a limit");
+        assert!(neighbours.admit(0).is_some(), "root still gets in");
     }
 
     #[test]

@@ -8,6 +8,7 @@
 use super::calls::Visitor;
 pub use super::error::ServeError;
 use super::limits::{Neighbours, Place, leaves_files};
+use super::refusals::Refusals;
 use super::running::{Accepted, Phase, Running, reached};
 use super::{MAX_SOCKET_PATH, Peer};
 use crate::sys::clock;
@@ -31,6 +32,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 pub struct Server {
     running: Running,
     file: SocketFile,
+    refusals: Refusals,
 }
 
 /// A socket's file, as it was made.
@@ -48,6 +50,11 @@ impl SocketFile {
 }
 
 impl Server {
+    /// The committee's processes that this server refused recently.
+    pub(crate) fn refusals(&self) -> Refusals {
+        self.refusals.clone()
+    }
+
     /// Takes no more connections, lets open calls end (for at most a second), cuts the rest, and removes the socket.
     pub async fn stop(mut self) {
         self.running.stop().await;
@@ -95,8 +102,9 @@ pub fn serve(
     let (listener, file) = listen(path, mode)?;
     let (accepted, incoming) = mpsc::channel(1);
     let running = Running::start(services, routes, incoming, path.display().to_string())?;
-    tokio::spawn(accept(listener, Neighbours::new(users), accepted, running.phases()));
-    Ok(Server { running, file })
+    let refusals = Refusals::default();
+    tokio::spawn(accept(listener, Neighbours::new(users), refusals.clone(), accepted, running.phases()));
+    Ok(Server { running, file, refusals })
 }
 
 /// Who sent a request.
@@ -113,6 +121,8 @@ pub fn peer<T>(request: &tonic::Request<T>) -> Result<Peer, Status> {
 struct Guest {
     peer: Peer,
     place: Arc<Place<u32>>,
+    /// `None` for a user outside the committee.
+    refusals: Option<Refusals>,
 }
 
 impl Visitor for Guest {
@@ -120,6 +130,12 @@ impl Visitor for Guest {
 
     fn place(&self) -> &Arc<Place<u32>> {
         &self.place
+    }
+
+    fn refused(&self) {
+        if let Some(refusals) = &self.refusals {
+            refusals.add(self.peer.pid, clock::now());
+        }
     }
 }
 
@@ -174,6 +190,7 @@ fn clear_stale(path: &Path) -> Result<(), ServeError> {
 async fn accept(
     listener: UnixListener,
     neighbours: Neighbours,
+    refusals: Refusals,
     accepted: mpsc::Sender<std::io::Result<Accepted<UnixStream, Guest>>>,
     phases: watch::Receiver<Phase>,
 ) {
@@ -185,8 +202,10 @@ async fn accept(
             next = listener.accept() => next,
         };
         let connection = match next {
-            Ok((stream, _)) if !leaves_files(&stream) => Err(std::io::Error::other("too few file descriptors left")),
-            Ok((stream, _)) => Peer::of(&stream).map(|peer| (stream, peer, neighbours.admit(peer.uid))),
+            Ok((stream, _)) => Peer::of(&stream).map(|peer| {
+                let place = leaves_files(&stream).then(|| neighbours.admit(peer.uid)).flatten();
+                (stream, peer, place)
+            }),
             Err(error) => {
                 if let Some(unsaid) = failed.say(clock::now()) {
                     tracing::warn!(%error, unsaid, "accept failed");
@@ -197,15 +216,21 @@ async fn accept(
         };
         match connection {
             Ok((stream, peer, Some(place))) => {
-                let guest = Guest { peer, place: Arc::new(place) };
+                let refusals = neighbours.knows(peer.uid).then(|| refusals.clone());
+                let guest = Guest { peer, place: Arc::new(place), refusals };
                 let connection = Accepted::new(stream, guest, reached(phases.clone(), Phase::Cut));
                 if accepted.send(Ok(connection)).await.is_err() {
                     return;
                 }
             }
-            Ok((_, peer, None)) => {
+            Ok((stream, peer, None)) => {
+                if neighbours.knows(peer.uid) {
+                    refusals.add(peer.pid, clock::now());
+                }
                 if let Some(unsaid) = crowded.say(clock::now()) {
-                    tracing::warn!(uid = peer.uid, pid = peer.pid, unsaid, "too many connections");
+                    let why =
+                        if leaves_files(&stream) { "too many connections" } else { "too few file descriptors left" };
+                    tracing::warn!(uid = peer.uid, pid = peer.pid, unsaid, "connection rejected: {why}");
                 }
             }
             Err(error) => {

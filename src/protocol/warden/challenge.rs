@@ -115,6 +115,22 @@ impl<C: StatementCodec> Warden<C> {
         self.out.push(WardenEffect::ReadCpu { pid, nonce, hear_out: true });
     }
 
+    /// Ends the silent challenge `nonce` without a verdict if the warden's own socket `refused` that process. Call it before
+    /// the [`WardenInput::CpuRead`](super::WardenInput::CpuRead) of that challenge; that step returns the effects.
+    #[cfg(any(feature = "node", test))]
+    pub(crate) fn excuse_if_refused(&mut self, nonce: Nonce, refused: impl Fn(u32) -> bool) {
+        let excused = self.subjects.values().find(|subject| {
+            matches!(&subject.state, State::Challenged(asked) if asked.nonce == nonce && asked.silent && refused(asked.pid))
+        });
+        let Some(name) = excused.map(|subject| subject.name.clone()) else { return };
+        let text = format!(
+            "{name} is not responding, but the warden refused its connection, so it is not restarted. \
+             Search the warden's log for \"connection rejected\""
+        );
+        self.page("kept_from_answering", Some(&name), &text);
+        self.left_alone(&name, "connection_refused");
+    }
+
     /// The look before the challenge is kept; the one after a silence decides what that silence means.
     pub(super) fn cpu_read(&mut self, nonce: Nonce, reading: Option<CpuReading>) {
         let time = self.policy.timing.hang.challenge;

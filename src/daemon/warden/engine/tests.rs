@@ -93,6 +93,7 @@ fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
         metrics: WardenMetrics::new(&policy, &[], false),
         health: Health::starting(),
         returns,
+        refusals: crate::net::grpc::refusals::Refusals::default(),
     };
     let boot = BootId::default();
     let config = WardenConfig { key: key("warden"), roster, policy, boot, codec: Proto, entropy: [7; 32], recovered };

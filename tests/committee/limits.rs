@@ -1,0 +1,58 @@
+//! The committee at its stated limits.
+
+use super::node::{Config, Folder, PATIENCE, PERSONAS, tick};
+use super::process::{is_alive, kill};
+use rustix::process::Signal;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+/// Three personas and `more`, with slow heartbeats so that a debug build keeps up on two cores.
+fn with_more_personas(more: usize) -> Config {
+    let persona = |n: usize| format!("[personas.extra{n}]\nvendor = \"{}\"\n{}", PERSONAS[n % 3].1, tick("date", "1m"));
+    let classes = ["crash", "broken"].map(|class| format!("[policy.{class}]\nvote_ttl = \"12s\"\nsettle = \"10s\"\n"));
+    Config::default()
+        .with(&(0..more).map(persona).collect::<String>())
+        .with("[policy]\nheartbeat = \"3s\"\nping = \"3s\"\n")
+        .with("[policy.hang]\npatience = \"9s\"\nvote_ttl = \"12s\"\nsettle = \"10s\"\n")
+        .with(&classes.concat())
+}
+
+#[test]
+fn sixteen_personas_become_healthy_and_none_is_restarted() {
+    let node = Folder::alone().up_unchecked(&with_more_personas(13), &["--verbose"]);
+    node.wait_healthy();
+    assert_eq!(node.quorum().view["subjects"].as_array().unwrap().len(), 32);
+    assert!(!node.log().contains("connection rejected"));
+    assert!(node.receipts().is_empty());
+}
+
+#[test]
+fn seventeen_personas_are_refused() {
+    let folder = Folder::new();
+    std::fs::write(folder.file("17.toml"), with_more_personas(14).text()).unwrap();
+    let up = super::node::command(folder.path()).args(["up", "--config", &folder.file("17.toml")]).output().unwrap();
+    let error = String::from_utf8_lossy(&up.stderr);
+    assert!(!up.status.success() && error.contains("17 personas") && error.contains("16"), "{error}");
+}
+
+#[test]
+fn a_wrapper_whose_connection_the_warden_refused_is_not_killed_as_hung() {
+    let node = Folder::new().up(&Config::default(), &["--drill"]);
+    // The hold keeps lior down until the test has taken its connection slot too.
+    node.ask(&["hold", "lior", "--reason", "test"]);
+    let old = node.unit("lior");
+    kill(node.pid("lior"), Signal::KILL);
+    node.wait_until(PATIENCE, "lior is down", || node.quorum().subject("lior")["health"] == "failing");
+    let _flood: Vec<_> = (0..100).map(|_| UnixStream::connect(node.paths.warden_socket()).unwrap()).collect();
+    node.wait_until(PATIENCE, "the socket is full", || node.log().contains("too many connections"));
+    node.ask(&["release", "lior", "--reason", "test"]);
+    node.wait_replaced("lior", &old);
+    node.wait_healthy();
+
+    let pid = node.pid("lior");
+    kill(pid, Signal::STOP);
+    let excused = || node.metric("zeta_bft_repairs_refused_total", &["connection_refused"]) > 0.0;
+    node.wait_until(PATIENCE, "the challenge ends", || excused() || !is_alive(pid));
+    node.holds_for(Duration::from_secs(1), "lior is left alone", || is_alive(pid));
+    kill(pid, Signal::CONT);
+}
