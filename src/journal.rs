@@ -1,25 +1,25 @@
-//! The warden's journal: one plain append file that says what was decided, in order, and cannot be quietly rewritten.
+//! The warden's journal: an append-only, hash-chained file of its decisions.
 //!
-//! Layout, all numbers big-endian:
+//! Format version 2, with sizes in bytes and all numbers big-endian:
 //! ```text
 //! file    "zbftjrnl" (8)  version (4)  salt (16)  SHA-256 of these 28 bytes (its first 8)
 //! record  mark (8)  type (1)  length (4)  seq (8)  durable (8)  previous (32)  payload (length)  SHA-256 of the salt and all
 //!         before it (its first 8)
 //! ```
-//! then zeros: the file is allocated ahead, and no record is all zeros. The mark is the first half of the salt.
+//! Zeros follow the last record, because the file is preallocated; no record is all zeros. The mark is the first half of
+//! the salt.
 //!
-//! Rules:
-//! * A record's chain hash is [`chain_hash`]; `previous` is that of the record before it, so no record can be taken out,
-//!   put in or moved. Records that a compaction carried over are marked so; a signed head before them joins the chains.
-//! * Only [`Journal::create`] makes a file, whole or not at all. One process holds it ([`JournalError::InUse`]).
-//! * [`Journal::sync`] returns only once every record before it is on the disk. Any failed write or sync poisons the
-//!   journal: every later call fails, nothing is tried again, the process must exit.
-//! * Space for further records is allocated ahead ([`RESERVE`]), so that a full disk does not stop a repair.
-//! * Each file has its own [`Salt`], which nobody but the warden and root may read: without it nobody's bytes within a record
-//!   pass for a record of the file. A file of another version is read as a damaged one, and not written to.
-//! * Each record says up to which record the file was on the disk when it was written (`durable`). A bad record that was
-//!   on the disk once is damage: the journal opens for reading only. A bad record that may never have reached the disk is
-//!   what a crash leaves behind: it and what follows it are erased, no promise rested on them.
+//! * `previous` is the [`chain_hash`] of the preceding record, so records cannot be removed, inserted or reordered. Records
+//!   that a compaction kept are flagged, and a signed head before them links the old and new chains.
+//! * Only [`Journal::create`] creates a file, atomically. One process holds it at a time ([`JournalError::InUse`]).
+//! * [`Journal::sync`] returns once all earlier records are on disk. A failed write or sync poisons the journal: every
+//!   later call fails, nothing is retried, and the process must exit.
+//! * Space for further records is preallocated ([`RESERVE`]), so that a full disk does not stop a repair.
+//! * Each file has its own [`Salt`], readable only by the warden and root. Without it, an agent cannot put bytes in a vote
+//!   that pass as a record. A file of another version is treated as damaged and is not written to.
+//! * `durable` is the last record that was synced when this one was written. An invalid record that was once synced is
+//!   damage, and the journal opens read-only. One that may never have been synced is a torn write: it and everything
+//!   after it are erased, since no action depended on them.
 
 #[cfg(feature = "node")]
 pub(crate) mod archive;

@@ -1,4 +1,4 @@
-//! The thin end: arguments in, exit code out.
+//! The `zeta-bft` binary: parses the arguments, runs the command and returns its exit code.
 #![forbid(unsafe_code)]
 
 use clap::Parser as _;

@@ -1,12 +1,11 @@
-//! The wire: generated messages, and the one implementation of the core's `Codec`.
+//! The protobuf encoding: generated messages, and the implementation of the core's `Codec`.
 //!
-//! Rules implemented here:
-//! * encoding is deterministic: one statement has one encoding, and so one identity;
-//! * decoding is strict: every field is checked for presence, length, and membership of its closed set, and every list
-//!   for its bound; what is refused is named ([`DecodeError`]);
-//! * sizes are bounded per type ([`max_payload`]), so that a receipt with all that it rests on always fits into the
-//!   journal, whatever a liar pads its votes with;
-//! * unknown fields are let through: they are signed, and newer authors may add some.
+//! * Encoding is deterministic, so a statement has one encoding and one digest.
+//! * Decoding is strict. It checks each field's presence, length and allowed values, and each list's length. A
+//!   [`DecodeError`] names the failure.
+//! * Each type has a size limit ([`max_payload`]), so a receipt with its votes always fits in the journal, however a faulty
+//!   agent pads them.
+//! * Unknown fields are accepted: they are signed, and newer versions may add some.
 
 mod attestation;
 mod envelope;

@@ -1,6 +1,6 @@
-//! PID 1 as the rest of the program sees it: read unit states, watch them, act on one.
+//! The service manager ("PID 1"): reads unit states, watches them, and acts on a unit.
 //!
-//! Two implementations: `process` (under `zeta-bft up`, which plays PID 1 for its children) and systemd over D-Bus.
+//! There are two implementations: `systemd` over D-Bus, and `process` for the children of `zeta-bft up`.
 
 pub mod cpu;
 pub mod page;

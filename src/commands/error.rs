@@ -1,4 +1,4 @@
-//! Errors as people read them: what happened, where, what to do. Modules have their own typed errors; this is the edge.
+//! Formats a command's failure for the terminal: the error, its causes and a hint. Lower layers have typed errors.
 
 use std::fmt;
 use std::io::Write as _;

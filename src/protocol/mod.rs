@@ -1,7 +1,7 @@
-//! The ground: the protocol as pure code.
+//! The protocol as pure state machines. docs/protocol.md states the rules.
 //!
-//! No clock, no I/O, no ambient randomness: time and entropy are arguments, effects are values. Production, simulator and
-//! model checker run these very machines.
+//! There is no clock, I/O or randomness here: time and entropy are arguments, and effects are return values. The daemons,
+//! the simulator and the model checker all run this code.
 
 pub mod certificate;
 pub(crate) mod codec;

@@ -1,12 +1,11 @@
-//! What is said on the socket where `zeta-bft up` plays PID 1: both ends use this file.
+//! The protocol on the service manager socket of `zeta-bft up`. Client and server both use this file.
 //!
-//! One request per connection, newline-delimited JSON. The client writes one [`Request`] line; the server answers with one
-//! [`Answer`] line and closes. Only [`Request::Watch`] goes on: [`Answer::Units`] with everything first, then one
-//! [`Answer::Unit`] per change, for as long as the connection stands. After [`Answer::Stopping`] nothing is started any
-//! more.
+//! Each connection carries one request, as newline-delimited JSON. The client writes one [`Request`] line; the server
+//! writes one [`Answer`] line and closes. Only [`Request::Watch`] stays open: it gets [`Answer::Units`] with all units, then
+//! one [`Answer::Unit`] per change. After [`Answer::Stopping`] no unit is started.
 //!
-//! Anybody who may open the socket may look. [`Request::Act`] and [`Request::Page`] are the warden's: the server takes them
-//! only from the process that it started as the warden itself, as `SO_PEERCRED` tells.
+//! Any process that can open the socket may read. [`Request::Act`] and [`Request::Page`] are accepted only from the
+//! process that the server started as the warden, identified by `SO_PEERCRED`.
 
 use crate::backend::page::Page;
 use crate::protocol::evidence::{Activity, Enablement, FaultClass, LastExit, UnitState};
