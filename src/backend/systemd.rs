@@ -14,6 +14,7 @@ mod pages;
 mod proxy;
 pub mod request;
 mod watched;
+pub(crate) mod wrapper;
 
 pub use request as deed; // released path
 
@@ -21,7 +22,7 @@ use super::{ActReport, Backend, BackendError, BackendEvent};
 use crate::backend::page::Page;
 use crate::config::{self, rung};
 use crate::protocol::evidence::UnitState;
-use crate::protocol::policy::{Mode, Policy};
+use crate::protocol::policy::{Mode, Policy, SubjectKind};
 use crate::protocol::types::{InvocationId, SubjectName};
 use crate::protocol::warden::{ActionPermit, PeerUnit};
 use crate::sys::clock;
@@ -124,6 +125,7 @@ impl SystemdBackend {
                 subject: subject.clone(),
                 unit: policy.unit.clone(),
                 rungs: rungs(subject),
+                is_persona: matches!(policy.kind, SubjectKind::Wrapper(_)),
             })
             .collect()
     }

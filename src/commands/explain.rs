@@ -75,7 +75,7 @@ fn render(explanation: &Explanation, subject: &SubjectView, report: &Report) -> 
             lines.extend(body.iter().map(|line| format!("  {line}")));
         }
     };
-    let verdicts = subject.verdicts.iter().map(verdict_line).chain(subject_lines(subject));
+    let verdicts = subject.verdicts.iter().map(|said| verdict_line(subject, said)).chain(subject_lines(subject));
     section(&format!("Agent reports (episode {})", subject.episode), verdicts.collect());
     section("k3s checks", explanation.looks.iter().flat_map(look_lines).collect());
     section("Timeline", explanation.timeline.iter().map(|entry| format!("{}  {}", entry.at, entry.text)).collect());
@@ -87,10 +87,13 @@ fn ago(ms: u64) -> String {
     format!("checked {} ago", wording::span(Duration::from_millis(ms)))
 }
 
-fn verdict_line(said: &VerdictView) -> String {
+fn verdict_line(subject: &SubjectView, said: &VerdictView) -> String {
     let class = said.fault_class.as_ref().filter(|class| **class != said.verdict);
     let class = class.map(|class| format!(" {class}")).unwrap_or_default();
-    let reason = Reason::from_word(&said.reason).map_or(said.reason.as_str(), |reason| wording::cause(reason));
+    let reason = match Reason::from_word(&said.reason) {
+        Some(Reason::NotFound) if subject.kind == "persona" => wording::NO_WRAPPER,
+        reason => reason.map_or(said.reason.as_str(), |reason| wording::cause(reason)),
+    };
     format!("{} ({}), {}: {}{class}, {reason}", said.persona, said.vendor, ago(said.age_ms), said.verdict)
 }
 

@@ -24,6 +24,10 @@ pub(super) fn next_step(
     };
     Some(match (found.health, found.reason) {
         (Health::Ok, _) => return None,
+        (_, Some(Reason::NotFound)) if subject.kind == "persona" => format!(
+            "`zeta-bft adopt` shows what {} runs and how to switch it to the wrapper. If it is the wrong unit, correct `unit` in node.toml.",
+            unit.map_or("the unit", |unit| &unit.unit)
+        ),
         (_, Some(Reason::NotFound)) => {
             format!("Install {}, or correct `unit` in node.toml.", unit.map_or("the unit", |unit| &unit.unit))
         }

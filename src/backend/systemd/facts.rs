@@ -12,6 +12,7 @@
 //!   [`SETTLES`] is that believed. Later systemds name the moment (`failed-before-auto-restart`).
 //! * An end that systemd calls a success (exit 0, SIGTERM, whatever `SuccessExitStatus=` says) is read as exit 0.
 
+use super::wrapper::Definition;
 use crate::protocol::evidence::{Activity, Enablement, LastExit, UnitState};
 use crate::protocol::types::{BootId, Incarnation, InvocationId, Timestamp};
 use std::time::Duration;
@@ -26,6 +27,7 @@ pub(super) const SETTLES: Duration = Duration::from_millis(50);
 /// Properties of one unit, as last read or signalled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Facts {
+    pub(super) definition: Definition,
     load_state: String,
     active_state: String,
     sub_state: String,
@@ -99,6 +101,7 @@ impl Facts {
             value => value,
         };
         match name {
+            "ExecStart" | "Type" => self.definition.set(name, value),
             "LoadState" => text(&mut self.load_state, value),
             "ActiveState" => text(&mut self.active_state, value),
             "SubState" => text(&mut self.sub_state, value),

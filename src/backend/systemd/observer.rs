@@ -1,7 +1,8 @@
 //! One connection to the bus: what systemd says of the configured units, as it says it.
 //!
 //! Rules implemented here:
-//! * Nothing is polled but a frozen unit, of whose thaw systemd before 256 says nothing. Units are read once, then followed by `PropertiesChanged`, `JobNew` and `JobRemoved`; a reload or a
+//! * Only frozen units (systemd before 256 signals no thaw) and persona units without a wrapper are polled.
+//!   Units are read once, then followed by `PropertiesChanged`, `JobNew` and `JobRemoved`; a reload or a
 //!   change of unit files makes everything be read again.
 //! * A signal counts only when systemd itself sent it ([`super::filter`], [`signals`]).
 //! * Jobs are told of by the unit's own name, whichever alias is configured ([`bus::own_name`]).
@@ -239,14 +240,14 @@ impl Observer {
 
     /// In how long frozen units are to be read again; `None` without one.
     fn thaws(&self) -> Option<Duration> {
-        let any = self.units.values().any(|watched| watched.facts.is_frozen());
+        let any = self.units.values().any(Watched::needs_polling);
         any.then(|| THAW_LOOK.saturating_sub(clock::monotonic().saturating_since(self.thaw_looked_at)))
     }
 
     /// Reads every frozen unit.
     async fn look_for_a_thaw(&mut self) -> Result<(), Lost> {
         self.thaw_looked_at = clock::monotonic();
-        let frozen = self.units.iter().filter(|(_, watched)| watched.facts.is_frozen());
+        let frozen = self.units.iter().filter(|(_, watched)| watched.needs_polling());
         for path in frozen.map(|(path, _)| path.clone()).collect::<Vec<_>>() {
             self.read(&path).await?;
         }

@@ -1,4 +1,4 @@
-//! One unit that is followed: what systemd has said of it, and the state that was last shown. Pure.
+//! One unit that is followed: what systemd has said of it, and the state that was last shown.
 //!
 //! Rules implemented here:
 //! * A state that was shown while it was open whether the unit stays down is formed again when that time is over, also when
@@ -6,6 +6,7 @@
 //! * A stop of what had failed already leaves no trace but the end of its job: that is remembered, for this run.
 
 use super::facts::{Clocks, Facts, Memory};
+use super::wrapper::WrapperCheck;
 use crate::protocol::evidence::{Activity, UnitState};
 use crate::protocol::types::{BootId, InvocationId, SubjectName, Timestamp};
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ pub(super) struct Watched {
     /// Jobs that were seen to begin, by the run they began on.
     jobs: BTreeMap<u32, InvocationId>,
     shown: Option<Option<UnitState>>,
+    wrapper: Option<WrapperCheck>,
 }
 
 impl Watched {
@@ -39,6 +41,7 @@ impl Watched {
             settling: false,
             jobs: BTreeMap::new(),
             shown: None,
+            wrapper: wanted.is_persona.then(|| WrapperCheck::new(wanted.subject.as_str())),
         }
     }
 
@@ -51,6 +54,10 @@ impl Watched {
     pub(super) fn form(&mut self, boot: BootId, clocks: Clocks, reloading: bool) -> bool {
         self.settling = !reloading && self.facts.settles_in(clocks).is_some();
         let state = if reloading { None } else { self.facts.state(self.memory, boot, clocks) };
+        let state = match &mut self.wrapper {
+            Some(check) => state.map(|state| check.apply(state, &self.facts.definition, clocks.boot)),
+            None => state,
+        };
         let same = self.shown.is_some_and(|shown| alike(shown, state));
         self.shown = Some(state);
         !same
@@ -59,6 +66,12 @@ impl Watched {
     /// In how long the state must be formed again without any signal.
     pub(super) fn settles_in(&self, clocks: Clocks) -> Option<Duration> {
         self.settling.then(|| self.facts.settles_in(clocks).unwrap_or_default())
+    }
+
+    /// Whether its state can change without a signal: by a thaw, or when a launcher executes the wrapper.
+    pub(super) fn needs_polling(&self) -> bool {
+        let running = self.state().is_some_and(|state| state.is_running());
+        self.facts.is_frozen() || (running && self.wrapper.as_ref().is_some_and(WrapperCheck::saw_other_process))
     }
 
     /// A job of it begins.
@@ -115,6 +128,8 @@ pub(super) struct Wanted {
     pub(super) unit: String,
     /// The units of its rungs.
     pub(super) rungs: Vec<String>,
+    /// It must run the wrapper of the persona with the subject's name.
+    pub(super) is_persona: bool,
 }
 
 #[cfg(test)]
@@ -133,7 +148,7 @@ mod tests {
     /// A unit with `Restart=` that failed at this moment, in microseconds.
     fn failed(at: u64) -> Watched {
         let subject = SubjectName::new("worker").unwrap();
-        let wanted = Wanted { subject, unit: "worker.service".into(), rungs: Vec::new() };
+        let wanted = Wanted { subject, unit: "worker.service".into(), rungs: Vec::new(), is_persona: false };
         let mut watched = Watched::new(&wanted, Memory::default());
         for (name, text) in [
             ("LoadState", "loaded"),

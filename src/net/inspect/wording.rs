@@ -6,10 +6,16 @@ use crate::protocol::statement::StateName;
 use crate::wire::v1::SubjectView;
 use std::time::Duration;
 
+/// What [`Reason::NotFound`] means for a persona.
+pub(crate) const NO_WRAPPER: &str = "its unit does not run `zeta-bft wrap`, or does not exist";
+
 /// For example `lior: blocked: quota used up, until 2027-01-15T08:00:00Z (3 vendors agree)`.
 pub(crate) fn headline(subject: &SubjectView, found: Assessment) -> String {
     let (name, health) = (&subject.name, found.health.as_str());
     match (found.health, found.reason) {
+        (_, Some(Reason::NotFound)) if subject.kind == "persona" => {
+            format!("{name}: misconfigured: {NO_WRAPPER}, so it is not checked or restarted. Run `zeta-bft adopt`")
+        }
         (Health::Ok, _) => format!("{name}: healthy ({} vendors report it up)", found.vendors),
         (Health::Unknown, None) => format!("{name}: health unknown: too few vendors agree"),
         (Health::Unknown, Some(reason)) => format!("{name}: health unknown: {}", cause(reason)),

@@ -56,7 +56,7 @@ pub enum Enablement {
     Disabled,
     /// The operator masked it.
     Masked,
-    /// Its file is gone.
+    /// Its file is gone, or it is a persona's unit that does not run the wrapper.
     NotFound,
 }
 
