@@ -40,7 +40,7 @@ pub(super) fn extended(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
     let on_a_node = paths.dir().is_none();
     let shared_allowed = inputs.last(|file| file.allow_shared_uid.as_ref()).is_some_and(|at| *at.value);
     let users = on_a_node.then_some(users);
-    let (personas, extensions) = personas(inputs)?;
+    let (personas, extensions) = personas(inputs, paths)?;
     let (f, q) = counts(inputs, &personas)?;
     let mut timing = timing::from_inputs(inputs)?;
     if let Some(longest) = personas.values().map(|persona| persona.tick_limit).max() {

@@ -15,6 +15,7 @@ pub mod k3s;
 pub mod never;
 pub mod patterns;
 pub mod polkit;
+pub(crate) mod ports;
 pub mod roster;
 pub mod rung;
 pub mod settings;

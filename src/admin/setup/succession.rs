@@ -7,11 +7,11 @@
 //! * the present one stays beside it as `roster.EPOCH`: older receipts are checked with it;
 //! * another cluster or node has no next roster: it begins anew.
 
-use crate::config::Settings;
 use crate::config::roster::{self, RosterFileError, RosterKeys};
+use crate::config::{Settings, ports};
 use crate::protocol::roster::Roster;
 use crate::protocol::signing::SigningKey;
-use crate::protocol::types::PublicKey;
+use crate::protocol::types::{PersonaId, PublicKey};
 use crate::sys::files;
 use crate::sys::keys::{self, KeyFileError};
 use crate::wire::{Proto, encode_envelope};
@@ -40,7 +40,7 @@ impl Succession {
 #[derive(Debug, thiserror::Error)]
 pub enum SuccessionError {
     /// Somebody else signed the present one.
-    #[error("the roster in force names operator key {named}, but this key is {held}")]
+    #[error("the current roster was signed with operator key {named}, but the given key is {held}")]
     NotTheOperator {
         /// In the roster.
         named: PublicKey,
@@ -48,7 +48,7 @@ pub enum SuccessionError {
         held: PublicKey,
     },
     /// Nothing to sign.
-    #[error("the roster in force says all that a new one would: nothing was signed")]
+    #[error("personas, keys, f and q are unchanged, so nothing was signed")]
     Nothing,
     /// A key.
     #[error(transparent)]
@@ -99,6 +99,9 @@ pub fn sign_next(
     }
     let kept = paths.roster_of(before.epoch());
     let io = |path: PathBuf| move |source| SuccessionError::Io { path, source };
+    // Before the roster changes: without the file, the offsets follow the current roster.
+    let offsets = ports::offsets(paths, settings.personas.keys().map(PersonaId::as_str)).map_err(std::io::Error::other);
+    offsets.and_then(|offsets| ports::save(paths, &offsets)).map_err(io(ports::file(paths)))?;
     // What an interrupted attempt left there is the same, or of no use.
     files::replace(&kept, &encode_envelope(&present), 0o644).map_err(io(kept.clone()))?;
     files::replace(&paths.roster(), &encode_envelope(&next), 0o644).map_err(io(paths.roster()))?;
@@ -109,16 +112,16 @@ fn differences(before: &Roster, after: &Roster) -> Vec<String> {
     let mut found = Vec::new();
     for member in after.members() {
         match before.member(&member.persona) {
-            None => found.push(format!("{} of {} joins", member.persona, member.vendor)),
+            None => found.push(format!("{} ({}) was added", member.persona, member.vendor)),
             Some(old) if old.vendor != member.vendor => {
-                found.push(format!("{} is of {} now, not of {}", member.persona, member.vendor, old.vendor));
+                found.push(format!("{} changed vendor from {} to {}", member.persona, old.vendor, member.vendor));
             }
             Some(old) if old.key != member.key => found.push(format!("{} has a new key", member.persona)),
             Some(_) => {}
         }
     }
     let left = before.members().filter(|member| after.member(&member.persona).is_none());
-    found.extend(left.map(|member| format!("{} leaves", member.persona)));
+    found.extend(left.map(|member| format!("{} was removed", member.persona)));
     let (old, new) = (before.statement(), after.statement());
     if old.warden != new.warden {
         found.push("the warden has a new key".into());
@@ -137,7 +140,6 @@ mod tests {
     use super::*;
     use crate::admin::setup::initialise;
     use crate::config::{self, default_up_toml};
-    use crate::protocol::types::PersonaId;
     use crate::sys::paths::Paths;
 
     fn node() -> (tempfile::TempDir, Paths, SigningKey) {
@@ -165,7 +167,7 @@ mod tests {
         let settings = config::load(&paths).unwrap();
         let before = roster::load(&paths.roster(), &Proto).unwrap();
         let made = sign_next(&settings, &operator, false).unwrap();
-        assert_eq!(made.differences(), ["alexa of alibaba-qwen joins", "vera has a new key"]);
+        assert_eq!(made.differences(), ["alexa (alibaba-qwen) was added", "vera has a new key"]);
         let in_force = roster::load(&paths.roster(), &Proto).unwrap();
         assert_eq!((in_force.epoch(), in_force.statement().previous), (2, before.digest()));
         roster::check_fits(&in_force, &settings).unwrap();
@@ -174,6 +176,45 @@ mod tests {
         let error = sign_next(&settings, &operator, false).unwrap_err();
         assert!(matches!(error, SuccessionError::Nothing), "{error}");
         assert_eq!(roster::load(&paths.roster(), &Proto).unwrap().epoch(), 2);
+    }
+
+    /// Configures these personas, each with its own vendor and a key, and returns their agent ports.
+    fn ports_of(paths: &Paths, personas: &[&str]) -> Vec<u16> {
+        let mut text = "cluster = 'local'\nnode = 'local'\nmode = 'act'\n".to_owned();
+        for (name, vendor) in personas.iter().zip(["anthropic", "openai", "mistral", "cohere", "deepseek"]) {
+            text += &format!("[personas.{name}]\nvendor = '{vendor}'\ncommand = ['true']\n");
+            new_key(&paths.persona_key(&PersonaId::new(name).unwrap()));
+        }
+        std::fs::write(paths.node_toml(), text).unwrap();
+        let settings = config::load(paths).unwrap();
+        let own = personas.iter().map(|name| &settings.personas[&PersonaId::new(name).unwrap()]);
+        own.inspect(|own| assert_eq!(own.wrapper_metrics.port(), own.agent_metrics.port() + 10))
+            .map(|own| own.agent_metrics.port())
+            .collect()
+    }
+
+    #[test]
+    fn adding_or_removing_a_persona_moves_no_other_metrics_port() {
+        let (_dir, paths, operator) = node();
+        for (personas, ports) in [
+            (&["lior", "otto", "vera", "alexa"][..], &[9465, 9466, 9467, 9468][..]),
+            (&["otto", "vera", "alexa"], &[9466, 9467, 9468]),
+            (&["otto", "vera", "alexa", "riven", "ada"], &[9466, 9467, 9468, 9469, 9465]),
+        ] {
+            assert_eq!(ports_of(&paths, personas), ports, "before signing");
+            sign_next(&config::load(&paths).unwrap(), &operator, false).unwrap();
+            assert_eq!(ports_of(&paths, personas), ports, "after signing");
+        }
+    }
+
+    #[test]
+    fn a_committee_that_grew_under_the_released_version_keeps_its_ports_in_name_order() {
+        let (_dir, paths, operator) = node();
+        let personas = ["alexa", "lior", "otto", "vera"];
+        ports_of(&paths, &personas);
+        sign_next(&config::load(&paths).unwrap(), &operator, false).unwrap();
+        std::fs::remove_file(ports::file(&paths)).unwrap();
+        assert_eq!(ports_of(&paths, &personas), [9465, 9466, 9467, 9468]);
     }
 
     #[test]

@@ -5,11 +5,12 @@ use crate::config::extensions::{Extensions, PersonaExtensions};
 use crate::config::fragments::ReasonWord;
 use crate::config::inputs::{At, Inputs, in_range};
 use crate::config::settings::{FaultPattern, PersonaSettings};
-use crate::config::{ConfigError, never, patterns};
+use crate::config::{ConfigError, never, patterns, ports};
 use crate::harness::BLOCKED_RETRY_MAX;
 use crate::protocol::evidence::Reason;
 use crate::protocol::types::{PersonaId, VendorId};
 use crate::sys::duration::Length;
+use crate::sys::paths::Paths;
 use crate::sys::toml_source::{Place, remark_on};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -40,15 +41,20 @@ const RESERVED: &[&str] = &["all", "ca", "k3s", "node", "operator", "warden"];
 const TICK_INTERVAL: Duration = Duration::from_secs(60);
 const TICK_LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// Who there is, by name. Scrape addresses that are not written are given out in the order of the names.
-pub(super) fn personas(inputs: &Inputs) -> Result<(BTreeMap<PersonaId, PersonaSettings>, Extensions), ConfigError> {
+/// Who there is, by name. Scrape addresses that are not written are assigned by [`ports`].
+pub(super) fn personas(
+    inputs: &Inputs,
+    paths: &Paths,
+) -> Result<(BTreeMap<PersonaId, PersonaSettings>, Extensions), ConfigError> {
     let first = |written: Option<At<'_, SocketAddr>>, port| written.map_or(loopback(port), |at| *at.value);
     let agents = first(inputs.last(|file| file.metrics.agents.as_ref()), 9465);
     let wrappers = first(inputs.last(|file| file.metrics.wrappers.as_ref()), 9475);
     let names = inputs.names(|file| &file.personas);
     let mut personas = BTreeMap::new();
     let mut extensions = Extensions::default();
-    for (index, (name, place)) in names.into_iter().enumerate() {
+    let offsets = ports::offsets(paths, names.keys().copied())?;
+    for (name, place) in names {
+        let index = offsets[name];
         let id = PersonaId::new(name).map_err(|error| place.complain(error.to_string()))?;
         if RESERVED.contains(&name) {
             return Err(place
@@ -63,9 +69,9 @@ pub(super) fn personas(inputs: &Inputs) -> Result<(BTreeMap<PersonaId, PersonaSe
 }
 
 /// The `index`-th address from the first on; port 0 stays 0.
-fn nth(mut first: SocketAddr, index: usize) -> SocketAddr {
+fn nth(mut first: SocketAddr, index: u16) -> SocketAddr {
     if first.port() != 0 {
-        first.set_port(first.port().saturating_add(u16::try_from(index).unwrap_or(u16::MAX)));
+        first.set_port(first.port().saturating_add(index));
     }
     first
 }

@@ -1,0 +1,57 @@
+//! Keeps each persona's default metrics ports stable when other personas are added or removed.
+//!
+//! A persona's ports are `metrics.agents` and `metrics.wrappers` plus its offset. The first roster's personas get their offsets in
+//! name order. `roster sign` saves the offsets beside the roster, and a new persona takes the lowest free one.
+
+use super::{ConfigError, roster};
+use crate::sys::files;
+use crate::sys::paths::Paths;
+use crate::wire::Proto;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::PathBuf;
+
+const HEADER: &str = "# Each persona's offset from the first port in [metrics]. Written by `zeta-bft roster sign`.\n";
+
+/// Port offsets by persona name.
+pub(crate) type Offsets = BTreeMap<String, u16>;
+
+/// The file with the saved offsets.
+pub(crate) fn file(paths: &Paths) -> PathBuf {
+    paths.config().join("port-offsets.toml")
+}
+
+/// An offset for each of `personas`.
+pub(crate) fn offsets<'a>(paths: &Paths, personas: impl Iterator<Item = &'a str>) -> Result<Offsets, ConfigError> {
+    let path = file(paths);
+    let known = match std::fs::read_to_string(&path) {
+        Ok(text) => toml::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| ConfigError::Whole {
+            file: path.display().to_string(),
+            message: format!("{}; write one `NAME = OFFSET` per line, or delete the file", error.message()),
+        })?,
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            // A missing or damaged roster is reported by the commands that need it.
+            let roster = roster::load(&paths.roster(), &Proto).ok();
+            let members = roster.iter().flat_map(|roster| roster.members()).map(|member| member.persona.as_str());
+            assign(Offsets::new(), members.collect())
+        }
+        Err(source) => return Err(ConfigError::Unreadable { path, source }),
+    };
+    Ok(assign(known, personas.collect()))
+}
+
+fn assign(mut offsets: Offsets, personas: BTreeSet<&str>) -> Offsets {
+    offsets.retain(|name, _| personas.contains(name.as_str()));
+    let taken: BTreeSet<_> = offsets.values().copied().collect();
+    let mut free = (0..=u16::MAX).filter(|offset| !taken.contains(offset));
+    for persona in personas {
+        offsets.entry(persona.to_owned()).or_insert_with(|| free.next().unwrap_or(u16::MAX));
+    }
+    offsets
+}
+
+/// Saves `offsets` for every later load of the configuration.
+pub(crate) fn save(paths: &Paths, offsets: &Offsets) -> io::Result<()> {
+    let text = HEADER.to_owned() + &toml::to_string(offsets).map_err(io::Error::other)?;
+    files::replace(&file(paths), text.as_bytes(), 0o644)
+}
