@@ -59,7 +59,7 @@ listen() {
     # 0 healthy, 1 degraded, 2 lost; beyond that it is not the warden's word.
     [ "$code" -le 2 ] || return 1
     epoch=$(grep -oE '"roster_epoch":"?[0-9]+' <<<"$view" | grep -oE '[0-9]+$') || true
-    heard=$(grep -oE '"persona":"[^"]*","vendor":"[^"]*","live":(true|false,"quarantined":true)' <<<"$view" | cut -d'"' -f4) || true
+    heard=$(grep -oE '[{][^{}]*"(live|quarantined)":true[^{}]*[}]' <<<"$view" | grep -oE '"persona":"[^"]*"' | cut -d'"' -f4) || true
 }
 
 hears() {
