@@ -1,5 +1,6 @@
 //! The operator's tools: set-up, diagnosis, and a whole committee in one terminal.
 
+pub(crate) mod adopt;
 pub mod doctor;
 pub(crate) mod report;
 pub mod setup;

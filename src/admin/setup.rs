@@ -6,9 +6,11 @@
 //!   journal that is lost later is not quietly replaced by an empty one, which would give every budget back;
 //! * on a node the users must be there first, and the journal and its folder belong to the warden's.
 
+pub(crate) mod activation;
 pub mod certificates;
 pub mod outside;
 pub mod succession;
+pub(crate) mod systemctl;
 
 use crate::config::roster::{self, RosterFileError, RosterKeys};
 use crate::config::users::{self, Account, Users};
@@ -42,13 +44,13 @@ pub struct Initialised {
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
     /// It was finished before.
-    #[error("there is a signed roster at {} already: this node is set up", roster.display())]
+    #[error("this node is already set up: the roster {} exists", roster.display())]
     Finished {
         /// The roster.
         roster: PathBuf,
     },
     /// A journal of an earlier committee.
-    #[error("the journal {} holds {records} records of an earlier committee, whose roster is gone", path.display())]
+    #[error("the journal {} has {records} records from an earlier setup, but its roster is missing", path.display())]
     EarlierJournal {
         /// Where.
         path: PathBuf,
@@ -56,7 +58,7 @@ pub enum SetupError {
         records: usize,
     },
     /// What a journal held cannot be told.
-    #[error("the journal {} is damaged {damage}: nobody can tell what an earlier committee wrote there", path.display())]
+    #[error("the journal {} is damaged {damage}; it may hold records from an earlier setup", path.display())]
     DamagedJournal {
         /// Where.
         path: PathBuf,
@@ -64,13 +66,13 @@ pub enum SetupError {
         damage: Damage,
     },
     /// The users that come with zeta-bft were not made.
-    #[error("there is no user `{name}` on this node")]
+    #[error("user `{name}` does not exist")]
     NoUser {
         /// Which.
         name: &'static str,
     },
     /// The system refused.
-    #[error("cannot make {}", path.display())]
+    #[error("cannot create {}", path.display())]
     Io {
         /// What.
         path: PathBuf,

@@ -14,22 +14,22 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Makes the certificates for TCP, or renews them: for every persona of the roster, or for somebody who may look.
+/// Issue or renew TLS certificates for the agents, or for a read-only remote client.
 ///
-/// The first run makes the node's CA as well; its key belongs offline, beside the operator's. Agents take renewed certificates
-/// up by themselves.
+/// The first run also creates the node's CA. Keep its key offline, with the operator key. Running agents load renewed
+/// certificates without a restart.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The CA's private key; the one on this node unless given.
+    /// The CA's private key [default: keys/ca.pem in the configuration directory].
     #[arg(long, value_name = "FILE")]
     ca_key: Option<PathBuf>,
-    /// For how many days they hold.
+    /// How many days the certificates are valid.
     #[arg(long, default_value_t = LEAF_LIFE.as_secs() / 86_400, value_parser = clap::value_parser!(u64).range(1..=3650))]
     days: u64,
-    /// For somebody who may look from elsewhere (`quorum --connect`), and nothing else.
+    /// Issue a read-only client certificate with this name, for `quorum --connect`.
     #[arg(long, value_name = "NAME", value_parser = InspectorName::new, requires = "into")]
     inspector: Option<InspectorName>,
-    /// The folder that the inspector is to be given: key, certificate, CA, roster.
+    /// Directory for the client's key and certificate, the CA certificate and the roster.
     #[arg(long, value_name = "DIR", requires = "inspector")]
     into: Option<PathBuf>,
 }
@@ -51,9 +51,9 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             said(&ca.certify_inspector(paths, &roster, &name, &into, life).map_err(explained)?);
             let pin = paths.tls_inspectors().join(format!("{name}.crt"));
             say!("\nnext:");
-            say!("  move {} to where it is needed, over a safe way: whoever has it may look", into.display());
-            say!("  there: zeta-bft quorum --connect ADDRESS --identity DIR");
-            say!("  to end it: rm {}", pin.display());
+            say!("  move {} to the client over a secure channel: it grants read access", into.display());
+            say!("  on the client: zeta-bft quorum --connect ADDRESS --identity DIR");
+            say!("  to revoke access: rm {}", pin.display());
         }
         _ => {
             let (ca, written) = open(paths, &roster, args.ca_key)?;
@@ -61,13 +61,13 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             said(&ca.certify_agents(paths, &roster, life).map_err(explained)?);
             say!("\nnext:");
             if paths.ca_key().exists() {
-                say!("  move {} off this node, beside the operator's key", paths.ca_key().display());
+                say!("  move {} off this node and keep it with the operator key", paths.ca_key().display());
             }
-            say!("  running agents take them up by themselves; run this again within {} days", args.days);
+            say!("  running agents load the certificates automatically; renew them within {} days", args.days);
         }
     }
     if settings.tcp.is_empty() {
-        say!("  nobody listens on TCP yet: write [tcp.NAME] in {}", paths.node_toml().display());
+        say!("  no agent listens on TCP yet: add [tcp.NAME] to {}", paths.node_toml().display());
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -78,7 +78,7 @@ pub(super) fn first(paths: &Paths, roster: &Roster) -> Result<(), Failure> {
     if paths.tls_ca().exists() && !paths.ca_key().exists() {
         return check_agents(paths, roster).map_err(|error| {
             Failure::new(error)
-                .hint("`zeta-bft certify --ca-key FILE` makes new ones: the CA's key is not on this node")
+                .hint("`zeta-bft certify --ca-key FILE` issues new certificates; the CA key is not on this node")
         });
     }
     let (ca, written) = open(paths, roster, None)?;
@@ -100,9 +100,9 @@ fn said(written: &[PathBuf]) {
 fn explained(error: CertifyError) -> Failure {
     let hint = match &error {
         CertifyError::Key(KeyFileError::Missing { .. }) | CertifyError::NotTheCa { .. } => {
-            "`--ca-key FILE` names the CA's key; if it is lost, move ca.crt away: the next run makes a new CA"
+            "pass the CA key with `--ca-key FILE`. If it is lost, move ca.crt away and run this again to create a new CA"
         }
-        CertifyError::NotVouched { .. } => "move ca.crt away: the next run makes a new CA, and certificates by it",
+        CertifyError::NotVouched { .. } => "move ca.crt away and run this again to create a new CA and certificates",
         CertifyError::Io { .. } => "run it as root, or with `--dir DIR`",
         _ => return Failure::new(error),
     };

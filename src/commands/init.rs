@@ -1,41 +1,34 @@
 //! `zeta-bft init`
 
 use crate::admin::setup::outside::{self, RuleFile};
-use crate::admin::setup::{self, SetupError};
+use crate::admin::setup::systemctl::{self, UnitStatus};
+use crate::admin::setup::{self, SetupError, activation};
 use crate::commands::error::Failure;
 use crate::config::{self, Settings, default_node_toml, roster};
 use crate::protocol::policy::Mode;
 use crate::protocol::types::{ClusterId, NodeId};
-use crate::sys::clock;
 use crate::sys::paths::Paths;
 use crate::wire::Proto;
 use std::path::Path;
-use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
-use std::time::Duration;
+use std::process::ExitCode;
 
-/// Longest that systemctl is waited for: a daemon that fails again and again keeps its start job open for ever.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Time between two looks at a command that runs.
-const GLANCE: Duration = Duration::from_millis(20);
-/// What to do when the users are missing.
-const MAKE_USERS: &str = "run `systemd-sysusers` first: it makes the users of /usr/lib/sysusers.d/zeta-bft.conf";
-
-/// Writes configuration, keys and roster for this node, then starts the committee.
+/// Create this node's configuration, keys and roster, then start the committee.
 ///
-/// Nothing that exists is overwritten: a node.toml that is there counts, and keys that are there are used.
+/// An existing node.toml and existing keys are used, never overwritten. Units that you stopped, disabled or masked stay that way, and
+/// your own units are not touched (see `zeta-bft adopt`).
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Name of this node; the host's name unless given.
+    /// Name of this node [default: the host name].
     #[arg(long)]
     node: Option<String>,
-    /// Name of the cluster; `zeta` unless given.
+    /// Name of the cluster [default: zeta].
     #[arg(long)]
     cluster: Option<String>,
-    /// Write, but enable and start nothing.
+    /// Write the files, but do not enable or start any unit.
     #[arg(long)]
     no_start: bool,
-    /// On a node that is set up, after node.toml has changed: write the polkit rule anew, and enable and start the units of the
-    /// personas that are configured now. Nothing in /etc/zeta-bft is touched.
+    /// After a change to node.toml: rewrite the polkit rule, start the units of added personas and stop those of removed ones.
+    /// Changes nothing in /etc/zeta-bft.
     #[arg(long, conflicts_with_all = ["node", "cluster"])]
     refresh: bool,
 }
@@ -52,7 +45,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
     let node = match &args.node {
         Some(name) => NodeId::new(name)?,
-        None => NodeId::new(&host_name()).map_err(|error| Failure::new(error).hint("say `--node NAME`"))?,
+        None => NodeId::new(&host_name()).map_err(|error| Failure::new(error).hint("pass `--node NAME`"))?,
     };
     let cluster = ClusterId::new(args.cluster.as_deref().unwrap_or("zeta"))?;
     if (args.node.is_some() || args.cluster.is_some()) && paths.node_toml().exists() && !setup::is_initialised(paths) {
@@ -63,8 +56,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             ("cluster", args.cluster.is_some(), written.cluster.as_str(), cluster.as_str()),
         ] {
             if asked && written != wanted {
-                return Err(Failure::new(format!("{file} is there and names this {what} `{written}`, not `{wanted}`"))
-                    .hint(format!("change `{what}` in {file}, or leave `--{what}` out")));
+                return Err(Failure::new(format!("{file} already sets {what} to `{written}`, not `{wanted}`"))
+                    .hint(format!("change `{what}` in {file}, or omit `--{what}`")));
             }
         }
     }
@@ -74,7 +67,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         say!("wrote {}", path.display());
     }
     say!(
-        "roster {} of node {} in cluster {}: {} personas, f = {}, q = {}",
+        "signed roster {} for node {} in cluster {}: {} personas, f = {}, q = {}",
         made.roster.epoch(),
         made.roster.node(),
         made.roster.cluster(),
@@ -96,16 +89,16 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         None => "zeta-bft".into(),
     };
     say!("\nnext:");
-    say!("  move {} off this node: whoever has it decides who votes", paths.operator_key().display());
+    say!("  move {} off this node: this key can change who votes", paths.operator_key().display());
     if paths.ca_key().exists() {
-        say!("  move {} off this node as well: it signs certificates for TCP", paths.ca_key().display());
+        say!("  move {} off this node too: this key signs the TLS certificates", paths.ca_key().display());
     }
-    say!("  read {}, then run `{again} check-config`", paths.node_toml().display());
+    say!("  review {}, then run `{again} check-config`", paths.node_toml().display());
     match made.settings.policy.mode {
         Mode::Observe => say!(
-            "  it observes and touches nothing: when `{again} history` says would_act where you would, set mode = \"act\""
+            "  mode is observe, so nothing is repaired yet. When `{again} history` shows the repairs that you expect, set mode = \"act\""
         ),
-        Mode::Act => say!("  it acts from its first start on: mode = \"observe\" only watches"),
+        Mode::Act => say!("  mode is act, so faults are repaired. To only record them, set mode = \"observe\""),
     }
     Ok(if certified.is_ok() { done } else { ExitCode::FAILURE })
 }
@@ -113,122 +106,102 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 /// Makes what lies outside of /etc/zeta-bft follow a changed configuration.
 fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
     if let Some(dir) = paths.dir() {
-        let message = format!("nothing outside of {} follows from its configuration", dir.display());
-        return Err(Failure::new(message).hint("`--refresh` is for a node, without `--dir`"));
+        let message = format!("{} has no systemd units or polkit rule to refresh", dir.display());
+        return Err(Failure::new(message).hint("use `--refresh` without `--dir`"));
     }
     let settings = config::load(paths).map_err(super::misconfigured)?;
     let fits = roster::load(&paths.roster(), &Proto).and_then(|roster| roster::check_fits(&roster, &settings));
     fits.map_err(super::misconfigured)?;
     let done = follow(&settings, no_start, true);
-    say!(
-        "\nnext: what runs goes on by the configuration it was started with, and abstains from what it knows otherwise:"
-    );
-    say!(
-        "  systemctl restart zeta-bft-hand.service zeta-bft-warden.service && systemctl restart 'zeta-bft-agent@*.service'"
-    );
-    say!("  scrape ports follow the personas' names: where one came or went, the others' have moved, and only");
-    say!(
-        "  `systemctl restart zeta-bft.target` restarts all that hold one (agent_metrics and wrapper_metrics fix them)"
-    );
+    say!("\nnext: running daemons keep their old configuration until you restart them:");
+    say!("  {RESTART_DAEMONS}");
     Ok(done)
 }
 
-/// The polkit rule and the units. What fails is said; the rest is done all the same.
+/// Restarts the daemons that are running, and leaves stopped ones stopped.
+pub(super) const RESTART_DAEMONS: &str =
+    "systemctl try-restart zeta-bft-hand.service zeta-bft-warden.service 'zeta-bft-agent@*.service'";
+
+/// Writes the polkit rule and activates the units. A failed step is reported and the others still run.
 fn follow(settings: &Settings, no_start: bool, take_back: bool) -> ExitCode {
-    let policy = &settings.policy;
     let mut failed = false;
     match outside::write_rule(Path::new(outside::POLKIT_RULES)) {
         Ok(RuleFile::Written(path)) => say!("wrote {}", path.display()),
-        Ok(RuleFile::Unchanged(path)) => say!("{} is as it should be", path.display()),
+        Ok(RuleFile::Unchanged(path)) => say!("{} is up to date", path.display()),
         Ok(RuleFile::NoPolkit) => say!(
-            "there is no {}: no page can be sent until polkit is installed and `zeta-bft init --refresh` has run",
+            "{} does not exist, so pages cannot be sent. Install polkit, then run `zeta-bft init --refresh`",
             outside::POLKIT_RULES
         ),
         Err((path, error)) => {
             failed = true;
-            let path = path.display();
+            let failure = Failure::new(format!("cannot write {}: {error}", path.display()));
             complain!(
-                "error: cannot write {path}: {error}\n  hint: put there what `zeta-bft polkit` prints: until then no page can be sent"
+                "{}",
+                failure.hint("save the output of `zeta-bft polkit` there; pages cannot be sent until then")
             );
         }
     }
     if no_start {
-        say!("nothing is enabled or started, as you said");
-    } else if Path::new(outside::SYSTEMD).is_dir() {
-        let stale = if take_back { outside::stale(enabled().iter().map(String::as_str), policy) } else { Vec::new() };
-        failed |= !tell_systemd(&outside::units(policy), &stale);
-    } else {
-        say!("systemd is not PID 1 here: nothing is enabled or started");
+        say!("no units were enabled or started (--no-start)");
+    } else if !systemctl::is_booted() {
+        say!("systemd is not running, so no units were enabled or started");
+    } else if let Err(failure) = activate(settings, take_back) {
+        failed = true;
+        complain!("{failure}");
     }
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// The names of the units that the target starts.
-fn enabled() -> Vec<String> {
+/// Enables and starts new units. With `retire`, also stops those of removed personas.
+fn activate(settings: &Settings, retire: bool) -> Result<(), Failure> {
+    let (paths, policy) = (&settings.paths, &settings.policy);
     let links = std::fs::read_dir(outside::ENABLED).into_iter().flatten().flatten();
-    links.filter_map(|link| link.file_name().into_string().ok()).collect()
+    let links: Vec<_> = links.filter_map(|link| link.file_name().into_string().ok()).collect();
+    let unusable = |error| Failure::new(format!("cannot use {}: {error}", activation::known_file(paths).display()));
+    let known = activation::known(paths, policy, &links).map_err(unusable)?;
+    systemctl::run(&["daemon-reload"])?;
+    let mut plan = activation::plan(policy, &links, &known, UnitStatus::read)?;
+    for note in &plan.notes {
+        say!("{note}");
+    }
+    for unit in &plan.missing {
+        complain!("error: unit {unit} does not exist. Install it, then run `zeta-bft init --refresh`");
+    }
+    let retired = !retire || run_systemctl(&["disable", "--now"], &plan.retire);
+    let enabled = run_systemctl(&["enable"], &plan.enable);
+    if enabled {
+        plan.known.extend(plan.enable);
+    }
+    activation::save_known(paths, &plan.known).map_err(unusable)?;
+    let started = run_systemctl(&["start"], &plan.start);
+    if retired && enabled && started && plan.missing.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new("the configuration is complete, but not all units were set up")
+        .hint("find the cause with `journalctl -u UNIT`; `zeta-bft init --refresh` then shows what is left to do"))
 }
 
-/// Enables and starts units, and takes back those that are not wanted any more. Whether all went well.
-fn tell_systemd(units: &[String], stale: &[String]) -> bool {
-    let mut well = systemctl(&["daemon-reload"], &[]);
-    if !stale.is_empty() {
-        well &= systemctl(&["disable", "--now"], stale);
+/// Prints and runs one command for `units`, if there are any. Returns whether it succeeded.
+fn run_systemctl(verb: &[&str], units: &[String]) -> bool {
+    if units.is_empty() {
+        return true;
     }
-    // A unit whose file is missing must not keep the others from starting.
-    well &= systemctl(&["enable"], units);
-    well &= systemctl(&["start"], units);
-    if !well {
-        complain!(
-            "  hint: what was written is complete and valid; `systemctl status` and `journalctl -u UNIT` say what is wrong, then \
-             run `zeta-bft init --refresh`"
-        );
-    }
-    well
-}
-
-/// Runs systemctl, and says so.
-fn systemctl(verb: &[&str], units: &[String]) -> bool {
-    let said = verb.iter().copied().chain(units.iter().map(String::as_str)).collect::<Vec<_>>().join(" ");
-    say!("systemctl {said}");
-    // It may ask a human for a password otherwise, and wait.
-    let mut command = Command::new("systemctl");
-    command.arg("--no-ask-password").args(verb).args(units).stdin(Stdio::null());
-    let wrong = match command.spawn().and_then(|child| end_of(child, PATIENCE)) {
-        Ok(Some(status)) if status.success() => return true,
-        Ok(Some(status)) => format!("failed: {status}"),
-        Ok(None) => format!("is not done after {} s", PATIENCE.as_secs()),
-        Err(error) => format!("cannot be run: {error}"),
-    };
-    complain!("error: `systemctl {said}` {wrong}");
-    false
-}
-
-/// The end of a process, or its end by our hand when it takes too long (`None`). What it has asked PID 1 for goes on.
-fn end_of(mut child: Child, patience: Duration) -> std::io::Result<Option<ExitStatus>> {
-    let begun = clock::now();
-    loop {
-        if let Some(status) = child.try_wait()? {
-            return Ok(Some(status));
-        }
-        if clock::now().saturating_since(begun) >= patience {
-            child.kill()?;
-            child.wait()?;
-            return Ok(None);
-        }
-        std::thread::sleep(GLANCE);
-    }
+    let args: Vec<_> = verb.iter().copied().chain(units.iter().map(String::as_str)).collect();
+    say!("systemctl {}", args.join(" "));
+    systemctl::run(&args).inspect_err(|error| complain!("error: {error}")).is_ok()
 }
 
 fn explained(paths: &Paths, error: SetupError) -> Failure {
     let hint = match &error {
         SetupError::Finished { .. } if paths.dir().is_none() => {
-            "`zeta-bft check-config` says whether all is well with it; after a change of node.toml run `zeta-bft init --refresh`"
+            "check it with `zeta-bft check-config`; after changing node.toml, run `zeta-bft init --refresh`"
         }
-        SetupError::Finished { .. } => "`zeta-bft check-config` says whether all is well with it",
-        SetupError::EarlierJournal { .. } => "restore the roster, or move the journal away to begin anew",
-        SetupError::DamagedJournal { .. } => "restore journal and roster, or move the journal away to begin anew",
-        SetupError::NoUser { .. } => MAKE_USERS,
+        SetupError::Finished { .. } => "check it with `zeta-bft check-config`",
+        SetupError::EarlierJournal { .. } => "restore the roster, or move the journal away to start over",
+        SetupError::DamagedJournal { .. } => {
+            "restore the journal and the roster, or move the journal away to start over"
+        }
+        SetupError::NoUser { .. } => "run `systemd-sysusers` to create the users in /usr/lib/sysusers.d/zeta-bft.conf",
         SetupError::Io { .. } if paths.dir().is_none() => "run it as root, or with `--dir DIR`",
         _ => return Failure::new(error),
     };
@@ -236,7 +209,7 @@ fn explained(paths: &Paths, error: SetupError) -> Failure {
 }
 
 /// The host's name, as far as it can name a node: lower case, without its domain.
-fn host_name() -> String {
+pub(super) fn host_name() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().to_lowercase();
     name.trim().split('.').next().unwrap_or_default().to_owned()
 }

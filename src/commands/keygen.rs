@@ -7,12 +7,12 @@ use crate::sys::paths::Paths;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Makes one key.
+/// Generate an Ed25519 key.
 ///
 /// Writes the private key as PKCS#8 PEM, mode 0600, and prints the public key in hexadecimal.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Where the private key goes; a file that exists is not overwritten.
+    /// File for the private key. An existing file is never overwritten.
     file: PathBuf,
 }
 

@@ -10,6 +10,7 @@ macro_rules! complain {
     ($($text:tt)*) => { $crate::commands::ask::say(std::io::stderr(), format_args!($($text)*)) };
 }
 
+mod adopt;
 pub mod agent;
 pub mod approve;
 pub mod ask;
@@ -79,6 +80,7 @@ enum Command {
     Approve(approve::Args),
     Readmit(readmit::Args),
     Init(init::Args),
+    Adopt(adopt::Args),
     Keygen(keygen::Args),
     Certify(certify::Args),
     Roster(roster::Args),
@@ -115,7 +117,7 @@ impl Cli {
             (Some(dir), _) => Paths::below(dir),
             (None, Command::Up(_)) => Paths::of_up().unwrap_or_else(Paths::system),
             // What `up` left in this user's folder is no node.
-            (None, Command::Init(_)) => Paths::system(),
+            (None, Command::Init(_) | Command::Adopt(_)) => Paths::system(),
             (None, _) => Paths::found(),
         };
         match self.command {
@@ -132,6 +134,7 @@ impl Cli {
             Command::Approve(args) => approve::run(&paths, args),
             Command::Readmit(args) => readmit::run(&paths, args),
             Command::Init(args) => init::run(&paths, args),
+            Command::Adopt(args) => adopt::run(&paths, args),
             Command::Leash(args) => leash::run(&args),
             Command::Keygen(args) => keygen::run(&paths, args),
             Command::Certify(args) => certify::run(&paths, args),

@@ -5,7 +5,7 @@ use crate::commands::error::Failure;
 use crate::config::polkit;
 use std::process::ExitCode;
 
-/// Prints the polkit rule that lets the warden have pages sent.
+/// Print the polkit rule that allows the warden to send pages.
 ///
 /// `init` and `init --refresh` write it to /etc/polkit-1/rules.d.
 #[derive(Debug, clap::Args)]

@@ -8,7 +8,7 @@ use crate::sys::paths::Paths;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Signs who may vote, when personas or keys have changed.
+/// Manage the roster: the signed list of personas and keys that may vote.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -17,18 +17,18 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Signs the next roster: the personas, f and q of node.toml, and the keys of the key files.
+    /// Sign a new roster from the personas, f and q in node.toml and the current key files.
     ///
-    /// The roster in force is kept beside the new one as roster.EPOCH.
+    /// The previous roster is kept as roster.EPOCH.
     Sign(SignArgs),
 }
 
 #[derive(Debug, clap::Args)]
 struct SignArgs {
-    /// The operator's private key; the one on this node unless given.
+    /// The operator's private key [default: keys/operator.pem in the configuration directory].
     #[arg(long, value_name = "FILE")]
     operator_key: Option<PathBuf>,
-    /// The key is a new one, because the one that signed before is lost.
+    /// Accept a different operator key, because the previous one is lost.
     #[arg(long)]
     new_operator: bool,
 }
@@ -44,8 +44,9 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let settings = config::load(paths).map_err(super::misconfigured)?;
     let file = args.operator_key.unwrap_or_else(|| paths.operator_key());
     let operator = keys::load(&file).map_err(|error| match error {
-        KeyFileError::Missing { .. } => Failure::new(error)
-            .hint("`--operator-key FILE` names it; if it is lost, `zeta-bft keygen FILE` and `--new-operator`"),
+        KeyFileError::Missing { .. } => Failure::new(error).hint(
+            "pass it with `--operator-key FILE`. If it is lost, run `zeta-bft keygen FILE` and add `--new-operator`",
+        ),
         _ => Failure::new(error),
     })?;
     let made = sign_next(&settings, &operator, args.new_operator).map_err(explained)?;
@@ -55,12 +56,10 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     say!("kept roster {} as {}", made.before.epoch(), made.kept.display());
     say!("wrote roster {} to {}", made.after.epoch(), paths.roster().display());
     say!("\nnext:");
-    say!("  whoever counts by the old roster abstains: restart the warden, then every agent");
+    say!("  restart the warden and every agent: an agent whose roster differs from the warden's cannot vote");
     if paths.dir().is_none() {
-        say!(
-            "  systemctl restart zeta-bft-hand.service zeta-bft-warden.service && systemctl restart 'zeta-bft-agent@*.service'"
-        );
-        say!("  zeta-bft init --refresh     when personas came or went");
+        say!("  {}", super::init::RESTART_DAEMONS);
+        say!("  zeta-bft init --refresh     # if personas were added or removed");
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -68,10 +67,10 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 fn explained(error: SuccessionError) -> Failure {
     let hint = match &error {
         SuccessionError::NotTheOperator { .. } => {
-            Some("name the right one with `--operator-key FILE`; if it is lost, say `--new-operator`".to_owned())
+            Some("pass the right key with `--operator-key FILE`. If it is lost, add `--new-operator`".to_owned())
         }
         SuccessionError::Key(KeyFileError::Missing { path }) => {
-            Some(format!("`zeta-bft keygen {}` makes it", path.display()))
+            Some(format!("create it with `zeta-bft keygen {}`", path.display()))
         }
         _ => None,
     };

@@ -28,7 +28,7 @@ pub enum CertifyError {
     #[error(transparent)]
     Key(#[from] KeyFileError),
     /// There is a CA, and this is not its key.
-    #[error("the key {} is not that of the CA {}", key.display(), certificate.display())]
+    #[error("the key {} does not belong to the CA certificate {}", key.display(), certificate.display())]
     NotTheCa {
         /// The key file.
         key: PathBuf,
@@ -36,7 +36,7 @@ pub enum CertifyError {
         certificate: PathBuf,
     },
     /// What was made does not hold together: the CA is another node's.
-    #[error("the CA {} does not vouch for what it signs: {source}", certificate.display())]
+    #[error("a certificate failed verification against the CA {}: {source}", certificate.display())]
     NotVouched {
         /// The CA's certificate.
         certificate: PathBuf,

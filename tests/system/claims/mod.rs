@@ -1,5 +1,6 @@
 //! The claims, by area.
 
+mod adopt;
 mod crashes;
 mod doctor;
 mod faults;
@@ -35,6 +36,7 @@ pub fn all() -> impl Iterator<Item = Claim> {
         hand::CLAIMS,
         faults::CLAIMS,
         install::CLAIMS,
+        adopt::CLAIMS,
         isolation::CLAIMS,
         doctor::CLAIMS,
         rungs::CLAIMS,

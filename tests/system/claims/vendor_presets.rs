@@ -113,6 +113,7 @@ fn start_committee(stage: &'static Stage) -> Result<Node, Unfit> {
     node.ask(&["zeta-bft", "roster", "sign", "--operator-key", "/etc/zeta-bft/keys/operator.pem"]);
     node.ask(&["zeta-bft", "check-config"]);
     node.ask(&["zeta-bft", "init", "--refresh"]);
+    node.ask(&["systemctl", "enable", "--now", "zeta-bft.target"]);
     node.await_until("five live vendors", || node.quorum().view["vendors_live"] == PERSONAS.len());
     assert_eq!(node.quorum().view["threshold"], QUORUM);
     Ok(node)

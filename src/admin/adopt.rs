@@ -1,0 +1,60 @@
+//! Takes over personas that already run as shell loops in the operator's own units.
+//!
+//! The operator's files are never edited. A drop-in replaces `ExecStart=` with the wrapper, so the unit keeps its user, environment,
+//! limits and enablement, and no secret in them is copied. A file in `conf.d` holds the command. Undoing deletes both.
+//!
+//! [`plan`] reads the node and changes nothing; [`change`] applies and undoes.
+
+pub(crate) mod change;
+mod generated;
+mod idioms;
+pub(crate) mod plan;
+mod script;
+mod secrets;
+mod service;
+mod shell;
+mod tick;
+mod variables;
+
+use super::setup::systemctl::CommandError;
+use crate::config::ConfigError;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Why one unit cannot be adopted. It never quotes text that may be secret.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Refusal(String);
+
+impl Refusal {
+    fn at(line: usize, problem: &str) -> Self {
+        Self(format!("line {line}: {problem}"))
+    }
+}
+
+/// Why `adopt` stopped.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AdoptError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Command(#[from] CommandError),
+    #[error("cannot access {}", path.display())]
+    Io { path: PathBuf, source: io::Error },
+    #[error("systemd's description of {unit} is not valid JSON (column {column})")]
+    Reply { unit: String, column: usize },
+    #[error("persona `{name}` is not configured; the personas are {known}")]
+    UnknownPersona { name: String, known: String },
+    #[error("another `zeta-bft adopt` is running")]
+    Locked,
+    #[error("a repair step is running; try again when it has finished")]
+    Repairing,
+    #[error("{unit} did not start the wrapper, so its own loop was restored: {why}")]
+    RolledBack { unit: String, why: String },
+}
+
+impl AdoptError {
+    fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::Io { path: path.to_owned(), source }
+    }
+}

@@ -1,0 +1,100 @@
+//! The files that an adoption adds.
+
+use super::tick::{Run, Tick};
+use crate::admin::setup::activation::adoption_drop_in;
+use crate::config::users::Login;
+use crate::harness::Harness;
+use crate::sys::paths::Paths;
+use std::path::PathBuf;
+
+/// The binary of the Debian package.
+pub(crate) const PROGRAM: &str = "/usr/bin/zeta-bft";
+const HEADER: &str = "# Written by `zeta-bft adopt --apply`; removed by `zeta-bft adopt --undo`.\n";
+
+/// A file to be written. Not `Debug`, since a tick script may hold secrets.
+pub(crate) struct NewFile {
+    pub(crate) path: PathBuf,
+    pub(super) text: String,
+    /// The only user who may read it; `None` for a world-readable file.
+    pub(super) private_to: Option<u32>,
+}
+
+/// Tick scripts, and the records of what was written.
+pub(super) fn directory(paths: &Paths) -> PathBuf {
+    paths.config().join("adopted")
+}
+
+pub(super) fn fragment_path(paths: &Paths, persona: &str) -> PathBuf {
+    paths.conf_d().join(format!("90-adopt-{persona}.toml"))
+}
+
+fn script_path(paths: &Paths, persona: &str) -> PathBuf {
+    directory(paths).join(format!("{persona}.sh"))
+}
+
+/// The persona's `command`.
+pub(super) fn command(paths: &Paths, persona: &str, tick: &Tick) -> Vec<String> {
+    match &tick.run {
+        Run::Command(argv) => argv.clone(),
+        Run::Script { shell, .. } => [&shell[..], &[script_path(paths, persona).display().to_string()]].concat(),
+    }
+}
+
+/// The files in the order of writing. The drop-in is last, because it needs the others.
+pub(super) fn files(
+    paths: &Paths,
+    persona: &str,
+    unit: &str,
+    login: &Login,
+    shared: bool,
+    tick: &Tick,
+) -> Vec<NewFile> {
+    let public = |path, text: String| NewFile { path, text: HEADER.to_owned() + &text, private_to: None };
+    let script = match &tick.run {
+        Run::Script { text, .. } => {
+            Some(NewFile { private_to: Some(login.uid), ..public(script_path(paths, persona), text.clone()) })
+        }
+        Run::Command(_) => None,
+    };
+    let fragment = public(fragment_path(paths, persona), fragment(paths, persona, login, shared, tick));
+    script.into_iter().chain([fragment, public(adoption_drop_in(unit), drop_in(persona))]).collect()
+}
+
+fn fragment(paths: &Paths, persona: &str, login: &Login, shared: bool, tick: &Tick) -> String {
+    let command = command(paths, persona, tick);
+    let length = |length| toml::Value::from(humantime::format_duration(length).to_string());
+    let harness = tick.harness.filter(|_| Harness::of_command(&command).is_none());
+    let keys = [
+        ("user", Some(login.name.to_string_lossy().as_ref().into())),
+        ("command", Some(command.into())),
+        ("harness", harness.map(|harness| harness.name().into())),
+        ("working_dir", tick.directory.as_deref().filter(|_| matches!(tick.run, Run::Command(_))).map(Into::into)),
+        ("tick_interval", tick.interval.map(length)),
+        ("tick_limit", tick.limit.map(length)),
+    ];
+    let keys: String = keys.into_iter().filter_map(|(key, value)| Some(format!("{key} = {}\n", value?))).collect();
+    format!("{}\n[personas.{persona}]\n{keys}", if shared { "allow_shared_uid = true\n" } else { "" })
+}
+
+/// `KillMode=` is not `mixed`, as in the shipped units, because these settings also stop the old loop, whose CLI should get SIGTERM.
+fn drop_in(persona: &str) -> String {
+    format!(
+        "[Unit]
+Wants=zeta-bft-room@wrap-{persona}.service
+After=zeta-bft-room@wrap-{persona}.service
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+NotifyAccess=main
+ExecStart=
+ExecStart={PROGRAM} wrap --persona {persona}
+RuntimeDirectory=zeta-bft/wrap-{persona}
+TimeoutStartSec=30s
+TimeoutStopSec=10s
+KillMode=control-group
+KillSignal=SIGTERM
+OOMPolicy=continue
+"
+    )
+}

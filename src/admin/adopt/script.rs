@@ -1,0 +1,162 @@
+//! Finds the shell script that an `ExecStart=` runs: inline after `-c`, or in a file.
+
+use super::{Refusal, shell};
+use std::fs::Metadata;
+use std::io::{self, Read as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+const MAX_BYTES: u64 = 64 * 1024;
+/// How many scripts may start one another.
+const MAX_CHAIN: usize = 4;
+
+/// A script and how it is started. The text may hold secrets, so this type is not `Debug`.
+#[derive(Default)]
+pub(super) struct Script {
+    /// The shell and its options, without `-c`.
+    pub(super) shell: Vec<String>,
+    /// The shell reads the user's profile first.
+    pub(super) login: bool,
+    pub(super) text: String,
+    /// `$1` and up.
+    pub(super) args: Vec<String>,
+    /// `None` for an inline script.
+    pub(super) file: Option<String>,
+    /// Other users cannot read it.
+    pub(super) private: bool,
+}
+
+impl Script {
+    /// The script of a service that runs `argv` as user `uid`.
+    pub(super) fn find(argv: &[String], uid: u32) -> Result<Self, Refusal> {
+        let mut script = Self::started_by(argv, uid)?;
+        let uses_variables = script.args.iter().chain(&script.file).any(|word| word.contains('$'));
+        if uses_variables || (script.file.is_none() && has_quoted_variable(&script.text)) {
+            return Err(Refusal("ExecStart= relies on systemd to expand a `${VARIABLE}`".into()));
+        }
+        if script.file.is_none() {
+            // systemd also expands `${NAME}`, which the shell does equally well.
+            script.text = script.text.replace("$$", "$");
+        }
+        for _ in 0..MAX_CHAIN {
+            let Some(argv) = script.delegate() else { break };
+            let mut inner = Self::started_by(&argv, uid)?;
+            inner.private |= script.private;
+            if script.login && !inner.login {
+                inner.login = true;
+                inner.shell.push("-l".into());
+            }
+            script = inner;
+        }
+        if script.text.contains('\r') {
+            return Err(Refusal(format!("{} has Windows line endings", script.name())));
+        }
+        Ok(script)
+    }
+
+    /// Where the script is, for messages.
+    pub(super) fn name(&self) -> &str {
+        self.file.as_deref().unwrap_or("the script in ExecStart=")
+    }
+
+    /// The command, if the script does nothing but start another one.
+    fn delegate(&self) -> Option<Vec<String>> {
+        let statements = shell::parse(&self.text).ok()?;
+        let [statement] = &statements[..] else { return None };
+        let [command] = &statement.commands[..] else { return None };
+        let words: Vec<_> = command.words.iter().map(shell::Word::literal).collect::<Option<_>>()?;
+        let argv: Vec<_> = words.into_iter().skip_while(|word| word == "exec").collect();
+        (argv.first()?.starts_with('/') && command.redirects.is_empty()).then_some(argv)
+    }
+
+    fn started_by(argv: &[String], uid: u32) -> Result<Self, Refusal> {
+        let (program, args) = argv.split_first().ok_or_else(|| Refusal("it has no ExecStart=".into()))?;
+        let Some((mut script, inline, operands)) = Self::of_shell(argv)? else {
+            let (text, private) = read_script(program, uid)?;
+            let shebang = text.lines().next().and_then(|line| line.strip_prefix("#!")).unwrap_or_default();
+            let interpreter: Vec<_> = shebang.split_whitespace().map(str::to_owned).collect();
+            let Some((script, false, [])) = Self::of_shell(&interpreter)? else { return Err(not_a_script(program)) };
+            return Ok(Self { text, private, file: Some(program.clone()), args: args.to_vec(), ..script });
+        };
+        let (first, rest) = operands.split_first().ok_or_else(|| Refusal("its shell is given no script".into()))?;
+        if inline {
+            // The first further word is `$0`.
+            (script.text, script.args) = (first.clone(), rest.iter().skip(1).cloned().collect());
+        } else {
+            (script.text, script.private) = read_script(first, uid)?;
+            (script.file, script.args) = (Some(first.clone()), rest.to_vec());
+        }
+        Ok(script)
+    }
+
+    /// If `argv` starts a shell: that shell with its options, whether `-c` is among them, and the remaining words.
+    fn of_shell(argv: &[String]) -> Result<Option<(Self, bool, &[String])>, Refusal> {
+        let name = |at: usize| argv.get(at).and_then(|word| word.rsplit('/').next()).unwrap_or_default();
+        let at = usize::from(name(0) == "env");
+        if !matches!(name(at), "sh" | "bash" | "dash") {
+            return Ok(None);
+        }
+        let (mut script, mut inline) = (Self { shell: argv[..=at].to_vec(), ..Self::default() }, false);
+        let mut rest = &argv[at + 1..];
+        while let Some((option, after)) = rest.split_first().filter(|(word, _)| word.starts_with('-')) {
+            rest = after;
+            let letters = if option == "--login" { "l" } else { &option[1..] };
+            if !letters.chars().all(|letter| "celuxo".contains(letter)) {
+                return Err(Refusal("its shell has an option other than -c, -e, -l, -o, -u and -x".into()));
+            }
+            inline |= letters.contains('c');
+            script.login |= letters.contains('l');
+            script.shell.extend(letters.chars().filter(|letter| !"co".contains(*letter)).map(|c| format!("-{c}")));
+            if letters.contains('o')
+                && let Some((value, after)) = rest.split_first()
+            {
+                script.shell.extend(["-o".to_owned(), value.clone()]);
+                rest = after;
+            }
+        }
+        Ok(Some((script, inline, rest)))
+    }
+}
+
+/// Whether a `${NAME}` is in single quotes, where systemd expands it and the shell does not.
+fn has_quoted_variable(text: &str) -> bool {
+    let statements = shell::parse(&text.replace("$$", "")).unwrap_or_default();
+    let words = statements.iter().flat_map(|statement| &statement.commands).flat_map(|command| &command.words);
+    words.flat_map(|word| &word.parts).any(|part| matches!(part, shell::Part::Text(text) if text.contains("${")))
+}
+
+fn not_a_script(program: &str) -> Refusal {
+    Refusal(format!("{program} is not a sh or bash script"))
+}
+
+/// A script's text, and whether it is private.
+fn read_script(path: &str, uid: u32) -> Result<(String, bool), Refusal> {
+    if !path.starts_with('/') {
+        return Err(Refusal("its script is not named by an absolute path".into()));
+    }
+    let (text, meta) = read_text(path.as_ref()).map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidData | io::ErrorKind::FileTooLarge => not_a_script(path),
+        _ => Refusal(format!("cannot read {path}: {error}")),
+    })?;
+    let private = meta.mode() & 0o004 == 0;
+    // Its lines may be copied to a file of that user, who may have replaced the script with a link.
+    let in_group = || {
+        let user = uzers::get_user_by_uid(uid);
+        user.and_then(|user| user.groups()).is_some_and(|groups| groups.iter().any(|group| group.gid() == meta.gid()))
+    };
+    if private && uid != 0 && meta.uid() != uid && !(meta.mode() & 0o040 != 0 && in_group()) {
+        return Err(Refusal(format!("the unit's user cannot read {path}")));
+    }
+    Ok((text, private))
+}
+
+/// Reads a small regular text file. Never blocks on a pipe.
+pub(super) fn read_text(path: &Path) -> io::Result<(String, Metadata)> {
+    let file = crate::sys::files::open_plain(&path.canonicalize()?)?;
+    let (meta, mut text) = (file.metadata()?, String::new());
+    if meta.len() > MAX_BYTES {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    file.take(MAX_BYTES).read_to_string(&mut text)?;
+    Ok((text, meta))
+}

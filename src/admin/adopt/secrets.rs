@@ -1,0 +1,29 @@
+//! Decides whether a command may be printed and stored in the world-readable configuration.
+//!
+//! A false alarm only moves the command into a private script, so the tests here are generous.
+
+use crate::sys::untrusted::mask::mask;
+
+const SECRET_NAMES: [&str; 8] = ["key", "token", "secret", "pass", "auth", "cred", "header", "cookie"];
+/// A run of letters and digits of this length is taken for a key.
+const RANDOM_LENGTH: usize = 16;
+
+/// Whether the name of an option or variable suggests a secret value.
+pub(super) fn is_secret_name(name: &str) -> bool {
+    let name = name.to_ascii_lowercase().replace("bypass", "");
+    SECRET_NAMES.iter().any(|part| name.contains(part))
+}
+
+pub(super) fn may_hold_secret(words: &[String]) -> bool {
+    let line = words.join(" ");
+    let is_random =
+        |run: &str| run.len() >= RANDOM_LENGTH && run.contains(char::is_numeric) && run.contains(char::is_alphabetic);
+    let names_secret = |word: &String| match word.rsplit_once(['=', ':']) {
+        // `env NAME=value`, `--api-key=value`, `{"token": ...}`
+        Some((name, _)) => is_secret_name(name) || name.chars().all(|c| c.is_ascii_uppercase() || c == '_'),
+        None => word.starts_with('-') && is_secret_name(word),
+    };
+    mask(&line) != line
+        || words.iter().any(names_secret)
+        || line.split(|c: char| !c.is_ascii_alphanumeric()).any(is_random)
+}

@@ -1,0 +1,322 @@
+//! Splits a shell script into statements, commands and words.
+//!
+//! This is only as much of the shell grammar as is needed to find the parts of a loop. Every word keeps its source text, so whatever
+//! is not understood here can still be handed to the shell unchanged. Subshells, background jobs and here-documents are refused.
+
+use super::Refusal;
+
+const KEYWORDS: [&str; 10] = ["while", "until", "do", "done", "if", "then", "elif", "else", "fi", "!"];
+/// Deepest nesting of quotes and substitutions.
+const MAX_DEPTH: usize = 32;
+
+/// A piece of a word.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Part {
+    Text(String),
+    /// `$NAME`, `${NAME}`, `${NAME:-default}` or a leading `~`.
+    Variable {
+        name: String,
+        default: Option<String>,
+        quoted: bool,
+    },
+    /// Something that only the shell can expand, such as `$(...)` or a glob.
+    Dynamic,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Word {
+    pub(super) source: String,
+    pub(super) parts: Vec<Part>,
+}
+
+impl Word {
+    /// The word's value, if it needs no expansion.
+    pub(super) fn literal(&self) -> Option<String> {
+        self.parts.iter().map(|part| if let Part::Text(text) = part { Some(text.as_str()) } else { None }).collect()
+    }
+
+    /// The name and value of `NAME=value`.
+    pub(super) fn assignment(&self) -> Option<(&str, Vec<Part>)> {
+        let name = self.source.split_once('=').map(|(name, _)| name).filter(|name| is_name(name))?;
+        let mut value = self.parts.clone();
+        let Part::Text(first) = value.first_mut()? else { return None };
+        *first = first.get(name.len() + 1..)?.to_owned();
+        Some((name, value))
+    }
+
+    fn push(&mut self, c: char) {
+        match self.parts.last_mut() {
+            Some(Part::Text(text)) => text.push(c),
+            _ => self.parts.push(Part::Text(c.into())),
+        }
+    }
+}
+
+fn is_name(text: &str) -> bool {
+    text.starts_with(|c: char| !c.is_ascii_digit()) && text.chars().all(is_name_char)
+}
+
+const fn is_name_char(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
+}
+
+/// For example `2>>` and its file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Redirect {
+    pub(super) operator: String,
+    pub(super) target: Word,
+}
+
+/// A simple command.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Command {
+    /// `&&`, `||` or `|` before it; empty for the first of a statement.
+    pub(super) link: &'static str,
+    /// Reserved words before it, such as `do`.
+    pub(super) keywords: Vec<&'static str>,
+    pub(super) words: Vec<Word>,
+    pub(super) redirects: Vec<Redirect>,
+}
+
+impl Command {
+    /// The program and its arguments, without the assignments before them.
+    pub(super) fn argv(&self) -> &[Word] {
+        &self.words[self.words.iter().take_while(|word| word.assignment().is_some()).count()..]
+    }
+
+    fn is_empty(&self) -> bool {
+        self.keywords.is_empty() && self.words.is_empty() && self.redirects.is_empty()
+    }
+}
+
+/// Commands joined by `&&`, `||` and `|`. Never empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Statement {
+    pub(super) line: usize,
+    pub(super) commands: Vec<Command>,
+}
+
+/// The commands as shell source.
+pub(super) fn source(commands: &[Command]) -> String {
+    let mut words: Vec<String> = Vec::new();
+    for command in commands {
+        words.extend([command.link].iter().chain(&command.keywords).map(ToString::to_string));
+        words.extend(command.words.iter().map(|word| word.source.clone()));
+        words.extend(command.redirects.iter().map(|redirect| redirect.operator.clone() + &redirect.target.source));
+    }
+    words.retain(|word| !word.is_empty());
+    words.join(" ")
+}
+
+/// `text` as one shell word.
+pub(super) fn quote(text: &str) -> String {
+    let plain = !text.is_empty() && text.chars().all(|c| is_name_char(c) || "-./:,=@%+".contains(c));
+    if plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+pub(super) fn parse(script: &str) -> Result<Vec<Statement>, Refusal> {
+    let mut parser = Parser { script, at: 0 };
+    let (mut statements, mut commands, mut command, mut line) = (Vec::new(), Vec::new(), Command::default(), 0);
+    loop {
+        parser.skip_blanks();
+        if commands.is_empty() && command.is_empty() {
+            line = parser.line();
+        }
+        if let Some(link) = parser.eat_any(&["&&", "||", "|&", "|"]) {
+            if command.is_empty() {
+                return Err(parser.refuse("a command is missing before an operator"));
+            }
+            let link = if link == "|&" { "|" } else { link };
+            commands.push(std::mem::replace(&mut command, Command { link, ..Command::default() }));
+        } else if let Some(operator) = parser.redirect()? {
+            parser.skip_blanks();
+            command.redirects.push(Redirect { operator, target: parser.word()? });
+        } else if matches!(parser.peek(), None | Some('\n' | ';')) {
+            let end = parser.next();
+            if !command.is_empty() {
+                commands.push(std::mem::take(&mut command));
+                statements.push(Statement { line, commands: std::mem::take(&mut commands) });
+            } else if !commands.is_empty() && end != Some('\n') {
+                return Err(parser.refuse("a command is missing after an operator"));
+            }
+            if end.is_none() {
+                return Ok(statements);
+            }
+        } else {
+            let word = parser.word()?;
+            match KEYWORDS.iter().find(|keyword| command.words.is_empty() && **keyword == word.source) {
+                Some(keyword) => command.keywords.push(keyword),
+                None => command.words.push(word),
+            }
+        }
+    }
+}
+
+struct Parser<'a> {
+    script: &'a str,
+    at: usize,
+}
+
+impl<'a> Parser<'a> {
+    fn rest(&self) -> &'a str {
+        &self.script[self.at..]
+    }
+
+    fn peek(&self) -> Option<char> {
+        self.rest().chars().next()
+    }
+
+    fn next(&mut self) -> Option<char> {
+        self.peek().inspect(|c| self.at += c.len_utf8())
+    }
+
+    fn eat_any(&mut self, texts: &[&'static str]) -> Option<&'static str> {
+        texts.iter().copied().find(|text| self.rest().starts_with(text)).inspect(|text| self.at += text.len())
+    }
+
+    fn take_while(&mut self, test: impl Fn(char) -> bool) -> &'a str {
+        let taken = self.rest().split(|c| !test(c)).next().unwrap_or_default();
+        self.at += taken.len();
+        taken
+    }
+
+    fn line(&self) -> usize {
+        self.script[..self.at].matches('\n').count() + 1
+    }
+
+    fn refuse(&self, problem: &str) -> Refusal {
+        Refusal::at(self.line(), problem)
+    }
+
+    fn inside(&mut self) -> Result<char, Refusal> {
+        self.next().ok_or_else(|| self.refuse("a quote or substitution is not closed"))
+    }
+
+    fn skip_blanks(&mut self) {
+        while self.eat_any(&[" ", "\t", "\\\n"]).is_some() {}
+        if self.peek() == Some('#') {
+            self.take_while(|c| c != '\n');
+        }
+    }
+
+    fn redirect(&mut self) -> Result<Option<String>, Refusal> {
+        let start = self.at;
+        self.take_while(|c| c.is_ascii_digit());
+        match self.eat_any(&["&>>", "&>", "<<<", "<<", ">>", ">&", ">|", "<&", ">", "<"]) {
+            Some("<<") => Err(self.refuse("here-documents (`<<`) are not supported")),
+            Some(_) => Ok(Some(self.script[start..self.at].to_owned())),
+            None => {
+                self.at = start;
+                Ok(None)
+            }
+        }
+    }
+
+    fn word(&mut self) -> Result<Word, Refusal> {
+        let (start, mut word) = (self.at, Word::default());
+        while let Some(c) = self.peek().filter(|c| !" \t\n;&|<>()".contains(*c)) {
+            let before = &self.script[start..self.at];
+            self.next();
+            match c {
+                '\\' => self.next().filter(|c| *c != '\n').into_iter().for_each(|c| word.push(c)),
+                '\'' => {
+                    self.take_while(|c| c != '\'').chars().for_each(|c| word.push(c));
+                    self.inside()?;
+                }
+                '"' => self.double_quoted(&mut word, 0)?,
+                '$' | '`' => self.expansion(c, &mut word, false, 0)?,
+                '~' if before.is_empty() || before.strip_suffix('=').is_some_and(is_name) => {
+                    let is_home = self.peek().is_none_or(|c| "/ \t\n;".contains(c));
+                    let home = Part::Variable { name: "HOME".into(), default: None, quoted: true };
+                    word.parts.push(if is_home { home } else { Part::Dynamic });
+                }
+                '*' | '?' | '[' | '{' | '~' => word.parts.push(Part::Dynamic),
+                c => word.push(c),
+            }
+        }
+        if self.at == start {
+            return Err(self.refuse(match self.peek() {
+                Some('&') => "background jobs (`&`) are not supported",
+                Some('(' | ')') => "functions, subshells, arrays and `case` are not supported",
+                _ => "a redirection needs a file name",
+            }));
+        }
+        self.script[start..self.at].clone_into(&mut word.source);
+        Ok(word)
+    }
+
+    fn double_quoted(&mut self, word: &mut Word, depth: usize) -> Result<(), Refusal> {
+        loop {
+            match self.inside()? {
+                '"' => return Ok(()),
+                '\\' => match self.inside()? {
+                    '\n' => {}
+                    c @ ('"' | '\\' | '$' | '`') => word.push(c),
+                    c => ['\\', c].into_iter().for_each(|c| word.push(c)),
+                },
+                c @ ('$' | '`') => self.expansion(c, word, true, depth)?,
+                c => word.push(c),
+            }
+        }
+    }
+
+    /// Reads what follows `first`, a `$` or a backquote.
+    fn expansion(&mut self, first: char, word: &mut Word, quoted: bool, depth: usize) -> Result<(), Refusal> {
+        let variable = |name: &str, default: Option<&str>| Part::Variable {
+            name: name.to_owned(),
+            default: default.map(str::to_owned),
+            quoted,
+        };
+        let part = match self.peek() {
+            _ if first == '`' => self.skip_escaped('`').map(|()| Part::Dynamic)?,
+            Some('\'') if !quoted => self.inside().and_then(|_| self.skip_escaped('\'')).map(|()| Part::Dynamic)?,
+            Some('(') => self.inside().and_then(|_| self.nested(')', depth)).map(|_| Part::Dynamic)?,
+            Some('{') => {
+                let inner = self.inside().and_then(|_| self.nested('}', depth))?;
+                let (name, rest) = inner.split_at(inner.find(|c| !is_name_char(c)).unwrap_or(inner.len()));
+                match rest.strip_prefix(":-").filter(|default| !default.contains(['$', '`', '"', '\'', '\\', '~'])) {
+                    Some(default) => variable(name, Some(default)),
+                    None if rest.is_empty() || rest.starts_with(":?") => variable(name, None),
+                    None => Part::Dynamic,
+                }
+            }
+            Some(c) if c.is_ascii_digit() || "@*#?$!-".contains(c) => variable(&self.inside()?.to_string(), None),
+            Some(c) if is_name_char(c) => variable(self.take_while(is_name_char), None),
+            _ => Part::Dynamic,
+        };
+        word.parts.push(part);
+        Ok(())
+    }
+
+    fn skip_escaped(&mut self, end: char) -> Result<(), Refusal> {
+        loop {
+            match self.inside()? {
+                '\\' => drop(self.inside()?),
+                c if c == end => return Ok(()),
+                _ => {}
+            }
+        }
+    }
+
+    /// The text up to the `end` that closes the current substitution.
+    fn nested(&mut self, end: char, depth: usize) -> Result<&'a str, Refusal> {
+        if depth > MAX_DEPTH {
+            return Err(self.refuse("substitutions are nested too deeply"));
+        }
+        let start = self.at;
+        loop {
+            match self.inside()? {
+                c if c == end => return Ok(&self.script[start..self.at - 1]),
+                '\\' => drop(self.inside()?),
+                '\'' => {
+                    self.take_while(|c| c != '\'');
+                    self.inside()?;
+                }
+                '"' => self.double_quoted(&mut Word::default(), depth + 1)?,
+                '(' if end == ')' => drop(self.nested(')', depth + 1)?),
+                c @ ('$' | '`') => self.expansion(c, &mut Word::default(), false, depth + 1)?,
+                _ => {}
+            }
+        }
+    }
+}

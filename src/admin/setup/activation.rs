@@ -1,0 +1,191 @@
+//! Decides which units `init` enables, starts and retires, without overriding the operator.
+//!
+//! * A unit is enabled and started once, when it is new. From then on its state belongs to the operator. systemd cannot tell "never
+//!   enabled" from "disabled again", so the units that are no longer new are listed in a file.
+//! * Masked units, and persona units that are the operator's own, are never touched.
+//! * Starting the target starts every enabled unit, so it is only started when it is new itself.
+
+use super::outside;
+use super::systemctl::{CommandError, UnitStatus};
+use crate::protocol::policy::{Policy, SubjectKind};
+use crate::sys::files;
+use crate::sys::paths::Paths;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::PathBuf;
+
+const TARGET: &str = "zeta-bft.target";
+
+/// What `init` does with units.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Activation {
+    /// Units of personas that are no longer configured: disabled and stopped.
+    pub(crate) retire: Vec<String>,
+    pub(crate) enable: Vec<String>,
+    pub(crate) start: Vec<String>,
+    pub(crate) missing: Vec<String>,
+    /// One line for each unit that is left as it is.
+    pub(crate) notes: Vec<String>,
+    /// The units that are not new.
+    pub(crate) known: BTreeSet<String>,
+}
+
+/// The drop-in with which `adopt` takes over `unit`. The name sorts after the operator's own drop-ins.
+pub(crate) fn adoption_drop_in(unit: &str) -> PathBuf {
+    format!("/etc/systemd/system/{unit}.d/zz-zeta-bft-adopt.conf").into()
+}
+
+/// Kept outside the configuration, so that a backup restored to a new disk starts again.
+pub(crate) fn known_file(paths: &Paths) -> PathBuf {
+    paths.state().join("known-units")
+}
+
+pub(crate) fn save_known(paths: &Paths, known: &BTreeSet<String>) -> io::Result<()> {
+    let text: String = known.iter().flat_map(|unit| [unit, "\n"]).collect();
+    files::replace(&known_file(paths), text.as_bytes(), 0o644)
+}
+
+/// The units that are not new. Without the file (release 0.1.0, or a restored backup) they are inferred: an agent that has ever run
+/// left a state directory, and an enabled unit is linked into the target.
+pub(crate) fn known(paths: &Paths, policy: &Policy, links: &[String]) -> io::Result<BTreeSet<String>> {
+    match std::fs::read_to_string(known_file(paths)) {
+        Ok(text) => return Ok(text.split_whitespace().map(str::to_owned).collect()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => return Err(error),
+    }
+    let (mut known, mut new, mut ever_ran) = (BTreeSet::new(), BTreeSet::new(), false);
+    for persona in policy.subjects.values().filter_map(|subject| subject.kind.persona()) {
+        let own = policy.subjects.values().filter(|subject| subject.kind.persona() == Some(persona));
+        let units: Vec<_> = own.map(|subject| subject.unit.clone()).collect();
+        let ran = paths.state().join(format!("agent-{persona}")).exists();
+        ever_ran |= ran;
+        if ran || units.iter().any(|unit| links.contains(unit)) { known.extend(units) } else { new.extend(units) }
+    }
+    known.extend(outside::units(policy).into_iter().filter(|unit| ever_ran && !new.contains(unit)));
+    Ok(known)
+}
+
+/// Plans the activation. `links` are the units that the target wants; `status` asks systemd.
+pub(crate) fn plan(
+    policy: &Policy,
+    links: &[String],
+    known: &BTreeSet<String>,
+    status: impl Fn(&str) -> Result<UnitStatus, CommandError>,
+) -> Result<Activation, CommandError> {
+    let wrappers: BTreeMap<_, _> = policy
+        .subjects
+        .iter()
+        .filter(|(_, subject)| matches!(subject.kind, SubjectKind::Wrapper(_)))
+        .map(|(name, subject)| (subject.unit.as_str(), name.as_str()))
+        .collect();
+    let mut plan = Activation { known: known.clone(), ..Activation::default() };
+    for unit in outside::stale(links.iter().map(String::as_str), policy) {
+        let found = status(&unit)?;
+        let persona = unit.strip_prefix("zeta-").and_then(|name| name.strip_suffix(".service")).unwrap_or_default();
+        if !found.is_masked() && (unit.starts_with("zeta-bft-agent@") || is_our_wrapper(&unit, persona, &found)) {
+            plan.known.remove(&unit);
+            plan.retire.push(unit);
+        }
+    }
+    let target = status(TARGET)?;
+    let may_start = target.is_started() || !(known.contains(TARGET) || target.is_enabled() || target.is_masked());
+    for unit in outside::units(policy) {
+        let found = status(&unit)?;
+        if found.is_missing() {
+            plan.missing.push(unit);
+        } else if found.is_masked() {
+            plan.notes.push(format!("{unit} is masked; left as it is"));
+        } else if let Some(persona) = wrappers.get(unit.as_str()).filter(|name| !is_our_wrapper(&unit, name, &found)) {
+            if !found.starts_wrapper(persona) && found.runs_wrapper() != Some(true) {
+                plan.notes.push(format!(
+                    "{unit} is your own unit and does not run the wrapper; left as it is. To guard it, run `zeta-bft adopt`"
+                ));
+            }
+        } else if found.is_enabled() {
+            if !found.is_started() && (target.is_started() || unit == TARGET) {
+                plan.notes.push(format!("{unit} is not running; left as it is. To start it: systemctl start {unit}"));
+            }
+            plan.known.insert(unit);
+        } else if known.contains(&unit) {
+            plan.notes.push(format!("{unit} is disabled; left as it is. To run it: systemctl enable --now {unit}"));
+        } else {
+            plan.start.extend((may_start && !found.is_started()).then(|| unit.clone()));
+            plan.enable.push(unit);
+        }
+    }
+    Ok(plan)
+}
+
+/// Whether `unit` is the shipped persona unit or a copy of it.
+fn is_our_wrapper(unit: &str, persona: &str, found: &UnitStatus) -> bool {
+    let adopted = found.lists("DropInPaths", &adoption_drop_in(unit).to_string_lossy());
+    found.starts_wrapper(persona) && found.lists("PartOf", TARGET) && !adopted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{default_up_toml, parse};
+    use std::sync::Arc;
+
+    const RUNNING: &str = "UnitFileState=enabled\nActiveState=active";
+    const DISABLED: &str = "UnitFileState=disabled\nActiveState=inactive";
+    const LIOR: [&str; 2] = ["zeta-lior.service", "zeta-bft-agent@lior.service"];
+
+    fn policy() -> Arc<Policy> {
+        parse(&default_up_toml(false), "node.toml", &Paths::below("/nonexistent".as_ref())).unwrap().policy
+    }
+
+    /// The plan when every unit is in the state `usual`, apart from `special`.
+    fn planned(known: &BTreeSet<String>, links: &[&str], usual: &str, special: &[(&str, &str)]) -> Activation {
+        let links: Vec<_> = links.iter().map(ToString::to_string).collect();
+        let status = |unit: &str| {
+            let persona = unit.trim_start_matches("zeta-").trim_end_matches(".service");
+            let state = special.iter().find(|(name, _)| *name == unit).map_or(usual, |(_, state)| state);
+            Ok(UnitStatus::parse(&format!("PartOf={TARGET}\nExecStart=zeta-bft wrap --persona {persona}\n{state}")))
+        };
+        plan(&policy(), &links, known, status).unwrap()
+    }
+
+    fn all_but(new: &[&str]) -> BTreeSet<String> {
+        outside::units(&policy()).into_iter().filter(|unit| !new.contains(&unit.as_str())).collect()
+    }
+
+    #[test]
+    fn the_first_init_starts_everything_except_masked_and_foreign_units() {
+        let special = [("zeta-lior.service", "LoadState=masked"), ("zeta-otto.service", "ExecStart=/bin/loop")];
+        let plan = planned(&BTreeSet::new(), &[], DISABLED, &special);
+        assert_eq!(plan.start, plan.enable);
+        assert_eq!(BTreeSet::from_iter(plan.enable), all_but(&["zeta-lior.service", "zeta-otto.service"]));
+        assert_eq!(plan.notes.len(), 2);
+    }
+
+    #[test]
+    fn a_new_persona_is_started_only_while_the_target_runs() {
+        let new = LIOR.map(|unit| (unit, DISABLED));
+        let plan = planned(&all_but(&LIOR), &[], RUNNING, &new);
+        assert!(plan.enable == LIOR && plan.start == LIOR, "{plan:?}");
+        let plan = planned(&all_but(&LIOR), &[], "UnitFileState=enabled\nActiveState=inactive", &new);
+        assert!(plan.enable == LIOR && plan.start.is_empty(), "{plan:?}");
+    }
+
+    #[test]
+    fn a_removed_persona_is_retired_unless_its_unit_is_the_operators() {
+        let links = ["zeta-bft-agent@alexa.service", "zeta-alexa.service"];
+        assert_eq!(planned(&all_but(&[]), &links, RUNNING, &[]).retire, links);
+        assert_eq!(planned(&all_but(&[]), &links, RUNNING, &[(links[1], "ExecStart=/bin/loop")]).retire, links[..1]);
+    }
+
+    #[test]
+    fn without_the_file_units_that_have_run_or_are_linked_are_not_new() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths::below(dir.path());
+        assert_eq!(known(&paths, &policy(), &[]).unwrap(), BTreeSet::new());
+        let restored = known(&paths, &policy(), &[LIOR[1].to_owned()]).unwrap();
+        assert_eq!(restored, LIOR.map(str::to_owned).into());
+        for persona in ["otto", "vera"] {
+            std::fs::create_dir_all(paths.state().join(format!("agent-{persona}"))).unwrap();
+        }
+        assert_eq!(known(&paths, &policy(), &[]).unwrap(), all_but(&LIOR));
+    }
+}

@@ -1,0 +1,111 @@
+//! Runs `systemctl` with a time limit, for `init` and `adopt`.
+
+use crate::backend::systemd::wrapper::Definition;
+use std::collections::BTreeMap;
+use std::process::Stdio;
+use std::time::Duration;
+
+/// A daemon that keeps failing holds its start job open, so `systemctl` may never return.
+const LIMIT: Duration = Duration::from_secs(60);
+const PROPERTIES: &str =
+    "--property=LoadState,ActiveState,UnitFileState,FreezerState,MainPID,ExecStart,PartOf,DropInPaths";
+
+/// A command that failed.
+#[derive(Debug, thiserror::Error)]
+#[error("`{command}` {problem}")]
+pub(crate) struct CommandError {
+    command: String,
+    problem: String,
+}
+
+/// Whether systemd is PID 1 (`sd_booted(3)`).
+pub(crate) fn is_booted() -> bool {
+    std::path::Path::new(super::outside::SYSTEMD).is_dir()
+}
+
+/// Runs `program` and returns its standard output. A job that was queued before the time limit keeps running.
+pub(crate) fn output(program: &str, args: &[&str]) -> Result<String, CommandError> {
+    let fail = |problem| CommandError { command: format!("{program} {}", args.join(" ")), problem };
+    let mut command = tokio::process::Command::new(program);
+    command.args(args).stdin(Stdio::null()).kill_on_drop(true);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| fail(format!("cannot be run: {error}")))?;
+    match runtime.block_on(async { tokio::time::timeout(LIMIT, command.output()).await }) {
+        Ok(Ok(done)) if done.status.success() => Ok(String::from_utf8_lossy(&done.stdout).into_owned()),
+        Ok(Ok(done)) => {
+            let reason = crate::sys::untrusted::line(&String::from_utf8_lossy(&done.stderr));
+            Err(fail(format!("failed ({}): {reason}", done.status)))
+        }
+        Ok(Err(error)) => Err(fail(format!("cannot be run: {error}"))),
+        Err(_) => Err(fail(format!("did not finish within {} s", LIMIT.as_secs()))),
+    }
+}
+
+/// Runs `systemctl`, which must not wait for a password.
+pub(crate) fn run(args: &[&str]) -> Result<String, CommandError> {
+    output("systemctl", &[args, &["--no-ask-password"]].concat())
+}
+
+/// What `systemctl show` reports about one unit.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct UnitStatus(BTreeMap<String, String>);
+
+impl UnitStatus {
+    pub(crate) fn read(unit: &str) -> Result<Self, CommandError> {
+        output("systemctl", &["show", PROPERTIES, "--", unit]).map(|text| Self::parse(&text))
+    }
+
+    pub(crate) fn parse(text: &str) -> Self {
+        let mut properties = BTreeMap::new();
+        // An inline script in `ExecStart=` can span lines that look like properties; the real ones follow it.
+        for (name, value) in text.lines().filter_map(|line| line.split_once('=')) {
+            properties.insert(name.to_owned(), value.to_owned());
+        }
+        Self(properties)
+    }
+
+    fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    pub(crate) fn is_missing(&self) -> bool {
+        self.get("LoadState") == "not-found"
+    }
+
+    pub(crate) fn is_masked(&self) -> bool {
+        self.get("LoadState") == "masked" || self.get("UnitFileState").starts_with("masked")
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.get("UnitFileState").starts_with("enabled")
+    }
+
+    /// Whether it runs, is starting, or waits for systemd's own restart.
+    pub(crate) fn is_started(&self) -> bool {
+        matches!(self.get("ActiveState"), "active" | "activating" | "reloading")
+    }
+
+    pub(crate) fn is_failed(&self) -> bool {
+        self.get("ActiveState") == "failed"
+    }
+
+    pub(crate) fn is_frozen(&self) -> bool {
+        !matches!(self.get("FreezerState"), "" | "running")
+    }
+
+    /// Whether `ExecStart=` names the wrapper of `persona`.
+    pub(crate) fn starts_wrapper(&self, persona: &str) -> bool {
+        Definition::of(self.get("ExecStart")).names_wrapper(persona)
+    }
+
+    /// Whether the main process is the wrapper; `None` without one.
+    pub(crate) fn runs_wrapper(&self) -> Option<bool> {
+        let pid = self.get("MainPID").parse().ok().filter(|pid| *pid != 0)?;
+        Definition::of(self.get("ExecStart")).is_wrapper_process(pid)
+    }
+
+    /// Whether `word` is an item of the list property `name`.
+    pub(crate) fn lists(&self, name: &str, word: &str) -> bool {
+        self.get(name).split_whitespace().any(|item| item == word)
+    }
+}

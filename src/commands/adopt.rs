@@ -1,0 +1,154 @@
+//! `zeta-bft adopt`
+
+use crate::admin::adopt::AdoptError;
+use crate::admin::adopt::change::Changer;
+use crate::admin::adopt::plan::{self, PROGRAM, Plan, Request, Step};
+use crate::admin::setup::{self, systemctl};
+use crate::commands::error::Failure;
+use crate::config::default_node_toml;
+use crate::protocol::types::{ClusterId, NodeId, PersonaId};
+use crate::sys::paths::Paths;
+use crate::sys::untrusted;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// Guard personas that already run as shell loops in your own systemd units.
+///
+/// Without options, shows a plan and changes nothing. Your unit files and scripts are never edited: a drop-in makes each unit run
+/// the wrapper instead of the loop. Stopped, disabled and masked units stay that way. Works before or after `zeta-bft init`.
+///
+/// Exit code: 0 success, 1 a unit cannot be adopted or a step failed.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Only these personas [default: all].
+    #[arg(value_parser = PersonaId::new, value_name = "PERSONA")]
+    personas: Vec<PersonaId>,
+    /// Carry out the plan. Restarts running loops. Safe to repeat after an interruption.
+    #[arg(long)]
+    apply: bool,
+    /// Remove what --apply added, and restart running units with their own loops.
+    #[arg(long, conflicts_with_all = ["apply", "interval", "command"])]
+    undo: bool,
+    /// Time between ticks, such as 60s [default: the loop's sleep].
+    #[arg(long, value_parser = humantime::parse_duration, value_name = "DURATION")]
+    interval: Option<Duration>,
+    /// The command of one tick, for a single persona whose loop cannot be read.
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
+    check_node(paths, &args)?;
+    // Every daemon's user reads the configuration.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+    let say = |line: &str| say!("{line}");
+    let changer = (args.apply || args.undo).then(|| Changer::lock(paths, &say)).transpose().map_err(explained)?;
+    if let Some(changer) = changer.as_ref().filter(|_| args.undo) {
+        match changer.undo(&args.personas).map_err(explained)? {
+            0 => say!("nothing to undo"),
+            count => say!("restored {count} unit(s). zeta-bft does not guard them any more."),
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let node = NodeId::new(&super::init::host_name()).or_else(|_| NodeId::new("node"))?;
+    let request = Request { personas: args.personas, command: args.command, interval: args.interval };
+    let plan = plan::make(paths, default_node_toml(&ClusterId::new("zeta")?, &node), &request).map_err(explained)?;
+    show(paths, &plan);
+    let any = |test: fn(&Step) -> bool| plan.personas.iter().any(|entry| test(&entry.step));
+    if any(|step| matches!(step, Step::Refuse(_))) {
+        return Err(Failure::new("some units cannot be adopted; nothing was changed").hint(
+            "fix the cause, name only the other personas, or give the command of one tick: \
+             `zeta-bft adopt PERSONA --interval 60s -- PROGRAM ARGUMENTS`",
+        ));
+    }
+    let adopts = any(|step| matches!(step, Step::Adopt(_)));
+    match changer {
+        Some(changer) => changer.apply(&plan).map_err(explained)?,
+        None if adopts => {
+            say!("Nothing was changed. To carry out this plan, run the same command with --apply.");
+            return Ok(ExitCode::SUCCESS);
+        }
+        None => {}
+    }
+    if !adopts && !any(|step| matches!(step, Step::Adopted)) {
+        say!("Nothing to adopt.");
+    } else if setup::is_initialised(paths) {
+        say!("\nnext: check the result with `zeta-bft quorum`. To revert: zeta-bft adopt --undo");
+    } else {
+        say!("\nnext: start monitoring with `zeta-bft init`. To revert: zeta-bft adopt --undo");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn check_node(paths: &Paths, args: &Args) -> Result<(), Failure> {
+    let (problem, hint) = if paths.dir().is_some() {
+        ("`adopt` works on this node's systemd units", "run it without `--dir` and ZETA_BFT_DIR")
+    } else if !args.command.is_empty() && args.personas.len() != 1 {
+        ("a command applies to exactly one persona", "zeta-bft adopt PERSONA -- PROGRAM ARGUMENTS")
+    } else if (args.apply || args.undo) && !rustix::process::geteuid().is_root() {
+        ("only root can change units", "run it with sudo")
+    } else if args.undo {
+        return Ok(());
+    } else if Path::new("/etc/NIXOS").exists() {
+        ("units on NixOS come from its configuration", "set the personas' options in the zeta-bft NixOS module")
+    } else if !systemctl::is_booted() {
+        ("systemd is not running", "run `adopt` on the node that has the units")
+    } else if !Path::new(PROGRAM).exists() {
+        ("/usr/bin/zeta-bft does not exist", "install the zeta-bft package first")
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(problem).hint(hint))
+}
+
+fn show(paths: &Paths, plan: &Plan) {
+    let mut adopts = false;
+    for entry in &plan.personas {
+        let (persona, unit) = (&entry.persona, &entry.unit);
+        match &entry.step {
+            Step::Adopted => say!("{persona}: {unit} is already adopted"),
+            Step::Skip(reason) => say!("{persona}: skipping {unit}: {reason}"),
+            Step::Refuse(reason) => say!("{persona}: cannot adopt {unit}: {}", untrusted::plain(&reason.to_string())),
+            Step::Adopt(adoption) => {
+                adopts = true;
+                say!("{persona}: adopt {unit}");
+                let files = adoption.files.iter().map(|file| ("new file", file.path.display().to_string()));
+                for (label, text) in adoption.details.iter().cloned().chain(files) {
+                    say!("  {label:12} {}", untrusted::plain(&text).replace(['\n', '\r'], " "));
+                }
+            }
+        }
+        say!("");
+    }
+    if !adopts {
+        return;
+    }
+    if plan.new_node_toml.is_some() {
+        say!("{} does not exist yet; the default one will be written.\n", paths.node_toml().display());
+    }
+    for (user, personas) in &plan.shared_users {
+        say!(
+            "Shared user: {user} runs {}. This needs allow_shared_uid = true, and `quorum` shows",
+            personas.join(", ")
+        );
+        say!("\"isolation off\". One faulty or compromised persona can then:");
+        say!("  - read the others' logins and API keys, and change their CLIs and files;");
+        say!("  - kill or impersonate the others' wrappers, so that they look failed or healthy.");
+        say!(
+            "Agents keep their own users and keys, so it cannot forge votes, unless {user} is root or can use sudo.\n"
+        );
+    }
+}
+
+fn explained(error: AdoptError) -> Failure {
+    let hint = match &error {
+        AdoptError::Config(_) => "run `zeta-bft check-config`".to_owned(),
+        AdoptError::UnknownPersona { .. } => "add its [personas.NAME] section to node.toml first".to_owned(),
+        AdoptError::RolledBack { unit, .. } => format!("see `journalctl -u {unit}` and `systemctl cat {unit}`"),
+        AdoptError::Command(_) | AdoptError::Io { .. } => "fix the cause, then run the same command again".to_owned(),
+        AdoptError::Reply { .. } | AdoptError::Locked | AdoptError::Repairing => return Failure::new(error),
+    };
+    Failure::new(error).hint(hint)
+}
