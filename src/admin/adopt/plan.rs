@@ -195,8 +195,10 @@ impl Candidate<'_> {
         if let Some(harness) = tick.harness.filter(|harness| harness.vendor() != own.vendor.as_str()) {
             notes.push(format!("it runs {}, but its configured vendor is {}", harness.program(), own.vendor));
         }
-        if service.list("After").iter().any(|other| other.starts_with("k3s")) {
-            notes.push("it is ordered after k3s, so it does not start while k3s is stuck starting".into());
+        for other in
+            service.list("After").iter().filter(|other| other.starts_with("k3s") || **other == "network-online.target")
+        {
+            notes.push(format!("remove After={other} from the unit, or it may not start when repairs are needed"));
         }
         details.extend(notes.into_iter().map(|note| ("note", note)));
         Ok(Adoption { details, files })
