@@ -5,26 +5,28 @@
 
 use super::accounts::Role;
 use super::finding::Section;
-use super::runtime::{Daemon, PATIENCE};
 use crate::k3s::holders;
 use crate::sys::paths::Paths;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// The error in [`Daemon::scrape`] for a port clash. That field is a released `String`.
+/// The error in `Daemon::scrape` for a port clash. That field is a released `String`.
 const TAKEN: &str = "in use by another process";
+/// Time limit for connecting, and again for the response.
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Most bytes of a response that are read.
 const MAX_RESPONSE: u64 = 4 * 1024 * 1024;
 
 /// Scrapes a running daemon. `is_bound`: it wrote the address file, which it does once it has the port.
 pub(super) async fn scrape(role: &Role, address: SocketAddr, is_bound: bool) -> Result<(), String> {
-    let timed_out = |_| format!("no response within {} s", PATIENCE.as_secs());
-    let stream = tokio::time::timeout(PATIENCE, TcpStream::connect(address)).await.map_err(timed_out)?;
+    let timed_out = |_| format!("no response within {} s", TIMEOUT.as_secs());
+    let stream = tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await.map_err(timed_out)?;
     let stream = stream.map_err(|error| error.to_string())?;
-    let response = tokio::time::timeout(PATIENCE, get(stream, address)).await.map_err(timed_out);
+    let response = tokio::time::timeout(TIMEOUT, get(stream, address)).await.map_err(timed_out);
     match response.and_then(|response| response.map_err(|error| error.to_string())) {
         Ok(response) if is_from(role, &response, is_bound) => Ok(()),
         Err(why) if is_bound => Err(why),
@@ -57,11 +59,11 @@ pub(super) fn is_free(role: &Role, address: SocketAddr, paths: &Paths) -> Result
 }
 
 /// Adds the finding for a daemon's metrics port, if there is one.
-pub(super) fn report(daemon: &Daemon, section: &mut Section) {
-    let (address, Err(why)) = &daemon.scrape else { return };
-    let (who, unit) = (daemon.role.to_string(), &daemon.unit);
+pub(super) fn report(role: &Role, unit: &str, scraped: &(SocketAddr, Result<(), String>), section: &mut Section) {
+    let (address, Err(why)) = scraped else { return };
+    let who = role.to_string();
     if why == TAKEN {
-        let setting = match &daemon.role {
+        let setting = match role {
             Role::Agent(persona) => format!("agent_metrics in [personas.{persona}]"),
             Role::Wrapper(persona) => format!("wrapper_metrics in [personas.{persona}]"),
             Role::Warden | Role::Page => "`warden` in [metrics] (under systemd: in zeta-bft-warden.socket)".to_owned(),

@@ -140,7 +140,7 @@ pub fn check(
         folders(node, paths, daemons, known, &mut section);
         rooms(node, daemons, &mut section);
     }
-    daemons.iter().for_each(|daemon| metrics::report(daemon, &mut section));
+    daemons.iter().for_each(|daemon| metrics::report(&daemon.role, &daemon.unit, &daemon.scrape, &mut section));
     if daemons.iter().all(|daemon| daemon.connected == Err(Unread::Absent)) {
         let text = "no daemon is running, so nothing is watched or repaired";
         match paths.dir() {
