@@ -1,10 +1,11 @@
-//! What an agent sees of k3s itself: one [`Look`] at a time, taken without privilege, each agent on its own. What root alone
-//! may read (files, journal) it has from the [`collected`].
+//! Probes and classifies k3s. Each agent takes its own samples ([`Look`]), without privileges.
 //!
-//! * A status code decides; a body only explains. A 401 says that somebody answers, and nothing of how well.
-//! * An answer counts only from whom the pinned CA vouches for: a stranger on the port is [`Probe::Stranger`], which is not to
-//!   be seen, and never a fault.
-//! * What could not be looked at is `None` or [`Probe::Off`]: not being seen is not being unwell.
+//! Facts that only root can read (files and the log) come from the collector's report ([`collected`]).
+//!
+//! * The HTTP status decides; the body only explains. A 401 shows that the server responds, but not whether it is healthy.
+//! * A response counts only if the pinned CA verifies the server. Any other listener is [`Probe::Stranger`], which is
+//!   unknown and never a fault.
+//! * Anything that could not be checked is `None` or [`Probe::Off`], and is not a fault either.
 
 mod certificates;
 pub mod check;

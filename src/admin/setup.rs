@@ -1,10 +1,9 @@
-//! The first set-up of a node or a folder: configuration, keys, journal, and the roster, which is signed last.
+//! First set-up of a node or a `--dir` directory: configuration, keys, journal and, last, the signed roster.
 //!
-//! Rules:
-//! * nothing that exists is overwritten: a `node.toml` that is there counts, keys that are there are used;
-//! * the roster marks the end: a set-up that was interrupted is taken up again, a finished one is never repeated. So a
-//!   journal that is lost later is not quietly replaced by an empty one, which would give every budget back;
-//! * on a node the users must be there first, and the journal and its folder belong to the warden's.
+//! * Nothing is overwritten: an existing `node.toml` and existing keys are used.
+//! * The roster marks completion. An interrupted set-up resumes and a finished one is never repeated, so a lost journal is
+//!   not silently replaced by an empty one, which would reset every budget.
+//! * On a node the users must already exist. The journal and its directory belong to the warden's user.
 
 pub(crate) mod activation;
 pub mod certificates;

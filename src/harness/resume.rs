@@ -1,8 +1,8 @@
-//! When work can go on, where a refusal names it: `resets 3am (Europe/Berlin)`, `try again in 2 hours 5 minutes`,
+//! Parses the resume time in a refusal: `resets 3am (Europe/Berlin)`, `try again in 2 hours 5 minutes`,
 //! `retry-after: 30`, `reset at 1719500000`, `until 2026-01-05T10:30:00Z`.
 //!
-//! * A time of day is the next one in the future, in the zone that the text names, else in `now`'s. A zone that is not
-//!   known makes no time rather than a wrong one.
+//! * A time of day means its next occurrence, in the zone that the text names, or else in that of `now`. An unknown zone
+//!   gives no time rather than a wrong one.
 //! * The current minute means now. An earlier time, or one more than [`FURTHEST`] ahead, is ignored.
 
 use jiff::Zoned;

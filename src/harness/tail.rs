@@ -1,4 +1,4 @@
-//! The end of a stream of hostile bytes, bounded.
+//! A bounded buffer that keeps the end of an untrusted byte stream.
 
 use crate::sys::untrusted::plain;
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! Reads the end of certificates. Whatever cannot be read is left out: nothing here is a verdict about trust.
+//! Reads the expiry times of certificates. Unreadable ones are skipped, and trust is not checked.
 
 use super::Certificate;
 use rustls::pki_types::CertificateDer;

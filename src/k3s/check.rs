@@ -1,4 +1,4 @@
-//! What a look shows, one number for each thing that is looked at: the `check` label of `zeta_bft_k3s_probe`.
+//! Turns a sample into one number per check, for the `check` label of `zeta_bft_k3s_probe`.
 
 use super::{Look, Probe};
 use crate::protocol::evidence::closed_set;

@@ -1,10 +1,10 @@
-//! Whether the kernel calls the clock synchronised, by `timedate1` of systemd.
+//! Asks systemd's `timedate1` whether the kernel considers the clock synchronised.
 //!
-//! `adjtimex(2)` itself is out of reach: no safe wrapper that this program builds on has it, and the units' system call filter
-//! takes the clock's calls away. `timedate1` asks it for anybody, whoever synchronises: timesyncd, chrony or ntpd. The mark
-//! of timesyncd below `/run` says nothing of the others and stays when the clock drifts off.
+//! `adjtimex(2)` is not called directly: no dependency has a safe wrapper for it, and the units' system call filter blocks
+//! it. `timedate1` works with timesyncd, chrony and ntpd. The marker file of timesyncd under `/run` covers only timesyncd,
+//! and remains when the clock drifts.
 //!
-//! Asking starts a service that ends by itself half a minute later: it is asked rarely, on a connection of its own.
+//! A query starts a service that exits 30 seconds later, so queries are rare and use their own connection.
 
 use crate::protocol::types::Timestamp;
 use crate::sys::clock;

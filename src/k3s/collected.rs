@@ -1,10 +1,10 @@
-//! What root alone may read, as the lookout (`zeta-bft-lookout.service`) publishes it for agents, who may not.
+//! The report in which the collector (`zeta-bft-lookout.service`) gives agents facts that only root can read.
 //!
-//! * One JSON file per subject, replaced whole, open to everybody: paths, sizes, dates, and one line of the unit's log without
-//!   secrets. It is believed only when root alone can have written it, in this boot, within [`FRESH`].
-//! * What is not believed is unseen, with the reason: no fault, and no health. The agent looks itself then, and sees less;
-//!   of a run that has ended it sees nothing.
-//! * The lookout tells what is there. What that means is for agents to judge, each for itself.
+//! * It is one world-readable JSON file per subject, replaced atomically: paths, sizes, dates, and a log line with secrets
+//!   masked. It is accepted only if root alone can have written it, in this boot, within [`FRESH`].
+//! * A rejected report makes its facts unknown, with the reason. The agent then checks what it can read itself, which
+//!   excludes anything about a run that has exited.
+//! * The collector reports facts only. Each agent classifies them itself.
 
 pub use CollectedFile as Lookout; // released path
 

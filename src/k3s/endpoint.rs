@@ -1,13 +1,12 @@
-//! One port, one held connection, and questions that nobody at the other end can make long or large.
+//! An HTTP client for one port, with one reused connection and limits on each response's time and size.
 //!
-//! * Whoever asks takes the held connection and gives it back. When it does not come back soon, because another question
-//!   hangs on it, a second one is made for this question alone: one path that hangs does not hide the others.
-//! * The time limit runs from then to the last byte. An answer whose status is in time is an answer; what is missing of its
-//!   body is not waited for beyond the limit.
-//! * A held connection that its peer has closed is no fault: a fresh one is made at once. After [`HOLD_MAX`], when it was made
-//!   under another CA or credential, or when the peer's certificate has ended, it is not used again.
-//! * Who answers without TLS is asked only if the kernel says that the listener is k3s'. Who is silent before a handshake is
-//!   over is a stranger if the kernel says so. The kernel is asked while the connection is made, and has as long as that.
+//! * A request borrows the connection. If another request blocks it, a temporary second one is opened, so one hanging path
+//!   does not hide the others.
+//! * The time limit runs from then to the last byte. A status that arrives in time counts, even if the body is incomplete.
+//! * A connection closed by the server is replaced at once and is not a fault. One is not reused after [`HOLD_MAX`], after
+//!   the CA or credential changed, or after the server's certificate expired.
+//! * A port without TLS is probed only if the kernel says that k3s owns the listener. The same check decides whether a
+//!   server that stalls before the handshake ends is k3s. It runs while connecting, under the same time limit.
 
 use super::listener::{Listeners, Owner};
 use super::tls::{Identity, Refusal};

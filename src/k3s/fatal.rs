@@ -1,15 +1,15 @@
-//! The last line that k3s called fatal, out of its unit's journal.
+//! Finds k3s's last fatal line in its unit's journal.
 //!
-//! The journal is open to root and the group `systemd-journal` alone. Who may read it runs [`arguments`] and gives what comes
-//! out to [`last_fatal`]. Only what journald itself says of a line (`_…` fields) decides whose it is; the line is whatever k3s
-//! and its children printed, and is treated as hostile. What looks like a secret in it is masked before it is cut.
+//! Only root and the group `systemd-journal` can read the journal. The caller runs `journalctl` with [`arguments`] and passes
+//! the output to [`last_fatal`]. Only journald's own fields (`_…`) decide which process wrote a line. The text is untrusted,
+//! and secrets are masked before it is truncated.
 //!
-//! A fatal line is a process' last word but for its stacks and [`AFTERWORDS`]: what goes on after one only quoted it. Parts of k3s
-//! log what others answer them, line by line, and whoever answers may write `panic: ` in front. Of a process that was killed no line
-//! tells whether its last one was a quotation: there PID 1's word on its end counts ([`super::Observer`]).
+//! A line is fatal only if nothing but stack traces and [`AFTERWORDS`] follows it. Otherwise it was a quotation: parts of k3s
+//! log responses line by line, and a response can start with `panic: `. If the process was killed, its last line may be a
+//! quotation too, so only systemd's report of the exit counts ([`super::Observer`]).
 //!
-//! Since late 2025 k3s ends in order when one of its parts cannot go on: it says why, once and as an error, and much follows until the
-//! process is gone. That, too, is its last word ([`ENDS_IN_ORDER`]); what a process says twice it only quoted.
+//! Since late 2025, k3s shuts down in order when a component fails. It logs the cause once, as an error, and more output
+//! follows. That line also counts as fatal ([`ENDS_IN_ORDER`]), unless it appears twice, which marks a quotation.
 
 use crate::protocol::types::InvocationId;
 use crate::sys::untrusted::mask::mask;

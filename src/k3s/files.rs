@@ -1,6 +1,6 @@
-//! What the file systems show: room, certificates, empty keys. Everything here may block on a disk.
+//! Checks the file systems: free space, certificates and empty keys. Every function here can block on a disk.
 //!
-//! An observer without privilege sees less than root: what it cannot see is named in [`FileFacts::unseen`], and is no fault.
+//! What an unprivileged caller cannot read is listed in [`FileFacts::unseen`], and is not a fault.
 
 use super::stamp::{Stamp, read_bounded};
 use super::{Certificate, K3sSettings, Mount, certificates};

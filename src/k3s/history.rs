@@ -1,16 +1,14 @@
-//! What an observer remembers from look to look: how often k3s was not well in a row, how many runs ended since it was well,
-//! whether the same fatal line came back after a restart.
+//! State kept between samples: consecutive failures, exits since k3s was last healthy, and repeated fatal lines.
 //!
-//! Rules:
-//! * Only looks that show the same class at the same run are in a row. One that showed nothing wrong, or nothing at all, ends it.
-//! * A run's fatal line counts for that run. For a later one that runs or starts it counts until k3s was once well in it, and
-//!   for [`FORGET`] at most; for one that has ended, never ([`History::last_words`]).
-//! * A fatal line is known again by its [`signature`]. It came back when another run said it.
-//! * A step was tried when something shows that it was done, not when it was asked for: a hold, another's turn or a missing voter
-//!   may have kept it from being done. Empty files were moved when they were seen to be gone. A planned restart was done when a
-//!   new run began of a k3s that had not failed. Of the run that was there at the first look nobody knows how it began
-//!   ([`History::has_found`]).
-//! * Both are forgotten when k3s was well for [`FORGET`]. The end of a certificate is not: the same one is never reached twice.
+//! * Samples are consecutive only if they show the same class for the same run. A healthy or unknown sample ends the series.
+//! * A fatal line counts for its own run. For a later run that is active or starting, it counts until k3s is healthy, and
+//!   for at most [`FORGET`]. It never counts for a later run that has exited ([`History::last_words`]).
+//! * A fatal line is recognised by its [`signature`]. It is repeated if another run logged it.
+//! * A step counts as tried when its effect is seen, not when it is requested, because a hold, another repair or a missing
+//!   vote may have prevented it. Empty files were moved if they are gone. A planned restart happened if a k3s that had not
+//!   failed started a new run. How the run at the first sample began is unknown ([`History::has_found`]).
+//! * Fatal lines and tried steps are forgotten once k3s has been healthy for [`FORGET`]. A certificate's expiry is not, so
+//!   one certificate never causes two restarts.
 
 use super::Look;
 use super::fatal::Fatal;

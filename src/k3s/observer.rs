@@ -1,15 +1,13 @@
-//! Takes one [`Look`]: files first, then every port at once, within [`K3sSettings::longest_look`].
+//! Takes one sample ([`Look`]): files first, then all ports at once, within [`K3sSettings::longest_look`].
 //!
-//! * PID 1's word on the run is taken before and after: a look that spans two runs names none.
-//! * The file system may hang with its disk. It is asked on a thread of its own; a look that waited too long for it goes on
-//!   without, and no second thread is sent after the first. The ports are then asked under the CA that was read last.
-//! * What root alone may read comes from the lookout, where there is one. It is asked once more when PID 1 speaks of a run that
-//!   the lookout had not seen at the first time; one that has still not is said to be behind ([`Observer::is_behind`]). So is one
-//!   that does not know the journal of a run that has ended.
-//! * A run that was killed had no last words: its log ends by what it happened to say, and that may be what a pod answered it. So
-//!   nobody waits for them.
-//! * Other nodes are asked only after a look at which this one was not well, or a certificate was about to end: its planned restart
-//!   waits for them. So healthy clusters do not probe each other.
+//! * The unit's run is read before and after. A sample that spans two runs belongs to neither.
+//! * Files are read on a separate thread, because a disk can hang. On a timeout the sample continues without them, with
+//!   the CA that was read last, and no second thread is started.
+//! * Facts that only root can read come from the collector, if there is one. Its report is read once more if it lacks the
+//!   current run. If it still lacks that run, or the log of a run that has exited, it is behind ([`Observer::is_behind`]).
+//! * A killed run has no fatal line, so none is awaited: its last log line may be a pod's response.
+//! * Other nodes are probed only after a sample that was unhealthy or showed a certificate near expiry, whose planned
+//!   restart depends on them. Healthy nodes do not probe each other.
 
 use super::clock_sync::ClockQuestion;
 use super::collected::{CollectedFile, RootFacts, SeenRun, Source};

@@ -1,4 +1,4 @@
-//! From answers to [`Probe`]s, and what may be made of their bodies.
+//! Turns HTTP responses into [`Probe`] results, and parses their bodies.
 
 use super::endpoint::{self, Answer, Endpoint, Question};
 use super::tls::Identity;

@@ -1,9 +1,9 @@
-//! A [`Finding`] in the words of the protocol: what a guardian signs of it.
+//! Converts a [`Finding`] into the class and reason that an agent signs.
 //!
-//! * The step that a row asks for is told by the reason: voters sign it, and the warden takes no step that does not answer it.
-//! * A fault that could be voted on, and for which nothing is asked, is for a human.
-//! * A damaged datastore is ENVIRONMENT while k3s runs or starts: nobody stops it for a copy, and what it said last may be of the
-//!   run before, since when somebody mended it. Only where k3s has ended is it copied.
+//! * The reason encodes the rule's step. The warden runs only a step that matches the signed reason.
+//! * A votable fault whose rule has no step becomes a page.
+//! * A damaged datastore is ENVIRONMENT while k3s runs or starts, and is copied only after k3s has exited. k3s is not stopped
+//!   for a copy, and the error may be from an earlier run and fixed since.
 
 use super::Look;
 use super::classify::{Finding, Withheld};

@@ -1,4 +1,4 @@
-//! What the observer of k3s looks at, and as whom.
+//! The targets and credentials of the k3s probes.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Files that others may change, fill or replace: what tells two states of one apart, and reading without surprise.
+//! Detects changes to files that other users can modify or replace, and reads them safely.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Read as _};

@@ -1,10 +1,11 @@
-//! The table of known faults: which facts make which [`Row`], and what follows from it. Data, not code: the built-in rows stand
-//! in `faults.toml` beside this file, an operator's in `node.toml`, and both are read and checked by the same code.
+//! The table of known faults. Each [`Row`] is a rule: its conditions and the response.
 //!
-//! * The first row whose conditions all hold wins; an operator's rows come before the built-in ones.
-//! * A row with `veto` wins over every row that would have something done: no row of an operator's makes a full disk a reason
-//!   for a restart. A `frozen` row holds only while PID 1 does not say itself that k3s ended.
-//! * What the table says is not yet a verdict: [`super::classify`] holds it back where something is in doubt.
+//! The built-in rules are in `faults.toml` and the operator's in `node.toml`. The same code reads and validates both.
+//!
+//! * The first rule whose conditions all hold wins. The operator's rules come first.
+//! * A `veto` rule overrides any rule that would act, so no custom rule can restart k3s on a full disk. A `frozen` rule does
+//!   not apply once systemd reports that k3s exited.
+//! * A match is not yet a verdict: [`super::classify`] withholds it if the evidence is incomplete.
 
 pub mod parse;
 

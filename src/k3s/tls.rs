@@ -1,12 +1,11 @@
-//! Who may answer, and as whom is asked: the pinned CA and the credential, read from files and read again when they change.
+//! TLS for the k3s probes: the pinned CA and the client credential, reloaded when their files change.
 //!
-//! * [`Identity::connect`] is the only way from here to a peer, and gives only one that the pinned CA vouches for: its chain
-//!   ends there, its name is the address or, on loopback, `localhost`, it is within its time, and it holds its key.
-//! * A peer whose certificate is all of that but past its time is no peer; yet it is known who it is. It is named in the
-//!   refusal, so that an expired certificate can be told from a stranger. For that its handshake is let through to the proof of
-//!   its key, and nothing is asked.
-//! * Files are followed by what `stat` says of them. One that cannot be read, or makes no sense, ends the asking: never is an
-//!   older CA or credential used in the place of the one that is there.
+//! * [`Identity::connect`] is the only way to reach a server. Its certificate must chain to the pinned CA, name the address
+//!   (or `localhost` on loopback) and be unexpired, and the server must hold the key.
+//! * A certificate that has only expired is refused with its own error, to tell it from an unknown server. The handshake
+//!   continues until the server has proved its key, and no request is sent.
+//! * Changes are detected with `stat`. An unreadable or invalid file stops the probes; an older CA or credential is never
+//!   used in its place.
 
 use super::stamp::{Stamp, read_bounded};
 use super::{Certificate, Credential, K3sSettings, certificates};

@@ -1,7 +1,7 @@
-//! The conditions of a row, and whether they hold of what was seen.
+//! The conditions of a rule, and their evaluation against a sample.
 //!
-//! A condition that is not written is no condition; all that are written must hold. What was not seen fulfils none: a mount
-//! that could not be read is not full, and a certificate that could not be read does not expire.
+//! All conditions that are written must hold. A missing fact satisfies none: an unreadable mount is not full, and an
+//! unreadable certificate does not expire.
 
 use super::fatal::Fatal;
 use super::history::Cause;

@@ -1,4 +1,4 @@
-//! The words that conditions are written in, and what each says of an answer or a unit.
+//! The keywords of rule conditions, and the probe results and unit states that each one matches.
 
 use super::{Look, Probe};
 use crate::protocol::evidence::{Activity, Reason, UnitReading, UnitState, closed_set};

@@ -1,4 +1,4 @@
-//! Work that may hang with a disk, on a thread of its own.
+//! Runs work that can block on a disk in a separate thread.
 
 use std::time::Duration;
 use tokio::task::JoinHandle;

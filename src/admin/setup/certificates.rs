@@ -1,11 +1,10 @@
-//! Certificates for TCP: the CA, one for each persona of the roster, one for each of those who may look.
+//! Issues the TLS certificates: the CA's, one per persona in the roster, and one per inspector.
 //!
-//! Rules:
-//! * the CA's key is made once, mode 0600, beside the operator's, and belongs offline like that one. Its certificate is made anew when
-//!   the end of it is near: what it signed rests on key and name, and goes on counting;
-//! * an agent's certificate is for the key that the roster names; it is made anew whenever this runs, and replaces the older one
-//!   once others would take it, in one step, so that agents that follow the file never see half of one;
-//! * an inspector's key is made in a folder of its own that is to be carried away; what stays is the certificate, which pins it.
+//! * The CA's key is created once, with mode 0600, beside the operator key, and should be kept offline too. Its certificate
+//!   is renewed near expiry with the same key and name, so what it signed stays valid.
+//! * An agent's certificate is for its key in the roster, and is reissued on every run. It replaces the old one atomically,
+//!   and only if peers would accept it.
+//! * An inspector's key is created in a directory that is given to the inspector. The node keeps the certificate as a pin.
 
 use crate::net::grpc::tls::issue::{Authority, CA_LIFE, IssueError, RENEW_BEFORE, Validity};
 use crate::net::grpc::tls::{InspectorName, Material, MaterialError, Place};

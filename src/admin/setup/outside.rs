@@ -1,9 +1,8 @@
-//! What follows from the configuration outside of /etc/zeta-bft: the polkit rule, and which units PID 1 starts.
+//! Applies the configuration outside /etc/zeta-bft: the polkit rule, and which units systemd starts.
 //!
-//! Rules:
-//! * the rule's file is ours and made anew whenever it differs; where polkit is not installed none is written;
-//! * the units are those of the committee and of the configured personas. Of others, only an agent's instance and its wrapper
-//!   are taken back, when their persona is configured no more.
+//! * The rule file is rewritten whenever it differs. Without polkit, none is written.
+//! * The units of the committee and of the configured personas are enabled. When a persona is removed from the
+//!   configuration, only its agent and wrapper units are disabled.
 
 use crate::config::polkit;
 use crate::protocol::policy::{Policy, SubjectKind};

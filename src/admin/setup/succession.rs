@@ -1,11 +1,9 @@
-//! The next roster: when personas come and go, or keys are replaced.
+//! Signs the next roster, after personas or keys have changed.
 //!
-//! Rules:
-//! * it carries the next epoch and the digest of the one before, so that a warden can tell whether it follows from the one
-//!   that its journal knows;
-//! * the operator's key that signed the present one signs it; another key only when that is said, for one that was lost;
-//! * the present one stays beside it as `roster.EPOCH`: older receipts are checked with it;
-//! * another cluster or node has no next roster: it begins anew.
+//! * It has the next epoch and the previous roster's digest, so the warden can check it against its journal.
+//! * It is signed by the current operator key. A different key, to replace a lost one, must be requested explicitly.
+//! * The previous roster is kept as `roster.EPOCH`, to verify older receipts.
+//! * A different cluster or node name needs a new set-up, not a new roster.
 
 use crate::config::roster::{self, RosterFileError, RosterKeys};
 use crate::config::{Settings, ports};

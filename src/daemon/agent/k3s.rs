@@ -1,13 +1,12 @@
-//! Looks at a k3s, again and again and for every challenge, and tells the guardian what each look was found to be.
+//! Samples k3s periodically and for each challenge, and passes each classified sample to the guardian.
 //!
-//! * A look is made every [`K3sSettings::interval`], at once when PID 1 shows another state of the unit, and at once when the
-//!   warden's challenge asks for one: then the answer is of that very look.
-//! * What PID 1 says anew holds at once: the last look is judged again under it before the next is made, so that a vote never
-//!   outlives the state it was made for.
-//! * After a suspend every run is young again, and no look from before counts: k3s and its ports need a while to be back, and
-//!   the time asleep is no time in which a start could have come to its end.
-//! * What root alone may read comes from the lookout. A look for which that was behind PID 1 shows nothing, and is made again
-//!   soon.
+//! * A sample is taken every [`K3sSettings::interval`], when the unit's state changes, and when a challenge arrives. A
+//!   challenge is answered from the sample that it triggered.
+//! * When the unit's state changes, the last sample is reclassified at once, so a vote never outlives the state it was for.
+//! * After a suspend, earlier samples are discarded and the run's age starts again: k3s needs time to come back, and time
+//!   asleep is not start-up time.
+//! * Facts that only root can read come from the collector. If its report lags behind systemd, the sample counts as
+//!   unknown and is repeated soon.
 
 use super::connections::Gone;
 use super::mailbox::{EventSender, Message};

@@ -1,4 +1,4 @@
-//! The stream to the warden on which this process answers for itself.
+//! The wrapper's stream to the warden, on which it answers challenges.
 
 use crate::net::grpc::MAX_MESSAGE;
 use crate::net::grpc::client::{Backoff, connect};

@@ -1,4 +1,4 @@
-//! What the kernel says of the memory where this process and its ticks run: their control group's. Without cgroup v2 it says nothing.
+//! Reads the memory statistics of the wrapper's control group, which includes its ticks. Needs cgroup v2.
 
 use procfs_core::{FromBufRead as _, ProcessCGroups};
 use std::path::{Path, PathBuf};

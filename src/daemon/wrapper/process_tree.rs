@@ -1,8 +1,7 @@
-//! The processes below this one, and their end.
+//! Finds and kills the wrapper's descendants.
 //!
-//! This process is a subreaper: whatever a tick leaves behind, however often it forked and whatever session or group it
-//! made, comes to be our child when its parent ends. So a tick's family is all that descends from us, and it is gone when
-//! we have no child left.
+//! The wrapper is a subreaper: any process that a tick leaves behind becomes its child when that process's parent exits,
+//! whatever its session or process group. A tick's processes are therefore all gone when the wrapper has no child left.
 
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, set_child_subreaper, waitpid};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What is under repair while a tick begins, so that an AI that repairs by hand can look first (`ZETA_BFT_REPAIR`).
+//! Finds the subject under repair when a tick starts, for `ZETA_BFT_REPAIR`. An AI can check it before its own repairs.
 
 use crate::net::grpc::MAX_MESSAGE;
 use crate::net::grpc::client::connect;

@@ -1,4 +1,4 @@
-//! What every agent asks: does it live, and how do the ticks go.
+//! The wrapper's gRPC service: answers the agents' pings and reports the state of its ticks.
 
 use crate::net::grpc::ERROR_LINE_HEADER;
 use crate::net::metrics::WrapperMetrics;

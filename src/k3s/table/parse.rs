@@ -1,4 +1,4 @@
-//! Rows of the table of k3s' faults as written, and the checks on them: the built-in ones and an operator's alike.
+//! Parses and validates k3s fault rules, both the built-in ones and the operator's.
 
 use crate::k3s::Role;
 use crate::k3s::table::{Act, Row};

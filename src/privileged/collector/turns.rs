@@ -1,4 +1,4 @@
-//! When files are looked at, and when the journal is asked.
+//! Schedules the collector's file checks and journal queries.
 
 use super::LOOK_EVERY;
 use crate::protocol::types::{InvocationId, Timestamp};
