@@ -154,7 +154,7 @@ fn what_it_says_belongs_into_node_toml_is_read_there() {
 fn again_renews_and_a_refusal_leaves_what_is_there() {
     let Some(server) = Server::lasting("40") else { return };
     let too_long = server.refused(&[]);
-    assert!(too_long.contains("client CA ends in 39 days") && too_long.contains("say --days 39"), "{too_long}");
+    assert!(too_long.contains("client CA expires in 39 days") && too_long.contains("pass --days 39"), "{too_long}");
     assert!(!server.at("out").exists());
     assert!(server.minted(&["--days", "39"]).starts_with("made a new credential"));
     let first = server.files();
@@ -178,7 +178,7 @@ fn every_refusal_names_its_reason() {
         assert!(server.refused(&["--days", days]).contains("from 1 to 365"), "{days}");
     }
     for name in ["N2", "../n2", "a/CN=system:admin", "-n"] {
-        assert!(server.refused(&["--for", name]).contains("is no name of a node"), "{name}");
+        assert!(server.refused(&["--for", name]).contains("is not a valid node name"), "{name}");
     }
     assert_eq!(server.mint(&["--frobnicate"]).status.code(), Some(2));
 
@@ -186,12 +186,12 @@ fn every_refusal_names_its_reason() {
     std::fs::create_dir(&open).unwrap();
     std::fs::set_permissions(&open, std::fs::Permissions::from_mode(0o777)).unwrap();
     let said = server.refused(&["--out", open.to_str().unwrap()]);
-    assert!(said.contains("does not belong to root alone"), "{said}");
+    assert!(said.contains("writable only by root"), "{said}");
     let link = server.at("link");
     std::os::unix::fs::symlink(server.at("k3s"), &link).unwrap();
     assert!(server.refused(&["--out", link.to_str().unwrap()]).contains("is a link"));
     std::fs::create_dir_all(server.at("out/client.key")).unwrap();
-    assert!(server.refused(&[]).contains("is no regular file"));
+    assert!(server.refused(&[]).contains("is not a regular file"));
     std::fs::remove_dir(server.at("out/client.key")).unwrap();
 
     let tls = |name: &str| server.at("k3s/server/tls").join(name);
@@ -199,7 +199,7 @@ fn every_refusal_names_its_reason() {
         let whole = std::fs::read(tls(file)).unwrap();
         std::fs::write(tls(file), if empty { "" } else { "no certificate" }).unwrap();
         let said = server.refused(&[]);
-        assert!(said.contains(if empty { "is empty" } else { "is no certificate" }), "{said}");
+        assert!(said.contains(if empty { "is empty" } else { "is not a certificate" }), "{said}");
         std::fs::remove_file(tls(file)).unwrap();
         assert!(server.refused(&[]).contains("k3s has not been started here as a server"));
         std::fs::write(tls(file), whole).unwrap();
@@ -216,7 +216,7 @@ fn every_refusal_names_its_reason() {
     let mut command = Command::new("setpriv");
     command.args(["--reuid=65534", "--regid=65534", "--clear-groups"]).arg(&script);
     let said = text(&command.output().unwrap().stderr);
-    assert!(said.contains("only root can read k3s' authorities"), "{said}");
+    assert!(said.contains("only root can read k3s's CA keys"), "{said}");
 }
 
 #[test]

@@ -34,7 +34,7 @@ fn the_minted_credential_reads_health_and_a_nodes_object_and_is_refused_all_else
     let kube = without_credential(stage)?;
     let name = kube.ask(&["hostname"]);
     let said = mint(&kube, &["--days", "30"]).expect_ok().to_owned();
-    assert!(said.starts_with(&format!("made a new credential of zeta-bft for node {name}, ")), "{said}");
+    assert!(said.starts_with(&format!("made a new credential for node {name}, ")), "{said}");
     let node = format!("{CORE}/nodes/{name}");
     let opens = || {
         for path in ["/livez", "/readyz", "/livez/ping", "/readyz/etcd", "/readyz?verbose", "/version", &node] {
