@@ -100,6 +100,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         ),
         Mode::Act => say!("  mode is act, so faults are repaired. To only record them, set mode = \"observe\""),
     }
+    crate::admin::guard::hint(&made.settings).inspect(|hint| say!("  {hint}"));
     Ok(if certified.is_ok() { done } else { ExitCode::FAILURE })
 }
 
@@ -115,6 +116,7 @@ fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
     let done = follow(&settings, no_start, true);
     say!("\nnext: running daemons keep their old configuration until you restart them:");
     say!("  {RESTART_DAEMONS}");
+    crate::admin::guard::hint(&settings).inspect(|hint| say!("  {hint}"));
     Ok(done)
 }
 

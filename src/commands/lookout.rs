@@ -11,7 +11,7 @@ use std::process::ExitCode;
 /// Tells the service manager that there is nothing to look at, and no reason to start it again.
 const NOTHING_TO_DO: u8 = 77;
 
-/// Looks at what root alone may read, and tells agents: what `zeta-bft-lookout.service` runs.
+/// Collect the k3s files and log lines that only root can read, for the agents. Run by `zeta-bft-lookout.service`.
 #[derive(Debug, clap::Args)]
 pub struct Args {}
 
@@ -22,13 +22,15 @@ pub struct Args {}
 pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
     if paths.dir().is_some() {
-        return Err(Failure::new("under `zeta-bft up` agents look themselves").hint("the lookout is for a node"));
+        return Err(Failure::new("the collector cannot run with --dir or under `zeta-bft up`")
+            .hint("there the agents read the k3s files themselves"));
     }
     let settings = crate::config::load(paths).map_err(super::misconfigured)?;
     let watched = collector::watched(&settings);
     if watched.is_empty() {
-        tracing::info!("no k3s is configured: there is nothing to look at");
-        notify(&[NotifyState::Ready, NotifyState::Stopping]);
+        tracing::info!("no k3s is configured; exiting");
+        // Not with STOPPING=1: systemd takes only the last state of a message, and fails a unit that exits before READY=1.
+        notify(&[NotifyState::Ready]);
         return Ok(ExitCode::from(NOTHING_TO_DO));
     }
     daemon::block_on(None, |shutdown| async move {

@@ -19,9 +19,11 @@ pub mod certify;
 pub mod check_config;
 pub mod completions;
 pub mod daemon;
+mod diagnose;
 pub mod doctor;
 pub mod error;
 pub mod explain;
+mod guard;
 pub mod hand;
 pub mod history;
 pub mod hold;
@@ -81,11 +83,13 @@ enum Command {
     Readmit(readmit::Args),
     Init(init::Args),
     Adopt(adopt::Args),
+    Guard(guard::Args),
     Keygen(keygen::Args),
     Certify(certify::Args),
     Roster(roster::Args),
     CheckConfig(check_config::Args),
     Doctor(doctor::Args),
+    Diagnose(diagnose::Args),
     Completions(completions::Args),
     /// Print the manual page.
     Man,
@@ -135,12 +139,14 @@ impl Cli {
             Command::Readmit(args) => readmit::run(&paths, args),
             Command::Init(args) => init::run(&paths, args),
             Command::Adopt(args) => adopt::run(&paths, args),
+            Command::Guard(args) => guard::run(&paths, &args),
             Command::Leash(args) => leash::run(&args),
             Command::Keygen(args) => keygen::run(&paths, args),
             Command::Certify(args) => certify::run(&paths, args),
             Command::Roster(args) => roster::run(&paths, args),
             Command::CheckConfig(args) => check_config::run(&paths, args),
             Command::Doctor(args) => doctor::run(&paths, args),
+            Command::Diagnose(args) => diagnose::run(&args),
             Command::Completions(args) => completions::run(&args),
             Command::Man => man::run(),
             Command::Hand(args) => daemon::patiently(hand::run(&paths, args)),

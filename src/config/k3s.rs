@@ -96,7 +96,7 @@ pub(super) fn config(inputs: &Inputs, name: &str, header: &Place) -> Result<K3sC
     }
     if let Some(At { value, place }) = last!(window) {
         let window = Window::parse(value);
-        let wrong = || format!("`{value}` is no part of the day: write two times of UTC, such as \"02:00-05:00\"");
+        let wrong = || format!("invalid window `{value}`: use two times in UTC, such as \"02:00-05:00\"");
         config.window = Some(window.ok_or_else(|| place.complain(wrong()))?);
     }
     config.faults = rows(inputs, name)?;
@@ -125,12 +125,12 @@ fn ignored(inputs: &Inputs, name: &str) -> Result<Vec<String>, ConfigError> {
         let At { value, place } = list.at(name);
         match built_in.row(value) {
             Some(row) if row.ignorable => Ok(value.clone()),
-            Some(_) => Err(place.complain(format!("`{value}` cannot be left out: it keeps a repair from doing harm"))),
+            Some(_) => Err(place.complain(format!("rule `{value}` cannot be ignored: it prevents a harmful repair"))),
             None => {
                 let known: Vec<_> = built_in.rows().iter().map(|row| row.name.as_str()).collect();
                 let remark =
                     crate::sys::toml_source::nearest(value, known.iter().copied()).map(|name| remark_on(name, &[name]));
-                let message = format!("no built-in row is called `{value}`");
+                let message = format!("no built-in rule is named `{value}`");
                 Err(remark.map_or_else(|| place.complain(&message), |remark| place.complain_with(&message, remark)))
             }
         }
@@ -181,7 +181,7 @@ fn read_credential(at: &At<'_, CredentialFragment>) -> Result<Credential, Config
             Ok(Credential::Certificate { certificate: path(certificate)?, key: path(key)? })
         }
         _ => {
-            let message = "a credential is { token = FILE } or { certificate = FILE, key = FILE }";
+            let message = "`credential` must be { token = FILE } or { certificate = FILE, key = FILE }";
             Err(at.place.complain(message).into())
         }
     }

@@ -16,11 +16,15 @@
 //! 6. What was tried once and came back after a restart is not tried again: the class stays, nothing is asked for, and a human is
 //!    called. The same last words twice speak against a restart, and against nothing else.
 //! 7. A k3s that is well, but for a certificate that a restart did not renew, is healthy: a human is called, and k3s stays under repair.
+//! 8. An error line that is not a fatal line may select a rule that pages or vetoes, but never causes an action.
 
+use super::details::Details;
 use super::history::{Cause, History, Noted, signature};
+use super::pattern::{LogFacts, Quote};
 use super::settings::Role;
 use super::table::{Act, Row, Table};
-use super::when::{Facts, Port, UnitWord};
+use super::when::{Facts, Port, UnitWord, quoted};
+use super::words::Detected;
 use super::{Look, Probe};
 use crate::k3s::options::K3sConfig;
 use crate::k3s::schedule::{Turn, Window};
@@ -73,17 +77,19 @@ pub enum Withheld {
 impl fmt::Display for Withheld {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OtherRun => f.write_str("the look is not of the run that PID 1 shows"),
-            Self::TooOld => f.write_str("a look after its end is awaited"),
-            Self::NotEnded => f.write_str("PID 1 does not say that it ended"),
-            Self::NotRunning => f.write_str("the unit neither runs nor starts"),
-            Self::Doubt(what) => write!(f, "not everything was seen: {what}"),
-            Self::JobPending => f.write_str("a job is queued for the unit"),
-            Self::Grace { age, grace } => {
-                write!(f, "it is {} s old, and left alone for {} s", age.as_secs(), grace.as_secs())
+            Self::OtherRun => {
+                f.write_str("the sample is from an earlier run, or the collector has not reported on this one")
             }
-            Self::FewLooks { seen, wanted } => write!(f, "{seen} of {wanted} looks in a row"),
-            Self::CameBack { cause } => write!(f, "it came back after a restart: {cause}"),
+            Self::TooOld => f.write_str("waiting for a sample taken after the exit"),
+            Self::NotEnded => f.write_str("systemd does not report an exit"),
+            Self::NotRunning => f.write_str("the unit is neither running nor starting"),
+            Self::Doubt(what) => write!(f, "incomplete sample: {what}"),
+            Self::JobPending => f.write_str("a systemd job is queued for the unit"),
+            Self::Grace { age, grace } => {
+                write!(f, "it started {} s ago and its grace period is {} s", age.as_secs(), grace.as_secs())
+            }
+            Self::FewLooks { seen, wanted } => write!(f, "only {seen} of {wanted} failed samples in a row"),
+            Self::CameBack { cause } => write!(f, "the fault came back after a restart: {cause}"),
         }
     }
 }
@@ -119,9 +125,23 @@ pub struct Finding {
     ended: bool,
     /// The row's class, if this look counts for the looks in a row.
     counts: Option<FaultClass>,
+    /// The log line that the rule matched or, failing that, the dominant error.
+    log_line: Option<String>,
+    /// The line that the run ended with.
+    exit_line: Option<String>,
 }
 
 impl Finding {
+    /// The whole log line that `detail` quotes. Untrusted text with secrets masked.
+    pub(crate) fn log_line(&self) -> Option<&str> {
+        self.log_line.as_deref()
+    }
+
+    /// The line that the run ended with, for [`History::note_finding`].
+    pub(crate) fn exit_line(&self) -> Option<&str> {
+        self.exit_line.as_deref()
+    }
+
     #[cfg(test)]
     pub(super) fn of_nothing() -> Self {
         Self { withheld: None, ..unseen(UnitReading::Running, Withheld::NotRunning) }
@@ -182,6 +202,12 @@ struct Judged<'a> {
     /// What the step is to end, where a restart that did not end it shows that it will not.
     lasting: Option<Cause>,
     ended: bool,
+    /// The rule's action, unless the match rests on an error line.
+    act: Act,
+    /// Whether the grace period and several samples in a row are needed.
+    soft: bool,
+    log_line: Option<String>,
+    exit_line: Option<String>,
 }
 
 impl Judge {
@@ -205,6 +231,18 @@ impl Judge {
 
     /// What a look is. The same look may be judged again when PID 1 says something new.
     pub fn classify(&self, now: Timestamp, look: &Look, unit: Unit<'_>, history: &History) -> Finding {
+        self.classify_with(now, look, &Details::default(), unit, history)
+    }
+
+    /// As [`Self::classify`], with error lines and k3s's own configuration.
+    pub(crate) fn classify_with(
+        &self,
+        now: Timestamp,
+        look: &Look,
+        details: &Details,
+        unit: Unit<'_>,
+        history: &History,
+    ) -> Finding {
         let reading = classify_unit(unit.state, unit.exit_zero, now);
         let run = unit.state.incarnation;
         if look.run != Some(run) {
@@ -221,8 +259,8 @@ impl Judge {
             turn: self.turn,
             answered: history.answered(),
         };
-        let Some(judged) = self.matching(&facts, reading) else {
-            return unseen(reading, Withheld::Doubt("no row of the table fits".into()));
+        let Some(judged) = self.matching(&facts, details, history, reading) else {
+            return unseen(reading, Withheld::Doubt("no rule matches".into()));
         };
         let row = judged.row;
         let tried = judged.lasting.as_ref().filter(|cause| {
@@ -230,7 +268,7 @@ impl Judge {
         });
         let in_vain = tried.is_some() && row.act == Act::PlannedRestart && facts.is_well();
         let class = row.class.filter(|_| !in_vain);
-        let counts = class.filter(|class| row.when.is_soft() || *class == FaultClass::Broken);
+        let counts = class.filter(|class| judged.soft || *class == FaultClass::Broken);
         let looks = counts.map_or(0, |class| history.looks(look, run, class));
         let of_before = row.when.asks_last_words() && facts.is_of_before();
         let ended = matches!(reading, UnitReading::Crashed(_));
@@ -238,7 +276,9 @@ impl Judge {
         let withheld = match class {
             _ if ended && asks_end && look.at < unit.since => Some(Withheld::TooOld),
             Some(FaultClass::Crash) => (!ended).then_some(Withheld::NotEnded),
-            Some(FaultClass::Broken) if of_before => Some(Withheld::Doubt("the run before said it".into())),
+            Some(FaultClass::Broken) if of_before => {
+                Some(Withheld::Doubt("the fatal line is from the previous run".into()))
+            }
             Some(FaultClass::Broken) => self.doubt(look, unit.state, reading).or_else(|| self.too_soon(look, looks)),
             _ if counts.is_some() => look.age.and_then(|age| self.grace(age)),
             _ => None,
@@ -264,7 +304,7 @@ impl Judge {
                 _ => Evidence::Soft,
             },
             reason: reason(row, class, reading),
-            act: if came_back.is_some() { Act::None } else { row.act },
+            act: if came_back.is_some() { Act::None } else { judged.act },
             page: (row.page && told) || (came_back.is_some() && !young),
             frozen: row.frozen,
             says: row.says.clone(),
@@ -273,26 +313,68 @@ impl Judge {
             lasting: judged.lasting,
             ended: judged.ended,
             counts,
+            log_line: judged.log_line,
+            exit_line: judged.exit_line,
         }
     }
 
-    fn matching(&self, facts: &Facts<'_>, reading: UnitReading) -> Option<Judged<'_>> {
+    fn matching(
+        &self,
+        facts: &Facts<'_>,
+        details: &Details,
+        history: &History,
+        reading: UnitReading,
+    ) -> Option<Judged<'_>> {
+        let look = facts.look;
+        let ended = matches!(facts.unit, UnitWord::Failed | UnitWord::AutoRestart);
+        let log = log_facts(facts, details, history, ended);
         let asked = |row: &&Row| match reading {
             UnitReading::Operator(_) => row.class == Some(FaultClass::Operator),
             UnitReading::Crashed(_) => !row.frozen,
             UnitReading::Running | UnitReading::Unknown(_) => true,
         };
-        let rows = || self.table.rows().iter().filter(asked).filter_map(|row| Some((row, row.when.holds(facts)?)));
+        let rows = || {
+            self.table.rows().iter().filter(asked).filter_map(|row| {
+                let (mut why, quote) = row.when.matches(facts, &log)?;
+                if let Some(detected) = self.table.detected(row) {
+                    why.insert(0, detected.holds(look, details, history, ended)?);
+                }
+                let repairs_on_error_line =
+                    matches!(quote, Some(Quote::Error(_))) && row.class.is_some_and(FaultClass::is_votable);
+                (!repairs_on_error_line).then_some((row, why, quote))
+            })
+        };
         let first = rows().next()?;
         let yields = first.0.moves();
-        let (row, detail) = rows().find(|(row, _)| yields && row.veto).unwrap_or(first);
+        let (row, mut detail, quote) = rows().find(|(row, ..)| yields && row.veto).unwrap_or(first);
         let lasting = match row.act {
             Act::PlannedRestart => row.when.lasting_cause(facts),
-            Act::MoveAside => Some(Cause::Empty(facts.look.empty_files.clone())),
+            Act::MoveAside => Some(Cause::Empty(look.empty_files.clone())),
             Act::None | Act::Restart | Act::CopyAside => None,
         };
-        let ended = matches!(facts.unit, UnitWord::Failed | UnitWord::AutoRestart);
-        Some(Judged { row, detail, lasting, ended })
+        let detected = self.table.detected(row);
+        let exit_line = facts.fatal().filter(|_| ended).or(log.last_error);
+        let crash_line = history.last_crash_line(look.at).filter(|_| detected == Some(Detected::CrashLoop));
+        let is_failing = !facts.is_well() || log.degraded;
+        let dominant = log.errors.iter().find(|error| error.is_current());
+        let dominant = dominant.or_else(|| log.errors.first().filter(|_| facts.unit == UnitWord::Activating));
+        let dominant = dominant.filter(|_| is_failing && row.class.is_some_and(|class| class != FaultClass::Operator));
+        let log_line = quote.map(Quote::line).or(exit_line).or(crash_line).or(dominant.map(|error| &*error.line));
+        // A page shortens the detail, so the quotation comes before the probe results.
+        if let Some(line) = log_line {
+            detail.insert(usize::from(detected.is_some()), quoted(line));
+        }
+        let on_error_line = matches!(quote, Some(Quote::Error(_)));
+        Some(Judged {
+            row,
+            detail,
+            lasting,
+            ended,
+            act: if on_error_line { Act::None } else { row.act },
+            soft: row.when.is_soft() || detected.is_some_and(Detected::is_soft) || on_error_line && !ended,
+            log_line: log_line.map(str::to_owned),
+            exit_line: exit_line.map(str::to_owned),
+        })
     }
 
     /// What of this look leaves open whether k3s itself is to blame.
@@ -309,15 +391,15 @@ impl Judge {
             match probe {
                 // Anybody may take a health port while k3s is down: that says nothing of what fails elsewhere.
                 Probe::Stranger if fails && matches!(port, Port::Kubelet | Port::KubeProxy) => {}
-                Probe::Stranger => return Some(Withheld::Doubt(format!("a stranger answers for {port}"))),
-                Probe::Unable(why) => return Some(Withheld::Doubt(format!("{port} cannot be asked: {why}"))),
+                Probe::Stranger => return Some(Withheld::Doubt(format!("an unverified process answers for {port}"))),
+                Probe::Unable(why) => return Some(Withheld::Doubt(format!("{port} cannot be probed: {why}"))),
                 Probe::Off | Probe::Status { .. } | Probe::Refused | Probe::TimedOut => {}
             }
         }
         if self.needs_mounts && look.mounts.is_empty() {
-            return Some(Withheld::Doubt("the disks".into()));
+            return Some(Withheld::Doubt("free disk space is unknown".into()));
         }
-        look.age.is_none().then(|| Withheld::Doubt("its age".into()))
+        look.age.is_none().then(|| Withheld::Doubt("the start time is unknown".into()))
     }
 
     fn too_soon(&self, look: &Look, looks: u32) -> Option<Withheld> {
@@ -327,6 +409,19 @@ impl Judge {
 
     fn grace(&self, age: Duration) -> Option<Withheld> {
         (age < self.grace).then_some(Withheld::Grace { age, grace: self.grace })
+    }
+}
+
+fn log_facts<'a>(facts: &Facts<'_>, details: &'a Details, history: &History, ended: bool) -> LogFacts<'a> {
+    let look = facts.look;
+    let log = details.log_of(look);
+    let last_error = log.and_then(|log| log.last_error.as_deref()).filter(|_| ended && facts.fatal().is_none());
+    LogFacts {
+        errors: log.map_or(&[], |log| &log.errors),
+        last_error,
+        same_last_error: last_error.map_or(0, |line| history.same_exit(look, line)),
+        crashes: history.crashes(look, ended).0.try_into().unwrap_or(u32::MAX),
+        degraded: look.node_ready == Some(false) || details.failed_query().is_some(),
     }
 }
 
@@ -378,12 +473,14 @@ fn unseen(reading: UnitReading, withheld: Withheld) -> Finding {
         act: Act::None,
         page: false,
         frozen: false,
-        says: if operators { "The operator wants it so." } else { "Not to be told." }.into(),
+        says: if operators { "An operator stopped or disabled k3s." } else { "The state of k3s is unknown." }.into(),
         detail: String::new(),
         withheld: Some(withheld),
         lasting: None,
         ended: false,
         counts: None,
+        log_line: None,
+        exit_line: None,
     }
 }
 
@@ -411,6 +508,8 @@ fn held_back(judged: Judged<'_>, reading: UnitReading, withheld: Withheld, count
         lasting: None,
         ended: judged.ended,
         counts,
+        log_line: judged.log_line,
+        exit_line: judged.exit_line,
     }
 }
 

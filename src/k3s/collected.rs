@@ -8,6 +8,7 @@
 
 pub use CollectedFile as Lookout; // released path
 
+use super::details::RootDetails;
 use super::fatal::{FATAL_MAX, Fatal, invocation};
 use super::{FileFacts, Files};
 use crate::protocol::types::{BootId, InvocationId, SubjectName, Timestamp};
@@ -51,37 +52,37 @@ pub struct RootFacts {
 #[derive(Debug, thiserror::Error)]
 pub enum Disbelief {
     /// There is nothing.
-    #[error("the lookout has published nothing: `systemctl status zeta-bft-lookout` says why")]
+    #[error("the collector has published nothing; see `systemctl status zeta-bft-lookout`")]
     Missing,
     /// It cannot be read.
-    #[error("what the lookout published cannot be read: {0}")]
+    #[error("cannot read the collector's file: {0}")]
     Unreadable(#[source] io::Error),
     /// Somebody else wrote it.
-    #[error("it belongs to user {0}, not to root: somebody else wrote it")]
+    #[error("the collector's file is owned by uid {0}, not by root")]
     NotRoots(u32),
     /// Somebody else could have written it.
-    #[error("its mode {0:04o} lets others than root write it")]
+    #[error("the collector's file has mode {0:04o}, which lets other users write it")]
     Writable(u32),
     /// It is too long.
-    #[error("it has more than {TEXT_MAX} bytes")]
+    #[error("the collector's file is larger than {TEXT_MAX} bytes")]
     TooLong,
     /// It makes no sense.
-    #[error("it is malformed: {0}")]
+    #[error("the collector's file is malformed: {0}")]
     Malformed(String),
     /// It is about something else.
-    #[error("it is about `{0}`")]
+    #[error("the collector's file is for subject `{0}`")]
     OtherSubject(String),
     /// It was written before the node booted.
-    #[error("it is of another boot")]
+    #[error("the collector's file is from another boot")]
     OtherBoot,
     /// It is too old.
-    #[error("it is {age:?} old, and counts for {FRESH:?}: does the lookout hang?")]
+    #[error("the collector's file is {age:?} old (limit {FRESH:?}); see `systemctl status zeta-bft-lookout`")]
     Stale {
         /// So old.
         age: Duration,
     },
     /// It is of a time that has not come.
-    #[error("it is of {ahead:?} from now")]
+    #[error("the collector's file is dated {ahead:?} in the future")]
     Ahead {
         /// So far.
         ahead: Duration,
@@ -144,14 +145,32 @@ pub fn publish(
     let said = &mut published.files;
     // k3s names none of its files so. JSON is text.
     let strange = said.empty_files.extract_if(.., |path| path.to_str().is_none());
-    said.unseen.extend(strange.map(|path| format!("{}: its name is no text", path.display())));
+    said.unseen.extend(strange.map(|path| format!("{}: the file name is not UTF-8", path.display())));
     let mut text = serde_json::to_vec(&published)?;
     if text.len() as u64 > TEXT_MAX {
-        let why = format!("there is too much to be seen: it would take {} bytes to tell, of {TEXT_MAX}", text.len());
+        let why = format!("the file report is too large: {} bytes, limit {TEXT_MAX}", text.len());
         published.files = FileFacts { unseen: vec![why], ..FileFacts::default() };
         text = serde_json::to_vec(&published)?;
     }
     files::replace(path, &text, 0o644)
+}
+
+/// The second file. Released agents reject unknown fields in the first, and may run beside a newer collector.
+#[derive(Serialize, Deserialize)]
+struct PublishedDetails {
+    /// `CLOCK_BOOTTIME`, in nanoseconds.
+    taken_at: u64,
+    details: RootDetails,
+}
+
+fn details_path(path: &Path) -> PathBuf {
+    path.with_added_extension("details")
+}
+
+/// Publishes details beside the file at `path`. Call it before [`publish`], so that they are never older than that file.
+pub(crate) fn publish_details(path: &Path, taken_at: Timestamp, details: RootDetails) -> io::Result<()> {
+    let text = serde_json::to_vec(&PublishedDetails { taken_at: taken_at.as_nanos(), details })?;
+    files::replace(&details_path(path), &text, 0o644)
 }
 
 /// Reads what the lookout publishes of one subject.
@@ -182,7 +201,7 @@ impl CollectedFile {
     /// # Errors
     /// [`Disbelief`].
     pub fn believed(&self, now: Timestamp) -> Result<RootFacts, Disbelief> {
-        self.understood(&self.text()?, || clock::boot_id().map_err(Disbelief::Unreadable), now)
+        self.understood(&self.text(&self.path)?, || clock::boot_id().map_err(Disbelief::Unreadable), now)
     }
 
     /// What a text says that root has written.
@@ -216,7 +235,8 @@ impl CollectedFile {
             return Err(Disbelief::Ahead { ahead });
         }
         let known = |text: String| {
-            invocation(&text).ok_or_else(|| Disbelief::Malformed("a run is 32 hexadecimal digits".to_owned()))
+            invocation(&text)
+                .ok_or_else(|| Disbelief::Malformed("an invocation id must be 32 hexadecimal digits".to_owned()))
         };
         let run = published
             .run
@@ -226,10 +246,17 @@ impl CollectedFile {
             .fatal
             .map(|fatal| match fatal.line.len() {
                 0..=FATAL_MAX => Ok(Fatal { line: fatal.line, run: known(fatal.run)? }),
-                more => Err(Disbelief::Malformed(format!("a fatal line of {more} bytes, of {FATAL_MAX}"))),
+                more => Err(Disbelief::Malformed(format!("the fatal line has {more} bytes, limit {FATAL_MAX}"))),
             })
             .transpose()?;
         Ok(RootFacts { files: published.files, fatal, run, journal: published.journal })
+    }
+
+    /// The details, if root published them recently.
+    pub(crate) fn details(&self, now: Timestamp) -> Option<RootDetails> {
+        let published: PublishedDetails = serde_json::from_slice(&self.text(&details_path(&self.path)).ok()?).ok()?;
+        (now.as_nanos().abs_diff(published.taken_at) <= u64::try_from(FRESH.as_nanos()).ok()?)
+            .then_some(published.details)
     }
 
     /// Believes this user instead of root.
@@ -242,8 +269,8 @@ impl CollectedFile {
         format!("{}: {disbelief}", self.path.display())
     }
 
-    fn text(&self) -> Result<Vec<u8>, Disbelief> {
-        let file = files::open_plain(&self.path).map_err(|error| match error.kind() {
+    fn text(&self, path: &Path) -> Result<Vec<u8>, Disbelief> {
+        let file = files::open_plain(path).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => Disbelief::Missing,
             _ => Disbelief::Unreadable(error),
         })?;
@@ -283,6 +310,10 @@ impl Source {
                 facts
             }
         }
+    }
+
+    pub(super) fn details(&self) -> Option<RootDetails> {
+        self.lookout.as_ref()?.details(clock::now())
     }
 
     fn alone(&mut self) -> RootFacts {

@@ -95,7 +95,7 @@ where
     let Question { path, keep, limit } = question;
     let end = clock::deadline(limit);
     let request = Request::get(path).header(HOST, "127.0.0.1").body(String::new());
-    let request = request.map_err(|error| Probe::Unable(format!("{path:?} cannot be asked for: {error}")))?;
+    let request = request.map_err(|error| Probe::Unable(format!("cannot request {path:?}: {error}")))?;
     Ok(Held::new(stream, None, None).await?.ask(request, keep, end).await.map_err(Probe::from)?.0)
 }
 
@@ -150,7 +150,7 @@ impl Endpoint {
         if let Some(bearer) = identity.and_then(|identity| identity.bearer.clone()) {
             request = request.header(AUTHORIZATION, bearer);
         }
-        request.body(String::new()).map_err(|error| Probe::Unable(format!("{path:?} cannot be asked for: {error}")))
+        request.body(String::new()).map_err(|error| Probe::Unable(format!("cannot request {path:?}: {error}")))
     }
 
     /// Asks on a connection of its own. Gives it back when it may be held.
@@ -218,7 +218,9 @@ impl Endpoint {
             Owner::Expected => Ok(()),
             // Whoever opens so many sockets that the kernel's list cannot be looked through is one, wherever it listens.
             Owner::Stranger(_) | Owner::Crowded => Err(Probe::Stranger),
-            Owner::Unknown(reason) => Err(Probe::Unable(format!("whose {} is cannot be told: {reason}", self.address))),
+            Owner::Unknown(reason) => {
+                Err(Probe::Unable(format!("cannot tell which user listens on {}: {reason}", self.address)))
+            }
         }
     }
 }
@@ -259,7 +261,7 @@ impl Held {
             .max_buf_size(HEAD_MAX)
             .handshake(TokioIo::new(stream))
             .await
-            .map_err(|error| Probe::Unable(format!("HTTP cannot begin: {error}")))?;
+            .map_err(|error| Probe::Unable(format!("HTTP handshake failed: {error}")))?;
         let driver = tokio::spawn(connection);
         Ok(Self { sender, driver, identity, until: clock::now() + HOLD_MAX, leaf_ends })
     }

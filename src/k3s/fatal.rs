@@ -29,7 +29,7 @@ const ENTRIES: &str = "40000";
 /// stacks of an API server are written within a second or two.
 const LAST_WORDS: u64 = 10_000_000;
 /// How many ordinary records may follow: until the process is gone, others of its threads speak.
-const AFTERWORDS: usize = 2;
+pub(super) const AFTERWORDS: usize = 2;
 /// What stands in front of the error for which k3s ends in order (k3s `pkg/signals/signals.go`).
 const ENDS_IN_ORDER: &str = r#"level=error msg="Shutdown request received: "#;
 /// How long that may take, in microseconds: its parts are given 5 s, and then etcd hands over what it leads.
@@ -138,12 +138,12 @@ struct Entry {
 }
 
 /// A number as journald writes it.
-fn number<T: FromStr>(value: &Value) -> Option<T> {
+pub(super) fn number<T: FromStr>(value: &Value) -> Option<T> {
     value.as_str()?.parse().ok()
 }
 
 /// Text that is no UTF-8 or has control characters comes as a list of bytes; one that is too long as `null`.
-fn text(message: &Value) -> Option<Cow<'_, str>> {
+pub(super) fn text(message: &Value) -> Option<Cow<'_, str>> {
     match message {
         Value::String(text) => Some(text.into()),
         Value::Array(bytes) => {
@@ -155,7 +155,7 @@ fn text(message: &Value) -> Option<Cow<'_, str>> {
 }
 
 /// The next line into `line`; whether it is whole, `None` at the end.
-fn next_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<Option<bool>> {
+pub(crate) fn next_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<Option<bool>> {
     line.clear();
     let mut seen = 0;
     loop {
@@ -199,7 +199,7 @@ pub fn is_fatal(line: &str) -> bool {
 }
 
 /// Whether k3s says by it why it ends in order.
-fn ends_in_order(line: &str) -> bool {
+pub(super) fn ends_in_order(line: &str) -> bool {
     line.starts_with("time=") && line.split_once(' ').is_some_and(|(_, rest)| rest.starts_with(ENDS_IN_ORDER))
 }
 

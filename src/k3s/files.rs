@@ -173,6 +173,11 @@ fn keys_and_certificates(folder: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
             Err(error) => return Err(error),
         }
     }
+    // The embedded registry's key (k3s `pkg/spegel/spegel.go`). The rest of that directory is container data.
+    let peer_key = folder.join("containerd/peer.key");
+    if let Some(metadata) = std::fs::symlink_metadata(&peer_key).ok().filter(std::fs::Metadata::is_file) {
+        found.push((peer_key, metadata.len()));
+    }
     Ok(found)
 }
 
@@ -233,6 +238,17 @@ mod tests {
         std::fs::remove_file(&key).unwrap();
         let gone = files.look();
         assert!(gone.empty_files.is_empty() && gone.keys_seen);
+    }
+
+    #[test]
+    fn an_empty_key_of_the_embedded_registry_is_found() {
+        let dir = tempfile::tempdir().unwrap();
+        let key = dir.path().join("containerd/peer.key");
+        std::fs::create_dir(key.parent().unwrap()).unwrap();
+        std::fs::write(&key, "").unwrap();
+        let mut files = looking_at(dir.path());
+        files.look();
+        assert_eq!(files.look().empty_files, [key]);
     }
 
     #[test]

@@ -10,10 +10,12 @@
 //! * Fatal lines and tried steps are forgotten once k3s has been healthy for [`FORGET`]. A certificate's expiry is not, so
 //!   one certificate never causes two restarts.
 
+mod crashes;
+
 use super::Look;
 use super::fatal::Fatal;
 use super::words::Port;
-use crate::protocol::evidence::FaultClass;
+use crate::protocol::evidence::{FaultClass, UnitState};
 use crate::protocol::types::{Incarnation, InvocationId, Timestamp};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,6 +24,8 @@ use std::time::Duration;
 
 /// For how long k3s must have been well before what ended it is forgotten.
 pub const FORGET: Duration = Duration::from_secs(30 * 60);
+/// This many crashes within [`FORGET`] are a crash loop.
+pub(super) const CRASH_LOOP: usize = 5;
 /// Most lasting causes that are remembered.
 const CAUSES: usize = 16;
 /// Longest signature, in characters.
@@ -91,7 +95,9 @@ pub enum Cause {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Ends { place, not_after } => write!(f, "{place} still ends at {not_after}"),
+            Self::Ends { place, not_after } => {
+                write!(f, "{place} was not renewed (it expires at Unix time {not_after})")
+            }
             Self::Empty(files) => write!(f, "empty again: {files:?}"),
         }
     }
@@ -124,6 +130,7 @@ pub struct History {
     sound: bool,
     /// In which run each port answered last.
     answered: BTreeMap<Port, Incarnation>,
+    crashes: crashes::Crashes,
 }
 
 impl History {
@@ -164,6 +171,32 @@ impl History {
         self.ended_runs.saturating_add(u32::from(changed))
     }
 
+    /// The number of recent crashes and the time since the first of them. `ended`: whether the sampled run has crashed.
+    pub(super) fn crashes(&self, look: &Look, ended: bool) -> (usize, Duration) {
+        let others = self.crashes.recent(look.at).filter(|crash| Some(crash.run) != look.run).count();
+        let first = self.crashes.recent(look.at).next().map_or(look.at, |crash| crash.at);
+        (others + usize::from(ended), look.at.saturating_since(first))
+    }
+
+    /// The line that the latest crash ended with.
+    pub(super) fn last_crash_line(&self, now: Timestamp) -> Option<&str> {
+        self.crashes.recent(now).next_back()?.line.as_deref()
+    }
+
+    /// How many runs in a row, the sampled one included, ended with this line.
+    pub(super) fn same_exit(&self, look: &Look, line: &str) -> u32 {
+        look.run.map_or(0, |run| self.crashes.same_line(run, line, look.at))
+    }
+
+    /// As [`Self::note`], with systemd's restart counter and the line that a crashed run ended with.
+    pub(crate) fn note_finding(&mut self, look: &Look, unit: &UnitState, noted: Noted<'_>, exit_line: Option<&str>) {
+        self.crashes.note_counter(unit.incarnation, unit.restarts, look.at);
+        if let Some(run) = look.run.filter(|_| noted.ended) {
+            self.crashes.record(run, look.at, exit_line);
+        }
+        self.note(look, noted);
+    }
+
     /// Whether this run was there already at the first look at any.
     pub fn has_found(&self, run: Incarnation) -> bool {
         self.found.is_none_or(|found| found == run)
@@ -195,6 +228,13 @@ impl History {
             return;
         }
         self.at = Some(look.at);
+        if let Some(run) = look.run.filter(|_| noted.ended) {
+            self.crashes.record(
+                run,
+                look.at,
+                look.fatal.as_ref().filter(|fatal| fatal.run == run.invocation).map(|fatal| &*fatal.line),
+            );
+        }
         let mut causes = std::mem::take(&mut self.causes);
         for (cause, asked) in &mut causes {
             asked.done = self.is_done(cause, *asked, look);

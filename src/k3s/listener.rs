@@ -83,7 +83,7 @@ pub fn holders(net: &Path, address: SocketAddr) -> io::Result<Vec<u32>> {
 
 fn judge(holders: &[u32], uid: u32) -> Owner {
     match holders {
-        [] => Owner::Unknown("no socket that listens there is listed".to_owned()),
+        [] => Owner::Unknown("the kernel lists no such socket".to_owned()),
         some => some.iter().find(|owner| **owner != uid).map_or(Owner::Expected, |owner| Owner::Stranger(*owner)),
     }
 }

@@ -11,9 +11,13 @@
 
 use super::clock_sync::ClockQuestion;
 use super::collected::{CollectedFile, RootFacts, SeenRun, Source};
+use super::details::{Details, RootDetails};
+use super::discovery::Setup;
 use super::endpoint::Endpoint;
+use super::fatal::invocation;
 use super::files::{FileFacts, Files};
 use super::listener::Listeners;
+use super::options::K3sConfig;
 use super::tls::{Identity, Pins};
 use super::worker::Worker;
 use super::{K3sSettings, Look, Probe, Role, SettingsError, probe};
@@ -56,6 +60,12 @@ pub struct Observer {
     behind: bool,
     /// The last run that was killed.
     killed: Option<InvocationId>,
+    /// Set if probe targets follow k3s's own configuration.
+    config: Option<K3sConfig>,
+    /// The last configuration that the collector reported.
+    setup: Option<Setup>,
+    root_details: RootDetails,
+    details: Details,
 }
 
 impl Observer {
@@ -78,14 +88,12 @@ impl Observer {
 
     fn from(settings: K3sSettings, lookout: Option<CollectedFile>) -> Result<Self, SettingsError> {
         settings.check()?;
-        let endpoint = |address, listeners| Endpoint::new(address, listeners, settings.patience());
-        let listeners = settings.listener_uid.map(Listeners::of);
-        let own = |address| endpoint(address, listeners.clone());
+        let (api, kubelet, kube_proxy) = own_endpoints(&settings);
         Ok(Self {
-            api: own(settings.address),
-            kubelet: settings.kubelet.map(own),
-            kube_proxy: settings.kube_proxy.map(own),
-            others: settings.others.iter().map(|address| endpoint(*address, None)).collect(),
+            api,
+            kubelet,
+            kube_proxy,
+            others: settings.others.iter().map(|address| Endpoint::new(*address, None, settings.patience())).collect(),
             has_lookout: lookout.is_some(),
             disk: Worker::new((Source::new(Files::new(&settings), lookout), Pins::new(&settings))),
             identity: Err("the CA file has not been read yet".to_owned()),
@@ -94,8 +102,63 @@ impl Observer {
             unseen: Vec::new(),
             behind: false,
             killed: None,
+            config: None,
+            setup: None,
+            root_details: RootDetails::default(),
+            details: Details::default(),
             settings,
         })
+    }
+
+    /// Takes the probe targets that `config` leaves open from k3s's own configuration, and reports where the two disagree.
+    pub(crate) fn following(self, config: &K3sConfig) -> Self {
+        Self { config: Some(config.clone()), ..self }
+    }
+
+    /// The rest of the last sample.
+    pub(crate) const fn details(&self) -> &Details {
+        &self.details
+    }
+
+    fn follow_setup(&mut self) {
+        let (Some(config), Some(setup)) = (&self.config, &self.root_details.setup) else { return };
+        if self.setup.as_ref() != Some(setup) {
+            self.settings = setup.settings(config);
+            (self.api, self.kubelet, self.kube_proxy) = own_endpoints(&self.settings);
+            self.setup = Some(setup.clone());
+        }
+    }
+
+    /// Asks an API server for this node. Without a node name a worker still checks that it can reach one.
+    async fn api_query(&self) -> (Option<Probe>, Option<bool>) {
+        let K3sSettings { node, role, limit, .. } = &self.settings;
+        match (node, role) {
+            (Some(node), _) => {
+                let (probe, ready) = probe::node(&self.api, &self.identity, node, *limit).await;
+                (Some(probe), ready)
+            }
+            (None, Role::Agent) => (Some(probe::https(&self.api, &self.identity, "/version", *limit).await), None),
+            (None, Role::Server) => (None, None),
+        }
+    }
+
+    fn note_details(&mut self, api_query: Option<Probe>) {
+        let RootDetails { run, mut log, empty_password, unseen, .. } = std::mem::take(&mut self.root_details);
+        let run = run.as_deref().and_then(invocation);
+        if run == self.killed {
+            log.last_error = None;
+        }
+        self.unseen.extend(unseen);
+        self.unseen.extend(match &api_query {
+            Some(Probe::Unable(why)) => Some(format!("the node's API access: {why}")),
+            Some(Probe::Status { code: code @ 400..500, .. }) if self.settings.node.is_some() => {
+                Some(format!("the node's Ready condition: the API server returns HTTP {code}"))
+            }
+            _ => None,
+        });
+        let mismatches = self.setup.as_ref().zip(self.config.as_ref()).map(|(setup, config)| setup.mismatches(config));
+        let (log, mismatches) = (run.map(|run| (run, log)), mismatches.unwrap_or_default());
+        self.details = Details { log, api_query, mismatches, empty_password };
     }
 
     /// What the last look could not see, and why, for people.
@@ -114,6 +177,7 @@ impl Observer {
     pub async fn look(&mut self, unit: impl Fn() -> Option<UnitRun>) -> Look {
         let before = unit();
         let mut root = self.root_facts().await;
+        self.follow_setup();
         let clock_synchronised = match &mut self.clock {
             Some(question) => question.synchronised().await,
             None => None,
@@ -125,11 +189,11 @@ impl Observer {
             Role::Agent => Probe::Off,
         };
         // The first of those on one connection take it first.
-        let (ping, livez, readyz, node_ready, kubelet, kube_proxy, others) = tokio::join!(
+        let (ping, livez, readyz, (api_query, node_ready), kubelet, kube_proxy, others) = tokio::join!(
             api("/ping", limit),
             api(LIVEZ, limit),
             api("/readyz", this.settings.readyz_limit()),
-            probe::node_ready(&this.api, &this.identity, this.settings.node.as_deref(), limit),
+            this.api_query(),
             probe::http(this.kubelet.as_ref(), "/healthz", limit),
             probe::http(this.kube_proxy.as_ref(), "/livez", limit),
             this.others(),
@@ -152,6 +216,7 @@ impl Observer {
         let fails = [&ping, &livez, &readyz, &kubelet, &kube_proxy].into_iter().any(Probe::fails);
         self.needs_others = fails || certificates.iter().any(|leaf| !leaf.is_ca && leaf.not_after <= unix + RENEWAL);
         self.unseen = files.unseen;
+        self.note_details(api_query);
         Look {
             at: clock::now(),
             run: after.filter(|_| same).map(|after| after.run),
@@ -198,20 +263,28 @@ impl Observer {
     }
 
     async fn root_facts(&mut self) -> RootFacts {
-        let read = |(source, pins): &mut (Source, Pins)| (source.look(), pins.refresh());
+        let read = |(source, pins): &mut (Source, Pins)| (source.look(), source.details(), pins.refresh());
         // A test machine's disk may be slow, and no test is about that.
         let wait = if cfg!(test) { Duration::from_secs(10) } else { K3sSettings::FILES_WAIT };
         match self.disk.work(wait, read).await {
-            Some((facts, identity)) => {
+            Some((facts, details, identity)) => {
+                self.root_details = details.unwrap_or_default();
                 self.identity = identity;
                 facts
             }
             None => {
-                let why = format!("no file answers within {:?}: is the disk well?", K3sSettings::FILES_WAIT);
+                let why = format!("reading files timed out after {:?}; check the disk", K3sSettings::FILES_WAIT);
                 RootFacts { files: FileFacts { unseen: vec![why], ..FileFacts::default() }, ..RootFacts::default() }
             }
         }
     }
+}
+
+/// The API server, kubelet and kube-proxy of this node.
+fn own_endpoints(settings: &K3sSettings) -> (Endpoint, Option<Endpoint>, Option<Endpoint>) {
+    let listeners = settings.listener_uid.map(Listeners::of);
+    let own = |address| Endpoint::new(address, listeners.clone(), settings.patience());
+    (own(settings.address), settings.kubelet.map(own), settings.kube_proxy.map(own))
 }
 
 /// Runs all at once, in one task.
@@ -235,4 +308,4 @@ async fn all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
     running.into_iter().filter_map(|(_, output)| output).collect()
 }
 
-type Read = (RootFacts, Result<Arc<Identity>, String>);
+type Read = (RootFacts, Option<RootDetails>, Result<Arc<Identity>, String>);

@@ -60,17 +60,24 @@ fn said(body: &[u8]) -> String {
     text
 }
 
-/// The Ready condition of a node's object. `None` when it is not to be had: not allowed, no such node, no answer.
-pub(super) async fn node_ready(
+/// Asks for a node's object: how the query went, and the Ready condition if the answer has one.
+pub(super) async fn node(
     endpoint: &Endpoint,
     identity: &Result<Arc<Identity>, String>,
-    node: Option<&str>,
+    node: &str,
     limit: Duration,
-) -> Option<bool> {
-    let identity = identity.as_ref().ok()?;
-    let path = format!("/api/v1/nodes/{}", node?);
-    let answer = endpoint.get(Some(identity), Question { path: &path, keep: NODE_MAX, limit }).await.ok()?;
-    if answer.code == 200 && answer.whole { ready_condition(&answer.body) } else { None }
+) -> (Probe, Option<bool>) {
+    let identity = match identity {
+        Ok(identity) => identity,
+        Err(reason) => return (Probe::Unable(reason.clone()), None),
+    };
+    let path = format!("/api/v1/nodes/{node}");
+    match endpoint.get(Some(identity), Question { path: &path, keep: NODE_MAX, limit }).await {
+        Ok(Answer { code, body, whole }) => {
+            (Probe::Status { code, said: String::new() }, ready_condition(&body).filter(|_| code == 200 && whole))
+        }
+        Err(probe) => (probe, None),
+    }
 }
 
 /// The Ready condition in a node's object. `Unknown` is what the control plane says of a kubelet that it does not hear: not

@@ -79,18 +79,18 @@ pub struct K3sSettings {
 pub enum SettingsError {
     /// An address is not written as it should be.
     #[error(
-        "`{0}` is no address of an API server: write `https://` and an IP address with a port, such as https://127.0.0.1:6443"
+        "invalid API server address `{0}`: use `https://`, an IP address and a port, such as https://127.0.0.1:6443"
     )]
     Address(String),
     /// A port of this node is looked for elsewhere.
-    #[error("{0} is not on loopback: k3s of this very node is looked at, nothing else")]
+    #[error("{0} is not on loopback: only this node's own k3s can be probed")]
     NotLoopback(SocketAddr),
     /// The name could not stand in a path.
-    #[error("`{0}` is no name of a node: 1 to 253 of a-z, 0-9, `-`, `.`")]
+    #[error("invalid node name `{0}`: use 1 to 253 characters from a-z, 0-9, `-` and `.`")]
     NodeName(String),
     /// A look would not be over before the next.
     #[error(
-        "a look takes up to {longest:?} with a limit of {limit:?}: it must be more than zero and fit into the interval of {interval:?}"
+        "with a probe timeout of {limit:?} a sample takes up to {longest:?}; the timeout must be above zero and a sample must fit into the interval of {interval:?}"
     )]
     Limit {
         /// As it would be.
@@ -181,8 +181,7 @@ impl K3sSettings {
             return Err(SettingsError::NotLoopback(far));
         }
         if let Some(name) = &self.node
-            && !(1..=253).contains(&name.len())
-                | !name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'.'))
+            && !is_node_name(name)
         {
             return Err(SettingsError::NodeName(name.chars().take(80).collect()));
         }
@@ -192,6 +191,12 @@ impl K3sSettings {
         }
         Ok(())
     }
+}
+
+/// Whether Kubernetes accepts this name, which also makes it safe in a URL path.
+pub(super) fn is_node_name(name: &str) -> bool {
+    (1..=253).contains(&name.len())
+        && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'.'))
 }
 
 #[cfg(test)]

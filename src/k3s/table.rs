@@ -10,7 +10,9 @@
 pub mod parse;
 
 use super::when::When;
+use super::words::Detected;
 use crate::protocol::evidence::{FaultClass, Reason, closed_set};
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// The rows that are built in, as text.
@@ -68,22 +70,30 @@ impl Row {
 #[derive(Clone, Debug)]
 pub struct Table {
     rows: Vec<Row>,
+    /// The `detected` condition of the built-in rules that have one, by name.
+    detected: BTreeMap<String, Detected>,
 }
 
 impl Table {
     /// An operator's rows, and after them the built-in ones without those named in `ignored`.
     pub fn new(operators: Vec<Row>, ignored: &[String]) -> Self {
+        let Self { rows: built_in, detected } = Self::built_in();
         let mut rows = operators;
-        rows.extend(Self::built_in().rows.into_iter().filter(|row| !(row.ignorable && ignored.contains(&row.name))));
-        Self { rows }
+        rows.extend(built_in.into_iter().filter(|row| !(row.ignorable && ignored.contains(&row.name))));
+        Self { rows, detected }
+    }
+
+    pub(super) fn detected(&self, row: &Row) -> Option<Detected> {
+        self.detected.get(&row.name).copied()
     }
 
     /// The built-in rows alone.
     pub fn built_in() -> Self {
         // Their patterns are compiled once, and shared.
         static TABLE: LazyLock<Table> = LazyLock::new(|| {
-            let rows = parse::read(BUILT_IN, "faults.toml");
-            Table { rows: rows.expect("the built-in rows are well-formed: a test reads them") }
+            let rules = parse::read_built_in(BUILT_IN, "faults.toml").expect("a test reads the built-in rules");
+            let detected = rules.iter().filter_map(|(row, detected)| Some((row.name.clone(), (*detected)?))).collect();
+            Table { rows: rules.into_iter().map(|(row, _)| row).collect(), detected }
         });
         TABLE.clone()
     }

@@ -25,6 +25,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use zeroize::Zeroizing;
 
+/// Why a probe with a client certificate could not be judged.
+pub(super) const CONNECTION_RESET: &str = "the connection was reset, possibly because of our client certificate";
 /// Most bytes of a CA file, a certificate, a key or a token.
 const FILE_MAX: u64 = 256 * 1024;
 /// Most bytes of a token.
@@ -83,12 +85,12 @@ impl Identity {
         while let Some(error) = source {
             if let Some(rustls::Error::AlertReceived(alert)) = error.downcast_ref() {
                 return is_about_us(*alert)
-                    .then(|| format!("the API server refuses our client certificate: {alert:?}"));
+                    .then(|| format!("the API server rejects our client certificate: {alert:?}"));
             }
             let io = error.downcast_ref::<io::Error>();
             let reset = [io::ErrorKind::ConnectionReset, io::ErrorKind::BrokenPipe];
             if self.has_certificate && io.is_some_and(|io| reset.contains(&io.kind())) {
-                return Some("the API server hung up, perhaps over our client certificate".to_owned());
+                return Some(CONNECTION_RESET.to_owned());
             }
             // An I/O error shows its cause only here.
             let inner = io.and_then(io::Error::get_ref).map(|inner| inner as &(dyn std::error::Error + 'static));
@@ -164,7 +166,7 @@ impl Pins {
             roots.add(root).map_err(|error| wrong(&self.ca, &error))?;
         }
         if roots.is_empty() {
-            return Err(wrong(&self.ca, &"it holds no certificate"));
+            return Err(wrong(&self.ca, &"the file contains no certificate"));
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build();
@@ -197,7 +199,7 @@ impl Pins {
 }
 
 fn wrong(path: &Path, error: &dyn std::fmt::Display) -> String {
-    format!("{}: {error}; check that the observer may read it and that it holds PEM", path.display())
+    format!("{}: {error}; check that the agents can read it and that it is PEM", path.display())
 }
 
 fn bytes(path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
@@ -212,7 +214,7 @@ fn token(path: &Path) -> Result<HeaderValue, String> {
     let bytes = bytes(path)?;
     let text = bytes.trim_ascii();
     if text.is_empty() || text.len() > TOKEN_MAX || !text.iter().all(u8::is_ascii_graphic) {
-        return Err(format!("{}: a token is one line of 1 to {TOKEN_MAX} visible characters", path.display()));
+        return Err(format!("{}: the token must be one line of 1 to {TOKEN_MAX} visible characters", path.display()));
     }
     let line = Zeroizing::new([b"Bearer ".as_slice(), text].concat());
     let mut value = HeaderValue::from_bytes(&line).map_err(|error| wrong(path, &error))?;

@@ -5,12 +5,15 @@
 
 use super::fatal::Fatal;
 use super::history::Cause;
+use super::log::ErrorLine;
+use super::log::record::message;
+pub use super::pattern::LinePattern;
+use super::pattern::{LogFacts, Quote};
 use super::settings::Role;
 pub use super::words::{Answer, ClockWord, Port, UnitWord};
 use super::{Certificate, Look, Mount, Probe};
 use crate::k3s::schedule::Turn;
 use crate::protocol::types::Incarnation;
-use regex::Regex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -23,27 +26,6 @@ pub enum Checks {
     Any(Vec<String>),
     /// None is named.
     Unnamed,
-}
-
-/// A pattern over a fatal line: without regard to case, linear in time, bounded in size.
-#[derive(Clone, Debug)]
-pub struct LinePattern(Regex);
-
-impl LinePattern {
-    const SIZE: usize = 1 << 20;
-
-    /// Compiles it.
-    ///
-    /// # Errors
-    /// What is wrong with it, also that it is too large.
-    pub fn new(text: &str) -> Result<Self, regex::Error> {
-        regex::RegexBuilder::new(text).case_insensitive(true).size_limit(Self::SIZE).build().map(Self)
-    }
-
-    /// Whether a line matches.
-    pub fn is_match(&self, line: &str) -> bool {
-        self.0.is_match(line)
-    }
 }
 
 /// Everything that must hold.
@@ -69,7 +51,7 @@ pub struct When {
     pub checks: Option<Checks>,
     /// The node's Ready condition.
     pub node_ready: Option<bool>,
-    /// The last fatal line matches. It counts only while k3s is not well.
+    /// A log line matches: the `fatal` and `log` keys of a rule.
     pub fatal: Option<LinePattern>,
     /// Whether there is a fatal line at all.
     pub fatal_line: Option<bool>,
@@ -209,14 +191,25 @@ impl When {
 
     /// What holds, one clause for each condition, for people; `None` when one does not.
     pub fn holds(&self, facts: &Facts<'_>) -> Option<Vec<String>> {
+        let (why, quote) = self.matches(facts, &LogFacts::default())?;
+        Some(quote.map(|quote| quoted(quote.line())).into_iter().chain(why).collect())
+    }
+
+    /// As [`Self::holds`], with the run's error lines. The line that matched is returned separately.
+    pub(super) fn matches<'a>(
+        &self,
+        facts: &Facts<'a>,
+        log: &LogFacts<'a>,
+    ) -> Option<(Vec<String>, Option<Quote<'a>>)> {
         let mut why = Vec::new();
         self.unit_holds(facts, &mut why)?;
         self.probes_hold(facts.look, &mut why)?;
         require(self.answered.iter().all(|port| facts.has_answered(*port)))?;
-        self.fatal_holds(facts, &mut why)?;
+        require(self.fatal_line.is_none_or(|wanted| wanted == facts.fatal().is_some()))?;
+        let quote = if self.asks_last_words() { Some(self.matching_line(facts, log, &mut why)?) } else { None };
         self.host_holds(facts, &mut why)?;
         self.certificates_hold(facts, &mut why)?;
-        Some(why)
+        Some((why, quote))
     }
 
     fn unit_holds(&self, facts: &Facts<'_>, why: &mut Vec<String>) -> Option<()> {
@@ -231,7 +224,7 @@ impl When {
         }
         if let Some(least) = self.ended_runs {
             require(facts.ended_runs >= least)?;
-            why.push(format!("{} runs ended since it was well", facts.ended_runs));
+            why.push(format!("{} runs ended since it was last healthy", facts.ended_runs));
         }
         Some(())
     }
@@ -270,19 +263,35 @@ impl When {
         Some(())
     }
 
-    fn fatal_holds(&self, facts: &Facts<'_>, why: &mut Vec<String>) -> Option<()> {
-        let line = facts.fatal();
-        require(self.fatal_line.is_none_or(|wanted| wanted == line.is_some()))?;
-        if let Some(pattern) = &self.fatal {
-            require(pattern.is_match(line?))?;
+    /// The fatal line, else the last error of a run that ended without one, else any current error line.
+    fn matching_line<'a>(&self, facts: &Facts<'a>, log: &LogFacts<'a>, why: &mut Vec<String>) -> Option<Quote<'a>> {
+        let often_enough = |runs: u32| self.same_fatal.is_none_or(|least| runs >= least);
+        let exits = [
+            (facts.fatal().map(Quote::Fatal), facts.same_fatal),
+            (log.last_error.map(Quote::Error), log.same_last_error),
+        ];
+        for (quote, runs) in exits {
+            let fits = |quote: &Quote<'_>| self.fatal.as_ref().is_none_or(|pattern| pattern.is_match(quote.line()));
+            if quote.as_ref().is_some_and(fits) && often_enough(runs) {
+                why.extend(self.same_fatal.map(|_| format!("{runs} runs ended with this error")));
+                return quote;
+            }
         }
-        if let Some(least) = self.same_fatal {
-            line?;
-            require(facts.same_fatal >= least)?;
-            why.push(format!("{} runs ended by the same", facts.same_fatal));
-        }
-        why.extend(line.filter(|_| self.asks_last_words()).map(|line| format!("it said: {line}")));
-        Some(())
+        let patterns = self.fatal.as_ref()?;
+        let counts = |error: &&ErrorLine| match facts.unit {
+            UnitWord::Active if facts.is_well() && !log.degraded => patterns.even_if_healthy && error.is_repeating(),
+            UnitWord::Active => error.is_current(),
+            // It has not got past any error since its last sign of progress.
+            UnitWord::Activating => true,
+            UnitWord::Failed | UnitWord::AutoRestart => error.is_current() && often_enough(log.crashes),
+            _ => false,
+        };
+        let pattern = patterns.log.as_ref()?;
+        log.errors
+            .iter()
+            .filter(counts)
+            .find(|error| pattern.is_match(&error.line))
+            .map(|error| Quote::Error(&error.line))
     }
 
     fn host_holds(&self, facts: &Facts<'_>, why: &mut Vec<String>) -> Option<()> {
@@ -300,7 +309,7 @@ impl When {
         if let Some(wanted) = self.disk_read_only {
             let found = look.mounts.iter().find(|mount| mount.read_only);
             require(found.is_some() == wanted)?;
-            why.extend(found.map(|mount| format!("{} cannot be written", mount.path.display())));
+            why.extend(found.map(|mount| format!("{} is read-only", mount.path.display())));
         }
         if !self.clock.is_empty() {
             require(self.clock.contains(&facts.clock()))?;
@@ -325,8 +334,8 @@ impl When {
             let Some(within) = within else { continue };
             let Certificate { place, not_after, .. } = facts.ending(ca, within)?;
             why.push(match not_after.checked_sub(facts.look.unix) {
-                Some(left) => format!("{place} ends in {} h", left / 3600),
-                None => format!("{place} ended {} h ago", (facts.look.unix - not_after) / 3600),
+                Some(left) => format!("{place} expires in {} h", left / 3600),
+                None => format!("{place} expired {} h ago", (facts.look.unix - not_after) / 3600),
             });
         }
         Some(())
@@ -392,14 +401,19 @@ fn named_by(probe: &Probe) -> Vec<String> {
     failed
 }
 
-fn shown(probe: &Probe) -> String {
+/// A log line as one clause of a finding.
+pub(super) fn quoted(line: &str) -> String {
+    format!("log: {}", message(line))
+}
+
+pub(super) fn shown(probe: &Probe) -> String {
     match probe {
-        Probe::Off => "is off".into(),
-        Probe::Status { code, .. } => format!("answers {code}"),
-        Probe::Refused => "refuses".into(),
-        Probe::TimedOut => "is silent".into(),
-        Probe::Stranger => "is answered by a stranger".into(),
-        Probe::Unable(why) => format!("cannot be asked: {why}"),
+        Probe::Off => "is not probed".into(),
+        Probe::Status { code, .. } => format!("returns HTTP {code}"),
+        Probe::Refused => "is refused".into(),
+        Probe::TimedOut => "times out".into(),
+        Probe::Stranger => "gets no answer from a verified k3s".into(),
+        Probe::Unable(why) => format!("cannot be probed: {why}"),
     }
 }
 

@@ -143,3 +143,19 @@ closed_set!(
         Unknown = "unknown",
     }
 );
+
+/// A value of the `detected` condition of built-in rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Detected {
+    /// Several crashes within the history's window, whether or not k3s was healthy between them.
+    CrashLoop,
+    /// `node.toml` contradicts k3s's own configuration.
+    ConfigMismatch,
+    /// The API port refuses connections and has not answered once in this run.
+    ApiNeverAnswered,
+    /// The query for this node's object failed.
+    ApiQueryFailed,
+    /// The node password file is empty.
+    EmptyPassword,
+}

@@ -5,22 +5,26 @@
 //! * It tells what is there, and judges nothing. It takes no order, and writes nothing but what it publishes.
 //! * Files are looked at every [`LOOK_EVERY`]. A disk that hangs is unseen; the lookout goes on.
 //! * The journal is asked when the unit's run changed, for a line that a run ended by can be there only then: at once, since
-//!   agents are about to judge that end, and twice more, since journald may be late. A healthy k3s costs no such question. One
-//!   that was not answered is asked again, ever more seldom.
+//!   agents are about to judge that end, and twice more, since journald may be late. A question that was not answered is
+//!   repeated with backoff.
+//! * Error lines are followed in the journal or in k3s's `--log` file, and k3s's configuration is read once per run ([`details`]).
 
+mod details;
 mod journal;
+mod log_file;
 mod turns;
 
 pub use CollectorError as LookoutError; // released path
 
 use crate::config::Settings;
-use crate::k3s::collected::{RootFacts, SeenRun, publish};
+use crate::k3s::collected::{RootFacts, SeenRun, publish, publish_details};
 use crate::k3s::fatal::{Fatal, invocation};
 use crate::k3s::worker::Worker;
 use crate::k3s::{FileFacts, Files, K3sSettings};
 use crate::protocol::types::{BootId, InvocationId, SubjectName, Timestamp};
 use crate::sys::clock;
 use crate::sys::rate::Sparing;
+use details::DetailsWatch;
 use journal::Journal;
 use std::future::Future;
 use std::io;
@@ -44,10 +48,10 @@ const RUNS: &str = "/run/systemd/units";
 #[derive(Debug, thiserror::Error)]
 pub enum CollectorError {
     /// Timestamps would say nothing.
-    #[error("this boot's id cannot be read: {0}")]
+    #[error("cannot read the boot id: {0}")]
     Boot(#[source] io::Error),
     /// One of its tasks panicked.
-    #[error("nobody looks at one of the subjects any more")]
+    #[error("the collector task of a subject stopped unexpectedly")]
     Blind,
 }
 
@@ -82,7 +86,7 @@ pub async fn run(watched: Vec<Watched>, shutdown: impl Future<Output = ()>) -> R
     let boot = clock::boot_id().map_err(CollectorError::Boot)?;
     let mut watches = JoinSet::new();
     for watched in watched {
-        info!(subject = %watched.subject, unit = watched.unit, place = %watched.place.display(), "looking");
+        info!(subject = %watched.subject, unit = watched.unit, place = %watched.place.display(), "collecting");
         let files = Files::new(&watched.settings);
         watches.spawn(Watch::new(watched, boot, files, Journal::of_systemd()).for_ever());
     }
@@ -109,6 +113,7 @@ struct Watch<F> {
     boot: BootId,
     files: Worker<F, FileFacts>,
     journal: Journal,
+    details: DetailsWatch,
     /// Longest wait for each.
     limit: Duration,
     turns: Turns,
@@ -141,7 +146,9 @@ impl Seen {
 impl<F: Look> Watch<F> {
     fn new(watched: Watched, boot: BootId, files: F, journal: Journal) -> Self {
         let (turns, seen, complaints) = (Turns::default(), Seen::default(), Sparing::default());
-        Self { watched, boot, files: Worker::new(files), journal, limit: LIMIT, turns, seen, complaints }
+        let data_dir = watched.settings.agent_folder.parent().map(PathBuf::from).unwrap_or_default();
+        let details = DetailsWatch::new("/".into(), &watched.unit, data_dir);
+        Self { watched, boot, files: Worker::new(files), journal, details, limit: LIMIT, turns, seen, complaints }
     }
 
     async fn for_ever(mut self) {
@@ -158,22 +165,25 @@ impl<F: Look> Watch<F> {
         let due = self.turns.due(now, present);
         if due.journal {
             self.ask(present).await;
+            self.details.poll_now();
         }
         if due.files {
             self.seen.at = now;
             self.seen.files = self.files.work(self.limit, Look::look).await.unwrap_or_else(|| FileFacts {
-                unseen: vec![format!("no file answers within {:?}: is the disk well?", self.limit)],
+                unseen: vec![format!("reading files timed out after {:?}; check the disk", self.limit)],
                 ..FileFacts::default()
             });
         }
         if !due.files && !due.journal {
             return;
         }
+        let details = self.details.collect(present, self.seen.journal.then_some(&mut self.journal), self.limit).await;
         let Watched { subject, place, .. } = &self.watched;
-        if let Err(error) = publish(place, subject, self.boot, self.seen.at, &self.seen.facts())
+        let details = publish_details(place, clock::now(), details);
+        if let Err(error) = publish(place, subject, self.boot, self.seen.at, &self.seen.facts()).and(details)
             && let Some(unsaid) = self.complaints.say(now)
         {
-            warn!(%subject, place = %place.display(), %error, unsaid, "what is seen cannot be published");
+            warn!(%subject, place = %place.display(), %error, unsaid, "cannot publish the k3s sample");
         }
     }
 

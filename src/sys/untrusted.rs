@@ -21,7 +21,7 @@ pub(crate) fn line(text: &str) -> String {
 }
 
 /// Zero-width and direction characters, which can hide or reorder text.
-fn is_invisible(c: char) -> bool {
+pub(crate) fn is_invisible(c: char) -> bool {
     matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
 }
 

@@ -132,18 +132,18 @@ fn what_only_a_k3s_has_is_refused_of_others() {
 fn settings_that_cannot_be_meant_are_refused_where_they_stand() {
     for (lines, says) in [
         ("api = \"https://10.0.0.1:6443\"", "15:7: 10.0.0.1:6443 is not on loopback"),
-        ("api = \"http://127.0.0.1:6443\"", "15:7: `http://127.0.0.1:6443` is no address of an API server"),
+        ("api = \"http://127.0.0.1:6443\"", "15:7: invalid API server address `http://127.0.0.1:6443`"),
         ("ca = \"ca.crt\"", "15:6: `ca.crt` must be an absolute path"),
-        ("node_name = \"N 1\"", "15:13: `N 1` is no name of a node"),
-        ("credential = { token = \"/x\", key = \"/y\" }", "15:14: a credential is { token = FILE } or"),
-        ("credential = { certificate = \"/x\" }", "15:14: a credential is { token = FILE } or"),
-        ("others = [\"n2:6443\"]", "15:10: `n2:6443` is no address of an API server"),
+        ("node_name = \"N 1\"", "15:13: invalid node name `N 1`"),
+        ("credential = { token = \"/x\", key = \"/y\" }", "15:14: `credential` must be { token = FILE } or"),
+        ("credential = { certificate = \"/x\" }", "15:14: `credential` must be { token = FILE } or"),
+        ("others = [\"n2:6443\"]", "15:10: invalid API server address `n2:6443`"),
         ("mounts = [\"x\"]", "15:10: `x` must be an absolute path"),
         ("grace = \"25h\"", "15:9: "),
         ("failed_looks = 0", "15:16: failed_looks = 0 must be from 1 to 100"),
-        ("window = \"night\"", "15:10: `night` is no part of the day"),
-        ("ignored_faults = [\"ping-fail\"]", "15:19: no built-in row is called `ping-fail`"),
-        ("ignored_faults = [\"disk-full\"]", "`disk-full` cannot be left out: it keeps a repair from doing harm"),
+        ("window = \"night\"", "15:10: invalid window `night`"),
+        ("ignored_faults = [\"ping-fail\"]", "15:19: no built-in rule is named `ping-fail`"),
+        ("ignored_faults = [\"disk-full\"]", "`disk-full` cannot be ignored"),
         ("role = \"master\"", "15:8: unknown value `master`"),
     ] {
         let found = complaint(&k3s(lines));
@@ -154,38 +154,41 @@ fn settings_that_cannot_be_meant_are_refused_where_they_stand() {
 #[test]
 fn a_row_that_contradicts_itself_is_refused() {
     for (changes, says) in [
-        (&[("act", "\"copy-aside\"")][..], "`copy-aside` does not go with BROKEN"),
-        (&[("class", "\"ENVIRONMENT\""), ("act", "\"restart\"")], "`restart` does not go with ENVIRONMENT"),
-        (&[("class", "\"UNKNOWN\""), ("act", "\"restart\"")], "`restart` does not go with UNKNOWN"),
-        (&[("class", "\"OPERATOR\""), ("act", "\"restart\"")], "`restart` does not go with OPERATOR"),
-        (&[("class", "\"healthy\""), ("act", "\"restart\"")], "`restart` does not go with healthy"),
+        (&[("act", "\"copy-aside\"")][..], "`copy-aside` cannot be used with class BROKEN"),
+        (&[("class", "\"ENVIRONMENT\""), ("act", "\"restart\"")], "`restart` cannot be used with class ENVIRONMENT"),
+        (&[("class", "\"UNKNOWN\""), ("act", "\"restart\"")], "`restart` cannot be used with class UNKNOWN"),
+        (&[("class", "\"OPERATOR\""), ("act", "\"restart\"")], "`restart` cannot be used with class OPERATOR"),
+        (&[("class", "\"healthy\""), ("act", "\"restart\"")], "`restart` cannot be used with class healthy"),
         (&[("class", "\"HANG\"")], "unknown value `HANG`"),
-        (&[("class", "\"CRASH\"")], "CRASH is PID 1's word"),
-        (&[("class", "\"CRASH\""), ("when", "{ unit = [\"failed\", \"active\"] }")], "CRASH is PID 1's word"),
-        (&[("veto", "true")], "`veto` does not go with CRASH, BROKEN or healthy"),
-        (&[("frozen", "true")], "`frozen` goes with UNKNOWN or healthy"),
-        (&[("class", "\"ENVIRONMENT\""), ("act", "\"copy-aside\""), ("veto", "true")], "a veto row has nothing done"),
-        (&[("ignorable", "true")], "`ignorable` is for built-in rows"),
-        (&[("name", "\"api-silent\"")], "`api-silent` is a built-in row"),
-        (&[("name", "\"none\"")], "`none` is no name of a row"),
-        (&[("name", "\"Ours\"")], "`Ours` is no name of a row"),
-        (&[("says", "\" \"")], "`says` is one sentence for people"),
-        (&[("when", "{ }")], "a row without a condition would match every look"),
-        (&[("when", "{ role = \"server\" }")], "a row without a condition would match every look"),
-        (&[("when", "{ livez = [] }")], "an empty list is no condition"),
+        (&[("class", "\"CRASH\"")], "class CRASH needs unit"),
+        (&[("class", "\"CRASH\""), ("when", "{ unit = [\"failed\", \"active\"] }")], "class CRASH needs unit"),
+        (&[("veto", "true")], "`veto` cannot be used with class CRASH, BROKEN or healthy"),
+        (&[("frozen", "true")], "`frozen` needs class UNKNOWN or healthy"),
+        (
+            &[("class", "\"ENVIRONMENT\""), ("act", "\"copy-aside\""), ("veto", "true")],
+            "a rule with `veto` cannot have an `act`",
+        ),
+        (&[("ignorable", "true")], "`ignorable` is for built-in rules"),
+        (&[("name", "\"api-silent\"")], "`api-silent` is the name of a built-in rule"),
+        (&[("name", "\"none\"")], "invalid rule name `none`"),
+        (&[("name", "\"Ours\"")], "invalid rule name `Ours`"),
+        (&[("says", "\" \"")], "`says` must be one line"),
+        (&[("when", "{ }")], "`when` has no condition"),
+        (&[("when", "{ role = \"server\" }")], "`when` has no condition"),
+        (&[("when", "{ livez = [] }")], "the list is empty"),
         (&[("when", "{ livez = \"down\" }")], "unknown value `down`"),
         (&[("when", "{ answered = \"kublet\" }")], "unknown value `kublet`"),
         (&[("when", "{ fatal = 'x*' }")], "this pattern matches every line"),
-        (&[("when", "{ fatal = '(' }")], "no regular expression"),
-        (&[("when", "{ others_failing = 0 }")], "`others_failing` is a share in percent"),
-        (&[("when", "{ free_bytes_below = \"64\" }")], "`64` is no size"),
+        (&[("when", "{ fatal = '(' }")], "invalid regular expression"),
+        (&[("when", "{ others_failing = 0 }")], "`others_failing` must be a percentage"),
+        (&[("when", "{ free_bytes_below = \"64\" }")], "invalid size `64`"),
         (&[("when", "{ checks_unnamed = true, checks_any = [\"x\"] }")], "only one of `checks_only`"),
     ] {
         let found = complaint(&(k3s("") + &row(changes)));
         assert!(found.starts_with("node.toml:") && found.contains(says), "{changes:?}: {found}");
     }
     let found = complaint(&(k3s("") + &row(&[]) + &row(&[])));
-    assert!(found.contains("two rows are called `ours`"), "{found}");
+    assert!(found.contains("two rules are named `ours`"), "{found}");
 }
 
 #[test]

@@ -90,7 +90,7 @@ impl K3s {
         let settings: K3sSettings = config.observer();
         let every = settings.interval;
         let observer = match lookout {
-            Some(lookout) => Observer::with_lookout(settings, lookout)?,
+            Some(lookout) => Observer::with_lookout(settings, lookout)?.following(config),
             None => Observer::new(settings)?,
         };
         Ok(Self {
@@ -177,8 +177,8 @@ impl K3s {
             look.run = None;
         }
         let whole = look.run.is_some();
-        if let Some(finding) = self.tell(sender, &look, challenge).await? {
-            self.history.note(&look, finding.noted());
+        if let Some((finding, unit)) = self.tell(sender, &look, challenge).await?.zip(self.unit) {
+            self.history.note_finding(&look, &unit, finding.noted(), finding.exit_line());
         }
         self.metrics.k3s_looked(&self.subject, &look);
         self.last = Some(look);
@@ -226,7 +226,7 @@ impl K3s {
         let Some(state) = &self.unit else { return Ok(None) };
         let now = clock::now();
         let unit = Unit { state, since: self.since, exit_zero: self.exit_zero };
-        let finding = self.judge.classify(now, look, unit, &self.history);
+        let finding = self.judge.classify_with(now, look, self.observer.details(), unit, &self.history);
         let reading = reading(&finding, look, state, self.exit_zero, now);
         self.show(&finding, look);
         let subject = self.subject.clone();

@@ -117,7 +117,7 @@ fn what_another_user_wrote_or_could_have_written_is_not_believed() {
     let stand = Stand::new();
     let of_another = stand.lookout().of_user(me() + 1);
     assert!(matches!(of_another.believed(stand.at), Err(Disbelief::NotRoots(uid)) if uid == me()));
-    stand.unseen(&of_another, stand.at, "somebody else wrote it");
+    stand.unseen(&of_another, stand.at, "not by root");
     for mode in [0o664, 0o646, 0o666] {
         fs::set_permissions(stand.path(), fs::Permissions::from_mode(mode)).unwrap();
         assert!(matches!(stand.believed(), Err(Disbelief::Writable(found)) if found == mode));
@@ -137,7 +137,7 @@ fn a_cut_file_is_malformed_and_a_huge_one_is_not_read_to_its_end() {
     let file = fs::File::create(stand.path()).unwrap();
     file.set_len(1 << 40).unwrap();
     assert!(matches!(stand.believed(), Err(Disbelief::TooLong)));
-    stand.unseen(&stand.lookout(), stand.at, "more than 262144 bytes");
+    stand.unseen(&stand.lookout(), stand.at, "larger than 262144 bytes");
 }
 
 #[test]
@@ -184,13 +184,13 @@ fn what_cannot_be_told_is_said_to_be_unseen() {
     stand.tell(clock::boot_id().unwrap(), &strange);
     let read = stand.believed().unwrap();
     assert_eq!(read.files.empty_files, facts().files.empty_files);
-    assert!(read.files.unseen[1].contains("no text"), "{:?}", read.files.unseen);
+    assert!(read.files.unseen[1].contains("not UTF-8"), "{:?}", read.files.unseen);
 
     let mut many = facts();
     many.files.empty_files = vec!["x".repeat(4000).into(); 100];
     stand.tell(clock::boot_id().unwrap(), &many);
     let read = stand.believed().unwrap();
-    assert!(read.files.empty_files.is_empty() && read.files.unseen[0].contains("too much"), "{:?}", read.files.unseen);
+    assert!(read.files.empty_files.is_empty() && read.files.unseen[0].contains("too large"), "{:?}", read.files.unseen);
     assert_eq!(read.fatal, facts().fatal);
 }
 

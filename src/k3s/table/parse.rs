@@ -3,6 +3,7 @@
 use crate::k3s::Role;
 use crate::k3s::table::{Act, Row};
 use crate::k3s::when::{Answer, Checks, ClockWord, LinePattern, Port, UnitWord, When};
+use crate::k3s::words::Detected;
 use crate::protocol::evidence::{FaultClass, Reason};
 use crate::sys::duration::Length;
 use crate::sys::toml_source::{Complaint, Place, Source, Written, from_toml, one_of};
@@ -68,6 +69,9 @@ pub(crate) struct WhenFragment {
     checks_unnamed: Option<bool>,
     node_ready: Option<bool>,
     fatal: Written<String>,
+    log: Written<String>,
+    even_if_healthy: Option<bool>,
+    detected: Written<Detected>,
     fatal_line: Option<bool>,
     same_fatal: Option<u32>,
     ended_runs: Option<u32>,
@@ -174,7 +178,7 @@ impl<'de, T: Vocabulary> Deserialize<'de> for Words<T> {
                     words.push(word);
                 }
                 if words.is_empty() {
-                    return Err(A::Error::custom("an empty list is no condition: leave it out"));
+                    return Err(A::Error::custom("the list is empty: add a value or remove the key"));
                 }
                 Ok(Words(Some(words)))
             }
@@ -194,7 +198,7 @@ impl<'de> Deserialize<'de> for Size {
         let found = units.iter().find_map(|(unit, bytes)| Some((text.strip_suffix(unit)?.trim(), *bytes)));
         let size = found.and_then(|(number, bytes): (_, u64)| number.parse::<u64>().ok()?.checked_mul(bytes));
         let wrong =
-            || D::Error::custom(format!("`{text}` is no size: write a whole number with its unit, such as \"64MiB\""));
+            || D::Error::custom(format!("invalid size `{text}`: use a whole number and a unit, such as \"64MiB\""));
         size.map(Size).ok_or_else(wrong)
     }
 }
@@ -204,10 +208,16 @@ impl<'de> Deserialize<'de> for Size {
 /// # Errors
 /// What is wrong with it, and where.
 pub fn read(text: &str, name: &str) -> Result<Vec<Row>, Complaint> {
+    Ok(read_built_in(text, name)?.into_iter().map(|(row, _)| row).collect())
+}
+
+/// As [`read`], with each rule's `detected` condition, for which [`When`] has no field.
+pub(super) fn read_built_in(text: &str, name: &str) -> Result<Vec<(Row, Option<Detected>)>, Complaint> {
     let source = Arc::new(Source { name: name.into(), text: text.into() });
     let file: File = toml::from_str(text).map_err(|error| from_toml(&source, &error))?;
     let mut taken = BTreeSet::new();
-    file.faults.iter().map(|fault| row(&source, fault, &mut taken)).collect()
+    let detected = |fault: &FaultFragment| fault.when.get_ref().detected.as_ref().map(|detected| *detected.get_ref());
+    file.faults.iter().map(|fault| Ok((row(&source, fault, &mut taken)?, detected(fault)))).collect()
 }
 
 /// An operator's rows. `built_in` are the names that are taken already.
@@ -221,16 +231,20 @@ pub(crate) fn rows(
         let at = |span| Place { source: source.clone(), span };
         let name = fault.name.get_ref();
         if built_in.contains(name.as_str()) {
-            let message = format!("`{name}` is a built-in row: give this one a name of its own");
+            let message = format!("`{name}` is the name of a built-in rule: choose another name");
             return Err(at(fault.name.span()).complain(message));
         }
         if let Some(ignorable) = &fault.ignorable {
-            return Err(at(ignorable.span()).complain("`ignorable` is for built-in rows: leave this one out instead"));
+            return Err(at(ignorable.span())
+                .complain("`ignorable` is for built-in rules only: to disable your own rule, delete it"));
+        }
+        if let Some(detected) = &fault.when.get_ref().detected {
+            return Err(at(detected.span()).complain("`detected` is for built-in rules only"));
         }
         let row = row(source, fault, &mut taken)?;
         if row.veto && row.act != Act::None {
             let place = at(fault.veto.as_ref().map_or_else(|| fault.name.span(), Spanned::span));
-            return Err(place.complain("a veto row has nothing done: take `act` or `veto` out"));
+            return Err(place.complain("a rule with `veto` cannot have an `act`: remove one of them"));
         }
         Ok(row)
     };
@@ -242,15 +256,16 @@ fn row(source: &Arc<Source>, fault: &FaultFragment, taken: &mut BTreeSet<String>
     let name = fault.name.get_ref();
     let kebab = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     if name.is_empty() || name.len() > 64 || !name.bytes().all(kebab) || name.starts_with('-') || name == "none" {
-        let message = format!("`{name}` is no name of a row: use 1 to 64 of a-z, 0-9, `-`, such as `api-silent`");
+        let message =
+            format!("invalid rule name `{name}`: use 1 to 64 characters from a-z, 0-9 and `-`, such as `api-silent`");
         return Err(at(fault.name.span()).complain(message));
     }
     if !taken.insert(name.clone()) {
-        return Err(at(fault.name.span()).complain(format!("two rows are called `{name}`")));
+        return Err(at(fault.name.span()).complain(format!("two rules are named `{name}`")));
     }
     let says = fault.says.get_ref();
     if says.trim().is_empty() || says.chars().count() > 200 || says.chars().any(char::is_control) {
-        return Err(at(fault.says.span()).complain("`says` is one sentence for people, of at most 200 characters"));
+        return Err(at(fault.says.span()).complain("`says` must be one line of 1 to 200 characters"));
     }
     let when = when(&at(fault.when.span()), fault.when.get_ref(), at)?;
     let class = fault.class.get_ref().0.0;
@@ -266,24 +281,28 @@ fn row(source: &Arc<Source>, fault: &FaultFragment, taken: &mut BTreeSet<String>
     if !acts.contains(&act) {
         let words: Vec<_> = acts.iter().map(|act| act.as_str()).collect();
         let class = class.map_or("healthy", FaultClass::as_str);
-        let message = format!("`{act}` does not go with {class}: only {} does", one_of(&words));
+        let message = format!("act `{act}` cannot be used with class {class}: use {}", one_of(&words));
         return Err(place_of(fault.act.as_ref().map(Spanned::span)).complain(message));
     }
     let ended = [UnitWord::Failed, UnitWord::AutoRestart];
     if class == Some(FaultClass::Crash) && (when.unit.is_empty() || !when.unit.iter().all(|word| ended.contains(word)))
     {
-        let message = "CRASH is PID 1's word: it needs unit = \"failed\" or \"auto-restart\" in `when`";
+        let message = "class CRASH needs unit = \"failed\" or \"auto-restart\" in `when`";
         return Err(at(fault.class.span()).complain(message));
     }
     let (frozen, veto) = (flag(&fault.frozen), flag(&fault.veto));
     let votable = class.is_some_and(FaultClass::is_votable);
+    if let Some(log) = fault.when.get_ref().log.as_ref().filter(|_| votable) {
+        let message =
+            "`log` cannot be used with CRASH or BROKEN: pods can influence the log, so it must not cause a repair";
+        return Err(at(log.span()).complain(message));
+    }
     if frozen && !matches!(class, None | Some(FaultClass::Unknown)) {
-        let message = "`frozen` goes with UNKNOWN or healthy: it is the host that is in doubt";
+        let message = "`frozen` needs class UNKNOWN or healthy";
         return Err(place_of(fault.frozen.as_ref().map(Spanned::span)).complain(message));
     }
     if veto && (votable || class.is_none()) {
-        let message =
-            "`veto` does not go with CRASH, BROKEN or healthy: it is to keep others from having something done";
+        let message = "`veto` cannot be used with class CRASH, BROKEN or healthy";
         return Err(place_of(fault.veto.as_ref().map(Spanned::span)).complain(message));
     }
     let reason = fault.reason.as_ref().map(|reason| reason.get_ref().0);
@@ -306,7 +325,13 @@ fn when(
     written: &WhenFragment,
     at: impl Fn(std::ops::Range<usize>) -> Place,
 ) -> Result<When, Complaint> {
-    let fatal = written.fatal.as_ref().map(|text| pattern(text, at(text.span()))).transpose()?;
+    let compiled = |text: &Written<String>| text.as_ref().map(|text| pattern(text, at(text.span()))).transpose();
+    let (exit, log) = (compiled(&written.fatal)?, compiled(&written.log)?);
+    if written.even_if_healthy.is_some() && log.is_none() {
+        return Err(place.complain("`even_if_healthy` needs a `log` pattern"));
+    }
+    let even_if_healthy = written.even_if_healthy.unwrap_or(false);
+    let fatal = (exit.is_some() || log.is_some()).then_some(LinePattern { exit, log, even_if_healthy });
     let checks: Vec<_> = [
         written.checks_only.clone().map(Checks::Only),
         written.checks_any.clone().map(Checks::Any),
@@ -316,10 +341,10 @@ fn when(
     .flatten()
     .collect();
     if checks.len() > 1 {
-        return Err(place.complain("only one of `checks_only`, `checks_any` and `checks_unnamed` can be asked for"));
+        return Err(place.complain("use only one of `checks_only`, `checks_any` and `checks_unnamed`"));
     }
     if written.others_failing.is_some_and(|percent| !(1..=100).contains(&percent)) {
-        return Err(place.complain("`others_failing` is a share in percent, from 1 to 100"));
+        return Err(place.complain("`others_failing` must be a percentage from 1 to 100"));
     }
     let list = |words: &Words<Answer>| words.0.clone().unwrap_or_default();
     let ports = [
@@ -359,17 +384,17 @@ fn when(
         others_well: written.others_well,
         datastore_well: written.datastore_well,
     };
-    if when.is_empty() {
-        return Err(place.complain("a row without a condition would match every look"));
+    if when.is_empty() && written.detected.is_none() {
+        return Err(place.complain("`when` has no condition, so the rule would always match"));
     }
     Ok(when)
 }
 
-fn pattern(text: &Spanned<String>, place: Place) -> Result<LinePattern, Complaint> {
-    let pattern = LinePattern::new(text.get_ref()).map_err(|error| {
+fn pattern(text: &Spanned<String>, place: Place) -> Result<regex::Regex, Complaint> {
+    let pattern = LinePattern::compile(text.get_ref()).map_err(|error| {
         let why = error.to_string();
         let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
-        place.complain_with("no regular expression", why)
+        place.complain_with("invalid regular expression", why)
     })?;
     if pattern.is_match("") {
         return Err(place.complain("this pattern matches every line"));

@@ -226,6 +226,35 @@ async fn an_agent_node_has_no_api_server_of_its_own_and_still_a_condition() {
 }
 
 #[tokio::test]
+async fn a_worker_whose_load_balancer_has_no_server_has_a_failed_query() {
+    let leaf = Authority::fixed().leaf(&["127.0.0.1"]);
+    let (healthy, disabled) = (server().await, Server::tls(&leaf, |_| answer(503, "apiserver disabled")).await);
+    // k3s's load balancer accepts a connection and closes it when no server answers.
+    let closing = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let targets = [(healthy.address, false), (disabled.address, true), (closing.local_addr().unwrap(), true)];
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = closing.accept().await {
+            // Closing with unread data sends a reset.
+            let _ = stream.readable().await;
+        }
+    });
+    for (address, fails) in targets {
+        for (node, with_certificate) in [(None, false), (Some("node-1"), false), (Some("node-1"), true)] {
+            let mut place = Place::of(Authority::fixed());
+            if with_certificate {
+                let (certificate, key) = (place.write("client.pem", &leaf.pem), place.write("key.pem", &leaf.key_pem));
+                place = place.with(Credential::Certificate { certificate, key });
+            }
+            let settings =
+                K3sSettings { role: Role::Agent, address, node: node.map(Into::into), ..place.settings.clone() };
+            let mut observer = Observer::new(settings).unwrap();
+            observer.look(|| None).await;
+            assert_eq!(observer.details().failed_query().is_some(), fails, "{:?}", observer.details());
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_condition_that_may_not_be_read_is_none() {
     for reply in [answer(403, NODE), answer(404, ""), answer(200, "{}"), Reply::Say(b"no HTTP\r\n\r\n".to_vec())] {
         let api = Server::tls(&Authority::fixed().leaf(&["127.0.0.1"]), move |_| reply.clone()).await;

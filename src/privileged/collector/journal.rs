@@ -1,9 +1,10 @@
-//! Asks `journalctl` for a unit's last fatal line.
+//! Asks `journalctl` for a unit's last fatal line and its newest entries.
 //!
 //! PID 1 knows of an end before journald has read what was said right before it. So journald is asked first to take in what
 //! waits for it: agents judge within milliseconds, and an end whose words are missing is another fault.
 
 use crate::k3s::fatal::{self, Fatal};
+use crate::k3s::log::journal::{NewEntries, read_back_to};
 use crate::protocol::types::InvocationId;
 use rustix::process::Signal;
 use std::ffi::OsStr;
@@ -14,20 +15,18 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::{Child, Command};
-use tokio::task::JoinHandle;
+use tokio::task::AbortHandle;
 
 /// Where `journalctl` is looked for: not where the caller's own environment says. The last is NixOS's.
 const FOLDERS: [&str; 3] = ["/usr/bin", "/bin", "/run/current-system/sw/bin"];
 /// Longest wait for journald to take in what waits for it.
 const SYNC_LIMIT: Duration = Duration::from_secs(1);
 
-type Reading = JoinHandle<io::Result<Option<Fatal>>>;
-
 /// Asks; one question at a time, also when one hangs.
 pub(super) struct Journal {
     program: PathBuf,
     /// A question that had no answer in time, until its process and its reader are gone.
-    stuck: Option<(Child, Reading)>,
+    stuck: Option<(Child, AbortHandle)>,
 }
 
 impl Journal {
@@ -59,27 +58,54 @@ impl Journal {
         present: Option<InvocationId>,
         limit: Duration,
     ) -> Result<Option<Fatal>, String> {
-        if let Some((child, reading)) = &mut self.stuck {
-            if !(reading.is_finished() && matches!(child.try_wait(), Ok(Some(_)))) {
-                return Err("journalctl was killed and does not end: is the disk well?".to_owned());
-            }
-            self.stuck = None;
-        }
+        self.check_not_stuck()?;
         // Where that fails, the question is asked again later all the same.
         let _ =
             tokio::time::timeout(limit.min(SYNC_LIMIT), self.command(["--sync"]).stdout(Stdio::null()).status()).await;
+        let name = unit.to_owned();
+        self.read(unit, limit, move |output| fatal::last_fatal(output, &name, present), Option::is_none).await
+    }
+
+    /// The unit's entries since `cursor`.
+    pub(super) async fn entries_after(
+        &mut self,
+        unit: &str,
+        cursor: Option<String>,
+        limit: Duration,
+    ) -> Result<NewEntries, String> {
+        self.check_not_stuck()?;
+        let is_first = cursor.is_none();
+        self.read(unit, limit, |output| read_back_to(output, cursor), |new| is_first && new.entries.is_empty()).await
+    }
+
+    fn check_not_stuck(&mut self) -> Result<(), String> {
+        if let Some((child, reading)) = &mut self.stuck {
+            if !(reading.is_finished() && matches!(child.try_wait(), Ok(Some(_)))) {
+                return Err("journalctl was killed but has not exited; check the disk".to_owned());
+            }
+            self.stuck = None;
+        }
+        Ok(())
+    }
+
+    /// Runs `parse` on the unit's journal, newest entry first. journalctl's exit status matters only if `found_nothing`.
+    async fn read<T: Send + 'static>(
+        &mut self,
+        unit: &str,
+        limit: Duration,
+        parse: impl FnOnce(BufReader<File>) -> io::Result<T> + Send + 'static,
+        found_nothing: impl Fn(&T) -> bool,
+    ) -> Result<T, String> {
         let mut command = self.command(fatal::arguments(unit));
         command.stdout(Stdio::piped());
         let failed = |error: io::Error| format!("journalctl: {error}");
         let mut child = command.spawn().map_err(failed)?;
         let output = child.stdout.take().ok_or("journalctl has no output")?.into_owned_fd().map_err(failed)?;
-        let unit = unit.to_owned();
-        let mut reading =
-            tokio::task::spawn_blocking(move || fatal::last_fatal(BufReader::new(File::from(output)), &unit, present));
+        let mut reading = tokio::task::spawn_blocking(move || parse(BufReader::new(File::from(output))));
         let answered = tokio::time::timeout(limit, async {
             let read = (&mut reading).await;
             // With its line found it is not read to its end, and ends by SIGPIPE or this.
-            let whole = matches!(&read, Ok(Ok(None)));
+            let whole = matches!(&read, Ok(Ok(found)) if found_nothing(found));
             if !whole {
                 let _ = child.start_kill();
             }
@@ -87,14 +113,14 @@ impl Journal {
         });
         let Ok((read, ended, whole)) = answered.await else {
             let _ = child.start_kill();
-            self.stuck = Some((child, reading));
-            return Err(format!("journalctl did not end within {limit:?}"));
+            self.stuck = Some((child, reading.abort_handle()));
+            return Err(format!("journalctl timed out after {limit:?}"));
         };
-        let found = read.map_err(|_| "its reader panicked".to_owned())?.map_err(failed)?;
+        let found = read.map_err(|_| "the journal reader panicked".to_owned())?.map_err(failed)?;
         match ended {
             // Two runs count: where a third begins, nobody reads on.
             Ok(status) if whole && !status.success() && status.signal() != Some(Signal::PIPE.as_raw()) => {
-                Err(format!("journalctl ended with {status}"))
+                Err(format!("journalctl failed with {status}"))
             }
             Err(error) => Err(failed(error)),
             Ok(_) => Ok(found),

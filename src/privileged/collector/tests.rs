@@ -122,7 +122,7 @@ async fn a_disk_that_hangs_is_unseen_and_stops_neither_the_journal_nor_the_next_
         watch.turns = Turns::default();
         watch.glance(Some(RUN)).await;
         let read = stand.read();
-        assert!(read.files.unseen[0].starts_with("no file answers within"), "{:?}", read.files.unseen);
+        assert!(read.files.unseen[0].starts_with("reading files timed out"), "{:?}", read.files.unseen);
         assert!(read.files.empty_files.is_empty());
     }
     drop(end);
@@ -146,13 +146,13 @@ async fn a_journal_that_hangs_fails_or_is_missing_is_unseen_and_hides_no_file() 
         assert_eq!((read.fatal, read.run, read.journal, read.files.mounts.len()), (None, None, false, 1));
         assert!(read.files.unseen.iter().any(|line| line.contains(why)), "{:?}", read.files.unseen);
     };
-    unseen("the journal of k3s.service: journalctl did not end within 100ms");
+    unseen("the journal of k3s.service: journalctl timed out after 100ms");
 
     watch.limit = PATIENT;
     watch.journal = Journal::of(stand.journalctl(fails));
     watch.turns = Turns::default();
     watch.glance(Some(RUN)).await;
-    unseen("journalctl ended with exit status: 3");
+    unseen("journalctl failed with exit status: 3");
     watch.journal = Journal::of("/nowhere/at/all".into());
     watch.turns = Turns::default();
     watch.glance(Some(RUN)).await;
@@ -211,6 +211,71 @@ async fn a_journal_without_end_is_read_no_further_than_its_line() {
     let stand = Stand::new();
     let mut journal = Journal::of(stand.journalctl(&format!("while :; do echo '{}'; done", entry("panic: no"))));
     assert!(journal.last_fatal("k3s.service", None, PATIENT).await.unwrap().is_some());
+}
+
+/// A node on which `k3s server` runs with these arguments.
+fn node_with(stand: &Stand, arguments: &str) -> DetailsWatch {
+    let units = stand.dir.path().join("etc/systemd/system");
+    std::fs::create_dir_all(&units).unwrap();
+    std::fs::write(units.join("k3s.service"), format!("[Service]\nExecStart=/bin/k3s server {arguments}\n")).unwrap();
+    DetailsWatch::new(stand.dir.path().to_owned(), "k3s.service", K3sSettings::DATA.into())
+}
+
+#[tokio::test]
+async fn each_journal_entry_is_counted_once_and_only_for_its_run() {
+    let stand = Stand::new();
+    let mut watch = node_with(&stand, "--token=hunter2");
+    let newest_first = |count: u32| {
+        let numbered = |number: u32| {
+            let mut entry = entry("time=\"x\" level=info msg=\"Failed to connect with token=hunter2\"");
+            entry["__CURSOR"] = number.to_string().into();
+            format!("{entry}\n")
+        };
+        format!("cat <<'END'\n{}END", (0..count).rev().map(numbered).collect::<String>())
+    };
+    for count in [2, 2, 5] {
+        let mut journal = Journal::of(stand.journalctl(&newest_first(count)));
+        watch.poll_now();
+        let details = watch.collect(Some(RUN), Some(&mut journal), PATIENT).await;
+        assert_eq!(details.log.errors.iter().map(|error| error.count).collect::<Vec<_>>(), [count]);
+        assert!(!serde_json::to_string(&details).unwrap().contains("hunter2"), "{details:?}");
+    }
+    let mut journal = Journal::of(stand.journalctl(&newest_first(5)));
+    let next_run = watch.collect(Some(InvocationId([2; 16])), Some(&mut journal), PATIENT).await;
+    assert_eq!(next_run.log.errors, []);
+}
+
+#[tokio::test]
+async fn a_log_file_is_followed_across_partial_lines_and_rotation() {
+    use std::io::Write as _;
+    let stand = Stand::new();
+    let path = stand.dir.path().join("k3s.log");
+    let mut watch = node_with(&stand, &format!("--log {}", path.display()));
+    assert!(watch.collect(Some(RUN), None, PATIENT).await.unseen[0].contains("k3s.log"));
+    let line = "E0101 00:00:00.000000 1 x.go:1] it failed\n";
+    let mut append = async |text: &str| {
+        std::fs::File::options().create(true).append(true).open(&path).unwrap().write_all(text.as_bytes()).unwrap();
+        let errors = watch.collect(Some(RUN), None, PATIENT).await.log.errors;
+        errors.into_iter().map(|error| (error.line, error.count)).collect::<Vec<_>>()
+    };
+    let seen = |count| [(line.trim().to_owned(), count)];
+    let earlier_run = "panic: old\ntime=\"x\" level=info msg=\"Starting k3s v1.34.1\"\n";
+    assert_eq!(append(&format!("{earlier_run}{line}{}", &line[..38])).await, seen(1));
+    assert_eq!(append(&line[38..]).await, seen(2));
+    std::fs::rename(&path, path.with_extension("1")).unwrap();
+    assert_eq!(append(line).await, seen(3));
+}
+
+#[tokio::test]
+async fn a_node_password_counts_as_empty_at_the_second_sample() {
+    let stand = Stand::new();
+    let mut watch = node_with(&stand, "");
+    let password = stand.dir.path().join("etc/rancher/node/password");
+    std::fs::create_dir_all(password.parent().unwrap()).unwrap();
+    for (content, empty) in [("", false), ("", true), ("x\n", false)] {
+        std::fs::write(&password, content).unwrap();
+        assert_eq!(watch.collect(Some(RUN), None, PATIENT).await.empty_password, empty);
+    }
 }
 
 #[test]

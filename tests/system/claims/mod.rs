@@ -10,6 +10,7 @@ mod isolation;
 mod k3s;
 mod k3s_credential;
 mod k3s_faults;
+mod k3s_setup;
 mod lookout;
 mod machines;
 mod operator;
@@ -32,6 +33,7 @@ pub fn all() -> impl Iterator<Item = Claim> {
         k3s::CLAIMS,
         lookout::CLAIMS,
         k3s_faults::CLAIMS,
+        k3s_setup::CLAIMS,
         operator::CLAIMS,
         hand::CLAIMS,
         faults::CLAIMS,

@@ -106,12 +106,13 @@ pub(super) fn judge_with(rows: &str) -> Judge {
 pub(super) struct Eye {
     pub(super) judge: Arc<Judge>,
     pub(super) history: History,
+    pub(super) details: Details,
     taken: u64,
 }
 
 impl Eye {
     pub(super) fn new(judge: impl Into<Arc<Judge>>) -> Self {
-        Self { judge: judge.into(), history: History::default(), taken: 0 }
+        Self { judge: judge.into(), history: History::default(), details: Details::default(), taken: 0 }
     }
 
     /// One look at a unit.
@@ -119,11 +120,11 @@ impl Eye {
         self.taken += 1;
         let look = Look { at: look.at + Duration::from_secs(5 * self.taken), ..look.clone() };
         let unit = Unit { state, since: at(0), exit_zero: ExitZero::Operator };
-        let finding = self.judge.classify(look.at, &look, unit, &self.history);
-        let again = self.judge.classify(look.at, &look, unit, &self.history);
+        let finding = self.judge.classify_with(look.at, &look, &self.details, unit, &self.history);
+        let again = self.judge.classify_with(look.at, &look, &self.details, unit, &self.history);
         assert_eq!(finding, again, "the same input, the same word");
-        self.history.note(&look, finding.noted());
-        let noted = self.judge.classify(look.at, &look, unit, &self.history);
+        self.history.note_finding(&look, state, finding.noted(), finding.exit_line());
+        let noted = self.judge.classify_with(look.at, &look, &self.details, unit, &self.history);
         assert_eq!(finding.verdict, noted.verdict, "the same look again counts no second time");
         finding
     }

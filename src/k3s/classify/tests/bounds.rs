@@ -221,7 +221,7 @@ fn a_restart_that_systemd_makes_is_systemds_however_long_it_waits() {
 #[test]
 fn one_whose_age_is_not_known_is_in_doubt() {
     let finding = found(&Look { age: None, ..silent() });
-    assert_eq!(finding.withheld, Some(Withheld::Doubt("its age".into())), "{finding}");
+    assert_eq!(finding.withheld, Some(Withheld::Doubt("the start time is unknown".into())), "{finding}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Every row: recorded looks, recorded fatal lines, and the table itself.
+//! Every rule: the sample and fatal line fixtures, and the table itself.
 
 use super::super::super::table::BUILT_IN;
 use super::super::super::when::failed_checks;
@@ -112,7 +112,7 @@ impl Recorded {
 }
 
 #[test]
-fn every_recorded_look_is_what_the_design_says() {
+fn every_sample_fixture_gives_its_finding() {
     let Looks { look: recorded } = toml::from_str(LOOKS).unwrap();
     for recorded in recorded {
         let role = if recorded.role == "agent" { Role::Agent } else { Role::Server };
@@ -142,14 +142,16 @@ struct Lines {
 struct Line {
     row: String,
     reason: Option<String>,
+    origin: String,
     from: String,
     text: String,
 }
 
 #[test]
-fn every_recorded_fatal_line_is_known_for_what_it_is() {
+fn every_fatal_line_fixture_matches_its_rule() {
     let Lines { line: lines } = toml::from_str(LINES).unwrap();
-    for Line { row, reason, from, text } in lines {
+    for Line { row, reason, origin, from, text } in lines {
+        assert!(["recorded", "constructed", "unconfirmed"].contains(&&*origin), "{text}");
         let mut eye = Eye::new(judge());
         let ended = |number: u8, fatal: &str| {
             let look = Look { age: None, run: Some(run(number)), fatal: words(number, fatal), ..silent() };
@@ -171,9 +173,18 @@ fn every_recorded_fatal_line_is_known_for_what_it_is() {
 }
 
 /// Rows that one run's end is not enough for: what it ran into may be gone by itself.
-const TWICE: [&str; 5] = ["no-network", "port-taken", "servers-unreachable", "certificate-refused", "same-fatal-again"];
+const TWICE: [&str; 8] = [
+    "etcd-quota-used-up",
+    "leader-election-lost",
+    "kubelet-cannot-start",
+    "no-network",
+    "port-taken",
+    "servers-unreachable",
+    "certificate-refused",
+    "same-fatal-again",
+];
 /// Rows of a datastore that is to be copied before anybody touches it.
-const COPIED: [&str; 3] = ["sqlite-damaged", "etcd-damaged", "etcd-quota-used-up"];
+const COPIED: [&str; 2] = ["sqlite-damaged", "etcd-damaged"];
 
 #[test]
 fn a_known_fatal_line_keeps_every_row_from_a_restart() {
@@ -272,9 +283,25 @@ fn the_built_in_rows_are_well_formed_and_each_is_reached() {
     let Lines { line: lines } = toml::from_str(LINES).unwrap();
     let reached: BTreeSet<_> = looks.iter().map(|look| &look.row).chain(lines.iter().map(|line| &line.row)).collect();
     // Each of these has a test of its own.
-    let elsewhere = ["ends-again-and-again", "ending", "kubelet-gone", "ping-fails"];
+    let logs = include_str!("../../../../tests/fixtures/k3s/logs.toml");
+    let elsewhere = [
+        "ends-again-and-again",
+        "ending",
+        "kubelet-gone",
+        "ping-fails",
+        "probe-config-mismatch",
+        "empty-node-password",
+        "crash-loop",
+        "crashed-recently",
+        "api-unreachable",
+    ];
     for row in &rows {
-        assert!(reached.contains(&row.name) || elsewhere.contains(&row.name.as_str()), "nothing reaches {}", row.name);
+        let in_logs = logs.contains(&format!("rule = \"{}\"", row.name));
+        assert!(
+            reached.contains(&row.name) || in_logs || elsewhere.contains(&row.name.as_str()),
+            "nothing reaches {}",
+            row.name
+        );
         assert!(row.act == Act::None || !row.page || row.class == Some(FaultClass::Environment), "{}", row.name);
     }
 }

@@ -39,7 +39,7 @@ fn a_probe_that_could_not_be_made_leaves_doubt_and_is_named() {
         };
         *probe = Probe::Unable("no CA file".into());
         let finding = Eye::new(judge_with(rows)).looks(5, &look, &unit(UnitWord::Active));
-        assert_eq!(finding.withheld, Some(Withheld::Doubt(format!("{port} cannot be asked: no CA file"))));
+        assert_eq!(finding.withheld, Some(Withheld::Doubt(format!("{port} cannot be probed: no CA file"))));
         assert_eq!(
             (finding.verdict, finding.class, finding.page),
             (Verdict::Unknown, Some(FaultClass::Unknown), false)
@@ -126,7 +126,7 @@ fn a_job_of_somebody_elses_comes_first() {
 fn the_same_fatal_line_after_a_restart_stops_the_ladder() {
     let mut eye = Eye::new(judge());
     let ended = |number: u8, second: u32| {
-        let fatal = format!("time=\"2026-01-01T00:00:{second:02}Z\" level=fatal msg=\"leaderelection lost for k3s\"");
+        let fatal = format!("time=\"2026-01-01T00:00:{second:02}Z\" level=fatal msg=\"an unknown error\"");
         let look = Look { age: None, run: Some(run(number)), fatal: words(number, fatal), ..silent() };
         (look, UnitState { incarnation: run(number), ..unit(UnitWord::Failed) })
     };
@@ -138,7 +138,7 @@ fn the_same_fatal_line_after_a_restart_stops_the_ladder() {
     assert_eq!((second.row.as_str(), second.act, second.page), ("same-fatal-again", Act::None, true), "{second}");
     // An operator's row that would have something done keeps its class, and stops as well.
     let mut eye = Eye::new(judge_with(
-        "[[faults]]\nname = \"ours\"\nwhen = { unit = \"failed\", fatal = 'leaderelection lost' }\nclass = \"CRASH\"\nact = \"restart\"\nsays = \"Slow disk.\"",
+        "[[faults]]\nname = \"ours\"\nwhen = { unit = \"failed\", fatal = 'unknown error' }\nclass = \"CRASH\"\nact = \"restart\"\nsays = \"Slow disk.\"",
     ));
     let (look, state) = ended(1, 1);
     assert_eq!(eye.look(&look, &state).row, "ours");
@@ -368,9 +368,9 @@ fn the_last_words_of_the_run_before_veto_nothing_once_k3s_was_well() {
 #[test]
 fn what_starts_for_ever_after_the_same_fatal_line_is_not_restarted_again() {
     let mut eye = Eye::new(judge());
-    let (look, state) = ended_by(1, 1, "leaderelection lost for k3s");
+    let (look, state) = ended_by(1, 1, "an unknown error");
     eye.look(&look, &state);
-    let (look, _) = ended_by(2, 9, "leaderelection lost for k3s");
+    let (look, _) = ended_by(2, 9, "an unknown error");
     let state = UnitState { incarnation: run(2), ..unit(UnitWord::Activating) };
     let young = eye.looks(4, &Look { age: Some(Duration::from_secs(200)), ..look.clone() }, &state);
     assert_eq!((young.row.as_str(), young.page, young.withheld), ("starting", false, None), "nothing was to be done");

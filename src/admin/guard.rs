@@ -1,0 +1,128 @@
+//! Finds a k3s on this node and plans the files that make it a subject, for `zeta-bft guard k3s` and the hint in `init`.
+
+use crate::config::Settings;
+use crate::k3s::discovery::{DiscoveryError, Setup, discover};
+use crate::k3s::{K3sSettings, holders};
+use crate::sys::paths::Paths;
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+
+/// The units that k3s's install script and NixOS create. NixOS runs workers as `k3s.service` too.
+const UNITS: [&str; 2] = ["k3s.service", "k3s-agent.service"];
+
+/// A k3s on this node.
+#[derive(Debug)]
+pub(crate) struct Found {
+    pub(crate) unit: String,
+    pub(crate) setup: Setup,
+}
+
+/// Finds the k3s in `unit` or, without one, in the usual units, preferring one that runs. `None` if there is no such unit.
+pub(crate) fn find(unit: Option<&str>) -> Option<Result<Found, DiscoveryError>> {
+    let mut units = unit.map_or_else(|| UNITS.to_vec(), |unit| vec![unit]);
+    units.sort_by_key(|unit| std::fs::read_link(format!("/run/systemd/units/invocation:{unit}")).is_err());
+    let found = |unit: &str| {
+        let mut setup = discover(Path::new("/"), unit)?;
+        // The repair steps do not follow symbolic links.
+        setup.data_dir = std::fs::canonicalize(&setup.data_dir).unwrap_or(setup.data_dir);
+        Ok(Found { unit: unit.to_owned(), setup })
+    };
+    units.into_iter().map(found).find(|found| !matches!(found, Err(DiscoveryError::NoUnit(_))))
+}
+
+/// What `init` prints about a k3s that is not yet a subject.
+pub(crate) fn hint(settings: &Settings) -> Option<String> {
+    if !settings.k3s.is_empty() || settings.paths.dir().is_some() {
+        return None;
+    }
+    Some(match find(None)? {
+        Ok(Found { unit, .. }) => format!("Found k3s ({unit}). To guard it, run: zeta-bft guard k3s"),
+        Err(error) => {
+            format!("Found k3s, but {error}. To guard it, add [subjects.k3s] to node.toml as k3s.md describes.")
+        }
+    })
+}
+
+/// Where the agents' copy of the CA and their client certificate are kept.
+pub(crate) fn credential_directory(paths: &Paths) -> PathBuf {
+    paths.config().join("k3s")
+}
+
+impl Found {
+    /// k3s's own CA file, which only root can read.
+    pub(crate) fn ca(&self) -> PathBuf {
+        K3sSettings::with_data(self.setup.role(), &self.setup.data_dir).ca
+    }
+
+    /// Whether a worker's kubelet listens and its kube-proxy does not. A worker takes `--disable-kube-proxy` from its server,
+    /// so its own files do not show it.
+    pub(crate) fn lacks_kube_proxy(&self) -> bool {
+        let listens = |address| Some(!holders(Path::new("/proc/self/net"), address?).ok()?.is_empty());
+        !self.setup.server && listens(self.setup.kubelet) == Some(true) && listens(self.setup.kube_proxy) == Some(false)
+    }
+
+    /// The `conf.d` file. It leaves out ports and the node name, which the collector discovers at each start of k3s.
+    pub(crate) fn subject(&self, credentials: &Path, has_certificate: bool, lacks_kube_proxy: bool) -> String {
+        let quoted = |path: &Path| toml::Value::from(path.to_string_lossy().into_owned());
+        let role = if self.setup.server { "server" } else { "agent" };
+        let mut text = format!(
+            "# Written by `zeta-bft guard k3s`. You may edit it; k3s.md lists the options.\n\
+             [subjects.k3s]\nkind = \"k3s\"\nrole = \"{role}\"\nunit = {}\nca = {}\n",
+            toml::Value::from(&*self.unit),
+            quoted(&credentials.join("ca.crt")),
+        );
+        if has_certificate {
+            let [certificate, key] = ["client.crt", "client.key"].map(|name| quoted(&credentials.join(name)));
+            let _ = writeln!(text, "credential = {{ certificate = {certificate}, key = {key} }}");
+        }
+        if self.setup.data_dir != Path::new(K3sSettings::DATA) {
+            let _ = writeln!(text, "data_dir = {}", quoted(&self.setup.data_dir));
+        }
+        if lacks_kube_proxy {
+            text.push_str("kube_proxy = false\n");
+        }
+        text
+    }
+
+    /// For another data directory: lets the two repair steps write there, and hides its secrets from the collector.
+    pub(crate) fn drop_ins(&self) -> Vec<(PathBuf, String)> {
+        if self.setup.data_dir == Path::new(K3sSettings::DATA) {
+            return Vec::new();
+        }
+        let data = self.setup.data_dir.to_string_lossy().replace('%', "%%");
+        let writable = format!("ReadWritePaths=\"{data}\"");
+        let hidden = format!("InaccessiblePaths=\"-{data}/server/token\" \"-{data}/server/cred\"");
+        let drop_in = |(unit, setting): (&str, &String)| {
+            (
+                format!("/etc/systemd/system/zeta-bft-{unit}.service.d/k3s.conf").into(),
+                format!("[Service]\n{setting}\n"),
+            )
+        };
+        [("rung@k3s-0", &writable), ("rung@k3s-1", &writable), ("lookout", &hidden)].map(drop_in).into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{default_up_toml, parse};
+
+    #[test]
+    fn the_planned_subject_is_valid_and_agrees_with_k3s() {
+        for (command, drop_ins) in
+            [("server", 0), ("agent --data-dir '/srv/my k3s'", 3), ("server --disable-apiserver", 0)]
+        {
+            let dir = tempfile::tempdir().unwrap();
+            let units = dir.path().join("etc/systemd/system");
+            std::fs::create_dir_all(&units).unwrap();
+            std::fs::write(units.join("k3s.service"), format!("[Service]\nExecStart=/bin/k3s {command}\n")).unwrap();
+            let found = Found { unit: "k3s.service".into(), setup: discover(dir.path(), "k3s.service").unwrap() };
+            let text = default_up_toml(false) + &found.subject(Path::new("/etc/zeta-bft/k3s"), true, true);
+            let settings = parse(&text, "node.toml", &Paths::below(dir.path())).unwrap();
+            let (name, config) = settings.k3s.first_key_value().unwrap();
+            assert_eq!(settings.policy.subjects[name].unit, "k3s.service");
+            assert_eq!((found.setup.mismatches(config), config.kube_proxy), (vec![], false));
+            assert_eq!(found.drop_ins().len(), drop_ins);
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! `zeta-bft diagnose`
+
+use super::ask::print;
+use crate::commands::error::Failure;
+use crate::k3s::Role;
+use crate::k3s::diagnose::{State, diagnose};
+use crate::k3s::log::input;
+use crate::k3s::options::K3sConfig;
+use crate::sys::untrusted;
+use std::io::IsTerminal as _;
+use std::process::ExitCode;
+
+/// Explain a failure from a log on standard input. Needs no configuration and changes nothing.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    #[command(subcommand)]
+    program: Program,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Program {
+    /// Run the built-in k3s rules on a log, as if the unit had stayed in STATE beyond its grace period.
+    ///
+    /// Example: journalctl -u k3s | zeta-bft diagnose k3s --role server --state starting
+    ///
+    /// The log may be bare lines, journalctl's short formats or its JSON, oldest line first.
+    ///
+    /// Exit code: 0 with a diagnosis, 1 if the log cannot be read.
+    K3s {
+        /// What k3s runs as on the node.
+        #[arg(long)]
+        role: RoleArg,
+        /// The state of the unit.
+        #[arg(long)]
+        state: State,
+        /// Print one JSON object with `rule`, `action`, `page`, `cause` and `line`.
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum RoleArg {
+    Server,
+    Agent,
+}
+
+#[derive(Debug, serde::Serialize)]
+struct Diagnosis<'a> {
+    rule: &'a str,
+    action: &'static str,
+    page: bool,
+    /// The rule's explanation and the log line.
+    cause: String,
+    line: Option<String>,
+}
+
+/// Runs the command.
+pub(super) fn run(args: &Args) -> Result<ExitCode, Failure> {
+    let Program::K3s { role, state, json } = args.program;
+    let stdin = std::io::stdin();
+    if stdin.is_terminal() {
+        return Err(
+            Failure::new("no log on standard input").hint("run `journalctl -u k3s | zeta-bft diagnose k3s ...`")
+        );
+    }
+    let log = input::read(stdin.lock())?;
+    if !log.recognised {
+        complain!(
+            "warning: the input has no line in a k3s log format. Run journalctl as root, and use `-u k3s-agent` on a worker."
+        );
+    }
+    let role = match role {
+        RoleArg::Server => Role::Server,
+        RoleArg::Agent => Role::Agent,
+    };
+    let finding = diagnose(&K3sConfig::new(role), state, &log.runs);
+    let line = finding.log_line().map(|line| line.replace(untrusted::is_invisible, ""));
+    let cause = match &line {
+        Some(line) => format!("{} Log: {line}", finding.says),
+        None => format!("{} The log has no current error.", finding.says),
+    };
+    let found = Diagnosis { rule: &finding.row, action: finding.act.as_str(), page: finding.page, cause, line };
+    if json {
+        return print(&(serde_json::to_string(&found)? + "\n")).map(|_| ExitCode::SUCCESS);
+    }
+    let Diagnosis { rule, action, page, cause, .. } = found;
+    print(&format!("rule:   {rule}\naction: {action}\npage:   {page}\ncause:  {cause}\n"))?;
+    Ok(ExitCode::SUCCESS)
+}

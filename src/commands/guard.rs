@@ -1,0 +1,150 @@
+//! `zeta-bft guard`
+
+use crate::admin::guard::{self, Found};
+use crate::commands::error::Failure;
+use crate::config;
+use crate::protocol::policy::Mode;
+use crate::sys::files;
+use crate::sys::paths::Paths;
+use std::path::Path;
+use std::process::{Command, ExitCode, Stdio};
+
+/// Where the package installs `mint-credential` and `rbac.yaml`.
+const SHARE: &str = "/usr/share/zeta-bft/k3s";
+/// The daemons that read the list of subjects. Personas are not interrupted.
+const DAEMONS: [&str; 3] = ["zeta-bft-hand.service", "zeta-bft-warden.service", "zeta-bft-agent@*.service"];
+
+/// Start guarding a service that already runs on this node.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    #[command(subcommand)]
+    service: Service,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Service {
+    /// Add this node's k3s as a subject. k3s itself is not restarted.
+    ///
+    /// Writes conf.d/k3s.toml, copies the cluster CA for the agents, and restarts the zeta-bft daemons that are running. On a
+    /// server it also issues a client certificate and installs a read-only RBAC manifest for it.
+    K3s {
+        /// The unit that runs k3s, if it is not k3s.service or k3s-agent.service.
+        #[arg(long)]
+        unit: Option<String>,
+        /// Print the configuration and change nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+/// Runs the command.
+pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
+    let Service::K3s { unit, dry_run } = &args.service;
+    if paths.dir().is_some() {
+        return Err(Failure::new("`guard` needs a node that was set up with `zeta-bft init`, without --dir"));
+    }
+    let settings = config::load(paths).map_err(super::misconfigured)?;
+    if let Some(name) = settings.k3s.keys().next() {
+        say!("k3s is already guarded as subject {name}. See `zeta-bft explain {name}`.");
+        return Ok(ExitCode::SUCCESS);
+    }
+    let unit = unit.as_ref().map(|unit| format!("{}.service", unit.strip_suffix(".service").unwrap_or(unit)));
+    let found = guard::find(unit.as_deref())
+        .ok_or_else(|| Failure::new("found no k3s unit on this node").hint("name the unit with --unit"))?
+        .map_err(|error| {
+            Failure::new(error).hint("run it as root, or add [subjects.k3s] to node.toml as k3s.md describes")
+        })?;
+    let (file, credentials) = (paths.conf_d().join("k3s.toml"), guard::credential_directory(paths));
+    let subject = |has_certificate| found.subject(&credentials, has_certificate, found.lacks_kube_proxy());
+    let has_certificate = || ["client.crt", "client.key"].iter().all(|name| credentials.join(name).exists());
+    if *dry_run {
+        say!("# {}\n{}", file.display(), subject(found.setup.server || has_certificate()));
+        found.drop_ins().iter().for_each(|(path, text)| say!("# {}\n{text}", path.display()));
+        return Ok(ExitCode::SUCCESS);
+    }
+    if Path::new("/etc/NIXOS").exists() {
+        return Err(
+            Failure::new("NixOS manages this node's configuration").hint("enable k3s in the zeta-bft NixOS module")
+        );
+    }
+    if file.exists() {
+        return Err(Failure::new(format!("{} exists but configures no k3s", file.display())).hint("move it away first"));
+    }
+
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+    let ca = std::fs::read(found.ca()).map_err(|error| {
+        Failure::new(format!("cannot read {}: {error}", found.ca().display()))
+            .hint("run it as root, after k3s has started once")
+    })?;
+    write_new(&credentials.join("ca.crt"), &ca)?;
+    if found.setup.server {
+        issue_credential(&found, has_certificate())?;
+    }
+    write_new(&file, subject(has_certificate()).as_bytes())?;
+    if let Err(error) = config::load(paths) {
+        files::remove(&file)?;
+        return Err(
+            Failure::new(error).hint(format!("{} was removed again; see `--dry-run` for its text", file.display()))
+        );
+    }
+    for (path, text) in found.drop_ins() {
+        write_new(&path, text.as_bytes())?;
+    }
+    systemctl(&["daemon-reload"])?;
+    // try-restart leaves alone what the operator stopped. The collector comes up with the warden.
+    systemctl(&[&["try-restart"][..], &DAEMONS].concat())?;
+
+    say!("k3s ({}) is now a subject. See `zeta-bft explain k3s`.", found.unit);
+    if !has_certificate() {
+        say!(
+            "The agents have no client certificate, so they cannot read readiness. k3s.md describes how to issue one."
+        );
+    }
+    if settings.policy.mode == Mode::Observe {
+        say!("This node is in observe mode: nothing is repaired until you set mode = \"act\".");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Issues the agents' client certificate and lets the cluster accept it. Without one k3s is still guarded.
+fn issue_credential(found: &Found, exists: bool) -> Result<(), Failure> {
+    let server = found.setup.data_dir.join("server");
+    if !exists {
+        let mut mint = Command::new(Path::new(SHARE).join("mint-credential"));
+        // Its standard output describes the steps that this command takes itself.
+        match mint.arg("--tls").arg(server.join("tls")).stdin(Stdio::null()).stdout(Stdio::null()).status() {
+            Ok(status) if status.success() => say!("issued a client certificate that is valid for 365 days"),
+            failed => {
+                let why = failed.map_or_else(|error| error.to_string(), |status| status.to_string());
+                complain!("warning: {SHARE}/mint-credential failed: {why}");
+                return Ok(());
+            }
+        }
+    }
+    write_new(&server.join("manifests/zeta-bft.yaml"), &std::fs::read(Path::new(SHARE).join("rbac.yaml"))?)
+}
+
+/// Writes a file unless it exists.
+fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+    if path.exists() {
+        say!("kept {}", path.display());
+        return Ok(());
+    }
+    let written =
+        path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| files::replace(path, bytes, 0o644));
+    written.map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))?;
+    say!("wrote {}", path.display());
+    Ok(())
+}
+
+fn systemctl(arguments: &[&str]) -> Result<(), Failure> {
+    let command = format!("systemctl {}", arguments.join(" "));
+    say!("{command}");
+    match Command::new("systemctl").arg("--no-ask-password").args(arguments).stdin(Stdio::null()).status() {
+        Ok(status) if status.success() => Ok(()),
+        _ => {
+            Err(Failure::new(format!("`{command}` failed"))
+                .hint("the configuration is complete; see `systemctl --failed`"))
+        }
+    }
+}

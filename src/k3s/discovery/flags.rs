@@ -1,0 +1,154 @@
+//! Merges k3s's settings as k3s does (`pkg/configfilearg/parser.go`): the command line wins over `config.yaml` and its
+//! drop-ins, which win over the environment. Only the flags listed here are kept.
+
+use super::{DiscoveryError, Root};
+use std::collections::BTreeMap;
+use yaml_rust2::parser::{Event, Parser};
+use yaml_rust2::scanner::ScanError;
+
+const DEFAULT_CONFIG: &str = "/etc/rancher/k3s/config.yaml";
+const SWITCHES: [&str; 4] = ["disable-agent", "disable-apiserver", "disable-kube-proxy", "with-node-id"];
+const OPTIONS: [&str; 11] = [
+    "apiserver-port",
+    "bind-address",
+    "config",
+    "data-dir",
+    "https-listen-port",
+    "kube-proxy-arg",
+    "kubelet-arg",
+    "lb-server-port",
+    "log",
+    "node-ip",
+    "node-name",
+];
+const SHORT: [(&str, &str); 4] = [("c", "config"), ("d", "data-dir"), ("i", "node-ip"), ("l", "log")];
+const VARIABLES: [(&str, &str); 4] = [
+    ("K3S_APISERVER_PORT", "apiserver-port"),
+    ("K3S_DATA_DIR", "data-dir"),
+    ("K3S_LB_SERVER_PORT", "lb-server-port"),
+    ("K3S_NODE_NAME", "node-name"),
+];
+
+/// The values of each flag, lowest priority first.
+#[derive(Default)]
+pub(super) struct Flags(BTreeMap<&'static str, Vec<String>>);
+
+impl Flags {
+    pub(super) fn load(
+        root: Root<'_>,
+        arguments: &[String],
+        environment: &BTreeMap<String, String>,
+    ) -> Result<Self, DiscoveryError> {
+        let command_line = Self::of_arguments(arguments);
+        let from_environment = environment.get("K3S_CONFIG_FILE").map(String::as_str).filter(|path| !path.is_empty());
+        let config = from_environment.or_else(|| command_line.last("config")).unwrap_or(DEFAULT_CONFIG);
+        // k3s can also fetch its configuration from a URL.
+        if !config.starts_with('/') {
+            return Err(DiscoveryError::Value("config"));
+        }
+        let mut flags = Self::of_files(root, config)?;
+        for (name, values) in command_line.0 {
+            flags.0.entry(name).or_default().extend(values);
+        }
+        for (variable, name) in VARIABLES {
+            flags.0.entry(name).or_insert_with(|| environment.get(variable).cloned().into_iter().collect());
+        }
+        Ok(flags)
+    }
+
+    fn of_arguments(arguments: &[String]) -> Self {
+        let mut flags = Self::default();
+        let mut words = arguments.iter().map(String::as_str);
+        while let Some(word) = words.next() {
+            let Some(flag) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else { continue };
+            let (name, value) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
+            let Some(name) = known(name) else { continue };
+            let value = value.or_else(|| if SWITCHES.contains(&name) { Some("true") } else { words.next() });
+            flags.0.entry(name).or_default().extend(value.map(str::to_owned));
+        }
+        flags
+    }
+
+    /// A later file replaces a key, or appends to it if the key ends in `+`.
+    fn of_files(root: Root<'_>, config: &str) -> Result<Self, DiscoveryError> {
+        let directory = format!("{config}.d");
+        let is_yaml = |name: &String| [".yaml", ".yml"].iter().any(|end| name.to_ascii_lowercase().ends_with(end));
+        let drop_ins = root.list(&directory)?.into_iter().filter(is_yaml).map(|name| format!("{directory}/{name}"));
+        let mut flags = Self::default();
+        for path in [config.to_owned()].into_iter().chain(drop_ins) {
+            let text = root.read(&path)?.unwrap_or_default();
+            // The parser's message could quote the file.
+            let invalid = |error: ScanError| DiscoveryError::Yaml { path: path.into(), line: error.marker().line() };
+            for (key, values) in top_level(&text).map_err(invalid)? {
+                let Some(name) = known(key.trim_end_matches('+')) else { continue };
+                let kept = flags.0.entry(name).or_default();
+                if !key.ends_with('+') {
+                    kept.clear();
+                }
+                kept.extend(values);
+            }
+        }
+        Ok(flags)
+    }
+
+    pub(super) fn all(&self, name: &str) -> &[String] {
+        self.0.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn last(&self, name: &str) -> Option<&str> {
+        self.all(name).last().map(String::as_str).filter(|value| !matches!(*value, "" | "~" | "null"))
+    }
+
+    /// Go's and YAML 1.1's spellings of true.
+    pub(super) fn is_set(&self, name: &str) -> bool {
+        self.last(name)
+            .is_some_and(|value| matches!(&*value.to_ascii_lowercase(), "true" | "t" | "1" | "yes" | "y" | "on"))
+    }
+
+    /// `None` if it is unset or 0, which selects the default.
+    pub(super) fn port(&self, name: &'static str) -> Result<Option<u16>, DiscoveryError> {
+        let port = self.last(name).map(str::parse).transpose().map_err(|_| DiscoveryError::Value(name))?;
+        Ok(port.filter(|port| *port != 0))
+    }
+}
+
+fn known(name: &str) -> Option<&'static str> {
+    let name = SHORT.iter().find(|(short, _)| *short == name).map_or(name, |(_, long)| long);
+    SWITCHES.into_iter().chain(OPTIONS).find(|known| *known == name)
+}
+
+/// The keys of the first document with their scalar or list values, in order. It works on events because k3s accepts a
+/// repeated key, which the library's loader rejects.
+fn top_level(text: &str) -> Result<Vec<(String, Vec<String>)>, ScanError> {
+    let mut parser = Parser::new_from_str(text);
+    let mut entries: Vec<(String, Vec<String>)> = Vec::new();
+    let mut anchors = BTreeMap::new();
+    let (mut depth, mut expects_key) = (0_usize, true);
+    loop {
+        let scalar = match parser.next_token()?.0 {
+            Event::DocumentEnd | Event::StreamEnd => return Ok(entries),
+            Event::MappingStart(..) | Event::SequenceStart(..) => {
+                depth += 1;
+                continue;
+            }
+            Event::MappingEnd | Event::SequenceEnd => {
+                depth -= 1;
+                expects_key = depth == 1;
+                continue;
+            }
+            Event::Scalar(value, _, anchor, _) => {
+                anchors.insert(anchor, value.clone());
+                value
+            }
+            Event::Alias(anchor) => anchors.get(&anchor).cloned().unwrap_or_default(),
+            _ => continue,
+        };
+        if depth == 1 && expects_key {
+            entries.push((scalar, Vec::new()));
+            expects_key = false;
+        } else if let Some((_, values)) = entries.last_mut() {
+            values.push(scalar);
+            expects_key = depth == 1;
+        }
+    }
+}

@@ -1,0 +1,139 @@
+use super::*;
+use proptest::prelude::*;
+
+const UNIT: &str = "/etc/systemd/system/k3s.service";
+const CONFIG: &str = "/etc/rancher/k3s/config.yaml";
+
+fn try_node(exec_start: &str, files: &[(&str, &str)]) -> Result<Setup, DiscoveryError> {
+    let dir = tempfile::tempdir().unwrap();
+    let unit =
+        format!("[Service]\nEnvironmentFile=-/etc/default/%N\nExecStartPre=-/bin/k3s agent\nExecStart={exec_start}\n");
+    for (path, text) in [(UNIT, &*unit), ("/proc/sys/kernel/hostname", "Node-1\n")].iter().chain(files) {
+        let path = Root(dir.path()).join(path);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    }
+    discover(dir.path(), "k3s.service")
+}
+
+fn node(exec_start: &str, files: &[(&str, &str)]) -> Setup {
+    try_node(exec_start, files).unwrap()
+}
+
+#[test]
+fn a_default_installation_has_the_default_targets() {
+    for (command, role) in [("/usr/local/bin/k3s server", Role::Server), ("/usr/local/bin/k3s agent", Role::Agent)] {
+        let (setup, config) = (node(command, &[]), K3sConfig::new(role));
+        assert_eq!(setup.settings(&config), K3sSettings { node: Some("node-1".into()), ..K3sSettings::new(role) });
+        assert_eq!(setup.mismatches(&config), [""; 0]);
+    }
+}
+
+#[test]
+fn flags_are_found_however_the_unit_passes_them() {
+    let environment = ("/etc/default/k3s", "# x\nPORT=7443\nARGS='--https-listen-port 7443 --disable-kube-proxy'\n");
+    for command in [
+        "/usr/local/bin/k3s \\\n    server \\\n\t'--https-listen-port' \\\n# comment\n\t'7443' \\\n\t'--disable-kube-proxy' \\\n",
+        "/nix/store/abc-k3s-1.34/bin/k3s server --disable-kube-proxy=true --https-listen-port=7443",
+        "/bin/k3s server $ARGS",
+        "/usr/bin/env k3s server -https-listen-port=${PORT} --disable-kube-proxy",
+        "/bin/sh -c 'exec /bin/k3s server --https-listen-port 7443 --disable-kube-proxy'",
+    ] {
+        let setup = node(command, &[environment]);
+        assert_eq!((setup.api.port(), setup.kube_proxy), (7443, None), "{command}");
+    }
+    let drop_in =
+        ("/run/systemd/system/k3s.service.d/a.conf", "[Service]\r\nExecStart=\r\nExecStart=/bin/k3s agent\r\n");
+    assert!(!node("/bin/k3s server", &[drop_in]).server);
+}
+
+#[test]
+fn the_command_line_wins_over_drop_ins_config_and_environment_in_that_order() {
+    let files = [
+        ("/etc/rancher/k3s/config.yaml.d/20.YML", "node-name: later"),
+        ("/etc/rancher/k3s/config.yaml.d/10.yaml", "node-name: earlier"),
+        (CONFIG, "\u{feff}node-name: first\r\nnode-name: 'config' # repeated\r\n"),
+        ("/etc/default/k3s", "K3S_NODE_NAME=\"environment\""),
+        ("/etc/rancher/k3s/config.yaml.d/30.yaml.bak", "node-name: ignored"),
+    ];
+    for (skip, name) in ["later", "earlier", "config", "environment", "node-1"].into_iter().enumerate() {
+        assert_eq!(node("/bin/k3s server", &files[skip..]).node_name.unwrap(), name);
+    }
+    assert_eq!(node("/bin/k3s server --node-name flag", &files).node_name.unwrap(), "flag");
+    let elsewhere = [("/srv/k3s.yaml", "with-node-id: yes\ndata-dir: /srv/k3s/"), ("/etc/rancher/node/id", "ab12\n")];
+    let setup = node("/bin/k3s agent -c /srv/k3s.yaml", &elsewhere);
+    assert_eq!((setup.node_name.unwrap(), setup.data_dir), ("node-1-ab12".into(), "/srv/k3s".into()));
+}
+
+#[test]
+fn a_drop_in_replaces_a_list_unless_its_key_ends_in_a_plus() {
+    let port = |key: &str| {
+        let drop_in = format!("{key}: [max-pods=200]");
+        let files = [
+            (CONFIG, "kubelet-arg:\n  - healthz-port=11248\nlog: /k.log"),
+            ("/etc/rancher/k3s/config.yaml.d/a.yaml", &drop_in),
+        ];
+        let setup = node("/bin/k3s server", &files);
+        assert_eq!(setup.log_file, Some("/k.log".into()));
+        setup.kubelet.unwrap().port()
+    };
+    assert_eq!((port("kubelet-arg"), port("kubelet-arg+")), (10248, 11248));
+}
+
+#[test]
+fn disabled_components_and_other_addresses_change_the_probes() {
+    let probes = |flags: &str| {
+        let settings = node(&format!("/bin/k3s server {flags}"), &[]).settings(&K3sConfig::new(Role::Server));
+        let shown = |address: Option<SocketAddr>| address.map_or("-".into(), |address| address.to_string());
+        format!("{:?} {} {} {}", settings.role, settings.address, shown(settings.kubelet), shown(settings.kube_proxy))
+    };
+    assert_eq!(probes("--disable-agent"), "Server 127.0.0.1:6443 - -");
+    assert_eq!(probes("--disable-apiserver --disable-kube-proxy"), "Agent 127.0.0.1:6444 127.0.0.1:10248 -");
+    assert_eq!(probes("--node-ip 2001:db8::1,192.0.2.1"), "Server [::1]:6443 [::1]:10248 [::1]:10256");
+    assert_eq!(
+        probes("--bind-address 192.0.2.1 --kubelet-arg healthz-port=0 --kube-proxy-arg=healthz-bind-address=0.0.0.0:9"),
+        "Server 127.0.0.1:6444 - 127.0.0.1:9"
+    );
+}
+
+#[test]
+fn each_disagreement_with_node_toml_is_reported_with_its_fix() {
+    let setup = node("/bin/k3s server --https-listen-port 7443 -d /srv/k3s", &[]);
+    let config =
+        K3sConfig { api: "127.0.0.1:6443".parse().ok(), node: Some("other".into()), ..K3sConfig::new(Role::Agent) };
+    assert_eq!(
+        setup.mismatches(&config),
+        [
+            "the unit runs `k3s server`: set role = \"server\"",
+            "api is https://127.0.0.1:6443 but k3s listens on 127.0.0.1:7443: remove `api`",
+            "data_dir is /var/lib/rancher/k3s but k3s uses /srv/k3s: set data_dir = \"/srv/k3s\"",
+            "node_name is other but k3s registers as node-1: remove `node_name`",
+        ]
+    );
+    assert_eq!(node("/bin/k3s server --disable-apiserver", &[]).mismatches(&K3sConfig::new(Role::Agent)), [""; 0]);
+}
+
+#[test]
+fn neither_a_result_nor_an_error_contains_a_secret() {
+    for config in ["token: hunter2", "token: \"hunter2", "a: [hunter2\nb: }", "https-listen-port: hunter2"] {
+        let shown = match try_node("/bin/k3s server --token hunter2", &[(CONFIG, config)]) {
+            Ok(setup) => format!("{setup:?}"),
+            Err(error) => error.to_string(),
+        };
+        assert!(!shown.contains("hunter2"), "{shown}");
+        assert_eq!(shown.starts_with("Setup"), config == "token: hunter2", "{shown}");
+    }
+    assert!(matches!(try_node("/opt/start.sh hunter2", &[]), Err(DiscoveryError::NotK3s(_))));
+}
+
+proptest! {
+    #[test]
+    fn any_command_line_and_config_give_valid_settings_or_an_error(
+        flags in "(--(node-name|kubelet-arg|bind-address|log)|[ ='\"\\\\${}]|.){0,20}",
+        config in "(node-name|kubelet-arg\\+?|[ :\n\\[\\]{}&*'\"-]|.){0,30}",
+    ) {
+        if let Ok(setup) = try_node(&format!("/bin/k3s server {flags}"), &[(CONFIG, &config)]) {
+            prop_assert!(setup.settings(&K3sConfig::new(Role::Server)).check().is_ok());
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Reads `ExecStart=` and the environment of a service from its unit file and drop-ins (systemd.unit(5), systemd.exec(5)).
+//!
+//! The collector cannot ask systemd: its sandbox hides the bus, which obeys root.
+
+use super::{DiscoveryError, Root};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// The unit search path, highest priority first.
+const DIRECTORIES: [&str; 8] = [
+    "/run/systemd/transient",
+    "/run/systemd/generator.early",
+    "/etc/systemd/system",
+    "/run/systemd/system",
+    "/run/systemd/generator",
+    "/usr/local/lib/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+];
+
+/// It has no `Debug`: the environment holds the cluster token.
+pub(super) struct Service {
+    exec_start: String,
+    pub(super) environment: BTreeMap<String, String>,
+    pub(super) working_directory: PathBuf,
+}
+
+impl Service {
+    pub(super) fn load(root: Root<'_>, unit: &str) -> Result<Self, DiscoveryError> {
+        let mut service =
+            Self { exec_start: String::new(), environment: BTreeMap::new(), working_directory: "/".into() };
+        let mut environment_files = Vec::new();
+        let stem = unit.strip_suffix(".service").unwrap_or(unit);
+        let host = root.read("/proc/sys/kernel/hostname").ok().flatten().unwrap_or_default();
+        for (key, value) in files(root, unit)?.iter().flat_map(|text| service_section(text)) {
+            let value = value.replace("%N", stem).replace("%n", unit).replace("%p", stem).replace("%H", host.trim());
+            match key.as_str() {
+                "ExecStart" => service.exec_start = value,
+                "WorkingDirectory" => service.working_directory = value.trim_start_matches('-').into(),
+                "Environment" if value.is_empty() => service.environment.clear(),
+                "Environment" => service.environment.extend(words(&value).iter().filter_map(|word| assignment(word))),
+                "EnvironmentFile" if value.is_empty() => environment_files.clear(),
+                "EnvironmentFile" => environment_files.push(value),
+                _ => {}
+            }
+        }
+        for file in environment_files {
+            let text = root.read(file.trim_start_matches('-'))?.unwrap_or_default();
+            let variables = logical_lines(&text).into_iter().filter_map(|line| assignment(&line));
+            service.environment.extend(variables.map(|(name, value)| {
+                let quoted = value.starts_with(['"', '\'']);
+                (name, if quoted { words(&value).join(" ") } else { value })
+            }));
+        }
+        Ok(service)
+    }
+
+    /// Whether it is a server, and the arguments after the program. Looks through `env` and `sh -c`.
+    pub(super) fn k3s_arguments(&self) -> Option<(bool, Vec<String>)> {
+        let find = |command: Vec<String>| {
+            let is_k3s = |word: &String| word.rsplit('/').next().is_some_and(|name| name.starts_with("k3s"));
+            let arguments = command[command.iter().position(is_k3s)? + 1..].to_vec();
+            let role = arguments.iter().find(|word| matches!(word.as_str(), "server" | "agent"))?;
+            Some((role == "server", arguments))
+        };
+        let command = self.expand(&self.exec_start);
+        let script = command.iter().skip_while(|word| !(word.starts_with('-') && word.ends_with('c'))).nth(1).cloned();
+        find(command).or_else(|| find(self.expand(&script?)))
+    }
+
+    /// `$NAME` as a word becomes any number of words; `${NAME}` is replaced within a word.
+    fn expand(&self, command: &str) -> Vec<String> {
+        let value = |name: &str| self.environment.get(name).map_or("", String::as_str);
+        let expand = |word: String| match word.strip_prefix('$') {
+            Some(name) if !name.starts_with('{') => words(value(name)),
+            _ => {
+                let mut parts = word.split("${");
+                let start = parts.next().unwrap_or_default().to_owned();
+                let replaced = parts.filter_map(|part| part.split_once('}'));
+                vec![replaced.fold(start, |text, (name, rest)| text + value(name) + rest)]
+            }
+        };
+        words(command).into_iter().flat_map(expand).collect()
+    }
+}
+
+/// The unit file, then its drop-ins in the order of their names.
+fn files(root: Root<'_>, unit: &str) -> Result<Vec<String>, DiscoveryError> {
+    let mut main = None;
+    let mut drop_ins = BTreeMap::new();
+    for directory in DIRECTORIES {
+        if main.is_none() {
+            main = root.read(format!("{directory}/{unit}"))?;
+        }
+        let directory = format!("{directory}/{unit}.d");
+        for name in root.list(&directory)?.into_iter().filter(|name| name.ends_with(".conf")) {
+            let path = format!("{directory}/{name}");
+            drop_ins.entry(name).or_insert(path);
+        }
+    }
+    let mut texts = vec![main.filter(|text| !text.is_empty()).ok_or_else(|| DiscoveryError::NoUnit(unit.to_owned()))?];
+    for path in drop_ins.into_values() {
+        texts.extend(root.read(path)?);
+    }
+    Ok(texts)
+}
+
+fn service_section(text: &str) -> Vec<(String, String)> {
+    let mut inside = false;
+    let in_section = |line: &String| {
+        if line.starts_with('[') {
+            inside = line == "[Service]";
+        }
+        inside
+    };
+    logical_lines(text).into_iter().filter(in_section).filter_map(|line| assignment(&line)).collect()
+}
+
+/// Lines without comments, joined where they end in a backslash.
+fn logical_lines(text: &str) -> Vec<String> {
+    let mut lines = vec![String::new()];
+    for line in text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])) {
+        let current = lines.last_mut().expect("the list starts with one line");
+        current.push_str(line.strip_suffix('\\').unwrap_or(line));
+        if line.ends_with('\\') {
+            current.push(' ');
+        } else {
+            lines.push(String::new());
+        }
+    }
+    lines
+}
+
+fn assignment(text: &str) -> Option<(String, String)> {
+    text.split_once('=').map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
+}
+
+/// Splits at whitespace outside quotes, and removes quotes and backslashes.
+fn words(text: &str) -> Vec<String> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut chars = text.chars();
+    while let Some(c) = chars.next() {
+        match c {
+            '\\' => word.get_or_insert_default().extend(chars.next()),
+            c if quote == Some(c) => quote = None,
+            '"' | '\'' if quote.is_none() => {
+                quote = Some(c);
+                word.get_or_insert_default();
+            }
+            c if c.is_whitespace() && quote.is_none() => words.extend(word.take()),
+            c => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    words
+}

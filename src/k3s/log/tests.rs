@@ -1,0 +1,115 @@
+use super::record::message;
+use super::*;
+use proptest::prelude::*;
+
+fn tally(lines: &[&str]) -> Tally {
+    let mut tally = Tally::default();
+    lines.iter().for_each(|line| tally.push(line, Duration::ZERO, None));
+    tally
+}
+
+const INFO: &str = "I0102 03:04:05.678901   1234 server.go:99] going on";
+
+#[test]
+fn every_log_format_gives_its_message() {
+    for line in [
+        r#"time="2026-01-02T03:04:05Z" level=error msg="sync failed""#,
+        r#"time="2026-01-02T03:04:05Z" level=info msg="sync failed""#,
+        "WARN[0004] sync failed",
+        r#"E0102 03:04:05.678901   1234 x.go:9] "sync failed""#,
+        r#"{"level":"warn","ts":"2026-01-02T03:04:05Z","caller":"x.go:9","msg":"sync failed"}"#,
+        r#"{"ts":1767323045.6,"caller":"x.go:9","msg":"sync failed"}"#,
+        "2020-06-01 07:52:36.626128 E | sync failed",
+        "sync failed",
+    ] {
+        let errors = tally(&[line]).summary(Duration::ZERO).errors;
+        assert_eq!(errors.iter().map(|error| message(&error.line)).collect::<Vec<_>>(), ["sync failed"], "{line}");
+    }
+}
+
+#[test]
+fn routine_lines_and_continuations_are_not_errors() {
+    let log = tally(&[
+        r#"time="x" level=info msg="Running kubelet --fail-swap-on=false""#,
+        r#"time="x" level=debug msg="retry failed""#,
+        "I0102 03:04:05.678901   1234 x.go:9] failed to renew lease",
+        "\tError: file is not a database",
+        "Failed to get unit file state for nm-cloud-setup.service: No such file or directory",
+        "k8s.io/apimachinery/pkg/util/runtime.Error(0x1)",
+    ]);
+    assert_eq!(log.summary(Duration::ZERO), RunLog::default());
+}
+
+#[test]
+fn a_recurring_error_is_dominant_and_survives_a_flood_of_distinct_lines() {
+    let mut log = Tally::default();
+    for number in 0..5000_u32 {
+        let word: String = number.to_string().bytes().map(|digit| char::from(digit - b'0' + b'k')).collect();
+        log.push(&format!("E0102 03:04:05.678901 1 x.go:9] {word}"), Duration::ZERO, None);
+        if number % 50 == 0 {
+            log.push(
+                &format!(r#"time="{number}" level=info msg="Failed to dial port {number}""#),
+                Duration::ZERO,
+                None,
+            );
+        }
+    }
+    let errors = log.summary(Duration::ZERO).errors;
+    assert_eq!((errors.len(), errors[0].count), (MAX_ERRORS, 100));
+}
+
+#[test]
+fn a_fatal_line_counts_only_at_the_end_of_the_log() {
+    assert!(tally(&["panic: x", "goroutine 1 [running]:", INFO, INFO]).fatal().is_some());
+    assert_eq!(tally(&["panic: x", INFO, INFO, INFO]).fatal(), None);
+    let shutdown = r#"time="x" level=error msg="Shutdown request received: \"flannel exited\"""#;
+    assert_eq!(tally(&[shutdown, INFO, INFO, INFO]).fatal().as_deref(), Some(shutdown));
+    assert_eq!(tally(&[shutdown, shutdown]).fatal(), None);
+}
+
+#[test]
+fn the_longest_summary_fits_into_the_collectors_file() {
+    let mut log = Tally::default();
+    for length in 1..200 {
+        log.push(&format!("E0102 1] {} {}", "x".repeat(length), "\"".repeat(5000)), Duration::ZERO, None);
+    }
+    assert!(serde_json::to_vec(&log.summary(Duration::ZERO)).unwrap().len() < 220 * 1024);
+}
+
+#[test]
+fn errors_expire_by_the_journals_timestamps() {
+    let text = "Jan 02 23:50:00 n k3s[1]: E0102 1] old\nJan 03 00:10:00 n k3s[1]: E0103 1] new\n";
+    let errors = input::read(text.as_bytes()).unwrap().runs.remove(0).log.errors;
+    assert_eq!(errors.iter().map(|error| error.age.as_secs()).collect::<Vec<_>>(), [0, 1200]);
+}
+
+fn any_line() -> impl Strategy<Value = String> {
+    let start = prop::sample::select(vec![
+        "",
+        " ",
+        "{",
+        "time=",
+        "level=",
+        "E0102 ",
+        "FATA[",
+        "panic: ",
+        r#"{"MESSAGE":"#,
+        r#"{"msg":"#,
+        "Jan 02 03:04:05 n k3s[1]: ",
+        "99999999999999999999999.000000 n k3s: ",
+        "k3s.service: Main process exited",
+        "2020-06-01 07:52:36.626128 ",
+    ]);
+    (start, "(.|[\" |\\]\r])*").prop_map(|(start, rest)| format!("{start}{rest}"))
+}
+
+proptest! {
+    #[test]
+    fn any_input_gives_short_printable_lines(lines in prop::collection::vec(any_line(), 0..12)) {
+        for run in input::read(lines.join("\n").as_bytes()).unwrap_or_default().runs {
+            for error in run.log.errors {
+                prop_assert!(error.line.len() <= FATAL_MAX && !message(&error.line).contains(char::is_control));
+            }
+        }
+    }
+}

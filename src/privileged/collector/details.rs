@@ -1,0 +1,143 @@
+//! Collects k3s's configuration, the error lines of its current run, and whether its node password is empty.
+
+use super::journal::Journal;
+use super::log_file::LogFile;
+use crate::k3s::details::{NODE_PASSWORD, RootDetails};
+use crate::k3s::discovery::{Setup, discover};
+use crate::k3s::history::FORGET;
+use crate::k3s::log::{RunLog, Tally};
+use crate::k3s::worker::Worker;
+use crate::protocol::types::{InvocationId, Timestamp};
+use crate::sys::clock;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Time between two reads of the journal while the run stays the same.
+const POLL_EVERY: Duration = Duration::from_secs(15);
+
+/// The part that reads files, which may block.
+struct Disk {
+    root: PathBuf,
+    unit: String,
+    /// The data directory in `node.toml`.
+    data_dir: PathBuf,
+    /// k3s reads its configuration when it starts, so it is discovered once per run.
+    setup: Option<(Option<InvocationId>, Setup)>,
+    log_file: Option<LogFile>,
+    password_was_empty: bool,
+}
+
+#[derive(Default)]
+struct DiskFacts {
+    setup: Option<Setup>,
+    /// From `--log FILE`.
+    log: Option<RunLog>,
+    empty_password: bool,
+    unseen: Vec<String>,
+}
+
+impl Disk {
+    fn read(&mut self, run: Option<InvocationId>) -> DiskFacts {
+        let mut facts = DiskFacts::default();
+        if self.setup.as_ref().is_none_or(|(of, _)| *of != run) {
+            self.setup = None;
+            self.log_file.iter_mut().for_each(LogFile::begin_run);
+            match discover(&self.root, &self.unit) {
+                Ok(mut setup) => {
+                    if is_same_directory(&setup.data_dir, &self.data_dir) {
+                        setup.data_dir.clone_from(&self.data_dir);
+                    }
+                    self.setup = Some((run, setup));
+                }
+                Err(error) => facts.unseen.push(format!("k3s's own configuration: {error}")),
+            }
+        }
+        facts.setup = self.setup.as_ref().map(|(_, setup)| setup.clone());
+        if let Some(path) = facts.setup.as_ref().and_then(|setup| setup.log_file.as_ref()) {
+            self.log_file.take_if(|file| file.path() != path);
+            match self.log_file.get_or_insert_with(|| LogFile::new(path.clone())).read(uptime()) {
+                Ok(log) => facts.log = Some(log),
+                Err(error) => facts.unseen.push(format!("k3s's log file {}: {error}", path.display())),
+            }
+        }
+        // A file that is empty only once is being written.
+        let is_empty = std::fs::metadata(self.root.join(&NODE_PASSWORD[1..])).is_ok_and(|file| file.len() == 0);
+        facts.empty_password = std::mem::replace(&mut self.password_was_empty, is_empty) && is_empty;
+        facts
+    }
+}
+
+/// True also through a symbolic link or a bind mount.
+fn is_same_directory(one: &Path, other: &Path) -> bool {
+    let id = |path: &Path| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+    id(one).is_some_and(|one| Some(one) == id(other))
+}
+
+fn uptime() -> Duration {
+    clock::now().saturating_since(Timestamp::ZERO)
+}
+
+/// Follows one k3s.
+pub(super) struct DetailsWatch {
+    unit: String,
+    disk: Worker<Disk, DiskFacts>,
+    /// The current run, or the last one.
+    run: Option<InvocationId>,
+    tally: Tally,
+    cursor: Option<String>,
+    polled: Option<Timestamp>,
+    journal_error: Option<String>,
+}
+
+impl DetailsWatch {
+    /// `root` is `/`, except in tests.
+    pub(super) fn new(root: PathBuf, unit: &str, data_dir: PathBuf) -> Self {
+        let disk =
+            Disk { root, unit: unit.to_owned(), data_dir, setup: None, log_file: None, password_was_empty: false };
+        let (unit, disk) = (unit.to_owned(), Worker::new(disk));
+        Self { unit, disk, run: None, tally: Tally::default(), cursor: None, polled: None, journal_error: None }
+    }
+
+    /// Makes the next [`Self::collect`] read the journal.
+    pub(super) const fn poll_now(&mut self) {
+        self.polled = None;
+    }
+
+    /// `journal` is `None` while it does not answer.
+    pub(super) async fn collect(
+        &mut self,
+        present: Option<InvocationId>,
+        journal: Option<&mut Journal>,
+        limit: Duration,
+    ) -> RootDetails {
+        if present.is_some() && present != self.run {
+            (self.run, self.tally, self.cursor, self.polled) = (present, Tally::default(), None, None);
+        }
+        let now = clock::now();
+        if let Some(journal) = journal.filter(|_| self.polled.is_none_or(|at| now.saturating_since(at) >= POLL_EVERY)) {
+            self.polled = Some(now);
+            self.journal_error = self.poll(journal, limit).await.err();
+        }
+        let run = self.run;
+        let DiskFacts { setup, log, empty_password, mut unseen } =
+            self.disk.work(limit, move |disk| disk.read(run)).await.unwrap_or_default();
+        unseen.extend(self.journal_error.iter().map(|why| format!("the error lines of {}: {why}", self.unit)));
+        let mut log = log.unwrap_or_else(|| self.tally.summary(uptime()));
+        log.errors.retain(|error| error.age < FORGET);
+        RootDetails { run: run.map(|run| run.to_string()), log, setup, empty_password, unseen }
+    }
+
+    async fn poll(&mut self, journal: &mut Journal, limit: Duration) -> Result<(), String> {
+        let new = journal.entries_after(&self.unit, self.cursor.clone(), limit).await?;
+        self.cursor = new.cursor;
+        // The collector started after the run had ended.
+        self.run = self.run.or_else(|| new.entries.iter().rev().find_map(|entry| entry.run));
+        let (now, unix) = (uptime(), clock::unix());
+        for entry in new.entries.iter().filter(|entry| entry.run.is_some() && entry.run == self.run) {
+            let age = entry.time.map_or(Duration::ZERO, |time| unix.saturating_sub(time));
+            self.tally.push(&entry.line, now.saturating_sub(age), entry.pid);
+        }
+        Ok(())
+    }
+}

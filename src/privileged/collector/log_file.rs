@@ -1,0 +1,68 @@
+//! Follows the file that `k3s --log FILE` writes in place of the journal.
+
+use crate::k3s::fatal::next_line;
+use crate::k3s::log::{RunLog, Tally};
+use crate::sys::untrusted::plain;
+use crate::sys::{clock, files};
+use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Most bytes that are read of what the file held before the collector started.
+const BACKLOG: u64 = 256 * 1024;
+/// Most bytes of one read: enough for the goroutine stacks behind a panic.
+const MAX_READ: u64 = 8 * 1024 * 1024;
+
+pub(super) struct LogFile {
+    path: PathBuf,
+    /// The inode and the offset of the first unread byte.
+    position: Option<(u64, u64)>,
+    tally: Tally,
+}
+
+impl LogFile {
+    pub(super) fn new(path: PathBuf) -> Self {
+        Self { path, position: None, tally: Tally::default() }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(super) fn begin_run(&mut self) {
+        self.tally = Tally::default();
+    }
+
+    /// Reads the new lines. They are dated by the file's modification time. A symbolic link is refused, because error lines
+    /// of its target would become public.
+    pub(super) fn read(&mut self, now: Duration) -> io::Result<RunLog> {
+        let mut file = files::open_plain(&self.path)?;
+        let metadata = file.metadata()?;
+        let (inode, size) = (metadata.ino(), metadata.len());
+        let unread = match self.position {
+            Some((known, offset)) if known == inode && offset <= size => offset,
+            // It was rotated or truncated.
+            Some(_) => 0,
+            None => size.saturating_sub(BACKLOG),
+        };
+        let start = unread.max(size.saturating_sub(MAX_READ));
+        let mut is_fragment = start > 0 && self.position != Some((inode, start));
+        let modified = Duration::from_secs(metadata.mtime().try_into().unwrap_or_default());
+        let at = now.saturating_sub(clock::unix().saturating_sub(modified));
+        file.seek(SeekFrom::Start(start))?;
+        let mut reader = BufReader::new(file.take(size - start));
+        let (mut line, mut end) = (Vec::new(), size);
+        while let Some(whole) = next_line(&mut reader, &mut line)? {
+            if whole && !line.ends_with(b"\n") {
+                // k3s is still writing it.
+                end -= line.len() as u64;
+            } else if !std::mem::take(&mut is_fragment) {
+                let text = plain(&String::from_utf8_lossy(&line));
+                self.tally.push(text.split(['\n', '\r']).next().unwrap_or_default(), at, None);
+            }
+        }
+        self.position = Some((inode, end));
+        Ok(self.tally.summary(now))
+    }
+}
