@@ -195,7 +195,13 @@ pub fn is_fatal(line: &str) -> bool {
     let go = || line.starts_with("panic: ") || line.starts_with("fatal error: ");
     // The last line of a command that cannot go on.
     let cobra = || line.starts_with("Error: ");
-    logrus() || is_klog(line, b"F") || zap() || go() || cobra()
+    // What Kubernetes 1.34 logs in its place.
+    let command = || {
+        let ends_command =
+            |(head, rest): (&str, &str)| head.contains(" run.go:") && rest.starts_with("\"command failed\"");
+        is_klog(line, b"E") && line.split_once("] ").is_some_and(ends_command)
+    };
+    logrus() || command() || is_klog(line, b"F") || zap() || go() || cobra()
 }
 
 /// Whether k3s says by it why it ends in order.
@@ -351,6 +357,7 @@ mod tests {
             "FATA[0004] Failed to reconcile with temporary etcd: walpb: crc mismatch",
             "Error: failed to create listener: listen tcp 127.0.0.1:6443: bind: address already in use",
             r#"{"level":"panic","ts":"2026-01-02T03:04:05Z","msg":"wal: crc mismatch"}"#,
+            r#"E0102 03:04:05.678901   1234 run.go:72] "command failed" err="missing content for serving cert""#,
             "panic: runtime error: invalid memory address",
             "fatal error: all goroutines are asleep - deadlock!",
         ] {

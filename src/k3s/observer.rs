@@ -29,6 +29,9 @@ use std::time::Duration;
 /// The API server's own liveness. Its datastore's is left to `/readyz`: it would fail both, and after two seconds of waiting
 /// only, which could not be told from a hang.
 const LIVEZ: &str = "/livez?exclude=etcd";
+/// `etcd` and `etcd-readiness` run in turn and each waits two seconds for a dead datastore. With both, the answer that names the
+/// datastore would come after the probe's limit.
+const READYZ: &str = "/readyz?exclude=etcd-readiness";
 
 /// From when on a planned restart may be near, in seconds before a certificate ends: as the table has it.
 const RENEWAL: u64 = 30 * 24 * 3600;
@@ -192,7 +195,7 @@ impl Observer {
         let (ping, livez, readyz, (api_query, node_ready), kubelet, kube_proxy, others) = tokio::join!(
             api("/ping", limit),
             api(LIVEZ, limit),
-            api("/readyz", this.settings.readyz_limit()),
+            api(READYZ, this.settings.readyz_limit()),
             this.api_query(),
             probe::http(this.kubelet.as_ref(), "/healthz", limit),
             probe::http(this.kube_proxy.as_ref(), "/livez", limit),
@@ -244,7 +247,7 @@ impl Observer {
             return (0, 0);
         }
         let limit = self.settings.readyz_limit();
-        let asking = self.others.iter().map(|other| probe::https(other, &self.identity, "/readyz", limit));
+        let asking = self.others.iter().map(|other| probe::https(other, &self.identity, READYZ, limit));
         let judged = all(asking).await.into_iter().filter(|probe| probe.answers() || probe.fails());
         judged.fold((0, 0), |(asked, failing), probe| (asked + 1, failing + u32::from(probe.fails())))
     }

@@ -21,7 +21,7 @@ fn healthy(request: &str) -> Reply {
     match request.split(' ').nth(1).unwrap() {
         "/api/v1/nodes/node-1" => answer(200, NODE),
         "/ping" => answer(200, "pong"),
-        "/livez" | "/livez?exclude=etcd" | "/readyz" | "/healthz" => answer(200, "ok"),
+        "/livez" | "/livez?exclude=etcd" | "/readyz?exclude=etcd-readiness" | "/healthz" => answer(200, "ok"),
         _ => answer(404, ""),
     }
 }
