@@ -49,13 +49,15 @@ fn a_k3s_on_another_port_is_found_and_guarded_with_one_command(stage: &'static S
 }
 
 fn a_k3s_that_retries_forever_pages_with_its_error_line(stage: &'static Stage) -> Result<(), Unfit> {
-    let pager = "[page]\ncommand = [\"/bin/sh\", \"-c\", \"echo \\\"paged: $ZETA_BFT_PAGE_TEXT\\\"\"]\n";
+    let pager = "[page]\ncommand = [\"/bin/sh\", \"-c\", \"echo $* | systemd-cat -t paged\", \"page\"]\n";
     let kube = Kube::with(stage, &Config::acting().with(&subject(pager)))?;
     let error = "Failed to test data store connection: this server is a not a member of the etcd cluster";
     kube.replace_by(&format!("while :; do echo 'time=\"x\" level=info msg=\"{error}\"'; sleep 1; done\n"));
     kube.ask(&["systemctl", "restart", "--no-block", K3S]);
     kube.await_row("etcd-membership", "ENVIRONMENT");
-    let page = kube.await_line("zeta-bft-page@*", "", "paged: ");
+    let paged = || kube.ask(&["journalctl", "-q", "-t", "paged", "-o", "cat"]);
+    kube.await_until("a page is sent", || !paged().is_empty());
+    let page = paged();
     let explained = kube.exec(&["zeta-bft", "explain", "k3s"]);
     assert!(page.contains(error) && explained.out.contains(error), "{page}\n{explained}");
     assert_eq!((kube.starts(K3S), kube.done()), (2, vec![]));
