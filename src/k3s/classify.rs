@@ -1,21 +1,21 @@
-//! From a [`Look`], PID 1's word and the table to one [`Finding`]: pure, total, and the same for the same input.
+//! Classifies a sample: a pure function from a [`Look`], the unit's state and the rule table to one [`Finding`].
 //!
-//! The order of judgement:
-//! 1. A look that names no run, or another than PID 1 does, shows nothing.
-//! 2. What the operator wants (PID 1's word) is the operator's: no other row is looked at. Where PID 1 says that k3s ended, no
-//!    `frozen` row is: doubt about the host is about soft evidence.
-//! 3. The first row of the table that holds; it gives way to the first `veto` row that holds if something would be done.
-//! 4. A row that would have something done, or that rests on probes, is held back ([`Withheld`]) where there is doubt:
-//!    * CRASH is PID 1's word, on a look that is not older than that word, because the look brings the fatal line, and so is what
-//!      rests on that line;
-//!    * BROKEN needs a unit that runs or starts, every probe seen, the disks seen, no job of somebody else's;
-//!    * both probes and BROKEN wait for the start-up grace and for so many looks in a row.
+//! In order:
+//! 1. A sample of no run, or of a different run than systemd reports, is unknown.
+//! 2. If the operator stopped the unit, no other rule is tried. If k3s has exited, `frozen` rules are skipped: doubt about
+//!    the host affects only probes.
+//! 3. The first matching rule wins. If it would act, the first matching `veto` rule overrides it.
+//! 4. A rule that acts or rests on probes is [`Withheld`] unless its evidence is complete:
+//!    * CRASH needs systemd's report and a sample that is not older, because the sample carries the fatal line. So does any
+//!      rule that rests on that line.
+//!    * BROKEN needs a running or starting unit, results of all probes and disk checks, and no other pending job.
+//!    * Probe rules and BROKEN wait for the start-up grace and for enough consecutive samples.
 //!
-//!    What is held back is UNKNOWN, and nobody is called.
-//! 5. No vote rests on what an earlier run said last: that one may have been cured since.
-//! 6. What was tried once and came back after a restart is not tried again: the class stays, nothing is asked for, and a human is
-//!    called. The same last words twice speak against a restart, and against nothing else.
-//! 7. A k3s that is well, but for a certificate that a restart did not renew, is healthy: a human is called, and k3s stays under repair.
+//!    A withheld finding is UNKNOWN and does not page.
+//! 5. No vote rests on the fatal line of an earlier run, whose cause may have been fixed.
+//! 6. If a fault returns after its step was tried, the class stays, but the finding pages instead of acting. A repeated
+//!    fatal line rules out only a restart.
+//! 7. If a restart did not renew a certificate and k3s is otherwise fine, it is healthy. That pages, and k3s stays repairable.
 //! 8. An error line that is not a fatal line may select a rule that pages or vetoes, but never causes an action.
 
 use super::details::Details;

@@ -1,7 +1,7 @@
-//! Whose listening socket a connection to loopback reaches: what the kernel lists in `/proc/net/tcp` and `tcp6`.
+//! Finds the owner of a listening loopback socket in `/proc/net/tcp` and `tcp6`.
 //!
-//! Plain health ports prove nothing of who answers, and silence proves nothing anywhere. The kernel knows the uid of the
-//! listener. It prefers the socket that is bound to the very address, then IPv4's wildcard, then IPv6's.
+//! A plain HTTP port does not identify its server, and neither does a timeout, but the kernel knows the listener's uid. Like
+//! the kernel, this prefers a socket bound to the exact address, then the IPv4 wildcard, then the IPv6 wildcard.
 //!
 //! `procfs-core` is not used here: it reads every connection of a busy node, where this stops after the listeners.
 

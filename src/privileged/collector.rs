@@ -1,12 +1,12 @@
-//! The lookout: the process of root's that only looks.
+//! The collector (`zeta-bft lookout`): a read-only root service that publishes facts about k3s.
 //!
-//! Agents vote on k3s, and may read neither its keys' folder nor its journal. The lookout reads both as root, without any
-//! capability, and publishes what it sees for everybody ([`crate::k3s::collected`]). Rules:
-//! * It tells what is there, and judges nothing. It takes no order, and writes nothing but what it publishes.
-//! * Files are looked at every [`LOOK_EVERY`]. A disk that hangs is unseen; the lookout goes on.
-//! * The journal is asked when the unit's run changed, for a line that a run ended by can be there only then: at once, since
-//!   agents are about to judge that end, and twice more, since journald may be late. A question that was not answered is
-//!   repeated with backoff.
+//! Agents vote on k3s but cannot read its key directories or its log. The collector reads both as root, without
+//! capabilities, and publishes a world-readable report ([`crate::k3s::collected`]).
+//!
+//! * It classifies nothing, takes no requests, and writes only its report.
+//! * Files are checked every [`LOOK_EVERY`]. If a disk hangs, they are reported as unknown and the collector continues.
+//! * The journal is searched for a fatal line when the unit's run changes: at once, because agents are about to classify
+//!   the exit, and twice more, because journald can lag. A failed query is retried with backoff.
 //! * Error lines are followed in the journal or in k3s's `--log` file, and k3s's configuration is read once per run ([`details`]).
 
 mod details;

@@ -1,7 +1,7 @@
 //! Asks `journalctl` for a unit's last fatal line and its newest entries.
 //!
-//! PID 1 knows of an end before journald has read what was said right before it. So journald is asked first to take in what
-//! waits for it: agents judge within milliseconds, and an end whose words are missing is another fault.
+//! systemd can report an exit before journald has stored the last lines, so journald is synced first. Agents classify an
+//! exit within milliseconds, and without its fatal line they would match the wrong rule.
 
 use crate::k3s::fatal::{self, Fatal};
 use crate::k3s::log::journal::{NewEntries, read_back_to};
