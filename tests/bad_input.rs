@@ -267,11 +267,18 @@ fn a_huge_file_a_pipe_or_a_device_in_place_of_any_input_is_refused() {
     let folder = Folder::ready();
     std::fs::create_dir_all(folder.paths.conf_d()).unwrap();
     let fragment = folder.paths.conf_d().join("x.toml");
-    std::fs::write(&fragment, "").unwrap();
+    let offsets = folder.paths.config().join("port-offsets.toml");
+    for empty in [&fragment, &offsets] {
+        std::fs::write(empty, "").unwrap();
+    }
     let paths = &folder.paths;
-    for (path, limit) in
-        [(paths.node_toml(), 4 << 20), (fragment, 4 << 20), (paths.roster(), 128 << 10), (paths.warden_key(), 4096)]
-    {
+    for (path, limit) in [
+        (paths.node_toml(), 4 << 20),
+        (fragment, 4 << 20),
+        (offsets, 4 << 20),
+        (paths.roster(), 128 << 10),
+        (paths.warden_key(), 4096),
+    ] {
         let (name, saved) = (path.to_str().unwrap(), folder.dir.path().join("saved"));
         let refused_with = |reason: &str| {
             for words in [["check-config"], ["up"], ["warden"]] {

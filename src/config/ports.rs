@@ -24,18 +24,20 @@ pub(crate) fn file(paths: &Paths) -> PathBuf {
 /// An offset for each of `personas`.
 pub(crate) fn offsets<'a>(paths: &Paths, personas: impl Iterator<Item = &'a str>) -> Result<Offsets, ConfigError> {
     let path = file(paths);
-    let known = match std::fs::read_to_string(&path) {
-        Ok(text) => toml::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| ConfigError::Whole {
+    let known = match super::files::read(&path) {
+        Ok(source) => toml::from_str(&source.text).map_err(|error| ConfigError::Whole {
             file: path.display().to_string(),
             message: format!("{}; write one `NAME = OFFSET` per line, or delete the file", error.message()),
         })?,
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+        Err(ConfigError::Unreadable { source, .. })
+            if matches!(source.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
+        {
             // A missing or damaged roster is reported by the commands that need it.
             let roster = roster::load(&paths.roster(), &Proto).ok();
             let members = roster.iter().flat_map(|roster| roster.members()).map(|member| member.persona.as_str());
             assign(Offsets::new(), members.collect())
         }
-        Err(source) => return Err(ConfigError::Unreadable { path, source }),
+        Err(error) => return Err(error),
     };
     Ok(assign(known, personas.collect()))
 }

@@ -123,6 +123,7 @@ fn check_readable(node: &Node, paths: &Paths, section: &mut Section) {
     let conf_d = paths.conf_d();
     let fragments = node.names(&conf_d).unwrap_or_default().into_iter().map(|name| conf_d.join(name));
     let mut places = vec![paths.config().to_owned(), paths.node_toml(), conf_d.clone(), paths.roster()];
+    places.push(config::ports::file(paths));
     places.extend(fragments.filter(|path| config::is_fragment(path)));
     for path in places {
         // What is not there, or may not be looked at, is told by those who look for it.
