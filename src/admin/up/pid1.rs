@@ -380,7 +380,10 @@ impl Pid1 {
                 Ok(()) => self.start_if(&name, Some(planned.generation)),
                 Err(error) => Err(error),
             };
-            let Err(error) = started else { return };
+            let error = match started {
+                Ok(_) | Err(Pid1Error::Stopping) => return,
+                Err(error) => error,
+            };
             tracing::error!(unit = %name, error = %error, "cannot restart the unit");
             let mut table = self.table();
             let stopping = table.stopping;

@@ -1,4 +1,4 @@
-//! What the hand does: each rung of a ladder, by systemd.
+//! Carries out a repair step through systemd, in the root executor.
 //!
 //! Rules implemented here:
 //! * Every job has mode `fail`: where the operator's job is queued, ours is refused.
@@ -49,9 +49,9 @@ pub(super) async fn act(
     request: &ActionRequest,
 ) -> Result<ActReport, BackendError> {
     let (subject, rung) = allowed(policy, request)?;
-    let mut hand = Hand { live, subject, request, begun: false };
-    let went = hand.take_step(&rung.action, paths).await;
-    went.map_err(|error| if hand.begun { failed(error) } else { error })
+    let mut execution = Execution { live, subject, request, begun: false };
+    let went = execution.take_step(&rung.action, paths).await;
+    went.map_err(|error| if execution.begun { failed(error) } else { error })
 }
 
 /// The rung that a deed names, if root may do that at all.
@@ -110,7 +110,7 @@ fn unchanged(paths: &Paths, request: &ActionRequest) -> Result<(), BackendError>
     }
 }
 
-struct Hand<'a> {
+struct Execution<'a> {
     live: &'a Live,
     subject: &'a SubjectPolicy,
     request: &'a ActionRequest,
@@ -118,7 +118,7 @@ struct Hand<'a> {
     begun: bool,
 }
 
-impl Hand<'_> {
+impl Execution<'_> {
     async fn take_step(&mut self, action: &Action, paths: &Paths) -> Result<ActReport, BackendError> {
         let hangs = self.request.class == FaultClass::Hang || self.starts_for_ever().await?;
         match action {
