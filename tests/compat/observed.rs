@@ -32,7 +32,12 @@ fn exit_codes_are_kept() {
         "files",
         &["check-config garbage", "check-config missing", "keygen new.pem", "keygen etc/keys/otto.pem"],
     );
-    run(&node, "stopped", &["quorum", "explain otto", "history", "hold otto --reason test", "doctor"]);
+    run(&node, "stopped", &["quorum", "explain otto", "history", "hold otto --reason test"]);
+    // The recorded code is for a report with an error, which came from the recording host. A missing key is one on every host.
+    let (key, aside) = (node.path("etc/keys/otto.pem"), node.path("otto.pem"));
+    std::fs::rename(&key, &aside).unwrap();
+    run(&node, "stopped", &["doctor"]);
+    std::fs::rename(&aside, &key).unwrap();
 
     node.start();
     run(&node, "running", &["up", "history", "history otto", "explain otto", "explain unknown", "quorum unknown"]);
