@@ -17,6 +17,8 @@ pub(super) struct Script {
     pub(super) shell: Vec<String>,
     /// The shell reads the user's profile first.
     pub(super) login: bool,
+    /// The shell is given `-c`.
+    inline: bool,
     pub(super) text: String,
     /// `$1` and up.
     pub(super) args: Vec<String>,
@@ -71,15 +73,17 @@ impl Script {
 
     fn started_by(argv: &[String], uid: u32) -> Result<Self, Refusal> {
         let (program, args) = argv.split_first().ok_or_else(|| Refusal("it has no ExecStart=".into()))?;
-        let Some((mut script, inline, operands)) = Self::of_shell(argv)? else {
+        let Some((mut script, operands)) = Self::of_shell(argv)? else {
             let (text, private) = read_script(program, uid)?;
             let shebang = text.lines().next().and_then(|line| line.strip_prefix("#!")).unwrap_or_default();
             let interpreter: Vec<_> = shebang.split_whitespace().map(str::to_owned).collect();
-            let Some((script, false, [])) = Self::of_shell(&interpreter)? else { return Err(not_a_script(program)) };
+            let Some((script @ Self { inline: false, .. }, [])) = Self::of_shell(&interpreter)? else {
+                return Err(not_a_script(program));
+            };
             return Ok(Self { text, private, file: Some(program.clone()), args: args.to_vec(), ..script });
         };
         let (first, rest) = operands.split_first().ok_or_else(|| Refusal("its shell is given no script".into()))?;
-        if inline {
+        if script.inline {
             // The first further word is `$0`.
             (script.text, script.args) = (first.clone(), rest.iter().skip(1).cloned().collect());
         } else {
@@ -89,14 +93,14 @@ impl Script {
         Ok(script)
     }
 
-    /// If `argv` starts a shell: that shell with its options, whether `-c` is among them, and the remaining words.
-    fn of_shell(argv: &[String]) -> Result<Option<(Self, bool, &[String])>, Refusal> {
+    /// If `argv` starts a shell: that shell with its options, and the remaining words.
+    fn of_shell(argv: &[String]) -> Result<Option<(Self, &[String])>, Refusal> {
         let name = |at: usize| argv.get(at).and_then(|word| word.rsplit('/').next()).unwrap_or_default();
         let at = usize::from(name(0) == "env");
         if !matches!(name(at), "sh" | "bash" | "dash") {
             return Ok(None);
         }
-        let (mut script, mut inline) = (Self { shell: argv[..=at].to_vec(), ..Self::default() }, false);
+        let mut script = Self { shell: argv[..=at].to_vec(), ..Self::default() };
         let mut rest = &argv[at + 1..];
         while let Some((option, after)) = rest.split_first().filter(|(word, _)| word.starts_with('-')) {
             rest = after;
@@ -104,7 +108,7 @@ impl Script {
             if !letters.chars().all(|letter| "celuxo".contains(letter)) {
                 return Err(Refusal("its shell has an option other than -c, -e, -l, -o, -u and -x".into()));
             }
-            inline |= letters.contains('c');
+            script.inline |= letters.contains('c');
             script.login |= letters.contains('l');
             script.shell.extend(letters.chars().filter(|letter| !"co".contains(*letter)).map(|c| format!("-{c}")));
             if letters.contains('o')
@@ -114,7 +118,7 @@ impl Script {
                 rest = after;
             }
         }
-        Ok(Some((script, inline, rest)))
+        Ok(Some((script, rest)))
     }
 }
 
