@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let services = ["statement", "peer", "warden", "operator", "wrapper", "inspect"];
+    let services = ["statement", "peer", "warden", "operator", "wrapper", "inspect", "fleet"];
     let files: Vec<_> = services.iter().map(|name| format!("zeta/bft/v1/{name}.proto")).collect();
     let descriptors = protox::compile(&files, ["proto"])?;
     println!("cargo:rerun-if-changed=proto");
@@ -32,5 +32,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             config.type_attribute(format!(".zeta.bft.v1.{view}"), "#[derive(serde::Serialize, serde::Deserialize)]");
     }
     config.compile_fds(descriptors)?;
+
+    if node {
+        tonic_prost_build::configure()
+            .build_server(false)
+            .compile_fds(protox::compile(["etcd/etcd.proto"], ["proto"])?)?;
+    }
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod adopt;
 pub mod doctor;
+pub(crate) mod fleet;
 pub(crate) mod guard;
 pub(crate) mod report;
 pub mod setup;

@@ -1,5 +1,6 @@
 //! The unprivileged daemons. On a node each runs as its own user.
 
 pub mod agent;
+pub(crate) mod fleet;
 pub mod warden;
 pub mod wrapper;

@@ -20,6 +20,8 @@ pub mod config;
 #[cfg(feature = "node")]
 mod daemon;
 #[cfg(feature = "node")]
+mod fleet;
+#[cfg(feature = "node")]
 pub mod harness;
 #[cfg(feature = "node")]
 pub mod k3s;
@@ -29,3 +31,6 @@ mod net;
 mod privileged;
 
 pub use compat::*;
+#[cfg(feature = "node")]
+#[doc(hidden)]
+pub use daemon::fleet::simulated::SimulatedNode;

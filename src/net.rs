@@ -1,5 +1,6 @@
 //! What the daemons serve: gRPC, the scrape port, metrics and status views.
 
+pub(crate) mod etcd;
 pub mod grpc;
 pub mod http;
 pub mod inspect;

@@ -87,6 +87,10 @@ fn the_protocol_is_pure() {
     let production: Vec<_> =
         sources("src/protocol").into_iter().filter(|source| !source.name.ends_with("tests.rs")).collect();
     refuse(&production, &everything_outside);
+    let fleet: Vec<_> =
+        sources("src/fleet").into_iter().filter(|source| !source.name.ends_with("simulation.rs")).collect();
+    refuse(&fleet, &everything_outside);
+    refuse(&fleet, &["clock"]);
 }
 
 #[test]
@@ -107,7 +111,7 @@ fn the_warden_calls_nobody() {
     let warden: Vec<_> = parts.iter().flat_map(|part| sources(&format!("src/{part}"))).collect();
     refuse(&warden, &["hyper_util", "TcpStream", "UnixStream", "Command"]);
     let graph = import_graph();
-    for client in ["net::grpc::client", "net::grpc::tls::client", "k3s::endpoint"] {
+    for client in ["net::grpc::client", "net::grpc::tls::client", "k3s::endpoint", "net::etcd"] {
         assert!(graph.contains_key(client), "{client} has moved");
         refuse(&warden, &[client]);
     }
@@ -118,13 +122,14 @@ fn import_graph() -> imports::Graph {
 }
 
 /// The top-level modules. Each imports only those before it.
-const LAYERS: [&str; 14] = [
+const LAYERS: [&str; 15] = [
     "protocol",
     "wire",
     "sys",
     "journal",
     "harness",
     "k3s",
+    "fleet",
     "config",
     "backend",
     "privileged",

@@ -63,10 +63,13 @@ let
     budget = if s.budget == { } then null else s.budget;
   });
 
+  fleet = import ./fleet.nix { inherit cfg lib pkgs service stamped; };
+
   settings = {
     inherit (cfg) cluster node mode f q metrics;
     personas = mapAttrs persona personas;
   }
+  // fleet.settings
   // optionalAttrs cfg.allowSharedUid { allow_shared_uid = true; }
   // optionalAttrs (cfg.subjects != { }) { subjects = mapAttrs (_: subject) cfg.subjects; }
   // optionalAttrs (cfg.policy != { }) { inherit (cfg) policy; }
@@ -379,7 +382,7 @@ let
   listed = xs: concatStringsSep ", " xs;
   count = builtins.length;
   shared = unique (builtins.filter (user: count (builtins.filter (u: u == user) users) > 1) users);
-  ourServices = builtins.attrNames (daemons // steps // extra);
+  ourServices = builtins.attrNames (daemons // steps // extra // fleet.services);
   ourUnits = ourServices ++ [ "zeta-bft" "zetabft" ];
   orderedAfterK3s = builtins.filter
     (name:
@@ -467,7 +470,7 @@ let
   '';
 in
 {
-  options.zeta.bft = import ./options.nix { inherit config lib pkgs k3sFlags; builtIn = known; };
+  options.zeta.bft = import ./options.nix { inherit config lib pkgs k3sFlags; builtIn = known; } // { fleet = fleet.options; };
 
   config = mkMerge [
     {
@@ -513,6 +516,7 @@ in
       users.users = {
         zeta-bft-warden = { isSystemUser = true; group = "zeta-bft-warden"; description = "zeta-bft warden"; };
         zeta-bft-page = { isSystemUser = true; group = "zeta-bft-page"; description = "zeta-bft pages"; };
+        zeta-bft-fleet = { isSystemUser = true; group = "zeta-bft-fleet"; description = "zeta-bft fleet process"; };
       }
       // mapAttrs'
         (name: _: nameValuePair (guardian name) {
@@ -533,7 +537,7 @@ in
         })
         ownUsers;
       users.groups = mapAttrs (_: _: { })
-        ({ zeta-bft-warden = 1; zeta-bft-page = 1; zeta-bft-agents = 1; }
+        ({ zeta-bft-warden = 1; zeta-bft-page = 1; zeta-bft-fleet = 1; zeta-bft-agents = 1; }
         // mapAttrs' (name: _: nameValuePair (guardian name) 1) personas
         // mapAttrs' (_: p: nameValuePair p.user 1) ownUsers);
 
@@ -544,6 +548,7 @@ in
         "d /etc/zeta-bft 0755 root root -"
         "d /etc/zeta-bft/conf.d 0755 root root -"
         "d /etc/zeta-bft/keys 0700 root root -"
+        "d /etc/zeta-bft/keys/fleet 0700 root root -"
         "d /etc/zeta-bft/env 0700 root root -"
         "d /var/lib/zeta 0755 root root -"
       ] ++ optional (givesRights && !byManifests)
@@ -551,7 +556,7 @@ in
       ++ mapAttrsToList (_: p: "d ${p.home} 0700 ${p.user} ${p.user} -") ownUsers
       ++ mapAttrsToList (_: p: "d ${p.home} 0700 ${p.user} - -") homeless;
 
-      systemd.services = daemons // steps // extra;
+      systemd.services = daemons // steps // extra // fleet.services;
 
       systemd.sockets.zeta-bft-hand =
         let socket = read "zeta-bft-hand.socket"; in

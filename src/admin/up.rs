@@ -130,6 +130,7 @@ pub(crate) async fn run_with(
     say: impl Fn(&str),
 ) -> Result<(), UpError> {
     let stop = StopSignals::catch()?;
+    let in_fleet = crate::config::load_extended(&folder.paths)?.1.fleet.is_some();
     let program = std::env::current_exe().map_err(UpError::io(Path::new("/proc/self/exe")))?;
     let pid1 = Pid1::new(&program)?;
     let socket = folder.paths.pid1_socket();
@@ -137,7 +138,7 @@ pub(crate) async fn run_with(
     let page = folder.settings.page.clone();
     let served = server::Served { pid1: pid1.clone(), dir: dir.to_owned(), page };
     let server = tokio::spawn(server::serve(listener, served));
-    let units = units(&folder.settings, &program, dir, verbosity);
+    let units = units(&folder.settings, in_fleet, &program, dir, verbosity);
     let run = tokio::select! {
         // Events first: they subscribe before any unit starts.
         biased;
@@ -175,7 +176,13 @@ async fn committee(
 }
 
 /// Every unit of the committee, in the order of their start.
-fn units(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbosity) -> Vec<(UnitName, UnitSpec)> {
+fn units(
+    settings: &Settings,
+    in_fleet: bool,
+    program: &Path,
+    dir: &Path,
+    verbosity: Verbosity,
+) -> Vec<(UnitName, UnitSpec)> {
     let spec = |words: &[&str], restart, stop_order| {
         let mut args: Vec<OsString> = vec!["--dir".into(), dir.into()];
         args.extend(words.iter().map(Into::into));
@@ -190,6 +197,11 @@ fn units(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbosity) 
     for persona in settings.personas.keys() {
         let wrapper = spec(&["wrap", "--persona", persona.as_str()], Restart::OnWord, 0);
         units.push((UnitName::Subject(SubjectName::wrapper(persona)), wrapper));
+    }
+    if in_fleet {
+        // `UnitName` has no variant for it. The warden ignores a subject that its policy lacks.
+        let name = SubjectName::new(crate::config::fleet::USER).expect("a user's name is a label");
+        units.push((UnitName::Subject(name), spec(&["fleet", "serve"], Restart::Always, 1)));
     }
     if verbosity == Verbosity::Events {
         // A flag rather than RUST_LOG, which the CLIs and repair commands would inherit.

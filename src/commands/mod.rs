@@ -23,6 +23,7 @@ mod diagnose;
 pub mod doctor;
 pub mod error;
 pub mod explain;
+pub mod fleet;
 mod guard;
 pub mod hand;
 pub mod history;
@@ -81,6 +82,7 @@ enum Command {
     Release(release::Args),
     Approve(approve::Args),
     Readmit(readmit::Args),
+    Fleet(fleet::Args),
     Init(init::Args),
     Adopt(adopt::Args),
     Guard(guard::Args),
@@ -137,6 +139,7 @@ impl Cli {
             Command::Release(args) => release::run(&paths, args),
             Command::Approve(args) => approve::run(&paths, args),
             Command::Readmit(args) => readmit::run(&paths, args),
+            Command::Fleet(args) => fleet::run(&paths, args),
             Command::Init(args) => init::run(&paths, args),
             Command::Adopt(args) => adopt::run(&paths, args),
             Command::Guard(args) => guard::run(&paths, &args),

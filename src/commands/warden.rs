@@ -26,16 +26,17 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
     let (settings, roster) = daemon::committee(paths)?;
+    let fleet = crate::config::load_extended(paths).map_err(super::misconfigured)?.1.fleet;
     let key = keys::load(&keys::place(paths, paths.warden_key()))?;
     let journal = OpenJournal::open(paths, &key).map_err(explained)?;
     daemon::block_on(args.parent, |shutdown| async move {
         let policy = Arc::clone(&settings.policy);
         let ended = if paths.dir().is_some() {
             let backend = ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned());
-            warden::run(settings, roster, key, journal, backend, shutdown).await
+            warden::run_in_fleet(settings, fleet, roster, key, journal, backend, shutdown).await
         } else {
             let backend = SystemdBackend::new(policy, paths.clone(), settings.page.is_some());
-            warden::run(settings, roster, key, journal, backend, shutdown).await
+            warden::run_in_fleet(settings, fleet, roster, key, journal, backend, shutdown).await
         };
         match ended {
             Err(end @ WardenError::RoomAgain) => {

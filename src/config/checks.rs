@@ -86,6 +86,7 @@ pub(super) fn extended(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         isolation: on_a_node && !shared_allowed,
     };
     addresses(inputs, &settings)?;
+    let extensions = Extensions { fleet: super::fleet::from_inputs(inputs, &settings)?, ..extensions };
     for (what, has, most) in [
         ("personas", settings.personas.len(), MAX_GUARDIANS),
         ("subjects", settings.policy.subjects.len(), MAX_ATTESTATIONS),

@@ -13,6 +13,8 @@ use std::time::Duration;
 pub(crate) struct Extensions {
     /// One entry for every configured persona.
     pub personas: BTreeMap<PersonaId, PersonaExtensions>,
+    /// `None` without `[fleet]`.
+    pub fleet: Option<super::fleet::FleetSettings>,
 }
 
 /// The crate-private part of `[personas.NAME]`.

@@ -30,6 +30,7 @@ pub(super) struct Fragment {
     pub page: Written<PageFragment>,
     #[serde(default)]
     pub metrics: MetricsFragment,
+    pub fleet: Written<FleetFragment>,
 }
 
 /// `[personas.NAME]`
@@ -191,6 +192,17 @@ pub(super) struct DrillFragment {
 pub(super) struct PageFragment {
     pub command: Spanned<Vec<String>>,
     pub limit: Written<Length>,
+}
+
+/// `[fleet]`
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct FleetFragment {
+    pub endpoints: Written<Vec<Spanned<String>>>,
+    pub worker_slots: Written<u32>,
+    pub interval: Written<Length>,
+    pub page_after: Written<Length>,
+    pub metrics: Written<SocketAddr>,
 }
 
 /// `[metrics]`

@@ -9,6 +9,7 @@ mod checks;
 mod digest;
 pub(crate) mod extensions;
 pub(crate) mod files;
+pub(crate) mod fleet;
 mod fragments;
 mod inputs;
 pub mod k3s;

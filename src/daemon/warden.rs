@@ -16,6 +16,7 @@
 
 pub mod agents_socket;
 mod engine;
+mod fleet_socket;
 pub mod inspect_socket;
 pub mod journal_thread;
 mod lookups;
@@ -29,6 +30,7 @@ pub mod timeline;
 pub use subscribers as audience; // released path
 
 use crate::backend::Backend;
+use crate::config::fleet::{FleetPaths, FleetSettings};
 use crate::config::settings::Settings;
 use crate::journal::archive::Archive;
 use crate::journal::rotation::{reclaim_space, rotate};
@@ -42,7 +44,7 @@ use crate::net::metrics::WardenMetrics;
 use crate::protocol::roster::Roster;
 use crate::protocol::signing::{KeyError, SigningKey, VerifyingKey};
 use crate::protocol::types::{BootId, PersonaId, PublicKey};
-use crate::protocol::warden::{Recovered, Warden, WardenConfig};
+use crate::protocol::warden::{Recovered, Warden, WardenConfig, gate};
 use crate::sys::clock;
 use crate::sys::paths::Paths;
 use crate::sys::service_manager::notify;
@@ -209,6 +211,19 @@ pub async fn run<B: Backend>(
     settings: Settings,
     roster: Arc<Roster>,
     key: SigningKey,
+    open: OpenJournal,
+    backend: B,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), WardenError> {
+    run_in_fleet(settings, None, roster, key, open, backend, shutdown).await
+}
+
+/// As [`run`], behind the fleet gate if `[fleet]` is configured.
+pub(crate) async fn run_in_fleet<B: Backend>(
+    settings: Settings,
+    fleet: Option<FleetSettings>,
+    roster: Arc<Roster>,
+    key: SigningKey,
     mut open: OpenJournal,
     backend: B,
     shutdown: impl Future<Output = ()>,
@@ -246,6 +261,8 @@ pub async fn run<B: Backend>(
         if paths.dir().is_some() { (Obeyed::RootAnd { uid: own }, 0o600) } else { (Obeyed::Root, 0o666) };
     let agents = AgentsSocket::new(Arc::clone(&backend), Arc::clone(&policy), mailbox.clone(), metrics.clone());
     let operator = OperatorSocket::new(obeyed, Arc::clone(&policy), mailbox.clone());
+    let fleet_paths = FleetPaths(paths.clone());
+    let _fleet_socket = fleet.as_ref().map(|_| fleet_socket::listen(&fleet_paths, mailbox.clone())).transpose()?;
     let inspect = InspectSocket::new(committee, mailbox);
     let servers: [Server; 3] = [
         serve(&paths.warden_socket(), shared, unit_users(&policy), &[AgentsSocket::<B>::NAME], agents.routes())?,
@@ -278,9 +295,14 @@ pub async fn run<B: Backend>(
         returns,
         refusals: servers[0].refusals(),
     };
+    let fleet_k3s = fleet.as_ref().and_then(|fleet| fleet.k3s.as_ref());
+    let last_restart = fleet_k3s.map_or(0, |(k3s, _)| gate::last_restart(&open.recovered, k3s, &Proto));
     let config =
         WardenConfig { key, roster, policy, boot, codec: Proto, entropy: entropy()?, recovered: open.recovered };
-    let (core, born) = Warden::new(config, clock::now(), clock::unix_ms());
+    let (mut core, born) = Warden::new(config, clock::now(), clock::unix_ms());
+    if let Some(fleet) = &fleet {
+        fleet_socket::install_gate(&mut core, &fleet_paths, fleet, last_restart);
+    }
     info!(scrape = %scrape.addr, operator = %paths.operator_socket().display(), "warden listening");
     let engine = Engine::new(core, born, parts);
     let ended = tokio::select! {

@@ -8,6 +8,7 @@
 
 mod agent;
 mod committee;
+pub(crate) mod fleet;
 mod format;
 mod warden;
 mod wrapper;
@@ -83,6 +84,13 @@ pub const PAGES: &[&str] = &[
     "wants_human",
     "copied_aside",
     "left_stopped",
+    "fleet_wait",
+    "fleet_certificate",
+    "fleet_process",
+    "fleet_unreachable",
+    "fleet_breaker",
+    "fleet_slot_stuck",
+    "fleet_stale",
     OTHER,
 ];
 

@@ -21,6 +21,8 @@ mod api;
 mod calls;
 mod challenge;
 mod exploration;
+#[cfg_attr(not(feature = "node"), allow(dead_code))]
+pub(crate) mod gate;
 mod moves;
 mod orders;
 mod permit;
@@ -110,6 +112,8 @@ pub struct Warden<C: StatementCodec> {
     disputes: BTreeMap<(VendorId, VendorId), Timestamp>,
     /// Personas whose last fault was BROKEN. A good tick resets their ladder.
     broken: BTreeSet<SubjectName>,
+    /// `None` without `[fleet]`.
+    gate: Option<gate::Gate>,
     out: Vec<WardenEffect>,
 }
 
@@ -156,6 +160,7 @@ impl<C: StatementCodec> Warden<C> {
             mass_accusation: None,
             disputes: BTreeMap::new(),
             broken: BTreeSet::new(),
+            gate: None,
             out: Vec::new(),
             roster,
             policy,
@@ -218,6 +223,7 @@ impl<C: StatementCodec> Warden<C> {
         self.reset_ladders_after_good_ticks();
         self.keep_approvals();
         self.look_for_disputes();
+        self.extend_wait_for_slot();
         let names: Vec<_> = self.subjects.keys().cloned().collect();
         // A move may free a slot or a challenge for another subject: go round until nobody moves. Every cycle of moves
         // passes through a wait, so this ends; the bound is there so that an error of ours cannot hang the warden.
@@ -234,6 +240,7 @@ impl<C: StatementCodec> Warden<C> {
                 break;
             }
         }
+        self.update_gate();
         self.keep_clock();
         self.count_accusations();
         self.excuse_the_silent();

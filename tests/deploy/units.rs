@@ -376,7 +376,7 @@ fn every_user_of_a_unit_is_declared_and_each_persona_has_a_home_of_its_own() {
         wanted.extend(PERSONAS.iter().map(|persona| user.replace("%i", persona)));
     }
     assert_eq!(declared, wanted.iter().map(String::as_str).collect());
-    assert_eq!(declared.len(), 12);
+    assert_eq!(declared.len(), 13);
     let tmpfiles = read("tmpfiles.d/zeta-bft.conf");
     for persona in PERSONAS {
         let (home, user) = (format!("/var/lib/zeta/{persona}"), format!("zeta-{persona}"));

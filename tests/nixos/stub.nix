@@ -101,6 +101,7 @@ let
     coreutils = derivation "coreutils" { };
     curl = derivation "curl" { };
     git = derivation "git" { };
+    etcd = derivation "etcd" { };
     gnugrep = derivation "gnugrep" { };
     openssl = derivation "openssl" { };
     util-linux = derivation "util-linux" { };

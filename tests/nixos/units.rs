@@ -86,7 +86,7 @@ fn differs(file: &str, key: &str) -> bool {
 }
 
 fn every_unit_of_the_package_is_there_with_the_same_settings() {
-    let node = node(FIVE);
+    let node = node(&FIVE.replace("active = true;", r#"active = true; fleet.endpoints = [ "https://a:2479" ];"#));
     let mut files = 0;
     for entry in std::fs::read_dir(root().join("deploy/systemd")).unwrap() {
         let file = entry.unwrap().file_name().into_string().unwrap();

@@ -70,7 +70,7 @@ impl Config {
         self.with(&format!("[subjects.{name}]\nkind = \"unit\"\nunit = \"{name}.service\"\n{subject}\n"))
     }
 
-    fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let mut text = self.head.clone();
         for persona in PERSONAS {
             let command = "command = [\"/bin/sh\", \"-c\", \"date; sleep 0.2\"]";

@@ -383,6 +383,10 @@ impl<B: Backend> Engine<B> {
                     timelines: &self.timelines,
                 });
             }
+            Call::Core(call) => {
+                call(&mut self.core);
+                return Some(WardenInput::Timer);
+            }
             Call::Watch { of, watcher } => self.subscribers.watch(of, watcher),
             Call::OpenLine { pid, line } => self.subscribers.open_line(pid, line),
         }

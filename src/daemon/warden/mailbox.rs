@@ -11,7 +11,8 @@ use crate::net::inspect::receipts::Receipts;
 use crate::protocol::statement::Envelope;
 use crate::protocol::types::{Nonce, SubjectName, Timestamp};
 use crate::protocol::view::WardenView;
-use crate::protocol::warden::{Answer, ReplyTo, WardenInput};
+use crate::protocol::warden::{Answer, ReplyTo, Warden, WardenInput};
+use crate::wire::Proto;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -42,6 +43,7 @@ pub struct Facts<'a> {
 }
 
 type Look = Box<dyn FnOnce(&Facts<'_>) + Send>;
+type CoreCall = Box<dyn FnOnce(&mut Warden<Proto>) + Send>;
 
 /// A call on the engine.
 pub(super) enum Call {
@@ -49,6 +51,8 @@ pub(super) enum Call {
     Ask { to: ReplyTo, input: WardenInput, answer: oneshot::Sender<Answer> },
     /// A look at the facts.
     Look(Look),
+    /// A call of one of the fleet gate's methods.
+    Core(CoreCall),
     /// An agent watches episodes.
     Watch { of: SubjectName, watcher: mpsc::Sender<Envelope> },
     /// A main process holds a line open for challenges.
@@ -175,6 +179,21 @@ impl Mailbox {
     /// Is done when the engine has ended: whoever only waits for a peer then waits no longer.
     pub async fn closed(&self) {
         self.calls.closed().await;
+    }
+
+    /// Runs `call` on the core, which is stepped afterwards. Nothing is run for a caller that has given up.
+    pub(super) async fn with_core<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&mut Warden<Proto>) -> T + Send + 'static,
+    ) -> Result<T, Stopping> {
+        let (result, returned) = oneshot::channel();
+        let call = Box::new(move |core: &mut Warden<Proto>| {
+            if !result.is_closed() {
+                drop(result.send(call(core)));
+            }
+        });
+        self.calls.send(Call::Core(call)).await.map_err(|_| Stopping)?;
+        returned.await.map_err(|_| Stopping)
     }
 
     /// Marks a step of the engine: something may have changed since the last look.

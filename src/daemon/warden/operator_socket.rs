@@ -90,7 +90,7 @@ impl OperatorSocket {
     }
 }
 
-fn checked_reason(reason: &str) -> Result<String, Status> {
+pub(super) fn checked_reason(reason: &str) -> Result<String, Status> {
     let reason = reason.trim();
     if reason.is_empty() || reason.len() > MAX_REASON || reason.chars().any(char::is_control) {
         return Err(Status::invalid_argument(format!(

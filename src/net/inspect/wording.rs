@@ -3,6 +3,7 @@
 use super::health::{Assessment, Health};
 use crate::protocol::evidence::Reason;
 use crate::protocol::statement::StateName;
+use crate::protocol::warden::gate::WAITS_FOR_SLOT;
 use crate::wire::v1::SubjectView;
 use std::time::Duration;
 
@@ -84,6 +85,9 @@ pub(crate) fn repair(subject: &SubjectView, threshold: usize, observing: bool) -
         StateName::Healthy | StateName::Operator => return None,
         StateName::Suspect => format!("collecting votes for {class}: {} cast, {threshold} needed", subject.votes.len()),
         StateName::Challenged => format!("checking {class} again before a repair{left}"),
+        StateName::Certified if subject.reason.as_deref() == Some(WAITS_FOR_SLOT) => {
+            format!("{class} confirmed; waiting for a fleet slot. See `zeta-bft fleet`")
+        }
         StateName::Certified => format!("{class} confirmed; waiting for the cool-down or for another repair"),
         StateName::AwaitingApproval => {
             format!("step {step} for {class} needs approval{left}: `zeta-bft approve {}`", subject.episode)

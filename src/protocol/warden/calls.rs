@@ -174,7 +174,7 @@ impl<C: StatementCodec> Warden<C> {
             let (name, accused) = (&subject.name, subject.accused?);
             let patience = DISAGREEMENT + subject.ledger.cool_down();
             let lasts = accused.at_once >= patience || accused.lasted >= patience + self.policy.timing.tick_limit;
-            if accused.until != self.now || !lasts {
+            if accused.until != self.now || !lasts || self.awaits_slot(subject) {
                 return None;
             }
             let lately = accused.fruitless.filter(|(_, at, _)| self.now.saturating_since(*at) < patience);

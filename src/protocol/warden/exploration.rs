@@ -47,6 +47,7 @@ impl<C: StatementCodec + Clone> Warden<C> {
             mass_accusation: self.mass_accusation,
             disputes: self.disputes.clone(),
             broken: self.broken.clone(),
+            gate: self.gate.clone(),
             // Every step hands all of it out.
             out: Vec::new(),
         }
@@ -93,12 +94,14 @@ impl<C: StatementCodec + Clone> Warden<C> {
             mass_accusation,
             disputes,
             broken,
+            gate,
             out: _,
         } = self;
         (boot, drawn, instance, sessions_opened, episodes_opened, head.seq).hash(into);
         (boot_record, booted, damage.is_some(), stopping, started_at, accumulated_before, accumulated_kept).hash(into);
         (now, wall_ms, set_epoch, certified, places, node, nonces, holds, known_from).hash(into);
         (soft_from, mass_accusation, disputes, broken).hash(into);
+        gate.iter().for_each(|gate| gate.hash(into));
         subjects.values().for_each(|subject| hash_subject(subject, into));
         for (persona, guardian) in guardians {
             persona.hash(into);

@@ -243,6 +243,9 @@ impl<C: StatementCodec> Warden<C> {
         if let Err(spent) = self.budget_allows(subject) {
             return Some(Move::OutOfBudget(spent));
         }
+        if cooled && self.is_gated(subject) {
+            return self.gated_move(subject);
+        }
         (cooled && !self.stopping && self.has_slot(subject, certified)).then_some(Move::Intend)
     }
 

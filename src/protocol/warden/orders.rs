@@ -65,7 +65,7 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn hold_on(&self, name: &SubjectName) -> Option<&Hold> {
         let in_force = |hold: &&Hold| hold.is_in_force(self.now, self.wall_ms);
         let of_subject = self.holds.get(&Some(name.clone())).filter(in_force);
-        of_subject.or_else(|| self.holds.get(&None).filter(in_force))
+        of_subject.or_else(|| self.holds.get(&None).filter(in_force)).or_else(|| self.fleet_hold())
     }
 
     pub(super) fn ordered(&mut self, uid: u32, order: OperatorOrder, reason: String, reply: ReplyTo) {
@@ -168,6 +168,9 @@ impl<C: StatementCodec> Warden<C> {
             }
         }
         match which {
+            _ if self.fleet_hold().is_some() => {
+                "released on this node, but the fleet is on hold; end that with `zeta-bft fleet release`".to_owned()
+            }
             Some(name) if self.hold_on(name).is_some() => {
                 format!(
                     "{name} is released, but the hold on all subjects still applies; end it with `zeta-bft release \

@@ -41,6 +41,7 @@ impl<C: StatementCodec> Warden<C> {
         let ready_before = self.subjects.values().any(|other| match &other.state {
             State::Certified(waiting) => {
                 other.name != subject.name
+                    && !self.is_gated(other)
                     && waiting.place.is_some_and(|theirs| theirs < place)
                     && other.ledger.cool_down_left(self.accumulated()).is_zero()
             }

@@ -63,6 +63,7 @@ impl<C: StatementCodec> Warden<C> {
             .holds
             .iter()
             .filter(|(_, hold)| hold.is_in_force(now, self.wall_ms))
+            .chain(self.fleet_hold().map(|hold| (&None, hold)))
             .map(|(subject, hold)| HoldStatus {
                 subject: subject.clone(),
                 uid: hold.uid,

@@ -4,6 +4,7 @@ mod acts;
 mod bench;
 mod budgets;
 mod challenges;
+mod gate;
 mod journal;
 mod k3s;
 mod liars;

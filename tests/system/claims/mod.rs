@@ -4,6 +4,7 @@ mod adopt;
 mod crashes;
 mod doctor;
 mod faults;
+mod fleet;
 mod hand;
 mod install;
 mod isolation;
@@ -27,6 +28,7 @@ type Claim = (&'static str, Show);
 pub fn all() -> impl Iterator<Item = Claim> {
     // The longest first: two nodes at a time are then done soonest.
     [
+        fleet::CLAIMS,
         vendor_clis::CLAIMS,
         vendor_presets::CLAIMS,
         crashes::CLAIMS,

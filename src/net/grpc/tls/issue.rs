@@ -152,7 +152,7 @@ impl<'a> Authority<'a> {
     }
 }
 
-fn limit(params: &mut CertificateParams, validity: Validity) {
+pub(crate) fn limit(params: &mut CertificateParams, validity: Validity) {
     let day_0 = date_time_ymd(1970, 1, 1);
     (params.not_before, params.not_after) = (day_0 + validity.from, day_0 + validity.to);
     // Of one key there are many certificates: no two have one number. 20 bytes at most, the first bit clear (RFC 5280).

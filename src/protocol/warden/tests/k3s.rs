@@ -6,7 +6,7 @@ use crate::protocol::policy::Consent;
 
 const RESTART: usize = 2;
 
-fn ladder() -> Vec<RungPolicy> {
+pub(super) fn ladder() -> Vec<RungPolicy> {
     let aside = |path: &str| path.to_owned();
     let actions = [
         Action::MoveAside { path: aside("/var/lib/rancher/k3s/agent") },
@@ -27,7 +27,7 @@ fn with_k3s_in(mode: Mode) -> Bench {
     bench
 }
 
-fn k3s_policy(mode: Mode, ladder: Vec<RungPolicy>) -> Policy {
+pub(super) fn k3s_policy(mode: Mode, ladder: Vec<RungPolicy>) -> Policy {
     policy(|policy| {
         policy.mode = mode;
         let k3s = SubjectPolicy {
@@ -61,7 +61,7 @@ fn restarted_in_the_midst_of(reason: Reason) -> Bench {
 
 impl Bench {
     /// Two vendors vote, for this reason, as often as rungs are skipped.
-    fn accuse_k3s(&mut self, class: FaultClass, reason: Reason) {
+    pub(super) fn accuse_k3s(&mut self, class: FaultClass, reason: Reason) {
         for _ in 0..ladder().len() {
             for voter in ["lior", "otto"] {
                 self.vote_because(voter, class, reason);

@@ -1,0 +1,186 @@
+//! Setting up a fleet: init, join, authorize; key and enroll for an etcd that already exists.
+
+use super::etcd_failed;
+use crate::admin::fleet::bundle::{self, ETCD_UNIT};
+use crate::admin::fleet::plan::{Changes, Plan};
+use crate::commands::ask::block_on;
+use crate::commands::error::Failure;
+use crate::config::fleet::{FleetPaths, UNIT};
+use crate::daemon::fleet::identity;
+use crate::fleet::enrolment::{Enrolled, parse_key};
+use crate::fleet::slot::Group;
+use crate::protocol::types::{NodeId, PublicKey};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum Setup {
+    /// Write certificates, keys and units for a fleet with its own three-member etcd.
+    ///
+    /// Run it on any machine. Run it again on the same directory to add or remove nodes, or to renew the certificates.
+    Init {
+        /// Where to write. It will hold private keys.
+        #[arg(value_name = "DIR", default_value = "zeta-bft-fleet")]
+        directory: PathBuf,
+        /// A node that runs an etcd member; give three. It counts as a k3s server unless it is also named with --worker.
+        #[arg(long, value_name = "NAME[=ADDRESS]", value_delimiter = ',')]
+        member: Vec<String>,
+        /// A further k3s server.
+        #[arg(long, value_name = "NAME", value_delimiter = ',')]
+        server: Vec<String>,
+        /// A k3s worker, or a node without k3s.
+        #[arg(long, value_name = "NAME", value_delimiter = ',')]
+        worker: Vec<String>,
+        /// A node that leaves the fleet.
+        #[arg(long, value_name = "NAME", value_delimiter = ',')]
+        remove: Vec<String>,
+        /// The `cluster` of the nodes' configuration [default: zeta]
+        #[arg(long)]
+        cluster: Option<String>,
+        /// etcd's client port; the members use the next one among themselves [default: 2479]
+        #[arg(long)]
+        port: Option<u16>,
+    },
+    /// Install this node's bundle from `fleet init`, and start its units.
+    Join {
+        /// A copy of `DIR/nodes/NAME`.
+        bundle: PathBuf,
+        /// Install the files, but start and restart nothing.
+        #[arg(long)]
+        no_start: bool,
+    },
+    /// Turn on etcd's access control, so that each node can write only its own status.
+    ///
+    /// Run it once the members are up, and again after adding or removing nodes.
+    Authorize {
+        /// The directory of `fleet init`.
+        #[arg(value_name = "DIR", default_value = "zeta-bft-fleet")]
+        directory: PathBuf,
+    },
+    /// Print this node's name and status key, as the arguments of `fleet enroll`.
+    Key,
+    /// Trust another node's status on this node. Not needed after `fleet join`.
+    Enroll {
+        /// That node's name.
+        #[arg(value_parser = NodeId::new)]
+        node: NodeId,
+        /// Its status key, from `fleet key`.
+        #[arg(value_parser = parse_key)]
+        key: PublicKey,
+        /// It is a k3s server.
+        #[arg(long)]
+        server: bool,
+    },
+}
+
+pub(super) fn run(paths: &FleetPaths, setup: Setup) -> Result<ExitCode, Failure> {
+    // The daemons' users must be able to read what is public, whatever the shell's mask is.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+    match setup {
+        Setup::Init { directory, member, server, worker, remove, cluster, port } => {
+            init(&directory, &Changes { cluster, members: member, port, servers: server, workers: worker, remove })
+        }
+        Setup::Join { bundle, no_start } => join(paths, &bundle, no_start),
+        Setup::Authorize { directory } => authorize(&directory),
+        Setup::Key => print_key(paths),
+        Setup::Enroll { node, key, server } => enroll(paths, &node, Enrolled { key, server }),
+    }?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn init(directory: &Path, changes: &Changes) -> Result<(), Failure> {
+    let plan = Plan::with(directory, changes).map_err(|error| Failure::new(error).code(2))?;
+    bundle::write_all(directory, &plan)?;
+    let (shown, bundle) = (directory.display(), bundle::directory_of(directory, "NAME"));
+    say!("wrote {shown}: {} nodes, {} etcd members, certificates for one year", plan.nodes.len(), plan.members.len());
+    say!("\nnext:");
+    say!(
+        "  on the members: systemctl mask etcd && apt-get install etcd-server   (Debian's own unit would take k3s's ports)"
+    );
+    say!("  copy {} to each node and run there: zeta-bft fleet join NAME", bundle.display());
+    say!("  then, here: zeta-bft fleet authorize {shown}");
+    say!("  keep {shown} private: it holds every key of the fleet");
+    Ok(())
+}
+
+fn join(paths: &FleetPaths, bundle: &Path, no_start: bool) -> Result<(), Failure> {
+    let settings = crate::config::load(&paths.0).map_err(crate::commands::misconfigured)?;
+    let on_nixos = paths.0.dir().is_none() && Path::new("/etc/NIXOS").exists();
+    let units = if paths.0.dir().is_some() { paths.public() } else { "/etc/systemd/system".into() };
+    let owner = format!("{}/{}", settings.cluster, settings.node);
+    let is_member = bundle::install(bundle, paths, &owner, Some(&*units).filter(|_| !on_nixos))?;
+    say!("installed the fleet bundle of {owner}");
+    if on_nixos {
+        let etcd = if is_member { " and zeta.bft.fleet.etcd.enable" } else { "" };
+        say!("set zeta.bft.fleet.endpoints{etcd}, then rebuild");
+    } else if paths.0.dir().is_some() || no_start {
+        say!("it takes effect when the warden and the fleet process next start");
+    } else {
+        start(is_member)?;
+    }
+    Ok(())
+}
+
+fn start(is_member: bool) -> Result<(), Failure> {
+    systemctl(&["daemon-reload"])?;
+    // etcd reads renewed certificates by itself. The warden reads [fleet] only when it starts.
+    if is_member {
+        if !Path::new("/usr/bin/etcd").exists() {
+            return Err(Failure::new("this node is an etcd member, but /usr/bin/etcd is missing")
+                .hint("run `systemctl mask etcd && apt-get install etcd-server`, then join again"));
+        }
+        systemctl(&["enable", "--quiet", "--now", ETCD_UNIT])?;
+    }
+    systemctl(&["enable", "--quiet", UNIT])?;
+    systemctl(&["try-restart", "zeta-bft-warden.service"])?;
+    systemctl(&["restart", UNIT])?;
+    say!("started; see `zeta-bft fleet`");
+    Ok(())
+}
+
+fn systemctl(args: &[&str]) -> Result<(), Failure> {
+    let failed = |why: String| Failure::new(format!("`systemctl {}` failed: {why}", args.join(" ")));
+    let status = Command::new("systemctl").args(args).status().map_err(|error| failed(error.to_string()))?;
+    if status.success() { Ok(()) } else { Err(failed(status.to_string())) }
+}
+
+fn authorize(directory: &Path) -> Result<(), Failure> {
+    let plan = Plan::read(directory).map_err(|error| Failure::new(error).hint("name the directory of `fleet init`"))?;
+    let nodes: Vec<String> = plan.nodes.keys().cloned().collect();
+    let removed = block_on(async { plan.admin_store(directory).authorize(&nodes).await.map_err(etcd_failed) })?;
+    say!("access control is on; {} nodes have access", nodes.len());
+    removed.iter().for_each(|node| say!("{} no longer has access", crate::sys::untrusted::line(node)));
+    Ok(())
+}
+
+fn print_key(paths: &FleetPaths) -> Result<(), Failure> {
+    let settings = super::settings(paths)?;
+    let key = identity::load_key(paths)?.ok_or_else(|| {
+        Failure::new("this node has no status key yet").hint("the fleet process makes one at its first start")
+    })?;
+    let is_server = matches!(settings.k3s, Some((_, Group::Server)));
+    say!("{} {}{}", settings.node, key.public(), if is_server { " --server" } else { "" });
+    Ok(())
+}
+
+fn enroll(paths: &FleetPaths, node: &NodeId, enrolled: Enrolled) -> Result<(), Failure> {
+    let file = paths.enrolment();
+    match identity::read_enrolment(paths)?.0.get(node.as_str()) {
+        Some(known) if *known == enrolled => {}
+        Some(_) => {
+            return Err(Failure::new(format!("{node} is already enrolled with another key or role"))
+                .hint(format!("remove its line from {} first", file.display())));
+        }
+        None => {
+            // Appended, so that the operator's comments stay.
+            let old = std::fs::read_to_string(&file).unwrap_or_default();
+            let separator = if old.is_empty() || old.ends_with('\n') { "" } else { "\n" };
+            let line = crate::fleet::enrolment::Enrolment([(node.to_string(), enrolled)].into());
+            std::fs::create_dir_all(paths.public())
+                .and_then(|()| crate::sys::files::replace(&file, format!("{old}{separator}{line}").as_bytes(), 0o644))
+                .map_err(|error| Failure::new(format!("cannot write {}: {error}", file.display())))?;
+        }
+    }
+    say!("{node} is enrolled");
+    Ok(())
+}

@@ -1,0 +1,211 @@
+//! The fleet view. Its JSON form is the output of `zeta-bft fleet --json`: fields may be added, never renamed.
+
+use super::Fleet;
+use crate::fleet::slot::{Group, Held, Unlock};
+use crate::fleet::status::{K3s, NodeHealth, Posts, Repair, Status, Unverified};
+use crate::fleet::switch::Switch;
+use crate::net::etcd::EtcdError;
+use crate::net::inspect::rfc3339_ms;
+use crate::sys::clock;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// How many of the latest unlocks are shown.
+const UNLOCKS: usize = 5;
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct FleetView {
+    pub(super) cluster: String,
+    pub(super) status: NodeHealth,
+    pub(super) nodes: Vec<NodeView>,
+    /// Only those that are held.
+    pub(super) slots: Vec<SlotView>,
+    pub(super) hold: Option<SwitchView>,
+    pub(super) breaker: Option<SwitchView>,
+    pub(super) unlocks: Vec<UnlockView>,
+    pub(super) notes: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub(super) struct NodeView {
+    pub(super) node: String,
+    /// `healthy`, `degraded`, `lost`, `stale` or `unverified`.
+    pub(super) health: &'static str,
+    pub(super) enrolled: bool,
+    pub(super) verified: bool,
+    pub(super) stale: bool,
+    pub(super) posts: Option<Posts>,
+    pub(super) k3s: Option<K3s>,
+    pub(super) mode: Option<String>,
+    pub(super) version: Option<String>,
+    pub(super) last_repair: Option<Repair>,
+    pub(super) age_ms: Option<u64>,
+    pub(super) note: Option<String>,
+    #[serde(skip)]
+    pub(super) hold_serial: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct SlotView {
+    pub(super) slot: String,
+    pub(super) group: Group,
+    /// `None` if the slot's value is unreadable.
+    pub(super) node: Option<String>,
+    pub(super) episode: Option<String>,
+    pub(super) since: Option<String>,
+    pub(super) age_ms: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct SwitchView {
+    pub(super) by: String,
+    pub(super) reason: String,
+    pub(super) since: String,
+    pub(super) until: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct UnlockView {
+    node: String,
+    episode: String,
+    by: String,
+    reason: String,
+    at: String,
+}
+
+impl FleetView {
+    pub(super) async fn read(fleet: &mut Fleet) -> Result<Self, EtcdError> {
+        let shared = fleet.store.exchange(fleet.settings.node.as_str(), None).await?;
+        let nodes = nodes(fleet).await?;
+        let mut unlocks = fleet.store.unlocks().await?;
+        unlocks.sort_by_key(|unlock| std::cmp::Reverse(unlock.at_ms));
+        let mut notes = Vec::new();
+        if fleet.settings.endpoints.iter().any(|endpoint| endpoint.tls) && !fleet.store.is_confined().await? {
+            notes.push("etcd lets this node write any key; run `zeta-bft fleet authorize`".to_owned());
+        }
+        let now_ms = clock::unix_ms();
+        let switch = |switch: &Switch| switch.is_on(now_ms).then(|| SwitchView::of(switch));
+        let (hold, breaker) = (switch(&shared.hold.switch), switch(&shared.breaker.switch));
+        let enrolled = || nodes.iter().filter(|node| node.enrolled);
+        let is_quiet = shared.slots.is_empty() && hold.is_none() && breaker.is_none();
+        let status = if enrolled().any(|node| node.health == NodeHealth::Lost.as_str()) {
+            NodeHealth::Lost
+        } else if is_quiet && enrolled().count() > 0 && enrolled().all(NodeView::is_healthy) {
+            NodeHealth::Healthy
+        } else {
+            NodeHealth::Degraded
+        };
+        Ok(Self {
+            cluster: fleet.settings.cluster.to_string(),
+            status,
+            nodes,
+            slots: shared.slots.iter().map(|held| SlotView::of(held, now_ms)).collect(),
+            hold,
+            breaker,
+            unlocks: unlocks.into_iter().take(UNLOCKS).map(UnlockView::of).collect(),
+            notes,
+        })
+    }
+
+    pub(super) fn exit_code(&self) -> u8 {
+        match self.status {
+            NodeHealth::Healthy => 0,
+            NodeHealth::Degraded => 1,
+            NodeHealth::Lost => 2,
+        }
+    }
+
+    /// Without what changes merely because time passes.
+    pub(super) fn without_ages(&self) -> Self {
+        let mut view = self.clone();
+        view.nodes.iter_mut().for_each(|node| (node.age_ms, node.note) = (None, None));
+        view.slots.iter_mut().for_each(|slot| slot.age_ms = None);
+        view
+    }
+}
+
+/// Every node that is enrolled or has a status, by name.
+pub(super) async fn nodes(fleet: &mut Fleet) -> Result<Vec<NodeView>, EtcdError> {
+    let Fleet { settings, enrolment, store, .. } = fleet;
+    let mut nodes = BTreeMap::new();
+    let add = |name: &str, value: &[u8]| {
+        let checked = Status::verify(value, settings.cluster.as_str(), name, enrolment);
+        nodes.insert(name.to_owned(), NodeView::of(name, checked, value));
+    };
+    store.statuses(add).await?;
+    for name in enrolment.0.keys() {
+        nodes.entry(name.clone()).or_insert_with(|| NodeView {
+            node: name.clone(),
+            health: "stale",
+            enrolled: true,
+            stale: true,
+            note: Some("it has never reported".to_owned()),
+            ..NodeView::default()
+        });
+    }
+    Ok(nodes.into_values().collect())
+}
+
+impl NodeView {
+    fn of(name: &str, checked: Result<Status, Unverified>, value: &[u8]) -> Self {
+        let doubt = checked.as_ref().err().copied();
+        let unread = Self {
+            node: name.to_owned(),
+            health: "unverified",
+            enrolled: doubt != Some(Unverified::NotEnrolled),
+            verified: doubt.is_none(),
+            stale: true,
+            note: doubt.map(|doubt| doubt.to_string()),
+            ..Self::default()
+        };
+        let Some(status) = checked.ok().or_else(|| Status::peek(value)) else { return unread };
+        let now_ms = clock::unix_ms();
+        let stale = status.is_stale(now_ms);
+        let (health, note) = match doubt {
+            Some(_) => (unread.health, unread.note.clone()),
+            None if stale && status.at_ms > now_ms => ("stale", Some("its clock is ahead of this node's".to_owned())),
+            None if stale => ("stale", Some(format!("silent; it last reported {}", status.health.as_str()))),
+            None => (status.health.as_str(), status.note),
+        };
+        Self {
+            health,
+            note,
+            stale,
+            posts: status.posts,
+            k3s: status.k3s,
+            mode: Some(status.mode),
+            version: Some(status.version),
+            last_repair: status.last_repair,
+            age_ms: Some(now_ms.saturating_sub(status.at_ms)),
+            hold_serial: status.hold_serial,
+            ..unread
+        }
+    }
+
+    pub(super) fn is_healthy(&self) -> bool {
+        self.health == NodeHealth::Healthy.as_str()
+    }
+}
+
+impl SlotView {
+    fn of(held: &Held, now_ms: u64) -> Self {
+        let claim = held.claim();
+        let since_ms = claim.as_ref().map(|claim| claim.since_ms);
+        let (node, episode) = claim.map(|claim| (claim.node, claim.episode)).unzip();
+        let (since, age_ms) = since_ms.map(|since| (rfc3339_ms(since), now_ms.saturating_sub(since))).unzip();
+        Self { slot: held.slot.to_string(), group: held.slot.group, node, episode, since, age_ms }
+    }
+}
+
+impl SwitchView {
+    fn of(switch: &Switch) -> Self {
+        let (since, until) = (rfc3339_ms(switch.at_ms), switch.until_ms.map(rfc3339_ms));
+        Self { by: switch.by.clone(), reason: switch.reason.clone(), since, until }
+    }
+}
+
+impl UnlockView {
+    fn of(Unlock { claim, by, reason, at_ms }: Unlock) -> Self {
+        Self { node: claim.node, episode: claim.episode, by, reason, at: rfc3339_ms(at_ms) }
+    }
+}

@@ -1,0 +1,72 @@
+//! The fleet process: the unprivileged go-between of one node's warden and the fleet's etcd.
+//!
+//! Once a second it asks the warden ([`link`]), does what is due in etcd ([`member`]), and takes the result back to the warden.
+//! It can withhold a slot, pass on a hold and ask for a page. It cannot start a repair.
+
+mod alerts;
+mod describe;
+pub(crate) mod identity;
+mod link;
+mod member;
+mod saved;
+pub mod simulated;
+
+use crate::config::fleet::{FleetPaths, FleetSettings};
+use crate::net::http::{self, Health, HttpError};
+use crate::net::metrics::fleet::FleetMetrics;
+use crate::protocol::policy::Mode;
+use crate::sys::service_manager::{feed_watchdog, notify};
+use crate::wire::v1;
+use identity::IdentityError;
+use link::Link;
+use member::Member;
+use std::time::Duration;
+
+/// Time between two reports to the warden.
+const TICK: Duration = Duration::from_secs(1);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FleetError {
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Http(#[from] HttpError),
+}
+
+/// Runs until `shutdown`. A slot that is held stays held.
+pub(crate) async fn run(
+    paths: FleetPaths,
+    settings: FleetSettings,
+    mode: Mode,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), FleetError> {
+    let key = identity::load_or_create_key(&paths)?;
+    let (metrics, health) = (FleetMetrics::new(), Health::starting());
+    let (announce, never) = (paths.0.metrics_address("fleet"), std::future::pending());
+    http::serve_when_free(settings.metrics, announce, metrics.exposition(), health.clone(), never).await?;
+    let mut link = Link::new(paths.clone());
+    let mut member = Member::new(paths, settings, mode, key);
+    notify(&[sd_notify::NotifyState::Ready]);
+
+    let work = async {
+        let mut report = v1::FleetReport { hold: member.hold(), ..v1::FleetReport::default() };
+        loop {
+            let local = link.exchange(report.clone()).await;
+            let next = member.round(&local).await;
+            metrics.set(&member.gauges(&local));
+            match member.outage() {
+                Some(problem) => health.not_ready(format!("etcd is unreachable: {problem}")),
+                None => health.ready(),
+            }
+            if next.grant.is_none() && next.hold == report.hold {
+                tokio::time::sleep(TICK).await;
+            }
+            report = next;
+        }
+    };
+    tokio::select! {
+        () = shutdown => Ok(()),
+        never = feed_watchdog() => match never {},
+        ended = work => ended,
+    }
+}

@@ -1,0 +1,141 @@
+//! `FleetGateService`: the warden's side of the fleet layer. It exists only with `[fleet]`.
+//!
+//! The fleet hold is kept in a file of its own, so that it is in force from the warden's first step, whether or not etcd and the
+//! fleet process are up.
+
+use super::mailbox::{Mailbox, Stopping};
+use super::operator_socket::checked_reason;
+use crate::config::fleet::{FleetPaths, FleetSettings, USER};
+use crate::config::users::Users;
+use crate::net::grpc::error::ServeError;
+use crate::net::grpc::server::{Server, peer, serve};
+use crate::protocol::types::{EpisodeId, Timestamp};
+use crate::protocol::warden::Warden;
+use crate::protocol::warden::gate::{Alert, FleetReport, Grant};
+use crate::sys::{clock, files, untrusted};
+use crate::wire::v1::fleet_gate_service_server::{FleetGateService, FleetGateServiceServer, SERVICE_NAME};
+use crate::wire::{Proto, v1};
+use prost::Message as _;
+use std::path::{Path, PathBuf};
+use tokio::sync::Mutex;
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+
+struct FleetSocket {
+    /// The uid of the fleet process; `None` if its user does not exist.
+    reporter: Option<u32>,
+    /// Who may override besides root.
+    operator: Option<u32>,
+    hold_file: PathBuf,
+    /// What that file holds.
+    saved: Mutex<v1::FleetHold>,
+    mailbox: Mailbox,
+}
+
+/// Serves the fleet socket.
+pub(super) fn listen(paths: &FleetPaths, mailbox: Mailbox) -> Result<Server, ServeError> {
+    let own = paths.0.dir().map(|_| rustix::process::geteuid().as_raw());
+    let reporter = own.or_else(|| Users::OfThisMachine.find(USER).map(|account| account.uid));
+    if reporter.is_none() {
+        tracing::error!("user {USER} does not exist, so no fleet slot can be granted; run `systemd-sysusers`");
+    }
+    let saved = Mutex::new(read_hold(&paths.warden_hold()));
+    let socket = FleetSocket { reporter, operator: own, hold_file: paths.warden_hold(), saved, mailbox };
+    let routes = Routes::new(FleetGateServiceServer::new(socket));
+    serve(&paths.gate_socket(), if own.is_some() { 0o600 } else { 0o666 }, reporter, &[SERVICE_NAME], routes)
+}
+
+/// Closes the gate of a new warden and restores the fleet hold.
+pub(super) fn install_gate(core: &mut Warden<Proto>, paths: &FleetPaths, fleet: &FleetSettings, last_restart: u64) {
+    core.join_fleet(fleet.page_after, last_restart);
+    core.set_fleet_hold(in_force(&read_hold(&paths.warden_hold())));
+}
+
+/// A file that cannot be read counts as a hold until the fleet process replaces it.
+fn read_hold(file: &Path) -> v1::FleetHold {
+    let read = match std::fs::read(file) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return v1::FleetHold::default(),
+        read => read.ok().and_then(|bytes| v1::FleetHold::decode(&bytes[..]).ok()),
+    };
+    read.unwrap_or_else(|| v1::FleetHold {
+        on: true,
+        reason: format!("{} is unreadable", file.display()),
+        ..v1::FleetHold::default()
+    })
+}
+
+fn in_force(hold: &v1::FleetHold) -> Option<(String, Option<u64>)> {
+    hold.on.then(|| (format!("fleet hold: {}", untrusted::line(&hold.reason)), hold.until))
+}
+
+impl FleetSocket {
+    /// Applies a hold or release, then saves it. Returns the serial that is on disk.
+    async fn apply_hold(&self, hold: Option<v1::FleetHold>) -> Result<u64, Stopping> {
+        let mut saved = self.saved.lock().await;
+        let Some(hold) = hold else { return Ok(saved.serial) };
+        let applied = in_force(&hold);
+        self.mailbox.with_core(move |core| core.set_fleet_hold(applied)).await?;
+        if hold != *saved {
+            let (file, bytes) = (self.hold_file.clone(), hold.encode_to_vec());
+            let written = tokio::task::spawn_blocking(move || files::replace(&file, &bytes, 0o600)).await;
+            match written.unwrap_or_else(|error| Err(error.into())) {
+                Ok(()) => {
+                    tracing::info!(on = hold.on, reason = untrusted::line(&hold.reason), "fleet hold changed");
+                    *saved = hold;
+                }
+                Err(error) => tracing::error!(%error, "cannot save the fleet hold; a restart would lose it"),
+            }
+        }
+        Ok(saved.serial)
+    }
+}
+
+#[tonic::async_trait]
+impl FleetGateService for FleetSocket {
+    async fn report(&self, request: Request<v1::FleetReport>) -> Result<Response<v1::FleetGate>, Status> {
+        if Some(peer(&request)?.uid) != self.reporter {
+            return Err(Status::permission_denied(format!("only user {USER} may report")));
+        }
+        let v1::FleetReport { grant, hold, blocker, alerts } = request.into_inner();
+        let hold_serial = self.apply_hold(hold).await?;
+        let alert = |alert: &v1::FleetAlert| Some((Alert::from_word(&alert.cause)?, untrusted::line(&alert.text)));
+        let report = FleetReport {
+            grant: grant
+                .map(|grant| Grant { episode: EpisodeId(grant.episode), until: Timestamp::from_nanos(grant.until_ns) }),
+            blocker: blocker.as_deref().map(untrusted::line),
+            alerts: alerts.iter().filter_map(alert).collect(),
+        };
+        let status = self.mailbox.with_core(move |core| core.take_fleet_report(clock::now(), report)).await?;
+        let status = status.ok_or_else(|| Status::unavailable("it is starting, or its journal is unusable"))?;
+        Ok(Response::new(v1::FleetGate {
+            at_ns: status.at.as_nanos(),
+            episode: status.episode.0,
+            wants_slot: status.wants_slot,
+            acting: status.acting,
+            last_restart: status.last_restart,
+            healthy: status.healthy,
+            hold_serial,
+        }))
+    }
+
+    async fn r#override(
+        &self,
+        request: Request<v1::FleetOverrideRequest>,
+    ) -> Result<Response<v1::OperatorResponse>, Status> {
+        let uid = peer(&request)?.uid;
+        if uid != 0 && Some(uid) != self.operator {
+            return Err(Status::permission_denied(format!("only root may override, not uid {uid}")));
+        }
+        let reason = checked_reason(&request.get_ref().reason)?;
+        let mut steps = self.mailbox.news();
+        let record = self.mailbox.with_core(move |core| core.override_slot(uid, &reason)).await?;
+        let record = record.map_err(Status::failed_precondition)?;
+        while self.mailbox.look(|facts| facts.durable).await? < record {
+            steps.changed().await.map_err(|_| Stopping)?;
+        }
+        let text =
+            "the waiting repair goes ahead without a fleet slot; this is recorded in `zeta-bft history --operator`"
+                .into();
+        Ok(Response::new(v1::OperatorResponse { text }))
+    }
+}

@@ -1,0 +1,191 @@
+//! The fleet's data in etcd. Values are JSON, below `/zeta-bft/CLUSTER/`:
+//!
+//! | key | value | read by |
+//! |---|---|---|
+//! | `status/NODE` | signed [`Status`](crate::fleet::status::Status) | monitors, a node about to restart, `zeta-bft fleet` |
+//! | `shared/hold`, `shared/breaker` | [`Switch`] | every node, every round |
+//! | `shared/slots/GROUP/N` | [`Claim`] | every node, every round |
+//! | `records/unlocked/NODE` | [`Unlock`] | that node |
+//! | `records/acknowledged` | [`Failures`] | whoever reads the statuses |
+
+use super::api::{Compare, KeyValue, TxnResponse};
+use super::client::{Client, delete, end_of, get, has_revision, has_value, put, range};
+use super::connect::EtcdError;
+use crate::fleet::breaker::Failures;
+use crate::fleet::enrolment::Enrolment;
+use crate::fleet::slot::{Claim, Held, SlotId, Unlock};
+use crate::fleet::status::Status;
+use crate::fleet::survey::Survey;
+use crate::fleet::switch::Switch;
+use crate::sys::clock;
+
+/// Statuses per read. It bounds the memory of a survey.
+const PAGE: i64 = 128;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SwitchName {
+    Hold,
+    Breaker,
+}
+
+/// A switch as stored. One that was never set is off, at revision 0.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Stored {
+    pub(crate) switch: Switch,
+    revision: i64,
+}
+
+/// Everything below `shared/`, at one revision.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Shared {
+    pub(crate) revision: i64,
+    pub(crate) hold: Stored,
+    pub(crate) breaker: Stored,
+    pub(crate) slots: Vec<Held>,
+    /// The latest unlock of the node that asked.
+    pub(crate) unlock: Option<Unlock>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Store {
+    pub(super) client: Client,
+    cluster: String,
+}
+
+impl Store {
+    pub(crate) fn new(client: Client, cluster: &str) -> Self {
+        Self { client, cluster: cluster.to_owned() }
+    }
+
+    pub(super) fn key(&self, path: &str) -> String {
+        format!("/zeta-bft/{}/{path}", self.cluster)
+    }
+
+    fn slot_key(&self, slot: SlotId) -> String {
+        self.key(&format!("shared/slots/{slot}"))
+    }
+
+    fn switch_key(&self, name: SwitchName) -> String {
+        self.key(if name == SwitchName::Hold { "shared/hold" } else { "shared/breaker" })
+    }
+
+    /// Reads the shared state, and in the same transaction publishes the node's `status` if one is given.
+    pub(crate) async fn exchange(&mut self, node: &str, status: Option<Vec<u8>>) -> Result<Shared, EtcdError> {
+        let prefix = self.key("shared/");
+        let unlocked = self.key(&format!("records/unlocked/{node}"));
+        let mut ops = vec![range(prefix.clone().into(), end_of(&prefix), 0), get(&unlocked)];
+        ops.extend(status.map(|status| put(&self.key(&format!("status/{node}")), status)));
+        let response = self.client.run(ops).await?;
+        let mut shared = Shared { revision: response.header.map_or(0, |header| header.revision), ..Shared::default() };
+        for KeyValue { key, mod_revision: revision, value } in entries(response) {
+            let key = String::from_utf8_lossy(&key);
+            match key.strip_prefix(&prefix) {
+                Some("hold") => shared.hold = Stored { switch: Switch::parse(&value), revision },
+                Some("breaker") => shared.breaker = Stored { switch: Switch::parse(&value), revision },
+                Some(other) => {
+                    let slot = other.strip_prefix("slots/").and_then(SlotId::parse);
+                    shared.slots.extend(slot.map(|slot| Held { slot, revision, value }));
+                }
+                None => shared.unlock = serde_json::from_slice(&value).ok(),
+            }
+        }
+        Ok(shared)
+    }
+
+    /// Writes a claim, unless the slot, the hold or the breaker has changed since `seen`.
+    pub(crate) async fn take(
+        &mut self,
+        slot: SlotId,
+        replaces: Option<&Held>,
+        claim: &Claim,
+        seen: &Shared,
+    ) -> Result<bool, EtcdError> {
+        let key = self.slot_key(slot);
+        let mut unchanged = replaces.map_or_else(|| vec![has_revision(&key, 0)], |held| self.unchanged(held));
+        unchanged.push(has_revision(&self.switch_key(SwitchName::Hold), seen.hold.revision));
+        unchanged.push(has_revision(&self.switch_key(SwitchName::Breaker), seen.breaker.revision));
+        self.client.swap(unchanged, vec![put(&key, json(claim))]).await
+    }
+
+    /// Frees a slot if it has not changed, and records `unlock` with it.
+    pub(crate) async fn release(&mut self, held: &Held, unlock: Option<&Unlock>) -> Result<bool, EtcdError> {
+        let mut ops = vec![delete(&self.slot_key(held.slot))];
+        ops.extend(
+            unlock.map(|unlock| put(&self.key(&format!("records/unlocked/{}", unlock.claim.node)), json(unlock))),
+        );
+        self.client.swap(self.unchanged(held), ops).await
+    }
+
+    fn unchanged(&self, held: &Held) -> Vec<Compare> {
+        let key = self.slot_key(held.slot);
+        vec![has_revision(&key, held.revision), has_value(&key, held.value.clone())]
+    }
+
+    /// Sets a switch if it still is `seen`, and records `acknowledged` with it.
+    pub(crate) async fn set(
+        &mut self,
+        name: SwitchName,
+        seen: &Stored,
+        switch: &Switch,
+        acknowledged: Option<&Failures>,
+    ) -> Result<bool, EtcdError> {
+        let key = self.switch_key(name);
+        let mut ops = vec![put(&key, json(switch))];
+        ops.extend(acknowledged.map(|failures| put(&self.key("records/acknowledged"), json(failures))));
+        self.client.swap(vec![has_revision(&key, seen.revision)], ops).await
+    }
+
+    /// The failures that `fleet resume` acknowledged last.
+    pub(crate) async fn acknowledged(&mut self) -> Result<Failures, EtcdError> {
+        let response = self.client.run(vec![get(&self.key("records/acknowledged"))]).await?;
+        Ok(entries(response).find_map(|entry| serde_json::from_slice(&entry.value).ok()).unwrap_or_default())
+    }
+
+    /// The latest unlock of each node.
+    pub(crate) async fn unlocks(&mut self) -> Result<Vec<Unlock>, EtcdError> {
+        let mut unlocks = Vec::new();
+        self.scan("records/unlocked/", |_, value| unlocks.extend(serde_json::from_slice::<Unlock>(value).ok())).await?;
+        Ok(unlocks)
+    }
+
+    /// Calls `visit` with the name and the unchecked value of every status.
+    pub(crate) async fn statuses(&mut self, visit: impl FnMut(&str, &[u8])) -> Result<(), EtcdError> {
+        self.scan("status/", visit).await
+    }
+
+    /// Adds up the verified statuses.
+    pub(crate) async fn survey(&mut self, enrolment: &Enrolment) -> Result<Survey, EtcdError> {
+        let (mut survey, cluster) = (Survey::new(enrolment), self.cluster.clone());
+        let add = |node: &str, value: &[u8]| {
+            if let Ok(status) = Status::verify(value, &cluster, node, enrolment) {
+                survey.add(&status, clock::unix_ms());
+            }
+        };
+        self.statuses(add).await?;
+        Ok(survey)
+    }
+
+    async fn scan(&mut self, path: &str, mut visit: impl FnMut(&str, &[u8])) -> Result<(), EtcdError> {
+        let prefix = self.key(path);
+        let mut from = prefix.clone().into_bytes();
+        loop {
+            let response = self.client.run(vec![range(from, end_of(&prefix), PAGE)]).await?;
+            let page = response.responses.into_iter().find_map(|response| response.range).unwrap_or_default();
+            for entry in &page.kvs {
+                visit(&String::from_utf8_lossy(entry.key.get(prefix.len()..).unwrap_or_default()), &entry.value);
+            }
+            match page.kvs.last().filter(|_| page.more) {
+                Some(last) => from = [&last.key[..], &[0]].concat(),
+                None => return Ok(()),
+            }
+        }
+    }
+}
+
+fn entries(response: TxnResponse) -> impl Iterator<Item = KeyValue> {
+    response.responses.into_iter().filter_map(|response| response.range).flat_map(|range| range.kvs)
+}
+
+fn json(value: &impl serde::Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("fleet records have a JSON form")
+}

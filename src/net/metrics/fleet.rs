@@ -1,0 +1,64 @@
+//! Metrics of the fleet process.
+
+use super::{Closed, Exposition, registry};
+use prometheus_client::metrics::gauge::Gauge;
+
+const NODE_STATES: [&str; 3] = ["enrolled", "stale", "failing"];
+const GAUGES: [(&str, &str); 6] = [
+    ("zeta_bft_fleet_etcd_up", "1 while the fleet's etcd answers"),
+    ("zeta_bft_fleet_slot_held", "1 while this node holds a repair slot"),
+    ("zeta_bft_fleet_slot_waiting", "1 while a repair on this node waits for a slot"),
+    ("zeta_bft_fleet_slot_age_seconds", "Age of the oldest slot held by any node; 0 if none is held"),
+    ("zeta_bft_fleet_hold", "1 during a fleet hold"),
+    ("zeta_bft_fleet_breaker_tripped", "1 while the circuit breaker is tripped"),
+];
+
+/// The values of one moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Gauges {
+    pub(crate) etcd_up: bool,
+    pub(crate) slot_held: bool,
+    pub(crate) slot_waiting: bool,
+    pub(crate) oldest_slot_ms: u64,
+    pub(crate) hold: bool,
+    pub(crate) breaker: bool,
+    /// Enrolled, stale and failing nodes.
+    pub(crate) nodes: [usize; 3],
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct FleetMetrics {
+    exposition: Exposition,
+    gauges: [Gauge; 6],
+    nodes: Closed<Gauge, 1>,
+}
+
+impl FleetMetrics {
+    pub(crate) fn new() -> Self {
+        let mut r = registry();
+        let gauges = GAUGES.map(|(name, help)| {
+            let gauge = Gauge::default();
+            r.register(name, help, gauge.clone());
+            gauge
+        });
+        let help = "Nodes of the fleet; 0 on a node that is not one of its monitors";
+        let nodes = Closed::new(&mut r, "zeta_bft_fleet_nodes", help, ["state"], NODE_STATES.map(|state| [state]));
+        Self { exposition: Exposition::new(r), gauges, nodes }
+    }
+
+    pub(crate) fn exposition(&self) -> Exposition {
+        self.exposition.clone()
+    }
+
+    pub(crate) fn set(&self, now: &Gauges) {
+        let age = i64::try_from(now.oldest_slot_ms / 1000).unwrap_or(i64::MAX);
+        let [up, held, waiting, hold, breaker] =
+            [now.etcd_up, now.slot_held, now.slot_waiting, now.hold, now.breaker].map(i64::from);
+        for (gauge, value) in self.gauges.iter().zip([up, held, waiting, age, hold, breaker]) {
+            gauge.set(value);
+        }
+        for (state, count) in NODE_STATES.into_iter().zip(now.nodes) {
+            self.nodes.set([state], i64::try_from(count).unwrap_or(i64::MAX));
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The fleet gate: it delays the restart of a running k3s, and nothing else.
+
+use super::bench::*;
+use super::k3s::{k3s_policy, ladder};
+use super::*;
+use crate::protocol::types::EpisodeId;
+use crate::protocol::warden::gate::{Alert, FleetReport, GRANT_LIFE, GateStatus, Grant, last_restart};
+
+const PAGE_AFTER: Duration = Duration::from_secs(90);
+
+fn in_fleet() -> Bench {
+    let mut bench = Bench::recovered(k3s_policy(Mode::Act, ladder()), Recovered::default());
+    bench.warden.join_fleet(PAGE_AFTER, 0);
+    bench.pages.clear();
+    bench
+}
+
+fn waiting() -> Bench {
+    let mut bench = in_fleet();
+    bench.accuse_k3s(FaultClass::Broken, Reason::ProbeFailed);
+    assert!(bench.gate().wants_slot && bench.acts.is_empty());
+    bench
+}
+
+impl Bench {
+    fn report(&mut self, report: FleetReport) -> GateStatus {
+        let status = self.warden.take_fleet_report(self.now, report).expect("the journal is usable");
+        self.step(WardenInput::Timer);
+        status
+    }
+
+    fn gate(&mut self) -> GateStatus {
+        self.report(FleetReport::default())
+    }
+
+    fn grant_for(&mut self, episode: EpisodeId, until: Timestamp) {
+        self.report(FleetReport { grant: Some(Grant { episode, until }), ..FleetReport::default() });
+    }
+
+    fn grant(&mut self) {
+        let episode = self.gate().episode;
+        self.grant_for(episode, self.now + GRANT_LIFE);
+    }
+
+    /// Time passes while k3s stays broken for this reason and the fleet process reports.
+    fn stay_broken(&mut self, seconds: u32, reason: Reason) {
+        for _ in 0..seconds {
+            self.tick(S);
+            for (voter, _) in PERSONAS {
+                self.speak(voter, &[("k3s", Verdict::Down, Some(FaultClass::Broken), reason)]);
+            }
+            self.accuse_k3s(FaultClass::Broken, reason);
+            self.gate();
+        }
+    }
+
+    fn journaled_restart(&self) -> u64 {
+        let receipts = self.records.iter().filter_map(|(_, record)| match record {
+            Record::Receipt(envelope) => Some(envelope.clone()),
+            _ => None,
+        });
+        last_restart(&Recovered { receipts: receipts.collect(), ..Recovered::default() }, &subject("k3s"), &Proto)
+    }
+}
+
+#[test]
+fn a_running_k3s_is_restarted_only_with_a_grant_and_the_next_warden_knows_of_it() {
+    let mut bench = waiting();
+    assert!(bench.receipts(ReceiptKind::Intent).is_empty());
+    bench.grant();
+    assert_eq!(bench.acts.len(), 1);
+    let (status, intent) = (bench.gate(), bench.receipts(ReceiptKind::Intent)[0].seq);
+    assert_eq!((status.wants_slot, status.acting, status.healthy, status.last_restart), (false, false, false, intent));
+    assert_eq!(bench.journaled_restart(), intent);
+    bench.heartbeat("otto", &[]);
+    assert!(!bench.gate().healthy, "one vendor is no quorum");
+    bench.heartbeat("lior", &[]);
+    assert!(bench.gate().healthy);
+}
+
+#[test]
+fn a_grant_starts_nothing_and_is_not_kept_for_later() {
+    let mut bench = in_fleet();
+    bench.grant();
+    assert!(bench.acts.is_empty());
+    bench.accuse_k3s(FaultClass::Broken, Reason::ProbeFailed);
+    assert!(bench.acts.is_empty() && bench.gate().wants_slot);
+}
+
+#[test]
+fn a_grant_that_is_expired_too_long_or_for_another_episode_opens_nothing() {
+    let mut bench = waiting();
+    let (episode, now) = (bench.gate().episode, bench.now);
+    bench.grant_for(episode, now);
+    bench.grant_for(episode, now + GRANT_LIFE + MS);
+    bench.grant_for(EpisodeId(episode.0 + 1), now + S);
+    assert!(bench.acts.is_empty());
+}
+
+#[test]
+fn votes_are_tallied_again_after_the_grant() {
+    let mut expired = waiting();
+    let episode = expired.gate().episode;
+    expired.now = expired.now + expired.policy.timing.broken_k3s.vote_ttl + MS;
+    expired.grant_for(episode, expired.now + S);
+    let mut withdrawn = waiting();
+    withdrawn.heartbeat("otto", &[]);
+    withdrawn.grant();
+    assert!(expired.acts.is_empty() && withdrawn.acts.is_empty());
+}
+
+#[test]
+fn an_abort_spends_the_grant_and_counts_as_no_restart() {
+    let mut bench = waiting();
+    bench.stalled = true;
+    bench.grant();
+    assert!(bench.gate().acting);
+    bench.order_later(OperatorOrder::Hold { subject: None, until: None });
+    bench.unstall();
+    assert_eq!(bench.receipts(ReceiptKind::Abort).len(), 1);
+    let status = bench.gate();
+    assert_eq!((status.acting, status.last_restart, bench.journaled_restart()), (false, 0, 0));
+    bench.order(OperatorOrder::Release { subject: None });
+    bench.stay_broken(4, Reason::ProbeFailed);
+    assert!(bench.acts.is_empty() && bench.gate().wants_slot);
+}
+
+#[test]
+fn a_dead_k3s_needs_no_slot() {
+    let mut bench = in_fleet();
+    bench.kill("k3s");
+    bench.accuse_k3s(FaultClass::Crash, Reason::Killed);
+    assert_eq!(bench.acts.len(), 1);
+    assert_eq!((bench.gate().last_restart, bench.journaled_restart()), (0, 0));
+}
+
+#[test]
+fn a_persona_does_not_queue_behind_a_k3s_that_waits_for_a_slot() {
+    let mut bench = waiting();
+    bench.crash_and_certify("vera");
+    assert_eq!(bench.acts.iter().map(|(name, ..)| name.as_str()).collect::<Vec<_>>(), ["vera"]);
+}
+
+#[test]
+fn a_long_wait_keeps_its_certificate_and_pages_once() {
+    for (reason, cause) in [(Reason::ProbeFailed, "fleet_wait"), (Reason::CertificateEnds, "fleet_certificate")] {
+        let mut bench = waiting();
+        let round = bench.episodes[&subject("k3s")].round;
+        bench.stay_broken(89, reason);
+        assert_eq!(bench.pages, [""; 0]);
+        bench.stay_broken(3, reason);
+        assert_eq!((&bench.pages[..], bench.acts.len()), (&[cause][..], 0));
+        assert_eq!(bench.episodes[&subject("k3s")].round, round);
+    }
+}
+
+#[test]
+fn a_silent_fleet_process_is_paged_and_its_alerts_are_rate_limited() {
+    let mut bench = in_fleet();
+    bench.pass(61 * S);
+    for _ in 0..2 {
+        bench.report(FleetReport { alerts: vec![(Alert::Stale, "b is silent".into())], ..FleetReport::default() });
+    }
+    assert_eq!(bench.pages, ["fleet_process", "fleet_stale"]);
+}
+
+#[test]
+fn an_override_is_journaled_before_intent_and_covers_one_restart() {
+    assert!(in_fleet().warden.override_slot(0, "too early").is_err());
+    let mut bench = waiting();
+    let seq = bench.warden.override_slot(0, "etcd is down").unwrap();
+    bench.step(WardenInput::Timer);
+    assert!(bench.acts.len() == 1 && seq < bench.receipts(ReceiptKind::Intent)[0].seq);
+    let record = bench.records.iter().find(|(at, _)| *at == seq).map(|(_, record)| record);
+    assert!(matches!(record, Some(Record::Operator { reason, .. }) if reason == "fleet override: etcd is down"));
+    assert!(bench.warden.override_slot(0, "again").is_err());
+}
+
+#[test]
+fn a_fleet_hold_stops_every_repair_and_a_local_release_does_not_end_it() {
+    let mut bench = in_fleet();
+    bench.warden.set_fleet_hold(Some(("upgrade".into(), None)));
+    let answer = bench.order(OperatorOrder::Release { subject: None });
+    assert!(matches!(answer, Answer::Done(text) if text.contains("zeta-bft fleet release")));
+    bench.crash_and_certify("vera");
+    assert_eq!((bench.acts.len(), bench.state("vera")), (0, StateName::Held));
+    assert_eq!(bench.warden.view(bench.now).holds[0].reason, "upgrade");
+
+    bench.warden.set_fleet_hold(Some(("upgrade".into(), Some(bench.wall_ms / 1000 + 1))));
+    bench.tick(2 * S);
+    bench.accuse("vera", FaultClass::Crash);
+    assert_eq!(bench.acts.len(), 1, "a timed hold ends without the fleet process");
+}

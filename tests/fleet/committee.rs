@@ -1,0 +1,86 @@
+//! The view and the hold, with whole committees under `up`.
+
+use crate::etcd::Etcd;
+use crate::node::{Node, Process, http_get, signal, stays_true, wait_until};
+use rustix::process::Signal;
+use serde_json::json;
+
+const OTTO: [&str; 2] = ["wrap", "otto"];
+
+pub fn without_fleet_nothing_extra_runs() {
+    let node = Node::up("a", "");
+    assert_eq!(node.child(&["fleet"]), None);
+    assert!(!node.file("run/warden/fleet.sock").exists() && !node.file("state/fleet").exists());
+    let ran = node.run(&["fleet"]);
+    assert!(ran.code == 3 && ran.text.contains("has no [fleet]"), "{ran:?}");
+    assert_eq!(node.run(&["fleet", "serve"]).code, 78);
+}
+
+pub fn endpoints_alone_give_a_view_that_trusts_only_enrolled_nodes() {
+    let mut etcd = Etcd::new();
+    let a = Node::up("a", &etcd.table(""));
+    wait_until("the fleet of one is healthy", || a.run(&["fleet"]).code == 0);
+    let (view, version) = (a.view(), env!("CARGO_PKG_VERSION"));
+    let own = ["node", "health", "mode", "version", "verified"].map(|field| view["nodes"][0][field].clone());
+    assert_eq!((json!(own), &view["slots"]), (json!(["a", "healthy", "act", version, true]), &json!([])));
+    let ran = a.run(&["fleet", "override", "--reason", "test"]);
+    assert!(ran.code == 1 && ran.text.contains("no repair on this node is waiting"), "{ran:?}");
+    let _watch = Process::spawn(a.command().args(["fleet", "--json", "--watch"]), &a.file("watched"));
+
+    // A fleet process without a warden reports its node as lost.
+    let mut b = Node::new("b", &etcd.table("interval = \"1s\""));
+    b.start(&["fleet", "serve"]);
+    wait_until("b is listed", || a.sees("b")["health"] == "unverified");
+    wait_until("b counts for nothing", || a.run(&["fleet"]).code == 0);
+    a.enroll(&b);
+    wait_until("b is lost", || a.sees("b")["health"] == "lost" && a.run(&["fleet"]).code == 2);
+
+    b.process = None;
+    wait_until("b is stale", || a.sees("b")["health"] == "stale");
+    let ran = a.run(&["fleet"]);
+    assert!(ran.code == 1 && ran.text.contains("1 of 2 nodes healthy") && ran.text.contains("b: silent"), "{ran:?}");
+    wait_until("a pages", || a.read("pages").contains("1 of 2 nodes are silent: b."));
+    wait_until("--watch shows it", || a.read("watched").contains("\"health\":\"stale\""));
+    let scrape = http_get(&a.read("run/fleet/metrics"), "/metrics");
+    assert!(scrape.contains("zeta_bft_fleet_nodes{state=\"stale\"} 1\n"), "{scrape}");
+
+    let own = etcd.ctl(&["get", "--print-value-only", "/zeta-bft/zeta/status/a"]);
+    etcd.ctl(&["put", "/zeta-bft/zeta/status/b", own.trim_end()]);
+    assert_eq!(a.sees("b")["note"], "its status is not signed with the enrolled key");
+
+    // A persona's repair does not wait for etcd.
+    etcd.stop();
+    assert_eq!(a.run(&["fleet"]).code, 3);
+    let old = a.kill(&OTTO);
+    wait_until("otto is restarted", || a.child(&OTTO).is_some_and(|new| new != old));
+    etcd.start();
+    wait_until("the repair is shown", || a.sees("a")["last_repair"]["subject"] == "otto");
+}
+
+pub fn a_fleet_hold_survives_an_outage_restarts_and_a_restore() {
+    let mut etcd = Etcd::new();
+    let [a, b] = ["a", "b"].map(|name| Node::up(name, &etcd.table("interval = \"2s\"")));
+    a.enroll(&b);
+    wait_until("both are healthy", || a.run(&["fleet"]).code == 0);
+    etcd.save_snapshot();
+    assert!(a.ask(&["fleet", "hold", "--reason", "kernel upgrade"]).contains("2 of 2 nodes have confirmed"));
+    assert_eq!(a.run(&["fleet"]).code, 1);
+    let is_held = || b.run(&["quorum"]).text.contains("fleet hold: kernel upgrade (set on a)");
+    assert!(is_held());
+
+    // The new warden has neither etcd nor a fleet process to tell it.
+    etcd.stop();
+    signal(b.child(&["fleet"]).unwrap(), Signal::STOP);
+    let old = b.kill(&["warden"]);
+    wait_until("a new warden holds", || b.child(&["warden"]).is_some_and(|new| new != old) && is_held());
+    b.kill(&OTTO);
+    b.kill(&["fleet"]);
+    wait_until("otto is gone", || b.child(&OTTO).is_none());
+    stays_true(4, "otto is left alone", || b.child(&OTTO).is_none());
+
+    etcd.restore_snapshot();
+    wait_until("the hold is back in etcd", || a.view()["hold"]["reason"] == "kernel upgrade");
+    assert!(is_held() && b.child(&OTTO).is_none());
+    a.ask(&["fleet", "release"]);
+    wait_until("otto is restarted", || b.child(&OTTO).is_some());
+}

@@ -1,0 +1,119 @@
+//! Debian's etcd on loopback. If it is not installed, its packages are unpacked into the build directory, so no service is set up.
+
+use crate::fit::Unfit;
+use crate::node::{Process, wait_until};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::sync::OnceLock;
+
+const UNPACK: &str = r#"
+set -eu
+rm -rf "$1.part"; mkdir -p "$1.part"; cd "$1.part"
+fetch() { apt-get -q download etcd-server etcd-client; }
+fetch || { apt-get -q -o DPkg::Lock::Timeout=300 update; fetch; }
+for package in ./*.deb; do dpkg-deb -x "$package" .; done
+mv "$1.part" "$1"
+"#;
+
+/// The directory of `etcd` and `etcdctl`.
+pub fn programs() -> Result<PathBuf, Unfit> {
+    static FOUND: OnceLock<Result<PathBuf, Unfit>> = OnceLock::new();
+    FOUND.get_or_init(find_or_unpack).clone()
+}
+
+fn find_or_unpack() -> Result<PathBuf, Unfit> {
+    let unpacked = Path::new(env!("CARGO_TARGET_TMPDIR")).join("etcd");
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let mut places = std::env::split_paths(&path).chain([unpacked.join("usr/bin")]);
+    if let Some(place) = places.find(|place| ["etcd", "etcdctl"].iter().all(|name| place.join(name).exists())) {
+        return Ok(place);
+    }
+    if !Path::new("/etc/debian_version").exists() {
+        return Err(Unfit::NotHere("needs etcd and etcdctl on the PATH".into()));
+    }
+    let done = Command::new("timeout").args(["600", "sh", "-c", UNPACK, "sh"]).arg(&unpacked).output()?;
+    if !done.status.success() {
+        return Err(Unfit::NotFetched(format!("cannot fetch etcd: {}", String::from_utf8_lossy(&done.stderr).trim())));
+    }
+    Ok(unpacked.join("usr/bin"))
+}
+
+pub fn command(program: &str) -> Command {
+    let mut command = Command::new(programs().expect("etcd is there").join(program));
+    command.env_clear();
+    command
+}
+
+/// A port that is free, as is the next one. It is below the range from which the kernel picks, so it stays free over a restart.
+pub fn free_ports() -> u16 {
+    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let candidates = std::iter::repeat_with(|| 20_000 + 2 * (getrandom::u32().unwrap() % 6000) as u16);
+    candidates.take(1000).find(|port| is_free(*port) && is_free(port + 1)).expect("a free port")
+}
+
+/// A single member without TLS.
+pub struct Etcd {
+    pub url: String,
+    peer_url: String,
+    directory: tempfile::TempDir,
+    pub process: Option<Process>,
+}
+
+impl Etcd {
+    pub fn new() -> Self {
+        let port = free_ports();
+        let [url, peer_url] = [port, port + 1].map(|port| format!("http://127.0.0.1:{port}"));
+        let mut etcd = Self { url, peer_url, directory: tempfile::tempdir().unwrap(), process: None };
+        etcd.start();
+        etcd
+    }
+
+    pub fn start(&mut self) {
+        let mut etcd = command("etcd");
+        etcd.args(["--listen-client-urls", &self.url, "--advertise-client-urls", &self.url]);
+        etcd.args(["--listen-peer-urls", &self.peer_url]).args(self.identity());
+        self.process = Some(Process::spawn(&mut etcd, &self.directory.path().join("etcd.log")));
+        wait_until("etcd answers", || self.try_ctl(&["get", "x"]).status.success());
+    }
+
+    fn identity(&self) -> [String; 3] {
+        [
+            format!("--data-dir={}/data", self.directory.path().display()),
+            format!("--initial-advertise-peer-urls={}", self.peer_url),
+            format!("--initial-cluster=default={}", self.peer_url),
+        ]
+    }
+
+    pub fn stop(&mut self) {
+        self.process = None;
+    }
+
+    fn try_ctl(&self, args: &[&str]) -> Output {
+        command("etcdctl").current_dir(&self.directory).args(["--endpoints", &self.url]).args(args).output().unwrap()
+    }
+
+    pub fn ctl(&self, args: &[&str]) -> String {
+        let done = self.try_ctl(args);
+        assert!(done.status.success(), "etcdctl {args:?}: {}", String::from_utf8_lossy(&done.stderr));
+        String::from_utf8(done.stdout).unwrap()
+    }
+
+    pub fn save_snapshot(&self) {
+        self.ctl(&["snapshot", "save", "snapshot.db"]);
+    }
+
+    /// Replaces the member by one that is restored from the saved snapshot.
+    pub fn restore_snapshot(&mut self) {
+        self.stop();
+        std::fs::remove_dir_all(self.directory.path().join("data")).unwrap();
+        let [data, advertised, cluster] = self.identity();
+        self.ctl(&["snapshot", "restore", "snapshot.db", &data, &advertised, &cluster]);
+        self.start();
+    }
+
+    /// The configuration of a node that uses it.
+    pub fn table(&self, more: &str) -> String {
+        format!("[fleet]\nendpoints = [\"{}\"]\n{more}\n", self.url)
+    }
+}

@@ -1,0 +1,43 @@
+//! The fleet layer against Debian's etcd on loopback. tests/system has the three-node test with real restarts.
+
+mod committee;
+mod etcd;
+#[allow(dead_code, reason = "etcd is unpacked, not installed")]
+#[path = "../fit/mod.rs"]
+mod fit;
+mod node;
+mod setup;
+mod slots;
+mod warden;
+
+use libtest_mimic::{Arguments, Completion, Trial};
+use std::process::ExitCode;
+
+macro_rules! tests {
+    ($($module:ident::$name:ident,)*) => { [$((stringify!($name), $module::$name as fn())),*] };
+}
+
+fn main() -> ExitCode {
+    let tests = tests![
+        slots::a_slot_outlives_its_holder_until_it_is_unlocked,
+        slots::a_slot_survives_restarts_an_unknown_outcome_compaction_and_a_restore,
+        slots::the_breaker_stops_restarts_until_resume_and_workers_share_their_slots,
+        committee::a_fleet_hold_survives_an_outage_restarts_and_a_restore,
+        committee::endpoints_alone_give_a_view_that_trusts_only_enrolled_nodes,
+        committee::without_fleet_nothing_extra_runs,
+        setup::init_makes_a_three_member_etcd_in_which_a_node_writes_only_its_own_status,
+    ];
+    let trial = |(name, test): (&str, fn())| {
+        Trial::ignorable_test(name, move || match etcd::programs() {
+            Ok(_) => {
+                test();
+                Ok(Completion::Completed)
+            }
+            Err(unfit) => unfit.outcome(),
+        })
+    };
+    let mut args = Arguments::from_args();
+    // They mostly wait.
+    args.test_threads.get_or_insert(4);
+    libtest_mimic::run(&args, tests.map(trial).into()).exit_code()
+}
