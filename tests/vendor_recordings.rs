@@ -19,8 +19,7 @@ const A_SIGNAL: i32 = 11;
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Recording {
-    #[serde(rename = "argv")]
-    _argv: Vec<String>,
+    argv: Vec<String>,
     #[serde(rename = "env", default)]
     _env: Vec<String>,
     ended: String,
@@ -65,8 +64,10 @@ impl Cli {
     fn report(&self, name: &str, harness: Option<Harness>) -> Report {
         let now = jiff::Timestamp::UNIX_EPOCH.to_zoned(jiff::tz::TimeZone::UTC);
         let patterns = patterns::defaults(&VendorId::new(self.harness.vendor()).unwrap());
-        let classifier = Classifier::new(harness, &[], self.harness.vendor(), &patterns);
-        let (recording, mut capture) = (&self.recordings[name], classifier.capture());
+        let recording = &self.recordings[name];
+        let command = if harness.is_some() { &recording.argv[..] } else { &[] };
+        let classifier = Classifier::new(harness, command, self.harness.vendor(), &patterns);
+        let mut capture = classifier.capture();
         capture.push_stdout(recording.stdout.as_bytes());
         capture.push_stderr(recording.stderr.as_bytes());
         recording.look(|tick| classifier.classify(&capture, tick.ended, tick.duration, &now))

@@ -41,6 +41,18 @@ pub(super) struct Adapter {
     pub internal_errors: Option<Pattern>,
 }
 
+impl Adapter {
+    /// Whether this command line makes the CLI print its structured output.
+    pub fn selects_json(&self, command: &[String]) -> bool {
+        let options = command.iter().skip(1).take_while(|argument| *argument != "--");
+        let words: Vec<_> = options.flat_map(|option| option.splitn(2, '=')).collect();
+        let uses = |flag| self.headless.contains(&flag);
+        let format = words.windows(2).rfind(|pair| pair[0] == "--output-format");
+        (uses("--json") && words.contains(&"--json"))
+            || (uses("--output-format") && format.is_some_and(|pair| pair[1].ends_with("json")))
+    }
+}
+
 /// A family of JSON events on stdout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {

@@ -56,12 +56,14 @@ impl Report {
 pub struct Classifier<'a> {
     adapter: Option<&'static Adapter>,
     runs_cli: bool,
+    /// The command selects structured output, so plain text on stdout is not the model's answer.
+    expects_json: bool,
     patterns: &'a [FaultPattern],
 }
 
 /// Classifies a tick of a command that has no adapter. `now` is its end, in the zone that times of day refer to.
 pub fn classify(tick: Outcome<'_>, patterns: &[FaultPattern], now: &Zoned) -> Reading {
-    Classifier { adapter: None, runs_cli: false, patterns }.any_command(tick, now).reading
+    Classifier { adapter: None, runs_cli: false, expects_json: false, patterns }.any_command(tick, now).reading
 }
 
 impl<'a> Classifier<'a> {
@@ -69,7 +71,8 @@ impl<'a> Classifier<'a> {
     pub fn new(harness: Option<Harness>, command: &[String], vendor: &str, patterns: &'a [FaultPattern]) -> Self {
         let cli = harness.or_else(|| Harness::of_command(command));
         let adapter = cli.or_else(|| Harness::of_vendor(vendor)).map(Harness::adapter);
-        Self { adapter, runs_cli: cli.is_some(), patterns }
+        let expects_json = cli.is_some_and(|cli| cli.adapter().selects_json(command));
+        Self { adapter, runs_cli: cli.is_some(), expects_json, patterns }
     }
 
     /// An empty capture for the next tick.
@@ -111,7 +114,8 @@ impl<'a> Classifier<'a> {
     }
 
     fn known_cli(&self, adapter: &Adapter, event: Option<&Event>, tick: Outcome<'_>, now: &Zoned) -> Report {
-        let mut error = final_error(adapter, event, tick);
+        let lacks_json = self.expects_json && event.is_none();
+        let mut error = if lacks_json { error_before_events(adapter, tick) } else { final_error(adapter, event, tick) };
         if let (true, Some(error), Ended::Exited(code @ 144..=248)) =
             (adapter.exits_with_http_status, &mut error, tick.ended)
         {
@@ -139,6 +143,7 @@ impl<'a> Classifier<'a> {
         // Unmarked lines explain a crash. After exit 0 or a hang they are usually start-up notices.
         let error = error.filter(|error| !error.unmarked || !matches!(tick.ended, Ended::Exited(0) | Ended::TimedOut));
         let reading = match (tick.ended, event) {
+            (Ended::Exited(0), _) if error.is_none() && lacks_json => return without_events(adapter, tick),
             (Ended::Exited(0), _) if error.is_none() => return clean_exit(adapter, event, tick),
             (Ended::TimedOut, Some(Event::Failed(_))) => Reading::broken(Reason::TickFailed),
             (ended, _) => unexplained(ended),
@@ -185,19 +190,38 @@ fn is_cli_output(adapter: &Adapter, capture: &Capture) -> bool {
 fn final_error(adapter: &Adapter, event: Option<&Event>, tick: Outcome<'_>) -> Option<CliError> {
     let stderr = || error_text::on_stderr(adapter, tick);
     let marked_stderr = || stderr().filter(|error| !error.unmarked);
+    let despite_answer = || stderr().filter(|error| adapter.error_output.is_match(&error.text));
     match event {
         Some(Event::Failed(error)) => Some(error.clone()),
         Some(Event::Error(error)) => marked_stderr().or_else(|| Some(error.clone())),
         Some(Event::Retry(error)) if tick.ended == Ended::TimedOut => Some(error.clone()),
-        Some(Event::Progress) if tick.ended == Ended::Exited(0) => None,
+        Some(Event::Progress) if tick.ended == Ended::Exited(0) => despite_answer(),
         Some(_) => stderr(),
         None => error_text::in_answer(adapter, &tick.stdout.text()).or_else(|| {
             if tick.ended == Ended::Exited(0) && !tick.stdout.lines().is_empty() {
-                return stderr().filter(|error| adapter.error_output.is_match(&error.text));
+                return despite_answer();
             }
             marked_stderr().or_else(|| error_text::instead_of_answer(adapter, tick)).or_else(stderr)
         }),
     }
+}
+
+/// The error of a CLI that was asked for JSON events and printed none. Both streams then hold only its own messages.
+fn error_before_events(adapter: &Adapter, tick: Outcome<'_>) -> Option<CliError> {
+    let errors = [final_error(adapter, None, tick), error_text::on_stderr(adapter, tick), error_text::on_stdout(tick)];
+    errors.into_iter().flatten().min_by_key(|error| (error.unmarked, cause::of(adapter, error).is_none()))
+}
+
+/// Judges a CLI that was asked for JSON events and exited 0 with none and with no error.
+fn without_events(adapter: &Adapter, tick: Outcome<'_>) -> Report {
+    if error_text::has_json(tick.stdout) {
+        // The CLI may work, so a restart is not justified. Its result is unknown, so the tick is not good either.
+        let hint =
+            format!("{} printed JSON with no known result; check that its version is supported", adapter.program);
+        return Report::new(Reading::environment(Reason::Setup), Some(hint));
+    }
+    let Some(line) = tick.stdout.lines().into_iter().next() else { return hollow() };
+    Report { error_line: Some(format!("exited with status 0 but printed text instead of JSON: {line}")), ..hollow() }
 }
 
 /// The line to show for an error that has an outside cause.

@@ -95,6 +95,17 @@ pub(super) fn instead_of_answer(adapter: &Adapter, tick: Outcome<'_>) -> Option<
     applies.then(|| CliError { from_api: text.contains(" · "), ..CliError::new(&text) })
 }
 
+/// The last message on a stdout that holds no answer.
+pub(super) fn on_stdout(tick: Outcome<'_>) -> Option<CliError> {
+    let text = tick.stdout.text();
+    last_error(&significant_lines(&text), |line| ERROR_START.is_match(line)).filter(|_| !has_json(tick.stdout))
+}
+
+/// Whether a line starts or ends a JSON object.
+pub(super) fn has_json(stream: &Tail) -> bool {
+    stream.text().lines().any(|line| line.starts_with('{') || line.ends_with('}'))
+}
+
 /// Whether stderr holds a conversation.
 pub(super) fn has_transcript(adapter: &Adapter, stderr: &Tail) -> bool {
     adapter.layout == Layout::Transcript && stderr.text().lines().any(is_speaker)

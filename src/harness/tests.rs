@@ -179,6 +179,68 @@ fn wordings_from_bug_reports_and_vendor_documentation_are_understood() {
 }
 
 #[test]
+fn a_cli_that_was_asked_for_json_and_prints_none_is_not_healthy() {
+    let read = |cli: Harness, extra_args: &[String], ended, stdout| {
+        let argv = cli.argv(&Invocation { extra_args, ..Invocation::default() }).unwrap();
+        read_with(Classifier::new(Some(cli), &argv, "", &[]), ended, stdout, "Loaded settings.")
+    };
+    for cli in [Claude, Gemini, Codex, Qwen, Grok] {
+        for (ended, stdout, expected) in [
+            (Exited(0), "Some runtime 1.3\n\nUsage: run [--rate-limit]\n  429 Too Many Requests", TickHollow),
+            (Exited(0), "Error: bad state", TickFailed),
+            (Exited(0), "Please sign in to continue.", Auth),
+            (TimedOut, "Please sign in to continue.", Auth),
+            (Exited(0), r#"{"kind":"answer","says":"quota exceeded"}"#, Setup),
+            (Exited(1), "{\"kind\":\"answer\"}\n1\n2\n3\n{\"says\":\"quota exceeded\"}", TickFailed),
+        ] {
+            assert_eq!(read(cli, &[], ended, stdout).reading.reason, expected, "{cli:?}: {stdout}");
+        }
+    }
+    assert!(read(Codex, &[], Exited(0), "Welcome").error_line.unwrap().ends_with("instead of JSON: Welcome"));
+    for (cli, extra_args) in [(Claude, &["--output-format=text".to_owned()][..]), (Kiro, &[]), (Agy, &[])] {
+        assert_eq!(read(cli, extra_args, Exited(0), "Please sign in to the registry.").reading.reason, TickOk);
+    }
+}
+
+#[test]
+fn an_answer_that_an_error_cut_short_is_a_failure() {
+    let partial = r#"{"type":"message","role":"assistant","content":"Checking"}"#;
+    let timeout = "[agy] print timeout after 5m0s with turn in progress; returning partial output";
+    check(&[
+        (Gemini, Exited(0), partial, "[API Error: got status: 503]", VendorDown),
+        (Gemini, Exited(0), partial, "Error: could not save the session", TickOk),
+        (Agy, Exited(0), "Checking", timeout, VendorSilent),
+        (Agy, Exited(0), &format!("The log says:\n{timeout}"), "", TickOk),
+        (Kiro, Exited(0), "> Checking", "The model you've selected is temporarily unavailable.", VendorDown),
+        (Claude, Exited(0), "Bun is a fast JavaScript runtime, package manager, bundler", "", TickFailed),
+    ]);
+}
+
+#[test]
+fn a_login_that_needs_a_browser_is_auth() {
+    let prompt = "\nOpening authentication page in your browser. Do you want to continue? [Y/n]: ";
+    check(&[
+        (Gemini, TimedOut, prompt, "", Auth),
+        (Gemini, Exited(0), prompt, "", Auth),
+        (Gemini, Exited(1), "", "Error: spawn xdg-open ENOENT", Auth),
+        (Kiro, Exited(1), "", "Please try again with: kiro-cli login\nerror: Failed to open URL", Auth),
+    ]);
+}
+
+#[test]
+fn agys_refusals_are_environment() {
+    let denied = "jetski: no output produced — a tool required the \"command\" permission, so it was auto-denied.";
+    check(&[
+        (Agy, Exited(3), "", r#"AGY_ERROR: {"short_error": "Nope"}"#, Setup),
+        (Agy, Exited(3), "", r#"AGY_ERROR: {"status": "INTERNAL", "error_code": 500}"#, VendorDown),
+        (Agy, Exited(1), "", "Your AI credits balance is too low to continue.", Quota),
+        (Agy, Exited(1), "Eligibility check failed: not available in your location", "", Setup),
+        (Agy, Exited(0), "", denied, Setup),
+    ]);
+    assert_eq!(read(Agy, Exited(0), "", denied).error_line.as_deref(), Some(denied));
+}
+
+#[test]
 fn a_silent_agy_is_blocked_unless_its_probe_fails() {
     let reading = read(Agy, Exited(0), "", "").reading;
     assert!(wants_probe(Capture::default().outcome(Exited(0), Duration::ZERO), reading));

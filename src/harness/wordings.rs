@@ -6,7 +6,7 @@ use super::pattern::{Pattern, Rule, rules};
 
 /// Captures a 4xx or 5xx status.
 pub(super) static HTTP_STATUS: Pattern = Pattern::new(concat!(
-    r#"\b(?:api ?error|http(?:_status)?|status(?:[ _]?code)?|code|rejected)[\\"':=( ]{1,8}([45]\d\d)\b"#,
+    r#"\b(?:api ?error|http(?:_status)?|status(?:[ _]?code)?|(?:error_|http_)?code|rejected)[\\"':=( ]{1,8}([45]\d\d)\b"#,
     r"|\b([45]\d\d) status code\b|\(([45]\d\d)\) from http",
 ));
 
@@ -22,7 +22,7 @@ pub(super) static CAPACITY: Pattern =
 pub(super) static CRASH: Pattern = Pattern::new(concat!(
     r"^(syntax|reference)error\b|\bcannot find (module|package)\b|\bpanicked\b|\bcannot read propert",
     r"|\bis not (a function|a constructor|an object|defined|iterable)\b|\bmaximum call stack\b",
-    r"|^(error: )?(unknown|unexpected) (option|argument)",
+    r"|^(error: )?(unknown|unexpected) (option|argument)|^bun is a fast javascript runtime",
 ));
 
 pub(super) static RESOURCES: &[Rule] = rules![
@@ -39,6 +39,7 @@ pub(super) static API: &[Rule] = rules![
     Quota: r"\bspend(ing)? (limit|cap)\b|\bout of credits\b|\b(hit|reached) your [\w' -]*limits?\b",
     Auth: r"\binvalid_grant\b|\b(token|session|login|credentials?) (has |have |is |was )?(been )?(expired|revoked)\b",
     Auth: r"\b(log|sign) ?in again\b|\bnot authenticated\b|\baccount (has been|is|was) (suspended|disabled|deactivated)\b",
+    Auth: r"\bfailed to open (url|browser)\b|\bspawn xdg-open\b",
     VendorDown: r"\boverloaded\b|\bhigh demand\b|\bat capacity\b|\btemporarily unavailable\b|\bserver[ _]error\b",
     NetworkDown: r"\bconnection (error|failed|reset|closed|lost|was closed)\b|\berror sending request\b|\bsocket hang up\b",
     NetworkDown: r"\bself[ -]signed certificate\b|\bcertificate (verif|has expired)|\bissuer certificate\b|\bno such host\b",

@@ -21,13 +21,16 @@ pub(in crate::harness) static ADAPTER: Adapter = Adapter {
     error_output: Pattern::new(concat!(
         r"^(error: )?(individual quota reached|authentication required\. please|agent execution terminated due to)",
         r"|^error: (timed out|timeout) waiting for response|^error: authentication (failed|timed out)",
+        r"|^(?-i:AGY_ERROR): \{|^jetski: no output produced|^\[agy\] print timeout after \w+ with turn in progress",
+        r"|^(error: )?(your ai credits balance is too low|eligibility check failed: )",
     )),
     rules: rules![
         VendorDown: r"\bmodel_capacity_exhausted\b|\bno capacity available\b|\bexperiencing high traffic\b",
         Quota: r"\bindividual quota reached\b|\b(resource|quota)_exhausted\b|\bexhausted your (quota|capacity)\b",
+        Quota: r"\bcredits balance is too low\b",
         Auth: r"\bnot logged into antigravity\b|\bauthentication timed out\b|\bpermission_denied\b",
         Setup: r"\binvalid model selection\b|\buser location is not supported\b|\bfailed_precondition\b",
-        VendorSilent: r"\b(timed out|timeout) waiting for response\b",
+        VendorSilent: r"\b(timed out|timeout) waiting for response\b|\bprint timeout after\b",
     ],
     internal_errors: None,
 };

@@ -33,6 +33,8 @@ pub(in crate::harness) static ADAPTER: Adapter = Adapter {
         r"|(claude (ai )?usage|usage|session|weekly|opus|opus weekly|sonnet|5-hour) limit reached)",
         r"(\.?$|\|| (?u:[·∙])|\. (your limit|please))",
         r"|^there's an issue with the selected model|^your organization has disabled claude",
+        // A damaged native binary starts its embedded runtime, which prints its help.
+        r"|^bun is a fast javascript runtime, package manager",
     )),
     rules: rules![
         VendorDown: r"\boverloaded_error\b|\b529\b[ -~]*\boverloaded\b|\boverloaded\b[ -~]*\b529\b",

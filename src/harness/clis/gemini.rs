@@ -26,7 +26,10 @@ pub(in crate::harness) static ADAPTER: Adapter = Adapter {
         (53, Reason::Setup), // turn limit
         (55, Reason::Setup), // untrusted workspace
     ],
-    error_output: Pattern::new(r"^\[api error: |^you have exhausted your (daily quota|capacity) on this model"),
+    error_output: Pattern::new(concat!(
+        r"^\[api error: |^you have exhausted your (daily quota|capacity) on this model",
+        r"|^opening authentication page in your browser\.",
+    )),
     rules: rules![
         VendorDown: r#"\bmodel_capacity_exhausted\b|\bno capacity available\b|"status": ?"unavailable""#,
         VendorDown: r"\bthe model is overloaded\b|\binvalid_?stream|\bmodel stream ended\b",
@@ -37,6 +40,7 @@ pub(in crate::harness) static ADAPTER: Adapter = Adapter {
         Auth: r"\b(fatalauthentication|ineligibletier|validationrequired)error\b|^error authenticating\b",
         Auth: r"\bplease set an auth method\b|\binvalid auth method\b|\bgemini_api_key environment variable\b",
         Auth: r"\bapi key (not valid|expired)\b|\bapi_key_invalid\b|\bpermission_denied\b",
+        Auth: r"^opening authentication page\b",
     ],
     internal_errors: None,
 };

@@ -20,7 +20,8 @@ pub(in crate::harness) static ADAPTER: Adapter = Adapter {
     exit_codes: &[],
     error_output: Pattern::new(concat!(
         r"^(?u:[^a-z>]*)(kiro is having trouble responding|kiro rate limit reached|monthly request limit reached",
-        r"|you've reached your monthly usage limit|the request was throttled by the service)",
+        r"|you've reached your monthly usage limit|the request was throttled by the service",
+        r"|the model you've selected is temporarily unavailable)",
     )),
     rules: rules![
         Quota: r"\bmonthly (request|usage) limit\b|\bthrottled by the service\b|\bout of requests in your plan\b",
