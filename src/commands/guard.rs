@@ -91,8 +91,14 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         write_new(&path, text.as_bytes())?;
     }
     systemctl(&["daemon-reload"])?;
-    // try-restart leaves alone what the operator stopped. The collector comes up with the warden.
-    systemctl(&[&["try-restart"][..], &DAEMONS].concat())?;
+    // The collector exits on a node without a k3s subject. If it is masked, agents check k3s without it.
+    if systemctl(&["is-active", "--quiet", "zeta-bft-warden.service"]).is_ok()
+        && systemctl(&["restart", "zeta-bft-lookout.service"]).is_err()
+    {
+        complain!("warning: cannot start zeta-bft-lookout.service, so k3s's log is not read");
+    }
+    // Without this job mode, a restart would also start the stopped units that these want.
+    systemctl(&[&["try-restart", "--job-mode=ignore-requirements"][..], &DAEMONS].concat())?;
 
     say!("k3s ({}) is now a subject. See `zeta-bft explain k3s`.", found.unit);
     if !has_certificate() {
