@@ -1,12 +1,12 @@
 //! What every claim starts from: a plain Debian, the package, and a node on which it is installed and set up.
 
-use super::lab::{Lab, Layer, Machine, Unfit, run};
+use super::lab::{Lab, Layer, Machine, Release, Unfit, run};
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-/// What a plain Debian 12 node has: systemd, a bus, polkit, and programs to look around with.
+/// What a plain Debian node has: systemd, a bus, polkit, and programs to look around with.
 const PACKAGES: [&str; 10] = [
     "systemd",
     "systemd-sysv",
@@ -29,6 +29,8 @@ pub const COUNTED: &str =
 #[derive(Debug)]
 pub struct Stage {
     pub lab: Lab,
+    #[allow(dead_code, reason = "the benchmarks share this file")]
+    pub release: Release,
     /// A plain Debian.
     pub debian: Layer,
     package: OnceLock<Result<PathBuf, Unfit>>,
@@ -37,15 +39,29 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// Makes the base.
+    /// Builds the base image of the release that `ZETA_BFT_DEBIAN` selects, by default Debian 12.
+    ///
+    /// # Errors
+    /// [`Unfit`].
+    #[allow(dead_code, reason = "for the benchmarks")]
+    pub fn set(lab: Lab) -> Result<Self, Unfit> {
+        Self::on(lab, Release::selected()?.unwrap_or(Release::Debian12))
+    }
+
+    /// Builds the base image of `release`.
     ///
     /// # Errors
     /// [`Unfit`], with the lab cleared away.
-    pub fn set(lab: Lab) -> Result<Self, Unfit> {
-        match lab.debian(&PACKAGES) {
-            Ok(debian) => {
-                Ok(Self { lab, debian, package: OnceLock::new(), installed: OnceLock::new(), names: Mutex::new(0) })
-            }
+    pub fn on(lab: Lab, release: Release) -> Result<Self, Unfit> {
+        match lab.debian(release, &PACKAGES) {
+            Ok(debian) => Ok(Self {
+                lab,
+                release,
+                debian,
+                package: OnceLock::new(),
+                installed: OnceLock::new(),
+                names: Mutex::new(0),
+            }),
             Err(unfit) => {
                 lab.close();
                 Err(unfit)
@@ -125,7 +141,7 @@ impl Stage {
 /// Installs the package on a plain machine.
 ///
 /// # Errors
-/// [`Unfit::NotHere`] when this binary was linked against a newer C library than Debian 12 has.
+/// [`Unfit::NotHere`] when this binary was linked against a newer C library than the node has.
 pub fn install(machine: &Machine<'_>) -> Result<(), Unfit> {
     let done = machine.exec(&["dpkg", "-i", PACKAGE]);
     if done.ok() {
@@ -133,7 +149,9 @@ pub fn install(machine: &Machine<'_>) -> Result<(), Unfit> {
     }
     let too_new = |line: &&str| line.contains("depends on libc6") || line.contains("`GLIBC_");
     match done.err.lines().chain(done.out.lines()).find(too_new) {
-        Some(why) => Err(Unfit::NotHere(format!("the binary built here does not run on Debian 12: {}", why.trim()))),
+        Some(why) => {
+            Err(Unfit::NotHere(format!("the binary built here does not run on the test node: {}", why.trim())))
+        }
         None => Err(Unfit::Broken(done.to_string())),
     }
 }

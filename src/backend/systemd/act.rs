@@ -1,7 +1,8 @@
 //! Carries out a repair step through systemd, in the root executor.
 //!
 //! Rules implemented here:
-//! * Every job has mode `fail`: where the operator's job is queued, ours is refused.
+//! * Every job has mode `fail`: where the operator's job is queued, ours is refused. Only a stop replaces a job: the start
+//!   job that `RestartMode=direct` keeps after a crash.
 //! * The unit is read once more right before (rule S3), after every signal that came until then; another run, a job or the
 //!   operator's word ends the act.
 //! * A HANG is killed first: a stopped process would use up the whole stop time-out. What systemd makes of the death is

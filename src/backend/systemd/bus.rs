@@ -105,12 +105,18 @@ async fn of_unit(connection: &Connection, path: String) -> zbus::Result<Properti
 
 /// Everything that systemd says of a unit, both interfaces asked at once.
 pub(super) async fn properties(connection: Connection, path: String) -> Result<Facts, Lost> {
-    let unit = of_unit(&connection, path).await?;
+    let unit = of_unit(&connection, path.clone()).await?;
     let of = |interface: &'static str| async { Ok::<_, Lost>(unit.get_all(interface.try_into()?).await?) };
     let (of_unit, of_service) = tokio::join!(of(UNIT), of(SERVICE));
     let mut facts = Facts::default();
     for (name, value) in of_unit?.iter().chain(&of_service?) {
         facts.set(name, value);
+    }
+    if facts.needs_job_type() {
+        let name = own_name(&connection, &path).await?;
+        for (.., job, job_type, _) in manager(&connection).await?.list_units_by_names(&[&name]).await? {
+            facts.set_job_type(job, &job_type);
+        }
     }
     Ok(facts)
 }

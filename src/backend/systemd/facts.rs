@@ -11,10 +11,17 @@
 //! * A unit with `Restart=` may be seen `failed` for a moment before it waits for its auto-restart: only after
 //!   [`SETTLES`] is that believed. Later systemds name the moment (`failed-before-auto-restart`).
 //! * An end that systemd calls a success (exit 0, SIGTERM, whatever `SuccessExitStatus=` says) is read as exit 0.
+//!
+//! Since systemd 254:
+//! * An automatic restart that a dependency refuses leaves the unit in `auto-restart-queued` without a job. It is down.
+//! * `RestartUSecNext` changes without a signal, so a unit with `RestartSteps=` is read again when it starts to wait.
+//! * With `RestartMode=direct` a unit does not pass through `inactive`. `InactiveExitTimestamp` stays that of the first run, and
+//!   the start job of a run that crashed stays installed. That job is not an operator's request.
 
 use super::wrapper::Definition;
 use crate::protocol::evidence::{Activity, Enablement, LastExit, UnitState};
 use crate::protocol::types::{BootId, Incarnation, InvocationId, Timestamp};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use zbus::Variant;
 
@@ -45,11 +52,18 @@ pub(super) struct Facts {
     result: String,
     main_code: i32,
     main_status: i32,
+    main_start_at: u64,
     main_exit_at: u64,
     restarts: u32,
     restart: String,
     restart_sec: Option<u64>,
     restart_sec_next: Option<u64>,
+    restart_steps: u32,
+    restart_mode: String,
+    /// The number of its job, if that was read to be a start job.
+    start_job: Option<u32>,
+    /// Its state or job changed after the last full read, so properties that are not signalled may be stale.
+    changed_since_read: bool,
 }
 
 /// What PID 1 says of a unit when it is asked in passing.
@@ -94,6 +108,34 @@ pub(super) struct Memory {
 }
 
 impl Facts {
+    /// Applies a `PropertiesChanged` signal.
+    pub(super) fn apply_signal(&mut self, changed: &BTreeMap<&str, Variant<'_>>) {
+        let before = (self.sub_state.clone(), self.job);
+        changed.iter().for_each(|(name, value)| self.set(name, value));
+        self.changed_since_read |= before.0 != self.sub_state || before.1 != self.job;
+    }
+
+    /// Whether its state depends on something that systemd does not signal, and that has not been read yet.
+    pub(super) fn needs_read(&self) -> bool {
+        let has_steps = self.sub_state == "auto-restart" && self.restart_steps != 0;
+        self.changed_since_read && (has_steps || self.needs_job_type())
+    }
+
+    /// Whether its job may be left over from a start that crashed.
+    pub(super) fn needs_job_type(&self) -> bool {
+        self.sub_state == "auto-restart" && self.restart_mode == "direct" && self.job != 0
+    }
+
+    /// Records the type of job `id`.
+    pub(super) fn set_job_type(&mut self, id: u32, job_type: &str) {
+        self.start_job = (job_type == "start").then_some(id);
+    }
+
+    /// Whether its job is left over from a start that crashed. An operator's `systemctl start` would have ended the wait.
+    pub(super) fn has_leftover_job(&self) -> bool {
+        self.needs_job_type() && self.start_job == Some(self.job)
+    }
+
     /// Takes one property in. What is not known here, or is of another type than it should be, changes nothing.
     pub(super) fn set(&mut self, name: &str, value: &Variant<'_>) {
         let value = match value {
@@ -109,6 +151,7 @@ impl Facts {
             "FreezerState" => text(&mut self.freezer_state, value),
             "Result" => text(&mut self.result, value),
             "Restart" => text(&mut self.restart, value),
+            "RestartMode" => text(&mut self.restart_mode, value),
             "InvocationID" => {
                 if let Variant::Array(bytes) = value {
                     self.invocation = bytes
@@ -134,10 +177,12 @@ impl Facts {
             "InactiveExitTimestampMonotonic" => number(&mut self.inactive_exit_at, value),
             "ActiveEnterTimestampMonotonic" => number(&mut self.active_enter_at, value),
             "ActiveExitTimestampMonotonic" => number(&mut self.active_exit_at, value),
+            "ExecMainStartTimestampMonotonic" => number(&mut self.main_start_at, value),
             "ExecMainExitTimestampMonotonic" => number(&mut self.main_exit_at, value),
             "RestartUSec" => self.restart_sec = some_number(value).or(self.restart_sec),
             "RestartUSecNext" => self.restart_sec_next = some_number(value).or(self.restart_sec_next),
             "MainPID" => small(&mut self.main_pid, value),
+            "RestartSteps" => small(&mut self.restart_steps, value),
             "NRestarts" => small(&mut self.restarts, value),
             "ExecMainCode" => signed(&mut self.main_code, value),
             "ExecMainStatus" => signed(&mut self.main_status, value),
@@ -184,27 +229,37 @@ impl Facts {
     pub(super) fn state(&self, memory: Memory, boot: BootId, clocks: Clocks) -> Option<UnitState> {
         let invocation = self.invocation();
         let mut activity = self.activity(clocks)?;
-        if self.settles_in(clocks).is_some() {
+        if self.settles_in(clocks).is_some() || self.needs_read() {
             activity = Activity::Deactivating;
         }
         let remembered = |run: Option<InvocationId>| run == Some(invocation) && self.is_down();
         // Somebody stopped it, and wanted it back since.
-        let refused = remembered(memory.dependency);
+        let refused = remembered(memory.dependency) || self.restart_was_refused();
         Some(UnitState {
             incarnation: Incarnation { boot, invocation },
             activity,
             main_pid: Some(self.main_pid).filter(|pid| *pid != 0),
             last_exit: if refused { LastExit::Dependency } else { self.last_exit() },
             enablement: self.enablement(),
-            job_pending: self.job != 0 || memory.rung_runs,
+            job_pending: (self.job != 0 && !self.has_leftover_job()) || memory.rung_runs,
             stop_requested: self.job == 0 && !refused && (remembered(memory.stopped) || self.was_stopped()),
             frozen: self.is_frozen(),
             active_since: (activity == Activity::Active && self.active_enter_at != 0)
                 .then(|| clocks.boot_time(self.active_enter_at)),
-            began_at: (matches!(activity, Activity::Active | Activity::Activating) && self.inactive_exit_at != 0)
-                .then(|| clocks.boot_time(self.inactive_exit_at)),
+            began_at: (matches!(activity, Activity::Active | Activity::Activating) && self.run_began_at() != 0)
+                .then(|| clocks.boot_time(self.run_began_at())),
             restarts: self.restarts,
         })
+    }
+
+    fn restart_was_refused(&self) -> bool {
+        self.sub_state == "auto-restart-queued" && self.job == 0
+    }
+
+    /// When the current or last run began: the start of its main process, or of the step that precedes it.
+    fn run_began_at(&self) -> u64 {
+        let before_main = self.active_state == "activating" && self.main_pid == 0;
+        self.inactive_exit_at.max(if before_main { self.state_changed_at } else { self.main_start_at })
     }
 
     fn activity(&self, clocks: Clocks) -> Option<Activity> {
@@ -218,6 +273,7 @@ impl Facts {
                 }
             }
             (_, "failed-before-auto-restart" | "dead-before-auto-restart") => Activity::Deactivating,
+            _ if self.restart_was_refused() => Activity::Inactive,
             ("activating", _) => Activity::Activating,
             // A clean-up or a state that a later systemd may have: not to be told from being stopped.
             ("deactivating" | "maintenance", _) => Activity::Deactivating,
@@ -258,8 +314,8 @@ impl Facts {
             return true;
         }
         let by_systemd = matches!(self.result.as_str(), "watchdog" | "oom-kill");
-        let was_active = self.active_exit_at > self.inactive_exit_at;
-        let ended = self.main_exit_at > self.inactive_exit_at;
+        let was_active = self.active_exit_at > self.run_began_at();
+        let ended = self.main_exit_at > self.run_began_at();
         self.is_down() && !by_systemd && was_active && ended && self.active_exit_at < self.main_exit_at
     }
 }

@@ -133,6 +133,7 @@ impl Observer {
     /// Follows the bus until it is lost, or nobody listens.
     pub(super) async fn run(&mut self, asks: &mut mpsc::Receiver<Ask>) -> Result<std::convert::Infallible, Lost> {
         loop {
+            self.read_stale_units().await?;
             self.ask_whether_stopping().await?;
             self.tell().await?;
             let (settles, thaws) = (self.settles(), self.thaws());
@@ -242,6 +243,16 @@ impl Observer {
     fn thaws(&self) -> Option<Duration> {
         let any = self.units.values().any(Watched::needs_polling);
         any.then(|| THAW_LOOK.saturating_sub(clock::monotonic().saturating_since(self.thaw_looked_at)))
+    }
+
+    /// Reads the units whose state depends on properties that systemd does not signal.
+    async fn read_stale_units(&mut self) -> Result<(), Lost> {
+        // Signals that arrive during one read can make another unit stale.
+        for _ in 0..self.units.len() {
+            let Some((path, _)) = self.units.iter().find(|(_, watched)| watched.facts.needs_read()) else { break };
+            self.read(&path.clone()).await?;
+        }
+        Ok(())
     }
 
     /// Reads every frozen unit.

@@ -10,6 +10,7 @@ super::claims! {
     an_exit_0_is_the_operators_unless_it_is_called_a_fault,
     a_long_auto_restart_is_cut_short_once_and_a_short_one_is_systemds,
     what_activates_for_ever_is_left_alone,
+    an_auto_restart_that_a_dependency_refuses_is_reported_as_blocked,
     a_node_that_stood_still_restarts_nobody,
 }
 
@@ -115,6 +116,24 @@ fn what_activates_for_ever_is_left_alone(stage: &'static Stage) -> Result<(), Un
     for said in quorum.subject("slow")["verdicts"].as_array().map_or(&[][..], Vec::as_slice) {
         assert_eq!(said["verdict"], "UNKNOWN", "what starts is neither up nor down: {said}");
     }
+    Ok(())
+}
+
+/// Since systemd 254 such a unit stays `activating (auto-restart-queued)`, without a job.
+fn an_auto_restart_that_a_dependency_refuses_is_reported_as_blocked(stage: &'static Stage) -> Result<(), Unfit> {
+    let machine = stage.with_committee()?;
+    let needed = "[Service]\nType=oneshot\nExecStart=/bin/test ! -e /run/broken\n";
+    machine.prepare("/etc/systemd/system/needed.service", needed)?;
+    let unit = format!("[Unit]\nRequires=needed.service\nAfter=needed.service\n{SLEEPER}Restart=always\n");
+    let node = Node::set_up(machine, &Config::acting().service("worker", &unit, ""))?;
+    node.await_healthy();
+    node.ask(&["touch", "/run/broken"]);
+    node.signal("worker.service", "KILL");
+    let blocked = "worker: blocked: a unit that it requires failed";
+    node.await_until(blocked, || node.ask(&["zeta-bft", "explain", "worker"]).starts_with(blocked));
+    node.sh("rm /run/broken; systemctl start worker.service").expect_ok();
+    node.await_healthy();
+    assert_eq!((node.starts("worker.service"), node.intents("worker")), (2, 0));
     Ok(())
 }
 

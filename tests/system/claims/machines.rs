@@ -16,7 +16,7 @@ fn a_machine_boots_debian_with_systemd_and_no_way_out(stage: &'static Stage) -> 
     let machine = stage.lab.machine("plain", &[&stage.debian])?;
     machine.boot()?;
     assert_eq!(machine.exec(&["systemctl", "is-system-running"]).expect_ok(), "running");
-    assert_eq!(machine.exec(&["sh", "-c", ". /etc/os-release; echo $VERSION_ID"]).expect_ok(), "12");
+    assert_eq!(machine.exec(&["sh", "-c", ". /etc/os-release; echo $VERSION_ID"]).expect_ok(), stage.release.number());
     assert_eq!(machine.exec(&["ps", "-o", "comm=", "1"]).expect_ok(), "systemd");
     let links = machine.exec(&["ip", "-oneline", "link", "show", "up"]).expect_ok().to_owned();
     assert!(links.lines().count() == 1 && links.contains(": lo:"), "{links}");

@@ -15,6 +15,7 @@ mod k3s_setup;
 mod lookout;
 mod machines;
 mod operator;
+mod restart_modes;
 mod rungs;
 mod vendor_clis;
 mod vendor_presets;
@@ -50,6 +51,25 @@ pub fn all() -> impl Iterator<Item = Claim> {
     .into_iter()
     .flatten()
     .copied()
+}
+
+/// The tests of unit settings that systemd 252 does not have.
+pub fn since_systemd_254() -> impl Iterator<Item = Claim> {
+    restart_modes::CLAIMS.iter().copied()
+}
+
+/// The tests that depend on systemd's version: unit states, jobs, D-Bus, sandboxes and the package. Load tests are left out.
+pub fn systemd_facing() -> impl Iterator<Item = Claim> {
+    let areas = [operator::CLAIMS, faults::CLAIMS, hand::CLAIMS, install::CLAIMS, isolation::CLAIMS, rungs::CLAIMS];
+    let is_load_test = |name: &str| ["_flood_", "_races_"].iter().any(|word| name.contains(word));
+    let others = [
+        "a_reboot_in_the_middle_of_an_episode_ends_in_a_healthy_node",
+        "a_restart_of_the_bus_and_of_pid_1_lose_nothing",
+        "a_unit_that_starts_instantly_is_signed_as_repaired",
+        "a_machine_boots_debian_with_systemd_and_no_way_out",
+    ];
+    let others = others.map(|wanted| all().find(|(name, _)| *name == wanted).expect("the list names existing tests"));
+    areas.into_iter().flatten().copied().filter(move |(name, _)| !is_load_test(name)).chain(others)
 }
 
 /// A table of claims, each named as the function that shows it.

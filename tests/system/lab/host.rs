@@ -1,10 +1,11 @@
 //! What the host must have, and the one folder of a run.
 
 use super::command::{await_true, must, run};
-use super::image::Layer;
+use super::image::{Layer, Release};
 use super::{Machine, Unfit, fit};
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// Programs that are needed, and the Debian packages that bring them.
@@ -56,6 +57,9 @@ impl Lab {
         if !overlay() {
             return not_here("the kernel has no overlayfs");
         }
+        // `clear_dead_runs` must not see another thread's run between the creation of its lock file and the lock.
+        static OPENING: Mutex<()> = Mutex::new(());
+        let _opening = OPENING.lock().unwrap_or_else(PoisonError::into_inner);
         fit::have(&PROGRAMS)?;
 
         let cache = cache_folder()?;
@@ -75,12 +79,12 @@ impl Lab {
         Ok(Self { id, cache, folder, cgroup, _lock: lock })
     }
 
-    /// A Debian 12 with these packages; made once, then cached.
+    /// A Debian with these packages; made once, then cached.
     ///
     /// # Errors
     /// [`Unfit::NotFetched`] without the network.
-    pub fn debian(&self, packages: &[&str]) -> Result<Layer, Unfit> {
-        super::image::debian(&self.cache, packages)
+    pub fn debian(&self, release: Release, packages: &[&str]) -> Result<Layer, Unfit> {
+        super::image::debian(&self.cache, release, packages)
     }
 
     /// A layer that `make` fills, in a folder named by `parts`; made once, then cached.

@@ -7,9 +7,46 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const SUITE: &str = "bookworm";
 /// Raise it when [`finish`] changes: it names the cached folder.
 const RECIPE: &str = "1";
+
+/// A Debian release that test nodes can run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Release {
+    /// With systemd 252.
+    Debian12,
+    /// With systemd 257.
+    Debian13,
+}
+
+impl Release {
+    /// The release that `ZETA_BFT_DEBIAN` selects, if it is set.
+    ///
+    /// # Errors
+    /// [`Unfit::Broken`] for an unknown value.
+    pub fn selected() -> Result<Option<Self>, Unfit> {
+        let Some(value) = std::env::var_os("ZETA_BFT_DEBIAN").filter(|value| !value.is_empty()) else {
+            return Ok(None);
+        };
+        let release = [Self::Debian12, Self::Debian13].into_iter().find(|release| value == release.number());
+        release.map(Some).ok_or_else(|| Unfit::Broken(format!("ZETA_BFT_DEBIAN is {value:?}; expected 12 or 13")))
+    }
+
+    /// `VERSION_ID` of os-release(5).
+    pub const fn number(self) -> &'static str {
+        match self {
+            Self::Debian12 => "12",
+            Self::Debian13 => "13",
+        }
+    }
+
+    const fn suite(self) -> &'static str {
+        match self {
+            Self::Debian12 => "bookworm",
+            Self::Debian13 => "trixie",
+        }
+    }
+}
 
 /// One layer of a machine's disk: a folder that only machines read.
 #[derive(Clone, Debug)]
@@ -29,13 +66,14 @@ impl Layer {
 }
 
 /// The base with these packages, from the cache or the mirror (`$ZETA_BFT_MIRROR`).
-pub(super) fn debian(cache: &Path, packages: &[&str]) -> Result<Layer, Unfit> {
-    cached(cache, SUITE, &[&[SUITE, RECIPE], packages].concat(), |half| {
+pub(super) fn debian(cache: &Path, release: Release, packages: &[&str]) -> Result<Layer, Unfit> {
+    let suite = release.suite();
+    cached(cache, suite, &[&[suite, RECIPE], packages].concat(), |half| {
         let mirror = std::env::var("ZETA_BFT_MIRROR").ok();
-        eprintln!("system tests: making the base image, once, into {}", cache.display());
+        eprintln!("system tests: building the {suite} image, once, in {}", cache.display());
         let place = half.to_str().ok_or_else(|| Unfit::NotHere("the cache's path is no text".to_owned()))?;
         let include = format!("--include={}", packages.join(","));
-        let mut words = vec!["debootstrap", "--variant=minbase", &include, SUITE, place];
+        let mut words = vec!["debootstrap", "--variant=minbase", &include, suite, place];
         words.extend(mirror.as_deref());
         fetch(Duration::from_secs(900), &words)?;
         finish(half, place)
@@ -56,8 +94,8 @@ pub(super) fn cached(
     }
     let key = &data_encoding::HEXLOWER.encode(&hash.finalize())[..16];
     let path = cache.join(format!("{name}-{key}"));
-    // Whoever comes second waits for the first one's.
-    let lock = File::create(cache.join("lock"))?;
+    // One lock per layer, so that tests on other layers run while this one is built.
+    let lock = File::create(cache.join(format!("{name}-{key}.lock")))?;
     lock.lock()?;
     if path.exists() {
         return Ok(Layer { path });

@@ -20,5 +20,5 @@ mod machine;
 pub use command::{Done, await_true, run};
 pub use fit::Unfit;
 pub use host::Lab;
-pub use image::Layer;
+pub use image::{Layer, Release};
 pub use machine::Machine;

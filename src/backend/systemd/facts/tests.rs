@@ -1,7 +1,10 @@
 use super::*;
 use crate::protocol::evidence::{ExitZero, Reason, UnitReading, classify_unit};
 
-const RECORDED: &str = include_str!("../../../../tests/fixtures/systemd/units-252.txt");
+mod since_254;
+
+const SYSTEMD_252: &str = include_str!("../../../../tests/fixtures/systemd/units-252.txt");
+const SYSTEMD_257: &str = include_str!("../../../../tests/fixtures/systemd/units-257.txt");
 const BOOT: BootId = BootId([1; 16]);
 
 fn variant(value: &serde_json::Value) -> Variant<'static> {
@@ -21,20 +24,25 @@ fn variant(value: &serde_json::Value) -> Variant<'static> {
 
 fn numbered(name: &str, value: u64) -> Variant<'static> {
     match name {
-        "MainPID" | "NRestarts" => Variant::from(u32::try_from(value).unwrap()),
+        "MainPID" | "NRestarts" | "RestartSteps" => Variant::from(u32::try_from(value).unwrap()),
         "ExecMainCode" | "ExecMainStatus" => Variant::from(i32::try_from(value).unwrap()),
         _ => Variant::from(value),
     }
 }
 
 fn recorded(situation: &str) -> Facts {
-    let section = RECORDED.split("\n[").find(|section| section.starts_with(&format!("{situation}]")));
+    recorded_in(SYSTEMD_252, situation)
+}
+
+fn recorded_in(recordings: &str, situation: &str) -> Facts {
+    let section = recordings.split("\n[").find(|section| section.starts_with(&format!("{situation}]")));
     let mut facts = Facts::default();
     for line in section.unwrap_or_else(|| panic!("no recording of {situation}")).lines().skip(1) {
         let Some((name, value)) = line.split_once('=') else { continue };
         let value: serde_json::Value = serde_json::from_str(value).unwrap();
         match value.as_u64() {
             Some(number) => facts.set(name, &numbered(name, number)),
+            None if name == "JobType" => facts.set_job_type(facts.job, value.as_str().unwrap()),
             None => facts.set(name, &variant(&value)),
         }
     }
@@ -51,11 +59,18 @@ fn state(facts: &Facts, memory: Memory) -> UnitState {
     facts.state(memory, BOOT, clocks()).expect("systemd said enough")
 }
 
-/// The unit of the recordings was not enabled, which hides every other reading.
-fn reading(situation: &str, exit_zero: ExitZero) -> UnitReading {
-    let mut facts = recorded(situation);
+/// The clocks one second after the unit's last change of state.
+fn soon_after(facts: &Facts) -> Clocks {
+    let now = Timestamp::from_nanos(facts.state_changed_at * 1000) + Duration::from_secs(1);
+    Clocks { boot: now, monotonic: now }
+}
+
+/// The unit of the 252 recordings was not enabled, which hides every other reading.
+fn reading(recordings: &str, situation: &str, exit_zero: ExitZero) -> UnitReading {
+    let mut facts = recorded_in(recordings, situation);
     facts.set("UnitFileState", &Variant::from("enabled"));
-    classify_unit(&state(&facts, Memory::default()), exit_zero, clocks().boot)
+    let clocks = soon_after(&facts);
+    classify_unit(&facts.state(Memory::default(), BOOT, clocks).unwrap(), exit_zero, clocks.boot)
 }
 
 #[test]
@@ -82,7 +97,13 @@ fn every_recorded_situation_is_read_for_what_it_was() {
         ("file_gone_killed", Operator(Reason::NotFound)),
     ] {
         for exit_zero in [ExitZero::Operator, ExitZero::Fault] {
-            assert_eq!(reading(situation, exit_zero), expected, "{situation}");
+            assert_eq!(reading(SYSTEMD_252, situation, exit_zero), expected, "252: {situation}");
+            let expected = match situation {
+                // Recorded of an enabled unit, which systemd keeps loaded. The unit on 252 had been unloaded.
+                "condition_refused" => Operator(Reason::Dependency),
+                _ => expected,
+            };
+            assert_eq!(reading(SYSTEMD_257, situation, exit_zero), expected, "257: {situation}");
         }
     }
     let disabled = classify_unit(&state(&recorded("killed"), Memory::default()), ExitZero::Operator, clocks().boot);

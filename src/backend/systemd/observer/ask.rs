@@ -184,7 +184,11 @@ impl Observer {
         }
         let queued = match job {
             Job::Restart | Job::ResetAndRestart => self.attend(manager.restart_unit(&unit, FAIL)).await?,
-            Job::Stop => self.attend(manager.stop_unit(&unit, FAIL)).await?,
+            Job::Stop => {
+                // Mode `fail` would refuse the stop for as long as that job exists.
+                let leftover = self.units.get(&path).is_some_and(|watched| watched.facts.has_leftover_job());
+                self.attend(manager.stop_unit(&unit, if leftover { "replace" } else { FAIL })).await?
+            }
         };
         let window_us = clock::monotonic().saturating_since(began).as_micros();
         let queued = match queued {

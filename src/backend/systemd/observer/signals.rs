@@ -87,7 +87,7 @@ impl Observer {
         }
         let Some(watched) = self.units.get_mut(path) else { return Ok(()) };
         watched.signals += 1;
-        changed.iter().for_each(|(name, value)| watched.facts.set(name, value));
+        watched.facts.apply_signal(&changed);
         if interface == UNIT {
             self.form(path);
         }

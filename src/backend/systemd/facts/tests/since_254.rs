@@ -1,0 +1,77 @@
+//! Behaviour that systemd has had since 254, from the recordings of 257.
+
+use super::*;
+
+fn of_257(situation: &str) -> Facts {
+    recorded_in(SYSTEMD_257, situation)
+}
+
+fn state_soon_after(facts: &Facts) -> UnitState {
+    facts.state(Memory::default(), BOOT, soon_after(facts)).unwrap()
+}
+
+fn read(facts: &Facts) -> UnitReading {
+    classify_unit(&state_soon_after(facts), ExitZero::Operator, soon_after(facts).boot)
+}
+
+fn job(id: u32) -> BTreeMap<&'static str, Variant<'static>> {
+    [("Job", Variant::from(zbus::wire::Structure::from((id, "/job"))))].into()
+}
+
+#[test]
+fn a_queued_restart_without_a_job_was_refused_by_a_dependency() {
+    let mut facts = of_257("dependency_failed_on_restart");
+    assert_eq!(read(&facts), UnitReading::Operator(Reason::Dependency));
+    facts.apply_signal(&job(7));
+    assert_eq!(read(&facts), UnitReading::Unknown(Reason::JobPending), "it still waits for the dependency");
+}
+
+#[test]
+fn a_growing_delay_is_unknown_until_it_is_read_again() {
+    let waits = [("ActiveState", Variant::from("activating")), ("SubState", Variant::from("auto-restart"))].into();
+    let mut signalled = of_257("steps_first_run");
+    signalled.apply_signal(&waits);
+    assert!(signalled.needs_read());
+    assert!(matches!(read(&signalled), UnitReading::Unknown(_)));
+
+    let fresh = of_257("steps_second_wait");
+    assert!(!fresh.needs_read());
+    let Activity::AutoRestart { wait, .. } = state_soon_after(&fresh).activity else { panic!("{fresh:?}") };
+    assert_eq!(wait, Duration::from_secs(3600));
+
+    let mut fixed = of_257("running");
+    fixed.apply_signal(&waits);
+    assert!(!fixed.needs_read(), "a fixed delay costs no call");
+}
+
+#[test]
+fn a_run_in_direct_mode_is_not_as_old_as_the_first_one() {
+    for situation in ["direct_second_start_pre", "direct_second_start"] {
+        let facts = of_257(situation);
+        let began = state_soon_after(&facts).began_at.unwrap();
+        let crashed = Timestamp::from_nanos(facts.active_exit_at * 1000);
+        assert!(began >= crashed + Duration::from_secs(5), "{situation}: it began after RestartSec");
+    }
+}
+
+#[test]
+fn only_the_start_job_of_a_crashed_run_is_ignored() {
+    let crashed = of_257("direct_crashed_in_start");
+    assert_eq!(read(&crashed), UnitReading::Crashed(Reason::AutoRestart));
+    assert!(state_soon_after(&of_257("direct_second_start")).job_pending);
+
+    let mut replaced = crashed.clone();
+    replaced.apply_signal(&job(crashed.job + 1));
+    assert!(replaced.needs_read());
+    assert_eq!(read(&replaced), UnitReading::Unknown(Reason::JobPending));
+    for job_type in ["stop", "restart"] {
+        let mut requested = crashed.clone();
+        requested.set_job_type(crashed.job, job_type);
+        assert_eq!(read(&requested), UnitReading::Unknown(Reason::JobPending), "{job_type}");
+    }
+}
+
+#[test]
+fn crashes_in_direct_mode_up_to_the_start_limit_are_not_a_stop() {
+    assert_eq!(read(&of_257("direct_start_limit")), UnitReading::Crashed(Reason::Exited));
+}
