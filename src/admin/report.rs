@@ -9,7 +9,7 @@ mod sources;
 use crate::backend::page::Page;
 use crate::net::inspect::health::{self, Assessment, Health};
 use crate::net::inspect::wording::{self, span};
-use crate::protocol::evidence::{LastExit, TickState};
+use crate::protocol::evidence::{LastExit, Reason, TickState};
 use crate::protocol::types::Timestamp;
 use crate::sys::paths::Paths;
 use crate::wire::v1::{LookView, QuorumView, SubjectView};
@@ -61,7 +61,9 @@ impl Report {
         let configured = policy.as_ref().and_then(|policy| policy.subject(&policy.named(&subject.name).ok()?));
         let on_systemd = configured.filter(|_| paths.dir().is_none());
         report.next_step = advice::next_step(view, subject, found, on_systemd);
-        if advice::is_k3s_finding(found) {
+        // A unit that crashes has a better error than its probe's.
+        let crashes = subject.kind == "unit" && !matches!(found.reason, Some(Reason::ProbeFailed | Reason::WantsHuman));
+        if advice::is_k3s_finding(found) && !crashes {
             report.add_agreed_finding(view.threshold as usize);
         }
         report

@@ -30,16 +30,20 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
     let (settings, roster) = daemon::committee(paths)?;
+    let (reloaded, extensions) = crate::config::load_extended(paths).map_err(super::misconfigured)?;
+    if reloaded.policy.digest != settings.policy.digest {
+        return Err(Failure::new("the configuration changed while the agent was starting").hint("start it again"));
+    }
     let key = keys::load(&keys::place(paths, paths.persona_key(&args.persona)))?;
     let persona = args.persona;
     daemon::block_on(args.parent, |shutdown| async move {
         let policy = Arc::clone(&settings.policy);
         let ended = if paths.dir().is_some() {
             let backend = ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned());
-            agent::run(Agent { persona, key, settings, roster, backend }, shutdown).await
+            agent::run_with_probes(Agent { persona, key, settings, roster, backend }, extensions.probes, shutdown).await
         } else {
             let backend = SystemdBackend::new(policy, paths.clone(), settings.page.is_some());
-            agent::run(Agent { persona, key, settings, roster, backend }, shutdown).await
+            agent::run_with_probes(Agent { persona, key, settings, roster, backend }, extensions.probes, shutdown).await
         };
         ended.map_err(explained)
     })?;

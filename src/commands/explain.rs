@@ -77,7 +77,8 @@ fn render(explanation: &Explanation, subject: &SubjectView, report: &Report) -> 
     };
     let verdicts = subject.verdicts.iter().map(|said| verdict_line(subject, said)).chain(subject_lines(subject));
     section(&format!("Agent reports (episode {})", subject.episode), verdicts.collect());
-    section("k3s checks", explanation.looks.iter().flat_map(look_lines).collect());
+    let checks = if subject.kind == "unit" { "Probes" } else { "k3s checks" };
+    section(checks, explanation.looks.iter().flat_map(look_lines).collect());
     section("Timeline", explanation.timeline.iter().map(|entry| format!("{}  {}", entry.at, entry.text)).collect());
     section("Receipts", explanation.receipts.iter().map(receipt_line).collect());
     lines.iter().map(|line| plain(line) + "\n").collect()

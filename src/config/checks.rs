@@ -2,6 +2,7 @@
 
 mod command;
 mod personas;
+mod probes;
 mod subjects;
 mod tick_command;
 
@@ -40,7 +41,7 @@ pub(super) fn extended(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
     let on_a_node = paths.dir().is_none();
     let shared_allowed = inputs.last(|file| file.allow_shared_uid.as_ref()).is_some_and(|at| *at.value);
     let users = on_a_node.then_some(users);
-    let (personas, extensions) = personas(inputs, paths)?;
+    let (personas, mut extensions) = personas(inputs, paths)?;
     let (f, q) = counts(inputs, &personas)?;
     let mut timing = timing::from_inputs(inputs)?;
     if let Some(longest) = personas.values().map(|persona| persona.tick_limit).max() {
@@ -50,6 +51,7 @@ pub(super) fn extended(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
     if let Some(users) = users.filter(|_| !shared_allowed) {
         users::each_its_own(inputs, &subjects, users)?;
     }
+    extensions.probes = probes::from_inputs(inputs, &subjects, &timing)?;
     let node_per_day = match inputs.last(|file| file.policy.node_per_day.as_ref()) {
         Some(at) if *at.value == 0 => return Err(at.place.complain("node_per_day must be at least 1").into()),
         Some(at) => *at.value,
@@ -74,7 +76,7 @@ pub(super) fn extended(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         tcp: tcp::from_inputs(inputs, &personas)?,
         personas,
         policy: Arc::new(Policy {
-            digest: super::digest::of(&subjects, node_per_day),
+            digest: super::digest::of(&subjects, node_per_day, &extensions.probes),
             mode,
             subjects,
             node_per_day,

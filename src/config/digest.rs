@@ -1,8 +1,9 @@
-//! The digest of subjects, ladders and budgets as written: guardians whose digests differ abstain.
+//! The digest of subjects, ladders, budgets and probes as written: guardians whose digests differ abstain.
 //!
 //! A list of fields of its own, in fixed order: the digest changes when the policy does, and not when a type gains a field
 //! that no policy writes. Not covered: mode, f and q (the roster's), deadlines, drill, and the node's addresses.
 
+use super::probe::Probe;
 use crate::protocol::evidence::ExitZero;
 use crate::protocol::policy::{Action, Consent, SubjectPolicy};
 use crate::protocol::types::{Digest, SubjectName};
@@ -15,6 +16,9 @@ struct Canonical<'a> {
     version: u32,
     node_per_day: u32,
     subjects: BTreeMap<&'a str, Subject<'a>>,
+    /// Left out when empty, so that a configuration without probes keeps its released digest.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    probes: BTreeMap<&'a str, &'a Probe>,
 }
 
 #[derive(Serialize)]
@@ -40,9 +44,14 @@ struct Rung<'a> {
 }
 
 /// SHA-256 over the canonical JSON.
-pub(super) fn of(subjects: &BTreeMap<SubjectName, SubjectPolicy>, node_per_day: u32) -> Digest {
+pub(super) fn of(
+    subjects: &BTreeMap<SubjectName, SubjectPolicy>,
+    node_per_day: u32,
+    probes: &BTreeMap<SubjectName, Probe>,
+) -> Digest {
     let subjects = subjects.iter().map(|(name, policy)| (name.as_str(), subject(policy))).collect();
-    let canonical = Canonical { version: 1, node_per_day, subjects };
+    let probes = probes.iter().map(|(name, probe)| (name.as_str(), probe)).collect();
+    let canonical = Canonical { version: 1, node_per_day, subjects, probes };
     Digest::of(&serde_json::to_vec(&canonical).expect("maps with text keys always serialise"))
 }
 

@@ -15,6 +15,8 @@ pub(crate) struct Extensions {
     pub personas: BTreeMap<PersonaId, PersonaExtensions>,
     /// `None` without `[fleet]`.
     pub fleet: Option<super::fleet::FleetSettings>,
+    /// The probe of each unit subject that has one.
+    pub probes: BTreeMap<crate::protocol::types::SubjectName, super::probe::Probe>,
 }
 
 /// The crate-private part of `[personas.NAME]`.

@@ -79,6 +79,7 @@ pub(super) struct SubjectFragment {
     pub user: Written<String>,
     pub uid: Written<u32>,
     pub exit0: Written<ExitWord>,
+    pub probe: Option<ProbeFragment>,
     pub ladder: Option<Vec<Spanned<RungFragment>>>,
     #[serde(default)]
     pub budget: BudgetFragment,
@@ -97,6 +98,21 @@ pub(super) struct SubjectFragment {
     pub window: Written<String>,
     pub faults: Option<Vec<FaultFragment>>,
     pub ignored_faults: Option<Vec<Spanned<String>>>,
+}
+
+/// `[subjects.NAME.probe]`
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ProbeFragment {
+    pub http: Written<String>,
+    pub tcp: Written<String>,
+    pub exec: Written<Vec<String>>,
+    pub send: Written<String>,
+    pub expect: Written<String>,
+    pub interval: Written<Length>,
+    pub timeout: Written<Length>,
+    pub failures: Written<u32>,
+    pub grace: Written<Length>,
 }
 
 /// `credential`

@@ -41,6 +41,11 @@ impl Inputs {
         self.files.iter().rev().find_map(|(source, fragment)| option(fragment).map(|items| List { source, items }))
     }
 
+    /// Whether any file satisfies `test`.
+    pub fn any(&self, test: impl Fn(&Fragment) -> bool) -> bool {
+        self.files.iter().any(|(_, fragment)| test(fragment))
+    }
+
     /// Every name of a table, with the place of its first mention.
     pub fn names<'a, T: 'a>(
         &'a self,

@@ -17,6 +17,7 @@ pub mod never;
 pub mod patterns;
 pub mod polkit;
 pub(crate) mod ports;
+pub(crate) mod probe;
 pub mod roster;
 pub mod rung;
 pub mod settings;

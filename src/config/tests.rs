@@ -8,6 +8,7 @@ mod patterns;
 mod persona_steps;
 mod policy;
 mod presets;
+mod probes;
 mod tcp;
 mod users;
 mod written;

@@ -17,6 +17,7 @@ mod k3s;
 mod mailbox;
 mod outbox;
 mod peers;
+mod probes;
 mod receipt;
 mod tcp;
 mod units;
@@ -27,6 +28,7 @@ mod wrappers;
 mod tests;
 
 use crate::backend::Backend;
+use crate::config::probe::Probe;
 use crate::config::{self, Settings};
 use crate::k3s::SettingsError;
 use crate::k3s::collected::CollectedFile;
@@ -39,7 +41,7 @@ use crate::protocol::guardian::{Guardian, GuardianConfig};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::roster::Roster;
 use crate::protocol::signing::SigningKey;
-use crate::protocol::types::PersonaId;
+use crate::protocol::types::{PersonaId, SubjectName};
 use crate::sys::service_manager::notify;
 use crate::sys::{clock, keys};
 use crate::wire::Proto;
@@ -109,6 +111,15 @@ pub struct Agent<B> {
 /// # Errors
 /// [`AgentError`] says what is missing, or which part ended by itself.
 pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>) -> Result<(), AgentError> {
+    run_with_probes(agent, BTreeMap::new(), shutdown).await
+}
+
+/// As [`run`], with the probes of unit subjects, for which [`Settings`] has no field.
+pub(crate) async fn run_with_probes<B: Backend>(
+    agent: Agent<B>,
+    probes: BTreeMap<SubjectName, Probe>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), AgentError> {
     let Agent { persona, key, settings, roster, backend } = agent;
     let me = settings.personas.get(&persona).ok_or_else(|| AgentError::UnknownPersona {
         persona: persona.clone(),
@@ -123,7 +134,7 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
     let health = http::Health::starting();
     let receipt = paths.last_receipt(&persona);
     let tcp = tcp::Tcp::of(&settings, &persona, &key)?;
-    let guardian = Guardian::new(GuardianConfig {
+    let mut guardian = Guardian::new(GuardianConfig {
         persona: persona.clone(),
         persona_key: key,
         session_key: keys::generate(),
@@ -160,6 +171,15 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
         };
         tasks.spawn(wrapper.watch(sender.clone(), known_units.clone(), wanted, metrics.clone()));
     }
+    let probe_results = probes::ProbeResults::default();
+    for (subject, probe) in probes {
+        let (observe, challenges) = mpsc::channel(4);
+        observers.insert(subject.clone(), observe);
+        guardian.require_probe(&subject, probes::max_age(&probe));
+        let (timing, root_owned) = (policy.timing.broken_k3s, paths.dir().is_none());
+        let prober = probes::Prober { subject, probe, timing, root_owned, results: probe_results.clone() };
+        tasks.spawn(prober.watch(sender.clone(), known_units.clone(), challenges));
+    }
     tasks.spawn(units::watch(backend, units, sender.clone()));
     let (signed, counted_by) = (paths.roster(), roster.digest());
     let is_outdated = move || config::roster::load(&signed, &Proto).is_ok_and(|signed| signed.digest() != counted_by);
@@ -188,6 +208,7 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
         isolation: settings.isolation,
         sender: sender.clone(),
         findings,
+        probe_results,
     };
     let routes = || peers::routes(Arc::clone(&gossip)).add_service(inspect::service(inspector.clone()));
     let place = paths.agent_socket(&persona);

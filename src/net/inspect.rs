@@ -203,8 +203,8 @@ pub fn summary(status: &SubjectStatus, background: Background<'_>) -> String {
     let Background { roster, policy, .. } = background;
     let subject = subject_view(status, background, None);
     // Which agents are live is not known here, so an UP counts for as long as a vote would.
-    let k3s = subject.kind == SubjectKind::K3s.as_str();
-    let ttl = if k3s { policy.timing.broken_k3s.vote_ttl } else { policy.timing.broken.vote_ttl };
+    let probed = [SubjectKind::K3s, SubjectKind::Unit].iter().any(|kind| subject.kind == kind.as_str());
+    let ttl = if probed { policy.timing.broken_k3s.vote_ttl } else { policy.timing.broken.vote_ttl };
     let found = health::tally(&subject, roster.q(), |verdict| verdict.verdict != "UP" || verdict.age_ms <= millis(ttl));
     let repair = wording::repair(&subject, roster.q(), policy.mode == Mode::Observe);
     wording::summary(&wording::headline(&subject, found), repair)

@@ -15,6 +15,7 @@ mod exploration;
 mod link;
 mod observation;
 mod peers;
+mod probe;
 mod service;
 mod view;
 mod voting;
@@ -330,6 +331,11 @@ impl<C: StatementCodec> Guardian<C> {
             known.for_each(|known| known.watched = false);
         }
         guardian
+    }
+
+    /// From now on `subject` is UP only while a [`GuardianInput::ServiceRead`] of at most `max_age` says so.
+    pub fn require_probe(&mut self, subject: &SubjectName, max_age: Duration) {
+        self.observe(subject, |seen| seen.probe = Some(probe::Probed::new(max_age)));
     }
 
     /// Takes one input at `now` and says what is to be done.

@@ -191,6 +191,17 @@ impl SubjectPolicy {
         action.longest() + anew
     }
 
+    /// Extra time for the repair of a unit whose probe fails: it may ignore SIGTERM until systemd's stop timeout, 90 s by default.
+    pub(crate) fn time_to_stop(&self, class: FaultClass) -> Duration {
+        if self.kind == SubjectKind::Unit && class == FaultClass::Broken { S(120) } else { Duration::ZERO }
+    }
+
+    /// Whether a verdict says that a unit runs, although its probe does not pass yet.
+    pub(crate) fn runs_without_pass(&self, word: &Attestation) -> bool {
+        self.kind == SubjectKind::Unit
+            && matches!(word.reason, Reason::Grace | Reason::ProbeFailed | Reason::WantsHuman)
+    }
+
     /// Whether soft evidence may speak of a unit in this state: it runs. A k3s may also be starting for ever.
     pub fn may_be_unwell(&self, unit: &UnitState, reading: UnitReading) -> bool {
         let starts = unit.activity == Activity::Activating && unit.main_pid.is_some();
@@ -261,7 +272,7 @@ pub struct Timing {
     pub hang: ClassTiming,
     /// BROKEN, of a persona.
     pub broken: ClassTiming,
-    /// BROKEN, of k3s.
+    /// BROKEN, of k3s or of a unit with a probe.
     pub broken_k3s: ClassTiming,
 }
 
@@ -299,7 +310,7 @@ impl Timing {
         match (class, kind) {
             (FaultClass::Crash, _) => Some(&self.crash),
             (FaultClass::Hang, _) => Some(&self.hang),
-            (FaultClass::Broken, SubjectKind::K3s) => Some(&self.broken_k3s),
+            (FaultClass::Broken, SubjectKind::K3s | SubjectKind::Unit) => Some(&self.broken_k3s),
             (FaultClass::Broken, _) => Some(&self.broken),
             (FaultClass::Environment | FaultClass::Operator | FaultClass::Unknown, _) => None,
         }

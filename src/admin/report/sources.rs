@@ -55,10 +55,11 @@ pub(super) async fn ticks(
     Some((response.into_inner().try_into().ok()?, line))
 }
 
-/// Each agent's last finding on a k3s, one per agent.
+/// Each agent's last finding on a k3s or result of a unit's probe, one per agent.
 pub(super) async fn looks(paths: &Paths, subject: &SubjectView, limit: Duration) -> Vec<LookView> {
     let mut requests = tokio::task::JoinSet::new();
-    let verdicts = subject.verdicts.iter().filter(|_| subject.kind == SubjectKind::K3s.as_str());
+    let probed = [SubjectKind::K3s, SubjectKind::Unit].iter().any(|kind| subject.kind == kind.as_str());
+    let verdicts = subject.verdicts.iter().filter(|_| probed);
     for persona in verdicts.filter_map(|verdict| PersonaId::new(&verdict.persona).ok()) {
         let (socket, request) = (paths.agent_socket(&persona), ExplainRequest { about: subject.name.clone() });
         requests.spawn(within(limit, async move {

@@ -36,6 +36,7 @@ pub(super) struct Inspector {
     pub(super) isolation: bool,
     pub(super) sender: EventSender,
     pub(super) findings: Findings,
+    pub(super) probe_results: super::probes::ProbeResults,
 }
 
 /// The service.
@@ -207,8 +208,9 @@ impl InspectService for Inspector {
         let subject = self.subject(Some(&request.get_ref().about))?;
         let mut view = self.quorum_of(subject.as_ref()).await?;
         let shown = subject.as_ref().and_then(|subject| self.findings.of(subject));
+        let probed = subject.as_ref().and_then(|subject| self.probe_results.view(subject, &self.me));
         Ok(Response::new(v1::Explanation {
-            looks: shown.map(|shown| self.as_view(shown)).into_iter().collect(),
+            looks: shown.map(|shown| self.as_view(shown)).or(probed).into_iter().collect(),
             subject: view.subjects.pop(),
             summary: ONLY_WARDEN.to_owned(),
             timeline: Vec::new(),

@@ -10,7 +10,8 @@
 //!    UNKNOWN until then;
 //! 5. otherwise UP: idle between ticks, and a long tick, are healthy.
 //!
-//! Of a k3s everything but the operator's wish is left to [`super::service`].
+//! Of a k3s everything but the operator's wish is left to [`super::service`]. A running unit with a probe is judged by
+//! [`super::probe`].
 //!
 //! Liveness (pings, heartbeats) and progress (ticks) never refresh each other.
 
@@ -22,6 +23,7 @@ use super::super::failure_detector::{HangDetector, Liveness, SelfHealth};
 use super::super::policy::{SubjectKind, SubjectPolicy, Timing};
 use super::super::types::{BootId, Digest, Incarnation, InvocationId, Nonce, PersonaId, SubjectName, Timestamp};
 use super::crash_loop::CrashLoop;
+use super::probe::Probed;
 use super::service::{Service, Word};
 use std::time::Duration;
 
@@ -59,6 +61,8 @@ pub(super) struct Observation {
     reading: Option<Reading>,
     /// What is looked at by probes, and has neither pings nor ticks.
     service: Option<Service>,
+    /// Only for a plain unit with a probe.
+    pub(super) probe: Option<Probed>,
     /// Only for k3s and plain units: wrappers and agents are restarted by the committee.
     crash_loop: Option<CrashLoop>,
     /// The newest challenge that a reading was made for.
@@ -96,6 +100,7 @@ impl Observation {
             has_ticks: matches!(policy.kind, SubjectKind::Wrapper(_)),
             reading: None,
             service: (policy.kind == SubjectKind::K3s).then(Service::default),
+            probe: None,
             crash_loop: policy.kind.persona().is_none().then(CrashLoop::default),
             challenge_met: None,
             broken: None,
@@ -214,6 +219,11 @@ impl Observation {
 
     /// A look at the service itself. One at another run than the one that PID 1 shows now is worth nothing.
     pub(super) fn service_read(&mut self, now: Timestamp, reading: ServiceReading, challenge: Option<Nonce>) {
+        if let Some(probe) = &mut self.probe {
+            probe.record(now, reading);
+            self.challenge_met = challenge.or(self.challenge_met);
+            return self.rehash();
+        }
         let Some(service) = &mut self.service else { return };
         if self.unit.is_none_or(|unit| unit.incarnation != reading.run) {
             return;
@@ -251,7 +261,7 @@ impl Observation {
 
     fn rehash(&mut self) {
         let ticks = self.reading.as_ref().map(|reading| &reading.ticks);
-        let looked = self.service.as_ref().and_then(Service::digest);
+        let looked = self.service.as_ref().and_then(Service::digest).or_else(|| self.probe.as_ref()?.digest());
         self.raw = Digest::of(format!("{:?} {ticks:?} {looked:?}", self.unit).as_bytes());
     }
 
@@ -298,6 +308,10 @@ impl Observation {
             UnitReading::Crashed(reason) => return hard(word(Verdict::Down, Some(FaultClass::Crash), reason)),
             UnitReading::Unknown(reason) => return hard(unknown(reason)),
             UnitReading::Running => {}
+        }
+        if let Some(probe) = &self.probe {
+            let Word { verdict, class, evidence, reason, observed_at } = probe.word(now, incarnation, health);
+            return Attestation { evidence, observed_at, ..word(verdict, class, reason) };
         }
         let up = || word(Verdict::Up, None, Reason::Running);
         let Some(detector) = &self.detector else {

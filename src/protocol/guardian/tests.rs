@@ -3,6 +3,7 @@
 mod abstaining;
 mod alone;
 mod equivocation;
+mod probe;
 mod service;
 mod silence;
 mod ticks;

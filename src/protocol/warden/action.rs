@@ -37,6 +37,7 @@ impl<C: StatementCodec> Warden<C> {
         let on_persona = subject.policy.kind.persona().is_some();
         let rung = subject.policy.ladder.get(attempt.rung.0 as usize);
         let longest = rung.map_or(Duration::ZERO, |rung| subject.policy.longest(&rung.action));
+        let longest = longest + subject.policy.time_to_stop(class);
         self.node.charge(&timing, accumulated);
         self.journal_ledger(name);
         self.journal_node();

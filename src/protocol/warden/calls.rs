@@ -225,7 +225,10 @@ impl<C: StatementCodec> Warden<C> {
             let wants_human =
                 |why: &&Reason| says(&|word: &Attestation| word.repairable_fault().is_none() && word.reason == **why);
             let is_k3s = subject.policy.kind == SubjectKind::K3s;
-            let human = Reason::ALL.iter().filter(|why| is_k3s && why.calls_human()).find(wants_human).map(|_| {
+            // Of a plain unit: its probe has never passed.
+            let is_unit = subject.policy.kind == SubjectKind::Unit;
+            let pages = |why: &&Reason| (is_k3s && why.calls_human()) || (is_unit && **why == Reason::WantsHuman);
+            let human = Reason::ALL.iter().filter(pages).find(wants_human).map(|_| {
                 let text =
                     format!("{name} needs attention; no automatic repair applies. See `zeta-bft explain {name}`");
                 ("wants_human", name.clone(), text)

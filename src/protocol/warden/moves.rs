@@ -108,7 +108,9 @@ impl<C: StatementCodec> Warden<C> {
                 // process leaves the same one broken until then, for all who have not heard yet that the rung has ended.
                 let told =
                     due || (*class == FaultClass::Broken && matches!(subject.policy.kind, SubjectKind::Wrapper(_)));
-                if told && self.says_up(subject, *class) {
+                // A probe that passes tells at once; one that fails gets the whole time.
+                let probed = *class == FaultClass::Broken && subject.policy.kind == SubjectKind::Unit;
+                if (told || probed) && self.says_up(subject, *class) {
                     Some(Move::Recover)
                 } else if told && self.is_silent_instead(subject, *class) {
                     Some(Move::Unjudged)
@@ -385,7 +387,11 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn says_up(&self, subject: &Subject, class: FaultClass) -> bool {
         let up = subject.vendors_saying(self.now, self.word_ttl(), |word| match class {
             FaultClass::Broken => subject.policy.says_it_works(word) || word.class == Some(FaultClass::Environment),
-            _ => word.counts_as_up() || word.repairable_fault() == Some(FaultClass::Broken),
+            _ => {
+                word.counts_as_up()
+                    || word.repairable_fault() == Some(FaultClass::Broken)
+                    || subject.policy.runs_without_pass(word)
+            }
         });
         up.len() >= self.roster.q()
     }

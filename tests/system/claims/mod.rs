@@ -15,6 +15,7 @@ mod k3s_setup;
 mod lookout;
 mod machines;
 mod operator;
+mod probes;
 mod restart_modes;
 mod rungs;
 mod vendor_clis;
@@ -37,6 +38,7 @@ pub fn all() -> impl Iterator<Item = Claim> {
         lookout::CLAIMS,
         k3s_faults::CLAIMS,
         k3s_setup::CLAIMS,
+        probes::CLAIMS,
         operator::CLAIMS,
         hand::CLAIMS,
         faults::CLAIMS,
@@ -60,7 +62,15 @@ pub fn since_systemd_254() -> impl Iterator<Item = Claim> {
 
 /// The tests that depend on systemd's version: unit states, jobs, D-Bus, sandboxes and the package. Load tests are left out.
 pub fn systemd_facing() -> impl Iterator<Item = Claim> {
-    let areas = [operator::CLAIMS, faults::CLAIMS, hand::CLAIMS, install::CLAIMS, isolation::CLAIMS, rungs::CLAIMS];
+    let areas = [
+        probes::CLAIMS,
+        operator::CLAIMS,
+        faults::CLAIMS,
+        hand::CLAIMS,
+        install::CLAIMS,
+        isolation::CLAIMS,
+        rungs::CLAIMS,
+    ];
     let is_load_test = |name: &str| ["_flood_", "_races_"].iter().any(|word| name.contains(word));
     let others = [
         "a_reboot_in_the_middle_of_an_episode_ends_in_a_healthy_node",

@@ -25,6 +25,7 @@ async fn who_hangs_up_on_an_agent_waits_for_no_look_and_makes_no_room_for_more()
         isolation: false,
         sender,
         findings: Findings::default(),
+        probe_results: Default::default(),
     };
     let request = || Request::new(v1::QuorumRequest::default());
     // Three crowds, one after the other: each would have the agent look for nobody.

@@ -1,0 +1,199 @@
+//! Runs the probe of a unit subject and reports each result to the guardian.
+//!
+//! * A unit is probed only while it runs and the operator has not disabled or frozen it.
+//! * A probe that times out while the agent itself was stalled or suspended says nothing about the service.
+//! * When the warden challenges a vote, one more probe starts at once, with a time limit that fits the challenge.
+
+mod exec;
+mod network;
+mod outcome;
+mod streak;
+#[cfg(test)]
+mod tests;
+
+use super::mailbox::{EventSender, Message};
+use super::units::KnownUnits;
+use crate::config::probe::{Probe, Target};
+use crate::protocol::evidence::{ExitZero, FaultClass, ServiceReading, UnitReading, classify_unit};
+use crate::protocol::guardian::GuardianInput;
+use crate::protocol::policy::ClassTiming;
+use crate::protocol::types::{Digest, Incarnation, Nonce, PersonaId, SubjectName, Timestamp};
+use crate::sys::suspend::SuspendWatch;
+use crate::sys::{clock, untrusted};
+use crate::wire::v1::LookView;
+use outcome::Outcome;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use streak::{Status, Streak};
+use tokio::sync::mpsc;
+use tracing::{info, warn};
+
+/// The interval while a new run has not passed yet, unless the configured one is shorter.
+const STARTUP_INTERVAL: Duration = Duration::from_secs(1);
+/// A probe that ends this long after its time limit shows that the agent was stalled.
+const STALL: Duration = Duration::from_millis(500);
+
+/// How long a result stays valid: until the next one is overdue by a whole period.
+pub(super) fn max_age(probe: &Probe) -> Duration {
+    (probe.interval + probe.timeout + STALL) * 2
+}
+
+/// The latest result of every probe, for `explain`. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ProbeResults(Arc<Mutex<BTreeMap<SubjectName, (Timestamp, LookView)>>>);
+
+impl ProbeResults {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<SubjectName, (Timestamp, LookView)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn view(&self, subject: &SubjectName, me: &PersonaId) -> Option<LookView> {
+        let (at, view) = self.lock().get(subject).cloned()?;
+        let age_ms = u64::try_from(clock::now().saturating_since(at).as_millis()).unwrap_or(u64::MAX);
+        Some(LookView { persona: me.to_string(), age_ms, ..view })
+    }
+}
+
+/// Probes one subject.
+pub(super) struct Prober {
+    pub(super) subject: SubjectName,
+    pub(super) probe: Probe,
+    /// The deadlines of votes on this subject.
+    pub(super) timing: ClassTiming,
+    /// Whether an exec probe's program must be writable by root alone. False with `--dir`.
+    pub(super) root_owned: bool,
+    pub(super) results: ProbeResults,
+}
+
+/// A run that can be probed.
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    id: Incarnation,
+    active_since: Timestamp,
+    /// systemd is reloading it, or is about to stop it.
+    has_job: bool,
+}
+
+impl Prober {
+    /// Probes until the guardian ends. Each of `challenges` asks for a probe at once.
+    pub(super) async fn watch(self, sender: EventSender, mut units: KnownUnits, mut challenges: mpsc::Receiver<Nonce>) {
+        let (mut streak, mut suspend) = (Streak::default(), SuspendWatch::begin());
+        let (mut due, mut resumed_at, mut challenge) = (Timestamp::ZERO, Timestamp::ZERO, None);
+        let mut last_failure = None;
+        loop {
+            let run = self.run(&units);
+            let probing = async {
+                let Some(run) = run else { return std::future::pending().await };
+                tokio::time::sleep(due.saturating_since(clock::now())).await;
+                let limit =
+                    challenge.map_or(self.probe.timeout, |_| self.probe.timeout.min(self.timing.challenge * 2 / 3));
+                (run, clock::now(), self.check(limit).await)
+            };
+            let (run, began, outcome) = tokio::select! {
+                biased;
+                () = self.run_changed(&mut units, run) => {
+                    streak.interrupt();
+                    self.results.lock().remove(&self.subject);
+                    (due, challenge) = (Timestamp::ZERO, None);
+                    continue;
+                }
+                nonce = challenges.recv() => {
+                    let Some(nonce) = nonce else { return };
+                    // The shortened probe may only confirm a fault that full probes have found.
+                    if streak.is_broken(&self.probe) {
+                        (due, challenge) = (Timestamp::ZERO, Some(nonce));
+                    }
+                    continue;
+                }
+                probed = probing => probed,
+            };
+            let now = clock::now();
+            if suspend.resumed() {
+                resumed_at = now;
+            }
+            let excused = run.has_job || began < run.active_since.max(resumed_at) + self.probe.grace;
+            let status = streak.record(&outcome, excused, &self.probe);
+            if let Outcome::Failed(error) = &outcome {
+                last_failure = Some((now, error.clone()));
+            }
+            self.show(now, status, &outcome, last_failure.as_ref());
+            due = began + self.interval(status);
+            let (verdict, class, reason) = status.verdict();
+            let digest = Digest::of(format!("{status:?} {outcome:?}").as_bytes());
+            let reading = ServiceReading { run: run.id, verdict, class, reason, digest };
+            let input =
+                GuardianInput::ServiceRead { subject: self.subject.clone(), reading, challenge: challenge.take() };
+            if sender.send(Message::Input(input)).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn run(&self, units: &KnownUnits) -> Option<Run> {
+        let unit = units.state(&self.subject)?;
+        // How exit 0 is read makes no difference to a unit that runs.
+        let runs = classify_unit(&unit, ExitZero::Operator, clock::now()) == UnitReading::Running;
+        runs.then_some(Run { id: unit.incarnation, active_since: unit.active_since?, has_job: unit.job_pending })
+    }
+
+    async fn run_changed(&self, units: &mut KnownUnits, from: Option<Run>) {
+        let key = |run: Option<Run>| run.map(|run| (run.id, run.has_job));
+        while key(self.run(units)) == key(from) {
+            units.changed().await;
+        }
+    }
+
+    fn interval(&self, status: Status) -> Duration {
+        self.probe.interval.min(match status {
+            Status::Starting => STARTUP_INTERVAL,
+            // A vote is renewed only by a new result.
+            Status::Broken => self.timing.vote_ttl / 3,
+            _ => Duration::MAX,
+        })
+    }
+
+    async fn check(&self, limit: Duration) -> Outcome {
+        let began = clock::now();
+        let outcome = match &self.probe.target {
+            Target::Http { address, host, path } => network::http(*address, host, path, limit).await,
+            Target::Tcp { address, send, expect } => network::tcp(*address, send, expect, limit).await,
+            Target::Exec { argv } => exec::run(argv, self.root_owned, limit).await,
+        };
+        match outcome {
+            Outcome::Failed(_) if clock::now() > began + limit + STALL => {
+                Outcome::Unable("the agent was stalled during the probe".into())
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Publishes a result for `explain`, and logs a change of status.
+    fn show(&self, now: Timestamp, status: Status, outcome: &Outcome, last_failure: Option<&(Timestamp, String)>) {
+        let (subject, target) = (&self.subject, &self.probe.target);
+        let seen = match (outcome, last_failure) {
+            (Outcome::Passed, None) => target.to_string(),
+            (Outcome::Passed, Some((at, error))) => {
+                format!(
+                    "{target} last failed {} ago: {error}",
+                    crate::net::inspect::wording::span(now.saturating_since(*at))
+                )
+            }
+            (Outcome::Failed(error) | Outcome::Unable(error), _) => format!("{target}: {error}"),
+        };
+        let view = LookView {
+            row: status.name().to_owned(),
+            fault_class: status.verdict().1.map(FaultClass::as_str).map(str::to_owned),
+            says: status.describe(&self.probe),
+            seen: untrusted::line(&seen),
+            ..LookView::default()
+        };
+        let before = self.results.lock().insert(subject.clone(), (now, view.clone()));
+        if before.is_none_or(|(_, before)| before.row != view.row) {
+            match status {
+                Status::Passing | Status::Starting => info!(%subject, probe = view.seen, "{}", view.says),
+                _ => warn!(%subject, probe = view.seen, "{}", view.says),
+            }
+        }
+    }
+}

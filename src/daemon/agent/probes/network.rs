@@ -1,0 +1,82 @@
+//! HTTP and TCP probes. Each uses a new connection and reads a bounded amount.
+
+use super::outcome::Outcome;
+use hyper::client::conn::http1;
+use hyper::header::{CONNECTION, HOST, USER_AGENT};
+use hyper::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+/// Most bytes of an HTTP response head.
+const MAX_HEAD: usize = 64 * 1024;
+/// Most bytes of a TCP reply that are searched.
+const MAX_REPLY: u64 = 4096;
+
+/// Passes on a status from 200 to 399. Redirects are not followed, and the body is ignored.
+pub(super) async fn http(address: SocketAddr, host: &str, path: &str, limit: Duration) -> Outcome {
+    let request = Request::get(path).header(HOST, host).header(USER_AGENT, "zeta-bft").header(CONNECTION, "close");
+    let request = match request.body(String::new()) {
+        Ok(request) => request,
+        Err(error) => return Outcome::Unable(format!("invalid request: {error}")),
+    };
+    within(limit, async {
+        Ok(match status(TcpStream::connect(address).await?, request).await {
+            Ok(status) if status.is_success() || status.is_redirection() => Outcome::Passed,
+            Ok(status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS)) => {
+                Outcome::Unable(format!("the service rejects the probe with status {status}"))
+            }
+            Ok(status) => Outcome::Failed(format!("status {status}")),
+            Err(error) => Outcome::Failed(format!("no valid HTTP response: {error}")),
+        })
+    })
+    .await
+}
+
+async fn status(stream: TcpStream, request: Request<String>) -> hyper::Result<StatusCode> {
+    let (mut sender, connection) = http1::Builder::new().max_buf_size(MAX_HEAD).handshake(TokioIo::new(stream)).await?;
+    let mut response = std::pin::pin!(sender.send_request(request));
+    let response = tokio::select! {
+        biased;
+        response = &mut response => response,
+        // The connection can deliver the response and end in one step.
+        _ = connection => response.await,
+    };
+    Ok(response?.status())
+}
+
+/// Passes once connected, or with `expect` once the reply contains it.
+pub(super) async fn tcp(address: SocketAddr, send: &str, expect: &str, limit: Duration) -> Outcome {
+    within(limit, async {
+        let mut stream = TcpStream::connect(address).await?;
+        stream.write_all(send.as_bytes()).await?;
+        let (mut stream, mut reply) = (stream.take(MAX_REPLY), Vec::new());
+        while !String::from_utf8_lossy(&reply).contains(expect) {
+            if stream.read_buf(&mut reply).await? == 0 {
+                return Ok(Outcome::Failed(format!("expected {expect:?}, got {:?}", String::from_utf8_lossy(&reply))));
+            }
+        }
+        Ok(Outcome::Passed)
+    })
+    .await
+}
+
+async fn within(limit: Duration, exchange: impl Future<Output = io::Result<Outcome>>) -> Outcome {
+    match tokio::time::timeout(limit, exchange).await {
+        Ok(outcome) => outcome.unwrap_or_else(|error| of_error(&error)),
+        Err(_) => Outcome::timed_out(limit),
+    }
+}
+
+/// Only errors that the other end causes count against the service. Others come from the sandbox or a lack of resources.
+pub(super) fn of_error(error: &io::Error) -> Outcome {
+    match error.kind() {
+        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::TimedOut => {
+            Outcome::Failed(error.to_string())
+        }
+        _ => Outcome::Unable(error.to_string()),
+    }
+}

@@ -1,0 +1,97 @@
+//! Turns a series of probe outcomes into a verdict. Pure.
+//!
+//! A probe can make a service broken only after this agent has seen it pass, on any run. Until then a wrong port, or a command
+//! that the sandbox hinders, cannot be told from a faulty service, and a restart could kill a healthy one.
+
+use super::outcome::Outcome;
+use crate::config::probe::Probe;
+use crate::protocol::evidence::{FaultClass, Reason, Verdict};
+
+/// What the outcomes so far mean.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Status {
+    Passing,
+    /// It fails, but within the grace or during a reload.
+    Starting,
+    /// This many consecutive failures, fewer than the threshold.
+    Failing(u32),
+    Broken,
+    /// The threshold is reached, but the probe has never passed.
+    NeverPassed,
+    Unable,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Streak {
+    failures: u32,
+    has_passed: bool,
+}
+
+impl Streak {
+    /// Earlier failures no longer count: the unit was restarted, stopped, frozen or reloaded.
+    pub(super) fn interrupt(&mut self) {
+        self.failures = 0;
+    }
+
+    pub(super) fn is_broken(&self, probe: &Probe) -> bool {
+        self.has_passed && self.failures >= probe.failures
+    }
+
+    /// Counts one outcome. A failure that is `excused` does not count.
+    pub(super) fn record(&mut self, outcome: &Outcome, excused: bool, probe: &Probe) -> Status {
+        let counts = matches!(outcome, Outcome::Failed(_)) && !excused;
+        self.failures = if counts { self.failures.saturating_add(1) } else { 0 };
+        self.has_passed |= *outcome == Outcome::Passed;
+        match outcome {
+            Outcome::Passed => Status::Passing,
+            Outcome::Unable(_) => Status::Unable,
+            Outcome::Failed(_) if excused => Status::Starting,
+            Outcome::Failed(_) if self.failures < probe.failures => Status::Failing(self.failures),
+            Outcome::Failed(_) if self.has_passed => Status::Broken,
+            Outcome::Failed(_) => Status::NeverPassed,
+        }
+    }
+}
+
+impl Status {
+    pub(super) const fn verdict(self) -> (Verdict, Option<FaultClass>, Reason) {
+        let reason = match self {
+            Self::Passing => return (Verdict::Up, None, Reason::Running),
+            Self::Broken => return (Verdict::Down, Some(FaultClass::Broken), Reason::ProbeFailed),
+            Self::Starting => Reason::Grace,
+            Self::Failing(_) => Reason::ProbeFailed,
+            Self::NeverPassed => Reason::WantsHuman,
+            Self::Unable => Reason::CannotSee,
+        };
+        (Verdict::Unknown, Some(FaultClass::Unknown), reason)
+    }
+
+    /// The `row` in `explain --json`.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Passing => "passing",
+            Self::Starting => "starting",
+            Self::Failing(_) => "failing",
+            Self::Broken => "broken",
+            Self::NeverPassed => "never-passed",
+            Self::Unable => "cannot-run",
+        }
+    }
+
+    pub(super) fn describe(self, probe: &Probe) -> String {
+        let threshold = probe.failures;
+        match self {
+            Self::Passing => "The probe passes.".into(),
+            Self::Starting => format!(
+                "The probe fails, which does not count during a reload or within {} of a start.",
+                humantime::format_duration(probe.grace)
+            ),
+            Self::Failing(count) => format!("The probe fails (failure {count} of {threshold} before a repair)."),
+            Self::Broken => format!("The probe has reached its limit of consecutive failures ({threshold})."),
+            Self::NeverPassed => "The probe has not passed since the agent started, so it may be misconfigured and \
+                                  causes no restart. Check the probe and the service."
+                .into(),
+            Self::Unable => "The agent cannot run the probe, so a hang would go unnoticed.".into(),
+        }
+    }
+}

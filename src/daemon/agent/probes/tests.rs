@@ -1,0 +1,148 @@
+//! Probes against real sockets and processes, and the counting of their outcomes.
+
+use super::*;
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpSocket};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const SHORT: Duration = Duration::from_millis(100);
+
+/// A server that reads one request, sends `reply` and closes.
+async fn replying(reply: impl Into<Vec<u8>>) -> SocketAddr {
+    let (listener, reply) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), reply.into());
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let _ = stream.read(&mut [0; 1024]).await;
+        let _ = stream.write_all(&reply).await;
+    });
+    address
+}
+
+async fn get(reply: &str) -> Outcome {
+    network::http(replying(reply).await, "localhost", "/", PATIENCE).await
+}
+
+async fn sh(script: &str, limit: Duration) -> Outcome {
+    exec::run(&["/bin/sh", "-c", script].map(String::from), false, limit).await
+}
+
+#[tokio::test]
+async fn an_http_probe_judges_the_status() {
+    let status = async |code: u16| get(&format!("HTTP/1.1 {code} X\r\nContent-Length: 0\r\n\r\n")).await;
+    for code in [200, 204, 302] {
+        assert_eq!(status(code).await, Outcome::Passed, "{code}");
+    }
+    assert_eq!(status(503).await, Outcome::Failed("status 503 Service Unavailable".into()));
+    for code in [401, 403, 429] {
+        assert!(matches!(status(code).await, Outcome::Unable(_)), "{code}");
+    }
+    for reply in ["", "SSH-2.0\r\n", &format!("HTTP/1.1 200 OK\r\nX: {}", "x".repeat(1 << 20))] {
+        assert!(matches!(get(reply).await, Outcome::Failed(_)));
+    }
+}
+
+#[tokio::test]
+async fn a_tcp_probe_compares_the_reply() {
+    let ping = async |reply: &str| network::tcp(replying(reply).await, "PING\r\n", "PONG", PATIENCE).await;
+    assert_eq!(ping("+PONG\r\n").await, Outcome::Passed);
+    assert_eq!(ping("-BUSY").await, Outcome::Failed("expected \"PONG\", got \"-BUSY\"".into()));
+    assert!(matches!(ping(&("x".repeat(5000) + "PONG")).await, Outcome::Failed(_)));
+}
+
+#[tokio::test]
+async fn a_server_that_never_accepts_fails_every_probe_that_waits_for_a_reply() {
+    let hung = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = hung.local_addr().unwrap();
+    assert_eq!(network::http(address, "localhost", "/", SHORT).await, Outcome::timed_out(SHORT));
+    assert_eq!(network::tcp(address, "", "220", SHORT).await, Outcome::timed_out(SHORT));
+    assert_eq!(network::tcp(address, "", "", PATIENCE).await, Outcome::Passed, "the kernel accepts for it");
+}
+
+#[tokio::test]
+async fn a_closed_port_fails_and_a_local_error_is_unknown() {
+    let closed = TcpSocket::new_v4().unwrap();
+    closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    assert!(matches!(network::tcp(closed.local_addr().unwrap(), "", "", PATIENCE).await, Outcome::Failed(_)));
+    use rustix::io::Errno;
+    for errno in [Errno::PERM, Errno::MFILE, Errno::AFNOSUPPORT, Errno::ADDRNOTAVAIL] {
+        assert!(matches!(network::of_error(&errno.into()), Outcome::Unable(_)), "{errno}");
+    }
+}
+
+#[tokio::test]
+async fn an_exec_probe_judges_the_exit_status_and_inherits_no_environment() {
+    assert_eq!(sh("test -z \"$CARGO_MANIFEST_DIR$HOME\"", PATIENCE).await, Outcome::Passed);
+    let failed = sh("echo first; echo no reply >&2; exit 2", PATIENCE).await;
+    assert_eq!(failed, Outcome::Failed("exit status 2: no reply".into()));
+    for script in ["/nonexistent", "/etc/passwd", "kill -KILL $$"] {
+        assert!(matches!(sh(script, PATIENCE).await, Outcome::Unable(_)), "{script}");
+    }
+    for program in ["/nonexistent", "/etc/passwd"] {
+        assert!(matches!(exec::run(&[program.into()], false, PATIENCE).await, Outcome::Unable(_)), "{program}");
+    }
+}
+
+#[tokio::test]
+async fn a_program_that_others_can_replace_is_not_run() {
+    let dir = tempfile::tempdir().unwrap();
+    let program = dir.path().join("check");
+    std::fs::write(&program, "#!/bin/sh\n").unwrap();
+    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o777)).unwrap();
+    let outcome = exec::run(&[program.display().to_string()], true, PATIENCE).await;
+    assert!(matches!(&outcome, Outcome::Unable(why) if why.starts_with("refused")), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn an_exec_probe_is_killed_at_its_limit_and_leaves_no_children() {
+    assert_eq!(sh("sleep 1000", SHORT).await, Outcome::timed_out(SHORT));
+    let Outcome::Failed(text) = sh("sleep 1000 & echo $!; exit 1", PATIENCE).await else { panic!("it exits 1") };
+    let stat = format!("/proc/{}/stat", text.rsplit(' ').next().unwrap());
+    let deadline = clock::now() + PATIENCE;
+    while std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
+        assert!(clock::now() < deadline, "the child still runs");
+        tokio::time::sleep(SHORT).await;
+    }
+}
+
+/// `p` passes, `f` fails, `g` fails within the grace, `u` cannot run, `|` is a new run.
+fn status_after(events: &str) -> Status {
+    let target = Target::Exec { argv: vec!["/bin/true".into()] };
+    let probe = Probe { target, interval: SHORT, timeout: SHORT, failures: 3, grace: SHORT };
+    let (mut streak, mut status) = (Streak::default(), Status::Starting);
+    for event in events.chars() {
+        let outcome = match event {
+            'p' => Outcome::Passed,
+            'f' | 'g' => Outcome::Failed(String::new()),
+            'u' => Outcome::Unable(String::new()),
+            _ => {
+                streak.interrupt();
+                continue;
+            }
+        };
+        status = streak.record(&outcome, event == 'g', &probe);
+        assert_eq!(streak.is_broken(&probe), status == Status::Broken);
+    }
+    status
+}
+
+#[test]
+fn only_consecutive_failures_of_a_probe_that_has_passed_make_a_service_broken() {
+    for (events, expected) in [
+        ("pfff", Status::Broken),
+        ("p|ggfff", Status::Broken),
+        ("pff", Status::Failing(2)),
+        ("pffpff", Status::Failing(2)),
+        ("pffuf", Status::Failing(1)),
+        ("pff|f", Status::Failing(1)),
+        ("pggggg", Status::Starting),
+        ("pggf", Status::Failing(1)),
+        ("puuuu", Status::Unable),
+        ("ffff", Status::NeverPassed),
+        ("pfffp", Status::Passing),
+    ] {
+        assert_eq!(status_after(events), expected, "{events}");
+    }
+}

@@ -1,0 +1,51 @@
+//! The verdict on a running service that has a probe.
+//!
+//! * systemd's state comes first: this is consulted only while the unit runs.
+//! * Without a fresh result for the current run the verdict is UNKNOWN, never UP.
+//! * A guardian that is overloaded does not report DOWN.
+
+use super::super::evidence::{Evidence, FaultClass, Reason, ServiceReading, Verdict};
+use super::super::failure_detector::SelfHealth;
+use super::super::types::{Digest, Incarnation, Timestamp};
+use super::service::Word;
+use std::time::Duration;
+
+/// The latest probe result of one service.
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Probed {
+    max_age: Duration,
+    latest: Option<(Timestamp, ServiceReading)>,
+}
+
+impl Probed {
+    pub(super) fn new(max_age: Duration) -> Self {
+        Self { max_age, latest: None }
+    }
+
+    pub(super) fn record(&mut self, now: Timestamp, reading: ServiceReading) {
+        self.latest = Some((now, reading));
+    }
+
+    pub(super) fn digest(&self) -> Option<Digest> {
+        self.latest.as_ref().map(|(_, reading)| reading.digest)
+    }
+
+    pub(super) fn word(&self, now: Timestamp, run: Incarnation, health: &SelfHealth) -> Word {
+        let evidence = Evidence::Soft;
+        let unknown = |reason| Word {
+            verdict: Verdict::Unknown,
+            class: Some(FaultClass::Unknown),
+            evidence,
+            reason,
+            observed_at: now,
+        };
+        match self.latest.as_ref().filter(|(_, reading)| reading.run == run) {
+            None => unknown(Reason::Grace),
+            Some((at, _)) if now.saturating_since(*at) > self.max_age => unknown(Reason::CannotSee),
+            Some((_, reading)) if reading.verdict == Verdict::Down && health.is_unwell() => unknown(Reason::SelfUnwell),
+            Some(&(observed_at, ServiceReading { verdict, class, reason, .. })) => {
+                Word { verdict, class, evidence, reason, observed_at }
+            }
+        }
+    }
+}
