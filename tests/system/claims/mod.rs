@@ -60,7 +60,7 @@ pub fn since_systemd_254() -> impl Iterator<Item = Claim> {
     restart_modes::CLAIMS.iter().copied()
 }
 
-/// The tests that depend on systemd's version: unit states, jobs, D-Bus, sandboxes and the package. Load tests are left out.
+/// The tests that depend on systemd's version: unit states, jobs, D-Bus, sandboxes and the package.
 pub fn systemd_facing() -> impl Iterator<Item = Claim> {
     let areas = [
         probes::CLAIMS,
@@ -71,7 +71,22 @@ pub fn systemd_facing() -> impl Iterator<Item = Claim> {
         isolation::CLAIMS,
         rungs::CLAIMS,
     ];
-    let is_load_test = |name: &str| ["_flood_", "_races_"].iter().any(|word| name.contains(word));
+    // Load tests, and tests of these areas that are slow or mostly exercise zeta-bft's own logic.
+    let skipped = [
+        "_flood_",
+        "_races_",
+        "_upgrade_",
+        "_gave_up_",
+        "_stood_still_",
+        "_forged_",
+        "_shared_user_",
+        "_uses_up_",
+        "_observing_",
+        "a_hold_",
+        "a_hand_that_",
+        "a_page_whose_",
+    ];
+    let is_skipped = move |name: &str| skipped.iter().any(|word| name.contains(word));
     let others = [
         "a_reboot_in_the_middle_of_an_episode_ends_in_a_healthy_node",
         "a_restart_of_the_bus_and_of_pid_1_lose_nothing",
@@ -79,7 +94,7 @@ pub fn systemd_facing() -> impl Iterator<Item = Claim> {
         "a_machine_boots_debian_with_systemd_and_no_way_out",
     ];
     let others = others.map(|wanted| all().find(|(name, _)| *name == wanted).expect("the list names existing tests"));
-    areas.into_iter().flatten().copied().filter(move |(name, _)| !is_load_test(name)).chain(others)
+    areas.into_iter().flatten().copied().filter(move |(name, _)| !is_skipped(name)).chain(others)
 }
 
 /// A table of claims, each named as the function that shows it.

@@ -99,8 +99,10 @@ fn every_recorded_situation_is_read_for_what_it_was() {
         for exit_zero in [ExitZero::Operator, ExitZero::Fault] {
             assert_eq!(reading(SYSTEMD_252, situation, exit_zero), expected, "252: {situation}");
             let expected = match situation {
-                // Recorded of an enabled unit, which systemd keeps loaded. The unit on 252 had been unloaded.
+                // Recorded of enabled units, which systemd keeps loaded. The unit on 252 had been unloaded.
                 "condition_refused" => Operator(Reason::Dependency),
+                // `reset-failed` is not a stop: it turns the crash into a clean exit.
+                "killed_then_reset" if exit_zero == ExitZero::Fault => Crashed(Reason::Exited),
                 _ => expected,
             };
             assert_eq!(reading(SYSTEMD_257, situation, exit_zero), expected, "257: {situation}");
