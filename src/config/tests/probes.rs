@@ -68,7 +68,7 @@ fn every_mistake_is_named() {
         ("http = \"https://localhost/\"", "TLS"),
         ("http = \"http://a:b@localhost/\"", "password"),
         ("http = \"http://localhost/\"\nexpect = \"ok\"", "only apply to a `tcp` probe"),
-        ("exec = []", "program"),
+        ("exec = []", "empty"),
         ("exec = [\"true\"]", "absolute"),
     ] {
         let error = complaint(&file(keys));
