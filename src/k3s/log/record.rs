@@ -21,7 +21,7 @@ static NOISE: LazyLock<Regex> = LazyLock::new(|| {
     pattern(concat!(
         r"\bpod(UID|Name)?=|\b(pod_workers|prober|kuberuntime_\w+|remote_image|available_controller|nestedpendingoperations)\.go:|",
         r"PullImage|failed calling webhook|TLS handshake error|metrics\.k8s\.io|nm-cloud-setup|^modprobe: |load kernel module|",
-        r"createTransport failed .*operation was canceled"
+        r"createTransport failed [ -~]*operation was canceled"
     ))
 });
 
