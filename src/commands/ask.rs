@@ -96,7 +96,16 @@ pub fn say(mut to: impl std::io::Write, line: std::fmt::Arguments<'_>) {
 /// # Errors
 /// When the value has no JSON form; the views all have one.
 pub fn json_line(value: &impl serde::Serialize) -> Result<String, Failure> {
-    Ok(serde_json::to_string(value)? + "\n")
+    let mut line = String::new();
+    for c in serde_json::to_string(value)?.chars() {
+        // JSON allows these unescaped, but a terminal acts on them. They occur only inside strings.
+        if c.is_control() || crate::sys::untrusted::is_invisible(c) {
+            line += &format!("\\u{:04x}", u32::from(c));
+        } else {
+            line.push(c);
+        }
+    }
+    Ok(line + "\n")
 }
 
 /// Text from elsewhere, fit for a terminal: no control character reaches it.

@@ -36,7 +36,8 @@ impl Enrolment {
             let (name, key, server) = match words[..] {
                 [] => continue,
                 [name, key] => (name, key, false),
-                [name, key, "server"] => (name, key, true),
+                // `fleet key` prints the second form.
+                [name, key, "server" | "--server"] => (name, key, true),
                 _ => return Err(error("expected `NAME KEY` or `NAME KEY server`".to_owned())),
             };
             NodeId::new(name).map_err(|name| error(name.to_string()))?;

@@ -39,6 +39,9 @@ impl Switch {
 
     /// Whether etcd has gone back to `stored`, so that this record must be written again.
     pub(crate) fn supersedes(&self, stored: &Self) -> bool {
-        self.serial > stored.serial && (self.on || stored.on)
+        // An unreadable record has no serial, so it may be the newer one. It is never replaced by less.
+        let is_unreadable = stored.on && stored.serial == 0;
+        let may_replace = if is_unreadable { self.on && self.until_ms.is_none() } else { self.on || stored.on };
+        self.serial > stored.serial && may_replace
     }
 }

@@ -127,6 +127,14 @@ fn a_hold_or_release_that_etcd_has_lost_is_written_back() {
     assert!(Switch::parse(b"yes").is_on(NOW_MS));
 }
 
+#[test]
+fn an_unreadable_hold_is_not_overwritten_with_an_earlier_release() {
+    let (unreadable, hold) = (Switch::parse(b"yes"), Switch::default().next(true, "a", "upgrade", NOW_MS));
+    assert!(!hold.next(false, "a", "done", NOW_MS).supersedes(&unreadable));
+    assert!(!Switch { until_ms: Some(NOW_MS + 1), ..hold.clone() }.supersedes(&unreadable));
+    assert!(hold.supersedes(&unreadable));
+}
+
 /// A keeper whose restart has not helped, its gate, and its claim.
 fn after_a_failed_restart() -> (SlotKeeper, GateStatus, Held) {
     let mut keeper = SlotKeeper::new("a".into(), "k".into(), Group::Server, 1, Memory::default(), Timestamp::ZERO);
@@ -180,6 +188,11 @@ fn the_list_of_nodes_takes_comments_and_windows_line_ends_and_names_a_bad_line()
         let error = Enrolment::parse(&format!("a {a}\n{line}")).unwrap_err().to_string();
         assert!(error.starts_with("line 2: ") && error.contains(problem), "{error}");
     }
+}
+
+#[test]
+fn the_list_of_nodes_takes_the_output_of_fleet_key() {
+    assert_eq!(Enrolment::parse(&format!("a {} --server\n", key("a").public())), Ok(servers(&["a"])));
 }
 
 #[test]

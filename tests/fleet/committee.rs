@@ -48,6 +48,16 @@ pub fn endpoints_alone_give_a_view_that_trusts_only_enrolled_nodes() {
     etcd.ctl(&["put", "/zeta-bft/zeta/status/b", own.trim_end()]);
     assert_eq!(a.sees("b")["note"], "its status is not signed with the enrolled key");
 
+    let slot = "/zeta-bft/zeta/shared/slots/server/0";
+    let claim = json!({"node": "x\u{1b}[2J\u{9b}\u{202e}", "key": "k", "episode": "1.1", "id": 1, "since_ms": 1});
+    etcd.ctl(&["put", slot, &claim.to_string()]);
+    for args in [&["fleet"][..], &["fleet", "--json"]] {
+        let text = a.run(args).text;
+        assert!(text.contains("server/0") && !text.contains(['\u{1b}', '\u{9b}', '\u{202e}']), "{text:?}");
+    }
+    assert_eq!(a.view()["slots"][0]["node"], claim["node"]);
+    etcd.ctl(&["del", slot]);
+
     // A persona's repair does not wait for etcd.
     etcd.stop();
     assert_eq!(a.run(&["fleet"]).code, 3);
@@ -63,7 +73,10 @@ pub fn a_fleet_hold_survives_an_outage_restarts_and_a_restore() {
     a.enroll(&b);
     wait_until("both are healthy", || a.run(&["fleet"]).code == 0);
     etcd.save_snapshot();
-    assert!(a.ask(&["fleet", "hold", "--reason", "kernel upgrade"]).contains("2 of 2 nodes have confirmed"));
+    assert!(!a.ask(&["fleet", "hold", "--reason", "disk swap"]).contains("replaced"));
+    let answer = a.ask(&["fleet", "hold", "--reason", "kernel upgrade"]);
+    assert!(answer.contains("replaced the hold until released, set on a: disk swap"), "{answer}");
+    assert!(answer.contains("2 of 2 nodes have confirmed"), "{answer}");
     assert_eq!(a.run(&["fleet"]).code, 1);
     let is_held = || b.run(&["quorum"]).text.contains("fleet hold: kernel upgrade (set on a)");
     assert!(is_held());

@@ -87,7 +87,15 @@ pub(super) async fn run(paths: &FleetPaths, order: Order) -> Result<ExitCode, Fa
 
 async fn hold(mut fleet: Fleet, on: bool, duration: Option<Duration>, reason: &str) -> Result<ExitCode, Failure> {
     let until_ms = duration.map(|time| u64::try_from((clock::unix() + time).as_millis()).unwrap_or(u64::MAX));
-    let serial = set(&mut fleet, SwitchName::Hold, |next| Switch { on, until_ms, ..next }, reason, None).await?;
+    let (earlier, serial) =
+        set(&mut fleet, SwitchName::Hold, |next| Switch { on, until_ms, ..next }, reason, None).await?;
+    if on && earlier.is_on(clock::unix_ms()) {
+        let end = earlier.until_ms.map_or_else(|| "released".to_owned(), crate::net::inspect::rfc3339_ms);
+        say!(
+            "{}",
+            untrusted::line(&format!("replaced the hold until {end}, set on {}: {}", earlier.by, earlier.reason))
+        );
+    }
     let what = if on { "the fleet is on hold" } else { "the fleet hold is released" };
     let deadline = clock::deadline(fleet.settings.interval * 2 + Duration::from_secs(5));
     let is_behind = |node: &&NodeView| node.hold_serial < serial;
@@ -121,21 +129,21 @@ async fn resume(mut fleet: Fleet, reason: &str) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes a switch's next record, which is off unless `change` says otherwise. Returns its serial.
+/// Writes a switch's next record, which is off unless `change` says otherwise. Returns the record before it, and the new serial.
 async fn set(
     fleet: &mut Fleet,
     name: SwitchName,
     change: impl Fn(Switch) -> Switch,
     reason: &str,
     acknowledged: Option<&Failures>,
-) -> Result<u64, Failure> {
+) -> Result<(Switch, u64), Failure> {
     let node = fleet.settings.node.as_str();
     for _ in 0..5 {
         let shared = fleet.store.exchange(node, None).await.map_err(etcd_failed)?;
         let stored = if name == SwitchName::Hold { &shared.hold } else { &shared.breaker };
         let switch = change(stored.switch.next(false, node, reason, clock::unix_ms()));
         if fleet.store.set(name, stored, &switch, acknowledged).await.map_err(outcome_unknown)? {
-            return Ok(switch.serial);
+            return Ok((stored.switch.clone(), switch.serial));
         }
     }
     Err(Failure::new("the record in etcd keeps changing; nothing was written").hint("try again"))

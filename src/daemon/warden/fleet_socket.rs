@@ -68,11 +68,16 @@ fn in_force(hold: &v1::FleetHold) -> Option<(String, Option<u64>)> {
     hold.on.then(|| (format!("fleet hold: {}", untrusted::line(&hold.reason)), hold.until))
 }
 
+/// Whether `reported` would end or shorten a newer hold. A fleet process that has lost its state reports whatever a restored etcd has.
+fn is_outdated(reported: &v1::FleetHold, saved: &v1::FleetHold) -> bool {
+    saved.on && reported.serial < saved.serial && (!reported.on || reported.until.is_some())
+}
+
 impl FleetSocket {
     /// Applies a hold or release, then saves it. Returns the serial that is on disk.
     async fn apply_hold(&self, hold: Option<v1::FleetHold>) -> Result<u64, Stopping> {
         let mut saved = self.saved.lock().await;
-        let Some(hold) = hold else { return Ok(saved.serial) };
+        let Some(hold) = hold.filter(|hold| !is_outdated(hold, &saved)) else { return Ok(saved.serial) };
         let applied = in_force(&hold);
         self.mailbox.with_core(move |core| core.set_fleet_hold(applied)).await?;
         if hold != *saved {
@@ -137,5 +142,28 @@ impl FleetGateService for FleetSocket {
             "the waiting repair goes ahead without a fleet slot; this is recorded in `zeta-bft history --operator`"
                 .into();
         Ok(Response::new(v1::OperatorResponse { text }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_newer_record_ends_or_shortens_a_fleet_hold() {
+        let record = |serial, on, until| v1::FleetHold { serial, on, until, reason: String::new() };
+        let hold = record(5, true, None);
+        for (reported, outdated) in [
+            (record(0, false, None), true),
+            (record(4, false, None), true),
+            (record(4, true, Some(1)), true),
+            (record(0, true, None), false),
+            (record(5, true, None), false),
+            (record(6, true, Some(1)), false),
+            (record(6, false, None), false),
+        ] {
+            assert_eq!(is_outdated(&reported, &hold), outdated, "{reported:?}");
+        }
+        assert!(!is_outdated(&record(4, true, Some(1)), &record(5, false, None)));
     }
 }
