@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let services = ["statement", "peer", "warden", "operator", "wrapper", "inspect", "fleet"];
+    let services = ["statement", "peer", "warden", "operator", "wrapper", "inspect", "fleet", "host"];
     let files: Vec<_> = services.iter().map(|name| format!("zeta/bft/v1/{name}.proto")).collect();
     let descriptors = protox::compile(&files, ["proto"])?;
     println!("cargo:rerun-if-changed=proto");

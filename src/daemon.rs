@@ -2,5 +2,6 @@
 
 pub mod agent;
 pub(crate) mod fleet;
+pub(crate) mod post;
 pub mod warden;
 pub mod wrapper;

@@ -28,6 +28,8 @@ pub mod k3s;
 #[cfg(feature = "node")]
 mod net;
 #[cfg(feature = "node")]
+mod posts;
+#[cfg(feature = "node")]
 mod privileged;
 
 pub use compat::*;

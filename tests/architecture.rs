@@ -94,6 +94,13 @@ fn the_protocol_is_pure() {
 }
 
 #[test]
+fn the_scheduler_of_the_guard_posts_is_pure() {
+    let parts = ["scheduler", "scheduler.rs", "plan.rs", "catalogue.rs", "facts.rs", "state.rs"];
+    let scheduler: Vec<_> = parts.iter().flat_map(|part| sources(&format!("src/posts/{part}"))).collect();
+    refuse(&scheduler, &["tokio", "getrandom", "std::fs", "std::env", "std::thread", "crate::sys"]);
+}
+
+#[test]
 fn the_program_signs_and_checks_by_ed25519_alone() {
     let sources = sources("src");
     let schemes: Vec<_> =
@@ -122,7 +129,7 @@ fn import_graph() -> imports::Graph {
 }
 
 /// The top-level modules. Each imports only those before it.
-const LAYERS: [&str; 15] = [
+const LAYERS: [&str; 16] = [
     "protocol",
     "wire",
     "sys",
@@ -130,6 +137,7 @@ const LAYERS: [&str; 15] = [
     "harness",
     "k3s",
     "fleet",
+    "posts",
     "config",
     "backend",
     "privileged",

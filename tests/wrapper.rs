@@ -344,7 +344,7 @@ async fn output_is_passed_on_and_the_tick_knows_whose_it_is_and_nothing_of_the_s
     assert_eq!(stdout, "red\notto none gone\n");
     let stderr = wrapper.stderr();
     assert!(stderr.lines().any(|line| line == "err"), "{stderr}");
-    assert!(stderr.contains("tick ended well"), "{stderr}");
+    assert!(stderr.contains("tick succeeded"), "{stderr}");
 }
 
 #[tokio::test]

@@ -75,6 +75,12 @@ hears() {
 # none of root's curl settings, and no name that somebody could resolve elsewhere.
 between_ticks() {
     local persona=$1 candidates address text
+    # A guard post is passed like a wrapper, with its number as the persona and "post" as the address.
+    if [ "$2" = post ]; then
+        text=$(timeout 5 zeta-bft posts --json 2>/dev/null) || true
+        [[ $text != *"\"post\":$persona,\"state\":\"running\""* ]]
+        return
+    fi
     IFS=, read -ra candidates <<<"$2"
     for address in "${candidates[@]}"; do
         [[ $address =~ ^(127\.[0-9.]+|\[::1\]):[0-9]+$ ]] || continue

@@ -12,6 +12,7 @@ let
 
   cfg = config.zeta.bft;
   toml = pkgs.formats.toml { };
+  posts = import ./guard-posts.nix { inherit config lib toml; };
 
   # ---- who takes part ----
 
@@ -219,7 +220,11 @@ let
     zeta-bft-warden = stamped cfg.settings (service "zeta-bft-warden.service" (_: { }));
     "zeta-bft-agent@" = stamped cfg.settings (service "zeta-bft-agent@.service" (s:
       optionalAttrs (farServers ++ cfg.tcpAllow != [ ]) { IPAddressAllow = [ s.IPAddressAllow ] ++ farServers ++ cfg.tcpAllow; }));
-  } // mapAttrs' (name: p: nameValuePair (wrapperUnit name) (stamped cfg.settings.personas.${name} (wrapper name p))) personas;
+  } // mapAttrs' (name: p: nameValuePair (wrapperUnit name) (stamped (wrapperSettings name) (wrapper name p))) personas
+  // lib.genAttrs (map postUnit posts.numbers) (_: stamped cfg.settings (service "zeta-guard-post-1.service" (_: { })));
+  # With guard posts a wrapper also runs other personas.
+  wrapperSettings = name: if posts.on then cfg.settings else cfg.settings.personas.${name};
+  postUnit = number: "zeta-guard-post-${number}";
 
   # Beyond the loopback agents reach the addresses of other nodes' API servers that a subject names, what `tcpAllow` names, and
   # no other.
@@ -304,7 +309,8 @@ let
   agentUnits = map (name: "zeta-bft-agent@${name}.service") names;
   wrapperUnits = mapAttrsToList (_: p: p.unit) personas;
   roomUnits = lib.concatMap (name: [ "zeta-bft-room@agent-${name}.service" "zeta-bft-room@wrap-${name}.service" ]) names;
-  all = [ "zeta-bft-hand.service" "zeta-bft-warden.service" ] ++ agentUnits ++ wrapperUnits;
+  all = [ "zeta-bft-hand.service" "zeta-bft-warden.service" ] ++ agentUnits ++ wrapperUnits
+    ++ map (number: "${postUnit number}.service") posts.numbers;
 
   rollout = pkgs.writeShellScript "zeta-bft-rollout" (builtins.readFile ./rollout.sh);
   index = name: builtins.head (builtins.filter (n: builtins.elemAt names n == name) (builtins.genList (n: n) (count names)));
@@ -312,7 +318,8 @@ let
   rolloutArgs = [ "hand,zeta-bft-hand.service,${generationOf "zeta-bft-hand"}"
     "warden,zeta-bft-warden.service,${generationOf "zeta-bft-warden"}" ]
     ++ map (name: "agent,zeta-bft-agent@${name}.service,${generationOf "zeta-bft-agent@"}") names
-    ++ map (name: "wrap,${personas.${name}.unit},${generationOf (wrapperUnit name)},${name},${wrapperAddresses name}") names;
+    ++ map (name: "wrap,${personas.${name}.unit},${generationOf (wrapperUnit name)},${name},${wrapperAddresses name}") names
+    ++ map (number: "wrap,${postUnit number}.service,${generationOf (postUnit number)},${number},post") posts.numbers;
 
   extra = {
     zeta-bft-setup = {
@@ -400,7 +407,7 @@ let
   namedLikeK3s = builtins.filter (hasPrefix "k3s") (unique (ourUnits ++ wrapperUnits));
 
   check = assertion: message: { inherit assertion message; };
-  assertions = [
+  assertions = posts.assertions ++ [
     (check (undeclared == [ ])
       "zeta.bft.enable names ${listed undeclared}, which zeta.bft.personas does not declare. Declare it or correct the name.")
     (check (count vendors >= 3)
@@ -471,6 +478,8 @@ let
 in
 {
   options.zeta.bft = import ./options.nix { inherit config lib pkgs k3sFlags; builtIn = known; } // { fleet = fleet.options; };
+  options.zeta.guardPosts = posts.options.guardPosts;
+  options.zeta.guardPostScheduler = posts.options.guardPostScheduler;
 
   config = mkMerge [
     {
@@ -480,7 +489,7 @@ in
         vera = mkDefault cfg.active;
       };
       zeta.bft.personas = mapAttrs (_: p: { vendor = mkDefault p.vendor; }) known;
-      zeta.bft.settings = settings;
+      zeta.bft.settings = posts.extend settings;
       zeta.bft.subjects = mkIf k3s.enable {
         k3s = mapAttrs (_: mkDefault) (without null {
           kind = "k3s";
@@ -513,7 +522,7 @@ in
       };
       environment.systemPackages = [ cfg.package ] ++ optional k3s.enable mint;
 
-      users.users = {
+      users.users = posts.users // {
         zeta-bft-warden = { isSystemUser = true; group = "zeta-bft-warden"; description = "zeta-bft warden"; };
         zeta-bft-page = { isSystemUser = true; group = "zeta-bft-page"; description = "zeta-bft pages"; };
         zeta-bft-fleet = { isSystemUser = true; group = "zeta-bft-fleet"; description = "zeta-bft fleet process"; };
@@ -537,7 +546,7 @@ in
         })
         ownUsers;
       users.groups = mapAttrs (_: _: { })
-        ({ zeta-bft-warden = 1; zeta-bft-page = 1; zeta-bft-fleet = 1; zeta-bft-agents = 1; }
+        (posts.users // { zeta-bft-warden = 1; zeta-bft-page = 1; zeta-bft-fleet = 1; zeta-bft-agents = 1; }
         // mapAttrs' (name: _: nameValuePair (guardian name) 1) personas
         // mapAttrs' (_: p: nameValuePair p.user 1) ownUsers);
 

@@ -23,6 +23,7 @@ pub use parent_guard as leash; // released path
 use crate::config::{self, ConfigError, Settings};
 use crate::net::grpc::client;
 use crate::net::inspect::Status;
+use crate::posts;
 use crate::protocol::evidence::LastExit;
 use crate::protocol::types::SubjectName;
 use crate::wire::v1::inspect_service_client::InspectServiceClient;
@@ -203,6 +204,10 @@ fn units(
         let name = SubjectName::new(crate::config::fleet::USER).expect("a user's name is a label");
         units.push((UnitName::Subject(name), spec(&["fleet", "serve"], Restart::Always, 1)));
     }
+    for post in 1..=posts::layout::count(&settings.policy) {
+        let spec = spec(&["post", &post.to_string()], Restart::OnWord, 0);
+        units.push((UnitName::Subject(posts::layout::subject(post)), spec));
+    }
     if verbosity == Verbosity::Events {
         // A flag rather than RUST_LOG, which the CLIs and repair commands would inherit.
         for (unit, spec) in &mut units {
@@ -220,7 +225,8 @@ async fn readiness(folder: &Folder) -> Option<QuorumView> {
             if let Some(view) = look(folder).await {
                 let healthy = view.status == Status::Healthy.as_str();
                 last = Some(view);
-                if healthy {
+                let count = posts::layout::count(&folder.settings.policy);
+                if healthy && (count == 0 || !posts::status::summary(&folder.paths, count).is_understaffed()) {
                     return;
                 }
             }

@@ -73,6 +73,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         return Ok(ExitCode::FAILURE);
     }
     print(&summary(&settings))?;
+    extensions.posts.as_ref().map_or(Ok(()), |posts| print(&super::posts::elsewhere::overview(posts)))?;
     Ok(ExitCode::SUCCESS)
 }
 

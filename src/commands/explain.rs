@@ -2,6 +2,7 @@
 
 use super::ask::{PATIENCE, Silence, block_on, inspect, json_line, plain, print};
 use super::history::receipt_line;
+use super::posts::elsewhere;
 use super::quorum::{subject_json, subject_lines};
 use crate::admin::report::Report;
 use crate::commands::error::Failure;
@@ -43,11 +44,17 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         if !past_episode {
             explanation.summary = wording::summary(&report.headline, repair(&view, &subject));
         }
+        let episode = if past_episode { &args.about } else { &subject.episode };
+        let diagnosis = elsewhere::diagnosis(paths, &subject.name, episode);
         if !args.json {
-            return print(&render(&explanation, &subject, &report));
+            let diagnosis = diagnosis.as_ref().map(elsewhere::diagnosis_text).unwrap_or_default();
+            return print(&(render(&explanation, &subject, &report) + &diagnosis));
         }
         let mut json = serde_json::to_value(Json { explanation: &explanation, report: &report })?;
         json["subject"] = subject_json(&view, &subject)?;
+        if let Some(diagnosis) = &diagnosis {
+            json["diagnosis"] = elsewhere::diagnosis_json(diagnosis);
+        }
         print(&json_line(&json)?)
     })?;
     Ok(ExitCode::SUCCESS)

@@ -10,6 +10,8 @@ use std::time::Duration;
 /// Pause repairs of a subject, for example during maintenance.
 ///
 /// The subject keeps running and its health is still shown. End the hold with `zeta-bft release`.
+///
+/// With [posts], holding a persona also ends its running tick and starts no other, on any vendor.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -33,5 +35,9 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         return Err(Failure::new("--for must be longer than 0 s").hint("omit --for to hold until released").code(2));
     }
     let request = HoldRequest { subject: args.target.into_wire(), for_seconds, reason: args.reason };
+    if let Some(result) = super::posts::elsewhere::hold(paths, request.subject.as_deref(), for_seconds, &request.reason)
+    {
+        return result;
+    }
     order(paths, async |mut operator| operator.hold(request).await)
 }

@@ -36,6 +36,8 @@ pub mod lookout;
 pub mod man;
 pub mod page;
 pub mod polkit;
+mod post;
+mod posts;
 pub mod quorum;
 pub mod readmit;
 pub mod release;
@@ -73,8 +75,10 @@ enum Command {
     Agent(agent::Args),
     Warden(warden::Args),
     Wrap(wrap::Args),
+    Post(post::Args),
     Up(up::Args),
     Quorum(quorum::Args),
+    Posts(posts::Args),
     Explain(explain::Args),
     History(history::Args),
     Verify(verify::Args),
@@ -130,6 +134,8 @@ impl Cli {
             Command::Agent(args) => daemon::patiently(agent::run(&paths, args)),
             Command::Warden(args) => daemon::patiently(warden::run(&paths, args)),
             Command::Wrap(args) => wrap::run(&paths, args),
+            Command::Post(args) => daemon::patiently(post::run(&paths, &args)),
+            Command::Posts(args) => posts::run(&paths, &args),
             Command::Up(args) => up::run(&paths, args),
             Command::Quorum(args) => quorum::run(&paths, args),
             Command::Explain(args) => explain::run(&paths, args),

@@ -62,10 +62,25 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         if args.watch {
             return watch(&whom, &args, request).await;
         }
-        let view = ask(&whom, &request).await?;
-        print(&shown_as(&view, args.json)?)?;
+        let mut view = ask(&whom, &request).await?;
+        print(&shown_with_posts(&whom, &mut view, args.json)?)?;
         Ok(ExitCode::from(exit_code(&view)))
     })
+}
+
+/// Adds the staffing of this node's guard posts, if it has any.
+fn shown_with_posts(whom: &Whom<'_>, view: &mut QuorumView, json: bool) -> Result<String, Failure> {
+    let staffing = if let Whom::Here(paths) = whom { super::posts::elsewhere::add_staffing(paths, view) } else { None };
+    let shown = shown_as(view, json)?;
+    match staffing {
+        Some(staffing) if json => {
+            let mut json: serde_json::Value = serde_json::from_str(&shown)?;
+            json["posts"] = serde_json::to_value(staffing)?;
+            json_line(&json)
+        }
+        Some(staffing) => Ok(shown.replacen('\n', &format!("\n{staffing}\n"), 1)),
+        None => Ok(shown),
+    }
 }
 
 fn shown_as(view: &QuorumView, json: bool) -> Result<String, Failure> {
@@ -142,7 +157,7 @@ async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<E
     let (mut backoff, mut shown) = (Backoff::new(), false);
     let refresh = |view: &QuorumView| {
         let page = if clear { "\x1b[H\x1b[2J" } else { "" };
-        print_to_reader(&(page.to_owned() + &shown_as(view, args.json)?))
+        print_to_reader(&(page.to_owned() + &shown_with_posts(whom, &mut view.clone(), args.json)?))
     };
     loop {
         let wish = request.clone();

@@ -22,5 +22,8 @@ pub struct Args {
 /// [`Failure`] for people.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let request = ReleaseRequest { subject: args.target.into_wire(), reason: args.reason };
+    if let Some(result) = super::posts::elsewhere::release(paths, request.subject.as_deref()) {
+        return result;
+    }
     order(paths, async |mut operator| operator.release(request).await)
 }

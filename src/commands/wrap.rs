@@ -13,21 +13,21 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 /// How long the last lines of output may take to be written.
-const LAST_LINES: Duration = Duration::from_millis(500);
+pub(super) const LAST_LINES: Duration = Duration::from_millis(500);
 
-/// Runs a persona's command once per tick, with a time limit.
+/// Run a persona's command once per tick, with a time limit.
 ///
-/// Answers the pings of every agent and the challenges of the warden, and says how ticks went, on its own socket. Ends with
-/// exit 0 after SIGTERM or SIGINT, when nothing of a running tick is left.
+/// Reports liveness and tick results to the agents on its own socket. With [posts], runs a tick only when a guard post asks
+/// for one. On SIGTERM or SIGINT it stops the running tick and exits 0.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Whose command.
+    /// The persona to run.
     #[arg(long, value_parser = PersonaId::new)]
     persona: PersonaId,
-    /// End, as after SIGTERM, when this process ends; it must be our parent.
+    /// Exit when this parent process exits.
     #[arg(long, value_name = "PID", hide = true)]
     parent: Option<u32>,
-    /// The command of one tick; the configured one unless given.
+    /// Run this command instead of the configured one.
     #[arg(last = true, value_name = "CMD")]
     command: Vec<String>,
 }
@@ -37,20 +37,25 @@ pub struct Args {
 /// # Errors
 /// [`Failure`] for people.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let (settings, extensions) = crate::config::load_extended(paths).map_err(super::misconfigured)?;
+    let (settings, mut extensions) = crate::config::load_extended(paths).map_err(super::misconfigured)?;
     let known: Vec<_> = settings.personas.keys().map(PersonaId::as_str).collect();
     let mut persona = settings.personas.get(&args.persona).cloned().ok_or_else(|| {
         Failure::new(format!("persona `{}` is not configured", args.persona))
-            .hint(format!("configured are: {}", known.join(", ")))
+            .hint(format!("configured personas: {}", known.join(", ")))
     })?;
     let (relay, written) = Relay::start()?;
     log_through(relay.clone());
 
+    let mut posts = extensions.posts.take();
+    if let Some(posts) = posts.as_mut().filter(|_| !args.command.is_empty()) {
+        posts.presets.remove(args.persona.as_str());
+    }
     let extension = &extensions.personas[&args.persona];
     let mut options = TickOptions {
         harness: Harness::of_command(&args.command).or(extension.harness),
         blocked_retry_max: extension.blocked_retry_max,
         keeper: Keeper::default(),
+        posts: posts.map(std::sync::Arc::new),
     };
     if args.command.is_empty() {
         // Only ticks of the configured command show that the configured installation works.
@@ -68,7 +73,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     if args.parent.is_some()
         && let Err(error) = leave_terminal()
     {
-        tracing::warn!(%error, "a tick that asks on the terminal will hang until its limit");
+        tracing::warn!(%error, "cannot detach from the terminal; a tick that prompts there will hang until tick_limit");
     }
     let running = if super::brief_log::is_selected() { Relay::discard() } else { relay.clone() };
     let result = daemon::block_on(args.parent, |shutdown| async move {
@@ -89,8 +94,8 @@ fn explained(error: WrapperError) -> Failure {
     }
 }
 
-/// Log events go the same way as output: a reader of ours who stops reading must not make us look hung.
-fn log_through(relay: Relay) {
+/// Sends log events through the relay, so that a stalled log reader cannot make this process look hung.
+pub(super) fn log_through(relay: Relay) {
     let brief = relay.clone();
     super::brief_log::start_if_selected(move || brief.clone());
     let filter = super::log_filter::from_env("info");

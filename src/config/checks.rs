@@ -2,6 +2,7 @@
 
 mod command;
 mod personas;
+mod posts;
 mod probes;
 mod subjects;
 mod tick_command;
@@ -47,7 +48,8 @@ pub(super) fn extended(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
     if let Some(longest) = personas.values().map(|persona| persona.tick_limit).max() {
         timing.tick_limit = longest;
     }
-    let subjects = Subjects::new(inputs, paths, users, &personas).all()?;
+    let mut subjects = Subjects::new(inputs, paths, users, &personas).all()?;
+    posts::extend(inputs, users, &node, &personas, &mut extensions, &mut subjects)?;
     if let Some(users) = users.filter(|_| !shared_allowed) {
         users::each_its_own(inputs, &subjects, users)?;
     }

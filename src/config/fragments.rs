@@ -1,5 +1,8 @@
 //! The files as written: every option optional, every value with its place, no option that nobody reads.
 
+use super::posts_fragments::{
+    CompatibilityFragment, IdentityFragment, LimitsFragment, ModelLineFragment, PostsFragment, PreferencesFragment,
+};
 use crate::harness::Permissions;
 use crate::k3s::table::parse::{FaultFragment, RoleWord};
 use crate::sys::duration::Length;
@@ -31,6 +34,9 @@ pub(super) struct Fragment {
     #[serde(default)]
     pub metrics: MetricsFragment,
     pub fleet: Written<FleetFragment>,
+    pub posts: Option<PostsFragment>,
+    #[serde(default)]
+    pub model_lines: BTreeMap<Spanned<String>, ModelLineFragment>,
 }
 
 /// `[personas.NAME]`
@@ -60,6 +66,11 @@ pub(super) struct PersonaFragment {
     pub budget: BudgetFragment,
     pub agent_metrics: Written<SocketAddr>,
     pub wrapper_metrics: Written<SocketAddr>,
+    pub preferences: Option<PreferencesFragment>,
+    #[serde(default)]
+    pub compatibility: CompatibilityFragment,
+    pub identity: Option<IdentityFragment>,
+    pub limits: Option<LimitsFragment>,
 }
 
 /// `[[personas.NAME.patterns]]`

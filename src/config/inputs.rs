@@ -51,9 +51,17 @@ impl Inputs {
         &'a self,
         table: impl Fn(&'a Fragment) -> &'a BTreeMap<Spanned<String>, T>,
     ) -> BTreeMap<&'a str, Place> {
+        self.nested_names(|file| Some(table(file)))
+    }
+
+    /// As [`Self::names`], for a table that not every file has.
+    pub fn nested_names<'a, T: 'a>(
+        &'a self,
+        table: impl Fn(&'a Fragment) -> Option<&'a BTreeMap<Spanned<String>, T>>,
+    ) -> BTreeMap<&'a str, Place> {
         let mut names = BTreeMap::new();
         for (source, fragment) in &self.files {
-            for name in table(fragment).keys() {
+            for name in table(fragment).into_iter().flat_map(BTreeMap::keys) {
                 names.entry(name.get_ref().as_str()).or_insert_with(|| at(source, name).place);
             }
         }

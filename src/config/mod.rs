@@ -17,6 +17,8 @@ pub mod never;
 pub mod patterns;
 pub mod polkit;
 pub(crate) mod ports;
+pub(crate) mod posts;
+mod posts_fragments;
 pub(crate) mod probe;
 pub mod roster;
 pub mod rung;

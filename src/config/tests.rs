@@ -7,6 +7,7 @@ mod never;
 mod patterns;
 mod persona_steps;
 mod policy;
+mod posts;
 mod presets;
 mod probes;
 mod tcp;

@@ -23,6 +23,7 @@ mod lookups;
 pub mod mailbox;
 pub mod operator_socket;
 mod pager;
+mod staffing;
 pub mod subscribers;
 pub mod succession;
 pub mod timeline;
@@ -281,6 +282,8 @@ pub(crate) async fn run_in_fleet<B: Backend>(
     let journal = journal.transpose().map_err(|source| WardenError::System { what: "start a thread", source })?;
     let mut receipts = Receipts::default();
     open.recovered.receipts.iter().cloned().for_each(|receipt| receipts.insert(receipt));
+    let posts = crate::posts::layout::count(&policy);
+    let staffing = tokio::spawn(staffing::watch(paths.clone(), posts, Arc::clone(&backend), metrics.clone()));
     let parts = Parts {
         roster: Arc::clone(&roster),
         policy: Arc::clone(&policy),
@@ -310,6 +313,7 @@ pub(crate) async fn run_in_fleet<B: Backend>(
         () = room_for(paths.journal()), if open.disk == Some(DiskTrouble::Full) => Err(WardenError::RoomAgain),
     };
 
+    staffing.abort();
     health.not_ready("stopping");
     if ended.is_ok() {
         // Only then: an end by itself that says it stops would look to PID 1 as if somebody had stopped it.

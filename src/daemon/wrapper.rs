@@ -1,16 +1,16 @@
-//! The wrapper as a process: one command per tick, answers pings, keeps how ticks went.
+//! The wrapper process: runs one command per tick, answers pings, and reports how its ticks ended.
 //!
-//! * Liveness and progress are two things: [`service`] answers a ping by itself, and a tick, however it goes, neither makes
-//!   nor breaks an answer. Nothing that a tick prints, and nobody who fails to read it, can hold the answers up.
-//! * A tick is its whole process tree. It has a process group, and this process is its subreaper: when a tick ends, for
-//!   whatever reason, nothing of it lives on ([`process_tree`]).
-//! * A tick that leaves open whether the program itself is to blame is followed by the program's [`probe`].
-//! * The warden's challenges are answered at once, on a stream held open for them ([`challenge`]).
-//! * Exit 0 comes after SIGTERM, SIGINT or the parent's end, and after nothing else.
-//! * An AI may remove its wrapper's socket. Before the next tick this process ends by itself, so that one with a socket follows.
+//! * [`service`] answers pings independently of ticks. Neither a tick's output nor a stalled log reader can delay an answer.
+//! * The wrapper is the subreaper of each tick, so no process of a tick outlives it ([`process_tree`]).
+//! * After a failure with no known cause, a [`probe`] checks whether the CLI still starts.
+//! * The warden's challenges are answered at once on a stream kept open for them ([`challenge`]).
+//! * With guard posts, the posts decide when and for which persona a tick runs ([`host`]).
+//! * It exits 0 only after SIGTERM, SIGINT or its parent's exit.
+//! * If a tick removes the wrapper's socket, the wrapper exits before the next tick so that it is restarted.
 
 mod backoff;
 mod challenge;
+mod host;
 mod memory;
 mod output;
 mod probe;
@@ -23,6 +23,7 @@ mod service;
 mod tick;
 
 pub use relay::Relay;
+pub(crate) use relay::Sink;
 pub(crate) use tick::TickOptions;
 
 use crate::config::settings::PersonaSettings;
@@ -33,12 +34,14 @@ use crate::net::metrics::WrapperMetrics;
 use crate::protocol::types::PersonaId;
 use crate::sys::paths::Paths;
 use crate::sys::service_manager::{feed_watchdog, notify};
+use crate::wire::v1::host_service_server::{self, HostServiceServer};
 use crate::wire::v1::wrapper_service_server::{SERVICE_NAME, WrapperServiceServer};
 use service::{Progress, Service};
 use std::future::Future;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 /// Agents run as other users; who may reach the socket at all is said by its folder.
 const SOCKET_MODE: u32 = 0o666;
@@ -62,16 +65,16 @@ pub struct WrapperConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum WrapperError {
     /// Its socket cannot be had.
-    #[error("the wrapper's socket cannot be served")]
+    #[error("cannot listen on the wrapper's socket")]
     Socket(#[from] ServeError),
     /// Its scrape port cannot be had.
-    #[error("the wrapper's metrics cannot be served")]
+    #[error("cannot listen on the wrapper's metrics port")]
     Metrics(#[from] HttpError),
     /// The kernel lends no means to end ticks as a whole.
     #[error("cannot become the subreaper of ticks")]
     Subreaper(#[source] std::io::Error),
     /// Somebody removed its socket.
-    #[error("{} was removed: no agent can reach this wrapper any more, and another must take its place", .0.display())]
+    #[error("{} was removed, so agents cannot reach this wrapper; exiting to be restarted", .0.display())]
     SocketGone(PathBuf),
     /// A part of it ended by itself.
     #[error("{0} ended unexpectedly")]
@@ -107,8 +110,18 @@ pub(crate) async fn run_with(
     let socket = config.paths.wrapper_socket(&config.persona);
     let service = WrapperServiceServer::new(Service::new(progress.clone()))
         .max_decoding_message_size(crate::net::grpc::MAX_MESSAGE);
-    let routes = tonic::service::Routes::new(service);
-    let mut server = server::serve(&socket, SOCKET_MODE, config.users.iter().copied(), &[SERVICE_NAME], routes)?;
+    let (mut routes, mut services) = (tonic::service::Routes::new(service), vec![SERVICE_NAME]);
+    let hosting = options.posts.clone().map(|posts| {
+        let host = Arc::new(host::Host::new(posts, &config.paths, &config.persona));
+        let (accepted, ticks) = mpsc::channel(1);
+        let service =
+            host::HostService { host: Arc::clone(&host), wrapper: config.clone(), harness: options.harness, accepted };
+        let service = HostServiceServer::new(service).max_decoding_message_size(crate::net::grpc::MAX_MESSAGE);
+        routes = std::mem::take(&mut routes).add_service(service);
+        services.push(host_service_server::SERVICE_NAME);
+        (host, ticks)
+    });
+    let mut server = server::serve(&socket, SOCKET_MODE, config.users.iter().copied(), &services, routes)?;
     let announce = config.paths.metrics_address(&format!("wrap-{}", config.persona));
     let (addr, exposition) = (config.settings.wrapper_metrics, metrics.exposition());
     let scrape = if config.paths.dir().is_none() {
@@ -119,7 +132,10 @@ pub(crate) async fn run_with(
 
     let answering = tokio::spawn(challenge::answer(config.paths.warden_socket()));
     let tick_loop = tick::TickLoop { config: config.clone(), options, progress, metrics, relay, stopped };
-    let mut ticking = tokio::spawn(tick_loop.run(server.file().clone()));
+    let mut ticking = match hosting {
+        Some((host, ticks)) => tokio::spawn(tick_loop.host(host, ticks, server.file().clone())),
+        None => tokio::spawn(tick_loop.run(server.file().clone())),
+    };
     tracing::info!(persona = %config.persona, socket = %socket.display(), metrics = %scrape.addr, "wrapper ready");
     health.ready();
     notify(&[sd_notify::NotifyState::Ready]);
@@ -134,7 +150,7 @@ pub(crate) async fn run_with(
         }),
         never = feed_watchdog() => match never {},
     };
-    tracing::info!(persona = %config.persona, "draining");
+    tracing::info!(persona = %config.persona, "shutting down");
     health.not_ready("draining");
     if end.is_ok() {
         // Only then: an end by itself that says it stops would look to PID 1 as if somebody had stopped it.
@@ -143,7 +159,7 @@ pub(crate) async fn run_with(
     let _ = stop.send(true);
     let ticks = async {
         if !ticking.is_finished() && tokio::time::timeout(DRAIN, &mut ticking).await.is_err() {
-            tracing::error!(persona = %config.persona, "a tick's processes outlive the drain");
+            tracing::error!(persona = %config.persona, "the running tick did not stop in time; exiting anyway");
         }
     };
     // Side by side: whoever stops this process waits for 5 s.

@@ -1,13 +1,16 @@
 //! A bounded summary of a tick's output, updated while the tick runs.
 
 use super::adapter::Adapter;
-use super::events::Event;
+use super::events::{AnswerText, Event};
 use super::json_stream::{Item, JsonStream};
 use super::outcome::{Ended, Outcome};
 use super::tail::Tail;
 use super::usage::Usage;
 use serde_json::Value;
 use std::time::Duration;
+
+/// No more pieces are added to an answer of this many bytes.
+const MAX_ANSWER: usize = 4096;
 
 /// The end of both output streams and the state of the structured one. The default value keeps only the ends.
 #[derive(Debug, Default)]
@@ -24,6 +27,7 @@ pub struct Capture {
     pub(super) last_event: Option<Event>,
     pub(super) quota_reset: Option<u64>,
     pub(super) usage: Option<Usage>,
+    answer: String,
 }
 
 impl Capture {
@@ -62,6 +66,11 @@ impl Capture {
         &self.stderr
     }
 
+    /// The start of the model's last message. Empty unless the output is structured. It is untrusted.
+    pub(crate) fn answer(&self) -> &str {
+        &self.answer
+    }
+
     /// Whether the CLI has reported success and has no work left.
     pub(crate) fn is_finished(&self) -> bool {
         matches!(self.last_event, Some(Event::Succeeded)) && !self.result_left_tasks
@@ -77,6 +86,11 @@ impl Capture {
         let names_session = ["session_id", "sessionId", "thread_id"].iter().any(|key| object[key].is_string());
         if self.saw_text && self.last_event.is_none() && !names_session {
             return;
+        }
+        match AnswerText::parse(adapter, object) {
+            Some(AnswerText::Whole(text)) => text.clone_into(&mut self.answer),
+            Some(AnswerText::Piece(text)) if self.answer.len() < MAX_ANSWER => self.answer.push_str(text),
+            Some(AnswerText::Piece(_)) | None => {}
         }
         let Some(mut event) = Event::parse(adapter, object) else { return };
         if let (Event::Failed(result), Some(Event::Error(detail))) = (&mut event, &self.last_event) {

@@ -37,6 +37,30 @@ impl Event {
     }
 }
 
+/// Text of the model's answer.
+pub(super) enum AnswerText<'a> {
+    /// A whole message, which replaces the earlier ones.
+    Whole(&'a str),
+    /// The next piece of a streamed message.
+    Piece(&'a str),
+}
+
+impl<'a> AnswerText<'a> {
+    pub fn parse(adapter: &Adapter, event: &'a Value) -> Option<Self> {
+        Some(match (adapter.format?, text(&event["type"])) {
+            (Format::Claude, "result") => Self::Whole(text(&event["result"])),
+            (Format::Codex, "item.completed") if event["item"]["type"] == "agent_message" => {
+                Self::Whole(text(&event["item"]["text"]))
+            }
+            (Format::Gemini, "message") if event["role"] == "assistant" => Self::Piece(text(&event["content"])),
+            (Format::Grok, "text") => Self::Piece(text(&event["data"])),
+            // What came before a tool call was not the final answer.
+            (Format::Gemini, "tool_use") | (Format::Grok, "tool_call") => Self::Whole(""),
+            _ => return None,
+        })
+    }
+}
+
 fn claude(adapter: &Adapter, event: &Value) -> Option<Event> {
     let api_error = |message: &str| CliError {
         status: event["error_status"].as_u64(),

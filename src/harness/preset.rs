@@ -100,7 +100,7 @@ impl Harness {
         Self::ALL.iter().copied().find(|harness| harness.program() == name)
     }
 
-    pub(super) fn of_vendor(vendor: &str) -> Option<Self> {
+    pub(crate) fn of_vendor(vendor: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|harness| harness.vendor() == vendor)
     }
 
@@ -144,6 +144,22 @@ impl Harness {
             argv.extend(prompt.map(str::to_owned));
         }
         Ok(argv)
+    }
+
+    pub(crate) fn default_prompt(self) -> &'static str {
+        self.adapter().default_prompt
+    }
+
+    /// The argument that lets the model use `dir` like its working directory, if the CLI needs one.
+    pub(crate) fn extra_directory(self, dir: &std::path::Path, permissions: Permissions) -> Option<String> {
+        let flag = match self {
+            Self::Claude => "--add-dir",
+            // Codex reads everywhere. Its flag only adds a writable directory to the `edit` sandbox.
+            Self::Codex if permissions == Permissions::Edit => "--add-dir",
+            Self::Gemini | Self::Qwen => "--include-directories",
+            Self::Codex | Self::Grok | Self::Kiro | Self::Agy => return None,
+        };
+        Some(format!("{flag}={}", dir.display()))
     }
 
     /// The command that checks whether the CLI starts.

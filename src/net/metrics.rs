@@ -10,6 +10,7 @@ mod agent;
 mod committee;
 pub(crate) mod fleet;
 mod format;
+mod posts;
 mod warden;
 mod wrapper;
 

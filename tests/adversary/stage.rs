@@ -204,7 +204,7 @@ impl Drop for Stage {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let log = std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
-            let lines: Vec<_> = log.lines().filter(|line| !line.contains("tick ended well")).collect();
+            let lines: Vec<_> = log.lines().filter(|line| !line.contains("tick succeeded")).collect();
             let last = lines.len().saturating_sub(60);
             eprintln!("--- the end of the committee's log ---\n{}\n---", lines[last..].join("\n"));
         }

@@ -13,6 +13,7 @@ mod kills;
 mod limits;
 mod node;
 mod operator;
+mod posts;
 #[path = "../process/mod.rs"]
 mod process;
 mod quorum;

@@ -131,7 +131,12 @@ impl Folder {
     pub fn up_unchecked(self, config: &Config, args: &[&str]) -> Node {
         let given = self.dir.path().join("given.toml");
         std::fs::write(&given, config.text()).unwrap();
-        let mut all = vec!["--config", given.to_str().unwrap()];
+        self.up_from_file(given.to_str().unwrap(), args)
+    }
+
+    /// The same, with an existing configuration file.
+    pub fn up_from_file(self, given: &str, args: &[&str]) -> Node {
+        let mut all = vec!["--config", given];
         all.extend(args);
         Node { up: Up::start(self.dir.path(), &all), paths: Paths::below(self.dir.path()), folder: self }
     }

@@ -6,9 +6,10 @@ use std::process::Command;
 
 /// Exposure of the worst unit of its kind, times ten: `systemd-analyze security` of systemd 252 says 0.7, 1.1, 1.1, 1.5, 1.3
 /// and 2.8.
-const EXPOSURE: [(&str, u32); 8] = [
+const EXPOSURE: [(&str, u32); 9] = [
     ("zeta-bft-fleet.service", 15),
     ("zeta-bft-warden.service", 8),
+    ("zeta-guard-post-1.service", 8),
     ("zeta-bft-hand.service", 12),
     ("zeta-bft-lookout.service", 12),
     ("zeta-bft-agent@.service", 25),

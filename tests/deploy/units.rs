@@ -335,7 +335,8 @@ fn every_ai_and_agent_writes_below_run_in_a_small_file_system_of_its_own() {
     assert!(mount.contains(",size=256k,nr_inodes=64,") && mount.ends_with(" /run/zeta-bft/%i"), "{mount}");
     for unit in Unit::services() {
         let Some(folder) = unit.value("RuntimeDirectory") else { continue };
-        let trusted = ["zeta-bft-warden", "zeta-bft-lookout", "zeta-bft-rung@", "zeta-bft-user-rung@"];
+        let trusted =
+            ["zeta-bft-warden", "zeta-bft-lookout", "zeta-bft-rung@", "zeta-bft-user-rung@", "zeta-guard-post-"];
         if !trusted.iter().any(|name| unit.name.starts_with(name)) {
             let room = format!("zeta-bft-room@{}.service", folder.strip_prefix("zeta-bft/").unwrap());
             for bond in ["Wants", "After"] {
@@ -376,7 +377,7 @@ fn every_user_of_a_unit_is_declared_and_each_persona_has_a_home_of_its_own() {
         wanted.extend(PERSONAS.iter().map(|persona| user.replace("%i", persona)));
     }
     assert_eq!(declared, wanted.iter().map(String::as_str).collect());
-    assert_eq!(declared.len(), 13);
+    assert_eq!(declared.len(), 14);
     let tmpfiles = read("tmpfiles.d/zeta-bft.conf");
     for persona in PERSONAS {
         let (home, user) = (format!("/var/lib/zeta/{persona}"), format!("zeta-{persona}"));

@@ -160,7 +160,7 @@ impl Committee {
 
     pub fn say_last(&self) {
         let log = self.log();
-        let lines: Vec<_> = log.lines().filter(|line| !line.contains("tick ended well")).collect();
+        let lines: Vec<_> = log.lines().filter(|line| !line.contains("tick succeeded")).collect();
         let last = lines.len().saturating_sub(80);
         eprintln!("--- the end of the committee's log ---\n{}\n---", lines[last..].join("\n"));
     }

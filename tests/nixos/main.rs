@@ -12,6 +12,7 @@ mod fleet;
 mod k3s;
 mod nix;
 mod personas;
+mod posts;
 mod rollout;
 mod units;
 
@@ -28,7 +29,7 @@ static NIX: OnceLock<Result<(), Unfit>> = OnceLock::new();
 fn main() -> ExitCode {
     let arguments = Arguments::from_args();
     let evaluated = configuration::CLAIMS.iter().chain(units::CLAIMS).chain(k3s::CLAIMS);
-    let evaluated = evaluated.chain(personas::CLAIMS).chain(flake::CLAIMS).chain(fleet::CLAIMS);
+    let evaluated = evaluated.chain(personas::CLAIMS).chain(flake::CLAIMS).chain(fleet::CLAIMS).chain(posts::CLAIMS);
     let trials = evaluated.map(|&(name, show)| Trial::ignorable_test(name, move || with_nix(show)));
     let plain = rollout::CLAIMS.iter().map(|&(name, show)| {
         Trial::test(name, move || {

@@ -36,6 +36,12 @@ const FIVE: &str = r#"{ zeta.bft = {
   personas.riven.command = [ "grok" ];
 }; }"#;
 
+/// A node that uses every unit and user of the package.
+fn node_with_everything() -> Node {
+    let five = FIVE.replace("active = true;", r#"active = true; fleet.endpoints = [ "https://a:2479" ];"#);
+    node(&five.replacen('{', "{ zeta.guardPosts.count = 3;", 1))
+}
+
 /// Section → key → values in order.
 type Unit = BTreeMap<String, BTreeMap<String, Vec<String>>>;
 
@@ -86,7 +92,7 @@ fn differs(file: &str, key: &str) -> bool {
 }
 
 fn every_unit_of_the_package_is_there_with_the_same_settings() {
-    let node = node(&FIVE.replace("active = true;", r#"active = true; fleet.endpoints = [ "https://a:2479" ];"#));
+    let node = node_with_everything();
     let mut files = 0;
     for entry in std::fs::read_dir(root().join("deploy/systemd")).unwrap() {
         let file = entry.unwrap().file_name().into_string().unwrap();
@@ -177,7 +183,7 @@ fn compare_unit(file: &str, theirs: &BTreeMap<String, Vec<String>>, ours: &Value
 }
 
 fn users_and_folders_are_those_of_the_package() {
-    let node = node(FIVE);
+    let node = node_with_everything();
     let lines = |file: &str| -> Vec<Vec<String>> {
         let text = std::fs::read_to_string(root().join("deploy").join(file)).unwrap();
         let lines = text.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty());

@@ -5,6 +5,7 @@
 //!   configuration, only its agent and wrapper units are disabled.
 
 use crate::config::polkit;
+use crate::posts::layout;
 use crate::protocol::policy::{Policy, SubjectKind};
 use crate::protocol::types::PersonaId;
 use crate::sys::files;
@@ -63,7 +64,8 @@ pub fn units(policy: &Policy) -> Vec<String> {
         .values()
         .filter(|subject| matches!(subject.kind, SubjectKind::Agent(_) | SubjectKind::Wrapper(_)));
     let target = "zeta-bft.target".to_owned();
-    ours.chain(personas.map(|subject| subject.unit.clone())).chain([target]).collect()
+    let posts = (1..=layout::count(policy)).map(layout::unit);
+    ours.chain(personas.map(|subject| subject.unit.clone())).chain(posts).chain([target]).collect()
 }
 
 /// Of the units that are enabled (`links`: names in the target's folder), those of personas that are configured no more.
@@ -75,6 +77,7 @@ pub fn stale<'a>(links: impl IntoIterator<Item = &'a str>, policy: &Policy) -> V
     });
     let theirs =
         personas.flat_map(|persona| [format!("zeta-bft-agent@{persona}.service"), format!("zeta-{persona}.service")]);
+    let theirs = theirs.chain((1..=layout::MAX_POSTS).map(layout::unit));
     theirs.filter(|unit| names.contains(unit.as_str()) && !wanted.contains(unit)).collect()
 }
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// The vendors that there are. A closed list: a misspelt vendor would count as one more, and the votes of one vendor as
 /// two.
-const VENDORS: &[&str] = &[
+pub(super) const VENDORS: &[&str] = &[
     "alibaba-qwen",
     "amazon-nova",
     "anthropic",
@@ -36,10 +36,10 @@ const VENDORS: &[&str] = &[
 ];
 
 /// Names that would collide with a key file, or with a word of the command line.
-const RESERVED: &[&str] = &["all", "ca", "k3s", "node", "operator", "warden"];
+pub(super) const RESERVED: &[&str] = &["all", "ca", "k3s", "node", "operator", "warden"];
 
-const TICK_INTERVAL: Duration = Duration::from_secs(60);
-const TICK_LIMIT: Duration = Duration::from_secs(30 * 60);
+pub(super) const TICK_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const TICK_LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// Who there is, by name. Scrape addresses that are not written are assigned by [`ports`].
 pub(super) fn personas(
@@ -49,7 +49,8 @@ pub(super) fn personas(
     let first = |written: Option<At<'_, SocketAddr>>, port| written.map_or(loopback(port), |at| *at.value);
     let agents = first(inputs.last(|file| file.metrics.agents.as_ref()), 9465);
     let wrappers = first(inputs.last(|file| file.metrics.wrappers.as_ref()), 9475);
-    let names = inputs.names(|file| &file.personas);
+    let mut names = inputs.names(|file| &file.personas);
+    names.retain(|name, _| !has_no_member(inputs, name));
     let mut personas = BTreeMap::new();
     let mut extensions = Extensions::default();
     let offsets = ports::offsets(paths, names.keys().copied())?;
@@ -66,6 +67,13 @@ pub(super) fn personas(
         personas.insert(id, persona);
     }
     Ok((personas, extensions))
+}
+
+/// Whether `name` is a persona without a member: it has preferences and no vendor.
+pub(super) fn has_no_member(inputs: &Inputs, name: &str) -> bool {
+    inputs.any(|file| file.posts.is_some())
+        && inputs.any(|file| file.personas.get(name).is_some_and(|persona| persona.preferences.is_some()))
+        && inputs.last(|file| file.personas.get(name)?.vendor.as_ref()).is_none()
 }
 
 /// The `index`-th address from the first on; port 0 stays 0.

@@ -303,7 +303,7 @@ fn runs_as_persona(user: Option<At<'_, String>>, persona: Option<&PersonaId>) ->
 }
 
 /// What a service needs may be away for a minute, and systemd starts none that has failed too often, whoever asks, until that is reset.
-fn unit_ladder() -> Vec<RungPolicy> {
+pub(super) fn unit_ladder() -> Vec<RungPolicy> {
     [Action::Restart, Action::ResetFailed, Action::ResetFailed, Action::ResetFailed, Action::Page]
         .map(|action| RungPolicy { action, consent: Consent::Quorum })
         .into()

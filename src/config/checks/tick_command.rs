@@ -91,7 +91,7 @@ fn harness(at: &At<'_, String>) -> Result<Harness, ConfigError> {
     })
 }
 
-fn text<'a>(key: &str, at: &At<'a, String>) -> Result<&'a str, ConfigError> {
+pub(super) fn text<'a>(key: &str, at: &At<'a, String>) -> Result<&'a str, ConfigError> {
     let problem = match at.value {
         value if value.trim().is_empty() => "is empty: remove the key to use the default".to_owned(),
         value if value.contains('\0') => "cannot contain a NUL".to_owned(),
@@ -101,7 +101,7 @@ fn text<'a>(key: &str, at: &At<'a, String>) -> Result<&'a str, ConfigError> {
     Err(at.place.complain(format!("`{key}` {problem}")).into())
 }
 
-fn word<'a>(key: &str, at: &At<'a, String>) -> Result<&'a str, ConfigError> {
+pub(super) fn word<'a>(key: &str, at: &At<'a, String>) -> Result<&'a str, ConfigError> {
     let value = text(key, at)?;
     if value.starts_with('-') || value.trim() != value {
         return Err(at.place.complain(format!("`{key}` cannot start with `-`, or start or end with a space")).into());

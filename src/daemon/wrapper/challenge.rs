@@ -19,7 +19,7 @@ pub async fn answer(warden: PathBuf) {
         let began = crate::sys::clock::now();
         match answer_one_stream(&warden).await {
             Ok(()) => tracing::debug!("the warden ended the challenge stream"),
-            Err(error) => tracing::debug!(%error, "no challenge stream"),
+            Err(error) => tracing::debug!(%error, "cannot open the challenge stream to the warden"),
         }
         if crate::sys::clock::now().saturating_since(began) >= GOOD {
             backoff.reset();

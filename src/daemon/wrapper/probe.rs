@@ -15,6 +15,6 @@ pub(super) async fn run(runner: &Runner<'_>, argv: &[String]) -> Option<(Probe, 
     let line = run.spawn_error.take().or_else(|| error_line(run.outcome()));
     let said = line.as_deref().map(crate::sys::untrusted::line);
     let millis = u64::try_from(run.duration.as_millis()).unwrap_or(u64::MAX);
-    tracing::info!(persona = %runner.persona, probe = probe.as_str(), millis, said, "the tick's program was probed");
+    tracing::info!(persona = %runner.persona, probe = probe.as_str(), millis, error = said, "ran the version probe");
     Some((probe, line.filter(|_| probe == Probe::Fails)))
 }

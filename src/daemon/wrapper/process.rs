@@ -51,6 +51,8 @@ pub(super) struct Runner<'a> {
     pub working_dir: Option<&'a Path>,
     /// The value of `ZETA_BFT_REPAIR`.
     pub under_repair: &'a str,
+    /// Further variables.
+    pub env: &'a [(String, std::ffi::OsString)],
     pub stopped: &'a watch::Receiver<bool>,
 }
 
@@ -97,7 +99,7 @@ impl Runner<'_> {
         }
         let undead = process_tree::end(Some(&mut child)).await;
         if undead > 0 {
-            tracing::error!(persona = %self.persona, undead, "processes of a tick cannot be killed");
+            tracing::error!(persona = %self.persona, processes = undead, "processes of the tick survived SIGKILL");
         }
         // Readers that still wait are aborted with the set.
         let _ = tokio::time::timeout(OUTPUT_DRAIN, async { while readers.join_next().await.is_some() {} }).await;
@@ -116,6 +118,7 @@ impl Runner<'_> {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .process_group(0)
+            .envs(self.env.iter().cloned())
             .env("ZETA_BFT_PERSONA", self.persona.as_str())
             .env("ZETA_BFT_REPAIR", self.under_repair);
         for name in NOT_INHERITED {
@@ -152,7 +155,7 @@ async fn end_of(child: &mut Child) -> Ended {
                 return status.code().map_or_else(|| Ended::Signalled(status.signal().unwrap_or(0)), Ended::Exited);
             }
             Ok(Err(error)) => {
-                tracing::error!(%error, "a tick cannot be waited for");
+                tracing::error!(%error, "cannot wait for the tick's process");
                 return Ended::Signalled(0);
             }
             Err(_) => process_tree::reap_orphans(Some(child)),

@@ -1,10 +1,12 @@
-//! Output that nobody has to read: a thread of its own writes it, so that a reader who stops reading never stops us.
+//! Forwards output without blocking: if the reader stalls, lines are dropped and the process keeps running.
 
 use std::io::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt as _};
 
 /// Lines that may wait.
 const WAITING: usize = 256;
@@ -56,12 +58,30 @@ impl Relay {
                 };
                 let missing = lost.swap(0, Ordering::Relaxed);
                 if missing > 0 {
-                    let _ = writeln!(std::io::stderr(), "{missing} lines of output were dropped: nobody read them");
+                    let _ = writeln!(
+                        std::io::stderr(),
+                        "dropped {missing} lines of output because the log reader is too slow"
+                    );
                 }
             }
             let _ = done.send(());
         })?;
         Ok((Self { lines, dropped }, Written(written)))
+    }
+
+    /// A relay whose lines go to the returned stream. The stream ends when every clone of the relay is dropped.
+    pub(crate) fn stream() -> (Self, impl Stream<Item = (Sink, Vec<u8>)> + Send + 'static) {
+        let (lines, waiting) = mpsc::channel(WAITING);
+        let stream = ReceiverStream::new(waiting).map_while(|order| match order {
+            Order::Write(sink, line) => Some((sink, line)),
+            Order::End => None,
+        });
+        (Self { lines, dropped: Arc::default() }, stream)
+    }
+
+    /// Completes when the receiving side is gone.
+    pub(crate) async fn closed(&self) {
+        self.lines.closed().await;
     }
 
     /// Passes one line on, waiting a second for room at most.

@@ -58,6 +58,12 @@ impl Progress {
         })
     }
 
+    /// The running tick is over and says nothing about this member: it was a guest's, or it was interrupted.
+    pub fn end_without_result(&self) {
+        self.metrics.tick_ended_without_result();
+        self.change(|state| state.running_since = None);
+    }
+
     /// Sets the error line that [`Self::end`] publishes with the running tick. It is for display only.
     pub fn set_error_line(&self, line: Option<&str>) {
         let line = line.map(crate::sys::untrusted::line).filter(|line| !line.is_empty());

@@ -5,11 +5,15 @@ use super::process::{Limits, Run, Runner};
 use super::relay::Relay;
 use super::service::Progress;
 use super::{WrapperConfig, probe, repair, until};
+use crate::config::posts::PostsConfig;
 use crate::daemon::wrapper::rollback::Keeper;
 use crate::harness::{self, Classifier, Ended, Harness, Reading, Report};
 use crate::net::grpc::server::SocketFile;
 use crate::net::metrics::WrapperMetrics;
 use crate::protocol::evidence::{FaultClass, TickEnd};
+use crate::protocol::types::PersonaId;
+use std::ffi::OsString;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -22,12 +26,34 @@ pub(crate) struct TickOptions {
     pub harness: Option<Harness>,
     pub blocked_retry_max: Duration,
     pub keeper: Keeper,
+    /// With guard posts, the wrapper runs ticks only when a post asks.
+    pub posts: Option<Arc<PostsConfig>>,
 }
 
 impl Default for TickOptions {
     fn default() -> Self {
-        Self { harness: None, blocked_retry_max: harness::BLOCKED_RETRY_MAX, keeper: Keeper::default() }
+        Self { harness: None, blocked_retry_max: harness::BLOCKED_RETRY_MAX, keeper: Keeper::default(), posts: None }
     }
+}
+
+/// One tick to run.
+pub(super) struct Job<'a> {
+    pub persona: &'a PersonaId,
+    pub argv: &'a [String],
+    pub probe: Option<&'a [String]>,
+    pub harness: Option<Harness>,
+    pub limit: Duration,
+    pub env: &'a [(String, OsString)],
+    pub relay: &'a Relay,
+    /// Ends the tick when it becomes true.
+    pub stopped: &'a watch::Receiver<bool>,
+}
+
+pub(super) struct Finished {
+    pub end: TickEnd,
+    pub report: Report,
+    /// The model's last message, if the CLI's output is structured.
+    pub answer: String,
 }
 
 pub(super) struct TickLoop {
@@ -52,7 +78,18 @@ impl TickLoop {
                 () = self.options.keeper.before_tick() => {}
                 () = until(self.stopped.clone()) => return,
             }
-            let Some((end, report)) = self.tick(number, &under_repair).await else { return };
+            let settings = &self.config.settings;
+            let job = Job {
+                persona,
+                argv: &settings.command,
+                probe: settings.probe.as_deref(),
+                harness: self.options.harness,
+                limit: settings.tick_limit,
+                env: &[],
+                relay: &self.relay,
+                stopped: &self.stopped,
+            };
+            let Some(Finished { end, report, .. }) = self.tick(&job, number, &under_repair).await else { return };
             self.options.keeper.after_tick(end.fault.is_none());
             self.publish(end, &report);
             let wait = backoff.after(report.reading, crate::sys::clock::unix(), getrandom::u32().unwrap_or(0));
@@ -66,20 +103,19 @@ impl TickLoop {
         }
     }
 
-    /// Runs the command, and its probe if needed. `None` if the wrapper is stopped first.
-    async fn tick(&self, number: u64, under_repair: &str) -> Option<(TickEnd, Report)> {
-        let WrapperConfig { persona, settings, .. } = &self.config;
-        let runner =
-            Runner { persona, working_dir: settings.working_dir.as_deref(), under_repair, stopped: &self.stopped };
-        let classifier =
-            Classifier::new(self.options.harness, &settings.command, settings.vendor.as_str(), &settings.patterns);
-        let total = settings.tick_limit;
+    /// Runs a command, and its probe if needed. `None` if the job is stopped first.
+    pub async fn tick(&self, job: &Job<'_>, number: u64, under_repair: &str) -> Option<Finished> {
+        let settings = &self.config.settings;
+        let (persona, working_dir) = (job.persona, settings.working_dir.as_deref());
+        let runner = Runner { persona, working_dir, under_repair, env: job.env, stopped: job.stopped };
+        let classifier = Classifier::new(job.harness, job.argv, settings.vendor.as_str(), &settings.patterns);
+        let total = job.limit;
         let limits = Limits { total, after_success: classifier.runs_cli().then(|| EXIT_GRACE.min(total / 10)) };
-        let mut run = runner.run(&settings.command, limits, classifier.capture(), Some(&self.relay)).await?;
+        let mut run = runner.run(job.argv, limits, classifier.capture(), Some(job.relay)).await?;
         let mut report = classifier.classify(&run.capture, run.ended, run.duration, &wall_clock());
         report.error_line = run.spawn_error.take().or(report.error_line);
         if harness::wants_probe(run.outcome(), report.reading)
-            && let Some(argv) = &settings.probe
+            && let Some(argv) = job.probe
         {
             let (probe, error_line) = probe::run(&runner, argv).await?;
             report.reading = harness::probed(report.reading, probe);
@@ -88,14 +124,14 @@ impl TickLoop {
         if report.reading.fault.is_some() {
             report.error_line.get_or_insert_with(|| describe_silent_failure(run.ended, total));
         }
-        Some((tick_end(number, &run, report.reading), report))
+        Some(Finished { end: tick_end(number, &run, report.reading), report, answer: run.capture.answer().to_owned() })
     }
 
-    fn publish(&self, end: TickEnd, report: &Report) {
+    pub fn publish(&self, end: TickEnd, report: &Report) {
         let (persona, number, reason) = (&self.config.persona, end.number, end.reason.as_str());
         let millis = u64::try_from(end.duration.as_millis()).unwrap_or(u64::MAX);
         match end.fault.map(FaultClass::as_str) {
-            None => tracing::info!(%persona, number, millis, "tick ended well"),
+            None => tracing::info!(%persona, number, millis, "tick succeeded"),
             Some(class) => {
                 let (exit, signal, resume_at) = (end.exit_code, end.signal, end.resume_at);
                 let error = report.error_line.as_deref().map(crate::sys::untrusted::line);

@@ -54,7 +54,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The one call whose answer begins when its stream ends.
 const UNTIMED: &str = "/zeta.bft.v1.WardenService/Submit";
 /// Methods that carry statements. None reads before it knows that the main process of an agent's unit calls.
-const LARGE: [&str; 2] = [UNTIMED, "/zeta.bft.v1.PeerService/Exchange"];
+/// `HostService.Run` carries a persona's memory, and checks first that a guard post calls.
+const LARGE: [&str; 3] = [UNTIMED, "/zeta.bft.v1.PeerService/Exchange", "/zeta.bft.v1.HostService/Run"];
 /// Bytes before each message: whether it is compressed, and its length.
 const PREFIX: usize = 5;
 

@@ -1,6 +1,7 @@
 //! Metrics of the warden.
 
 use super::committee::{CommitteeMetrics, Meanings};
+use super::posts::{self, PostsMetrics};
 use super::{Closed, Exposition, PAGES, REFUSED, closed, registry, seconds_histogram};
 use crate::net::inspect::health::{Health, assess};
 use crate::protocol::evidence::Verdict;
@@ -28,6 +29,7 @@ pub struct WardenMetrics {
     held: Closed<Gauge, 1>,
     health: Closed<Gauge, 2>,
     pages: Closed<Counter, 1>,
+    posts: PostsMetrics,
 }
 
 impl WardenMetrics {
@@ -100,7 +102,10 @@ impl WardenMetrics {
             ["subject", "health"],
             subjects.iter().flat_map(|subject| Health::ALL.map(|health| [*subject, health.as_str()])),
         );
-        let pages = Closed::new(&mut r, "zeta_bft_pages", "Pages raised, by cause", ["cause"], one(PAGES));
+        let post_count = crate::posts::layout::count(policy);
+        let posts = PostsMetrics::new(&mut r, post_count);
+        let causes = [PAGES, if post_count > 0 { posts::PAGES } else { &[] }].concat();
+        let pages = Closed::new(&mut r, "zeta_bft_pages", "Pages raised, by cause", ["cause"], one(&causes));
         for (subject, policy) in &policy.subjects {
             budget.set([subject.as_str()], policy.budget.capacity.into());
             health.set([subject.as_str(), Health::Unknown.as_str()], 1);
@@ -118,6 +123,7 @@ impl WardenMetrics {
             held,
             health,
             pages,
+            posts,
         }
     }
 
@@ -145,7 +151,11 @@ impl WardenMetrics {
 
     /// Counts a call for a human. Its subject is no label: causes are few, and the log names it.
     pub fn on_page(&self, cause: &str) {
-        self.pages.count([closed(PAGES, cause)]);
+        self.pages.count([if posts::PAGES.contains(&cause) { cause } else { closed(PAGES, cause) }]);
+    }
+
+    pub(crate) fn set_staffing(&self, summary: crate::posts::status::Summary) {
+        self.posts.set(summary);
     }
 
     /// Shows how things stand.

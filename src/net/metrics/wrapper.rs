@@ -85,6 +85,10 @@ impl WrapperMetrics {
         self.running.set(1);
     }
 
+    pub(crate) fn tick_ended_without_result(&self) {
+        self.running.set(0);
+    }
+
     /// Adds the tokens and cost of one tick.
     pub(crate) fn add_usage(&self, usage: &Usage) {
         let counts = [usage.input, usage.output, usage.cache_read, usage.cache_write];

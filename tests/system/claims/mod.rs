@@ -15,6 +15,7 @@ mod k3s_setup;
 mod lookout;
 mod machines;
 mod operator;
+mod posts;
 mod probes;
 mod restart_modes;
 mod rungs;
@@ -33,6 +34,7 @@ pub fn all() -> impl Iterator<Item = Claim> {
         fleet::CLAIMS,
         vendor_clis::CLAIMS,
         vendor_presets::CLAIMS,
+        posts::CLAIMS,
         crashes::CLAIMS,
         k3s::CLAIMS,
         lookout::CLAIMS,

@@ -1,0 +1,54 @@
+//! `zeta-bft post`
+
+use super::daemon;
+use super::wrap::{LAST_LINES, log_through};
+use crate::admin::report::Report;
+use crate::backend::process::ProcessBackend;
+use crate::backend::systemd::SystemdBackend;
+use crate::commands::error::Failure;
+use crate::daemon::post::{self, Evidence, PostConfig};
+use crate::daemon::wrapper::Relay;
+use crate::sys::paths::Paths;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+/// Run one guard post. `zeta-guard-post-N.service` and `zeta-bft up` start this command.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// The number of the post, from 1.
+    number: u32,
+    /// Exit when this parent process exits.
+    #[arg(long, value_name = "PID", hide = true)]
+    parent: Option<u32>,
+}
+
+pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
+    let (settings, posts) = super::posts::load(paths)?;
+    let (number, count) = (args.number, posts.plan.count);
+    if !(1..=count).contains(&number) {
+        return Err(Failure::new(format!("there is no guard post {number}: [posts] has count = {count}")));
+    }
+    let (relay, written) = Relay::start()?;
+    log_through(relay.clone());
+    let evidence: Evidence = |paths, view, subject, limit| {
+        Box::pin(async move {
+            let report = Report::collect(&paths, &view, &subject, limit).await;
+            report.lines().into_iter().map(|(label, text)| format!("{label}: {text}")).collect()
+        })
+    };
+    let output = if super::brief_log::is_selected() { Relay::discard() } else { relay.clone() };
+    let config = PostConfig { number, paths: paths.clone(), posts: Arc::new(posts), evidence, relay: output };
+    daemon::block_on(args.parent, |shutdown| async move {
+        let policy = settings.policy;
+        let result = if paths.dir().is_some() {
+            post::run(config, ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned()), shutdown).await
+        } else {
+            post::run(config, SystemdBackend::new(policy, paths.clone(), false), shutdown).await
+        };
+        relay.close().await;
+        written.wait(LAST_LINES).await;
+        let dir = crate::posts::layout::run_dir(paths, number);
+        result.map_err(|error| Failure::new(format!("guard post {number} cannot use {}: {error}", dir.display())))
+    })?;
+    Ok(ExitCode::SUCCESS)
+}

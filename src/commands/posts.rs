@@ -1,0 +1,104 @@
+//! `zeta-bft posts`
+
+pub(super) mod elsewhere;
+mod memory;
+
+use super::ask::{json_line, plain, print};
+use crate::commands::error::Failure;
+use crate::config::Settings;
+use crate::config::posts::PostsConfig;
+use crate::posts::plan::Tier;
+use crate::posts::status::{self, Board, PostRow};
+use crate::sys::paths::Paths;
+use std::process::ExitCode;
+
+/// Show which persona staffs each guard post, on which vendor, and why.
+///
+/// Exit code: 0 at least three posts are staffed, 1 fewer are, 3 no post is running.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Print JSON.
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    Memory(memory::Args),
+}
+
+pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
+    let (_, config) = load(paths)?;
+    if let Some(Command::Memory(memory)) = &args.command {
+        return memory::run(paths, &config, memory, args.json);
+    }
+    let board = status::board(paths, config.plan.count).ok_or_else(|| {
+        let hint = "start them with `zeta-bft up`, or see `systemctl status 'zeta-guard-post-*'`";
+        Failure::new("no guard post is running").hint(hint).code(3)
+    })?;
+    print(&if args.json { json_line(&board)? } else { render(&board) })?;
+    Ok(ExitCode::from(u8::from(board.summary.is_understaffed())))
+}
+
+/// The configuration, which must have `[posts]`.
+pub(super) fn load(paths: &Paths) -> Result<(Settings, PostsConfig), Failure> {
+    let (settings, extensions) = crate::config::load_extended(paths).map_err(super::misconfigured)?;
+    let posts = extensions.posts.ok_or_else(|| {
+        let hint = format!("add [posts] to {}; see docs/posts.md", paths.node_toml().display());
+        Failure::new("guard posts are not configured").hint(hint)
+    })?;
+    Ok((settings, posts))
+}
+
+fn render(board: &Board) -> String {
+    let header = ["POST", "PERSONA", "MODEL LINE", "TIER", "HARNESS", "STATE", "WHY"].map(str::to_owned);
+    let rows: Vec<_> = [header].into_iter().chain(board.posts.iter().map(cells)).collect();
+    let mut lines = vec![board.summary.to_string(), String::new()];
+    lines.extend(table(&rows));
+    lines.push(String::new());
+    lines.extend(board.warning.iter().map(|warning| format!("warning: {warning}")));
+    if !board.reserves.is_empty() {
+        lines.push(format!("reserves: {}", board.reserves.join(", ")));
+    }
+    for cooldown in &board.cooldowns {
+        let error = cooldown.error.as_ref().map(|error| format!(" (\"{error}\")")).unwrap_or_default();
+        let (persona, line, cause) = (&cooldown.persona, &cooldown.model_line, cooldown.cause.describe());
+        lines.push(format!("{persona}: {line} {cause}{error}; no retry before {}", cooldown.until));
+    }
+    for incident in board.incidents.iter().filter(|incident| incident.open) {
+        let subject = &incident.subject;
+        lines.push(match (&incident.diagnosis, &incident.assigned_to) {
+            (Some(found), _) => {
+                format!("incident {subject}: diagnosed by {}; see `zeta-bft explain {subject}`", found.persona)
+            }
+            (None, Some(persona)) => format!("incident {subject}: {persona} is diagnosing it"),
+            (None, None) => format!("incident {subject}: no diagnosis"),
+        });
+    }
+    lines.push(format!("next rotation: {}", board.next_rotation.as_deref().unwrap_or("none (static assignments)")));
+    lines.iter().map(|line| plain(line) + "\n").collect()
+}
+
+fn cells(row: &PostRow) -> [String; 7] {
+    let cell = |text: Option<&str>| text.unwrap_or("-").to_owned();
+    [
+        row.post.to_string(),
+        cell(row.persona.as_deref()),
+        cell(row.model_line.as_deref()),
+        cell(row.tier.map(Tier::as_str)),
+        cell(row.harness.as_deref()),
+        row.state.clone(),
+        row.why.clone(),
+    ]
+}
+
+fn table<const N: usize>(rows: &[[String; N]]) -> Vec<String> {
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let line = |row: &[String; N]| {
+        let cells: Vec<_> = row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column))).collect();
+        cells.join("  ").trim_end().to_owned()
+    };
+    rows.iter().map(line).collect()
+}

@@ -1,0 +1,86 @@
+//! `zeta-bft posts memory`
+
+use crate::commands::ask::{json_line, plain, print};
+use crate::commands::error::Failure;
+use crate::config::posts::PostsConfig;
+use crate::posts::memory::history::{History, Version};
+use crate::posts::{layout, status};
+use crate::sys::clock;
+use crate::sys::paths::Paths;
+use std::io::{self, ErrorKind};
+use std::process::ExitCode;
+
+/// List the versions of a persona's memory, show one, or go back to one.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// The persona.
+    persona: String,
+    /// Print the files of this version.
+    #[arg(long, value_name = "VERSION", conflicts_with = "revert")]
+    show: Option<u64>,
+    /// Store this version again as the newest one. 0 empties the memory.
+    #[arg(long, value_name = "VERSION")]
+    revert: Option<u64>,
+}
+
+pub(super) fn run(paths: &Paths, config: &PostsConfig, args: &Args, json: bool) -> Result<ExitCode, Failure> {
+    let persona = &args.persona;
+    if config.plan.persona(persona).is_none() {
+        let known: Vec<_> = config.plan.personas.iter().map(|persona| persona.name.as_str()).collect();
+        let failure = Failure::new(format!("persona `{}` is not configured", plain(persona)));
+        return Err(failure.hint(format!("configured personas: {}", known.join(", "))));
+    }
+    let dir = layout::memory_dir(paths, persona);
+    let failed = |error: io::Error| match (error.kind(), args.show.or(args.revert)) {
+        (ErrorKind::NotFound, Some(number)) => Failure::new(format!("the memory of {persona} has no version {number}"))
+            .hint(format!("`zeta-bft posts memory {persona}` lists the versions")),
+        (ErrorKind::PermissionDenied, _) => {
+            Failure::new(format!("cannot use {}: {error}", dir.display())).hint("run it as root")
+        }
+        _ => Failure::new(format!("cannot use {}: {error}", dir.display())),
+    };
+    let history = History::new(dir.clone());
+    if let Some(number) = args.show {
+        let version = history.version(number).map_err(failed)?;
+        print(&if json { json_line(&version)? } else { contents(&version) })?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if let Some(number) = args.revert {
+        // Without a version the directory does not exist, and root must not be the one to create it.
+        let exists = history.numbers().map_err(failed)?.first().copied().ok_or(ErrorKind::NotFound.into());
+        exists.and_then(|_| history.revert(number, clock::unix_ms())).map_err(failed)?;
+    }
+    let numbers = history.numbers().map_err(failed)?;
+    let versions: Vec<_> = numbers.into_iter().filter_map(|number| history.version(number).ok()).collect();
+    let bytes = |version: &Version| version.files.values().map(String::len).sum::<usize>();
+    if json {
+        let entry = |v: &Version| {
+            let files: Vec<_> = v.files.keys().collect();
+            serde_json::json!({ "number": v.number, "written_by": v.written_by, "instance": v.instance, "at_ms": v.at_ms, "files": files })
+        };
+        print(&json_line(&versions.iter().map(entry).collect::<Vec<_>>())?)?;
+    } else if versions.is_empty() {
+        print(&format!("{persona} has not written any memory yet\n"))?;
+    } else {
+        let row = |v: &Version| {
+            [
+                v.number.to_string(),
+                status::time(v.at_ms),
+                plain(&v.written_by),
+                v.files.len().to_string(),
+                bytes(v).to_string(),
+            ]
+        };
+        let header = ["VERSION", "TIME", "WRITTEN BY", "FILES", "BYTES"].map(str::to_owned);
+        let rows: Vec<_> = [header].into_iter().chain(versions.iter().map(row)).collect();
+        print(&(super::table(&rows).join("\n") + "\n"))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn contents(version: &Version) -> String {
+    let lines = version.files.iter().flat_map(|(path, text)| {
+        [format!("==> {path} <==")].into_iter().chain(text.lines().map(|line| line.replace('\t', "    ")))
+    });
+    lines.map(|line| plain(&line) + "\n").collect()
+}

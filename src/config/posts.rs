@@ -1,0 +1,57 @@
+//! The checked configuration of the guard posts.
+
+use crate::harness::{Harness, Permissions};
+use crate::posts::catalogue::Catalogue;
+use crate::posts::plan::Plan;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[derive(Clone, Debug)]
+pub(crate) struct PostsConfig {
+    pub plan: Plan,
+    pub catalogue: Catalogue,
+    /// One for every persona of the plan.
+    pub profiles: BTreeMap<String, Profile>,
+    /// The members that use a `harness` preset. The others run their `command` as written.
+    pub presets: BTreeMap<String, Preset>,
+    /// The posts' user. `None` under `--dir`, where one user runs everything.
+    pub uid: Option<u32>,
+    /// Remarks for `check-config`.
+    pub notes: Vec<String>,
+}
+
+/// What follows a persona to every member.
+#[derive(Clone, Debug)]
+pub(crate) struct Profile {
+    pub prompt: Option<String>,
+    pub permissions: Permissions,
+    pub tick_limit: Duration,
+    pub rules: Option<String>,
+    pub git_name: String,
+    pub git_email: String,
+    pub token: Option<Token>,
+}
+
+/// A persona's own token, and the model lines that may see it.
+#[derive(Clone, Debug)]
+pub(crate) struct Token {
+    pub file: PathBuf,
+    pub env: String,
+    pub model_lines: Vec<String>,
+}
+
+impl Profile {
+    pub fn token_for(&self, line: &str) -> Option<&Token> {
+        self.token.as_ref().filter(|token| token.model_lines.iter().any(|allowed| allowed == line))
+    }
+}
+
+/// The settings of a preset that stay with the member.
+#[derive(Clone, Debug)]
+pub(crate) struct Preset {
+    pub harness: Harness,
+    pub program: Option<String>,
+    pub model: Option<String>,
+    pub extra_args: Vec<String>,
+}

@@ -1,0 +1,136 @@
+//! One call to a member's wrapper: sends the tick, and shows its output in the post's log.
+
+use super::{PostConfig, brief};
+use crate::daemon::wrapper::Sink;
+use crate::net::grpc::MAX_MESSAGE;
+use crate::net::grpc::client::{ConnectError, connect};
+use crate::posts::layout;
+use crate::posts::memory::history::History;
+use crate::posts::plan::Tier;
+use crate::posts::state::{Claim, State};
+use crate::protocol::types::PersonaId;
+use crate::sys::paths::Paths;
+use crate::sys::untrusted;
+use crate::wire::v1::host_service_client::HostServiceClient;
+use crate::wire::v1::{LatestRequest, QuorumView, RunRequest, TickName};
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::Code;
+use tonic::transport::Channel;
+
+/// An honest wrapper forwards about half of this per tick at most.
+const MAX_OUTPUT: usize = 2 * 1024 * 1024;
+/// How long to wait for a wrapper or PID 1.
+pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const MAX_TOKEN: usize = 8 * 1024;
+
+#[derive(Debug)]
+pub(super) enum CallEnd {
+    /// The tick has certainly not started, and never will.
+    NotStarted(String),
+    /// The tick has ended, or the connection has.
+    Closed,
+}
+
+pub(super) struct Call {
+    config: Arc<PostConfig>,
+    claim: Claim,
+    view: Option<Arc<QuorumView>>,
+    keep: Vec<String>,
+    memory_notes: Vec<String>,
+}
+
+pub(super) async fn client(paths: &Paths, member: &PersonaId) -> Result<HostServiceClient<Channel>, ConnectError> {
+    let channel = connect(&paths.wrapper_socket(member)).await?.channel;
+    Ok(HostServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
+}
+
+impl Call {
+    pub fn new(config: Arc<PostConfig>, claim: Claim, state: &State, view: Option<Arc<QuorumView>>) -> Self {
+        let stranded = state.stranded.iter().filter(|other| other.placement.member == claim.placement.member);
+        let keep = stranded.map(|other| other.instance.clone()).collect();
+        let memory_notes =
+            state.personas.get(&claim.persona).map(|entry| entry.memory_notes.clone()).unwrap_or_default();
+        Self { config, claim, view, keep, memory_notes }
+    }
+
+    pub async fn run(self) -> CallEnd {
+        let (mut client, request) = match self.prepare().await {
+            Ok(prepared) => prepared,
+            Err(error) => return CallEnd::NotStarted(error.to_string()),
+        };
+        let Claim { persona, instance, post, placement, .. } = &self.claim;
+        let mut lines = match client.run(tokio_stream::once(request)).await {
+            Ok(response) => response.into_inner(),
+            Err(status) => {
+                return match status.code() {
+                    Code::FailedPrecondition | Code::PermissionDenied => {
+                        CallEnd::NotStarted(untrusted::line(status.message()))
+                    }
+                    _ => CallEnd::Closed,
+                };
+            }
+        };
+        let (model_line, member, harness) = (&placement.model_line, &placement.member, &placement.harness);
+        let tier = placement.tier.map(Tier::as_str);
+        tracing::info!(post, persona, model_line, member, tier, harness, instance, "tick started");
+        let mut shown = 0;
+        while let Ok(Some(line)) = lines.message().await {
+            shown += line.text.len().max(1);
+            if shown <= MAX_OUTPUT {
+                let sink = if line.stderr { Sink::Stderr } else { Sink::Stdout };
+                self.config.relay.pass(sink, untrusted::plain(&String::from_utf8_lossy(&line.text)).into_bytes()).await;
+            }
+        }
+        CallEnd::Closed
+    }
+
+    async fn prepare(
+        &self,
+    ) -> Result<(HostServiceClient<Channel>, RunRequest), Box<dyn std::error::Error + Send + Sync>> {
+        let (claim, paths) = (&self.claim, &self.config.paths);
+        let dir = layout::memory_dir(paths, &claim.persona);
+        let history = History::new(dir.clone());
+        let memory = tokio::task::spawn_blocking(move || history.latest()).await?;
+        let memory = memory.map_err(|error| format!("cannot read the memory in {}: {error}", dir.display()))?;
+        let request = RunRequest {
+            tick: Some(TickName {
+                instance: claim.instance.clone(),
+                post: claim.post,
+                persona: claim.persona.clone(),
+                harness: claim.placement.harness.clone(),
+                tier: claim.placement.tier.map(|tier| tier.as_str().to_owned()),
+            }),
+            start_by_ns: claim.start_by.nanos,
+            brief: brief::write(&self.config, claim, self.view.clone(), &memory, &self.memory_notes).await,
+            memory: memory.files.into_iter().collect(),
+            token: self.token(),
+            keep: self.keep.clone(),
+        };
+        let mut client = client(paths, &PersonaId::new(&claim.placement.member)?).await?;
+        // A request that is sent to a hung wrapper ties the persona to it until it answers or dies. So first see that it answers.
+        match tokio::time::timeout(ANSWER_LIMIT, client.latest(LatestRequest {})).await {
+            Ok(Ok(_)) => Ok((client, request)),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                Err("the wrapper started without [posts]; restart it".into())
+            }
+            Ok(Err(status)) => Err(untrusted::line(status.message()).into()),
+            Err(_) => Err("the wrapper does not answer".into()),
+        }
+    }
+
+    /// A tick runs without its token if that cannot be read.
+    fn token(&self) -> Option<String> {
+        let persona = &self.claim.persona;
+        let file = &self.config.posts.profiles.get(persona)?.token_for(&self.claim.placement.model_line)?.file;
+        let token = std::fs::read_to_string(file).map_err(|error| error.to_string()).and_then(|text| {
+            let is_valid = text.len() <= MAX_TOKEN && !text.contains('\0');
+            is_valid.then(|| text.trim().to_owned()).ok_or(format!("it is not text of at most {MAX_TOKEN} bytes"))
+        });
+        token
+            .inspect_err(
+                |error| tracing::warn!(persona, file = %file.display(), error, "cannot read the persona's token"),
+            )
+            .ok()
+    }
+}

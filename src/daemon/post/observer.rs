@@ -1,0 +1,170 @@
+//! Gathers the scheduler's [`Facts`] from PID 1, the warden and the other posts' heartbeats.
+
+use super::PostConfig;
+use crate::backend::{Backend, BackendEvent};
+use crate::net::grpc::MAX_MESSAGE;
+use crate::net::grpc::client::connect;
+use crate::net::inspect::health::{Health, assess};
+use crate::posts::facts::{ALL, Committee, Facts, Orders, Pause, SpentLadder};
+use crate::posts::{holds, status};
+use crate::protocol::evidence::{ExitZero, FaultClass, Reason, UnitReading, UnitState, classify_unit};
+use crate::protocol::statement::StateName;
+use crate::protocol::types::Timestamp;
+use crate::protocol::view::HeldBy;
+use crate::sys::clock;
+use crate::wire::v1::inspect_service_client::InspectServiceClient;
+use crate::wire::v1::{QuorumRequest, QuorumView, SubjectView};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tonic::transport::Channel;
+
+/// How long to wait for the warden.
+const WARDEN_LIMIT: Duration = Duration::from_millis(400);
+/// A crash or hang is usually repaired within a second. One that lasts this long is a reason to fail over.
+const LASTING_FAILURE: Duration = Duration::from_secs(5);
+
+/// The latest state of each unit that PID 1 has reported, by subject.
+type Units = BTreeMap<String, UnitState>;
+
+pub(super) struct Observer<B> {
+    pub backend: B,
+    config: Arc<PostConfig>,
+    units: watch::Receiver<Units>,
+    warden: Option<InspectServiceClient<Channel>>,
+    asked_at: Timestamp,
+    report: Option<(Arc<QuorumView>, Committee)>,
+    failing_since: BTreeMap<String, Timestamp>,
+}
+
+impl<B: Backend> Observer<B> {
+    pub fn new(config: Arc<PostConfig>, backend: B) -> Self {
+        let (sender, units) = watch::channel(Units::new());
+        tokio::spawn(follow_units(backend.watch(), sender));
+        let failing_since = BTreeMap::new();
+        Self { backend, config, units, warden: None, asked_at: Timestamp::ZERO, report: None, failing_since }
+    }
+
+    pub async fn unit_changed(&mut self) {
+        if self.units.changed().await.is_err() {
+            std::future::pending().await
+        }
+    }
+
+    /// The warden's latest answer, if it is answering.
+    pub fn view(&self) -> Option<Arc<QuorumView>> {
+        self.report.as_ref().map(|(view, _)| Arc::clone(view))
+    }
+
+    /// Asks the warden again if its answer is older than `max_age`.
+    pub async fn facts(&mut self, max_age: Duration) -> Facts {
+        if clock::now().saturating_since(self.asked_at) >= max_age {
+            let seen_at = clock::unix_ms();
+            let view = tokio::time::timeout(WARDEN_LIMIT, self.ask_warden()).await.ok().flatten();
+            // With a damaged journal the warden may not know all holds, so the ones seen earlier stay in force.
+            let view = view.filter(|view| !view.subjects.iter().any(|subject| is_held_by(subject, HeldBy::Journal)));
+            self.report = view.map(|view| {
+                let committee = self.read_view(&view, seen_at);
+                (Arc::new(view), committee)
+            });
+            self.asked_at = clock::now();
+        }
+        let PostConfig { number, paths, posts, .. } = &*self.config;
+        let others = status::live_posts(paths, posts.plan.count).into_iter().map(|(post, _)| post);
+        let mut facts = Facts {
+            now: clock::unix_ms(),
+            live_posts: others.chain([*number]).collect(),
+            committee: self.report.as_ref().map(|(_, committee)| committee.clone()),
+            ..Facts::default()
+        };
+        let units = self.units.borrow_and_update();
+        for persona in &posts.plan.personas {
+            let name = &persona.name;
+            let reading = units.get(name).map(|unit| classify_unit(unit, ExitZero::Operator, clock::now()));
+            let pause = match reading {
+                _ if persona.vendor.is_none() => holds::is_held(paths, name, facts.now).then_some(Pause::Held),
+                None => Some(Pause::Unseen),
+                Some(UnitReading::Operator(_)) => Some(Pause::Stopped),
+                Some(_) => None,
+            };
+            facts.paused.extend(pause.map(|pause| (name.clone(), pause)));
+            facts.running.extend((reading == Some(UnitReading::Running)).then(|| name.clone()));
+        }
+        facts
+    }
+
+    async fn ask_warden(&mut self) -> Option<QuorumView> {
+        // The client is put back only after an answer, so a broken connection is replaced.
+        let mut client = match self.warden.take() {
+            Some(client) => client,
+            None => {
+                let channel = connect(&self.config.paths.inspect_socket()).await.ok()?.channel;
+                InspectServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE)
+            }
+        };
+        let view = client.quorum(QuorumRequest::default()).await.ok()?.into_inner();
+        self.warden = Some(client);
+        Some(view)
+    }
+
+    fn read_view(&mut self, view: &QuorumView, seen_at: u64) -> Committee {
+        let until = |text: &String| u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()).ok();
+        let mut holds: Vec<_> = view
+            .holds
+            .iter()
+            .map(|hold| (hold.subject.clone().unwrap_or_else(|| ALL.to_owned()), hold.until.as_ref().and_then(until)))
+            .collect();
+        // A node's hold and the fleet's can both cover all subjects. The longer one counts.
+        holds.sort_by_key(|(_, until)| until.unwrap_or(u64::MAX));
+        let quarantined = view.personas.iter().filter(|agent| agent.quarantined).map(|agent| agent.persona.clone());
+        let orders = Orders { seen_at, holds: holds.into_iter().collect(), quarantined: quarantined.collect() };
+        let mut committee = Committee { orders, ..Committee::default() };
+        for subject in &view.subjects {
+            let name = &subject.name;
+            if is_held_by(subject, HeldBy::Ladder) {
+                let (episode, vendor) = (subject.episode.clone(), subject.vendor.clone());
+                committee.spent.push(SpentLadder { subject: name.clone(), episode, vendor });
+            }
+            if self.config.posts.plan.persona(name).is_none() {
+                continue;
+            }
+            let awaits_tick = subject.fault_class.as_deref() == Some(FaultClass::Broken.as_str())
+                && [StateName::Settling, StateName::Unconfirmed].iter().any(|state| state.as_str() == subject.state);
+            if awaits_tick {
+                let repair = format!("{} {} {} {}", subject.episode, subject.round, subject.rung, subject.incarnation);
+                committee.repairs.insert(name.clone(), repair);
+            }
+            if self.is_broken(view, subject) || awaits_tick {
+                committee.broken.insert(name.clone());
+            }
+        }
+        committee
+    }
+
+    /// Health takes q vendors that agree, so one agent cannot make a member count as broken.
+    fn is_broken(&mut self, view: &QuorumView, member: &SubjectView) -> bool {
+        use Reason::{CliBroken, TickFailed, TickHollow, TickNotStarted, TickTimeout};
+        let (found, now) = (assess(view, member), clock::now());
+        if found.health != Health::Failing {
+            self.failing_since.remove(&member.name);
+            return false;
+        }
+        let since = *self.failing_since.entry(member.name.clone()).or_insert(now);
+        matches!(found.reason, Some(TickFailed | TickHollow | TickTimeout | TickNotStarted | CliBroken))
+            || now.saturating_since(since) >= LASTING_FAILURE
+    }
+}
+
+fn is_held_by(subject: &SubjectView, by: HeldBy) -> bool {
+    subject.held_by.as_deref() == Some(by.as_str())
+}
+
+/// Keeps the last known state of a unit while PID 1 cannot be reached.
+async fn follow_units(mut events: mpsc::Receiver<BackendEvent>, units: watch::Sender<Units>) {
+    while let Some(event) = events.recv().await {
+        if let BackendEvent::Unit(subject, Some(state)) = event {
+            units.send_if_modified(|units| units.insert(subject.to_string(), state) != Some(state));
+        }
+    }
+}

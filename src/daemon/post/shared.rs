@@ -1,0 +1,85 @@
+//! A post's access to the shared state. File writes run on a thread, so a slow disk does not stall a tick's connection.
+
+use crate::config::posts::PostsConfig;
+use crate::posts::facts::Facts;
+use crate::posts::layout;
+use crate::posts::scheduler::Scheduler;
+use crate::posts::state::{Deadline, Rebuild, State};
+use crate::posts::store::{Loaded, Store};
+use crate::sys::clock;
+use crate::sys::paths::Paths;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long after its claim a tick may start.
+const START_WINDOW: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug)]
+pub(super) struct Shared {
+    store: Store,
+    config: Arc<PostsConfig>,
+    boot: String,
+}
+
+/// The state after [`Scheduler::refresh`].
+pub(super) struct Refreshed {
+    pub state: State,
+    /// It differs from the file.
+    pub is_unsaved: bool,
+}
+
+impl Shared {
+    pub fn new(paths: &Paths, config: Arc<PostsConfig>) -> io::Result<Self> {
+        Ok(Self { store: Store::new(layout::state_dir(paths)), config, boot: clock::boot_id()?.to_string() })
+    }
+
+    pub fn now(&self) -> Deadline {
+        Deadline { boot: self.boot.clone(), nanos: clock::now().as_nanos() }
+    }
+
+    pub fn start_deadline(&self) -> Deadline {
+        Deadline { boot: self.boot.clone(), nanos: (clock::now() + START_WINDOW).as_nanos() }
+    }
+
+    pub fn read(&self, facts: &Facts) -> io::Result<Refreshed> {
+        let loaded = self.store.load()?;
+        let stored = if let Loaded::Intact(state) = &loaded { Some(State::clone(state)) } else { None };
+        let state = self.refresh(loaded, facts);
+        Ok(Refreshed { is_unsaved: stored.as_ref() != Some(&state), state })
+    }
+
+    /// Applies `change` atomically. It may be called more than once.
+    pub async fn update<T: Send + 'static>(
+        &self,
+        facts: &Facts,
+        change: impl Fn(Scheduler<'_>, &mut State) -> T + Send + 'static,
+    ) -> io::Result<(State, T)> {
+        let (this, mut facts) = (self.clone(), facts.clone());
+        let update = move || {
+            this.store.update(|loaded| {
+                if let Loaded::Lost(why) = &loaded {
+                    let file = this.store.file();
+                    tracing::warn!(file = %file.display(), why, "the posts' state is damaged; falling back to home assignments");
+                }
+                facts.now = clock::unix_ms();
+                let mut state = this.refresh(loaded, &facts);
+                let result = change(Scheduler { plan: &this.config.plan, facts: &facts }, &mut state);
+                (state, result)
+            })
+        };
+        tokio::task::spawn_blocking(update).await.map_err(io::Error::other)?
+    }
+
+    fn refresh(&self, loaded: Loaded, facts: &Facts) -> State {
+        let mut state = match loaded {
+            Loaded::Intact(state) => *state,
+            Loaded::Lost(_) => {
+                let unasked = self.config.catalogue.members.iter().map(|member| member.name.clone()).collect();
+                State { rebuild: Some(Rebuild { ask_after: self.start_deadline(), unasked }), ..State::default() }
+            }
+        };
+        Scheduler { plan: &self.config.plan, facts }.refresh(&mut state, getrandom::u64().unwrap_or(facts.now));
+        state
+    }
+}

@@ -1,0 +1,117 @@
+//! Exports how many guard posts are staffed, and pages when too few are.
+//!
+//! This reads a few numbers from the posts' heartbeat files. It runs in the warden because that works when every post is down.
+//! Nothing here reaches the protocol core, a vote or a repair.
+
+use super::pager;
+use crate::backend::Backend;
+use crate::backend::page::Page;
+use crate::net::metrics::WardenMetrics;
+use crate::posts::layout::MIN_POSTS;
+use crate::posts::status::{self, Summary};
+use crate::protocol::types::Timestamp;
+use crate::sys::clock;
+use crate::sys::paths::Paths;
+use std::sync::Arc;
+use std::time::Duration;
+
+const POLL: Duration = Duration::from_millis(500);
+/// A shortfall is paged once it has lasted this long. A post that crashed is back sooner.
+const GRACE: Duration = Duration::from_secs(10);
+/// The next shortfall is paged only after staffing has been complete for this long.
+const RECOVERY: Duration = Duration::from_secs(60);
+
+/// From less to more severe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Shortfall {
+    Vendors,
+    Posts,
+}
+
+impl Shortfall {
+    /// A hold is the operator's answer, and personas that share a vendor by configuration are no outage.
+    fn of(summary: Summary) -> Option<Self> {
+        if summary.staffed.saturating_add(summary.held) < MIN_POSTS {
+            return Some(Self::Posts);
+        }
+        let few_vendors = summary.vendors_working.saturating_add(summary.held) < MIN_POSTS;
+        (few_vendors && summary.failed_over > 0).then_some(Self::Vendors)
+    }
+}
+
+/// Decides when to page: once per shortfall, and once more if it gets worse.
+#[derive(Debug, Default)]
+struct Alarm {
+    current: Option<Shortfall>,
+    since: Timestamp,
+    paged: Option<Shortfall>,
+}
+
+impl Alarm {
+    fn step(&mut self, now: Timestamp, shortfall: Option<Shortfall>) -> Option<Shortfall> {
+        if shortfall != self.current {
+            (self.current, self.since) = (shortfall, now);
+        }
+        let lasted = now.saturating_since(self.since);
+        if shortfall < self.paged && lasted >= RECOVERY {
+            self.paged = shortfall;
+        }
+        let page = shortfall.filter(|_| shortfall > self.paged && lasted >= GRACE);
+        self.paged = self.paged.max(page);
+        page
+    }
+}
+
+/// Runs until it is aborted. Returns at once if `count` is 0.
+pub(super) async fn watch<B: Backend>(paths: Paths, count: u32, backend: Arc<B>, metrics: WardenMetrics) {
+    if count == 0 {
+        return;
+    }
+    let mut alarm = Alarm::default();
+    loop {
+        let paths = paths.clone();
+        let summary = tokio::task::spawn_blocking(move || status::summary(&paths, count)).await.unwrap_or_default();
+        metrics.set_staffing(summary);
+        if let Some(shortfall) = alarm.step(clock::now(), Shortfall::of(summary)) {
+            let cause = match shortfall {
+                Shortfall::Vendors => "few_vendors",
+                Shortfall::Posts => "posts_unstaffed",
+            };
+            let text = format!("{summary}; at least {MIN_POSTS} of each are expected. See `zeta-bft posts`");
+            tracing::error!(cause, subject = "node", "page: {text}");
+            metrics.on_page(cause);
+            let page = Page { cause: cause.to_owned(), subject: "node".to_owned(), text };
+            tokio::spawn(pager::call(Arc::clone(&backend), &pager::WAITS, page));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds at which pages are sent, for phases of (seconds, staffed, vendors, held, failed over).
+    fn pages(phases: &[(u64, u32, u32, u32, u32)]) -> Vec<(u64, Shortfall)> {
+        let mut alarm = Alarm::default();
+        let seconds = phases.iter().flat_map(|&(length, staffed, vendors_working, held, failed_over)| {
+            (0..length).map(move |_| Summary { count: 3, staffed, vendors_working, held, failed_over })
+        });
+        let step =
+            |(at, summary)| Some((at, alarm.step(Timestamp::ZERO + Duration::from_secs(at), Shortfall::of(summary))?));
+        (0..).zip(seconds).filter_map(step).collect()
+    }
+
+    #[test]
+    fn a_shortfall_is_paged_once_and_again_only_when_it_gets_worse_or_comes_back() {
+        let (full, failover, none) = ((100, 3, 3, 0, 0), (100, 3, 2, 0, 1), (10_000, 0, 0, 0, 0));
+        assert_eq!(pages(&[none, (5, 3, 3, 0, 0), none]), [(10, Shortfall::Posts)]);
+        assert_eq!(pages(&[failover, none]), [(10, Shortfall::Vendors), (110, Shortfall::Posts)]);
+        assert_eq!(pages(&[failover, full, failover]), [(10, Shortfall::Vendors), (210, Shortfall::Vendors)]);
+    }
+
+    #[test]
+    fn a_hold_a_short_gap_and_a_vendor_shared_by_configuration_are_not_paged() {
+        assert_eq!(pages(&[(100, 2, 2, 1, 0), (9, 2, 2, 0, 0), (100, 3, 2, 0, 0)]), []);
+    }
+}

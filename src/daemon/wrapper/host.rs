@@ -1,0 +1,216 @@
+//! With `[posts]` the wrapper has no tick loop of its own. It hosts the ticks that the posts ask for, one at a time.
+//!
+//! Agents see the results of the member's own ticks only. A guest's failure never makes the member BROKEN, and a guest's
+//! success never hides that it is. A member without ticks still answers pings, so it stays healthy.
+
+mod command;
+mod service;
+
+pub(super) use service::HostService;
+
+use super::relay::Relay;
+use super::tick::{Finished, Job, TickLoop};
+use super::{repair, until};
+use crate::config::posts::PostsConfig;
+use crate::config::users::Login;
+use crate::harness::{Reading, Report};
+use crate::net::grpc::server::SocketFile;
+use crate::posts::memory::workspace::{Workspace, read_text};
+use crate::protocol::evidence::{Reason, TickEnd};
+use crate::protocol::types::PersonaId;
+use crate::sys::clock;
+use crate::sys::paths::Paths;
+use crate::wire::v1::{HostedResult, RunRequest, TickName};
+use command::TickCommand;
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+
+/// How often an idle wrapper checks that its socket still exists.
+const SOCKET_CHECK: Duration = Duration::from_secs(1);
+const MAX_DIAGNOSIS_CHARS: usize = 4000;
+
+/// What the service and the tick loop share.
+#[derive(Debug)]
+pub(super) struct Host {
+    config: Arc<PostsConfig>,
+    /// Holds one [`Workspace`] per instance.
+    spool: PathBuf,
+    latest: Mutex<Option<Latest>>,
+}
+
+#[derive(Clone, Debug)]
+struct Latest {
+    tick: TickName,
+    running: bool,
+    result: Option<HostedResult>,
+}
+
+/// A request that was accepted.
+#[derive(Debug)]
+pub(super) struct Accepted {
+    request: RunRequest,
+    instance: String,
+    command: TickCommand,
+    /// Leads to the post. It closes when the post goes away.
+    output: Relay,
+}
+
+impl Host {
+    pub fn new(config: Arc<PostsConfig>, paths: &Paths, member: &PersonaId) -> Self {
+        let spool = if paths.dir().is_some() {
+            paths.state().join(format!("wrap-{member}/ticks"))
+        } else {
+            let home = Login::of(rustix::process::geteuid().as_raw()).map(|login| login.home).unwrap_or_default();
+            home.join(".local/state/zeta-bft-ticks").join(member.as_str())
+        };
+        // Ticks may run in another working directory.
+        Self { config, spool: std::path::absolute(&spool).unwrap_or(spool), latest: Mutex::new(None) }
+    }
+
+    fn latest(&self) -> MutexGuard<'_, Option<Latest>> {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `None` unless `instance` is a valid id.
+    fn workspace(&self, instance: &str) -> Option<Workspace> {
+        let is_id = (1..=32).contains(&instance.len()) && instance.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_id.then(|| Workspace { dir: self.spool.join(instance) })
+    }
+}
+
+impl TickLoop {
+    /// Runs accepted ticks until the wrapper is stopped or `socket` is removed.
+    pub(super) async fn host(mut self, host: Arc<Host>, mut accepted: mpsc::Receiver<Accepted>, socket: SocketFile) {
+        while socket.is_there() {
+            let tick = tokio::select! {
+                biased;
+                () = until(self.stopped.clone()) => return,
+                Some(tick) = accepted.recv() => tick,
+                () = tokio::time::sleep(SOCKET_CHECK) => continue,
+            };
+            let result = self.host_one(&host, &tick).await;
+            if let Some(latest) = host.latest().as_mut() {
+                (latest.running, latest.result) = (false, result);
+            }
+            // Dropping `tick` ends the output stream, which tells the post to collect.
+        }
+    }
+
+    /// `None` if the tick was interrupted.
+    async fn host_one(&mut self, host: &Host, tick: &Accepted) -> Option<HostedResult> {
+        let (command, workspace) = (&tick.command, host.workspace(&tick.instance)?);
+        let (member, persona, instance) = (self.config.persona.clone(), &command.persona, &tick.instance);
+        let wrapper_stopped = self.stopped.clone();
+        let (cancel, cancelled) = watch::channel(false);
+        let cancelling = async {
+            tokio::select! {
+                () = until(wrapper_stopped) => {}
+                () = tick.output.closed() => tracing::warn!(%persona, instance, "the post closed the call; ending its tick"),
+            }
+            cancel.send_replace(true);
+            std::future::pending().await
+        };
+        // A guest's tick also shows as running, so that a repair for BROKEN waits for its end.
+        let number = self.progress.begin(clock::now());
+        let finished = tokio::select! {
+            finished = self.prepare_and_run(host, tick, &workspace, number, &cancelled) => finished,
+            never = cancelling => never,
+        };
+        let Some(Finished { end, report, answer }) = finished else {
+            self.progress.end_without_result();
+            return None;
+        };
+        let cost = report.usage.and_then(|usage| usage.cost_usd).unwrap_or(0.0);
+        let diagnosis = read_text(&workspace.diagnosis()).ok().filter(|text| !text.trim().is_empty());
+        let result = HostedResult {
+            fault_class: end.fault.map(|class| class.to_string()).unwrap_or_default(),
+            reason: end.reason.to_string(),
+            resume_at: end.resume_at,
+            error_line: report.error_line.clone(),
+            cost_micros: (cost * 1e6) as u64,
+            diagnosis: diagnosis.unwrap_or(answer).chars().take(MAX_DIAGNOSIS_CHARS).collect(),
+        };
+        if command.own {
+            self.options.keeper.after_tick(end.fault.is_none());
+            self.publish(end, &report);
+        } else {
+            tracing::info!(%member, %persona, instance, result = end.reason.as_str(), "guest tick ended");
+            report.usage.iter().for_each(|usage| self.metrics.add_usage(usage));
+            self.progress.end_without_result();
+        }
+        Some(result)
+    }
+
+    async fn prepare_and_run(
+        &mut self,
+        host: &Host,
+        tick: &Accepted,
+        workspace: &Workspace,
+        number: u64,
+        cancelled: &watch::Receiver<bool>,
+    ) -> Option<Finished> {
+        let command = &tick.command;
+        let (spool, new, request) = (host.spool.clone(), workspace.clone(), tick.request.clone());
+        let brief = format!("{}\n{}", command.introduction, request.brief);
+        let prepared = tokio::task::spawn_blocking(move || {
+            clear_spool(&spool, &request.keep)?;
+            new.create(&request.memory.into_iter().collect(), &brief)
+        });
+        if let Err(error) = prepared.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
+            return Some(not_prepared(number, workspace, &error));
+        }
+        let inspect = self.config.paths.inspect_socket();
+        let under_repair = repair::subject_under_repair(&inspect, self.config.persona.as_str()).await;
+        tokio::select! {
+            biased;
+            () = until(cancelled.clone()) => return None,
+            () = async { if command.own { self.options.keeper.before_tick().await } } => {}
+        }
+        let job = Job {
+            persona: &command.persona,
+            argv: &command.argv,
+            probe: command.probe.as_deref(),
+            harness: command.harness,
+            limit: command.limit,
+            env: &command.env,
+            relay: &tick.output,
+            stopped: cancelled,
+        };
+        self.tick(&job, number, &under_repair).await
+    }
+}
+
+/// Removes the directories of earlier ticks, except those in `keep`.
+fn clear_spool(spool: &Path, keep: &[String]) -> io::Result<()> {
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(spool)?;
+    for entry in std::fs::read_dir(spool)?.flatten() {
+        if !keep.iter().any(|instance| entry.file_name() == instance.as_str())
+            && let Err(error) = std::fs::remove_dir_all(entry.path()).or_else(|_| std::fs::remove_file(entry.path()))
+        {
+            tracing::warn!(path = %entry.path().display(), %error, "cannot remove the directory of an earlier tick");
+        }
+    }
+    Ok(())
+}
+
+/// A restart would not help, so this is ENVIRONMENT.
+fn not_prepared(number: u64, workspace: &Workspace, error: &io::Error) -> Finished {
+    let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+    let reading = Reading::environment(if is_full { Reason::DiskFull } else { Reason::Setup });
+    let end = TickEnd {
+        number,
+        began_at: clock::now(),
+        duration: Duration::ZERO,
+        exit_code: None,
+        signal: None,
+        fault: reading.fault,
+        reason: reading.reason,
+        resume_at: None,
+    };
+    let error_line = Some(format!("cannot create {}: {error}", workspace.dir.display()));
+    Finished { end, report: Report { reading, error_line, usage: None }, answer: String::new() }
+}

@@ -1,0 +1,126 @@
+//! Builds the command of a hosted tick from the configuration. The post supplies names only.
+
+use crate::config::posts::{PostsConfig, Profile};
+use crate::daemon::wrapper::WrapperConfig;
+use crate::harness::{Harness, Invocation, Permissions};
+use crate::posts::memory::workspace::Workspace;
+use crate::posts::memory::{MAX_FILES, MAX_TOTAL_BYTES};
+use crate::posts::plan::Tier;
+use crate::protocol::types::PersonaId;
+use crate::wire::v1::TickName;
+use std::ffi::OsString;
+use std::time::Duration;
+
+#[derive(Debug)]
+pub(super) struct TickCommand {
+    pub persona: PersonaId,
+    /// The member's own persona under its own harness.
+    pub own: bool,
+    pub argv: Vec<String>,
+    pub probe: Option<Vec<String>>,
+    pub harness: Option<Harness>,
+    pub limit: Duration,
+    pub env: Vec<(String, OsString)>,
+    /// The persona's name, rules and memory directory. It ends the prompt and starts the brief.
+    pub introduction: String,
+}
+
+/// The member that hosts the tick.
+pub(super) struct Member<'a> {
+    pub wrapper: &'a WrapperConfig,
+    /// How the output of its own command is read.
+    pub harness: Option<Harness>,
+}
+
+impl TickCommand {
+    /// `None` if the configuration does not allow this tick on this member.
+    pub fn build(
+        config: &PostsConfig,
+        member: &Member<'_>,
+        tick: &TickName,
+        token: Option<&str>,
+        workspace: &Workspace,
+    ) -> Option<Self> {
+        let (name, settings) = (member.wrapper.persona.as_str(), &member.wrapper.settings);
+        let placement = config.plan.persona(&tick.persona)?.placements.iter().find(|p| {
+            p.member == name && p.harness == tick.harness && p.tier.map(Tier::as_str) == tick.tier.as_deref()
+        })?;
+        let (profile, line) = (config.profiles.get(&tick.persona)?, &placement.model_line);
+        let model = placement.tier.and_then(|tier| config.catalogue.models.get(line)?.get(&tier));
+        let variables = [
+            ("ZETA_BFT_POST", Some(tick.post.to_string().into())),
+            ("ZETA_BFT_INSTANCE", Some(tick.instance.clone().into())),
+            ("ZETA_BFT_MEMORY", Some(workspace.memory().into())),
+            ("ZETA_BFT_BRIEF", Some(workspace.brief().into())),
+            ("ZETA_BFT_DIAGNOSIS", Some(workspace.diagnosis().into())),
+            ("ZETA_BFT_MODEL_LINE", Some(line.into())),
+            ("ZETA_BFT_TIER", tick.tier.as_ref().map(Into::into)),
+            ("ZETA_BFT_MODEL", model.map(Into::into)),
+            ("ZETA_BFT_PROMPT", profile.prompt.as_ref().map(Into::into)),
+            ("GIT_AUTHOR_NAME", Some(profile.git_name.clone().into())),
+            ("GIT_AUTHOR_EMAIL", Some(profile.git_email.clone().into())),
+            ("GIT_COMMITTER_NAME", Some(profile.git_name.clone().into())),
+            ("GIT_COMMITTER_EMAIL", Some(profile.git_email.clone().into())),
+        ];
+        let token = profile.token_for(line).map(|allowed| (allowed.env.as_str(), token.map(Into::into)));
+        let mut command = Self {
+            persona: PersonaId::new(&tick.persona).ok()?,
+            own: placement.own,
+            argv: settings.command.clone(),
+            probe: settings.probe.clone(),
+            harness: member.harness,
+            limit: profile.tick_limit.min(settings.tick_limit),
+            env: variables.into_iter().chain(token).filter_map(|(key, value)| Some((key.to_owned(), value?))).collect(),
+            introduction: introduction(&tick.persona, profile, workspace),
+        };
+
+        let is_members_harness =
+            config.catalogue.members.iter().any(|m| m.name == name && m.harnesses[0] == tick.harness);
+        let preset = config.presets.get(name).filter(|_| is_members_harness);
+        let harness = match preset {
+            Some(preset) => preset.harness,
+            None if is_members_harness => return Some(command),
+            None => Harness::from_name(&tick.harness)?,
+        };
+        let permissions = lesser(profile.permissions, config.profiles.get(name)?.permissions);
+        let mut extra_args = preset.map(|preset| preset.extra_args.clone()).unwrap_or_default();
+        extra_args.extend(harness.extra_directory(&workspace.dir, permissions));
+        let prompt = format!(
+            "{}\n\nFirst read your brief: {}\n{}",
+            profile.prompt.as_deref().unwrap_or(harness.default_prompt()),
+            workspace.brief().display(),
+            command.introduction
+        );
+        let invocation = Invocation {
+            program: preset.and_then(|preset| preset.program.as_deref()),
+            model: model.or(preset.and_then(|preset| preset.model.as_ref())).map(String::as_str),
+            prompt: Some(&prompt),
+            permissions,
+            extra_args: &extra_args,
+        };
+        // A CLI without an edit mode gets less, not more.
+        let without_permissions = Invocation { permissions: Permissions::Default, ..invocation };
+        command.argv = harness.argv(&invocation).or_else(|_| harness.argv(&without_permissions)).ok()?;
+        command.harness = Some(harness);
+        if !is_members_harness {
+            command.probe = Some(harness.probe(None));
+        }
+        Some(command)
+    }
+}
+
+/// A guest gets no more than its own permissions, and no more than the member's.
+fn lesser(a: Permissions, b: Permissions) -> Permissions {
+    [Permissions::Default, Permissions::Edit].into_iter().find(|level| [a, b].contains(level)).unwrap_or(a)
+}
+
+fn introduction(persona: &str, profile: &Profile, workspace: &Workspace) -> String {
+    let rules = profile.rules.as_ref().map(|rules| format!("\nYour rules:\n{}\n", rules.trim_end()));
+    format!(
+        "You are {persona}. Your memory is the directory {}. Text files there are kept for your next tick, which another \
+         vendor's model may run (at most {MAX_FILES} files and {} KiB; no secrets).\n{}",
+        workspace.memory().display(),
+        MAX_TOTAL_BYTES / 1024,
+        rules.unwrap_or_default()
+    )
+}

@@ -1,0 +1,116 @@
+//! The gRPC service through which posts run ticks on this member.
+
+use super::command::{Member, TickCommand};
+use super::{Accepted, Host, Latest};
+use crate::backend::Backend as _;
+use crate::backend::process::ProcessBackend;
+use crate::daemon::wrapper::WrapperConfig;
+use crate::daemon::wrapper::relay::{Relay, Sink};
+use crate::harness::Harness;
+use crate::net::grpc::{Peer, server};
+use crate::posts::layout;
+use crate::posts::memory::Change;
+use crate::sys::clock;
+use crate::wire::v1::{
+    CollectRequest, CollectResponse, LatestRequest, LatestResponse, MemoryChange, OutputLine, RunRequest,
+    host_service_server,
+};
+use std::pin::Pin;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::{Request, Response, Status, Streaming};
+
+#[derive(Debug)]
+pub(in crate::daemon::wrapper) struct HostService {
+    pub host: Arc<Host>,
+    pub wrapper: WrapperConfig,
+    pub harness: Option<Harness>,
+    pub accepted: mpsc::Sender<Accepted>,
+}
+
+impl HostService {
+    /// On a node the caller must be the posts' user. Under `up`, where all share one user, it must be a post's main process.
+    async fn check_caller(&self, caller: Peer) -> Result<(), Status> {
+        let is_post = match self.host.config.uid {
+            Some(uid) => caller.uid == uid,
+            None => {
+                let unit = ProcessBackend::new(self.wrapper.paths.pid1_socket(), []).unit_of(caller.pid).await;
+                let posts = || (1..=self.host.config.plan.count).map(layout::subject);
+                unit.ok()
+                    .flatten()
+                    .is_some_and(|unit| unit.main_pid == caller.pid && posts().any(|post| post == unit.subject))
+            }
+        };
+        if is_post { Ok(()) } else { Err(Status::permission_denied("only a guard post may call this service")) }
+    }
+
+    fn accept(&self, request: RunRequest, output: Relay) -> Result<(), &'static str> {
+        let tick = request.tick.clone().ok_or("the request names no tick")?;
+        let workspace = self.host.workspace(&tick.instance).ok_or("the instance id is invalid")?;
+        let member = Member { wrapper: &self.wrapper, harness: self.harness };
+        let command = TickCommand::build(&self.host.config, &member, &tick, request.token.as_deref(), &workspace)
+            .ok_or("this wrapper's configuration does not allow the tick; restart the wrapper and the posts")?;
+        // The deadline is checked under the lock that `collect` takes. Once `collect` has answered "unknown" after the
+        // deadline, the tick can never start.
+        let mut latest = self.host.latest();
+        if clock::now().as_nanos() > request.start_by_ns {
+            return Err("the request arrived after its deadline");
+        }
+        if latest.as_ref().is_some_and(|latest| latest.running || latest.tick.instance == tick.instance) {
+            return Err("this member is running another tick");
+        }
+        let accepted = Accepted { request, instance: tick.instance.clone(), command, output };
+        self.accepted.try_send(accepted).map_err(|_| "the wrapper is stopping")?;
+        *latest = Some(Latest { tick, running: true, result: None });
+        Ok(())
+    }
+}
+
+#[tonic::async_trait]
+impl host_service_server::HostService for HostService {
+    type RunStream = Pin<Box<dyn Stream<Item = Result<OutputLine, Status>> + Send>>;
+
+    async fn run(&self, request: Request<Streaming<RunRequest>>) -> Result<Response<Self::RunStream>, Status> {
+        let caller = server::peer(&request)?;
+        self.check_caller(caller).await?;
+        let request = request.into_inner().message().await?.unwrap_or_default();
+        let (output, lines) = Relay::stream();
+        self.accept(request, output).map_err(Status::failed_precondition)?;
+        Ok(Response::new(Box::pin(lines.map(|(sink, text)| Ok(OutputLine { stderr: sink == Sink::Stderr, text })))))
+    }
+
+    async fn collect(&self, request: Request<CollectRequest>) -> Result<Response<CollectResponse>, Status> {
+        self.check_caller(server::peer(&request)?).await?;
+        let instance = request.into_inner().instance;
+        let workspace =
+            self.host.workspace(&instance).ok_or_else(|| Status::invalid_argument("invalid instance id"))?;
+        let latest = self.host.latest().clone().filter(|latest| latest.tick.instance == instance);
+        if latest.as_ref().is_some_and(|latest| latest.running) {
+            return Ok(Response::new(CollectResponse { known: true, running: true, ..CollectResponse::default() }));
+        }
+        if latest.is_none() && !workspace.dir.exists() {
+            return Ok(Response::new(CollectResponse::default()));
+        }
+        let found = tokio::task::spawn_blocking(move || workspace.changes()).await;
+        let found = found.map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(CollectResponse {
+            known: true,
+            running: false,
+            result: latest.and_then(|latest| latest.result),
+            changes: found
+                .changes
+                .into_iter()
+                .map(|Change { path, text, base }| MemoryChange { path, text, base })
+                .collect(),
+            memory_notes: found.notes,
+        }))
+    }
+
+    async fn latest(&self, request: Request<LatestRequest>) -> Result<Response<LatestResponse>, Status> {
+        self.check_caller(server::peer(&request)?).await?;
+        let latest = self.host.latest().clone();
+        let running = latest.as_ref().is_some_and(|latest| latest.running);
+        Ok(Response::new(LatestResponse { tick: latest.map(|latest| latest.tick), running }))
+    }
+}

@@ -1,0 +1,43 @@
+//! The warden's metrics about guard posts. They exist only with `[posts]`.
+
+use crate::posts::status::Summary;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+/// Further labels of `zeta_bft_pages_total`.
+pub(super) const PAGES: &[&str] = &["posts_unstaffed", "few_vendors"];
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct PostsMetrics {
+    staffed: Gauge,
+    vendors_working: Gauge,
+    failed_over: Gauge,
+}
+
+impl PostsMetrics {
+    pub fn new(registry: &mut Registry, count: u32) -> Self {
+        let this = Self::default();
+        let configured: Gauge = Gauge::default();
+        configured.set(count.into());
+        let gauges = [
+            ("zeta_bft_posts", "Guard posts that are configured", &configured),
+            ("zeta_bft_posts_staffed", "Guard posts whose persona has a working vendor", &this.staffed),
+            ("zeta_bft_posts_vendors_working", "Distinct vendors among the staffed posts", &this.vendors_working),
+            (
+                "zeta_bft_posts_failed_over",
+                "Staffed posts whose persona is away from its preferred vendor",
+                &this.failed_over,
+            ),
+        ];
+        for (name, help, gauge) in gauges.into_iter().filter(|_| count > 0) {
+            registry.register(name, help, gauge.clone());
+        }
+        this
+    }
+
+    pub fn set(&self, summary: Summary) {
+        self.staffed.set(summary.staffed.into());
+        self.vendors_working.set(summary.vendors_working.into());
+        self.failed_over.set(summary.failed_over.into());
+    }
+}

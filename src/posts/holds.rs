@@ -1,0 +1,44 @@
+//! Holds on personas that have no member. The warden knows only subjects, so each of these holds is a file that root writes.
+
+use super::layout;
+use crate::sys::files;
+use crate::sys::paths::Paths;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+
+#[derive(Serialize, Deserialize)]
+struct Hold {
+    until_ms: Option<u64>,
+    reason: String,
+}
+
+fn file(paths: &Paths, persona: &str) -> PathBuf {
+    layout::holds_dir(paths).join(format!("{persona}.json"))
+}
+
+pub(crate) fn place(paths: &Paths, persona: &str, until_ms: Option<u64>, reason: &str) -> io::Result<()> {
+    let dir = layout::holds_dir(paths);
+    std::fs::create_dir_all(&dir)?;
+    // The posts must be able to read both, whatever the operator's umask is.
+    std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o755))?;
+    let path = file(paths, persona);
+    files::replace(&path, &serde_json::to_vec(&Hold { until_ms, reason: reason.to_owned() })?, 0o644)?;
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644))
+}
+
+pub(crate) fn release(paths: &Paths, persona: &str) -> io::Result<()> {
+    files::remove(&file(paths, persona))
+}
+
+/// A hold that cannot be read counts as in force.
+pub(crate) fn is_held(paths: &Paths, persona: &str, now_ms: u64) -> bool {
+    match std::fs::read(file(paths, persona)) {
+        Ok(bytes) => {
+            let until = serde_json::from_slice::<Hold>(&bytes).ok().and_then(|hold| hold.until_ms);
+            until.is_none_or(|until| now_ms < until)
+        }
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
+}

@@ -1,0 +1,142 @@
+//! A persona's memory: a small set of text files that follows it from vendor to vendor.
+//!
+//! The posts keep its [`history`]. For each tick the wrapper writes a private [`workspace`] and afterwards reports what changed.
+//! The wrapper runs as the vendor's user, so [`apply`] checks every change again on the post's side.
+
+pub(crate) mod history;
+pub(crate) mod workspace;
+
+use crate::protocol::types::Digest;
+use crate::sys::untrusted::{self, mask::mask};
+use std::collections::BTreeMap;
+
+pub(crate) const MAX_FILES: usize = 64;
+pub(crate) const MAX_FILE_BYTES: usize = 64 * 1024;
+pub(crate) const MAX_TOTAL_BYTES: usize = 128 * 1024;
+const MAX_PATH_BYTES: usize = 160;
+const MAX_DEPTH: usize = 4;
+/// The most refusals that are reported for one tick.
+pub(crate) const MAX_NOTES: usize = 8;
+
+/// Names under which tools keep logins, or look for programs to run.
+const FORBIDDEN_NAMES: &[&str] =
+    &["auth.json", "credentials", "credentials.json", "oauth_creds.json", "hooks", "hooks.json", "settings.json"];
+const FORBIDDEN_SUFFIXES: &[&str] = &[".pem", ".key", ".env", ".token"];
+
+/// Text by relative path.
+pub(crate) type Files = BTreeMap<String, String>;
+
+/// What a tick did to one file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Change {
+    pub path: String,
+    /// `None` if the file was deleted.
+    pub text: Option<String>,
+    /// The [`digest`] of the text that the tick was given, if the file existed.
+    pub base: Option<String>,
+}
+
+/// Why a file is not kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error(
+        "a path has at most {MAX_DEPTH} parts of letters, digits, `.`, `_` and `-`, and none starts with `.` or `-`"
+    )]
+    BadName,
+    #[error("it looks like a credential or a hook")]
+    Sensitive,
+    #[error("it is a link, an executable or a special file")]
+    NotRegular,
+    #[error("it is not plain UTF-8 text")]
+    NotText,
+    #[error("it is larger than {} KiB", MAX_FILE_BYTES / 1024)]
+    TooLarge,
+    #[error("memory is limited to {MAX_FILES} files and {} KiB", MAX_TOTAL_BYTES / 1024)]
+    Full,
+    #[error("a file and a directory would have the same name")]
+    Collision,
+    #[error("it cannot be read")]
+    Unreadable,
+}
+
+impl Refusal {
+    pub fn note(self, path: &str) -> String {
+        format!("{} was not saved: {self}", path.escape_debug().take(MAX_PATH_BYTES).collect::<String>())
+    }
+}
+
+pub(crate) fn digest(text: &str) -> String {
+    Digest::of(text.as_bytes()).to_string()
+}
+
+pub(crate) fn check_path(path: &str) -> Result<(), Refusal> {
+    let is_plain = |part: &str| {
+        part.starts_with(|c: char| c.is_alphanumeric() || c == '_')
+            && part.chars().all(|c| c.is_alphanumeric() || "._-".contains(c))
+    };
+    if path.len() > MAX_PATH_BYTES || path.split('/').count() > MAX_DEPTH || !path.split('/').all(is_plain) {
+        return Err(Refusal::BadName);
+    }
+    let path = path.to_ascii_lowercase();
+    let is_sensitive = path.split('/').any(|part| FORBIDDEN_NAMES.contains(&part))
+        || FORBIDDEN_SUFFIXES.iter().any(|suffix| path.ends_with(suffix));
+    if is_sensitive { Err(Refusal::Sensitive) } else { Ok(()) }
+}
+
+/// The text as it is stored, with anything that looks like a token or password masked.
+fn clean(text: &str) -> Result<String, Refusal> {
+    if text.len() > MAX_FILE_BYTES {
+        return Err(Refusal::TooLarge);
+    }
+    if text.contains(|c: char| c.is_control() && !matches!(c, '\n' | '\r' | '\t')) {
+        return Err(Refusal::NotText);
+    }
+    if text.contains("PRIVATE KEY-----") {
+        return Err(Refusal::Sensitive);
+    }
+    let masked = text.split('\n').map(mask).collect::<Vec<_>>().join("\n");
+    if masked.len() > MAX_FILE_BYTES { Err(Refusal::TooLarge) } else { Ok(masked) }
+}
+
+/// Applies a tick's changes and returns a note for each one that was not applied as it stands. A refused file keeps its old text.
+///
+/// If a file has changed since the tick read it, both texts are kept: the tick's under a name that ends in `.from-INSTANCE`.
+pub(crate) fn apply(files: &mut Files, changes: &[Change], instance: &str) -> Vec<String> {
+    let mut changes: Vec<_> = changes.iter().take(2 * MAX_FILES).collect();
+    // What frees space goes first.
+    changes.sort_by_key(|change| change.text.as_ref().map(String::len) > files.get(&change.path).map(String::len));
+    let mut notes = Vec::new();
+    for Change { path, text, base } in changes {
+        let is_current = files.get(path).map(|text| digest(text)) == *base;
+        let stored = match text.as_deref().map(clean) {
+            None if is_current => {
+                files.remove(path);
+                Ok(())
+            }
+            None => Ok(()),
+            Some(Err(refusal)) => Err(refusal),
+            Some(Ok(text)) if is_current || files.get(path) == Some(&text) => insert(files, path, text),
+            Some(Ok(text)) => {
+                let copy = format!("{path}.from-{instance}");
+                let stored = check_path(path).and_then(|()| insert(files, &copy, text));
+                stored.inspect(|()| notes.push(format!("{path} had changed meanwhile; merge {copy} into it")))
+            }
+        };
+        notes.extend(stored.err().map(|refusal| refusal.note(path)));
+    }
+    notes.iter().take(MAX_NOTES).map(|note| untrusted::line(note)).collect()
+}
+
+fn insert(files: &mut Files, path: &str, text: String) -> Result<(), Refusal> {
+    check_path(path)?;
+    let is_below = |inner: &str, outer: &str| inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('/'));
+    if files.keys().any(|other| is_below(other, path) || is_below(path, other)) {
+        return Err(Refusal::Collision);
+    }
+    let others = files.iter().filter(|(other, _)| *other != path).map(|(_, text)| text.len());
+    if others.clone().count() >= MAX_FILES || others.sum::<usize>() + text.len() > MAX_TOTAL_BYTES {
+        return Err(Refusal::Full);
+    }
+    files.insert(path.to_owned(), text);
+    Ok(())
+}

@@ -1,0 +1,78 @@
+//! Processes are killed and frozen, and the state is damaged. No persona runs twice, and no memory is lost.
+
+use super::*;
+use crate::node::Frozen;
+use crate::process::kill;
+use rustix::process::Signal;
+
+/// Personas change posts all the time, so another post is always ready to start one that is still running.
+const ROTATION: &str = "[posts.rotation]\ninterval = '900ms'\n";
+
+#[test]
+fn killing_a_post_or_a_wrapper_in_a_tick_loses_no_memory_and_runs_nothing_twice() {
+    let node = start(ROTATION);
+    for victim in ["post", "otto", "both"] {
+        let tick = await_long_tick(&node, "otto");
+        let post = format!("post-{}", tick.post);
+        let subjects = [(post.as_str(), "otto"), ("otto", "post")].into_iter().filter(|(_, spared)| *spared != victim);
+        let killed: Vec<_> = subjects.map(|(subject, _)| (subject, node.unit(subject))).collect();
+        killed.iter().for_each(|(subject, _)| kill(node.pid(subject), Signal::KILL));
+        node.wait_until(PATIENCE, "otto ticks again", || ticks(&node, "otto").pop().unwrap().instance != tick.instance);
+        clear(&node, "slow-otto");
+        killed.iter().for_each(|(subject, old)| node.wait_replaced(subject, old));
+        assert_exclusive_and_remembered(&node, "otto");
+    }
+}
+
+#[test]
+fn a_frozen_post_and_a_frozen_warden_stop_no_other_post() {
+    let node = start(ROTATION);
+    let tick = await_long_tick(&node, "otto");
+    let frozen = Frozen::new(&[node.pid(&format!("post-{}", tick.post)), node.warden().unwrap()]);
+    // What a post leaves behind when it freezes in the middle of an update.
+    set(&node, "state/posts/draft-0");
+    await_tick(&node, "vera", "openai");
+    let next = await_tick(&node, "otto", "anthropic");
+    assert_ne!(next.post, tick.post, "the wrapper ended the frozen post's tick, and another post took over");
+    clear(&node, "slow-otto");
+    drop(frozen);
+    node.wait_until(PATIENCE, "three posts are staffed", || board(&node)["staffed"] == 3);
+    assert_exclusive_and_remembered(&node, "otto");
+}
+
+#[test]
+fn a_damaged_state_falls_back_to_home_assignments_without_a_second_tick() {
+    let node = start("");
+    set(&node, "down-anthropic");
+    await_tick(&node, "otto", "openai");
+    let tick = await_long_tick(&node, "otto");
+    clear(&node, "down-anthropic");
+    let damage = || std::fs::write(node.file("state/posts/state.json"), "{\"format\":1,\"sta").unwrap();
+    node.wait_until(PATIENCE, "a post notices the damage", || {
+        let noticed = !read(&node, "state/posts/state.json.damaged").is_empty();
+        if !noticed {
+            damage();
+        }
+        noticed
+    });
+    node.wait_until(PATIENCE, "a warning is logged", || node.log().contains("falling back to home assignments"));
+    await_tick(&node, "lior", "google-gemini");
+    await_tick(&node, "lior", "google-gemini");
+    assert_eq!(ticks(&node, "otto").pop().unwrap().instance, tick.instance);
+    clear(&node, "slow-otto");
+    await_tick(&node, "otto", "anthropic");
+    assert_exclusive_and_remembered(&node, "otto");
+}
+
+#[test]
+fn a_process_that_is_not_a_post_cannot_run_a_tick() {
+    use zeta_bft::wire::v1::RunRequest;
+    use zeta_bft::wire::v1::host_service_client::HostServiceClient;
+    let node = start("");
+    let socket = node.paths.wrapper_socket(&zeta_bft::protocol::types::PersonaId::new("vera").unwrap());
+    let refusal = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let channel = zeta_bft::grpc::client::connect(&socket).await.unwrap().channel;
+        HostServiceClient::new(channel).run(tokio_stream::once(RunRequest::default())).await.unwrap_err()
+    });
+    assert_eq!(refusal.code(), tonic::Code::PermissionDenied);
+}

@@ -1,0 +1,97 @@
+//! Vendors and members fail.
+
+use super::*;
+use crate::node::lines_in;
+use std::time::Duration;
+
+#[test]
+fn a_persona_fails_over_with_its_memory_and_identity_and_comes_back() {
+    let folder = Folder::new();
+    std::fs::write(folder.file("token"), "ottos-token\n").unwrap();
+    let tables = format!(
+        "[model_lines.openai.tiers]\nhigh = {{ model = 'large' }}\n[personas.otto.identity]\ngit_email = 'otto@example.org'\n\
+         token = {{ file = '{}', env = 'OTTO_TOKEN', model_lines = ['anthropic'] }}\n",
+        folder.file("token")
+    );
+    let config = config(&folder, &tables);
+    let node = folder.up(&config, &[]);
+    await_tick(&node, "otto", "anthropic");
+    assert!(read(&node, "env-otto-anthropic").contains("OTTO_TOKEN=ottos-token\n"));
+
+    set(&node, "down-anthropic");
+    let moved = await_tick(&node, "otto", "openai");
+    let failed = ticks(&node, "otto").into_iter().find(|tick| tick.result == "down").unwrap();
+    println!("from the failed tick to the next one: {} ms", moved.at_ms - failed.at_ms);
+    let env = read(&node, "env-otto-openai");
+    for variable in
+        ["GIT_AUTHOR_NAME=otto", "GIT_AUTHOR_EMAIL=otto@example.org", "ZETA_BFT_MODEL=large", "ZETA_BFT_POST=2"]
+    {
+        assert!(env.lines().any(|line| line == variable), "{variable} is missing");
+    }
+    assert!(!env.contains("ottos-token"));
+    await_row(&node, "otto", "why", "failover: anthropic is down");
+    node.wait_until(PATIENCE, "two vendors work", || node.metric("zeta_bft_posts_vendors_working", &[]) == 2.0);
+    assert_eq!(node.quorum().view["posts"]["staffed"], 3);
+
+    clear(&node, "down-anthropic");
+    await_row(&node, "otto", "why", "home assignment");
+    await_tick(&node, "otto", "anthropic");
+    assert_exclusive_and_remembered(&node, "otto");
+    let mut writers: Vec<_> =
+        memory_versions(&node, "otto").iter().map(|version| version["written_by"].clone()).collect();
+    writers.dedup();
+    assert_eq!(writers, ["anthropic", "openai", "anthropic"]);
+    node.ask(&["posts", "memory", "otto", "--revert", "1"]);
+    assert!(memory_versions(&node, "otto").iter().any(|version| version["written_by"] == "operator"));
+    assert!(node.receipts().is_empty(), "an outage is no reason for a repair");
+}
+
+#[test]
+fn a_guests_failures_never_count_against_its_host_and_an_idle_member_is_not_hung() {
+    let folder = Folder::new();
+    // vera ticks once, so no success of its own breaks the row of failures on its member. lior's member never ticks.
+    let rarely = format!("{}working_dir = '{}'\n", tick(SCRIPT, "1h"), folder.path().display());
+    let config = config(&folder, "[personas.lior.preferences]\nmodel_lines = ['openai']\n").persona("vera", rarely);
+    let node = folder.up(&config, &[]);
+    set(&node, "bad-lior-openai");
+    let failures = || ticks(&node, "lior").iter().filter(|tick| tick.result == "bad").count();
+    node.wait_until(PATIENCE, "the guest has failed five times", || failures() >= 5);
+    let quorum = node.quorum();
+    assert_eq!([&quorum.subject("vera")["health"], &quorum.subject("lior")["health"]], ["ok", "ok"], "{quorum}");
+    assert!(node.receipts().is_empty());
+    assert_eq!(board(&node)["cooldowns"][0]["error"], "cannot parse the prompt");
+}
+
+#[test]
+fn with_all_vendors_down_the_posts_back_off_and_page_once() {
+    let node = start("");
+    PERSONAS.iter().for_each(|(_, line)| set(&node, &format!("down-{line}")));
+    let pages = || read(&node, "pages").lines().filter(|page| page.contains("guard posts staffed")).count();
+    node.wait_until(PATIENCE, "it pages", || pages() > 0);
+    assert!(read(&node, "pages").contains("0 of 3 guard posts staffed, 0 vendors working"));
+    let before = lines_in(&node.file("ticks"));
+    node.holds_for(Duration::from_secs(4), "one page", || pages() == 1);
+    assert!(lines_in(&node.file("ticks")) - before <= 12, "four placements, each tried every two seconds at most");
+    assert_eq!((node.run(&["posts"]).status.code(), node.metric("zeta_bft_posts_staffed", &[])), (Some(1), 0.0));
+    clear(&node, "down-openai");
+    await_tick(&node, "otto", "openai");
+}
+
+#[test]
+fn a_broken_member_is_repaired_as_far_as_possible_and_then_diagnosed_by_another_vendor() {
+    let node = start("[[personas.otto.ladder]]\naction = 'restart'\n[[personas.otto.ladder]]\naction = 'page'\n");
+    set(&node, "bad-otto-anthropic");
+    await_tick(&node, "otto", "openai");
+    assert!(ticks(&node, "otto").iter().filter(|tick| tick.result == "bad").count() >= 3, "a quorum decides");
+    node.wait_until(PATIENCE, "`explain` has a diagnosis", || node.ask(&["explain", "otto"]).contains("Diagnosis by"));
+    let explained = node.ask(&["explain", "otto"]);
+    assert!(explained.contains("(model output, not verified)\n  > The prompt is wrong.\n"), "{explained}");
+    let json: Value = serde_json::from_str(&node.ask(&["explain", "otto", "--json"])).unwrap();
+    assert_eq!(json["diagnosis"]["model_output"], true);
+    let asked = ["otto", "lior", "vera"].map(|persona| read(&node, &format!("incident-{persona}")));
+    assert!(asked[0].is_empty() && asked[1].is_empty() != asked[2].is_empty(), "{asked:?}");
+    for part in ["Your incident: otto", "cannot parse the prompt", "Tried:", " restart: ", "On hold"] {
+        assert!(asked.concat().contains(part), "{part} is missing in {asked:?}");
+    }
+    assert_eq!(node.intents("otto").len(), 1);
+}

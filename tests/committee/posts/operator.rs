@@ -1,0 +1,61 @@
+//! The operator's holds and stops apply wherever a persona runs.
+
+use super::*;
+use crate::process::kill;
+use rustix::process::Signal;
+
+/// Waits for the running tick of `persona` to end, then checks that it starts no other while lior ticks three times.
+fn assert_stops(node: &Node, persona: &str) {
+    node.wait_until(PATIENCE, "its tick is ended", || !is_running(node, persona));
+    let before = ticks(node, persona).len();
+    (0..3).for_each(|_| drop(await_tick(node, "lior", "google-gemini")));
+    assert_eq!(ticks(node, persona).len(), before);
+}
+
+#[test]
+fn a_hold_or_a_stop_ends_a_personas_tick_on_another_vendor_and_a_stopped_post_stays_stopped() {
+    let node = start("");
+    set(&node, "down-anthropic");
+    await_tick(&node, "otto", "openai");
+    await_long_tick(&node, "otto");
+    node.ask(&["hold", "otto", "--reason", "test"]);
+    await_row(&node, "otto", "why", "otto is held by the operator");
+    node.replace_warden();
+    assert_stops(&node, "otto");
+    node.ask(&["release", "otto"]);
+    await_tick(&node, "otto", "openai");
+
+    kill(node.pid("otto"), Signal::TERM);
+    await_row(&node, "otto", "why", "otto is stopped or disabled by the operator");
+    kill(node.pid("post-3"), Signal::TERM);
+    node.wait_until(PATIENCE, "post 3 is down", || board(&node)["posts"][2]["state"] == "down");
+    assert_stops(&node, "otto");
+    assert_eq!((node.unit("post-3").main_pid, node.receipts().len()), (None, 0));
+    assert_exclusive_and_remembered(&node, "otto");
+}
+
+#[test]
+fn a_stop_causes_no_failover_and_a_reserve_without_a_member_can_be_held() {
+    let node = start("[personas.nova]\ntick_interval = '700ms'\npreferences.model_lines = ['openai']\n");
+    assert_eq!(board(&node)["reserves"][0], "nova");
+    await_long_tick(&node, "otto");
+    kill(node.pid("otto"), Signal::TERM);
+    assert_eq!(await_tick(&node, "nova", "openai").post, "2");
+    await_long_tick(&node, "nova");
+    node.ask(&["hold", "nova", "--reason", "test"]);
+    assert_stops(&node, "nova");
+    node.ask(&["release", "nova"]);
+    await_tick(&node, "nova", "openai");
+    assert!(ticks(&node, "otto").iter().all(|tick| tick.line == "anthropic"));
+}
+
+#[test]
+fn the_shipped_example_fails_over_and_back() {
+    let folder = Folder::new();
+    let node = folder.up_from_file(concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/examples/posts.toml"), &[]);
+    node.wait_until(PATIENCE, "otto has a memory", || !memory_versions(&node, "otto").is_empty());
+    set(&node, "state/wrap-otto/down");
+    await_row(&node, "otto", "model_line", "openai");
+    clear(&node, "state/wrap-otto/down");
+    await_row(&node, "otto", "why", "home assignment");
+}
