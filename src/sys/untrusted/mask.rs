@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 pub const MASK: &str = "[masked]";
 
 /// A pattern, and how much of its beginning stays (its first group).
-const SECRETS: [&str; 13] = [
+const SECRETS: [&str; 15] = [
     // A private key, whole or cut.
     r"(-----BEGIN [A-Z ]*PRIVATE KEY-----).*",
     // k3s: `K10<hash of the CA>::<user>:<secret>`; without the hash it is a secret alone.
@@ -19,6 +19,9 @@ const SECRETS: [&str; 13] = [
     r#"::(?:server|node|agent):[^\s"'`\\,;()<>]+"#,
     // Who somebody is in a URL: `postgres://user:password@host`.
     r#"(://)[^\s"'`\\<>]*@"#,
+    // Go's URL parser quotes a password that has a reserved character: as the port, and after a `#` in a URL without its `@`.
+    r#"://[^"\\]+(\\*": (?:invalid (?:port|URL escape)|net/url: ))"#,
+    r#"(\binvalid (?:port|URL escape) \\*")[^"\\]+"#,
     // In the words of Go's MySQL driver: `user:password@tcp(host:3306)/`.
     r#"[^\s"'`\\=]*:[^\s"'`\\]*(@(?:tcp|unix)\()"#,
     // `"password":"…"`, `token=…`, `K3S_TOKEN=…`; and what follows `--agent-token`. Not `token: …`, where words follow.
@@ -92,6 +95,20 @@ mod tests {
         ] {
             assert_eq!(mask(&line), masked);
             assert!(!mask(&line).contains("s3cret"), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_password_that_breaks_a_datastore_url_is_masked() {
+        for line in [
+            r#"msg="parse \"postgres://k3s:s3cret/x@db:5432/k3s\": invalid port \":s3cret\" after host""#,
+            r#"parse "postgres://k3s:s3cret": invalid port ":s3cret" after host"#,
+            r#"parse postgres://k3s:s3cret?x@db/k3s: invalid port ":s3cret" after host"#,
+            r#"parse "postgres://k3s:x%s3cret@db/k3s": invalid URL escape "%s3""#,
+            r#"parse "postgres://k3s:s3cret x@db/k3s": net/url: invalid userinfo"#,
+        ] {
+            let masked = mask(line);
+            assert!(!masked.replace("k3s", "").contains("s3") && masked.contains("invalid"), "{masked}");
         }
     }
 
