@@ -67,6 +67,8 @@ pub struct Observer {
     config: Option<K3sConfig>,
     /// The last configuration that the collector reported.
     setup: Option<Setup>,
+    /// The run that `setup` was reported for.
+    setup_run: Option<String>,
     root_details: RootDetails,
     details: Details,
 }
@@ -107,6 +109,7 @@ impl Observer {
             killed: None,
             config: None,
             setup: None,
+            setup_run: None,
             root_details: RootDetails::default(),
             details: Details::default(),
             settings,
@@ -125,6 +128,11 @@ impl Observer {
 
     fn follow_setup(&mut self) {
         let (Some(config), Some(setup)) = (&self.config, &self.root_details.setup) else { return };
+        // A restarted collector reads the files again, and may find edits that the running k3s has not loaded.
+        if self.setup_run.is_some() && self.setup_run == self.root_details.run {
+            return;
+        }
+        self.setup_run.clone_from(&self.root_details.run);
         if self.setup.as_ref() != Some(setup) {
             self.settings = setup.settings(config);
             (self.api, self.kubelet, self.kube_proxy) = own_endpoints(&self.settings);

@@ -1,7 +1,10 @@
 //! Whole looks.
 
-use super::super::collected::{CollectedFile, RootFacts, SeenRun, publish};
+use super::super::collected::{CollectedFile, RootFacts, SeenRun, publish, publish_details};
+use super::super::details::RootDetails;
+use super::super::discovery::Setup;
 use super::super::fatal::Fatal;
+use super::super::options::K3sConfig;
 use super::super::{FileFacts, Observer, UnitRun};
 use super::server::{Reply, Server, answer};
 use super::*;
@@ -324,4 +327,29 @@ async fn a_look_that_is_given_up_leaves_the_observer_whole() {
     }
     let look = observer.look(|| None).await;
     assert!(look.livez.is_ok() && look.mounts.len() == 1, "{look:?}");
+}
+
+#[tokio::test]
+async fn an_edit_of_k3s_configuration_counts_only_from_its_next_run() {
+    let ((api, place, root), moved) = (watched().await, server().await);
+    let config = K3sConfig { api: Some(api.address), ..K3sConfig::new(Role::Server) };
+    let mut observer = root.observer(&place).following(&config);
+    for (number, api, differs) in [(1, api.address, false), (1, moved.address, false), (2, moved.address, true)] {
+        let setup = Setup {
+            server: true,
+            api_server: true,
+            api,
+            internal_port: None,
+            kubelet: None,
+            kube_proxy: None,
+            data_dir: K3sSettings::DATA.into(),
+            node_name: None,
+            log_file: None,
+        };
+        let run = Some(InvocationId([number; 16]).to_string());
+        let details = RootDetails { run, setup: Some(setup), ..RootDetails::default() };
+        publish_details(&root.published, clock::now(), details).unwrap();
+        observer.look(|| None).await;
+        assert_eq!(!observer.details().mismatches.is_empty(), differs, "run {number}: {:?}", observer.details());
+    }
 }
