@@ -95,6 +95,12 @@ impl<'a> Changer<'a> {
     fn switch(&self, persona: &PersonaId, unit: &str) -> Result<(), AdoptError> {
         let status = UnitStatus::read(unit)?;
         let (why, was_restarted) = if status.starts_wrapper(persona.as_str()) {
+            // The restart leaves out the units that this one wants. Without its tmpfs the wrapper still runs, and `doctor` warns.
+            if status.is_started() && status.runs_wrapper() == Some(false) {
+                // An undone adoption leaves this directory behind, and nothing is mounted over an existing one.
+                let _ = fs::remove_dir_all(self.paths.run().join(format!("wrap-{persona}")));
+                let _ = systemctl::run(&["start", &format!("zeta-bft-room@wrap-{persona}.service")]);
+            }
             match self.restart_if(unit, false) {
                 Ok(()) => return Ok(()),
                 Err(error) => (error.to_string(), true),

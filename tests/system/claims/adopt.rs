@@ -145,7 +145,7 @@ fn shell_loops_are_left_alone_until_adopted_and_come_back_exactly_on_undo(stage:
     assert_eq!(node.quorum().view["isolation"], false);
     await_calls(&node);
     let doctor = node.exec(&["zeta-bft", "doctor"]);
-    assert!(doctor.code < 2, "{doctor}");
+    assert!(doctor.code < 2 && !doctor.out.contains("not a separate file system"), "{doctor}");
     let readable = format!("grep -rls {SECRET} /etc/zeta-bft /etc/systemd/system/*.d /run/zeta-bft");
     assert_eq!(node.exec_as("zeta-otto", &["sh", "-c", &readable]).out, "");
     let adopted = states(&node, &[OTTO, LIOR, VERA, "zeta-bft-warden.service"]);
