@@ -104,6 +104,14 @@ fn the_runs_of_a_journal_are_told_apart() {
 }
 
 #[test]
+fn an_exit_without_an_error_line_is_explained_by_systemds_report() {
+    for exit in ["code=killed, status=9/KILL", "code=exited, status=203/EXEC"] {
+        let found = diagnose("server", "crash-loop", &journal("hello", Some(exit)));
+        assert!(found["cause"].as_str().unwrap().ends_with(&format!("systemd reports: {exit}")), "{found}");
+    }
+}
+
+#[test]
 fn the_text_output_has_one_field_per_line_and_no_secret() {
     let output = run("--role agent --state starting", b"ERRO[0001] join failed with token=hunter2\n");
     let text = String::from_utf8(output.stdout).unwrap();

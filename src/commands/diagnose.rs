@@ -76,9 +76,11 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, Failure> {
     };
     let finding = diagnose(&K3sConfig::new(role), state, &log.runs);
     let line = finding.log_line().map(|line| line.replace(untrusted::is_invisible, ""));
-    let cause = match &line {
-        Some(line) => format!("{} Log: {line}", finding.says),
-        None => format!("{} The log has no current error.", finding.says),
+    let exit = log.last_exit.filter(|_| matches!(state, State::CrashLoop | State::Failed));
+    let cause = match (&line, exit) {
+        (Some(line), _) => format!("{} Log: {line}", finding.says),
+        (None, Some(exit)) => format!("{} The log has no current error. systemd reports: {exit}", finding.says),
+        (None, None) => format!("{} The log has no current error.", finding.says),
     };
     let found = Diagnosis { rule: &finding.row, action: finding.act.as_str(), page: finding.page, cause, line };
     if json {

@@ -5,7 +5,7 @@ use super::record::Record;
 use super::{RunLog, Tally};
 use crate::k3s::fatal::next_line;
 use crate::protocol::types::InvocationId;
-use crate::sys::untrusted::plain;
+use crate::sys::untrusted::{self, plain};
 use regex::Regex;
 use std::collections::VecDeque;
 use std::io::{self, BufRead};
@@ -62,6 +62,8 @@ pub(crate) struct Runs {
     pub(crate) runs: Vec<Run>,
     /// Whether any line had the format of a k3s log.
     pub(crate) recognised: bool,
+    /// systemd's report of the latest exit, such as `code=killed, status=9/KILL`.
+    pub(crate) last_exit: Option<String>,
 }
 
 #[derive(Default)]
@@ -77,6 +79,7 @@ struct Reader {
     indent: Option<usize>,
     /// The `json-pretty` entry that is being read.
     pretty: Option<String>,
+    last_exit: Option<String>,
     recognised: bool,
 }
 
@@ -99,7 +102,7 @@ pub(crate) fn read(mut input: impl BufRead) -> Result<Runs, InputError> {
     reader.finish_run(false, false);
     let end = reader.now;
     let runs = reader.finished.into_iter().map(|(run, at)| Run { ended_ago: end.saturating_sub(at), ..run });
-    Ok(Runs { runs: runs.collect(), recognised: reader.recognised })
+    Ok(Runs { runs: runs.collect(), recognised: reader.recognised, last_exit: reader.last_exit })
 }
 
 impl Reader {
@@ -159,7 +162,8 @@ impl Reader {
 
     fn message(&mut self, line: &str, identifier: Option<&str>, pid: Option<u32>) {
         if identifier == Some("systemd") || MANAGER.is_match(line) {
-            if line.contains("Main process exited") {
+            if let Some((_, how)) = line.split_once("Main process exited") {
+                self.last_exit = Some(untrusted::line(how.trim_start_matches([',', ' '])));
                 self.finish_run(true, line.contains("code=killed"));
             }
             return;

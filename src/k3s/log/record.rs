@@ -25,6 +25,10 @@ static NOISE: LazyLock<Regex> = LazyLock::new(|| {
     ))
 });
 
+/// Last lines that have no level: k3s's report that containerd has ended, and Go's of a signal such as SIGSEGV or SIGILL.
+static EXIT: LazyLock<Regex> =
+    LazyLock::new(|| pattern(r"^(containerd: (exit status|signal:) |SIG(SEGV|ILL|BUS|ABRT): )"));
+
 /// Messages that show that k3s got past its earlier errors.
 const PROGRESS: [&str; 8] = [
     "k3s is up and running",
@@ -80,6 +84,7 @@ impl<'a> Record<'a> {
             b'D' | b'T' => Severity::Routine,
             b'I' | b'N' if format == Format::Component => Severity::Routine,
             b'E' | b'F' | b'P' | b'C' => Severity::Error,
+            _ if format == Format::Plain && EXIT.is_match(line) => Severity::Error,
             // These list a component's flags or follow a panic, and may contain any word.
             _ if body.starts_with("Running ") || format == Format::Plain && is_stack_or_usage(line) => {
                 Severity::Routine

@@ -68,6 +68,14 @@ fn a_fatal_line_counts_only_at_the_end_of_the_log() {
 }
 
 #[test]
+fn an_exit_line_without_a_level_is_the_last_error_but_not_fatal() {
+    for line in ["containerd: exit status 1", "containerd: signal: killed", "SIGILL: illegal instruction"] {
+        let log = tally(&["E0102 03:04:05.678901 1 x.go:9] unrelated", line, "goroutine 1 [running]:"]);
+        assert_eq!((log.summary(Duration::ZERO).last_error.as_deref(), log.fatal()), (Some(line), None));
+    }
+}
+
+#[test]
 fn the_longest_summary_fits_into_the_collectors_file() {
     let mut log = Tally::default();
     for length in 1..200 {
