@@ -33,6 +33,8 @@ pub(crate) struct FleetSettings {
     /// This node's k3s and the group whose slots it uses.
     pub(crate) k3s: Option<(SubjectName, Group)>,
     pub(crate) worker_slots: u32,
+    /// The number of guard posts; 0 without `[posts]`.
+    pub(crate) posts: u32,
     /// Time between two status updates.
     pub(crate) interval: Duration,
     /// How long a repair may wait for a slot, or a node hold one, before a page.
@@ -131,6 +133,7 @@ pub(super) fn from_inputs(inputs: &Inputs, settings: &Settings) -> Result<Option
         endpoints: urls.value.iter().map(endpoint).collect::<Result<_, _>>()?,
         k3s: settings.k3s.iter().next().map(|(name, k3s)| (name.clone(), group(k3s.role))),
         worker_slots,
+        posts: crate::posts::layout::count(&settings.policy),
         interval: duration(last!(interval), INTERVAL, second, longest)?,
         page_after: duration(last!(page_after), PAGE_AFTER, 5 * second, 86_400 * second)?,
         metrics: last!(metrics).map_or(SocketAddr::from(([127, 0, 0, 1], port)), |at| *at.value),

@@ -16,6 +16,13 @@ pub fn without_fleet_nothing_extra_runs() {
     assert_eq!(node.run(&["fleet", "serve"]).code, 78);
 }
 
+pub fn the_view_shows_how_many_posts_are_staffed() {
+    let etcd = Etcd::new();
+    let node = Node::up("a", &etcd.table("[posts]"));
+    wait_until("three posts are staffed", || node.sees("a")["posts"] == json!({"staffed": 3, "count": 3}));
+    assert!(node.run(&["fleet"]).text.contains(" 3/3 "));
+}
+
 pub fn endpoints_alone_give_a_view_that_trusts_only_enrolled_nodes() {
     let mut etcd = Etcd::new();
     let a = Node::up("a", &etcd.table(""));

@@ -1,8 +1,8 @@
 //! Turns the warden's view into the node's status.
 
 use super::link::Local;
-use crate::config::fleet::FleetSettings;
-use crate::fleet::status::{K3s, NodeHealth, Repair, Status};
+use crate::config::fleet::{FleetPaths, FleetSettings};
+use crate::fleet::status::{K3s, NodeHealth, Posts, Repair, Status};
 use crate::net::inspect;
 use crate::net::inspect::health::{Health, assess};
 use crate::protocol::evidence::Reason;
@@ -12,6 +12,7 @@ use crate::wire::v1::QuorumView;
 
 /// The status, unsigned. `failing_since_ms` is carried from call to call.
 pub(super) fn status(
+    paths: &FleetPaths,
     settings: &FleetSettings,
     mode: Mode,
     local: &Local,
@@ -47,7 +48,10 @@ pub(super) fn status(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         health,
         mode: view.map_or(mode.as_str(), |view| &view.mode).to_owned(),
-        posts: None,
+        posts: (settings.posts > 0).then(|| Posts {
+            staffed: crate::posts::status::summary(&paths.0, settings.posts).staffed,
+            count: settings.posts,
+        }),
         k3s,
         last_repair: view.and_then(last_repair),
         hold_serial: local.hold_serial,

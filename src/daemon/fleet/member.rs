@@ -79,7 +79,14 @@ impl Member {
             self.keeper.observe(gate);
         }
         let restarting = self.keeper.is_restarting(local.gate());
-        let status = describe::status(&self.settings, self.mode, local, restarting, &mut self.saved.failing_since_ms);
+        let status = describe::status(
+            &self.paths,
+            &self.settings,
+            self.mode,
+            local,
+            restarting,
+            &mut self.saved.failing_since_ms,
+        );
         let heartbeat = clock::now() >= self.heartbeat_due;
         let publish = heartbeat || self.published.as_ref().is_none_or(|earlier| status.is_news(earlier));
         let mut grant = None;
