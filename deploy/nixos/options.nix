@@ -103,6 +103,7 @@ let
       unit = nullable unitName "The subject's systemd service.";
       user = nullable types.str "The user that its main process must run as.";
       exit0 = nullable (types.enum [ "operator" "fault" ]) "Whether exit status 0 is a deliberate stop or a fault.";
+      probe = nullable (types.attrsOf toml.type) "A unit's health probe: `http`, `tcp` or `exec`, with the keys of `[subjects.NAME.probe]`.";
       rungWritePaths = derived (types.listOf types.path)
         (optional (!lib.hasSuffix "/agent" name) (if config.data_dir != null then config.data_dir else "/var/lib/rancher/k3s"))
         ''[ "/var/lib/rancher/k3s" ]''

@@ -94,6 +94,7 @@ pub const EVERYTHING: &str = r#"{
         unit = "tunnel.service";
         user = "nobody";
         exit0 = "fault";
+        probe = { http = "http://127.0.0.1:8080/healthz"; failures = 2; };
         ladder = [ { action = "move-aside"; path = "/var/lib/rancher/k3s/agent/x"; } { action = "page"; } ];
         budget.capacity = 2;
       };
@@ -259,13 +260,23 @@ fn every_option_of_node_toml_can_be_written() {
     };
     let of_subjects = written(&["subjects", "k3s"]);
     let of_preset = written(&["personas", "alexa"]);
-    // `user` says it by name, [metrics] for all; users and units of one's own have claims of their own.
+    // `user` says it by name, [metrics] for all; users, units, the fleet and guard posts have their own tests.
     for (spoilt, path, otherwise) in [
-        ("zzz = 1", &[][..], &["allow_shared_uid"][..]),
+        ("zzz = 1", &[][..], &["allow_shared_uid", "fleet", "model_lines", "posts"][..]),
         (
             "[personas.otto]\nzzz = 1",
             &["personas", "otto"],
-            &["uid", "user", "unit", "agent_metrics", "wrapper_metrics"],
+            &[
+                "uid",
+                "user",
+                "unit",
+                "agent_metrics",
+                "wrapper_metrics",
+                "preferences",
+                "compatibility",
+                "identity",
+                "limits",
+            ],
         ),
         ("[subjects.x]\nzzz = 1", &["subjects", "tunnel"], &["uid"]),
         ("[personas.otto.budget]\nzzz = 1", &["personas", "otto", "budget"], &[]),

@@ -127,7 +127,7 @@ fn a_datastore_that_is_full_or_damaged_says_so_itself(stage: &'static Stage) -> 
     kube.await_until("etcd ended", || kube.unit("etcd.service").get("ActiveState") == "failed");
     let ended = kube.said("etcd.service", "");
     assert!(ended.contains("no space left on device"), "{ended}");
-    assert_eq!(kube.get(Who::Probe, "/readyz").status, 500);
+    kube.await_until("it is not ready", || kube.get(Who::Probe, "/readyz").status == 500);
     kube.clear_disk();
 
     // A quota that is used up shows in no probe: only whoever writes learns of it.
@@ -142,7 +142,8 @@ fn a_datastore_that_is_full_or_damaged_says_so_itself(stage: &'static Stage) -> 
     let moment = kube.moment();
     kube.damage_datastore();
     kube.await_line("etcd.service", &moment, "panic: freepages: failed to get all reachable pages");
-    assert_eq!(kube.get(Who::Probe, "/readyz").status, 500);
+    // The API server caches the result of its etcd check.
+    kube.await_until("it is not ready", || kube.get(Who::Probe, "/readyz").status == 500);
     kube.mend_datastore();
     kube.await_until("it is ready again", || kube.get(Who::Probe, "/readyz").status == 200);
     assert_eq!(kube.unit("k3s.service").run(), run);

@@ -75,7 +75,7 @@ fn otto_continues_under_codex_with_its_memory_while_anthropic_is_down_and_then_r
     node.signal("zeta-guard-post-1.service", "KILL");
     node.await_replaced("zeta-guard-post-1.service", &post);
     node.ask(&["systemctl", "stop", "zeta-guard-post-3.service", "zeta-otto.service"]);
-    await_why(&node, "otto is stopped or disabled by the operator");
+    poll(&node, "vera moves from the stopped post to otto's", || json(&node, &[])["posts"][1]["persona"] == "vera");
     node.holds_for(Duration::from_secs(6), "post 3 stays stopped", || !node.unit("zeta-guard-post-3.service").runs());
     assert_eq!(node.quorum().view["posts"]["count"], 3);
     Ok(())
