@@ -131,7 +131,10 @@ impl<B: Backend> Post<B> {
             state.state = self.shared.update(&facts, |_, _| ()).await?.0;
         }
         let mut state = self.settle(&facts, state.state).await?;
-        if self.active.is_none() && (Scheduler { plan, facts: &facts }).can_start(&state, config.number) {
+        if self.active.is_none()
+            && !self.observer.awaits_first_report()
+            && (Scheduler { plan, facts: &facts }).can_start(&state, config.number)
+        {
             // A hold that was placed a moment ago must count.
             facts = self.observer.facts(Duration::ZERO).await;
             state = self.start(&facts).await?;

@@ -22,6 +22,8 @@ use tonic::transport::Channel;
 
 /// How long to wait for the warden.
 const WARDEN_LIMIT: Duration = Duration::from_millis(400);
+/// How long a new post starts no tick while the warden has not yet said what is on hold.
+const FIRST_REPORT_LIMIT: Duration = Duration::from_secs(10);
 /// A crash or hang is usually repaired within a second. One that lasts this long is a reason to fail over.
 const LASTING_FAILURE: Duration = Duration::from_secs(5);
 
@@ -34,6 +36,8 @@ pub(super) struct Observer<B> {
     units: watch::Receiver<Units>,
     warden: Option<InspectServiceClient<Channel>>,
     asked_at: Timestamp,
+    /// When the post started. `None` once the warden has answered.
+    unanswered_since: Option<Timestamp>,
     report: Option<(Arc<QuorumView>, Committee)>,
     failing_since: BTreeMap<String, Timestamp>,
 }
@@ -43,7 +47,16 @@ impl<B: Backend> Observer<B> {
         let (sender, units) = watch::channel(Units::new());
         tokio::spawn(follow_units(backend.watch(), sender));
         let failing_since = BTreeMap::new();
-        Self { backend, config, units, warden: None, asked_at: Timestamp::ZERO, report: None, failing_since }
+        Self {
+            backend,
+            config,
+            units,
+            warden: None,
+            asked_at: Timestamp::ZERO,
+            unanswered_since: Some(clock::now()),
+            report: None,
+            failing_since,
+        }
     }
 
     pub async fn unit_changed(&mut self) {
@@ -55,6 +68,11 @@ impl<B: Backend> Observer<B> {
     /// The warden's latest answer, if it is answering.
     pub fn view(&self) -> Option<Arc<QuorumView>> {
         self.report.as_ref().map(|(view, _)| Arc::clone(view))
+    }
+
+    /// Posts and the warden start together, and the warden may have a hold that the shared state lacks.
+    pub fn awaits_first_report(&self) -> bool {
+        self.unanswered_since.is_some_and(|since| clock::now().saturating_since(since) < FIRST_REPORT_LIMIT)
     }
 
     /// Asks the warden again if its answer is older than `max_age`.
@@ -69,6 +87,9 @@ impl<B: Backend> Observer<B> {
                 (Arc::new(view), committee)
             });
             self.asked_at = clock::now();
+            if self.report.is_some() {
+                self.unanswered_since = None;
+            }
         }
         let PostConfig { number, paths, posts, .. } = &*self.config;
         let others = status::live_posts(paths, posts.plan.count).into_iter().map(|(post, _)| post);

@@ -1,7 +1,7 @@
 //! A post's access to the shared state. File writes run on a thread, so a slow disk does not stall a tick's connection.
 
 use crate::config::posts::PostsConfig;
-use crate::posts::facts::Facts;
+use crate::posts::facts::{Facts, Orders};
 use crate::posts::layout;
 use crate::posts::scheduler::Scheduler;
 use crate::posts::state::{Deadline, Rebuild, State};
@@ -9,7 +9,7 @@ use crate::posts::store::{Loaded, Store};
 use crate::sys::clock;
 use crate::sys::paths::Paths;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// How long after its claim a tick may start.
@@ -20,6 +20,8 @@ pub(super) struct Shared {
     store: Store,
     config: Arc<PostsConfig>,
     boot: String,
+    /// The holds and quarantines that this post saw last. They replace those of a lost state if the warden is down too.
+    orders: Arc<Mutex<Orders>>,
 }
 
 /// The state after [`Scheduler::refresh`].
@@ -31,7 +33,12 @@ pub(super) struct Refreshed {
 
 impl Shared {
     pub fn new(paths: &Paths, config: Arc<PostsConfig>) -> io::Result<Self> {
-        Ok(Self { store: Store::new(layout::state_dir(paths)), config, boot: clock::boot_id()?.to_string() })
+        Ok(Self {
+            store: Store::new(layout::state_dir(paths)),
+            config,
+            boot: clock::boot_id()?.to_string(),
+            orders: Arc::default(),
+        })
     }
 
     pub fn now(&self) -> Deadline {
@@ -72,14 +79,20 @@ impl Shared {
     }
 
     fn refresh(&self, loaded: Loaded, facts: &Facts) -> State {
+        let mut orders = self.orders.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = match loaded {
             Loaded::Intact(state) => *state,
             Loaded::Lost(_) => {
                 let unasked = self.config.catalogue.members.iter().map(|member| member.name.clone()).collect();
-                State { rebuild: Some(Rebuild { ask_after: self.start_deadline(), unasked }), ..State::default() }
+                State {
+                    rebuild: Some(Rebuild { ask_after: self.start_deadline(), unasked }),
+                    orders: orders.clone(),
+                    ..State::default()
+                }
             }
         };
         Scheduler { plan: &self.config.plan, facts }.refresh(&mut state, getrandom::u64().unwrap_or(facts.now));
+        orders.clone_from(&state.orders);
         state
     }
 }

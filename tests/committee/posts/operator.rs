@@ -59,3 +59,37 @@ fn the_shipped_example_fails_over_and_back() {
     clear(&node, "state/wrap-otto/down");
     await_row(&node, "otto", "why", "home assignment");
 }
+
+#[test]
+fn a_hold_outlasts_a_state_that_is_damaged_while_the_warden_is_frozen() {
+    let node = start("");
+    node.ask(&["hold", "otto", "--reason", "test"]);
+    await_row(&node, "otto", "why", "otto is held by the operator");
+    assert_stops(&node, "otto");
+    let before = ticks(&node, "otto").len();
+    let _frozen = crate::node::Frozen::new(&[node.warden().unwrap()]);
+    await_tick(&node, "lior", "google-gemini");
+    node.wait_until(PATIENCE, "the posts notice the damage", || {
+        let noticed = std::path::Path::new(&node.file("state/posts/state.json.damaged")).exists();
+        if !noticed {
+            set(&node, "state/posts/state.json");
+        }
+        noticed
+    });
+    assert_stops(&node, "otto");
+    assert_eq!(ticks(&node, "otto").len(), before);
+}
+
+#[test]
+fn a_hold_that_only_the_warden_knows_applies_from_the_first_tick() {
+    let node = start("");
+    node.ask(&["hold", "otto", "--reason", "test"]);
+    assert_stops(&node, "otto");
+    let before = ticks(&node, "otto").len();
+    let (_, folder) = node.stop(Signal::TERM);
+    std::fs::remove_dir_all(folder.file("state/posts")).unwrap();
+    let config = config(&folder, "");
+    let node = folder.up(&config, &["--drill"]);
+    assert_stops(&node, "otto");
+    assert_eq!(ticks(&node, "otto").len(), before);
+}
