@@ -47,11 +47,13 @@ impl Scheduler<'_> {
                 self.record_diagnosis(state, &claim, result);
             }
         }
+        let by_operator = self.must_end(state, &claim);
         let Some(entry) = state.personas.get_mut(&claim.persona) else { return };
         entry.running = None;
         let Some(persona) = self.plan.persona(&claim.persona) else { return };
         let wait = match outcome {
             Outcome::Ended(result) => self.ended(persona, entry, &claim, result),
+            Outcome::NotStarted | Outcome::Interrupted if by_operator => AFTER_MISS_MS,
             Outcome::NotStarted | Outcome::Interrupted => self.missed(entry, &claim),
         };
         entry.due = self.facts.now.saturating_add(wait);

@@ -2,7 +2,7 @@
 
 use super::Scheduler;
 use super::results::{AFTER_MISS_MS, MAX_RESET_MS};
-use crate::posts::facts::Committee;
+use crate::posts::facts::{Committee, Pause};
 use crate::posts::plan::{Dimension, millis};
 use crate::posts::state::{Cause, DailyUsage, Incident, State};
 
@@ -75,6 +75,10 @@ impl Scheduler<'_> {
             known.clone_from(seen);
         }
         for persona in committee.broken.iter().filter_map(|member| self.plan.persona(member)) {
+            // The operator may be working on a held member. If it is still broken after the hold, it counts then.
+            if self.pause(state, &persona.name) == Some(Pause::Held) {
+                continue;
+            }
             let Some(own) = persona.placements.iter().find(|placement| placement.own) else { continue };
             let Some(entry) = state.personas.get_mut(&persona.name) else { continue };
             let has_recovered = self.facts.now < entry.last_own_success.saturating_add(VERDICT_LAG_MS);

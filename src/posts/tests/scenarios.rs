@@ -239,3 +239,30 @@ fn one_healthy_persona_of_another_vendor_diagnoses_an_incident() {
     let asked = world.run(10 * MINUTE, good).iter().filter(|tick| tick.claim.incident.is_some()).count();
     assert_eq!(asked, 3, "it gives up on personas that write nothing");
 }
+
+#[test]
+fn ticks_that_a_hold_ends_do_not_count_against_the_member() {
+    let mut world = World::new(plan(&catalogue(), &[("otto", lines(&["openai", "anthropic"]))]));
+    world.facts.live_posts = [2].into();
+    for _ in 0..4 {
+        assert_eq!(starts(&world.run(2 * SECOND, good), "otto", "openai").len(), 1);
+        world.committee().orders.holds.insert("otto".into(), None);
+        world.run(SECOND, good);
+        let instance = world.running.pop().unwrap().claim.instance;
+        Scheduler { plan: &world.plan, facts: &world.facts }.finish(&mut world.state, &instance, &Outcome::Interrupted);
+        world.committee().orders.holds.clear();
+    }
+    assert_eq!(world.board().cooldowns, []);
+}
+
+#[test]
+fn a_member_that_is_broken_only_during_a_hold_keeps_its_persona() {
+    let mut world = otto_may_use_openai();
+    world.committee().orders.holds.insert("otto".into(), None);
+    world.committee().broken.insert("otto".into());
+    world.run(10 * SECOND, good);
+    world.committee().broken.clear();
+    world.committee().orders.holds.clear();
+    let ticks = world.run(10 * SECOND, good);
+    assert_eq!((starts(&ticks, "otto", "anthropic"), starts(&ticks, "otto", "openai")), (vec![10], vec![]));
+}
