@@ -57,9 +57,8 @@ impl History {
             return Ok(notes);
         }
         self.append(|latest| {
-            let is_current =
-                |change: &Change| latest.files.get(&change.path).map(|text| super::digest(text)) == change.base;
-            if latest.instance.as_deref() == Some(instance) || (!changes.iter().all(is_current) && self.has(instance)) {
+            // Matching digests do not show that the changes are new: a revert restores the text that the tick was given.
+            if self.has(instance) {
                 return None;
             }
             let mut files = latest.files.clone();

@@ -142,6 +142,18 @@ fn a_late_tick_is_merged_once_and_a_revert_restores_an_earlier_version() {
 }
 
 #[test]
+fn a_tick_that_is_collected_again_does_not_undo_a_revert() {
+    let dir = tempfile::tempdir().unwrap();
+    let history = History::new(dir.path().to_owned());
+    history.commit(&write("a", "good", None), "anthropic", "01", 1).unwrap();
+    let bad = write("a", "bad", Some("good"));
+    history.commit(&bad, "openai", "02", 2).unwrap();
+    history.revert(1, 3).unwrap();
+    history.commit(&bad, "openai", "02", 4).unwrap();
+    assert_eq!(history.latest().unwrap().files, files(&[("a", "good")]));
+}
+
+#[test]
 fn one_vendor_cannot_push_the_previous_vendors_last_version_out_of_the_history() {
     let dir = tempfile::tempdir().unwrap();
     let history = History::new(dir.path().to_owned());
