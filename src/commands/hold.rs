@@ -39,5 +39,10 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     {
         return result;
     }
-    order(paths, async |mut operator| operator.hold(request).await)
+    let note = super::posts::elsewhere::hold_note(paths, request.subject.as_deref());
+    let code = order(paths, async |mut operator| operator.hold(request).await)?;
+    if let Some(note) = note {
+        say!("{note}");
+    }
+    Ok(code)
 }

@@ -70,6 +70,20 @@ pub(in crate::commands) fn hold(
     Some(confirm(paths, holds::place(paths, persona, until, reason), &message))
 }
 
+/// For `hold`: which ticks a hold at the warden stops. No `subject` means all subjects.
+pub(in crate::commands) fn hold_note(paths: &Paths, subject: Option<&str>) -> Option<String> {
+    let plan = config(paths)?.plan;
+    let ticks = match subject {
+        None => "all ticks on this node".to_owned(),
+        Some(name) if plan.persona(name).is_some() => format!("the ticks of {name} on every vendor"),
+        Some(name) if (1..=plan.count).any(|post| layout::subject(post).as_str() == name) => {
+            format!("the ticks at {name}")
+        }
+        Some(_) => return None,
+    };
+    Some(format!("guard posts: the hold also stops {ticks}"))
+}
+
 /// For `release`. `None` if the warden is responsible for `subject`.
 pub(in crate::commands) fn release(paths: &Paths, subject: Option<&str>) -> Option<Result<ExitCode, Failure>> {
     let persona = without_member(paths, subject)?;

@@ -18,7 +18,8 @@ fn a_hold_or_a_stop_ends_a_personas_tick_on_another_vendor_and_a_stopped_post_st
     set(&node, "down-anthropic");
     await_tick(&node, "otto", "openai");
     await_long_tick(&node, "otto");
-    node.ask(&["hold", "otto", "--reason", "test"]);
+    let said = node.ask(&["hold", "otto", "--reason", "test"]);
+    assert!(said.contains("the hold also stops the ticks of otto on every vendor"), "{said}");
     await_row(&node, "otto", "why", "otto is held by the operator");
     node.replace_warden();
     assert_stops(&node, "otto");
