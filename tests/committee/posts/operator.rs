@@ -90,7 +90,7 @@ fn a_hold_that_only_the_warden_knows_applies_from_the_first_tick() {
     let (_, folder) = node.stop(Signal::TERM);
     std::fs::remove_dir_all(folder.file("state/posts")).unwrap();
     let config = config(&folder, "");
-    let node = folder.up(&config, &["--drill"]);
+    let node = folder.up_unchecked(&config, &["--drill"]);
     assert_stops(&node, "otto");
     assert_eq!(ticks(&node, "otto").len(), before);
 }
