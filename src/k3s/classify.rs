@@ -154,7 +154,8 @@ impl Finding {
 
     /// What is to be remembered of it.
     pub fn noted(&self) -> Noted<'_> {
-        let asked = self.lasting.as_ref().filter(|_| self.act != Act::None);
+        let about_to_ask = matches!(self.withheld, Some(Withheld::FewLooks { .. }));
+        let asked = self.lasting.as_ref().filter(|_| self.act != Act::None || about_to_ask);
         let in_vain = self.lasting.as_ref().filter(|_| self.class.is_none());
         Noted { well: self.verdict == Verdict::Up, unwell: self.counts, ended: self.ended, asked, in_vain }
     }
@@ -493,6 +494,8 @@ fn held_back(judged: Judged<'_>, reading: UnitReading, withheld: Withheld, count
     };
     // A look in doubt or at a young run is not one more in the row.
     let counts = counts.filter(|_| matches!(withheld, Withheld::FewLooks { .. }));
+    // The other agents can certify a renewal one sample earlier. This agent must then count that restart too.
+    let lasting = judged.lasting.filter(|cause| counts.is_some() && matches!(cause, Cause::Ends { .. }));
     Finding {
         row: judged.row.name.clone(),
         class: Some(FaultClass::Unknown),
@@ -505,7 +508,7 @@ fn held_back(judged: Judged<'_>, reading: UnitReading, withheld: Withheld, count
         says: judged.row.says.clone(),
         detail: judged.detail.join("; "),
         withheld: Some(withheld),
-        lasting: None,
+        lasting,
         ended: judged.ended,
         counts,
         log_line: judged.log_line,

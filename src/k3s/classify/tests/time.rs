@@ -167,6 +167,17 @@ fn a_certificate_that_a_planned_restart_did_not_renew_is_not_tried_again() {
 }
 
 #[test]
+fn an_agent_that_was_one_sample_late_asks_for_no_second_renewal() {
+    let certificates = vec![Certificate { place: "port 6443".into(), is_ca: false, not_after: UNIX + 20 * DAY }];
+    let soon = |number| Look { certificates: certificates.clone(), run: Some(run(number)), ..well() };
+    let state = |number| UnitState { incarnation: run(number), ..unit(UnitWord::Active) };
+    let mut eye = Eye::new(judge());
+    assert!(!eye.looks(2, &soon(1), &state(1)).is_votable());
+    let again = eye.looks(3, &soon(2), &state(2));
+    assert_eq!((again.class, again.act, again.page), (None, Act::None, true), "{again}");
+}
+
+#[test]
 fn a_certificate_that_a_restart_did_not_renew_pages_and_leaves_k3s_repairable() {
     let certificates = vec![Certificate { place: "port 6443".into(), is_ca: false, not_after: UNIX + 20 * DAY }];
     let soon = |number, look: Look| Look { certificates: certificates.clone(), run: Some(run(number)), ..look };
