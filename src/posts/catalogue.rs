@@ -37,7 +37,7 @@ pub(crate) struct Preferences {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Conflict {
     #[error("it has no `vendor`, so its preferences must list `model_lines`")]
-    NoLine,
+    LinesNotListed,
     #[error("it accepts model line `{line}`, but no member has vendor = \"{line}\"")]
     NoMember { line: String },
     #[error("it needs min_tier = \"{}\", but the best tier in [model_lines.{line}.tiers] is `{}`", min.as_str(), best.as_str())]
@@ -50,7 +50,7 @@ impl Catalogue {
     /// The placements of `persona`, ordered by model line, then tier (highest first), then harness.
     pub fn placements(&self, persona: &str, wanted: &Preferences) -> Result<Vec<Placement>, Conflict> {
         if wanted.model_lines.is_empty() {
-            let own = self.members.iter().find(|member| member.name == persona).ok_or(Conflict::NoLine)?;
+            let own = self.members.iter().find(|member| member.name == persona).ok_or(Conflict::LinesNotListed)?;
             return self.on_line(persona, wanted, &own.vendor, &[own]);
         }
         let mut all = Vec::new();
