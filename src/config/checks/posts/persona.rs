@@ -64,7 +64,7 @@ pub(super) fn add(
     }
     let placements = config.catalogue.placements(name, &wanted).map_err(|conflict| {
         let place = match &conflict {
-            Conflict::NoLine => None,
+            Conflict::LinesNotListed => None,
             Conflict::NoMember { .. } => last!(preferences.model_lines).map(|at| at.place),
             Conflict::NoTier { .. } => last!(preferences.min_tier).map(|at| at.place),
             Conflict::NoHarness { line, key: "compatibility", .. } => lines.get(line.as_str()).cloned(),
