@@ -32,7 +32,7 @@ fn seventeen_personas_are_refused() {
     std::fs::write(folder.file("17.toml"), with_more_personas(14).text()).unwrap();
     let up = super::node::command(folder.path()).args(["up", "--config", &folder.file("17.toml")]).output().unwrap();
     let error = String::from_utf8_lossy(&up.stderr);
-    assert!(!up.status.success() && error.contains("17 personas") && error.contains("16"), "{error}");
+    assert!(!up.status.success() && error.contains("too many personas: 17; the limit is 16"), "{error}");
 }
 
 #[test]
