@@ -220,7 +220,7 @@ impl Member {
         Ok(None)
     }
 
-    /// Why no restart may begin, whoever has the slot.
+    /// Why no restart may begin, even with a slot.
     fn forbidden(&self, now: Timestamp, now_ms: u64) -> Option<String> {
         if let Some(hold) = self.saved.hold.as_ref().filter(|hold| hold.is_on(now_ms)) {
             Some(format!("the fleet is on hold ({})", hold.reason))

@@ -6,7 +6,7 @@
 //! | `shared/hold`, `shared/breaker` | [`Switch`] | every node, every round |
 //! | `shared/slots/GROUP/N` | [`Claim`] | every node, every round |
 //! | `records/unlocked/NODE` | [`Unlock`] | that node |
-//! | `records/acknowledged` | [`Failures`] | whoever reads the statuses |
+//! | `records/acknowledged` | [`Failures`] | any node that reads the statuses |
 
 use super::api::{Compare, KeyValue, TxnResponse};
 use super::client::{Client, delete, end_of, get, has_revision, has_value, put, range};
