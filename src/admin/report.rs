@@ -31,6 +31,8 @@ pub(crate) struct Report {
     pub(crate) running_tick_age_ms: Option<u64>,
     /// Absent until a tick has finished.
     pub(crate) last_tick_failed: Option<bool>,
+    #[serde(skip)]
+    pub(crate) ticks_failing_since_ms: Option<u64>,
     pub(crate) next_step: Option<String>,
     /// Each agent's own finding on a k3s.
     #[serde(skip)]
@@ -50,7 +52,8 @@ impl Report {
             tokio::join!(sources::ticks(paths, subject, limit), sources::looks(paths, subject, limit), crash);
 
         let mut report = Self { looks, ..Self::new(view, subject, found) };
-        if let Some((ticks, line)) = ticks {
+        if let Some((ticks, line, failing_since_ms)) = ticks {
+            report.ticks_failing_since_ms = failing_since_ms;
             report.add_ticks(&ticks, line, crate::sys::clock::now());
         }
         if let Some((exit, line)) = crash {

@@ -22,8 +22,8 @@ use std::time::Duration;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Only these personas [default: all].
-    #[arg(value_parser = PersonaId::new, value_name = "PERSONA")]
-    personas: Vec<PersonaId>,
+    #[arg(value_name = "PERSONA")]
+    personas: Vec<String>,
     /// Carry out the plan. Restarts running loops. Safe to repeat after an interruption.
     #[arg(long)]
     apply: bool,
@@ -40,12 +40,13 @@ pub(crate) struct Args {
 
 pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     check_node(paths, &args)?;
+    let personas = personas(paths, &args)?;
     // Every daemon's user reads the configuration.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let say = |line: &str| say!("{line}");
     let changer = (args.apply || args.undo).then(|| Changer::lock(paths, &say)).transpose().map_err(explained)?;
     if let Some(changer) = changer.as_ref().filter(|_| args.undo) {
-        match changer.undo(&args.personas).map_err(explained)? {
+        match changer.undo(&personas).map_err(explained)? {
             0 => say!("nothing to undo"),
             count => say!("restored {count} unit(s). zeta-bft does not guard them any more."),
         }
@@ -53,7 +54,7 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
 
     let node = NodeId::new(&super::init::host_name()).or_else(|_| NodeId::new("node"))?;
-    let request = Request { personas: args.personas, command: args.command, interval: args.interval };
+    let request = Request { personas, command: args.command, interval: args.interval };
     let plan = plan::make(paths, default_node_toml(&ClusterId::new("zeta")?, &node), &request).map_err(explained)?;
     show(paths, &plan);
     let any = |test: fn(&Step) -> bool| plan.personas.iter().any(|entry| test(&entry.step));
@@ -80,6 +81,27 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         say!("\nnext: start monitoring with `zeta-bft init`. To revert: zeta-bft adopt --undo");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The named personas. Before `init`, those of the default configuration count.
+fn personas(paths: &Paths, args: &Args) -> Result<Vec<PersonaId>, Failure> {
+    let default = default_node_toml(&ClusterId::new("zeta")?, &NodeId::new("node")?);
+    let settings = if paths.node_toml().exists() {
+        crate::config::load(paths)
+    } else {
+        crate::config::parse(&default, "node.toml", paths)
+    };
+    let names = settings.map(|settings| super::names::Names::personas(&settings));
+    let resolve = |typed: &String| {
+        let name = match &names {
+            // An adopted persona may have left the configuration since.
+            Ok(names) if args.undo => names.resolve_or_keep(typed, 1)?,
+            Ok(names) => names.resolve(typed, 1)?,
+            Err(_) => typed.clone(),
+        };
+        PersonaId::new(&name).map_err(|error| Failure::new(error).code(2))
+    };
+    args.personas.iter().map(resolve).collect()
 }
 
 fn check_node(paths: &Paths, args: &Args) -> Result<(), Failure> {

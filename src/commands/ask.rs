@@ -1,5 +1,6 @@
 //! Asking the running daemons: connections, deadlines, and what to tell people when nobody answers.
 
+use super::terminal::Terminal;
 use crate::commands::error::Failure;
 use crate::net::grpc::MAX_MESSAGE;
 use crate::net::grpc::client::{ConnectError, connect};
@@ -33,9 +34,9 @@ pub type Operator = OperatorServiceClient<Channel>;
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 pub struct Target {
-    /// The subject, such as `otto`, `otto/agent` or `k3s`.
-    #[arg(value_parser = subject, value_name = "SUBJECT")]
-    subject: Option<SubjectName>,
+    /// The subject or its unit, such as `otto`, `otto/agent` or `k3s.service`.
+    #[arg(value_name = "SUBJECT")]
+    subject: Option<String>,
     /// Apply to all subjects.
     #[arg(long)]
     all: bool,
@@ -45,7 +46,7 @@ impl Target {
     /// As the wire has it: absent means all.
     pub fn into_wire(self) -> Option<String> {
         debug_assert!(self.all || self.subject.is_some(), "the parser demands one of them");
-        self.subject.map(|subject| subject.to_string())
+        self.subject
     }
 }
 
@@ -241,7 +242,7 @@ where
         // Refused: it was not done. Unheard: it may have been or still be; `quorum` tells.
         given.await.map_err(|silence| silence.into_failure().code(1))
     })?;
-    print(&format!("{}\n", plain(&done.text)))?;
+    print(&Terminal::stdout().fit(&format!("{}\n", plain(&done.text))))?;
     Ok(ExitCode::SUCCESS)
 }
 

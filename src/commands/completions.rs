@@ -1,9 +1,7 @@
 //! `zeta-bft completions`
 
-use super::Cli;
 use super::ask::print;
 use crate::commands::error::Failure;
-use clap::CommandFactory as _;
 use clap_complete::Shell;
 use std::process::ExitCode;
 
@@ -20,7 +18,7 @@ pub struct Args {
 /// [`Failure`] when the text cannot be written.
 pub fn run(args: &Args) -> Result<ExitCode, Failure> {
     let mut text = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "zeta-bft", &mut text);
+    clap_complete::generate(args.shell, &mut super::command_line(), "zeta-bft", &mut text);
     print(&String::from_utf8_lossy(&text))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -1,6 +1,7 @@
 //! `zeta-bft doctor`
 
 use super::ask::{Silence, block_on, inspect, json_line, print};
+use super::terminal::Terminal;
 use crate::admin::doctor::finding::Report;
 use crate::admin::doctor::{self, Asked};
 use crate::commands::error::Failure;
@@ -27,8 +28,18 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let sections = block_on(async { Ok(doctor::examine(paths, &asked(paths).await).await) })?;
     let report = Report::of(&sections);
-    print(&if args.json { json_line(&report)? } else { report.render() })?;
+    print(&if args.json { json_line(&report)? } else { for_terminal(&report.render(), Terminal::stdout()) })?;
     Ok(ExitCode::from(report.exit_code()))
+}
+
+/// Colours the level that begins each finding, and wraps the text beside it.
+fn for_terminal(report: &str, terminal: Terminal) -> String {
+    const TEXT_COLUMN: usize = "warning  ".len();
+    let line = |line: &str| {
+        let (level, rest) = line.split_at(line.find(' ').unwrap_or(0));
+        terminal.wrap(&(terminal.word(level) + rest), TEXT_COLUMN) + "\n"
+    };
+    report.lines().map(line).collect()
 }
 
 /// The warden's own word.

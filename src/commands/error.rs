@@ -1,5 +1,6 @@
 //! Formats a command's failure for the terminal: the error, its causes and a hint. Lower layers have typed errors.
 
+use super::terminal::{Terminal, Tone};
 use std::fmt;
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -25,6 +26,12 @@ impl Failure {
         self
     }
 
+    /// Adds a hint unless there is one already.
+    pub(crate) fn or_hint(mut self, hint: &str) -> Self {
+        self.hint.get_or_insert_with(|| hint.to_owned());
+        self
+    }
+
     /// Another exit code.
     #[must_use]
     pub fn code(mut self, code: u8) -> Self {
@@ -34,8 +41,12 @@ impl Failure {
 
     /// Prints it to standard error and gives the exit code: the one place where an error becomes one.
     pub fn report(&self) -> ExitCode {
+        let terminal = Terminal::stderr();
+        let text = self.to_string().replacen("error", &terminal.paint(Tone::Bad, "error"), 1);
+        // An excerpt of a file must stay aligned with the marker below it.
+        let fit = |line: &str| if line.contains(" | ") { line.to_owned() } else { terminal.fit(line) };
         // Nobody is left to be told when that fails.
-        let _ = writeln!(std::io::stderr(), "{self}");
+        let _ = writeln!(std::io::stderr(), "{}", text.split('\n').map(fit).collect::<Vec<_>>().join("\n"));
         ExitCode::from(self.code)
     }
 }

@@ -1,23 +1,33 @@
 //! `zeta-bft explain`
 
+mod past;
+
 use super::ask::{PATIENCE, Silence, block_on, inspect, json_line, plain, print};
-use super::history::receipt_line;
+use super::history::action::ActionNames;
+use super::history::receipt_text;
+use super::names;
 use super::posts::elsewhere;
 use super::quorum::{subject_json, subject_lines};
+use super::terminal::{Terminal, Tone};
 use crate::admin::report::Report;
 use crate::commands::error::Failure;
 use crate::net::inspect::wording;
 use crate::protocol::evidence::Reason;
 use crate::protocol::policy::Mode;
+use crate::protocol::types::EpisodeId;
 use crate::sys::paths::Paths;
-use crate::wire::v1::{ExplainRequest, Explanation, LookView, QuorumRequest, QuorumView, SubjectView, VerdictView};
+use crate::wire::v1::{
+    ExplainRequest, Explanation, HistoryEntry, LookView, QuorumRequest, QuorumView, SubjectView, VerdictView,
+};
 use std::process::ExitCode;
 use std::time::Duration;
 
 /// Show what is wrong with a subject, what was tried, and what to do next.
+///
+/// Repairs from before the warden's last start are rebuilt from the journal, which on a node requires root.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// A subject (`lior`) or an episode number (`3.17`).
+    /// A subject (`lior`), its unit (`zeta-lior.service`) or an episode number (`3.17`).
     #[arg(value_name = "SUBJECT|EPISODE")]
     about: String,
     /// Print JSON.
@@ -30,34 +40,122 @@ pub struct Args {
 /// # Errors
 /// [`Failure`] with exit code 3 when the warden does not answer or does not know the subject.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
+    let is_episode = args.about.parse::<EpisodeId>().is_ok();
+    let about = if is_episode { args.about } else { names::subject(paths, &args.about, 3).map_err(|e| e.code(3))? };
     block_on(async {
-        let (socket, request) = (paths.inspect_socket(), ExplainRequest { about: args.about.clone() });
-        let (mut explanation, view) = tokio::try_join!(
-            inspect(&socket, async |mut client| client.explain(request).await),
-            inspect(&socket, async |mut client| client.quorum(QuorumRequest::default()).await),
-        )
-        .map_err(Silence::into_failure)?;
-        let subject = explanation.subject.take().unwrap_or_default();
-        let report = Report::collect(paths, &view, &subject, PATIENCE).await;
-        explanation.looks.clone_from(&report.looks);
-        let past_episode = args.about != subject.name && args.about != subject.episode;
-        if !past_episode {
-            explanation.summary = wording::summary(&report.headline, repair(&view, &subject));
-        }
-        let episode = if past_episode { &args.about } else { &subject.episode };
-        let diagnosis = elsewhere::diagnosis(paths, &subject.name, episode);
-        if !args.json {
-            let diagnosis = diagnosis.as_ref().map(elsewhere::diagnosis_text).unwrap_or_default();
-            return print(&(render(&explanation, &subject, &report) + &diagnosis));
-        }
-        let mut json = serde_json::to_value(Json { explanation: &explanation, report: &report })?;
-        json["subject"] = subject_json(&view, &subject)?;
-        if let Some(diagnosis) = &diagnosis {
-            json["diagnosis"] = elsewhere::diagnosis_json(diagnosis);
-        }
-        print(&json_line(&json)?)
+        let silence = match ask(paths, &about).await {
+            Ok((explanation, view)) => return explain(paths, &about, explanation, view, args.json).await,
+            Err(silence) => silence,
+        };
+        let recorded = match past::read(paths, &about) {
+            Ok(recorded) if !recorded.actions.is_empty() => recorded,
+            unread if is_episode && silence.is_refusal() => return Err(no_such_episode(paths, &about, unread)),
+            _ => return Err(silence.into_failure()),
+        };
+        explain_recorded(paths, &about, recorded, args.json)?;
+        // The past is known, but the exit code also says whether the present is.
+        if silence.is_refusal() { Ok(()) } else { Err(silence.into_failure()) }
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+async fn ask(paths: &Paths, about: &str) -> Result<(Explanation, QuorumView), Silence> {
+    let (socket, request) = (paths.inspect_socket(), ExplainRequest { about: about.to_owned() });
+    tokio::try_join!(
+        inspect(&socket, async |mut client| client.explain(request).await),
+        inspect(&socket, async |mut client| client.quorum(QuorumRequest::default()).await),
+    )
+}
+
+fn no_such_episode(paths: &Paths, episode: &str, recorded: std::io::Result<past::Recorded>) -> Failure {
+    let failure = match recorded {
+        Ok(recorded) => {
+            let gaps = if recorded.has_gaps { ", of which a part is missing" } else { "" };
+            Failure::new(format!("episode {episode} is not recent and has no repair in the journal{gaps}"))
+                .hint("`zeta-bft history` lists the episodes that led to a repair")
+        }
+        Err(error) => {
+            let journal = paths.journal();
+            Failure::new(format!("episode {episode} is not recent, and {} cannot be read: {error}", journal.display()))
+                .hint("run this command as root")
+        }
+    };
+    failure.code(3)
+}
+
+/// Prints the warden's explanation, completed with the report and with what the warden no longer has in memory.
+async fn explain(
+    paths: &Paths,
+    about: &str,
+    mut explanation: Explanation,
+    view: QuorumView,
+    json: bool,
+) -> Result<(), Failure> {
+    let mut subject = explanation.subject.take().unwrap_or_default();
+    let report = Report::collect(paths, &view, &subject, PATIENCE).await;
+    explanation.looks.clone_from(&report.looks);
+    let past_episode = about != subject.name && about != subject.episode;
+    let actions = ActionNames::load(paths);
+    // The warden holds its newest receipts, so the journal is needed only for the approvals and the steps of an old episode.
+    let recorded = past_episode.then(|| past::read(paths, about).ok()).flatten().unwrap_or_default();
+    if recorded.actions.len() > explanation.receipts.len() {
+        explanation.receipts = recorded.actions;
+    }
+    let named: Vec<_> = explanation.receipts.iter().map(|entry| actions.for_text(entry.clone())).collect();
+    let skipped = if past_episode { 0 } else { named.len().saturating_sub(past::RECENT_REPAIRS) };
+    past::extend_timeline(&mut explanation.timeline, &named[skipped..], &recorded.approvals);
+    let present = wording::summary(&report.headline, repair(&view, &subject));
+    explanation.summary =
+        if past_episode { format!("{} Now {present}", episode_summary(about, &subject.name, &named)) } else { present };
+    let episode = if past_episode { about } else { &subject.episode };
+    let diagnosis = elsewhere::diagnosis(paths, &subject.name, episode);
+    if !json {
+        if let (Some(last), Some(named)) = (&mut subject.last_action, named.last())
+            && last.at == named.at
+        {
+            last.action.clone_from(&named.action);
+        }
+        explanation.receipts = named;
+        let terminal = Terminal::stdout();
+        let diagnosis = diagnosis.as_ref().map(elsewhere::diagnosis_text).unwrap_or_default();
+        return print(&(render(&explanation, &subject, &report, terminal) + &terminal.fit(&diagnosis)));
+    }
+    let mut json = serde_json::to_value(Json { explanation: &explanation, report: &report })?;
+    json["subject"] = subject_json(&view, &subject)?;
+    if let Some(diagnosis) = &diagnosis {
+        json["diagnosis"] = elsewhere::diagnosis_json(diagnosis);
+    }
+    print(&json_line(&json)?)
+}
+
+/// Prints what the journal alone says. `recorded` has at least one action.
+fn explain_recorded(paths: &Paths, about: &str, recorded: past::Recorded, json: bool) -> Result<(), Failure> {
+    let actions = ActionNames::load(paths);
+    let named: Vec<_> = recorded.actions.iter().map(|entry| actions.for_text(entry.clone())).collect();
+    let subject = &named[0].subject;
+    let summary = if subject == about {
+        format!("{subject}: present health unknown. These are its last repairs, from the journal.")
+    } else {
+        episode_summary(about, subject, &named)
+    };
+    let mut explanation = Explanation { summary, ..Explanation::default() };
+    past::extend_timeline(&mut explanation.timeline, &named, &recorded.approvals);
+    if json {
+        return print(&json_line(&Explanation { receipts: recorded.actions, ..explanation })?);
+    }
+    explanation.receipts = named;
+    let terminal = Terminal::stdout();
+    print(&(terminal.fit(&(plain(&explanation.summary) + "\n")) + &render_past(&explanation, terminal)))
+}
+
+fn episode_summary(episode: &str, subject: &str, actions: &[HistoryEntry]) -> String {
+    match actions.last().map(|last| (&last.action, &last.outcome)) {
+        Some((action, Some(outcome))) => {
+            format!("Episode {episode} of {subject} has ended: {action}, outcome {outcome}.")
+        }
+        Some((action, None)) => format!("Episode {episode} of {subject}: {action} started and has no outcome yet."),
+        None => format!("Episode {episode} of {subject} has ended: no repair ran."),
+    }
 }
 
 #[derive(serde::Serialize)]
@@ -72,23 +170,33 @@ fn repair(view: &QuorumView, subject: &SubjectView) -> Option<String> {
     wording::repair(subject, view.threshold as usize, view.mode == Mode::Observe.as_str())
 }
 
-fn render(explanation: &Explanation, subject: &SubjectView, report: &Report) -> String {
-    let mut lines = vec![explanation.summary.clone()];
-    let details = [("Node", report.node.clone())].into_iter().chain(report.lines());
-    lines.extend(details.map(|(label, text)| format!("  {:11}{text}", format!("{label}:"))));
-    let mut section = |title: &str, body: Vec<String>| {
-        if !body.is_empty() {
-            lines.extend([String::new(), title.to_owned()]);
-            lines.extend(body.iter().map(|line| format!("  {line}")));
-        }
-    };
+fn render(explanation: &Explanation, subject: &SubjectView, report: &Report, terminal: Terminal) -> String {
+    let health = if report.health == "ok" { "healthy" } else { report.health };
+    let summary =
+        plain(&explanation.summary).replacen(&format!(": {health}"), &format!(": {}", terminal.word(health)), 1);
+    let mut text = terminal.fit(&summary) + "\n";
+    for (label, detail) in [("Node", report.node.clone())].into_iter().chain(report.lines()) {
+        text += &terminal.field(label, &plain(&detail));
+    }
     let verdicts = subject.verdicts.iter().map(|said| verdict_line(subject, said)).chain(subject_lines(subject));
-    section(&format!("Agent reports (episode {})", subject.episode), verdicts.collect());
+    text += &section(&format!("Agent reports (episode {})", subject.episode), indented(verdicts, terminal), terminal);
     let checks = if subject.kind == "unit" { "Probes" } else { "k3s checks" };
-    section(checks, explanation.looks.iter().flat_map(look_lines).collect());
-    section("Timeline", explanation.timeline.iter().map(|entry| format!("{}  {}", entry.at, entry.text)).collect());
-    section("Receipts", explanation.receipts.iter().map(receipt_line).collect());
-    lines.iter().map(|line| plain(line) + "\n").collect()
+    text += &section(checks, indented(explanation.looks.iter().flat_map(look_lines), terminal), terminal);
+    text + &render_past(explanation, terminal)
+}
+
+fn render_past(explanation: &Explanation, terminal: Terminal) -> String {
+    let timeline = explanation.timeline.iter().map(|entry| format!("{}  {}", entry.at, entry.text));
+    let receipts = explanation.receipts.iter().map(|entry| receipt_text(entry, terminal, "  "));
+    section("Timeline", indented(timeline, terminal), terminal) + &section("Receipts", receipts.collect(), terminal)
+}
+
+fn indented(lines: impl Iterator<Item = String>, terminal: Terminal) -> String {
+    lines.map(|line| terminal.fit(&format!("  {}\n", plain(&line)))).collect()
+}
+
+fn section(title: &str, body: String, terminal: Terminal) -> String {
+    if body.is_empty() { body } else { format!("\n{}\n{body}", terminal.paint(Tone::Heading, &plain(title))) }
 }
 
 fn ago(ms: u64) -> String {
@@ -172,6 +280,6 @@ k3s checks
 Timeline
   2026-11-23T15:00:00Z  certified\u{fffd}[2J
 ";
-        assert_eq!(render(&explanation, &subject, &report), wanted);
+        assert_eq!(render(&explanation, &subject, &report, Terminal::PIPE), wanted);
     }
 }

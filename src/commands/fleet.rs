@@ -3,10 +3,12 @@
 mod orders;
 mod setup;
 mod table;
+pub(super) mod trouble;
 mod view;
 
 use super::ask::{block_on, json_line, print, print_to_reader};
 use super::daemon;
+use super::terminal::Terminal;
 use crate::commands::error::Failure;
 use crate::config::fleet::{FleetPaths, FleetSettings};
 use crate::daemon::fleet::identity;
@@ -15,7 +17,6 @@ use crate::net::etcd::EtcdError;
 use crate::net::etcd::store::Store;
 use crate::protocol::types::PublicKey;
 use crate::sys::paths::Paths;
-use std::io::IsTerminal as _;
 use std::process::ExitCode;
 use std::time::Duration;
 use view::FleetView;
@@ -125,13 +126,13 @@ fn etcd_failed(error: EtcdError) -> Failure {
 
 async fn show(paths: &FleetPaths, json: bool, watch: bool) -> Result<ExitCode, Failure> {
     let mut fleet = Fleet::open(paths)?;
-    let text = |view: &FleetView| if json { json_line(view) } else { Ok(table::render(view)) };
+    let text = |view: &FleetView| if json { json_line(view) } else { Ok(table::render(view, Terminal::stdout())) };
     let mut view = FleetView::read(&mut fleet).await.map_err(etcd_failed)?;
     if !watch {
         print(&text(&view)?)?;
         return Ok(ExitCode::from(view.exit_code()));
     }
-    let clear = if !json && std::io::stdout().is_terminal() { "\x1b[H\x1b[2J" } else { "" };
+    let clear = if json { "" } else { Terminal::stdout().clear_screen() };
     let mut shown = None;
     loop {
         let summary = Some(view.without_ages());

@@ -1,19 +1,25 @@
 //! `zeta-bft history`
 
+pub(super) mod action;
 pub(super) mod order;
 pub(super) mod trail;
 
-use super::ask::{Silence, block_on, inspect, json_line, plain, print, print_to_reader, say, subject};
+use super::ask::{Silence, block_on, inspect, json_line, plain, print, print_to_reader, say};
+use super::names;
+use super::terminal::Terminal;
 use crate::commands::error::Failure;
 use crate::protocol::statement::Outcome;
-use crate::protocol::types::SubjectName;
 use crate::sys::clock;
 use crate::sys::paths::Paths;
 use crate::wire::v1::{HistoryEntry, HistoryRequest};
+use action::ActionNames;
 use jiff::Timestamp;
 use std::process::ExitCode;
 use tonic::Streaming;
 use trail::{Event, Trail};
+
+/// The indentation of an entry's further lines on a terminal.
+const CONTINUED: usize = 4;
 
 /// List repairs and their outcomes, oldest first.
 ///
@@ -24,11 +30,11 @@ use trail::{Event, Trail};
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Same as --subject.
-    #[arg(value_parser = subject, value_name = "SUBJECT", conflicts_with = "subject")]
-    name: Option<SubjectName>,
+    #[arg(value_name = "SUBJECT", conflicts_with = "subject")]
+    name: Option<String>,
     /// Show only this subject, such as `otto`, `otto/agent` or `k3s`.
-    #[arg(long, value_parser = subject)]
-    subject: Option<SubjectName>,
+    #[arg(long)]
+    subject: Option<String>,
     /// Show only entries from this time on: an age (`36h`, `7d`), a UTC date (`2026-11-23`) or an RFC 3339 time.
     #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_since(text, clock::unix_ms()))]
     since: Option<Timestamp>,
@@ -45,7 +51,7 @@ pub struct Args {
 
 impl Args {
     fn subject(&self) -> Option<&str> {
-        self.subject.as_ref().or(self.name.as_ref()).map(SubjectName::as_str)
+        self.subject.as_deref().or(self.name.as_deref())
     }
 
     fn is_too_old(&self, at: &str) -> bool {
@@ -62,7 +68,8 @@ impl Args {
 ///
 /// # Errors
 /// [`Failure`] if the warden is unreachable, or if the options need the journal and it cannot be opened.
-pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
+pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
+    args.subject = args.subject().map(|typed| resolve(paths, typed, args.offline)).transpose()?;
     let journal = paths.journal();
     match Trail::open(&journal) {
         Ok(trail) => {
@@ -86,6 +93,18 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             Ok(code)
         }
     }
+}
+
+fn resolve(paths: &Paths, typed: &str, offline: bool) -> Result<String, Failure> {
+    if !offline {
+        return names::subject(paths, typed, 3)
+            .map_err(|failure| failure.or_hint("for a subject that is no longer configured, add --offline"));
+    }
+    let name = names::subject_offline(paths, typed, 3)?;
+    // A subject that is no longer configured keeps its exact name, even if that is now the name of a unit.
+    let has_repairs =
+        |mut trail: Trail| trail.any(|event| matches!(event, Event::Action(entry) if entry.subject == typed));
+    Ok(if name != typed && Trail::open(&paths.journal()).is_ok_and(has_repairs) { typed.to_owned() } else { name })
 }
 
 async fn ask_warden(paths: &Paths, args: &Args) -> Result<Streaming<HistoryEntry>, Failure> {
@@ -112,6 +131,7 @@ async fn recent_actions(paths: &Paths, args: &Args) -> Result<Vec<Event>, Failur
 
 fn list(args: &Args, events: impl Iterator<Item = Event>, paths: &Paths) -> Result<ExitCode, Failure> {
     let (mut printed, mut gaps, mut code) = (false, Vec::new(), ExitCode::SUCCESS);
+    let (terminal, actions) = (Terminal::stdout(), ActionNames::load(paths));
     for event in events {
         let line =
             match event {
@@ -119,11 +139,11 @@ fn list(args: &Args, events: impl Iterator<Item = Event>, paths: &Paths) -> Resu
                     if args.json {
                         json_line(&entry)?
                     } else {
-                        receipt_line(&entry) + "\n"
+                        receipt_text(&actions.for_text(entry), terminal, "")
                     }
                 }
                 Event::Order(entry) if args.operator && args.selects(entry.subject.as_deref(), &entry.at) => {
-                    if args.json { json_line(&entry)? } else { entry.line() + "\n" }
+                    if args.json { json_line(&entry)? } else { terminal.wrap(&entry.line(), CONTINUED) + "\n" }
                 }
                 Event::Action(entry) if args.is_too_old(&entry.at) => {
                     // Gaps before this entry are outside the requested period.
@@ -159,7 +179,7 @@ fn list(args: &Args, events: impl Iterator<Item = Event>, paths: &Paths) -> Resu
 }
 
 fn warn(text: &str) {
-    say(std::io::stderr(), format_args!("warning: {}", plain(text)));
+    say(std::io::stderr(), format_args!("{}", Terminal::stderr().fit(&format!("warning: {}", plain(text)))));
 }
 
 fn parse_since(text: &str, now_ms: u64) -> Result<Timestamp, &'static str> {
@@ -194,8 +214,16 @@ pub fn receipt_line(entry: &HistoryEntry) -> String {
     let detail = detail(entry);
     let detail = if detail.is_empty() { String::new() } else { format!(": {detail}") };
     let HistoryEntry { seq, at, action, subject, fault_class, episode, rung, .. } = entry;
+    let step = rung.saturating_add(1);
     let about = format!("{action} of {subject} after {fault_class}: {outcome}");
-    plain(&format!("{seq}  {at}  {about} (episode {episode}, rung {rung}{votes}){detail}"))
+    plain(&format!("{seq}  {at}  {about} (episode {episode}, step {step}{votes}){detail}"))
+}
+
+/// An entry after `indent`, with its line end. On a terminal it is wrapped and the outcome is coloured.
+pub(super) fn receipt_text(entry: &HistoryEntry, terminal: Terminal, indent: &str) -> String {
+    let outcome = plain(entry.outcome.as_deref().unwrap_or_default());
+    let line = receipt_line(entry).replacen(&format!(": {outcome} ("), &format!(": {} (", terminal.word(&outcome)), 1);
+    terminal.wrap(&format!("{indent}{line}"), indent.len() + CONTINUED) + "\n"
 }
 
 #[cfg(test)]
@@ -237,7 +265,7 @@ mod tests {
             ..HistoryEntry::default()
         };
         let line =
-            "20  2026-11-23T15:00:00Z  restart of lior after CRASH: ok (episode 3.2, rung 0, votes of otto, vera): one";
+            "20  2026-11-23T15:00:00Z  restart of lior after CRASH: ok (episode 3.2, step 1, votes of otto, vera): one";
         assert_eq!(receipt_line(&entry), line);
     }
 }

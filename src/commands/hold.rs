@@ -34,7 +34,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     if for_seconds == Some(0) {
         return Err(Failure::new("--for must be longer than 0 s").hint("omit --for to hold until released").code(2));
     }
-    let request = HoldRequest { subject: args.target.into_wire(), for_seconds, reason: args.reason };
+    let subject = super::names::hold_target(paths, args.target.into_wire())?;
+    let request = HoldRequest { subject, for_seconds, reason: args.reason };
     if let Some(result) = super::posts::elsewhere::hold(paths, request.subject.as_deref(), for_seconds, &request.reason)
     {
         return result;

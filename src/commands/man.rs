@@ -1,9 +1,7 @@
 //! `zeta-bft man`
 
-use super::Cli;
 use super::ask::print;
 use crate::commands::error::Failure;
-use clap::CommandFactory as _;
 use std::io::Write as _;
 use std::process::ExitCode;
 
@@ -13,15 +11,29 @@ use std::process::ExitCode;
 /// [`Failure`] when the text cannot be written.
 pub fn run() -> Result<ExitCode, Failure> {
     let mut text = Vec::new();
-    clap_mangen::Man::new(Cli::command()).render(&mut text)?;
+    clap_mangen::Man::new(super::command_line()).render(&mut text)?;
     // Of each command, what it does and takes: one page, as nobody looks for twenty.
-    for mut command in Cli::command().get_subcommands().filter(|command| !command.is_hide_set()).cloned() {
+    for mut command in super::command_line().get_subcommands().filter(|command| !command.is_hide_set()).cloned() {
         command.build();
         writeln!(text, ".SH \"{}\"", command.get_name().to_uppercase())?;
+        let has_examples = command.get_after_help().is_some();
         let page = clap_mangen::Man::new(command);
         page.render_description_section(&mut text)?;
         page.render_options_section(&mut text)?;
+        if has_examples {
+            page.render_extra_section(&mut text)?;
+        }
     }
-    print(&String::from_utf8_lossy(&text))?;
+    print(&with_example_sections(&String::from_utf8_lossy(&text)))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// `clap_mangen` puts examples in a section called EXTRA, as running text. This keeps them one per line.
+fn with_example_sections(page: &str) -> String {
+    let mut sections = page.split(".SH EXTRA\nExamples:\n");
+    let start = sections.next().unwrap_or_default().to_owned();
+    sections.fold(start, |page, section| {
+        let (examples, rest) = section.split_at(section.find("\n.SH").map_or(section.len(), |at| at + 1));
+        format!("{page}.SH EXAMPLES\n.nf\n{examples}.fi\n{rest}")
+    })
 }

@@ -26,6 +26,7 @@ pub mod explain;
 pub mod fleet;
 mod guard;
 pub mod hand;
+mod help;
 pub mod history;
 pub mod hold;
 pub mod init;
@@ -34,6 +35,7 @@ pub mod leash;
 mod log_filter;
 pub mod lookout;
 pub mod man;
+mod names;
 pub mod page;
 pub mod polkit;
 mod post;
@@ -44,12 +46,15 @@ pub mod release;
 mod restore_cli;
 pub mod roster;
 pub mod rung;
+mod status;
+mod terminal;
 pub mod up;
 pub mod verify;
 pub mod warden;
 pub mod wrap;
 
 use crate::sys::paths::Paths;
+use clap::{CommandFactory as _, FromArgMatches as _};
 use error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -77,6 +82,7 @@ enum Command {
     Wrap(wrap::Args),
     Post(post::Args),
     Up(up::Args),
+    Status(status::Args),
     Quorum(quorum::Args),
     Posts(posts::Args),
     Explain(explain::Args),
@@ -114,6 +120,19 @@ enum Command {
     Polkit(polkit::Args),
 }
 
+/// Parses this process's arguments, runs the command and reports its failure.
+pub fn main() -> ExitCode {
+    match command_line().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
+        Ok(cli) => cli.run().unwrap_or_else(|failure| failure.report()),
+        Err(outcome) => help::print(&outcome),
+    }
+}
+
+/// The command line as `--help`, the man page and completions show it.
+fn command_line() -> clap::Command {
+    help::arrange(Cli::command())
+}
+
 impl Cli {
     /// Runs the chosen command.
     ///
@@ -137,6 +156,7 @@ impl Cli {
             Command::Post(args) => daemon::patiently(post::run(&paths, &args)),
             Command::Posts(args) => posts::run(&paths, &args),
             Command::Up(args) => up::run(&paths, args),
+            Command::Status(args) => status::run(&paths, &args),
             Command::Quorum(args) => quorum::run(&paths, args),
             Command::Explain(args) => explain::run(&paths, args),
             Command::History(args) => history::run(&paths, args),
@@ -176,12 +196,11 @@ fn misconfigured(error: impl std::error::Error + Send + Sync + 'static) -> Failu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory as _;
 
     #[test]
     fn a_command_that_answers_by_its_exit_code_says_so_in_its_help() {
         let mut cli = Cli::command();
-        for name in ["quorum", "doctor", "verify"] {
+        for name in ["status", "quorum", "doctor", "verify"] {
             let command = cli.find_subcommand_mut(name).expect("it is a command");
             let help = command.render_long_help().to_string();
             assert!(help.contains("Exit code: 0 "), "{help}");

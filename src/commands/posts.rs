@@ -4,6 +4,8 @@ pub(super) mod elsewhere;
 mod memory;
 
 use super::ask::{json_line, plain, print};
+use super::names::Names;
+use super::terminal::Terminal;
 use crate::commands::error::Failure;
 use crate::config::Settings;
 use crate::config::posts::PostsConfig;
@@ -30,15 +32,15 @@ enum Command {
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let (_, config) = load(paths)?;
+    let (settings, config) = load(paths)?;
     if let Some(Command::Memory(memory)) = &args.command {
-        return memory::run(paths, &config, memory, args.json);
+        return memory::run(paths, &Names::personas(&settings).with_post_personas(paths), memory, args.json);
     }
     let board = status::board(paths, config.plan.count).ok_or_else(|| {
         let hint = "start them with `zeta-bft up`, or see `systemctl status 'zeta-guard-post-*'`";
         Failure::new("no guard post is running").hint(hint).code(3)
     })?;
-    print(&if args.json { json_line(&board)? } else { render(&board) })?;
+    print(&if args.json { json_line(&board)? } else { render(&board, Terminal::stdout()) })?;
     Ok(ExitCode::from(u8::from(board.summary.is_understaffed())))
 }
 
@@ -52,12 +54,10 @@ pub(super) fn load(paths: &Paths) -> Result<(Settings, PostsConfig), Failure> {
     Ok((settings, posts))
 }
 
-fn render(board: &Board) -> String {
+fn render(board: &Board, terminal: Terminal) -> String {
     let header = ["POST", "PERSONA", "MODEL LINE", "TIER", "HARNESS", "STATE", "WHY"].map(str::to_owned);
-    let rows: Vec<_> = [header].into_iter().chain(board.posts.iter().map(cells)).collect();
-    let mut lines = vec![board.summary.to_string(), String::new()];
-    lines.extend(table(&rows));
-    lines.push(String::new());
+    let rows: Vec<_> = [header].into_iter().chain(board.posts.iter().map(cells)).map(Vec::from).collect();
+    let mut lines = Vec::new();
     lines.extend(board.warning.iter().map(|warning| format!("warning: {warning}")));
     if !board.reserves.is_empty() {
         lines.push(format!("reserves: {}", board.reserves.join(", ")));
@@ -78,7 +78,8 @@ fn render(board: &Board) -> String {
         });
     }
     lines.push(format!("next rotation: {}", board.next_rotation.as_deref().unwrap_or("none (static assignments)")));
-    lines.iter().map(|line| plain(line) + "\n").collect()
+    let remarks: String = lines.iter().map(|line| plain(line) + "\n").collect();
+    format!("{}\n\n{}\n{}", terminal.fit(&board.summary.to_string()), terminal.table(&rows), terminal.fit(&remarks))
 }
 
 fn cells(row: &PostRow) -> [String; 7] {
@@ -92,13 +93,5 @@ fn cells(row: &PostRow) -> [String; 7] {
         row.state.clone(),
         row.why.clone(),
     ]
-}
-
-fn table<const N: usize>(rows: &[[String; N]]) -> Vec<String> {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let line = |row: &[String; N]| {
-        let cells: Vec<_> = row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column))).collect();
-        cells.join("  ").trim_end().to_owned()
-    };
-    rows.iter().map(line).collect()
+    .map(|cell| plain(&cell))
 }

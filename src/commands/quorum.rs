@@ -1,19 +1,21 @@
 //! `zeta-bft quorum`
 
-use super::ask::{Inspect, Remote, Silence, block_on, inspect, json_line, plain, print, print_to_reader, subject};
+use super::ask::{Inspect, Remote, Silence, block_on, inspect, json_line, plain, print, print_to_reader};
+use super::history::action::ActionNames;
+use super::names::{self, Names};
+use super::terminal::Terminal;
 use crate::commands::error::Failure;
 use crate::net::grpc::client::Backoff;
 use crate::net::grpc::tls::Holder;
 use crate::net::inspect::health::{self, Health};
 use crate::net::inspect::{Status, votes_missing, wording};
 use crate::protocol::evidence::Reason;
-use crate::protocol::types::{PersonaId, SubjectName};
+use crate::protocol::types::PersonaId;
 use crate::sys::paths::Paths;
 use crate::wire::v1::{QuorumRequest, QuorumView, SubjectView};
 use crate::wire::{MAX_ATTESTATIONS, MAX_GUARDIANS};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -25,8 +27,7 @@ use std::process::ExitCode;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Show only this subject. Status and exit code still cover the whole node.
-    #[arg(value_parser = subject, value_name = "SUBJECT")]
-    subject: Option<SubjectName>,
+    subject: Option<String>,
     /// Print JSON, one line per view.
     #[arg(long)]
     json: bool,
@@ -53,12 +54,16 @@ enum Whom<'a> {
 /// # Errors
 /// [`Failure`] with exit code 3 when nobody answers.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let request = QuorumRequest { subject: args.subject.as_ref().map(ToString::to_string) };
+    let local = args.subject.as_deref().filter(|_| args.connect.is_none());
+    let mut request = QuorumRequest { subject: local.map(|typed| names::subject(paths, typed, 3)).transpose()? };
     block_on(async {
         let whom = match (&args.connect, &args.identity) {
             (Some(address), Some(folder)) => Whom::There(Remote::new(address, folder).await?),
             _ => Whom::Here(paths),
         };
+        if let (Whom::There(_), Some(typed)) = (&whom, &args.subject) {
+            request.subject = Some(Names::of_remote(&ask(&whom, &request).await?).resolve(typed, 3)?);
+        }
         if args.watch {
             return watch(&whom, &args, request).await;
         }
@@ -71,21 +76,29 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 /// Adds the staffing of this node's guard posts, if it has any.
 fn shown_with_posts(whom: &Whom<'_>, view: &mut QuorumView, json: bool) -> Result<String, Failure> {
     let staffing = if let Whom::Here(paths) = whom { super::posts::elsewhere::add_staffing(paths, view) } else { None };
-    let shown = shown_as(view, json)?;
+    if let Whom::Here(paths) = whom
+        && !json
+    {
+        ActionNames::load(paths).rename_last_repairs(view);
+    }
+    // In text, the staffing is the second line.
+    let shown = match staffing {
+        Some(staffing) if !json => render(view, Some(&staffing.to_string()), Terminal::stdout()),
+        _ => shown_as(view, json)?,
+    };
     match staffing {
         Some(staffing) if json => {
             let mut json: serde_json::Value = serde_json::from_str(&shown)?;
             json["posts"] = serde_json::to_value(staffing)?;
             json_line(&json)
         }
-        Some(staffing) => Ok(shown.replacen('\n', &format!("\n{staffing}\n"), 1)),
-        None => Ok(shown),
+        _ => Ok(shown),
     }
 }
 
 fn shown_as(view: &QuorumView, json: bool) -> Result<String, Failure> {
     if !json {
-        return Ok(render(view));
+        return Ok(render(view, None, Terminal::stdout()));
     }
     let mut json = serde_json::to_value(view)?;
     let subjects = view.subjects.iter().take(MAX_ATTESTATIONS);
@@ -100,6 +113,11 @@ pub(super) fn subject_json(view: &QuorumView, subject: &SubjectView) -> Result<s
     json["health"] = found.health.as_str().into();
     json["health_reason"] = found.reason.map(Reason::as_str).into();
     Ok(json)
+}
+
+/// The view of this node's warden, or else the unverified one of an agent.
+pub(super) async fn ask_here(paths: &Paths, request: &QuorumRequest) -> Result<QuorumView, Failure> {
+    ask(&Whom::Here(paths), request).await
 }
 
 /// The warden's view, or else that of the first agent that answers.
@@ -153,10 +171,9 @@ fn agents(paths: &Paths) -> BTreeSet<PersonaId> {
 
 /// Shows every view until interrupted, or until nobody reads any more; a daemon that went away is asked again.
 async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<ExitCode, Failure> {
-    let clear = !args.json && std::io::stdout().is_terminal();
+    let page = if args.json { "" } else { Terminal::stdout().clear_screen() };
     let (mut backoff, mut shown) = (Backoff::new(), false);
     let refresh = |view: &QuorumView| {
-        let page = if clear { "\x1b[H\x1b[2J" } else { "" };
         print_to_reader(&(page.to_owned() + &shown_with_posts(whom, &mut view.clone(), args.json)?))
     };
     loop {
@@ -195,7 +212,7 @@ async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<E
     }
 }
 
-fn exit_code(view: &QuorumView) -> u8 {
+pub(super) fn exit_code(view: &QuorumView) -> u8 {
     match Status::from_word(&view.status).filter(|_| view.verified) {
         Some(Status::Healthy) => 0,
         Some(Status::Degraded) => 1,
@@ -205,7 +222,7 @@ fn exit_code(view: &QuorumView) -> u8 {
 }
 
 /// For people: the status first, then what is missing, then every subject.
-fn render(view: &QuorumView) -> String {
+fn render(view: &QuorumView, staffing: Option<&str>, terminal: Terminal) -> String {
     let mut vendors: Vec<_> = view.personas.iter().map(|persona| &persona.vendor).collect();
     vendors.sort();
     vendors.dedup();
@@ -218,11 +235,12 @@ fn render(view: &QuorumView) -> String {
     };
     let mut text = format!(
         "{}{unverified}: {} of {} vendors live, {} must agree; {margin}\n",
-        plain(&view.status),
+        terminal.word(&plain(&view.status)),
         view.vendors_live,
         vendors.len(),
         view.threshold
     );
+    text.extend(staffing.map(|staffing| format!("{staffing}\n")));
     for note in &view.notes {
         let _ = writeln!(text, "  {}", plain(note));
     }
@@ -235,32 +253,20 @@ fn render(view: &QuorumView) -> String {
         plain(&view.mode),
         plain(&view.warden_instance)
     );
-    text + &table(view)
+    terminal.fit(&text) + &table(view, terminal)
 }
 
 /// No more rows and columns than a node can have: of those that fit into a liar's answer the cells would fill the memory.
-fn table(view: &QuorumView) -> String {
+fn table(view: &QuorumView, terminal: Terminal) -> String {
     let personas: Vec<_> = view.personas.iter().take(MAX_GUARDIANS).map(|persona| persona.persona.as_str()).collect();
     let heads = ["SUBJECT", "HEALTH", "REPAIR", "PID", "BUDGET"].map(str::to_owned);
+    let verdicts_from = heads.len();
     let mut rows =
         vec![heads.into_iter().chain(personas.iter().map(|persona| cell(&persona.to_uppercase()))).collect()];
     for subject in view.subjects.iter().take(MAX_ATTESTATIONS) {
         rows.push(row(view, subject, &personas));
     }
-    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
-    let widths: Vec<_> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
-
-    let mut text = String::new();
-    for (index, row) in rows.iter().enumerate() {
-        let line: String = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}  ")).collect();
-        let _ = writeln!(text, "{}", line.trim_end());
-        let subject = index.checked_sub(1).and_then(|index| view.subjects.get(index));
-        for line in subject.map(subject_lines).unwrap_or_default() {
-            let _ = writeln!(text, "  {line}");
-        }
-    }
-    text
+    terminal.table_with(&rows, Some(verdicts_from), |row| subject_lines(&view.subjects[row]))
 }
 
 /// What fits into a column; longer names are nobody's.

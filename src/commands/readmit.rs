@@ -2,7 +2,6 @@
 
 use super::ask::order;
 use crate::commands::error::Failure;
-use crate::protocol::types::PersonaId;
 use crate::sys::paths::Paths;
 use crate::wire::v1::ReadmitRequest;
 use std::process::ExitCode;
@@ -13,8 +12,8 @@ use std::process::ExitCode;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The quarantined persona.
-    #[arg(value_name = "PERSONA", value_parser = PersonaId::new)]
-    persona: PersonaId,
+    #[arg(value_name = "PERSONA")]
+    persona: String,
     /// The reason, recorded in the journal.
     #[arg(long, default_value = "readmitted by the operator")]
     reason: String,
@@ -25,6 +24,7 @@ pub struct Args {
 /// # Errors
 /// [`Failure`] for people.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let request = ReadmitRequest { persona: args.persona.to_string(), reason: args.reason };
+    let persona = super::names::persona(paths, &args.persona)?;
+    let request = ReadmitRequest { persona: persona.to_string(), reason: args.reason };
     order(paths, async |mut operator| operator.readmit(request).await)
 }

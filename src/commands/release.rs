@@ -21,7 +21,8 @@ pub struct Args {
 /// # Errors
 /// [`Failure`] for people.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let request = ReleaseRequest { subject: args.target.into_wire(), reason: args.reason };
+    let subject = super::names::hold_target(paths, args.target.into_wire())?;
+    let request = ReleaseRequest { subject, reason: args.reason };
     if let Some(result) = super::posts::elsewhere::release(paths, request.subject.as_deref()) {
         return result;
     }

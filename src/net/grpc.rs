@@ -21,6 +21,8 @@ pub const MAX_MESSAGE: usize = 256 * 1024;
 
 /// Response header of `WrapperService.Ticks` with the last tick's error line. Agents vote on the message and never read this.
 pub(crate) const ERROR_LINE_HEADER: &str = "zeta-bft-error-line-bin";
+/// Response header of `WrapperService.Ticks` with the Unix milliseconds since which every tick has failed. For display only.
+pub(crate) const FAILING_SINCE_HEADER: &str = "zeta-bft-failing-since";
 
 /// Longest path of a Unix socket, in bytes: `sun_path` of unix(7) holds 108 with the closing zero.
 pub const MAX_SOCKET_PATH: usize = 107;

@@ -5,7 +5,7 @@
 //! Times are RFC 3339; ages are milliseconds on the node's own clock.
 
 pub(crate) mod health;
-mod notes;
+pub(crate) mod notes;
 pub mod receipts;
 pub(crate) mod wording;
 

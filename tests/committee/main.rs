@@ -19,5 +19,6 @@ mod process;
 mod quorum;
 mod rollback;
 mod snapshots;
+mod terminal;
 mod ticks;
 mod turn;

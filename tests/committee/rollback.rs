@@ -32,5 +32,9 @@ fn a_cli_that_breaks_itself_during_a_good_tick_is_rolled_back() {
     node.wait_healthy();
     assert_eq!(fs::read_link(&cli).unwrap().to_str(), Some(v1.as_str()));
     assert_eq!((lines_in(&ran), node.intents("lior").len()), (1, 2));
+    let history = node.ask(&["history"]);
+    assert!(history.contains("run of lior") && history.contains("rollback of lior"), "{history}");
+    assert_eq!(node.history()[1]["action"], "run");
+    assert!(node.ask(&["quorum"]).contains("last repair: rollback"));
     node.verify();
 }

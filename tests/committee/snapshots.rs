@@ -70,6 +70,7 @@ fn assert_settles(node: &Node, name: &str, line: &str) {
 }
 
 fn assert_state(node: &Node, state: &str) {
+    assert_settles(node, &format!("status-{state}"), "status");
     assert_settles(node, &format!("quorum-{state}"), "quorum");
     assert_settles(node, &format!("explain-{state}"), "explain lior");
 }
@@ -105,10 +106,15 @@ fn help() {
 #[test]
 fn errors_without_a_committee() {
     let dir = tempfile::tempdir().unwrap();
-    let lines = ["quorum", "explain lior", "history", "hold lior --reason test", "verify missing"];
+    let lines = ["status", "quorum", "explain lior", "history", "hold lior --reason test", "verify missing"];
     assert_snapshot("errors-not-running", &run(dir.path(), &lines));
-    let lines =
-        ["hold lior", "hold Lior --reason test", "hold lior --for 0s --reason test", "approve 7", "history --since x"];
+    let lines = [
+        "hold lior",
+        "hold ../lior --reason test",
+        "hold lior --for 0s --reason test",
+        "approve 7",
+        "history --since x",
+    ];
     assert_snapshot("errors-usage", &run(dir.path(), &lines));
 }
 

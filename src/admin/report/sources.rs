@@ -4,7 +4,7 @@ use crate::backend::process::ProcessBackend;
 use crate::backend::systemd::SystemdBackend;
 use crate::backend::{Backend as _, BackendEvent};
 use crate::net::grpc::client::connect;
-use crate::net::grpc::{ERROR_LINE_HEADER, MAX_MESSAGE};
+use crate::net::grpc::{ERROR_LINE_HEADER, FAILING_SINCE_HEADER, MAX_MESSAGE};
 use crate::protocol::evidence::{LastExit, TickState, UnitState};
 use crate::protocol::policy::{Policy, SubjectKind};
 use crate::protocol::types::{PersonaId, SubjectName};
@@ -37,12 +37,12 @@ pub(super) async fn quorum(paths: &Paths, limit: Duration) -> Option<QuorumView>
     within(limit, request).await.map(tonic::Response::into_inner)
 }
 
-/// A persona's tick state and the error line of its last tick.
+/// A persona's tick state, the error line of its last tick, and since when its ticks fail.
 pub(super) async fn ticks(
     paths: &Paths,
     subject: &SubjectView,
     limit: Duration,
-) -> Option<(TickState, Option<String>)> {
+) -> Option<(TickState, Option<String>, Option<u64>)> {
     let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == "persona")?;
     let request = async {
         let channel = connect(&paths.wrapper_socket(&persona)).await.ok()?.channel;
@@ -52,7 +52,8 @@ pub(super) async fn ticks(
     let line = response.metadata().get_bin(ERROR_LINE_HEADER).and_then(|line| line.to_bytes().ok());
     // The wrapper runs as the persona's user, so its own masking is not relied on.
     let line = line.map(|line| untrusted::line(&String::from_utf8_lossy(&line)));
-    Some((response.into_inner().try_into().ok()?, line))
+    let since = response.metadata().get(FAILING_SINCE_HEADER).and_then(|ms| ms.to_str().ok()?.parse().ok());
+    Some((response.into_inner().try_into().ok()?, line, since))
 }
 
 /// Each agent's last finding on a k3s or result of a unit's probe, one per agent.
@@ -104,6 +105,8 @@ async fn unit(paths: &Paths, policy: &Arc<Policy>, name: &SubjectName) -> Option
 /// The last lines that one run of a unit logged.
 async fn log(invocation: &str) -> Option<String> {
     let mut command = tokio::process::Command::new("journalctl");
+    // A guard post calls this too, and systemd's tools would report to its unit.
+    command.env_remove("NOTIFY_SOCKET");
     command.args(["--quiet", "--output=cat", "--lines=40", &format!("_SYSTEMD_INVOCATION_ID={invocation}")]);
     let mut child =
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn().ok()?;

@@ -1,6 +1,7 @@
 //! The fleet view for a terminal.
 
 use super::view::{FleetView, NodeView};
+use crate::commands::terminal::Terminal;
 use crate::fleet::age;
 use crate::fleet::status::K3s;
 use crate::sys::{clock, untrusted};
@@ -9,22 +10,15 @@ const HEADER: [&str; 8] = ["NODE", "HEALTH", "K3S", "POSTS", "MODE", "VERSION", 
 /// Cells hold text from other nodes, so they are cut.
 const MAX_CELL: usize = 64;
 
-pub(super) fn render(view: &FleetView) -> String {
+pub(super) fn render(view: &FleetView, terminal: Terminal) -> String {
     let enrolled: Vec<_> = view.nodes.iter().filter(|node| node.enrolled).collect();
     let healthy = enrolled.iter().filter(|node| node.is_healthy()).count();
-    let (cluster, status) = (&view.cluster, view.status.as_str());
-    let mut lines = vec![format!("fleet {cluster}: {status}; {healthy} of {} nodes healthy", enrolled.len())];
-    lines.push(String::new());
-
-    let rows: Vec<_> = [HEADER.map(str::to_owned)].into_iter().chain(view.nodes.iter().map(row)).collect();
-    let widths: [usize; 8] = std::array::from_fn(|n| rows.iter().map(|row| row[n].chars().count()).max().unwrap_or(0));
-    for row in &rows {
-        let cells: Vec<_> = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-        lines.push(cells.join("  ").trim_end().to_owned());
-    }
-    lines.push(String::new());
-    lines.extend(remarks(view).iter().map(|remark| untrusted::line(remark)));
-    lines.join("\n") + "\n"
+    let (cluster, status) = (&view.cluster, terminal.word(view.status.as_str()));
+    let summary = format!("fleet {cluster}: {status}; {healthy} of {} nodes healthy", enrolled.len());
+    let rows: Vec<_> =
+        [HEADER.map(str::to_owned)].into_iter().chain(view.nodes.iter().map(row)).map(Vec::from).collect();
+    let remarks: String = remarks(view).iter().map(|remark| untrusted::line(remark) + "\n").collect();
+    format!("{}\n\n{}\n{}", terminal.fit(&summary), terminal.table(&rows), terminal.fit(&remarks))
 }
 
 fn row(node: &NodeView) -> [String; 8] {

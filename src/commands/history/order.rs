@@ -3,6 +3,7 @@
 use crate::commands::ask::plain;
 use crate::net::inspect::rfc3339_s;
 use crate::protocol::record::{OperatorOrder, Record};
+use crate::wire::v1::TimelineEntry;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,6 +41,12 @@ impl OrderEntry {
             OperatorOrder::Readmit { persona } => (Kind::Readmit, Some(persona.to_string()), None, None),
         };
         Some(Self { seq, kind, at: rfc3339_s(wall), subject, episode, until: until.map(rfc3339_s), uid, reason })
+    }
+
+    /// For an approval: its episode, and its entry in the timeline of `explain`.
+    pub(crate) fn approval(self) -> Option<(String, TimelineEntry)> {
+        let text = format!("approved by uid {}: {}", self.uid, self.reason);
+        Some((self.episode?, TimelineEntry { at: self.at, text }))
     }
 
     /// One line for a terminal.

@@ -87,6 +87,11 @@ impl Trail {
         })
     }
 
+    /// The actions that have begun and have no outcome. Complete only after the last event.
+    pub(crate) fn unfinished(&self) -> impl Iterator<Item = HistoryEntry> {
+        self.open_intents.values().map(|(intent, envelope)| history_entry(intent, envelope, None))
+    }
+
     /// Reads one record or opens the next file; `None` at the end.
     fn advance(&mut self) -> Option<()> {
         let Some((mut reader, segment)) = self.current.take() else { return self.open_next() };

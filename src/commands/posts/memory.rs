@@ -2,7 +2,8 @@
 
 use crate::commands::ask::{json_line, plain, print};
 use crate::commands::error::Failure;
-use crate::config::posts::PostsConfig;
+use crate::commands::names::Names;
+use crate::commands::terminal::Terminal;
 use crate::posts::memory::history::{History, Version};
 use crate::posts::{layout, status};
 use crate::sys::clock;
@@ -23,13 +24,8 @@ pub(super) struct Args {
     revert: Option<u64>,
 }
 
-pub(super) fn run(paths: &Paths, config: &PostsConfig, args: &Args, json: bool) -> Result<ExitCode, Failure> {
-    let persona = &args.persona;
-    if config.plan.persona(persona).is_none() {
-        let known: Vec<_> = config.plan.personas.iter().map(|persona| persona.name.as_str()).collect();
-        let failure = Failure::new(format!("persona `{}` is not configured", plain(persona)));
-        return Err(failure.hint(format!("configured personas: {}", known.join(", "))));
-    }
+pub(super) fn run(paths: &Paths, personas: &Names, args: &Args, json: bool) -> Result<ExitCode, Failure> {
+    let persona = &personas.resolve(&args.persona, 1)?;
     let dir = layout::memory_dir(paths, persona);
     let failed = |error: io::Error| match (error.kind(), args.show.or(args.revert)) {
         (ErrorKind::NotFound, Some(number)) => Failure::new(format!("the memory of {persona} has no version {number}"))
@@ -72,8 +68,8 @@ pub(super) fn run(paths: &Paths, config: &PostsConfig, args: &Args, json: bool) 
             ]
         };
         let header = ["VERSION", "TIME", "WRITTEN BY", "FILES", "BYTES"].map(str::to_owned);
-        let rows: Vec<_> = [header].into_iter().chain(versions.iter().map(row)).collect();
-        print(&(super::table(&rows).join("\n") + "\n"))?;
+        let rows: Vec<_> = [header].into_iter().chain(versions.iter().map(row)).map(Vec::from).collect();
+        print(&Terminal::stdout().table(&rows))?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -5,6 +5,10 @@ mod health;
 use super::*;
 use crate::wire::v1::{ActionView, PersonaView, VerdictView, VoteView};
 
+fn render(view: &QuorumView) -> String {
+    super::render(view, None, Terminal::PIPE)
+}
+
 fn verdict(persona: &str, verdict: &str, class: Option<&str>) -> VerdictView {
     VerdictView {
         persona: persona.into(),

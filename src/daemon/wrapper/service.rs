@@ -29,6 +29,8 @@ struct Told {
     error_line: Option<String>,
     /// The error line of the tick that is about to end.
     next_error_line: Option<String>,
+    /// When the first of the present run of failed ticks ended, in Unix milliseconds.
+    failing_since_ms: Option<u64>,
 }
 
 impl Progress {
@@ -75,6 +77,8 @@ impl Progress {
         self.metrics.tick_ended(&end);
         let line = self.told().next_error_line.take();
         self.told().error_line = line;
+        let since = self.told().failing_since_ms.unwrap_or_else(crate::sys::clock::unix_ms);
+        self.told().failing_since_ms = end.fault.map(|_| since);
         self.change(|state| {
             state.running_since = None;
             state.broken_in_a_row =
@@ -115,6 +119,9 @@ impl WrapperService for Service {
         let mut response = Response::new(TicksResponse::from(&told.state));
         if let Some(line) = &told.error_line {
             response.metadata_mut().insert_bin(ERROR_LINE_HEADER, MetadataValue::from_bytes(line.as_bytes()));
+        }
+        if let Some(since) = told.failing_since_ms {
+            response.metadata_mut().insert(crate::net::grpc::FAILING_SINCE_HEADER, since.into());
         }
         Ok(response)
     }

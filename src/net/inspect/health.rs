@@ -57,7 +57,7 @@ pub(crate) fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
 }
 
 /// The health that `threshold` vendors agree on, among the verdicts that `counts` accepts.
-pub(super) fn tally(subject: &SubjectView, threshold: usize, counts: impl Fn(&VerdictView) -> bool) -> Assessment {
+pub(crate) fn tally(subject: &SubjectView, threshold: usize, counts: impl Fn(&VerdictView) -> bool) -> Assessment {
     let threshold = threshold.max(1);
     let reports: Vec<_> = subject.verdicts.iter().filter(|v| counts(v)).map(|v| (reported(subject, v), v)).collect();
     let vendors = |test: &dyn Fn(Health, &VerdictView) -> bool| {

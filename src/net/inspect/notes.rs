@@ -5,7 +5,7 @@ use super::wording::{self, span, votes_missing};
 use crate::protocol::policy::Mode;
 use crate::protocol::types::Timestamp;
 use crate::protocol::view::WardenView;
-use crate::wire::v1::{PersonaView, QuorumView, SubjectView};
+use crate::wire::v1::{HoldView, PersonaView, QuorumView, SubjectView};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -38,11 +38,7 @@ pub(super) fn of(view: &QuorumView, facts: &WardenView, disk_trouble: bool, now:
         notes.push(format!("only crashes are repaired for the next {}: {cause}", span(until.saturating_since(now))));
     }
     notes.extend(view.personas.iter().flat_map(of_agent));
-    for hold in &view.holds {
-        let what = hold.subject.as_deref().unwrap_or("everything");
-        let until = hold.until.as_deref().unwrap_or("released");
-        notes.push(format!("{what} is held by uid {} until {until}: {}", hold.uid, hold.reason));
-    }
+    notes.extend(view.holds.iter().map(of_hold));
     notes.extend(view.subjects.iter().flat_map(|subject| of_subject(view, subject)));
     if view.mode == Mode::Observe.as_str() {
         notes.push("mode observe: faults are recorded but not repaired".to_owned());
@@ -56,7 +52,13 @@ pub(super) fn of(view: &QuorumView, facts: &WardenView, disk_trouble: bool, now:
     notes
 }
 
-fn of_agent(persona: &PersonaView) -> Vec<String> {
+pub(crate) fn of_hold(hold: &HoldView) -> String {
+    let what = hold.subject.as_deref().unwrap_or("everything");
+    let until = hold.until.as_deref().unwrap_or("released");
+    format!("{what} is held by uid {} until {until}: {}", hold.uid, hold.reason)
+}
+
+pub(crate) fn of_agent(persona: &PersonaView) -> Vec<String> {
     let (name, mut notes) = (&persona.persona, Vec::new());
     if persona.quarantined {
         notes.push(format!(
@@ -77,7 +79,7 @@ fn of_agent(persona: &PersonaView) -> Vec<String> {
     notes
 }
 
-fn of_subject(view: &QuorumView, subject: &SubjectView) -> Vec<String> {
+pub(crate) fn of_subject(view: &QuorumView, subject: &SubjectView) -> Vec<String> {
     let (name, found) = (&subject.name, health::assess(view, subject));
     let health = (found.health != Health::Ok).then(|| wording::headline(subject, found));
     // Holds and the journal have their own notes.

@@ -1,10 +1,11 @@
 //! Sentences about a subject's health and repair state, shared by `quorum`, `explain` and pages.
 
-use super::health::{Assessment, Health};
+use super::health::{self, Assessment, Health};
 use crate::protocol::evidence::Reason;
 use crate::protocol::statement::StateName;
 use crate::protocol::warden::gate::WAITS_FOR_SLOT;
-use crate::wire::v1::SubjectView;
+use crate::wire::v1::{QuorumView, SubjectView};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// What [`Reason::NotFound`] means for a persona.
@@ -27,6 +28,13 @@ pub(crate) fn headline(subject: &SubjectView, found: Assessment) -> String {
             format!("{name}: {health}: {cause}{until} ({} vendors agree)", found.vendors)
         }
     }
+}
+
+/// For example `5 of 6 subjects ok, 3 of 3 vendors live`.
+pub(crate) fn counts(view: &QuorumView) -> String {
+    let ok = view.subjects.iter().filter(|subject| health::assess(view, subject).health == Health::Ok).count();
+    let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
+    format!("{ok} of {} subjects ok, {} of {vendors} vendors live", view.subjects.len(), view.vendors_live)
 }
 
 /// What a verdict's reason means.

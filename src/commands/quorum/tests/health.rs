@@ -1,6 +1,6 @@
 //! Properties of health that hold in every output.
 
-use super::super::{exit_code, render, shown_as};
+use super::super::{Terminal, exit_code, render, shown_as};
 use crate::net::inspect::tests::{all_well, now, policy, said};
 use crate::net::inspect::{self, Background};
 use crate::net::metrics::WardenMetrics;
@@ -34,7 +34,7 @@ fn outputs(view: &WardenView, mode: Mode) -> Outputs {
     let set = |line: &&str| line.starts_with("zeta_bft_subject_health{subject=\"otto\"") && line.ends_with(" 1");
     let wanted = format!("zeta_bft_subject_health{{subject=\"otto\",health=\"{health}\"}} 1");
     assert_eq!(scrape.lines().filter(set).collect::<Vec<_>>(), [wanted]);
-    let text = render(&shown);
+    let text = render(&shown, None, Terminal::PIPE);
     assert!(text.contains(&format!("\notto     {health} ")), "{text}");
     Outputs { health, exit: exit_code(&shown), text: text + &inspect::summary(&view.subjects[1], background) }
 }

@@ -1,0 +1,118 @@
+//! Rebuilds the timeline of past repairs from their receipts, which outlive the warden and a reboot.
+
+use crate::commands::history::action::decode_receipt;
+use crate::commands::history::trail::{Event, Trail};
+use crate::net::inspect::{rfc3339_ms, wording};
+use crate::protocol::statement::{Codec as _, Receipt, ReceiptKind, Vote};
+use crate::sys::paths::Paths;
+use crate::wire::Proto;
+use crate::wire::v1::{HistoryEntry, TimelineEntry};
+use std::collections::VecDeque;
+use std::io;
+
+/// How many of a subject's repairs are rebuilt. An episode is always rebuilt whole.
+pub(super) const RECENT_REPAIRS: usize = 3;
+
+/// What the journal and its archive hold about a subject or an episode.
+#[derive(Debug, Default)]
+pub(super) struct Recorded {
+    /// Oldest first. The last may have no outcome yet.
+    pub actions: Vec<HistoryEntry>,
+    /// The operator's approvals of those.
+    pub approvals: Vec<TimelineEntry>,
+    /// Part of the history is deleted or unreadable.
+    pub has_gaps: bool,
+}
+
+pub(super) fn read(paths: &Paths, about: &str) -> io::Result<Recorded> {
+    let mut trail = Trail::open(&paths.journal())?;
+    let (mut actions, mut approvals, mut has_gaps) = (VecDeque::new(), Vec::new(), false);
+    let mut add = |entry: HistoryEntry| {
+        if entry.subject == about && actions.len() == RECENT_REPAIRS {
+            actions.pop_front();
+        }
+        if entry.subject == about || entry.episode == about {
+            actions.push_back(entry);
+        }
+    };
+    for event in trail.by_ref() {
+        match event {
+            Event::Action(entry) => add(entry),
+            Event::Order(order) => approvals.extend(order.approval()),
+            Event::Missing { .. } | Event::Unreadable { .. } => has_gaps = true,
+        }
+    }
+    trail.unfinished().for_each(add);
+    approvals.retain(|(episode, _)| actions.iter().any(|action| action.episode == *episode));
+    Ok(Recorded {
+        actions: actions.into(),
+        approvals: approvals.into_iter().map(|(_, entry)| entry).collect(),
+        has_gaps,
+    })
+}
+
+/// Puts the repairs that began before the warden's own timeline in front of it.
+pub(super) fn extend_timeline(
+    timeline: &mut Vec<TimelineEntry>,
+    actions: &[HistoryEntry],
+    approvals: &[TimelineEntry],
+) {
+    let time = |entry: &TimelineEntry| entry.at.parse::<jiff::Timestamp>().ok();
+    let first_live = timeline.first().and_then(time);
+    let is_earlier = |entry: &TimelineEntry| first_live.is_none_or(|first| time(entry).is_some_and(|at| at < first));
+    let mut rebuilt = Vec::new();
+    for (votes, repair) in actions.iter().filter_map(entries) {
+        if repair.first().is_some_and(is_earlier) {
+            rebuilt.extend(votes.into_iter().chain(repair));
+        }
+    }
+    // An approval is recorded to the second, so it is placed by what it follows and not sorted in.
+    for approval in approvals.iter().filter(|approval| is_earlier(approval)) {
+        let started = |entry: &TimelineEntry| entry.text.starts_with("certificate") && time(entry) >= time(approval);
+        if let Some(place) = rebuilt.iter().position(started) {
+            rebuilt.insert(place, approval.clone());
+        }
+    }
+    timeline.splice(0..0, rebuilt);
+}
+
+/// The votes for one repair, and its certificate, start and outcome.
+fn entries(action: &HistoryEntry) -> Option<(Vec<TimelineEntry>, Vec<TimelineEntry>)> {
+    let end = decode_receipt(&action.receipt)?;
+    let start = action.intent.as_deref().and_then(decode_receipt).unwrap_or_else(|| end.clone());
+    let entry = |ms, text: String| TimelineEntry { at: rfc3339_ms(ms), text };
+    let (name, step, episode) = (&action.action, action.rung.saturating_add(1), &action.episode);
+    let mut repair = Vec::new();
+    if start.certificate.is_some() {
+        let (voters, class) = (action.voters.join(", "), &action.fault_class);
+        let text = format!("certificate for episode {episode}: the votes of {voters} allow step {step} for {class}");
+        repair.push(entry(start.wall_ms, text));
+    }
+    if start.kind == ReceiptKind::Intent {
+        repair.push(entry(start.wall_ms, format!("{name} started")));
+    }
+    let outcome = action.outcome.as_deref().map_or("no outcome is recorded yet", wording::outcome);
+    let restart = match (start.boot == end.boot, start.warden == end.warden) {
+        (false, _) => " (recorded after a reboot)",
+        (true, false) => " (recorded after a restart of the warden)",
+        (true, true) => "",
+    };
+    repair.push(entry(end.wall_ms, format!("{name}: {outcome}{restart}")));
+    Some((votes(&start).into_iter().map(|(ms, text)| entry(ms, text)).collect(), repair))
+}
+
+/// The votes in a receipt's certificate, by the time of the observation that each rests on.
+fn votes(receipt: &Receipt) -> Vec<(u64, String)> {
+    let sealed = receipt.certificate.iter().flat_map(|certificate| &certificate.votes);
+    let describe = |vote: Vote| {
+        // Votes carry boot time only. The receipt has both clocks.
+        let age = u64::try_from(receipt.at.saturating_since(vote.header.observed_at).as_millis()).unwrap_or(u64::MAX);
+        let challenged = if vote.challenge.is_some() { ", confirmed after the challenge" } else { "" };
+        let cause = wording::cause(vote.attestation.reason);
+        let text = format!("{} votes {}: {}, {cause}{challenged}", vote.header.persona, vote.choice, vote.class);
+        (receipt.wall_ms.saturating_sub(age), text)
+    };
+    let mut votes: Vec<_> = sealed.filter_map(|vote| Proto.decode(&vote.payload).ok()).map(describe).collect();
+    votes.sort();
+    votes
+}

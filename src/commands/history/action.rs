@@ -1,0 +1,72 @@
+//! The name of a repair action in text. A rollback is signed as `run`, which receipts and JSON keep.
+
+use crate::config::rung::PersonaStep;
+use crate::protocol::policy::Policy;
+use crate::protocol::statement::{ActionKind, Codec as _, EpisodeStatement, Receipt};
+use crate::sys::paths::Paths;
+use crate::wire::v1::{HistoryEntry, QuorumView};
+use crate::wire::{Proto, decode_envelope};
+use std::sync::Arc;
+
+const ROLLBACK: &str = "rollback";
+/// How the output of a successful rollback begins.
+const RESTORED: &str = "restored the last-known-good copy";
+
+/// Tells rollbacks from other `run` steps.
+#[derive(Debug)]
+pub(crate) struct ActionNames(Option<Arc<Policy>>);
+
+impl ActionNames {
+    pub(crate) fn load(paths: &Paths) -> Self {
+        Self(crate::config::load(paths).ok().map(|settings| settings.policy))
+    }
+
+    /// `entry` with the action named as in the configuration. The present ladder counts only if the repair ran under it.
+    pub(crate) fn for_text(&self, mut entry: HistoryEntry) -> HistoryEntry {
+        if entry.action != ActionKind::Run.as_str() {
+            return entry;
+        }
+        let policy_then = || {
+            let certificate = decode_receipt(entry.intent.as_ref().unwrap_or(&entry.receipt))?.certificate?;
+            let episode: EpisodeStatement = Proto.decode(&certificate.episode.payload).ok()?;
+            Some(episode.policy)
+        };
+        let is_rollback = if self.0.as_ref().is_some_and(|policy| Some(policy.digest) == policy_then()) {
+            self.is_rollback(&entry.subject, entry.rung)
+        } else {
+            entry.detail.starts_with(RESTORED)
+        };
+        if is_rollback {
+            entry.action = ROLLBACK.to_owned();
+        }
+        entry
+    }
+
+    /// Renames the last repairs in `view` that the running warden made, and so under the present ladders.
+    pub(crate) fn rename_last_repairs(&self, view: &mut QuorumView) {
+        let own_episodes = format!("{}.", view.warden_instance);
+        for subject in &mut view.subjects {
+            if let Some(last) = &mut subject.last_action
+                && last.action == ActionKind::Run.as_str()
+                && last.episode.starts_with(&own_episodes)
+                && self.is_rollback(&subject.name, last.rung)
+            {
+                last.action = ROLLBACK.to_owned();
+            }
+        }
+    }
+
+    fn is_rollback(&self, subject: &str, rung: u32) -> bool {
+        let step = || {
+            let policy = self.0.as_ref()?;
+            PersonaStep::of(&policy.subject(&policy.named(subject).ok()?)?.ladder.get(rung as usize)?.action)
+        };
+        step() == Some(PersonaStep::Rollback)
+    }
+}
+
+/// Reads the `receipt` or `intent` field of a history entry. The signature is not checked.
+pub(crate) fn decode_receipt(base64: &str) -> Option<Receipt> {
+    let envelope = decode_envelope(&data_encoding::BASE64.decode(base64.as_bytes()).ok()?).ok()?;
+    Proto.decode(&envelope.payload).ok()
+}

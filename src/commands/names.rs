@@ -1,0 +1,195 @@
+//! Turns a subject or persona as it was typed (`Lior`, `zeta-lior.service`, `zeta-lior`) into its configured name.
+//!
+//! An exact name always wins. Any other spelling must fit exactly one name. A near miss is only ever a suggestion.
+
+use super::ask::{block_on, inspect, plain};
+use super::error::Failure;
+use crate::config::{self, Settings};
+use crate::protocol::types::{PersonaId, SubjectName};
+use crate::sys::paths::Paths;
+use crate::sys::toml_source::nearest;
+use crate::wire::v1::{QuorumRequest, QuorumView};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The exit code for text that cannot be a name at all, as for any other bad argument.
+const BAD_USAGE: u8 = 2;
+
+/// Known names, each with its other spellings in lower case.
+#[derive(Debug)]
+pub(super) struct Names {
+    /// `subject` or `persona`.
+    kind: &'static str,
+    spellings: BTreeMap<String, BTreeSet<String>>,
+}
+
+/// Why typed text is not one name.
+#[derive(Debug)]
+enum Mismatch {
+    Unknown(Failure),
+    Ambiguous(Failure),
+}
+
+impl Names {
+    fn new(kind: &'static str) -> Self {
+        Self { kind, spellings: BTreeMap::new() }
+    }
+
+    fn add(&mut self, name: &str, unit: Option<&str>) -> &mut BTreeSet<String> {
+        let spellings = self.spellings.entry(name.to_owned()).or_default();
+        spellings.insert(name.to_owned());
+        if let Some(unit) = unit.map(str::to_ascii_lowercase) {
+            spellings.extend(unit.strip_suffix(".service").map(str::to_owned));
+            spellings.insert(unit);
+        }
+        spellings
+    }
+
+    /// The configured subjects; none if the configuration cannot be read.
+    fn subjects(paths: &Paths) -> Self {
+        let mut names = Self::new("subject");
+        for (name, subject) in config::load(paths).iter().flat_map(|settings| &settings.policy.subjects) {
+            names.add(name.as_str(), Some(&subject.unit));
+        }
+        names
+    }
+
+    /// The subjects of another node. Its configuration is not known here, so the default unit names are assumed.
+    pub(super) fn of_remote(view: &QuorumView) -> Self {
+        let mut names = Self::new("subject");
+        for subject in view.subjects.iter().take(crate::wire::MAX_ATTESTATIONS) {
+            let name = &subject.name;
+            let unit = match name.strip_suffix("/agent") {
+                Some(persona) => format!("zeta-bft-agent@{persona}.service"),
+                None if subject.kind == "persona" => format!("zeta-{name}.service"),
+                None => format!("{name}.service"),
+            };
+            names.add(name, Some(&unit));
+        }
+        names
+    }
+
+    /// The personas that have a member. A persona is also named by its agent and by either unit.
+    pub(super) fn personas(settings: &Settings) -> Self {
+        let mut names = Self::new("persona");
+        for (name, subject) in &settings.policy.subjects {
+            if let Some(persona) = subject.kind.persona() {
+                names.add(persona.as_str(), Some(&subject.unit)).insert(name.to_string());
+            }
+        }
+        names
+    }
+
+    /// Adds the personas that work at guard posts, including those without a member.
+    pub(super) fn with_post_personas(mut self, paths: &Paths) -> Self {
+        let posts = config::load_extended(paths).ok().and_then(|(_, extensions)| extensions.posts);
+        for persona in posts.iter().flat_map(|posts| &posts.plan.personas) {
+            self.add(persona.name.as_str(), None);
+        }
+        self
+    }
+
+    /// The one name that `typed` stands for. `code` is the exit code if there is none.
+    pub(super) fn resolve(&self, typed: &str, code: u8) -> Result<String, Failure> {
+        self.find(typed).map_err(|(Mismatch::Unknown(failure) | Mismatch::Ambiguous(failure))| {
+            failure.code(if SubjectName::new(typed).is_ok() { code } else { BAD_USAGE })
+        })
+    }
+
+    /// As [`Self::resolve`], but a well-formed name that is not known is returned as it is.
+    pub(super) fn resolve_or_keep(&self, typed: &str, code: u8) -> Result<String, Failure> {
+        match self.find(typed) {
+            Err(Mismatch::Unknown(_)) if SubjectName::new(typed).is_ok() => Ok(typed.to_owned()),
+            _ => self.resolve(typed, code),
+        }
+    }
+
+    fn find(&self, typed: &str) -> Result<String, Mismatch> {
+        if self.spellings.contains_key(typed) {
+            return Ok(typed.to_owned());
+        }
+        let (kind, lower) = (self.kind, typed.to_ascii_lowercase());
+        let shown = plain(&typed.chars().take(100).collect::<String>());
+        let fitting = self.spellings.iter().filter(|(_, spellings)| spellings.contains(&lower));
+        match &fitting.map(|(name, _)| name.as_str()).collect::<Vec<_>>()[..] {
+            [name] => Ok((*name).to_owned()),
+            [] => {
+                let known = plain(&self.spellings.keys().map(String::as_str).collect::<Vec<_>>().join(", "));
+                let failure = Failure::new(format!("unknown {kind} `{shown}`; known {kind}s: {known}"));
+                Err(Mismatch::Unknown(match self.suggestion(&lower) {
+                    Some(name) => failure.hint(format!("did you mean `{}`?", plain(name))),
+                    None if self.spellings.is_empty() => {
+                        Failure::new(format!("unknown {kind} `{shown}`: the configuration cannot be read"))
+                            .hint("use the exact name, such as `otto`, or run `zeta-bft check-config`")
+                    }
+                    None => failure,
+                }))
+            }
+            names => {
+                let failure = Failure::new(format!("`{shown}` is ambiguous: it fits {}", plain(&names.join(" and "))));
+                Err(Mismatch::Ambiguous(failure.hint(format!("use the exact name of the {kind}"))))
+            }
+        }
+    }
+
+    fn suggestion(&self, typed: &str) -> Option<&str> {
+        // A shared suffix would make all unit names look alike.
+        let stem = typed.strip_suffix(".service").unwrap_or(typed);
+        let spellings = self.spellings.values().flatten().filter(|spelling| !spelling.ends_with(".service"));
+        let near = nearest(stem, spellings.map(String::as_str))?;
+        self.spellings.iter().find(|(_, spellings)| spellings.contains(near)).map(|(name, _)| name.as_str())
+    }
+
+    /// Resolves `typed`, among these names and those that `running` takes from the warden, which may have loaded an older configuration.
+    fn resolve_running(
+        mut self,
+        paths: &Paths,
+        typed: &str,
+        code: u8,
+        running: fn(&QuorumView) -> Vec<&String>,
+    ) -> Result<String, Failure> {
+        if self.spellings.contains_key(typed) {
+            return Ok(typed.to_owned());
+        }
+        let socket = paths.inspect_socket();
+        let view = block_on(async {
+            Ok(inspect(&socket, async |mut client| client.quorum(QuorumRequest::default()).await).await.ok())
+        })?;
+        // Without a warden, the command itself reports that.
+        let Some(view) = view else { return self.resolve_or_keep(typed, code) };
+        for name in running(&view) {
+            self.add(name, None);
+        }
+        self.resolve(typed, code)
+    }
+}
+
+fn subjects_of(view: &QuorumView) -> Vec<&String> {
+    view.subjects.iter().map(|subject| &subject.name).collect()
+}
+
+/// A subject of this node. `code` is the exit code for an unknown one. Call it outside a runtime.
+pub(super) fn subject(paths: &Paths, typed: &str, code: u8) -> Result<String, Failure> {
+    Names::subjects(paths).resolve_running(paths, typed, code, subjects_of)
+}
+
+/// A subject of this node, or one that is no longer configured. The warden is not contacted.
+pub(super) fn subject_offline(paths: &Paths, typed: &str, code: u8) -> Result<String, Failure> {
+    Names::subjects(paths).resolve_or_keep(typed, code)
+}
+
+/// What `hold` and `release` take: a subject, or a persona that works at guard posts.
+pub(super) fn hold_target(paths: &Paths, typed: Option<String>) -> Result<Option<String>, Failure> {
+    let resolve =
+        |typed: String| Names::subjects(paths).with_post_personas(paths).resolve_running(paths, &typed, 1, subjects_of);
+    typed.map(resolve).transpose()
+}
+
+/// A persona that has a member. Call it outside a runtime.
+pub(super) fn persona(paths: &Paths, typed: &str) -> Result<PersonaId, Failure> {
+    let names = config::load(paths).map_or_else(|_| Names::new("persona"), |settings| Names::personas(&settings));
+    let name = names.resolve_running(paths, typed, 1, |view| view.personas.iter().map(|p| &p.persona).collect())?;
+    PersonaId::new(&name).map_err(|error| Failure::new(error).code(BAD_USAGE))
+}
+
+#[cfg(test)]
+mod tests;
