@@ -199,6 +199,8 @@ in
     warden = option types.str "127.0.0.1:9464" "The warden's metrics address.";
     agents = option types.str "127.0.0.1:9465" "The first agent's metrics address.";
     wrappers = option types.str "127.0.0.1:9475" "The first wrapper's metrics address.";
+    statusPage = nullable types.bool "Whether agents serve the status page. Default: true.";
+    statusHosts = nullable strings "Host names under which the status page is served, beside localhost.";
   };
   tcp = option
     (types.attrsOf (types.submodule {

@@ -67,7 +67,12 @@ let
   fleet = import ./fleet.nix { inherit cfg lib pkgs service stamped; };
 
   settings = {
-    inherit (cfg) cluster node mode f q metrics;
+    inherit (cfg) cluster node mode f q;
+    metrics = without null {
+      inherit (cfg.metrics) warden agents wrappers;
+      status_page = cfg.metrics.statusPage;
+      status_hosts = cfg.metrics.statusHosts;
+    };
     personas = mapAttrs persona personas;
   }
   // fleet.settings

@@ -10,6 +10,7 @@ use crate::backend::page::Page;
 use crate::net::inspect::health::{self, Assessment, Health};
 use crate::net::inspect::wording::{self, span};
 use crate::protocol::evidence::{LastExit, Reason, TickState};
+use crate::protocol::policy::Policy;
 use crate::protocol::types::Timestamp;
 use crate::sys::paths::Paths;
 use crate::wire::v1::{LookView, QuorumView, SubjectView};
@@ -121,6 +122,13 @@ impl Report {
         };
         Some([failed, Some(good), running].into_iter().flatten().collect::<Vec<_>>().join("; "))
     }
+}
+
+/// The operator's next step, from the view and the configuration alone.
+pub(crate) fn next_step(paths: &Paths, policy: &Policy, view: &QuorumView, subject: &SubjectView) -> Option<String> {
+    let unit =
+        policy.named(&subject.name).ok().and_then(|name| policy.subject(&name)).filter(|_| paths.dir().is_none());
+    advice::next_step(view, subject, health::assess(view, subject), unit)
 }
 
 /// The page with the node's name and the subject's details, on one line. Takes at most twice `limit`.

@@ -4,7 +4,7 @@ use super::daemon;
 use crate::backend::process::ProcessBackend;
 use crate::backend::systemd::SystemdBackend;
 use crate::commands::error::Failure;
-use crate::daemon::agent::{self, Agent, AgentError};
+use crate::daemon::agent::{self, Agent, AgentError, PageOptions};
 use crate::net::grpc::error::ServeError;
 use crate::protocol::types::PersonaId;
 use crate::sys::keys;
@@ -36,14 +36,15 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
     let key = keys::load(&keys::place(paths, paths.persona_key(&args.persona)))?;
     let persona = args.persona;
+    let (page, probes) = (PageOptions::new(&extensions, crate::admin::report::next_step), extensions.probes);
     daemon::block_on(args.parent, |shutdown| async move {
         let policy = Arc::clone(&settings.policy);
         let ended = if paths.dir().is_some() {
             let backend = ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned());
-            agent::run_with_probes(Agent { persona, key, settings, roster, backend }, extensions.probes, shutdown).await
+            agent::run_extended(Agent { persona, key, settings, roster, backend }, probes, page, shutdown).await
         } else {
             let backend = SystemdBackend::new(policy, paths.clone(), settings.page.is_some());
-            agent::run_with_probes(Agent { persona, key, settings, roster, backend }, extensions.probes, shutdown).await
+            agent::run_extended(Agent { persona, key, settings, roster, backend }, probes, page, shutdown).await
         };
         ended.map_err(explained)
     })?;

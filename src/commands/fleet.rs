@@ -5,6 +5,7 @@ mod setup;
 mod table;
 pub(super) mod trouble;
 mod view;
+mod view_socket;
 
 use super::ask::{block_on, json_line, print, print_to_reader};
 use super::daemon;
@@ -85,7 +86,10 @@ fn serve(paths: FleetPaths, parent: Option<u32>) -> Result<ExitCode, Failure> {
     };
     let mode = settings.policy.mode;
     drop(settings);
-    daemon::block_on(parent, async |shutdown| Ok(crate::daemon::fleet::run(paths, fleet, mode, shutdown).await?))?;
+    daemon::block_on(parent, async |shutdown| {
+        tokio::spawn(view_socket::serve(paths.clone()));
+        Ok(crate::daemon::fleet::run(paths, fleet, mode, shutdown).await?)
+    })?;
     Ok(ExitCode::SUCCESS)
 }
 

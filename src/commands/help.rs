@@ -51,6 +51,7 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         "up",
         &[("up", "with stand-ins for the vendor CLIs"), ("up --config node.toml --verbose", "your own configuration")],
     ),
+    ("targets", &[("targets > /etc/prometheus/zeta-bft/node-1.json", "local Prometheus")]),
     ("adopt", &[("adopt", "show the plan"), ("adopt lior --apply", "take over one persona")]),
 ];
 

@@ -47,6 +47,7 @@ mod restore_cli;
 pub mod roster;
 pub mod rung;
 mod status;
+mod targets;
 mod terminal;
 pub mod up;
 pub mod verify;
@@ -102,6 +103,7 @@ enum Command {
     CheckConfig(check_config::Args),
     Doctor(doctor::Args),
     Diagnose(diagnose::Args),
+    Targets(targets::Args),
     Completions(completions::Args),
     /// Print the manual page.
     Man,
@@ -176,6 +178,7 @@ impl Cli {
             Command::CheckConfig(args) => check_config::run(&paths, args),
             Command::Doctor(args) => doctor::run(&paths, args),
             Command::Diagnose(args) => diagnose::run(&args),
+            Command::Targets(args) => targets::run(&paths, &args),
             Command::Completions(args) => completions::run(&args),
             Command::Man => man::run(),
             Command::Hand(args) => daemon::patiently(hand::run(&paths, args)),

@@ -7,7 +7,7 @@ use super::terminal::Terminal;
 use crate::commands::error::Failure;
 use crate::net::grpc::client::Backoff;
 use crate::net::grpc::tls::Holder;
-use crate::net::inspect::health::{self, Health};
+use crate::net::inspect::health;
 use crate::net::inspect::{Status, votes_missing, wording};
 use crate::protocol::evidence::Reason;
 use crate::protocol::types::PersonaId;
@@ -277,22 +277,12 @@ fn cell(text: &str) -> String {
 fn row(view: &QuorumView, subject: &SubjectView, personas: &[&str]) -> Vec<String> {
     let verdict = |persona: &str| {
         let said = subject.verdicts.iter().find(|verdict| verdict.persona == persona);
-        said.map_or("-", |said| match (health::reported(subject, said), said.fault_class.as_deref()) {
-            (Health::Ok, _) => "up",
-            (_, Some(class)) if said.verdict == "DOWN" => class,
-            (health, _) => health.as_str(),
-        })
-        .to_owned()
-    };
-    let repair = match subject.state.as_str() {
-        "healthy" => "idle",
-        "operator" => "off",
-        state => state,
+        said.map_or("-", |said| wording::verdict(health::reported(subject, said), said)).to_owned()
     };
     let mut cells = vec![
         cell(&subject.name),
         health::assess(view, subject).health.as_str().to_owned(),
-        cell(repair),
+        cell(wording::repair_state(subject)),
         subject.pid.map_or("-".to_owned(), |pid| pid.to_string()),
         subject.budget.to_string(),
     ];

@@ -54,6 +54,7 @@ pub(super) fn extended(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         users::each_its_own(inputs, &subjects, users)?;
     }
     extensions.probes = probes::from_inputs(inputs, &subjects, &timing)?;
+    extensions.status_page = super::status_page::from_inputs(inputs)?;
     let node_per_day = match inputs.last(|file| file.policy.node_per_day.as_ref()) {
         Some(at) if *at.value == 0 => return Err(at.place.complain("node_per_day must be at least 1").into()),
         Some(at) => *at.value,

@@ -17,6 +17,8 @@ pub(crate) struct Extensions {
     pub fleet: Option<super::fleet::FleetSettings>,
     /// The probe of each unit subject that has one.
     pub probes: BTreeMap<crate::protocol::types::SubjectName, super::probe::Probe>,
+    /// The status page's keys in `[metrics]`.
+    pub status_page: super::status_page::StatusPageSettings,
     /// `None` without `[posts]`.
     pub posts: Option<super::posts::PostsConfig>,
 }

@@ -145,6 +145,11 @@ pub(super) fn from_inputs(inputs: &Inputs, settings: &Settings) -> Result<Option
 pub(crate) struct FleetPaths(pub(crate) Paths);
 
 impl FleetPaths {
+    /// Where the fleet process serves the fleet view to the status page.
+    pub(crate) fn view_socket(&self) -> PathBuf {
+        self.0.run().join("fleet/view.sock")
+    }
+
     /// Certificates and the list of enrolled nodes.
     pub(crate) fn public(&self) -> PathBuf {
         self.0.config().join("fleet")

@@ -239,6 +239,8 @@ pub(super) struct MetricsFragment {
     pub warden: Written<SocketAddr>,
     pub agents: Written<SocketAddr>,
     pub wrappers: Written<SocketAddr>,
+    pub status_page: Written<bool>,
+    pub status_hosts: Option<Vec<Spanned<String>>>,
 }
 
 /// `mode`

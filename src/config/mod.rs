@@ -23,6 +23,7 @@ pub(crate) mod probe;
 pub mod roster;
 pub mod rung;
 pub mod settings;
+pub(crate) mod status_page;
 pub mod tcp;
 mod templates;
 #[cfg(test)]

@@ -19,6 +19,7 @@ mod outbox;
 mod peers;
 mod probes;
 mod receipt;
+mod status_page;
 mod tcp;
 mod units;
 mod warden;
@@ -26,6 +27,8 @@ mod wrappers;
 
 #[cfg(test)]
 mod tests;
+
+pub(crate) use status_page::PageOptions;
 
 use crate::backend::Backend;
 use crate::config::probe::Probe;
@@ -111,13 +114,14 @@ pub struct Agent<B> {
 /// # Errors
 /// [`AgentError`] says what is missing, or which part ended by itself.
 pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>) -> Result<(), AgentError> {
-    run_with_probes(agent, BTreeMap::new(), shutdown).await
+    run_extended(agent, BTreeMap::new(), PageOptions::default(), shutdown).await
 }
 
-/// As [`run`], with the probes of unit subjects, for which [`Settings`] has no field.
-pub(crate) async fn run_with_probes<B: Backend>(
+/// As [`run`], with the probes of unit subjects and the status page's options, for which [`Settings`] has no field.
+pub(crate) async fn run_extended<B: Backend>(
     agent: Agent<B>,
     probes: BTreeMap<SubjectName, Probe>,
+    page: PageOptions,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), AgentError> {
     let Agent { persona, key, settings, roster, backend } = agent;
@@ -149,6 +153,7 @@ pub(crate) async fn run_with_probes<B: Backend>(
     let (units, known_units) = units::Units::new();
     let mut tasks = JoinSet::new();
     let mut observers = BTreeMap::new();
+    let tick_log = status_page::TickLog::default();
     let findings = k3s::Findings::default();
     for (subject, config) in &settings.k3s {
         let Some(configured) = policy.subject(subject) else { continue };
@@ -168,6 +173,7 @@ pub(crate) async fn run_with_probes<B: Backend>(
             persona: watched.clone(),
             socket: paths.wrapper_socket(watched),
             ping: policy.timing.ping,
+            tick_log: tick_log.clone(),
         };
         tasks.spawn(wrapper.watch(sender.clone(), known_units.clone(), wanted, metrics.clone()));
     }
@@ -220,14 +226,15 @@ pub(crate) async fn run_with_probes<B: Backend>(
     }
     let (drain, draining) = tokio::sync::oneshot::channel::<()>();
     let announce = paths.metrics_address(&format!("agent-{persona}"));
-    let (addr, exposition) = (me.agent_metrics, metrics.exposition());
+    let page = status_page::routes(page, paths.clone(), inspector.clone(), tick_log);
+    let web = http::routes(metrics.exposition(), health.clone()).merge(page);
     let drained = async {
         let _ = draining.await;
     };
     let scrape = if paths.dir().is_none() {
-        http::serve_when_free(addr, announce, exposition, health.clone(), drained).await?
+        http::serve_routes_when_free(me.agent_metrics, announce, web, drained).await?
     } else {
-        http::serve(addr, announce, exposition, health.clone(), drained).await?
+        http::serve_routes(me.agent_metrics, announce, web, drained).await?
     };
     info!(%persona, socket = %socket.path().display(), metrics = %scrape.addr, "agent started");
     notify(&[sd_notify::NotifyState::Ready]);

@@ -1,4 +1,4 @@
-//! The metrics port: `/metrics`, `/livez` and `/readyz`.
+//! The metrics port: `/metrics`, `/livez` and `/readyz`. An agent adds its status page.
 //!
 //! * `/metrics` serves text format 0.0.4, or OpenMetrics if the `Accept` header prefers it.
 //! * `/livez` and `/readyz` report [`Health`]: 200 `ok`, or 503 with the reason as plain text.
@@ -9,14 +9,17 @@
 use crate::net::grpc::limits::leaves_files;
 use crate::net::metrics::{Exposition, Format};
 use crate::sys::files;
+use axum::Router;
 use axum::extract::State;
+use axum::extract::connect_info::Connected;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::serve::IncomingStream;
 use std::collections::VecDeque;
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -129,8 +132,18 @@ pub async fn serve(
     health: Health,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<Bound, HttpError> {
+    serve_routes(addr, announce, routes(metrics, health), shutdown).await
+}
+
+/// As [`serve`], with any routes.
+pub(crate) async fn serve_routes(
+    addr: SocketAddr,
+    announce: PathBuf,
+    router: Router,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) -> Result<Bound, HttpError> {
     let listener = TcpListener::bind(addr).await.map_err(|source| HttpError::Bind { addr, source })?;
-    serve_on(listener, announce, metrics, health, shutdown)
+    serve_routes_on(listener, announce, router, shutdown)
 }
 
 /// As [`serve`], but where anybody may take a port of loopback, an address in use keeps no daemon from its work: it is said
@@ -145,8 +158,18 @@ pub async fn serve_when_free(
     health: Health,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<Bound, HttpError> {
+    serve_routes_when_free(addr, announce, routes(metrics, health), shutdown).await
+}
+
+/// As [`serve_when_free`], with any routes.
+pub(crate) async fn serve_routes_when_free(
+    addr: SocketAddr,
+    announce: PathBuf,
+    router: Router,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) -> Result<Bound, HttpError> {
     let error = match TcpListener::bind(addr).await {
-        Ok(listener) => return serve_on(listener, announce, metrics, health, shutdown),
+        Ok(listener) => return serve_routes_on(listener, announce, router, shutdown),
         Err(error) => error,
     };
     tracing::error!(%addr, %error, "metrics are unavailable until the port is free; retrying");
@@ -161,7 +184,7 @@ pub async fn serve_when_free(
                 break listener;
             }
         };
-        match serve_on(listener, announce, metrics, health, shutdown) {
+        match serve_routes_on(listener, announce, router, shutdown) {
             Ok(bound) => {
                 tracing::info!(%addr, "metrics port is free; now serving metrics");
                 let _ = bound.task.await;
@@ -197,14 +220,46 @@ pub fn serve_on(
     health: Health,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<Bound, HttpError> {
-    let bound = listener.local_addr().map_err(HttpError::PassedIn)?;
-    write_address(&announce, bound);
+    serve_routes_on(listener, announce, routes(metrics, health), shutdown)
+}
 
-    let router = axum::Router::new()
+/// The routes that every daemon serves, under any `Host`.
+pub(crate) fn routes(metrics: Exposition, health: Health) -> Router {
+    Router::new()
         .route("/metrics", get(scrape))
         .route("/livez", get(|State(state): State<Served>| async move { latch(state.health.liveness()) }))
         .route("/readyz", get(|State(state): State<Served>| async move { latch(state.health.readiness()) }))
-        .with_state(Served { metrics, health });
+        .with_state(Served { metrics, health })
+}
+
+/// The address at which a local client reaches a listener: loopback in place of 0.0.0.0 or `[::]`.
+pub(crate) fn on_loopback(mut addr: SocketAddr) -> SocketAddr {
+    if addr.ip().is_unspecified() {
+        addr.set_ip(if addr.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+    }
+    addr
+}
+
+/// The remote end of a request's connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClientAddress(pub(crate) SocketAddr);
+
+impl Connected<IncomingStream<'_, Limited>> for ClientAddress {
+    fn connect_info(stream: IncomingStream<'_, Limited>) -> Self {
+        Self(*stream.remote_addr())
+    }
+}
+
+fn serve_routes_on(
+    listener: TcpListener,
+    announce: PathBuf,
+    router: Router,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) -> Result<Bound, HttpError> {
+    let bound = listener.local_addr().map_err(HttpError::PassedIn)?;
+    write_address(&announce, bound);
+
+    let router = router.into_make_service_with_connect_info::<ClientAddress>();
     let listener = Limited { listener, open: VecDeque::new() };
     let (drain, draining) = oneshot::channel::<()>();
     let serving = axum::serve(listener, router).with_graceful_shutdown(async move {

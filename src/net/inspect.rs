@@ -7,6 +7,7 @@
 pub(crate) mod health;
 pub(crate) mod notes;
 pub mod receipts;
+pub(crate) mod staffing;
 pub(crate) mod wording;
 
 pub use wording::votes_missing;

@@ -12,7 +12,7 @@ fn files(extension: &str) -> Vec<PathBuf> {
     while let Some(directory) = open.pop() {
         for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
             let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
-            if name.starts_with('.') || name == "target" {
+            if name.starts_with('.') || name == "target" || name == "node_modules" {
                 continue;
             }
             if entry.file_type().unwrap().is_dir() {

@@ -84,6 +84,9 @@ fn the_package_is_the_same_twice_belongs_to_root_and_ships_what_is_here() {
     for file in ["mint-credential", "rbac.yaml"] {
         same(&format!("usr/share/zeta-bft/k3s/{file}"), &format!("k3s/{file}"));
     }
+    for file in ["prometheus/prometheus.yml", "prometheus/zeta-bft.rules.yml", "grafana/zeta-bft.json"] {
+        same(&format!("usr/share/zeta-bft/{file}"), file);
+    }
     for unit in Unit::all() {
         same(&format!("lib/systemd/system/{}", unit.name), &format!("systemd/{}", unit.name));
     }

@@ -100,11 +100,15 @@ impl Node {
 
     /// A node with a whole committee under `up`.
     pub fn up(name: &str, tables: &str) -> Self {
-        let mut node = Self::new(name, tables);
-        node.start(&["up"]);
-        node.process.as_mut().unwrap().end = Signal::TERM;
-        wait_until("the committee is healthy", || node.run(&["quorum"]).code == 0);
-        node
+        Self::new(name, tables).started()
+    }
+
+    /// Starts `up` and waits until the committee is healthy.
+    pub fn started(mut self) -> Self {
+        self.start(&["up"]);
+        self.process.as_mut().unwrap().end = Signal::TERM;
+        wait_until("the committee is healthy", || self.run(&["quorum"]).code == 0);
+        self
     }
 
     pub fn command(&self) -> Command {

@@ -15,6 +15,7 @@ use std::path::Path;
 pub(super) fn lines(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> Vec<String> {
     let settings = &folder.settings;
     let mut lines = vec![ready_line(folder, dir, view), format!("  ticks: {}", ticks(settings, folder.vendor_clis))];
+    lines.extend(status_page(folder).map(|url| format!("  status page: {url}")));
     if !settings.isolation {
         lines.push("  isolation off: all personas run as one user".into());
     }
@@ -46,6 +47,15 @@ fn ready_line(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> String 
     format!("ready: {vendors}, quorum of {q}, metrics http://{metrics}/metrics, state in {}", dir.display())
 }
 
+/// The URL of the first agent that is listening.
+fn status_page(folder: &Folder) -> Option<String> {
+    config::load_extended(&folder.paths).ok().filter(|(_, extensions)| extensions.status_page.enabled)?;
+    folder.settings.personas.keys().find_map(|persona| {
+        let announced = std::fs::read_to_string(folder.paths.metrics_address(&format!("agent-{persona}"))).ok()?;
+        Some(format!("http://{}/", crate::net::http::on_loopback(announced.trim().parse().ok()?)))
+    })
+}
+
 /// What the personas run, and whether that uses the operator's credentials.
 fn ticks(settings: &Settings, asked_for_clis: bool) -> String {
     let with_default_command = |vendor_clis| -> Vec<&str> {
@@ -75,7 +85,10 @@ fn ticks(settings: &Settings, asked_for_clis: bool) -> String {
 }
 
 fn suggestions(zeta_bft: &str, view: Option<&QuorumView>, observing: bool) -> Vec<String> {
-    let mut commands = vec![(format!("{zeta_bft} quorum"), "show the health of every subject".to_owned())];
+    let mut commands = vec![
+        (format!("{zeta_bft} status"), "show what is wrong, if anything".to_owned()),
+        (format!("{zeta_bft} quorum"), "show the health of every subject".to_owned()),
+    ];
     let mut personas = view.into_iter().flat_map(|view| &view.subjects).filter(|subject| subject.kind == "persona");
     if let Some((name, pid)) = personas.find_map(|persona| Some((&persona.name, persona.pid?))) {
         let result = if observing { "detected" } else { "repaired" };

@@ -3,7 +3,7 @@
 use crate::commands::ask::plain;
 use crate::commands::error::Failure;
 use crate::config::posts::PostsConfig;
-use crate::net::inspect::Status;
+use crate::net::inspect::staffing;
 use crate::posts::state::Diagnosis;
 use crate::posts::status::{self, Summary};
 use crate::posts::{holds, layout};
@@ -19,12 +19,7 @@ fn config(paths: &Paths) -> Option<PostsConfig> {
 /// For `quorum`: the staffing of this node. Too few staffed posts make a healthy `view` degraded.
 pub(in crate::commands) fn add_staffing(paths: &Paths, view: &mut QuorumView) -> Option<Summary> {
     let summary = status::summary(paths, config(paths)?.plan.count);
-    if summary.is_understaffed() {
-        view.notes.push(format!("fewer than {} guard posts are staffed; see `zeta-bft posts`", layout::MIN_POSTS));
-        if view.status == Status::Healthy.as_str() {
-            view.status = Status::Degraded.to_string();
-        }
-    }
+    staffing::apply(summary, view);
     Some(summary)
 }
 

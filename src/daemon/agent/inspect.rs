@@ -49,7 +49,7 @@ impl Inspector {
         name.map(|name| self.policy.named(name)).transpose().map_err(|error| Status::not_found(error.to_string()))
     }
 
-    async fn quorum_of(&self, subject: Option<&SubjectName>) -> Result<v1::QuorumView, Status> {
+    pub(super) async fn quorum_of(&self, subject: Option<&SubjectName>) -> Result<v1::QuorumView, Status> {
         let view = self.sender.ask(Message::Look).await?;
         let now = clock::now();
         let Self { roster, policy, isolation, .. } = self;

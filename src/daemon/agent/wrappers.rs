@@ -10,9 +10,10 @@
 
 use super::connections::Gone;
 use super::mailbox::{EventSender, Message};
+use super::status_page::TickLog;
 use super::units::KnownUnits;
 use crate::net::grpc::client::{Connection, connect};
-use crate::net::grpc::{MAX_MESSAGE, Peer};
+use crate::net::grpc::{ERROR_LINE_HEADER, MAX_MESSAGE, Peer};
 use crate::net::metrics::AgentMetrics;
 use crate::protocol::evidence::TickState;
 use crate::protocol::guardian::GuardianInput;
@@ -43,6 +44,7 @@ pub(super) struct Wrapper {
     pub(super) persona: PersonaId,
     pub(super) socket: PathBuf,
     pub(super) ping: Duration,
+    pub(super) tick_log: TickLog,
 }
 
 /// A connection with its pings.
@@ -201,17 +203,21 @@ impl Wrapper {
         let Some(line) = line else { return };
         let (mut client, Peer { pid, .. }, of) = (client(&line.connection), line.connection.peer, line.number);
         let (subject, persona, context) = (self.subject.clone(), self.persona.clone(), context.clone());
+        let tick_log = self.tick_log.clone();
         tokio::spawn(async move {
             let answer = tokio::time::timeout(ANSWER_LIMIT, client.ticks(v1::TicksRequest {})).await;
             let Ok(Ok(answer)) = answer else {
                 let _ = context.words.send((of, Word::Broken)).await;
                 return;
             };
+            let error_line = answer.metadata().get_bin(ERROR_LINE_HEADER).and_then(|line| line.to_bytes().ok());
             match TickState::try_from(answer.into_inner()) {
                 Ok(ticks) => {
-                    let good = ticks.last_good_at.filter(|_| context.units.main_pid(&subject) == Some(pid));
-                    if let Some(at) = good {
-                        context.metrics.peer_progress(&persona, at);
+                    if context.units.main_pid(&subject) == Some(pid) {
+                        tick_log.record(&subject, &ticks, error_line.as_deref());
+                        if let Some(at) = ticks.last_good_at {
+                            context.metrics.peer_progress(&persona, at);
+                        }
                     }
                     let fault = ticks.last.as_ref().is_some_and(|last| last.fault.is_some());
                     let read = GuardianInput::TicksRead { subject, pid, ticks, challenge };

@@ -7,7 +7,7 @@
 //! * Without q vendors that agree, health is unknown.
 
 use crate::protocol::evidence::{FaultClass, Reason, Verdict};
-use crate::wire::v1::{QuorumView, SubjectView, VerdictView};
+use crate::wire::v1::{PersonaView, QuorumView, SubjectView, VerdictView};
 use std::collections::BTreeSet;
 
 /// Whether a subject does its work.
@@ -51,9 +51,14 @@ pub(crate) struct Assessment {
 
 /// The health of one subject of `view`.
 pub(crate) fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
-    let voters = view.personas.iter().filter(|p| p.live && !p.quarantined && p.policy_matches != Some(false));
+    let voters = view.personas.iter().filter(|agent| can_vote(agent));
     let voters: BTreeSet<&str> = voters.map(|voter| voter.persona.as_str()).collect();
     tally(subject, view.threshold as usize, |verdict| voters.contains(verdict.persona.as_str()))
+}
+
+/// Whether this agent's verdicts count.
+pub(crate) fn can_vote(agent: &PersonaView) -> bool {
+    agent.live && !agent.quarantined && agent.policy_matches != Some(false)
 }
 
 /// The health that `threshold` vendors agree on, among the verdicts that `counts` accepts.

@@ -4,7 +4,7 @@ use super::health::{self, Assessment, Health};
 use crate::protocol::evidence::Reason;
 use crate::protocol::statement::StateName;
 use crate::protocol::warden::gate::WAITS_FOR_SLOT;
-use crate::wire::v1::{QuorumView, SubjectView};
+use crate::wire::v1::{QuorumView, SubjectView, VerdictView};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -118,6 +118,24 @@ pub(crate) fn repair(subject: &SubjectView, threshold: usize, observing: bool) -
             None => "repairs paused".to_owned(),
         },
     })
+}
+
+/// One agent's verdict as a table cell. `reported` is the health that it stands for.
+pub(crate) fn verdict(reported: Health, said: &VerdictView) -> &str {
+    match (reported, said.fault_class.as_deref()) {
+        (Health::Ok, _) => "up",
+        (_, Some(class)) if said.verdict == "DOWN" => class,
+        (health, _) => health.as_str(),
+    }
+}
+
+/// A subject's repair state as a table cell.
+pub(crate) fn repair_state(subject: &SubjectView) -> &str {
+    match subject.state.as_str() {
+        "healthy" => "idle",
+        "operator" => "off",
+        state => state,
+    }
 }
 
 /// The outcome of a repair step.

@@ -119,6 +119,7 @@ fn every_family_of_the_warden_is_there_from_the_start() {
         ("zeta_bft_repair_budget_remaining", "gauge"),
         ("zeta_bft_equivocations_total", "counter"),
         ("zeta_bft_held", "gauge"),
+        ("zeta_bft_mode", "gauge"),
         ("zeta_bft_pages_total", "counter"),
         ("zeta_bft_build_info", "gauge"),
     ] {

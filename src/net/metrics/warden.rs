@@ -5,7 +5,7 @@ use super::posts::{self, PostsMetrics};
 use super::{Closed, Exposition, PAGES, REFUSED, closed, registry, seconds_histogram};
 use crate::net::inspect::health::{Health, assess};
 use crate::protocol::evidence::Verdict;
-use crate::protocol::policy::Policy;
+use crate::protocol::policy::{Mode, Policy};
 use crate::protocol::statement::{Outcome, StateName};
 use crate::protocol::types::{PersonaId, SubjectName};
 use crate::protocol::warden::WardenEvent;
@@ -45,6 +45,15 @@ impl WardenMetrics {
             votes: "Votes counted",
         };
         let committee = CommitteeMetrics::new(&mut r, policy, personas, isolation, &meanings);
+        let modes = one(&[Mode::Observe.as_str(), Mode::Act.as_str()]);
+        Closed::<Gauge, 1>::new(
+            &mut r,
+            "zeta_bft_mode",
+            "1 for the warden's mode; observe repairs nothing",
+            ["mode"],
+            modes,
+        )
+        .set([policy.mode.as_str()], 1);
         let vendors_live = Gauge::default();
         r.register("zeta_bft_quorum_vendors_live", "Distinct vendors that can vote now", vendors_live.clone());
         let threshold = Gauge::default();

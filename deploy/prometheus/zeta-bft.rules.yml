@@ -1,0 +1,152 @@
+# Alert rules for zeta-bft. They use the labels that `zeta-bft targets` writes. docs/alerts.md has the runbook.
+# They read the warden and the fleet process only, because a single agent or wrapper may lie.
+
+groups:
+  - name: zeta-bft
+    rules:
+      # An average, because a crash loop looks healthy or unknown between its crashes.
+      - alert: ZetaBftSubjectFailing
+        expr: avg_over_time(zeta_bft_subject_health{job="zeta-bft", daemon="warden", health="failing"}[5m]) > 0.4
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node }}: {{ $labels.subject }} is failing"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftsubjectfailing
+
+      - alert: ZetaBftSubjectBlocked
+        expr: zeta_bft_subject_health{job="zeta-bft", daemon="warden", health="blocked"} == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: {{ $labels.subject }} is blocked by its quota, login, vendor, network or disk"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftsubjectblocked
+
+      # Without a quorum every subject is unknown, and ZetaBftQuorumLost says so once.
+      - alert: ZetaBftSubjectUnknown
+        expr: |
+          zeta_bft_subject_health{job="zeta-bft", daemon="warden", health="unknown"} == 1
+          unless on (node) zeta_bft_quorum_vendors_live{job="zeta-bft", daemon="warden"} < zeta_bft_quorum_threshold{job="zeta-bft", daemon="warden"}
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: the health of {{ $labels.subject }} is unknown"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftsubjectunknown
+
+      # A vendor does not vote on its own persona, so that persona needs one more live vendor than the threshold.
+      - alert: ZetaBftTooFewVendors
+        expr: zeta_bft_quorum_vendors_live{job="zeta-bft", daemon="warden"} == zeta_bft_quorum_threshold{job="zeta-bft", daemon="warden"}
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: too few vendors can vote to repair every persona"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabfttoofewvendors
+
+      - alert: ZetaBftQuorumLost
+        expr: zeta_bft_quorum_vendors_live{job="zeta-bft", daemon="warden"} < zeta_bft_quorum_threshold{job="zeta-bft", daemon="warden"}
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node }}: quorum lost, nothing is repaired"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftquorumlost
+
+      - alert: ZetaBftTooFewPosts
+        expr: zeta_bft_posts_staffed{job="zeta-bft", daemon="warden"} < 3
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node }}: fewer than three guard posts are staffed"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabfttoofewposts
+
+      # Personas that share a vendor by configuration are not an outage.
+      - alert: ZetaBftPostsOnTooFewVendors
+        expr: |
+          zeta_bft_posts_vendors_working{job="zeta-bft", daemon="warden"} < 3
+          and zeta_bft_posts_failed_over{job="zeta-bft", daemon="warden"} > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: the guard posts run on fewer than three vendors after a failover"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftpostsontoofewvendors
+
+      - alert: ZetaBftRepairsPaused
+        expr: zeta_bft_held{job="zeta-bft", daemon="warden"} == 1
+        for: 2h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: repairs of {{ $labels.subject }} have been paused for two hours"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftrepairspaused
+
+      # The counter starts at 0 with each warden, so a first sample above 0 counts too.
+      - alert: ZetaBftEquivocation
+        expr: |
+          increase(zeta_bft_equivocations_total{job="zeta-bft", daemon="warden"}[1h]) > 0
+          or (zeta_bft_equivocations_total{job="zeta-bft", daemon="warden"} > 0
+            unless last_over_time(zeta_bft_equivocations_total{job="zeta-bft", daemon="warden"}[1d] offset 1h))
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node }}: the agent of {{ $labels.persona }} signed conflicting statements"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftequivocation
+
+      - alert: ZetaBftWardenSilent
+        expr: up{job="zeta-bft", daemon="warden"} == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node }}: the warden does not answer, so it cannot repair or page"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftwardensilent
+
+      - alert: ZetaBftNoTargets
+        expr: absent(up{job="zeta-bft", daemon="warden"})
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Prometheus has no zeta-bft warden among its targets"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftnotargets
+
+      # Three nodes monitor a fleet. The aggregation makes one alert of their reports.
+      - alert: ZetaBftNodeStale
+        expr: max by (fleet) (zeta_bft_fleet_nodes{job="zeta-bft", daemon="fleet", state="stale"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "fleet {{ $labels.fleet }}: a node has stopped reporting"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftnodestale
+
+      - alert: ZetaBftSlotStuck
+        expr: max by (fleet) (zeta_bft_fleet_slot_age_seconds{job="zeta-bft", daemon="fleet"}) > 600
+        labels:
+          severity: critical
+        annotations:
+          summary: "fleet {{ $labels.fleet }}: a repair slot has been held for over ten minutes"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftslotstuck
+
+      - alert: ZetaBftBreakerTripped
+        expr: max by (fleet) (zeta_bft_fleet_breaker_tripped{job="zeta-bft", daemon="fleet"}) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "fleet {{ $labels.fleet }}: k3s fails on many nodes, and the circuit breaker has tripped"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftbreakertripped
+
+      - alert: ZetaBftFleetUnreachable
+        expr: |
+          zeta_bft_fleet_etcd_up{job="zeta-bft", daemon="fleet"} == 0
+          or up{job="zeta-bft", daemon="fleet"} == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }}: cut off from the fleet, so a running k3s cannot be restarted"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftfleetunreachable

@@ -1,0 +1,80 @@
+//! `zeta-bft targets`
+
+use super::ask::print;
+use crate::commands::error::Failure;
+use crate::config::status_page::canonical_host;
+use crate::sys::files;
+use crate::sys::paths::Paths;
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::process::ExitCode;
+
+/// An address file holds one socket address.
+const MAX_ADDRESS_BYTES: u64 = 128;
+
+/// Print this node's metrics addresses as Prometheus targets, in file_sd JSON.
+///
+/// Each target has the labels `node` and `daemon`. Agents and wrappers also have `member`, and the fleet process `fleet`.
+/// A daemon that is configured with port 0 must be running.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// The name or address under which another machine reaches the daemons that listen on 0.0.0.0 or [::].
+    #[arg(long, value_name = "HOST", value_parser = host)]
+    host: Option<String>,
+}
+
+fn host(text: &str) -> Result<String, &'static str> {
+    let host = canonical_host(text).ok_or("give a host name or an IP address, without a port")?;
+    Ok(if host.contains(':') { format!("[{host}]") } else { host })
+}
+
+pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
+    let (settings, extensions) = crate::config::load_extended(paths).map_err(super::misconfigured)?;
+    // Under systemd the warden's address comes from its socket unit, not from the configuration.
+    let warden = announced(paths, "warden").filter(|_| paths.dir().is_none()).unwrap_or(settings.warden_metrics);
+    let mut daemons = vec![("warden".to_owned(), warden, json!({ "daemon": "warden" }))];
+    for (name, persona) in &settings.personas {
+        let labels = |daemon| json!({ "daemon": daemon, "member": name.as_str() });
+        daemons.push((format!("agent-{name}"), persona.agent_metrics, labels("agent")));
+        daemons.push((format!("wrap-{name}"), persona.wrapper_metrics, labels("wrapper")));
+    }
+    if let Some(fleet) = extensions.fleet {
+        daemons.push((
+            "fleet".to_owned(),
+            fleet.metrics,
+            json!({ "daemon": "fleet", "fleet": fleet.cluster.as_str() }),
+        ));
+    }
+    let mut groups = Vec::new();
+    for (daemon, configured, mut labels) in daemons {
+        labels["node"] = settings.node.as_str().into();
+        groups
+            .push(json!({ "targets": [target(paths, &daemon, configured, args.host.as_deref())?], "labels": labels }));
+    }
+    print(&format!("{:#}\n", Value::from(groups)))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn target(paths: &Paths, daemon: &str, mut address: SocketAddr, host: Option<&str>) -> Result<String, Failure> {
+    if address.port() == 0 {
+        // Only the port: a persona can write its wrapper's file, and must not choose which machine is scraped.
+        let bound = announced(paths, daemon).ok_or_else(|| {
+            Failure::new(format!("{daemon} has port 0 and is not running, so its port is unknown"))
+                .hint("start the committee first, or set fixed ports under [metrics]")
+        })?;
+        address.set_port(bound.port());
+    }
+    match host {
+        Some(host) if address.ip().is_loopback() => {
+            Err(Failure::new(format!("{daemon} listens on {address}, which cannot be reached as {host}"))
+                .hint("listen on 0.0.0.0 (see docs/metrics.md), or leave out --host"))
+        }
+        Some(host) if address.ip().is_unspecified() => Ok(format!("{host}:{}", address.port())),
+        _ => Ok(crate::net::http::on_loopback(address).to_string()),
+    }
+}
+
+fn announced(paths: &Paths, daemon: &str) -> Option<SocketAddr> {
+    let file = files::open_plain(&paths.metrics_address(daemon)).ok()?;
+    String::from_utf8(files::read_limited(file, MAX_ADDRESS_BYTES).ok()?).ok()?.trim().parse().ok()
+}

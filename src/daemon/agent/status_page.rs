@@ -1,0 +1,112 @@
+//! The read-only status page on the agent's metrics port: three static files and `/status.json`.
+//!
+//! * Nothing runs until a request arrives. The only standing cost is the [`TickLog`].
+//! * All clients share one document, rebuilt at most once a second and by one task at a time. So any number of clients
+//!   costs the warden one connection to its inspection socket.
+//! * [`access`] checks the client and the `Host` header, and limits the request rate.
+
+mod access;
+mod document;
+mod sources;
+mod tick_log;
+
+pub(super) use tick_log::TickLog;
+
+use super::inspect::Inspector;
+use crate::config::extensions::Extensions;
+use crate::config::status_page::StatusPageSettings;
+use crate::protocol::policy::Policy;
+use crate::protocol::types::Timestamp;
+use crate::sys::clock;
+use crate::sys::paths::Paths;
+use crate::wire::v1::{QuorumView, SubjectView};
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use sources::Sources;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+/// How long one document is served.
+const CACHE_LIFE: Duration = Duration::from_secs(1);
+
+/// Path, media type and content.
+const ASSETS: [(&str, &str, &str); 4] = [
+    ("/", "text/html; charset=utf-8", include_str!("status_page/assets/index.html")),
+    ("/status.css", "text/css; charset=utf-8", include_str!("status_page/assets/status.css")),
+    ("/status.js", "text/javascript; charset=utf-8", include_str!("status_page/assets/status.js")),
+    ("/icon.svg", "image/svg+xml", include_str!("status_page/assets/icon.svg")),
+];
+
+/// Gives the operator's next step for a subject, as `explain` words it.
+pub(crate) type NextStep = fn(&Paths, &Policy, &QuorumView, &SubjectView) -> Option<String>;
+
+/// What the page needs beyond the agent's own state.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PageOptions {
+    settings: StatusPageSettings,
+    in_fleet: bool,
+    next_step: Option<NextStep>,
+}
+
+impl PageOptions {
+    pub(crate) fn new(extensions: &Extensions, next_step: NextStep) -> Self {
+        Self {
+            settings: extensions.status_page.clone(),
+            in_fleet: extensions.fleet.is_some(),
+            next_step: Some(next_step),
+        }
+    }
+}
+
+struct Cache {
+    sources: Sources,
+    expires: Timestamp,
+    /// The JSON, or why there is none.
+    document: Result<Bytes, String>,
+}
+
+/// The page's routes; none if it is turned off.
+pub(super) fn routes(options: PageOptions, paths: Paths, inspector: Inspector, ticks: TickLog) -> Router {
+    if !options.settings.enabled {
+        return Router::new();
+    }
+    let gate = Arc::new(access::Gate::new(options.settings.hosts.clone()));
+    let sources = Sources::new(options, paths, inspector, ticks);
+    let cache = Cache { sources, expires: Timestamp::ZERO, document: Err(String::new()) };
+    let mut router = Router::new().route("/status.json", get(status));
+    for (path, media_type, content) in ASSETS {
+        router = router.route(path, get(move || async move { ([(CONTENT_TYPE, media_type)], content) }));
+    }
+    router
+        .route_layer(axum::middleware::from_fn_with_state(gate, access::admit))
+        .with_state(Arc::new(Mutex::new(cache)))
+}
+
+async fn status(State(cache): State<Arc<Mutex<Cache>>>) -> Response {
+    let mut cache = cache.lock_owned().await;
+    // In its own task: a client that hangs up must not cancel the rebuild and let the next client start another.
+    let document = tokio::spawn(async move {
+        if clock::now() >= cache.expires {
+            cache.document = rebuild(&mut cache.sources).await;
+            cache.expires = clock::now() + CACHE_LIFE;
+        }
+        cache.document.clone()
+    });
+    match document.await.unwrap_or_else(|error| Err(error.to_string())) {
+        Ok(json) => ([(CONTENT_TYPE, "application/json")], json).into_response(),
+        Err(problem) => (StatusCode::SERVICE_UNAVAILABLE, format!("{problem}\n")).into_response(),
+    }
+}
+
+async fn rebuild(sources: &mut Sources) -> Result<Bytes, String> {
+    let facts = sources.collect().await?;
+    // File reads and masking stay off the thread that votes.
+    let json = tokio::task::spawn_blocking(move || document::build(facts).to_string()).await;
+    json.map(Bytes::from).map_err(|error| format!("cannot build the status: {error}"))
+}

@@ -1,0 +1,233 @@
+// Polls status.json and draws it. Data only ever becomes text nodes; the CSP forbids parsing strings as HTML.
+
+/**
+ * The document that document.rs builds.
+ * @typedef {{health: string, word: string, cause: ?string}} Verdict
+ * @typedef {{age_ms: number, duration_ms: number, number: number, result: string, cause: ?string}} Tick
+ * @typedef {{name: string, health: string, headline: string, state: ?string, budget: ?number, repair: ?string,
+ *   needs_attention: boolean, error_line: ?string, next_step: ?string, verdicts: (?Verdict)[], ticks: ?Tick[]}} Subject
+ * @typedef {{at: string, subject: string, action: string, fault_class: string, outcome: string, episode: string,
+ *   voters: string[]}} Repair
+ * @typedef {{post: number, state: string, staffed: boolean, persona: ?string, model_line: ?string, why: string}} Post
+ * @typedef {{node: string, health: string, k3s: ?{health: string}, stale: boolean, mode: ?string, note: ?string}} FleetNode
+ * @typedef {{by: string, reason: string}} Switch
+ * @typedef {{problem?: string, total?: number, healthy?: number, view?: {cluster: string, nodes: FleetNode[], hold: ?Switch,
+ *   breaker: ?Switch, slots: {slot: string, node: ?string, since: ?string}[], notes: string[]}}} Fleet
+ * @typedef {{node: string, agent: string, version: string, at_ms: number, status: string, warden_problem: ?string,
+ *   mode: string, vendors: number, vendors_live: number, threshold: number, margin: number, notes: string[],
+ *   agents: {name: string, vendor: string, votes: boolean}[], subjects: Subject[], repairs: ?Repair[],
+ *   posts: ?{summary: string, rows: Post[]}, fleet: ?Fleet}} Status
+ * @typedef {Node | string | null | undefined | false} Child
+ */
+
+const POLL_MS = 1000;
+/** Data counts as stale at this age. It leaves room for an agent that waits for a hung warden. */
+const STALE_MS = 8000;
+const MAX_EVENTS = 12;
+/** The timeline's possible lengths, in minutes. */
+const WINDOWS = [1, 2, 5, 10, 30, 60, 180, 360, 720, 1440];
+
+/** @type {Status | undefined} */
+let latest;
+/** When `latest` was requested, on the browser's wall clock, which keeps running while a laptop sleeps. */
+let requestedAt = 0;
+let failures = 0;
+let lastFailure = "";
+
+/** @param {string} id */
+const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
+/** @param {Child[]} children */
+const present = (children) => /** @type {(Node | string)[]} */ (children.filter(Boolean));
+
+/** @param {string} selector A tag and its classes, such as `span.muted`. @param {Child[]} children */
+function el(selector, ...children) {
+  const [tag = "", ...classes] = selector.split(".");
+  const element = document.createElement(tag);
+  element.className = classes.join(" ");
+  element.append(...present(children));
+  return element;
+}
+
+/** Replaces an element's content only if it differs, so that selected text stays selected.
+ * @param {string} id @param {Child[]} children */
+function fill(id, ...children) {
+  const target = byId(id);
+  const next = /** @type {HTMLElement} */ (target.cloneNode());
+  next.append(...present(children));
+  if (!next.isEqualNode(target)) target.replaceChildren(...next.childNodes);
+}
+
+/** @param {string} id @param {unknown} visible */
+const showSection = (id, visible) => byId(id).closest("section")?.toggleAttribute("hidden", !visible);
+/** @param {string} health @param {string} word */
+const state = (health, word = health) => el(`span.state.${health}`, word);
+/** Sets `quoted` commands as code. @param {string} text */
+const prose = (text) => text.split("`").map((part, index) => (index % 2 ? el("code", part) : part));
+/** @param {number} ms */
+const span = (ms) => (ms < 12e4 ? `${Math.round(ms / 1e3)} s` : ms < 72e5 ? `${Math.round(ms / 6e4)} min` : `${Math.round(ms / 36e5)} h`);
+/** @param {number} ms */
+const localTime = (ms) => new Date(ms).toLocaleString([], { dateStyle: "medium", timeStyle: "medium", hourCycle: "h23" });
+
+/** @param {string} id @param {Child[]} heads @param {Child[][]} rows */
+function fillTable(id, heads, rows) {
+  const body = rows.map((row) => el("tr", ...row.map((cell, index) => el(index ? "td" : "th", cell || "–"))));
+  fill(id, rows.length > 0 && el("thead", el("tr", ...heads.map((head) => el("th", head)))), el("tbody", ...body));
+}
+
+/** @param {Status} status @returns {[string, string]} The title and its explanation. */
+function summarise({ status, subjects, notes, agent, warden_problem, vendors_live, threshold }) {
+  if (status === "healthy") return ["Healthy", "Every subject is working, and every agent can vote."];
+  if (status === "lost") return ["Quorum lost", `Vendors that can vote: ${vendors_live}. Needed: ${threshold}. Nothing is repaired.`];
+  if (status === "unverified") {
+    return ["Warden unreachable", `Repairs cannot be confirmed. This is the unverified view of ${agent}'s agent alone (${warden_problem}).`];
+  }
+  const unhealthy = subjects.filter((s) => s.health !== "ok").map((s) => `${s.name} is ${s.health}`);
+  const repairing = subjects.filter((s) => s.needs_attention).map((s) => `${s.name}: ${s.repair}`);
+  return ["Degraded", unhealthy.length ? `${unhealthy.join(", ")}.` : (repairing[0] ?? notes[0] ?? "")];
+}
+
+/** Runs on a timer as well, because staleness must show when no answer arrives. */
+function drawSummary() {
+  const age = Math.abs(Date.now() - requestedAt);
+  const fresh = latest && age < STALE_MS && failures < 2 ? latest : undefined;
+  if (!latest && !failures) return;
+  const status = fresh?.status ?? "stale";
+  const since = latest ? `What you see below is from ${localTime(requestedAt)}. ` : "";
+  const cause = failures ? `The agent does not answer (${lastFailure}).` : "The agent has not answered since.";
+  const [title, text] = fresh ? summarise(fresh) : ["No current data", `${since}${cause} Retrying.`];
+  document.body.dataset.status = status;
+  document.title = `${title} · ${latest?.node ?? "zeta-bft"}`;
+  byId("summary").className = `state ${status}`;
+  fill("summary", el("strong", title), el("p", text));
+  if (!latest) return;
+  const whose = latest.warden_problem === null ? `The warden's view, served by ${latest.agent}'s agent` : `The view of ${latest.agent}'s agent`;
+  fill("source", `${whose} · ${fresh ? "live" : `${span(age)} old`}`);
+}
+
+/** @param {Status} status */
+function drawSubjects({ subjects, agents, notes }) {
+  /** @param {string} label @param {Child[]} content */
+  const line = (label, ...content) => el("p", el("b", label), ...content);
+  const problems = subjects.filter((s) => s.needs_attention).map((s) => el(`article.state.${s.health === "ok" ? "held" : s.health}`,
+    el("h3", ...prose(s.headline)),
+    s.error_line && line("Error", el("samp", s.error_line)),
+    s.repair && line("Repair", ...prose(s.repair)),
+    s.next_step && line("Next step", ...prose(s.next_step))));
+  fill("problems", ...problems);
+  showSection("problems", problems.length);
+
+  const heads = agents.map((a) => el("span", a.name, a.votes ? el("small.vendor", a.vendor) : el("small", state("down", "no vote"))));
+  /** The last verdict of an agent without a vote may be old. @param {?Verdict} verdict @param {number} index */
+  const cell = (verdict, index) => verdict && (agents[index]?.votes
+    ? Object.assign(state(verdict.health, verdict.word), { title: verdict.cause ?? "" })
+    : el("span.muted", `(${verdict.word})`));
+  fillTable("subjects", ["Subject", "Health", ...heads, "Repair", "Budget"],
+    subjects.map((s) => [s.name, el("span.health", state(s.health)), ...s.verdicts.map(cell), s.state, s.budget?.toString()]));
+  fill("notes", ...notes.map((note) => el("li", note)));
+}
+
+/** @param {Status} status */
+function drawPosts({ posts }) {
+  showSection("posts", posts);
+  fill("posts-summary", posts?.summary);
+  fillTable("posts", ["Post", "State", "Persona", "Model line", "Why"],
+    (posts?.rows ?? []).map((p) => [`${p.post}`, state(p.staffed ? "ok" : p.state === "down" ? "down" : "unstaffed", p.state), p.persona, p.model_line, p.why]));
+}
+
+/** @param {Status} status */
+function drawFleet({ fleet }) {
+  showSection("fleet", fleet);
+  const { view, problem, total = 0, healthy } = fleet ?? {};
+  fill("fleet-summary", view ? `${view.cluster}: ${healthy} of ${total} nodes healthy` : state("unknown", "no data"));
+  fillTable("fleet", ["Node", "Health", "k3s", "Mode", "Note"],
+    (view?.nodes ?? []).map((n) => [n.node, state(n.health), n.k3s && !n.stale && n.health !== "unverified" && state(n.k3s.health), n.mode, n.note]));
+  const notes = !view ? [problem] : [
+    view.hold && `On hold, set on ${view.hold.by}: ${view.hold.reason}`,
+    view.breaker && `The circuit breaker has tripped: ${view.breaker.reason}`,
+    ...view.slots.map((slot) => `Slot ${slot.slot} is held by ${slot.node ?? "an unknown node"} since ${slot.since ?? "an unknown time"}`),
+    ...view.notes,
+    total > view.nodes.length && `Only ${view.nodes.length} nodes are listed, those with problems first. See zeta-bft fleet.`,
+  ];
+  fill("fleet-notes", ...notes.map((note) => note && el("li", note)));
+}
+
+/** @param {Repair} r */
+const describeRepair = (r) => `${r.action} of ${r.subject} after ${r.fault_class}: ${r.outcome} (episode ${r.episode}, votes of ${r.voters.join(", ")})`;
+
+/** The ages between which ticks may be missing: before the first one, and where their numbers skip.
+ * @param {Tick[]} ticks @param {number} length */
+const gaps = (ticks, length) => ticks.flatMap((tick, index) => {
+  const before = ticks[index - 1];
+  return before && tick.number > before.number + 1 ? [{ from: before.age_ms - before.duration_ms, to: tick.age_ms }] : [];
+}).concat({ from: length, to: Math.min(length, ticks[0]?.age_ms ?? 0) });
+
+/** @param {Status} status */
+function drawLanes({ subjects, repairs, at_ms }) {
+  const oldest = Math.max(0, ...subjects.map((s) => s.ticks?.[0]?.age_ms ?? 0));
+  const length = (WINDOWS.find((minutes) => minutes * 6e4 >= oldest) ?? 1440) * 6e4;
+  /** @param {string} classes @param {number} age @param {string} title @param {number} [duration] */
+  const mark = (classes, age, title, duration) => {
+    const element = Object.assign(el(`i.${classes}`), { title });
+    element.style.left = `min(${100 * (1 - age / length)}%, 100% - 4px)`;
+    if (duration !== undefined) element.style.width = `${100 * Math.min(duration, age) / length}%`;
+    return element;
+  };
+  const lanes = subjects.flatMap(({ name, ticks }) => {
+    const own = (repairs ?? []).filter((r) => r.subject === name && at_ms - Date.parse(r.at) < length);
+    return !ticks && !own.length ? [] : [el("span", name), el("div.lane",
+      ...(ticks ? gaps(ticks, length) : []).map(({ from, to }) => mark("unseen", from, "not recorded", from - to)),
+      ...(ticks ?? []).map((t) => mark(`tick.${t.result}`, t.age_ms, `${t.cause ?? t.result}, ${span(t.duration_ms)}`, t.duration_ms)),
+      ...own.map((r) => mark("repair", at_ms - Date.parse(r.at), describeRepair(r))))];
+  });
+  fill("lanes", ...lanes, el("div.axis", el("span", `${span(length)} ago`), el("span", `${span(length / 2)} ago`), el("span", "now")));
+}
+
+/** Repairs, and each run of ticks with the same result, newest first. @param {Status} status */
+function drawEvents({ subjects, repairs, at_ms }) {
+  const events = (repairs ?? []).map((r) => ({ at: Date.parse(r.at), text: `◆ ${describeRepair(r)}` }));
+  for (const { name, ticks } of subjects) {
+    const finished = (ticks ?? []).filter((tick) => tick.result !== "running");
+    let first = 0;
+    finished.forEach(({ cause, age_ms }, index) => {
+      if (finished[index + 1]?.cause === cause) return;
+      const count = index === first ? "1 tick" : `${index + 1 - first} ticks in ${span((finished[first]?.age_ms ?? 0) - age_ms)}`;
+      events.push({ at: at_ms - age_ms, text: `${name}: ${count} ${cause ? `failed (${cause})` : "succeeded"}` });
+      first = index + 1;
+    });
+  }
+  events.sort((a, b) => b.at - a.at);
+  fill("events", !repairs && el("li", "Repairs are not shown: the warden did not list them."),
+    ...events.slice(0, MAX_EVENTS).map((event) => el("li", el("time", localTime(event.at)), el("span", event.text))));
+}
+
+/** @param {Status} status */
+function draw(status) {
+  const { vendors_live, vendors, threshold, margin, mode } = status;
+  const figures = [["Vendors live", `${vendors_live} of ${vendors}`], ["Must agree", `${threshold}`],
+    [margin < 0 ? "Votes missing" : "Votes to spare", `${Math.abs(margin)}`], ["Mode", mode === "act" ? mode : `${mode} only`]];
+  fill("figures", ...figures.map(([name, value]) => el("div", el("dt", name), el("dd", value))));
+  fill("node", `on ${status.node}`);
+  fill("footer", `zeta-bft ${status.version} · read-only · times are in your time zone`);
+  for (const part of [drawSubjects, drawPosts, drawFleet, drawLanes, drawEvents]) part(status);
+  byId("data").hidden = false;
+}
+
+async function poll() {
+  const startedAt = Date.now();
+  try {
+    const response = await fetch("status.json", { signal: AbortSignal.timeout(STALE_MS) });
+    if (!response.ok) throw new Error(`HTTP ${response.status}`);
+    const status = /** @type {Status} */ (await response.json());
+    draw(status);
+    [latest, requestedAt, failures] = [status, startedAt, 0];
+  } catch (error) {
+    failures += 1;
+    lastFailure = error instanceof Error ? error.message : "unknown error";
+  }
+  drawSummary();
+  setTimeout(poll, POLL_MS);
+}
+
+setInterval(drawSummary, POLL_MS);
+document.addEventListener("visibilitychange", drawSummary);
+void poll();

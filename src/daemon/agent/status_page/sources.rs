@@ -1,0 +1,119 @@
+//! Asks the warden, this agent and the fleet process for the page's facts. Every request has a time limit.
+
+use super::tick_log::Ticks;
+use super::{Inspector, PageOptions, TickLog};
+use crate::config::fleet::FleetPaths;
+use crate::net::grpc::MAX_MESSAGE;
+use crate::net::grpc::client::connect;
+use crate::protocol::policy::Policy;
+use crate::protocol::types::{PersonaId, SubjectName, Timestamp};
+use crate::sys::clock;
+use crate::sys::paths::Paths;
+use crate::wire::v1::inspect_service_client::InspectServiceClient;
+use crate::wire::v1::{ActionView, HistoryEntry, HistoryRequest, QuorumRequest, QuorumView};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::UnixStream;
+use tonic::transport::Channel;
+
+/// The limit of each request.
+const LIMIT: Duration = Duration::from_secs(2);
+const MAX_REPAIRS: usize = 50;
+const MAX_FLEET_BYTES: u64 = 256 * 1024;
+
+/// Everything that one document is made from, except the posts' files.
+pub(super) struct Facts {
+    pub(super) options: PageOptions,
+    pub(super) paths: Paths,
+    pub(super) policy: Arc<Policy>,
+    pub(super) agent: PersonaId,
+    pub(super) now: Timestamp,
+    /// The warden's view, or this agent's if there is a `warden_problem`.
+    pub(super) view: QuorumView,
+    pub(super) warden_problem: Option<String>,
+    /// Newest first; `None` if the warden did not list them.
+    pub(super) repairs: Option<Vec<HistoryEntry>>,
+    pub(super) ticks: BTreeMap<SubjectName, Ticks>,
+    /// The fleet process's JSON; `None` without `[fleet]`.
+    pub(super) fleet: Option<Result<Vec<u8>, String>>,
+}
+
+pub(super) struct Sources {
+    options: PageOptions,
+    paths: Paths,
+    inspector: Inspector,
+    ticks: TickLog,
+    /// The history, and each subject's last repair when it was read. It is read again only when those change.
+    repairs: Option<(Vec<ActionView>, Vec<HistoryEntry>)>,
+}
+
+impl Sources {
+    pub(super) fn new(options: PageOptions, paths: Paths, inspector: Inspector, ticks: TickLog) -> Self {
+        Self { options, paths, inspector, ticks, repairs: None }
+    }
+
+    /// Fails if neither the warden nor this agent gives a view.
+    pub(super) async fn collect(&mut self) -> Result<Facts, String> {
+        let (options, paths) = (self.options.clone(), self.paths.clone());
+        let fleet = async { if options.in_fleet { Some(within(fleet_view(&paths)).await) } else { None } };
+        let (warden, fleet) = tokio::join!(self.ask_warden(), fleet);
+        let (view, repairs, warden_problem) = match warden {
+            Ok((view, repairs)) => (view, repairs, None),
+            Err(problem) => {
+                let own = within(async { self.inspector.quorum_of(None).await.map_err(message) }).await;
+                (
+                    own.map_err(|own| format!("no status from the warden ({problem}) or this agent ({own})"))?,
+                    None,
+                    Some(problem),
+                )
+            }
+        };
+        let (policy, agent) = (Arc::clone(&self.inspector.policy), self.inspector.me.clone());
+        let ticks = self.ticks.snapshot();
+        Ok(Facts { options, paths, policy, agent, now: clock::now(), view, warden_problem, repairs, ticks, fleet })
+    }
+
+    async fn ask_warden(&mut self) -> Result<(QuorumView, Option<Vec<HistoryEntry>>), String> {
+        let (client, view) = within(async {
+            let connection = connect(&self.paths.inspect_socket()).await.map_err(|error| error.to_string())?;
+            let mut client = InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_MESSAGE);
+            let view = client.quorum(QuorumRequest::default()).await.map_err(message)?.into_inner();
+            Ok((client, view))
+        })
+        .await?;
+        let latest: Vec<_> = view.subjects.iter().filter_map(|subject| subject.last_action.clone()).collect();
+        if self.repairs.as_ref().is_none_or(|(known, _)| *known != latest) {
+            self.repairs = within(history(client)).await.ok().map(|repairs| (latest, repairs));
+        }
+        Ok((view, self.repairs.as_ref().map(|(_, repairs)| repairs.clone())))
+    }
+}
+
+async fn history(mut client: InspectServiceClient<Channel>) -> Result<Vec<HistoryEntry>, String> {
+    let mut entries = client.history(HistoryRequest::default()).await.map_err(message)?.into_inner();
+    let mut newest = VecDeque::new();
+    while let Some(entry) = entries.message().await.map_err(message)? {
+        newest.push_front(HistoryEntry { receipt: String::new(), intent: None, ..entry });
+        newest.truncate(MAX_REPAIRS);
+    }
+    Ok(newest.into())
+}
+
+async fn fleet_view(paths: &Paths) -> Result<Vec<u8>, String> {
+    let stream =
+        UnixStream::connect(FleetPaths(paths.clone()).view_socket()).await.map_err(|error| error.to_string())?;
+    let mut json = Vec::new();
+    stream.take(MAX_FLEET_BYTES).read_to_end(&mut json).await.map_err(|error| error.to_string())?;
+    Ok(json)
+}
+
+async fn within<T>(request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    let late = |_| Err(format!("no answer within {} s", LIMIT.as_secs()));
+    tokio::time::timeout(LIMIT, request).await.unwrap_or_else(late)
+}
+
+fn message(status: tonic::Status) -> String {
+    status.message().to_owned()
+}

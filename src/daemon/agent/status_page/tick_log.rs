@@ -1,0 +1,47 @@
+//! The latest ticks of each wrapper, kept from the readings that the agent makes anyway. For display only.
+
+use crate::protocol::evidence::{TickEnd, TickState};
+use crate::protocol::types::{SubjectName, Timestamp};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Finished ticks kept per wrapper.
+const MAX_TICKS: usize = 120;
+/// A wrapper sends at most 300 characters. A longer line is dropped whole, because a cut could split a secret.
+const MAX_ERROR_BYTES: usize = 1200;
+
+/// Clones share the log.
+#[derive(Clone, Debug, Default)]
+pub(in crate::daemon::agent) struct TickLog(Arc<Mutex<BTreeMap<SubjectName, Ticks>>>);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Ticks {
+    /// Oldest first.
+    pub(super) finished: VecDeque<TickEnd>,
+    pub(super) running_since: Option<Timestamp>,
+    /// Of the last tick, if it failed. Untrusted and not yet masked.
+    pub(super) error_line: Option<String>,
+}
+
+impl TickLog {
+    pub(in crate::daemon::agent) fn record(&self, subject: &SubjectName, state: &TickState, error_line: Option<&[u8]>) {
+        let mut log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let ticks = log.entry(subject.clone()).or_default();
+        ticks.running_since = state.running_since;
+        let failed = state.last.as_ref().is_some_and(|last| last.fault.is_some());
+        let error_line = error_line.filter(|line| failed && line.len() <= MAX_ERROR_BYTES);
+        ticks.error_line = error_line.map(|line| String::from_utf8_lossy(line).into_owned());
+        if let Some(last) = &state.last
+            && ticks.finished.back().is_none_or(|known| known.began_at < last.began_at)
+        {
+            if ticks.finished.len() == MAX_TICKS {
+                ticks.finished.pop_front();
+            }
+            ticks.finished.push_back(last.clone());
+        }
+    }
+
+    pub(super) fn snapshot(&self) -> BTreeMap<SubjectName, Ticks> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}

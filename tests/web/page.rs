@@ -1,0 +1,127 @@
+//! What a person sees on the status page.
+
+use crate::browser::Browser;
+use crate::etcd::Etcd;
+use crate::node::{Node, signal, wait_until};
+use crate::stage::{address, committee, full_committee, http, pid};
+use rustix::process::Signal;
+
+const MARKUP: &str = "<img src=x onerror=alert(1)><script>alert(2)</script>";
+/// Constructed, in the form of a vendor's key.
+const SECRET: &str = "sk-ant-api03-Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7";
+
+/// Opens the URL that `up` printed.
+fn open(node: &Node) -> Browser {
+    let url = || Some(node.read("log").split_once("status page: ")?.1.split_once('\n')?.0.to_owned());
+    wait_until("the banner has the URL", || url().is_some());
+    Browser::open(&url().unwrap())
+}
+
+fn green_elements(browser: &mut Browser) -> u64 {
+    let is_green = "e => { const [r, g, b] = getComputedStyle(e).color.match(/[\\d.]+/g).map(Number); return g > r + 30 && g > b + 30 }";
+    browser.eval(&format!("[...document.querySelectorAll('body *')].filter({is_green}).length")).as_u64().unwrap()
+}
+
+fn assert_fits_a_phone(browser: &mut Browser, screenshot: &str) {
+    browser.emulate(360, "light");
+    assert_eq!(browser.eval("document.documentElement.scrollWidth"), 360);
+    browser.screenshot(screenshot);
+    browser.emulate(1000, "light");
+}
+
+/// A process that is stopped until this is dropped.
+struct Stopped(u32);
+
+impl Stopped {
+    fn new(pid: u32) -> Self {
+        signal(pid, Signal::STOP);
+        Self(pid)
+    }
+}
+
+impl Drop for Stopped {
+    fn drop(&mut self) {
+        signal(self.0, Signal::CONT);
+    }
+}
+
+pub fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
+    let node = committee("");
+    let browser = &mut open(&node);
+    browser.await_text("#summary", "Healthy");
+    browser.await_text("#subjects", "otto ok up up up idle");
+    browser.await_text("#source", "The warden's view, served by lior's agent · live");
+    browser.await_text("#events", "succeeded");
+    assert!(green_elements(browser) > 0);
+    assert_eq!((browser.text("#posts-summary"), browser.text("#fleet-summary")), Default::default());
+    let background = "getComputedStyle(document.body).backgroundColor";
+    let light = browser.eval(background);
+    browser.emulate(1000, "dark");
+    assert_ne!(browser.eval(background), light);
+
+    signal(pid(&node, "vera"), Signal::KILL);
+    browser.await_text("#events", "restart of vera after CRASH: ok");
+    browser.await_text("#summary", "Healthy");
+    assert_ne!(browser.eval("document.querySelectorAll('#lanes .repair').length"), 0);
+    browser.screenshot("dark");
+    browser.emulate(1000, "light");
+    browser.screenshot("light");
+
+    node.ask(&["hold", "--all", "--reason", &format!("{MARKUP} {SECRET}")]);
+    let error = format!("Error: Cannot find module {MARKUP} {SECRET} {}", "x".repeat(120));
+    std::fs::write(node.file("error-otto"), error).unwrap();
+    browser.await_text("#summary", "otto is failing");
+    browser.await_text("#problems", &format!("Error: Cannot find module {MARKUP} [masked]"));
+    browser.await_text("#problems", "zeta-bft release --all");
+    browser.await_text("#notes", &format!("{MARKUP} [masked]"));
+    browser.await_text("#events", "failed (exit status 1)");
+    assert_eq!(browser.eval("document.querySelectorAll('main img, main script').length"), 0);
+    let data = http(&address(&node, "agent-lior"), "GET /status.json", &["localhost"]).unwrap().body;
+    assert!(data.contains("[masked]") && !data.contains("Zq7"), "{data}");
+    browser.screenshot("failing");
+    assert_fits_a_phone(browser, "phone");
+
+    // The hold keeps the warden from replacing the agent.
+    let agent = Stopped::new(pid(&node, "lior/agent"));
+    browser.await_text("#summary", "No current data");
+    assert_eq!(green_elements(browser), 0);
+    browser.screenshot("stale");
+    drop(agent);
+    browser.await_text("#source", "live");
+
+    let warden = Stopped::new(node.child(&["warden"]).unwrap());
+    browser.await_text("#summary", "Warden unreachable");
+    assert!(browser.text("#source").starts_with("The view of lior's agent"));
+    assert_eq!(green_elements(browser), 0);
+    browser.screenshot("unverified");
+    drop(warden);
+    browser.await_text("#source", "The warden's view");
+
+    drop(node);
+    browser.await_text("#summary", "No current data");
+    assert_eq!(browser.errors, [""; 0]);
+    let inject =
+        "document.head.append(Object.assign(document.createElement('style'), {textContent: 'body{display:none}'}))";
+    browser.eval(inject);
+    assert_eq!(browser.eval("getComputedStyle(document.body).display"), "block", "the policy allows inline content");
+}
+
+pub fn the_page_shows_the_posts_and_the_fleet() {
+    let mut etcd = Etcd::new();
+    let node = full_committee(&etcd);
+    let browser = &mut open(&node);
+    browser.await_text("#posts-summary", "3 of 3 guard posts staffed");
+    browser.await_text("#posts", "otto anthropic");
+    browser.await_text("#fleet", "node-1 healthy");
+    // Its exit code only says whether the node confirmed in time.
+    node.run(&["fleet", "hold", "--reason", &format!("{MARKUP} {SECRET}")]);
+    browser.await_text("#fleet-notes", &format!("{MARKUP} [masked]"));
+    browser.await_text("#summary", "Degraded");
+    browser.screenshot("posts-and-fleet");
+    assert_fits_a_phone(browser, "posts-and-fleet-phone");
+
+    etcd.process = None;
+    browser.await_text("#fleet-notes", "etcd");
+    assert_eq!(browser.text("#fleet"), "");
+    assert_eq!(browser.errors, [""; 0]);
+}

@@ -1,0 +1,195 @@
+//! `zeta-bft targets`, `deploy/prometheus` and `deploy/grafana`, against Debian's Prometheus.
+
+use crate::etcd::{Etcd, free_ports};
+use crate::fit::Unfit;
+use crate::node::{Node, Process, wait_until};
+use crate::stage::{full_committee, http};
+use regex::Regex;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
+use yaml_rust2::{Yaml, YamlLoader};
+
+/// Unpacked and not installed, because the package would start a service. Debian 13 has promtool in its own package.
+const UNPACK: &str = r#"
+set -eu
+rm -rf "$1.part"; mkdir -p "$1.part"; cd "$1.part"
+apt-get -q download prometheus || { apt-get -q -o DPkg::Lock::Timeout=300 update; apt-get -q download prometheus; }
+dpkg-deb -x prometheus_*.deb .
+[ -e usr/bin/promtool ] || { apt-get -q download promtool; dpkg-deb -x promtool_*.deb .; }
+mv "$1.part" "$1"
+"#;
+
+/// The directory of `prometheus` and `promtool`.
+pub fn programs() -> Result<PathBuf, Unfit> {
+    static FOUND: OnceLock<Result<PathBuf, Unfit>> = OnceLock::new();
+    FOUND.get_or_init(find_or_unpack).clone()
+}
+
+fn find_or_unpack() -> Result<PathBuf, Unfit> {
+    let unpacked = Path::new(env!("CARGO_TARGET_TMPDIR")).join("prometheus");
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let mut places = std::env::split_paths(&path).chain([unpacked.join("usr/bin")]);
+    if let Some(place) = places.find(|place| ["prometheus", "promtool"].iter().all(|name| place.join(name).exists())) {
+        return Ok(place);
+    }
+    if !Path::new("/etc/debian_version").exists() {
+        return Err(Unfit::NotHere("needs prometheus and promtool on the PATH".into()));
+    }
+    let done = Command::new("timeout").args(["600", "sh", "-c", UNPACK, "sh"]).arg(&unpacked).output()?;
+    if !done.status.success() {
+        return Err(Unfit::NotFetched(format!("cannot fetch Prometheus: {}", String::from_utf8_lossy(&done.stderr))));
+    }
+    Ok(unpacked.join("usr/bin"))
+}
+
+fn repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
+}
+
+fn read(path: &str) -> String {
+    std::fs::read_to_string(repository(path)).unwrap()
+}
+
+fn yaml(path: &str) -> Yaml {
+    YamlLoader::load_from_str(&read(path)).unwrap().remove(0)
+}
+
+fn rules() -> Vec<Yaml> {
+    yaml("deploy/prometheus/zeta-bft.rules.yml")["groups"]
+        .clone()
+        .into_iter()
+        .flat_map(|group| group["rules"].clone())
+        .collect()
+}
+
+pub fn targets_follow_the_configuration() {
+    let node = Node::new("node-1", "");
+    let failure = |args: &[&str]| Some(node.run(args)).filter(|ran| ran.code == 1).expect("exit code 1").text;
+    assert!(failure(&["targets"]).contains("warden has port 0 and is not running"));
+
+    let listen_on = |ip: &str| {
+        std::fs::create_dir_all(node.paths.conf_d()).unwrap();
+        let text = format!("[metrics]\nwarden = '{ip}:9464'\nagents = '{ip}:9465'\nwrappers = '{ip}:9475'\n");
+        std::fs::write(node.paths.conf_d().join("ports.toml"), text).unwrap();
+    };
+    let targets = |args: &[&str]| serde_json::from_str::<Vec<Value>>(&node.ask(args)).unwrap();
+    listen_on("127.0.0.1");
+    let local = targets(&["targets"]);
+    assert_eq!(local.len(), 7);
+    assert_eq!(local[0], json!({ "targets": ["127.0.0.1:9464"], "labels": { "daemon": "warden", "node": "node-1" } }));
+    let labels = json!({ "daemon": "wrapper", "member": "otto", "node": "node-1" });
+    assert_eq!(local[4], json!({ "targets": ["127.0.0.1:9476"], "labels": labels }));
+    assert!(failure(&["targets", "--host", "node-1.example"]).contains("cannot be reached as node-1.example"));
+
+    listen_on("0.0.0.0");
+    assert_eq!(targets(&["targets"]), local);
+    assert_eq!(targets(&["targets", "--host", "2001:db8::1"])[1]["targets"][0], "[2001:db8::1]:9465");
+}
+
+pub fn every_alert_fires_stays_quiet_and_has_a_runbook_entry() {
+    for args in [
+        &["check", "config", "prometheus.yml"][..],
+        &["check", "rules", "zeta-bft.rules.yml"],
+        &["test", "rules", "zeta-bft.rules.test.yml"],
+    ] {
+        let mut promtool = Command::new(programs().unwrap().join("promtool"));
+        let done = promtool.current_dir(repository("deploy/prometheus")).args(args).output().unwrap();
+        assert!(done.status.success(), "{args:?}: {}", String::from_utf8_lossy(&[done.stdout, done.stderr].concat()));
+    }
+    let tests = yaml("deploy/prometheus/zeta-bft.rules.test.yml")["tests"].clone();
+    let cases: Vec<_> = tests.into_iter().flat_map(|test| test["alert_rule_test"].clone()).collect();
+    let mut names = BTreeSet::new();
+    for rule in rules() {
+        let name = rule["alert"].as_str().unwrap();
+        let own = cases.iter().filter(|case| case["alertname"] == rule["alert"]);
+        let quiet: BTreeSet<_> = own.map(|case| case["exp_alerts"][0].is_badvalue()).collect();
+        assert_eq!(quiet.len(), 2, "{name} needs a case in which it fires and one in which it does not");
+        let link = format!("file:///usr/share/doc/zeta-bft/docs/alerts.md#{}", name.to_lowercase());
+        assert_eq!(rule["annotations"]["runbook_url"].as_str(), Some(link.as_str()));
+        names.insert(name.to_owned());
+    }
+    let runbook = read("docs/alerts.md");
+    assert_eq!(names, runbook.lines().filter_map(|line| line.strip_prefix("### ")).map(str::to_owned).collect());
+}
+
+/// Prometheus with the shipped configuration, except that it scrapes every second.
+struct Prometheus {
+    address: String,
+    _process: Process,
+}
+
+impl Prometheus {
+    fn scraping(node: &Node) -> Self {
+        std::fs::create_dir(node.file("zeta-bft")).unwrap();
+        std::fs::write(node.file("zeta-bft/node-1.json"), node.ask(&["targets"])).unwrap();
+        std::fs::write(node.file("zeta-bft.rules.yml"), read("deploy/prometheus/zeta-bft.rules.yml")).unwrap();
+        std::fs::write(node.file("prometheus.yml"), read("deploy/prometheus/prometheus.yml").replace("15s", "1s"))
+            .unwrap();
+        let address = format!("127.0.0.1:{}", free_ports());
+        let mut command = Command::new(programs().unwrap().join("prometheus"));
+        command.arg("--config.file").arg(node.file("prometheus.yml")).arg("--storage.tsdb.path").arg(node.file("tsdb"));
+        command.args(["--web.listen-address", &address]);
+        let this = Self { address, _process: Process::spawn(&mut command, &node.file("prometheus.log")) };
+        wait_until("Prometheus is ready", || {
+            http(&this.address, "GET /-/ready", &["localhost"]).is_ok_and(|r| r.status == 200)
+        });
+        this
+    }
+
+    fn query(&self, expression: &str) -> Vec<Value> {
+        let encoded: String = expression.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        let response = http(&self.address, &format!("GET /api/v1/query?query={encoded}"), &["localhost"]).unwrap();
+        assert_eq!(response.status, 200, "{expression}: {}", response.body);
+        serde_json::from_str::<Value>(&response.body).unwrap()["data"]["result"].as_array().unwrap().clone()
+    }
+
+    fn await_series(&self, expression: &str) -> Vec<Value> {
+        wait_until(&format!("there is a result for {expression}"), || !self.query(expression).is_empty());
+        self.query(expression)
+    }
+}
+
+pub fn every_query_and_rule_finds_series_of_a_real_committee() {
+    let etcd = Etcd::new();
+    let node = full_committee(&etcd);
+    wait_until("the fleet process listens", || node.paths.metrics_address("fleet").exists());
+    let prometheus = Prometheus::scraping(&node);
+    prometheus.await_series("sum(up) == 8");
+    prometheus.await_series("zeta_bft_mode{mode='act'} == 1 and ignoring(mode) zeta_bft_mode{mode='observe'} == 0");
+    assert_eq!(
+        prometheus.query("{exported_node!=''} or {exported_member!=''} or {exported_daemon!=''}"),
+        [Value::Null; 0]
+    );
+
+    let selector = Regex::new(r"\b(zeta_bft_\w+|up)\b(\{[^}]*\})?").unwrap();
+    let template = Regex::new(r"\{\{ ?(?:\$labels\.)?(\w+) ?\}\}").unwrap();
+    for rule in rules() {
+        let expression = rule["expr"].as_str().unwrap();
+        assert!(selector.is_match(expression), "{expression}");
+        selector.find_iter(expression).for_each(|found| drop(prometheus.await_series(found.as_str())));
+        wait_until(&format!("a healthy node does not match {expression}"), || prometheus.query(expression).is_empty());
+    }
+
+    let dashboard: Value = serde_json::from_str(&read("deploy/grafana/zeta-bft.json")).unwrap();
+    let nodes = dashboard["templating"]["list"][1]["query"].as_str().unwrap();
+    let nodes = nodes.strip_prefix("label_values(").and_then(|rest| rest.strip_suffix(", node)")).unwrap();
+    assert_eq!(prometheus.await_series(nodes)[0]["metric"]["node"], "node-1");
+    let panels = dashboard["panels"].as_array().unwrap().iter().filter(|panel| panel["type"] != "row");
+    let targets: Vec<_> = panels.flat_map(|panel| panel["targets"].as_array().unwrap()).collect();
+    assert_eq!(targets.len(), dashboard.to_string().matches("\"expr\"").count());
+    for target in targets {
+        let expression = target["expr"].as_str().unwrap().replace("$node", "node-1");
+        let expression = expression.replace("$__rate_interval", "1m").replace("$__range", "1h");
+        selector.find_iter(&expression).for_each(|found| drop(prometheus.await_series(found.as_str())));
+        let series = prometheus.await_series(&expression);
+        for label in template.captures_iter(target["legendFormat"].as_str().unwrap()) {
+            assert!(series[0]["metric"][&label[1]].is_string(), "{expression} has no label {}", &label[1]);
+        }
+    }
+
+    node.ask(&["hold", "otto", "--reason", "test"]);
+    prometheus.await_series("ALERTS{alertname='ZetaBftRepairsPaused', node='node-1', subject='otto'}");
+}
