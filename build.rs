@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let services = ["statement", "peer", "warden", "operator", "wrapper", "inspect", "fleet", "host"];
+    let services = ["statement", "peer", "warden", "operator", "wrapper", "inspect", "fleet", "host", "page"];
     let files: Vec<_> = services.iter().map(|name| format!("zeta/bft/v1/{name}.proto")).collect();
     let descriptors = protox::compile(&files, ["proto"])?;
     println!("cargo:rerun-if-changed=proto");
@@ -27,6 +27,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "TimelineEntry",
         "LookView",
         "HistoryEntry",
+        "PageResult",
     ] {
         config =
             config.type_attribute(format!(".zeta.bft.v1.{view}"), "#[derive(serde::Serialize, serde::Deserialize)]");

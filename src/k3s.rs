@@ -7,7 +7,7 @@
 //!   unknown and never a fault.
 //! * Anything that could not be checked is `None` or [`Probe::Off`], and is not a fault either.
 
-mod certificates;
+pub(crate) mod certificates;
 pub mod check;
 pub mod classify;
 mod clock_sync;

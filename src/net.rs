@@ -5,3 +5,4 @@ pub mod grpc;
 pub mod http;
 pub mod inspect;
 pub mod metrics;
+pub(crate) mod notify;

@@ -118,7 +118,7 @@ fn the_warden_calls_nobody() {
     let warden: Vec<_> = parts.iter().flat_map(|part| sources(&format!("src/{part}"))).collect();
     refuse(&warden, &["hyper_util", "TcpStream", "UnixStream", "Command"]);
     let graph = import_graph();
-    for client in ["net::grpc::client", "net::grpc::tls::client", "k3s::endpoint", "net::etcd"] {
+    for client in ["net::grpc::client", "net::grpc::tls::client", "k3s::endpoint", "net::etcd", "net::notify"] {
         assert!(graph.contains_key(client), "{client} has moved");
         refuse(&warden, &[client]);
     }

@@ -189,8 +189,14 @@ in
   page = nullable
     (types.submodule {
       options = {
-        command = required strings "Gets the text as its last argument, and ZETA_BFT_PAGE_CAUSE, _SUBJECT and _TEXT in its environment.";
-        limit = nullable duration "The command's time limit.";
+        alertmanager = nullable types.str "Alertmanager's URL, or \"secret\" for the one in `secrets.alertmanager-url`.";
+        webhook = nullable types.str "The URL that gets each page as JSON, or \"secret\" for the one in `secrets.webhook-url`.";
+        ca = nullable types.str "A PEM file of certificates to trust besides the system's.";
+        secrets = lib.genAttrs [ "alertmanager-url" "alertmanager-token" "webhook-url" "webhook-token" "command-token" ]
+          (name: nullable types.str "A file outside the Nix store, in place of /etc/zeta-bft/keys/page-${name}.");
+        commandResolved = nullable types.bool "Whether the command is also run when a cause has ended.";
+        command = option strings [ ] "Gets the text as its last argument, and ZETA_BFT_PAGE_CAUSE, _SUBJECT and _TEXT in its environment.";
+        limit = nullable duration "The time limit of one delivery.";
         path = option packages [ ] "Packages to add to the command's PATH.";
       };
     })

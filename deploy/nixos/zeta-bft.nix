@@ -79,7 +79,12 @@ let
   // optionalAttrs cfg.allowSharedUid { allow_shared_uid = true; }
   // optionalAttrs (cfg.subjects != { }) { subjects = mapAttrs (_: subject) cfg.subjects; }
   // optionalAttrs (cfg.policy != { }) { inherit (cfg) policy; }
-  // optionalAttrs (cfg.page != null) { page = without null (builtins.removeAttrs cfg.page [ "path" ]); }
+  // optionalAttrs (cfg.page != null) {
+    page = without null (builtins.removeAttrs cfg.page [ "path" "secrets" "commandResolved" ] // {
+      command = if cfg.page.command == [ ] then null else cfg.page.command;
+      command_resolved = cfg.page.commandResolved;
+    });
+  }
   // optionalAttrs (cfg.tcp != { }) { tcp = mapAttrs (_: without null) cfg.tcp; };
 
   # A rung that reads as harm, an unknown vendor, two scrape ports on one address: refused when the system is built.
@@ -284,13 +289,20 @@ let
   k3sData = unique (builtins.filter (data: data != null) (mapAttrsToList (_: s: s.data_dir) cfg.subjects));
   seesHomes = optionalAttrs (inHomes k3sData) { ProtectHome = "read-only"; };
 
+  pageSecret = line:
+    let
+      name = builtins.head (builtins.match "page-([a-z-]+):.*" line);
+      file = cfg.page.secrets.${name} or null;
+    in
+    if file == null then line else "page-${name}:${file}";
+
   steps = {
     "zeta-bft-rung@" = service "zeta-bft-rung@.service" (_: {
       # There is no /usr to reinstall a command line into: the personas' lie in their homes, each open to its own rungs.
       ReadWritePaths = writable cfg.rungWritePaths;
     }) // { path = cfg.rungPath; };
     "zeta-bft-user-rung@" = service "zeta-bft-user-rung@.service" (_: { });
-    "zeta-bft-page@" = service "zeta-bft-page@.service" (_: { }) // { path = cfg.page.path or [ ]; };
+    "zeta-bft-page@" = service "zeta-bft-page@.service" (s: { LoadCredential = map pageSecret s.LoadCredential; }) // { path = cfg.page.path or [ ]; };
     "zeta-bft-room@" = service "zeta-bft-room@.service" (s: mapAttrs
       (_: builtins.replaceStrings [ "/bin/mount" "/bin/rmdir" ] [ "${pkgs.util-linux}/bin/mount" "${pkgs.coreutils}/bin/rmdir" ])
       { inherit (s) ExecStart ExecStopPost; });

@@ -10,6 +10,7 @@ pub mod accounts;
 pub mod bus;
 pub mod filter;
 pub mod finding;
+mod fleet;
 mod health;
 pub mod host;
 pub mod k3s;
@@ -61,6 +62,8 @@ pub async fn examine(paths: &Paths, asked: &Asked) -> Vec<Section> {
     let on_node = paths.dir().is_none();
     let loaded = config::load_extended(paths);
     let read_only = loaded.as_ref().ok().and_then(|(settings, extensions)| permissions::check(settings, extensions));
+    let fleet = loaded.as_ref().ok().and_then(|(_, extensions)| extensions.fleet.clone());
+    let pages = loaded.as_ref().is_ok_and(|(_, extensions)| !extensions.page.destinations().is_empty());
     let loaded = loaded.map(|(settings, _)| settings);
     let mut accounts = Accounts::of(&node);
     let settings = loaded.as_ref().ok();
@@ -93,6 +96,9 @@ pub async fn examine(paths: &Paths, asked: &Asked) -> Vec<Section> {
             if let Ok(view) = &asked.view {
                 health::check(paths, view, &mut section).await;
             }
+            if let Some(fleet) = &fleet {
+                fleet::check(&config::fleet::FleetPaths(paths.clone()), fleet, &mut section).await;
+            }
             section
         }
         None => Section::skipped_whole(Group::Runtime, NO_SETTINGS),
@@ -102,7 +108,7 @@ pub async fn examine(paths: &Paths, asked: &Asked) -> Vec<Section> {
     let is_up = !on_node && asked.view.is_ok();
     sections.push(if is_up { host::kernel_for_up(&node) } else { host::kernel(&node) });
     sections.push(match settings {
-        Some(settings) => mode::check(settings, asked),
+        Some(settings) => mode::check_with(settings, pages, asked),
         None => Section::skipped_whole(Group::Mode, NO_SETTINGS),
     });
     sections

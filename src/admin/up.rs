@@ -10,6 +10,7 @@
 
 pub mod act;
 mod banner;
+mod delivery;
 pub(crate) mod events;
 pub mod folder;
 pub mod parent;

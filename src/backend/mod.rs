@@ -3,6 +3,7 @@
 //! There are two implementations: `systemd` over D-Bus, and `process` for the children of `zeta-bft up`.
 
 pub mod cpu;
+pub(crate) mod notice;
 pub mod page;
 pub mod process;
 pub mod systemd;

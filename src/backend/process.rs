@@ -3,6 +3,7 @@
 pub mod protocol;
 
 use super::{ActReport, Backend, BackendError, BackendEvent};
+use crate::backend::notice::{DeliveryRequest, Notice};
 use crate::backend::page::Page;
 use crate::protocol::evidence::UnitState;
 use crate::protocol::types::SubjectName;
@@ -36,7 +37,7 @@ impl ProcessBackend {
         Self { socket, subjects: subjects.into_iter().collect() }
     }
 
-    async fn ask(&self, request: &Request) -> Result<Answer, BackendError> {
+    async fn ask(&self, request: &impl serde::Serialize) -> Result<Answer, BackendError> {
         let mut stream = open(&self.socket, request).await?;
         match protocol::read_line::<Answer, _>(&mut stream).await {
             Ok(Some(Answer::Refused { why })) => Err(BackendError::Refused(why)),
@@ -44,6 +45,14 @@ impl ProcessBackend {
             Ok(None) => Err(self.unreachable("connection closed without a reply")),
             Err(LineError::Io(error)) => Err(self.unreachable(error)),
             Err(error) => Err(BackendError::Nonsense(error.to_string())),
+        }
+    }
+
+    /// Has `up` deliver a notice, and waits for the result.
+    pub(crate) async fn deliver(&self, notice: Notice) -> Result<(), BackendError> {
+        match self.ask(&DeliveryRequest { deliver: notice }).await? {
+            Answer::Done { .. } => Ok(()),
+            other => Err(nonsense(&other)),
         }
     }
 
@@ -63,7 +72,7 @@ fn unreachable_at(socket: &Path, why: impl ToString) -> BackendError {
     BackendError::Unreachable { place: socket.display().to_string(), why: why.to_string() }
 }
 
-async fn open(socket: &Path, request: &Request) -> Result<BufReader<UnixStream>, BackendError> {
+async fn open(socket: &Path, request: &impl serde::Serialize) -> Result<BufReader<UnixStream>, BackendError> {
     let mut stream = UnixStream::connect(socket).await.map_err(|error| unreachable_at(socket, error))?;
     protocol::write_line(&mut stream, request).await.map_err(|error| unreachable_at(socket, error))?;
     Ok(BufReader::new(stream))

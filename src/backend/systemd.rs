@@ -64,6 +64,11 @@ impl SystemdBackend {
         Self { policy, paths, pages, live: Arc::new(watch::Sender::new(None)) }
     }
 
+    /// Has the page unit deliver a notice, and waits for the result.
+    pub(crate) async fn deliver(&self, notice: &super::notice::Notice) -> Result<(), BackendError> {
+        pages::send(&self.live()?, &self.paths, notice.to_json().as_bytes()).await
+    }
+
     /// Carries a deed out itself, with the rights of its own user: what the hand does. `begin` tells
     /// the caller that it begins, and whether that still waits.
     ///
@@ -182,7 +187,7 @@ impl Backend for SystemdBackend {
         if !self.pages {
             return Ok(());
         }
-        pages::send(&self.live()?, &self.paths, page).await
+        pages::send(&self.live()?, &self.paths, &page.to_bytes()).await
     }
 }
 

@@ -162,7 +162,8 @@ fn activate(settings: &Settings, retire: bool) -> Result<(), Failure> {
     let unusable = |error| Failure::new(format!("cannot use {}: {error}", activation::known_file(paths).display()));
     let known = activation::known(paths, policy, &links).map_err(unusable)?;
     systemctl::run(&["daemon-reload"])?;
-    let mut plan = activation::plan(policy, &links, &known, UnitStatus::read)?;
+    let in_fleet = crate::config::load_extended(paths).is_ok_and(|(_, extensions)| extensions.fleet.is_some());
+    let mut plan = activation::plan(policy, in_fleet, &links, &known, UnitStatus::read)?;
     for note in &plan.notes {
         say!("{note}");
     }

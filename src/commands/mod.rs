@@ -49,6 +49,7 @@ pub mod rung;
 mod status;
 mod targets;
 mod terminal;
+mod test_page;
 pub mod up;
 pub mod verify;
 pub mod warden;
@@ -93,6 +94,7 @@ enum Command {
     Release(release::Args),
     Approve(approve::Args),
     Readmit(readmit::Args),
+    TestPage(test_page::Args),
     Fleet(fleet::Args),
     Init(init::Args),
     Adopt(adopt::Args),
@@ -167,6 +169,7 @@ impl Cli {
             Command::Release(args) => release::run(&paths, args),
             Command::Approve(args) => approve::run(&paths, args),
             Command::Readmit(args) => readmit::run(&paths, args),
+            Command::TestPage(args) => test_page::run(&paths, &args),
             Command::Fleet(args) => fleet::run(&paths, args),
             Command::Init(args) => init::run(&paths, args),
             Command::Adopt(args) => adopt::run(&paths, args),

@@ -1,17 +1,28 @@
 //! `zeta-bft page`
 
+use crate::backend::notice::{self, Notice, Topic};
 use crate::backend::page::Page;
 use crate::commands::error::Failure;
+use crate::config::Settings;
+use crate::config::page::{Destination, PageSettings, SecretFile};
+use crate::config::settings::CommandSettings;
+use crate::net::notify;
 use crate::sys::paths::Paths;
+use crate::sys::{clock, files};
 use std::process::ExitCode;
-use std::time::Duration;
 
-/// Deliver one page with the `[page]` command (started by `zeta-bft-page@.service`).
+/// Longest notice that is read, in bytes.
+const MAX_BYTES: u64 = 16 * 1024;
+
+/// Deliver one page as configured in `[page]` (started by `zeta-bft-page@.service`).
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Number of the queued page (the instance name of the unit).
     #[arg(value_parser = number)]
     number: String,
+    /// The notice itself, from `up`. The reason for a failure goes to standard output.
+    #[arg(long, hide = true, value_name = "JSON")]
+    notice: Option<String>,
 }
 
 fn number(text: &str) -> Result<String, String> {
@@ -24,27 +35,96 @@ fn number(text: &str) -> Result<String, String> {
 /// # Errors
 /// [`Failure`] for people.
 pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let settings = crate::config::load(paths).map_err(super::misconfigured)?;
-    let Some(command) = &settings.page else {
-        return Err(Failure::new("no page command is configured").hint("add a [page] table to node.toml"));
-    };
-    let file = paths.page(&args.number);
-    let page =
-        Page::read(&file).map_err(|error| Failure::new(format!("cannot read page {}: {error}", file.display())))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let page = runtime.block_on(crate::admin::report::complete_page(paths, page, super::ask::PATIENCE));
-    let Some(run) = page.command(command) else { return Err(Failure::new("the page command is empty")) };
-    runtime.block_on(send(run, command.limit))
+    let delivered = runtime.block_on(deliver_all(paths, args));
+    // A name lookup that timed out may still be running.
+    runtime.shutdown_background();
+    match delivered {
+        Ok(()) => Ok(ExitCode::SUCCESS),
+        Err(why) if args.notice.is_some() => {
+            say!("{why}");
+            Ok(ExitCode::FAILURE)
+        }
+        Err(why) => {
+            // Without the file, the warden refers to this unit's log.
+            let _ = notice::write_failure(paths, &args.number, &why);
+            Err(Failure::new(why))
+        }
+    }
 }
 
-async fn send(command: std::process::Command, limit: Duration) -> Result<ExitCode, Failure> {
+async fn deliver_all(paths: &Paths, args: &Args) -> Result<(), String> {
+    // The error could quote a line with a URL.
+    let loaded = crate::config::load_extended(paths);
+    let (settings, extensions) = loaded.map_err(|_| "cannot load the configuration; run `zeta-bft check-config`")?;
+    let mut failures = Vec::new();
+    for notice in notices(paths, args, &extensions.page)? {
+        failures.extend(deliver(&settings, &extensions.page, notice).await.err());
+    }
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
+}
+
+/// A file in the released format names no destination, and goes to all.
+fn notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<Notice>, String> {
+    if let Some(json) = &args.notice {
+        return Ok(vec![serde_json::from_str(json).map_err(|error| format!("invalid notice: {error}"))?]);
+    }
+    if settings.destinations().is_empty() {
+        return Err("no page destination is configured; add a [page] table to node.toml".into());
+    }
+    let file = paths.page(&args.number);
+    let unreadable = |error: std::io::Error| format!("cannot read page {}: {error}", file.display());
+    let bytes = files::open_plain(&file).and_then(|file| files::read_limited(file, MAX_BYTES)).map_err(unreadable)?;
+    if let Ok(notice) = serde_json::from_slice(&bytes) {
+        return Ok(vec![notice]);
+    }
+    let (Page { cause, subject, text }, now_ms) = (Page::read(&file).map_err(unreadable)?, clock::unix_ms());
+    let topic = Topic { cause, subject: Some(subject), reason: None };
+    let notice = |destination| Notice {
+        id: now_ms,
+        destination,
+        topic: topic.clone(),
+        text: text.clone(),
+        started_ms: now_ms,
+        ended_ms: None,
+    };
+    Ok(settings.destinations().into_iter().map(notice).collect())
+}
+
+async fn deliver(node: &Settings, page: &PageSettings, mut notice: Notice) -> Result<(), String> {
+    notice.text = match notice.ended_ms {
+        Some(_) => format!("{}: resolved: {}", node.node, notice.text),
+        None => crate::admin::report::complete_page(&node.paths, notice.page(), super::ask::PATIENCE).await.text,
+    };
+    let missing = || format!("[page] has no `{}`", notice.destination);
+    let address = match notice.destination {
+        Destination::Alertmanager => &page.alertmanager,
+        Destination::Webhook => &page.webhook,
+        // It opted out after this notice was queued.
+        Destination::Program if notice.ended_ms.is_some() && !page.command_resolved => return Ok(()),
+        Destination::Program => {
+            return run_command(page.command.as_ref().ok_or_else(missing)?, &node.paths, &notice).await;
+        }
+    };
+    notify::send(node, page, address.as_ref().ok_or_else(missing)?, &notice).await
+}
+
+async fn run_command(settings: &CommandSettings, paths: &Paths, notice: &Notice) -> Result<(), String> {
+    let mut command = notice.page().command(settings).ok_or("the page command is empty")?;
+    command.env("ZETA_BFT_PAGE_STATUS", notice.status());
+    command.env("ZETA_BFT_PAGE_REASON", notice.topic.reason.as_deref().unwrap_or_default());
+    command.env("ZETA_BFT_PAGE_STARTED_AT", notice::time(notice.started_ms));
+    command.env("ZETA_BFT_PAGE_TOKEN_FILE", SecretFile::new(paths, Destination::Program, "token").readable);
     let program = command.get_program().display().to_string();
     let child = tokio::process::Command::from(command).kill_on_drop(true).spawn();
-    let mut child = child.map_err(|error| Failure::new(format!("cannot run the page command {program}: {error}")))?;
-    match tokio::time::timeout(limit, child.wait()).await {
-        Ok(Ok(status)) if status.success() => Ok(ExitCode::SUCCESS),
-        Ok(Ok(status)) => Err(Failure::new(format!("the page command failed: {status}"))),
-        Ok(Err(error)) => Err(error.into()),
-        Err(_) => Err(Failure::new(format!("the page command timed out after {} s and was killed", limit.as_secs()))),
+    let mut child = child.map_err(|error| format!("cannot run the page command {program}: {error}"))?;
+    match tokio::time::timeout(settings.limit, child.wait()).await {
+        Ok(Ok(status)) if status.success() => Ok(()),
+        Ok(Ok(status)) => Err(format!("the page command failed: {status}")),
+        Ok(Err(error)) => Err(format!("cannot wait for the page command: {error}")),
+        Err(_) => Err(format!(
+            "the page command timed out after {} and was killed",
+            humantime::format_duration(settings.limit)
+        )),
     }
 }

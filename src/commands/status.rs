@@ -61,7 +61,12 @@ async fn examine(paths: &Paths, subject: Option<&str>) -> (Answer, u8) {
     let (mut answer, code) = match view {
         Ok(mut view) if view.verified => {
             let staffing = super::posts::elsewhere::add_staffing(paths, &mut view);
+            let backlogs = super::test_page::undelivered(paths).await.unwrap_or_default().destinations;
+            if !backlogs.is_empty() && view.status == Status::Healthy.as_str() {
+                view.status = Status::Degraded.to_string();
+            }
             let mut answer = of_view(paths, &view, subject).await;
+            answer.problems.extend(backlogs.into_iter().map(problems::of_pages));
             answer.summary += &staffing.map(|staffing| format!("; {staffing}")).unwrap_or_default();
             (answer, quorum::exit_code(&view))
         }

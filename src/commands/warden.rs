@@ -4,8 +4,9 @@ use super::daemon;
 use crate::backend::process::ProcessBackend;
 use crate::backend::systemd::SystemdBackend;
 use crate::commands::error::Failure;
+use crate::daemon::warden::pager::{Courier, Routes};
 use crate::daemon::warden::succession::SuccessionError;
-use crate::daemon::warden::{self, OpenJournal, WardenError};
+use crate::daemon::warden::{self, Extras, OpenJournal, WardenError};
 use crate::sys::keys;
 use crate::sys::paths::Paths;
 use std::process::ExitCode;
@@ -26,17 +27,30 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
     let (settings, roster) = daemon::committee(paths)?;
-    let fleet = crate::config::load_extended(paths).map_err(super::misconfigured)?.1.fleet;
+    let (fleet, routes) = {
+        let (_, extensions) = crate::config::load_extended(paths).map_err(super::misconfigured)?;
+        (extensions.fleet, Routes::from(&extensions.page))
+    };
     let key = keys::load(&keys::place(paths, paths.warden_key()))?;
     let journal = OpenJournal::open(paths, &key).map_err(explained)?;
     daemon::block_on(args.parent, |shutdown| async move {
         let policy = Arc::clone(&settings.policy);
         let ended = if paths.dir().is_some() {
             let backend = ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned());
-            warden::run_in_fleet(settings, fleet, roster, key, journal, backend, shutdown).await
+            let up = backend.clone();
+            let courier = Some(Courier::new(move |notice| {
+                let up = up.clone();
+                async move { up.deliver(notice).await }
+            }));
+            warden::run_with(settings, Extras { fleet, routes, courier }, roster, key, journal, backend, shutdown).await
         } else {
             let backend = SystemdBackend::new(policy, paths.clone(), settings.page.is_some());
-            warden::run_in_fleet(settings, fleet, roster, key, journal, backend, shutdown).await
+            let systemd = backend.clone();
+            let courier = Some(Courier::new(move |notice| {
+                let systemd = systemd.clone();
+                async move { systemd.deliver(&notice).await }
+            }));
+            warden::run_with(settings, Extras { fleet, routes, courier }, roster, key, journal, backend, shutdown).await
         };
         match ended {
             Err(end @ WardenError::RoomAgain) => {

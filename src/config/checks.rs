@@ -1,6 +1,7 @@
 //! From inputs to settings: defaults filled in, names resolved, ranges and rules checked.
 
 mod command;
+mod page;
 mod personas;
 mod posts;
 mod probes;
@@ -11,8 +12,8 @@ use self::personas::personas;
 use self::subjects::Subjects;
 use super::extensions::Extensions;
 use super::fragments::ModeWord;
-use super::inputs::{At, Inputs, List};
-use super::settings::{CommandSettings, PersonaSettings, Settings};
+use super::inputs::{At, Inputs};
+use super::settings::{PersonaSettings, Settings};
 use super::users::{self, Users};
 use super::{ConfigError, k3s, tcp, timing};
 use crate::k3s::options::K3sConfig;
@@ -60,15 +61,7 @@ pub(super) fn extended(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         Some(at) => *at.value,
         None => Policy::NODE_PER_DAY,
     };
-    let page = inputs
-        .last(|file| file.page.as_ref())
-        .map(|page| {
-            let list = List { source: &page.place.source, items: &[(); 0] };
-            let argv = command::of_root(&list.at(&page.value.command))?;
-            let limit = command::limit(list.at_written(&page.value.limit))?;
-            Ok::<_, ConfigError>(CommandSettings { argv, limit })
-        })
-        .transpose()?;
+    extensions.page = page::from_inputs(inputs)?;
     let settings = Settings {
         paths: paths.clone(),
         cluster,
@@ -86,7 +79,7 @@ pub(super) fn extended(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
             drill: false,
             timing,
         }),
-        page,
+        page: extensions.page.command.clone(),
         warden_metrics: inputs.last(|file| file.metrics.warden.as_ref()).map_or(loopback(9464), |at| *at.value),
         isolation: on_a_node && !shared_allowed,
     };

@@ -15,6 +15,7 @@ pub(crate) struct Extensions {
     pub personas: BTreeMap<PersonaId, PersonaExtensions>,
     /// `None` without `[fleet]`.
     pub fleet: Option<super::fleet::FleetSettings>,
+    pub page: super::page::PageSettings,
     /// The probe of each unit subject that has one.
     pub probes: BTreeMap<crate::protocol::types::SubjectName, super::probe::Probe>,
     /// The status page's keys in `[metrics]`.

@@ -217,7 +217,11 @@ pub(super) struct DrillFragment {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PageFragment {
-    pub command: Spanned<Vec<String>>,
+    pub alertmanager: Written<String>,
+    pub webhook: Written<String>,
+    pub ca: Written<String>,
+    pub command: Written<Vec<String>>,
+    pub command_resolved: Written<bool>,
     pub limit: Written<Length>,
 }
 

@@ -14,6 +14,7 @@ mod fragments;
 mod inputs;
 pub mod k3s;
 pub mod never;
+pub(crate) mod page;
 pub mod patterns;
 pub mod polkit;
 pub(crate) mod ports;

@@ -5,6 +5,7 @@
 
 mod alerts;
 mod describe;
+pub(crate) mod expiry;
 pub(crate) mod identity;
 mod link;
 mod member;
@@ -45,14 +46,16 @@ pub(crate) async fn run(
     let (announce, never) = (paths.0.metrics_address("fleet"), std::future::pending());
     http::serve_when_free(settings.metrics, announce, metrics.exposition(), health.clone(), never).await?;
     let mut link = Link::new(paths.clone());
-    let mut member = Member::new(paths, settings, mode, key);
+    let mut member = Member::new(paths.clone(), settings.clone(), mode, key);
+    let mut reminder = expiry::Reminder::default();
     notify(&[sd_notify::NotifyState::Ready]);
 
     let work = async {
         let mut report = v1::FleetReport { hold: member.hold(), ..v1::FleetReport::default() };
         loop {
             let local = link.exchange(report.clone()).await;
-            let next = member.round(&local).await;
+            let mut next = member.round(&local).await;
+            reminder.add_to(&mut next, local.gate().is_some(), || expiry::read(&paths, &settings));
             metrics.set(&member.gauges(&local));
             match member.outage() {
                 Some(problem) => health.not_ready(format!("etcd is unreachable: {problem}")),

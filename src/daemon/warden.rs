@@ -22,7 +22,8 @@ pub mod journal_thread;
 mod lookups;
 pub mod mailbox;
 pub mod operator_socket;
-mod pager;
+mod page_socket;
+pub(crate) mod pager;
 mod staffing;
 pub mod subscribers;
 pub mod succession;
@@ -216,13 +217,22 @@ pub async fn run<B: Backend>(
     backend: B,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), WardenError> {
-    run_in_fleet(settings, None, roster, key, open, backend, shutdown).await
+    run_with(settings, Extras::default(), roster, key, open, backend, shutdown).await
 }
 
-/// As [`run`], behind the fleet gate if `[fleet]` is configured.
-pub(crate) async fn run_in_fleet<B: Backend>(
+/// What [`run`] has no parameter for.
+#[derive(Default)]
+pub(crate) struct Extras {
+    pub(crate) fleet: Option<FleetSettings>,
+    pub(crate) routes: pager::Routes,
+    /// Without one, pages go to [`Backend::page`].
+    pub(crate) courier: Option<pager::Courier>,
+}
+
+/// As [`run`], with the fleet gate and the destinations of `[page]`.
+pub(crate) async fn run_with<B: Backend>(
     settings: Settings,
-    fleet: Option<FleetSettings>,
+    Extras { fleet, routes, courier }: Extras,
     roster: Arc<Roster>,
     key: SigningKey,
     mut open: OpenJournal,
@@ -264,11 +274,19 @@ pub(crate) async fn run_in_fleet<B: Backend>(
     let operator = OperatorSocket::new(obeyed, Arc::clone(&policy), mailbox.clone());
     let fleet_paths = FleetPaths(paths.clone());
     let _fleet_socket = fleet.as_ref().map(|_| fleet_socket::listen(&fleet_paths, mailbox.clone())).transpose()?;
-    let inspect = InspectSocket::new(committee, mailbox);
+    let (pager, page_events) = pager::Pager::new();
+    let operator = page_socket::add_to(operator.routes(), &pager, Some(obeyed));
+    let inspect = page_socket::add_to(InspectSocket::new(committee, mailbox.clone()).routes(), &pager, None);
     let servers: [Server; 3] = [
         serve(&paths.warden_socket(), shared, unit_users(&policy), &[AgentsSocket::<B>::NAME], agents.routes())?,
-        serve(&paths.operator_socket(), 0o600, [], &[OperatorSocket::NAME], operator.routes())?,
-        serve(&paths.inspect_socket(), shared, unit_users(&policy), &[InspectSocket::NAME], inspect.routes())?,
+        serve(&paths.operator_socket(), 0o600, [], &[OperatorSocket::NAME, page_socket::NAME], operator)?,
+        serve(
+            &paths.inspect_socket(),
+            shared,
+            unit_users(&policy),
+            &[InspectSocket::NAME, page_socket::NAME],
+            inspect,
+        )?,
     ];
     // Only now that nothing of the outside can keep it from starting is anything written.
     open.take_over(&roster, paths)?;
@@ -283,12 +301,23 @@ pub(crate) async fn run_in_fleet<B: Backend>(
     let mut receipts = Receipts::default();
     open.recovered.receipts.iter().cloned().for_each(|receipt| receipts.insert(receipt));
     let posts = crate::posts::layout::count(&policy);
-    let staffing = tokio::spawn(staffing::watch(paths.clone(), posts, Arc::clone(&backend), metrics.clone()));
+    let staffing = tokio::spawn(staffing::watch(paths.clone(), posts, pager.clone(), metrics.clone()));
+    let paging = pager::Parts {
+        pager: pager.clone(),
+        paths: paths.clone(),
+        courier: courier.unwrap_or_else(|| pager::Courier::of_backend(Arc::clone(&backend))),
+        routes,
+        page_interval: policy.timing.page_interval,
+        mailbox,
+        metrics: metrics.clone(),
+    };
+    let paging = tokio::spawn(pager::run(paging, page_events, ended(stop.subscribe())));
     let parts = Parts {
         roster: Arc::clone(&roster),
         policy: Arc::clone(&policy),
         isolation: settings.isolation,
         backend,
+        pager,
         journal,
         room: ROOM,
         receipts,
@@ -323,7 +352,7 @@ pub(crate) async fn run_in_fleet<B: Backend>(
     // At once: a stranger who does not let go costs its second once, not on every socket.
     let [agents, operator, inspect] = servers;
     tokio::join!(agents.stop(), operator.stop(), inspect.stop());
-    let _ = scrape.task.await;
+    let _ = tokio::join!(scrape.task, paging);
     info!("warden stopped");
     ended
 }

@@ -92,6 +92,7 @@ pub const PAGES: &[&str] = &[
     "fleet_breaker",
     "fleet_slot_stuck",
     "fleet_stale",
+    "fleet_credential",
     OTHER,
 ];
 

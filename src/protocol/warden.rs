@@ -19,6 +19,8 @@ mod action;
 mod admission;
 mod api;
 mod calls;
+#[cfg_attr(not(feature = "node"), allow(dead_code))]
+pub(crate) mod causes;
 mod challenge;
 mod exploration;
 #[cfg_attr(not(feature = "node"), allow(dead_code))]

@@ -22,8 +22,10 @@ fn the_manual_explains_every_page_and_names_only_commands_that_exist() {
     let help = text(&run(Command::new(env!("CARGO_BIN_EXE_zeta-bft")).arg("--help")).stdout);
     let known: BTreeSet<_> =
         help.lines().filter(|line| line.starts_with("  ")).filter_map(|line| words(line).first().copied()).collect();
-    let pages =
-        std::fs::read_dir(root.join("docs")).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_file());
+    let pages = std::fs::read_dir(root.join("docs"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     let manual: String = pages.map(|path| std::fs::read_to_string(path).unwrap()).collect();
     let blocks: String = manual.split("```").skip(1).step_by(2).collect();
     let mut named = between(&blocks, "\nzeta-bft ", '\n');

@@ -4,6 +4,7 @@ use crate::etcd::Etcd;
 use crate::node::{Node, Process, http_get, signal, stays_true, wait_until};
 use rustix::process::Signal;
 use serde_json::json;
+use std::time::Duration;
 
 const OTTO: [&str; 2] = ["wrap", "otto"];
 
@@ -16,11 +17,59 @@ pub fn without_fleet_nothing_extra_runs() {
     assert_eq!(node.run(&["fleet", "serve"]).code, 78);
 }
 
-pub fn the_view_shows_how_many_posts_are_staffed() {
+pub fn the_view_shows_staffed_posts_and_a_fleet_hold_stops_no_tick_and_no_page() {
     let etcd = Etcd::new();
-    let node = Node::up("a", &etcd.table("[posts]"));
+    let mut node = Node::new("a", &etcd.table("interval = \"1s\"\n[posts]"));
+    let (ticks, quota) = (node.file("ticks"), node.file("quota"));
+    let script = format!(
+        "echo >> {}; test ! -e {} && exec date; echo Error: usage limit reached >&2; exit 1",
+        ticks.display(),
+        quota.display()
+    );
+    let config = node.read("etc/node.toml");
+    let config = config.replace("[\"/bin/date\"]", &format!("['/bin/sh', '-c', '{script}']\ntick_interval = '500ms'"));
+    std::fs::write(node.paths.node_toml(), config).unwrap();
+    node.start_committee();
     wait_until("three posts are staffed", || node.sees("a")["posts"] == json!({"staffed": 3, "count": 3}));
     assert!(node.run(&["fleet"]).text.contains(" 3/3 "));
+
+    node.ask(&["fleet", "hold", "--reason", "upgrade"]);
+    assert!(node.run(&["quorum"]).text.contains("held by the fleet"));
+    let before = node.read("ticks").len();
+    wait_until("ticks go on", || node.read("ticks").len() >= before + 18);
+    std::fs::write(&quota, "").unwrap();
+    wait_until("a blocked persona pages", || node.read("pages").contains("is blocked (quota)"));
+}
+
+pub fn doctor_checks_the_fleet_and_an_expiring_certificate_pages() {
+    let fleet_findings = |node: &Node| {
+        let report = node.run(&["doctor", "--json"]).text;
+        let ids = ["process", "etcd", "not-enrolled", "certificate", "certificate-expires"];
+        ids.into_iter().filter(|id| report.contains(&format!("\"fleet-{id}\""))).collect::<Vec<_>>()
+    };
+    let etcd = Etcd::new();
+    let a = Node::up("a", &etcd.table(""));
+    wait_until("only the enrolment is missing", || fleet_findings(&a) == ["not-enrolled"]);
+    a.enroll(&a);
+    assert_eq!(fleet_findings(&a), [""; 0]);
+    let process = a.child(&["fleet"]).unwrap();
+    signal(process, Signal::STOP);
+    let found = fleet_findings(&a);
+    signal(process, Signal::CONT);
+    assert_eq!(found, ["process"]);
+    drop(a);
+
+    // A client certificate with ten days left, no CA, and an etcd that speaks no TLS.
+    let mut b = Node::new("b", &etcd.table("").replace("http://", "https://"));
+    let mut params = rcgen::CertificateParams::default();
+    params.not_after =
+        rcgen::date_time_ymd(1970, 1, 1) + zeta_bft::clock::unix() + Duration::from_secs(10 * 86_400 + 3600);
+    let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+    std::fs::create_dir(b.file("etc/fleet")).unwrap();
+    std::fs::write(b.file("etc/fleet/client.crt"), certificate.pem()).unwrap();
+    b.start_committee();
+    wait_until("it pages", || b.read("pages").contains("client.crt expires in 10 days"));
+    assert_eq!(fleet_findings(&b), ["etcd", "not-enrolled", "certificate", "certificate-expires"]);
 }
 
 pub fn endpoints_alone_give_a_view_that_trusts_only_enrolled_nodes() {

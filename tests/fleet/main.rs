@@ -24,7 +24,8 @@ fn main() -> ExitCode {
         slots::the_breaker_stops_restarts_until_resume_and_workers_share_their_slots,
         committee::a_fleet_hold_survives_an_outage_restarts_and_a_restore,
         committee::endpoints_alone_give_a_view_that_trusts_only_enrolled_nodes,
-        committee::the_view_shows_how_many_posts_are_staffed,
+        committee::the_view_shows_staffed_posts_and_a_fleet_hold_stops_no_tick_and_no_page,
+        committee::doctor_checks_the_fleet_and_an_expiring_certificate_pages,
         committee::without_fleet_nothing_extra_runs,
         setup::init_makes_a_three_member_etcd_in_which_a_node_writes_only_its_own_status,
     ];

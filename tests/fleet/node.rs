@@ -103,12 +103,20 @@ impl Node {
         Self::new(name, tables).started()
     }
 
-    /// Starts `up` and waits until the committee is healthy.
     pub fn started(mut self) -> Self {
+        self.start_committee();
+        self
+    }
+
+    pub fn start_up(&mut self) {
         self.start(&["up"]);
         self.process.as_mut().unwrap().end = Signal::TERM;
+    }
+
+    /// Starts `up` and waits until the committee is healthy.
+    pub fn start_committee(&mut self) {
+        self.start_up();
         wait_until("the committee is healthy", || self.run(&["quorum"]).code == 0);
-        self
     }
 
     pub fn command(&self) -> Command {

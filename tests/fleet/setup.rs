@@ -65,6 +65,11 @@ pub fn init_makes_a_three_member_etcd_in_which_a_node_writes_only_its_own_status
     wait_until("all four report again", || all_report(4));
     assert_eq!(a.view()["notes"], serde_json::json!([]));
 
+    let wrong = a.run(&["fleet", "join", directory]);
+    assert!(wrong.code == 1 && wrong.text.contains(&format!("fleet join {directory}/nodes/a`")), "{wrong:?}");
+    let wrong = a.run(&["fleet", "join", &format!("{directory}/missing")]);
+    assert!(wrong.code == 1 && wrong.text.contains("name a copy of DIR/nodes/a"), "{wrong:?}");
+
     // A second run renews the certificates and keeps the keys.
     let before = ["etc/fleet/client.crt", "etc/keys/fleet/status.pem"].map(|file| a.read(file));
     a.ask(&["fleet", "init", directory, "--remove", "w"]);

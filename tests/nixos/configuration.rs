@@ -102,7 +102,9 @@ pub const EVERYTHING: &str = r#"{
       "otto/agent".budget.capacity = 3;
     };
     policy = { node_per_day = 25; hang.patience = "700ms"; drill.enabled = false; };
-    page = { command = [ "/bin/true" ]; limit = "30s"; };
+    page = {
+      command = [ "/bin/true" ]; limit = "30s"; commandResolved = true; alertmanager = "http://a:9093"; webhook = "secret"; ca = "/etc/ca.pem";
+    };
     metrics = { warden = "127.0.0.1:9999"; statusPage = true; statusHosts = [ "node-1.lan" ]; };
     tcp.otto = { listen = "0.0.0.0:9700"; address = "10.88.0.2:9700"; };
     tcpAllow = [ "10.88.0.0/24" ];

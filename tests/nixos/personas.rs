@@ -9,6 +9,7 @@ pub const CLAIMS: &[Claim] = &[
     ("environment_values_are_quoted_for_systemd", environment_values_are_quoted_for_systemd),
     ("a_shared_user_always_has_a_working_directory", a_shared_user_always_has_a_working_directory),
     ("pages_and_root_steps_can_extend_their_path", pages_and_root_steps_can_extend_their_path),
+    ("a_page_secret_comes_from_the_named_file", a_page_secret_comes_from_the_named_file),
 ];
 
 fn with(ours: &str, others: &str) -> Node {
@@ -69,4 +70,13 @@ fn pages_and_root_steps_can_extend_their_path() {
         assert_eq!(strings(&node.service(unit)["path"]), ["/nix/store/stub-openssl"], "{unit}");
     }
     assert_eq!(node.0["settings"]["page"], json!({ "command": ["/bin/page"] }));
+}
+
+fn a_page_secret_comes_from_the_named_file() {
+    let node = with(r#"page = { webhook = "secret"; secrets.webhook-url = "/run/secrets/hook"; };"#, "");
+    let credentials = node.service("zeta-bft-page@")["serviceConfig"]["LoadCredential"].to_string();
+    for line in ["page-webhook-url:/run/secrets/hook", "page-webhook-token:/etc/zeta-bft/keys/page-webhook-token"] {
+        assert!(credentials.contains(line), "{credentials}");
+    }
+    assert_eq!(node.0["settings"]["page"], json!({ "webhook": "secret" }));
 }

@@ -10,6 +10,11 @@ use std::collections::BTreeMap;
 
 /// Says what mode the node is in. `asked`: what the warden says.
 pub fn check(settings: &Settings, asked: &Asked) -> Section {
+    check_with(settings, settings.page.is_some(), asked)
+}
+
+/// As [`check`]. `pages`: whether `[page]` has any destination.
+pub(super) fn check_with(settings: &Settings, pages: bool, asked: &Asked) -> Section {
     let mut section = Section::new(Group::Mode);
     let written = settings.policy.mode.as_str();
     if let Ok(running) = &asked.view
@@ -28,7 +33,7 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
         );
     }
     // What `up` runs is for trying things out, in somebody's terminal.
-    if settings.page.is_none() && settings.paths.dir().is_none() {
+    if !pages && settings.paths.dir().is_none() {
         nobody_is_called(settings, &mut section);
     }
     match settings.policy.mode {
@@ -39,8 +44,8 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
 }
 
 fn nobody_is_called(settings: &Settings, section: &mut Section) {
-    let text = "no page command is configured; pages appear only in the log and metrics";
-    let fix = format!("add [page] to {}, then {}", settings.paths.node_toml().display(), restart(settings));
+    let text = "no page destination is configured; pages appear only in the log and metrics";
+    let fix = format!("add [page] to {}, then run `zeta-bft test-page`", settings.paths.node_toml().display());
     match settings.policy.mode {
         Mode::Act => section.warning("no-page", "page", text, fix),
         Mode::Observe => section.note("no-page", "page", text, Some(fix)),

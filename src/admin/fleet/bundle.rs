@@ -99,6 +99,16 @@ pub(crate) fn install(
     owner: &str,
     units: Option<&Path>,
 ) -> Result<bool, SetupError> {
+    if bundle.join(OWNER).try_exists().is_ok_and(|exists| !exists) || bundle.is_file() {
+        let node = owner.rsplit('/').next().unwrap_or(owner);
+        let inside = [directory_of(bundle, node), bundle.join(node)].into_iter().find(|dir| dir.join(OWNER).exists());
+        return Err(at(bundle)(match inside {
+            Some(inside) => format!("this is not a node's bundle; run `zeta-bft fleet join {}`", inside.display()),
+            None => {
+                format!("no fleet bundle here; name a copy of DIR/nodes/{node}, which `zeta-bft fleet init DIR` writes")
+            }
+        }));
+    }
     let meant_for = read(&bundle.join(OWNER))?;
     if meant_for.trim() != owner {
         let problem = format!("this bundle is for {}, but this node is {owner} (cluster/node)", meant_for.trim());

@@ -8,6 +8,7 @@ use crate::net::etcd::{Client, Credential};
 use crate::protocol::types::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 /// The client port; peers use the next one. k3s's own etcd uses 2379 to 2382, and 2399 and 2400.
@@ -101,6 +102,8 @@ impl Plan {
         for (name, host) in &self.members {
             if Endpoint::parse(&self.client_url(host).to_string()).is_err() {
                 return Err(format!("`{host}` is not a host name or IP address; write --member {name}=ADDRESS"));
+            } else if host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified() || ip.is_multicast()) {
+                return Err(format!("other nodes cannot connect to {host}; give {name}'s own address"));
             } else if !hosts.insert(host) {
                 return Err(format!("two members have the address {host}"));
             } else if !self.nodes.contains_key(name) {
@@ -160,6 +163,8 @@ mod tests {
             (Changes { members: names("a b a"), ..first() }, "named twice"),
             (Changes { members: names("a b=a c"), ..first() }, "two members have the address a"),
             (Changes { members: names("a b c=10.0.0.3:2479"), ..first() }, "is not a host name or IP address"),
+            (Changes { members: names("a b c=0.0.0.0"), ..first() }, "cannot connect to 0.0.0.0"),
+            (Changes { members: names("a b c=[::]"), ..first() }, "cannot connect to ::"),
             (Changes { port: Some(2379), ..first() }, "belongs to k3s"),
             (Changes { workers: names("../x"), ..first() }, "../x"),
             (Changes { remove: names("a"), ..first() }, "cannot be removed"),

@@ -68,6 +68,7 @@ pub(crate) fn known(paths: &Paths, policy: &Policy, links: &[String]) -> io::Res
 /// Plans the activation. `links` are the units that the target wants; `status` asks systemd.
 pub(crate) fn plan(
     policy: &Policy,
+    in_fleet: bool,
     links: &[String],
     known: &BTreeSet<String>,
     status: impl Fn(&str) -> Result<UnitStatus, CommandError>,
@@ -89,7 +90,8 @@ pub(crate) fn plan(
     }
     let target = status(TARGET)?;
     let may_start = target.is_started() || !(known.contains(TARGET) || target.is_enabled() || target.is_masked());
-    for unit in outside::units(policy) {
+    let fleet = in_fleet.then(|| crate::config::fleet::UNIT.to_owned());
+    for unit in fleet.into_iter().chain(outside::units(policy)) {
         let found = status(&unit)?;
         if found.is_missing() {
             plan.missing.push(unit);
@@ -144,7 +146,7 @@ mod tests {
             let state = special.iter().find(|(name, _)| *name == unit).map_or(usual, |(_, state)| state);
             Ok(UnitStatus::parse(&format!("PartOf={TARGET}\nExecStart=zeta-bft wrap --persona {persona}\n{state}")))
         };
-        plan(&policy(), &links, known, status).unwrap()
+        plan(&policy(), false, &links, known, status).unwrap()
     }
 
     fn all_but(new: &[&str]) -> BTreeSet<String> {
@@ -167,6 +169,17 @@ mod tests {
         assert!(plan.enable == LIOR && plan.start == LIOR, "{plan:?}");
         let plan = planned(&all_but(&LIOR), &[], "UnitFileState=enabled\nActiveState=inactive", &new);
         assert!(plan.enable == LIOR && plan.start.is_empty(), "{plan:?}");
+    }
+
+    #[test]
+    fn the_fleet_unit_is_enabled_once_when_the_node_has_a_fleet() {
+        use crate::config::fleet::UNIT;
+        let status = |unit: &str| Ok(UnitStatus::parse(if unit == UNIT { DISABLED } else { RUNNING }));
+        let mut known = all_but(&[]);
+        let first = plan(&policy(), true, &[], &known, status).unwrap();
+        assert!(first.enable == [UNIT] && first.start == [UNIT], "{first:?}");
+        known.insert(UNIT.to_owned());
+        assert!(plan(&policy(), true, &[], &known, status).unwrap().enable.is_empty());
     }
 
     #[test]

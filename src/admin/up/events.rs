@@ -138,7 +138,11 @@ impl Reported {
         match view.holds.iter().find(|hold| hold.subject.as_deref() == subject) {
             Some(hold) => {
                 let until = hold.until.as_deref().unwrap_or("released");
-                let line = format!("{name}: held by uid {} until {until}: {}", hold.uid, hold.reason);
+                let line = format!(
+                    "{name}: held by {} until {until}: {}",
+                    crate::net::inspect::wording::holder(hold),
+                    hold.reason
+                );
                 // The end time is derived from the wall clock and can jitter between views.
                 self.enter(topic, &format!("{} {}", hold.until.is_some(), hold.reason), line);
             }

@@ -1,7 +1,8 @@
 //! The supervisor's socket. [`crate::backend::process::protocol`] defines its messages.
 
-use super::act;
 use super::pid1::{Change, Pid1, UnitName};
+use super::{act, delivery};
+use crate::backend::notice::DeliveryRequest;
 use crate::backend::process::protocol::{self, Answer, LineError, OwnerReport, Request, UnitReport};
 use crate::config::settings::CommandSettings;
 use crate::sys::paths::Paths;
@@ -67,13 +68,36 @@ pub async fn serve(listener: UnixListener, served: Served) {
     }
 }
 
+enum Asked {
+    Request(Request),
+    Delivery(DeliveryRequest),
+}
+
+async fn read_request(from: &mut (impl tokio::io::AsyncBufRead + Unpin)) -> Result<Option<Asked>, LineError> {
+    let Some(line) = protocol::read_line::<serde_json::Value, _>(from).await? else { return Ok(None) };
+    Ok(Some(match line.get("deliver") {
+        Some(_) => Asked::Delivery(serde_json::from_value(line)?),
+        None => Asked::Request(serde_json::from_value(line)?),
+    }))
+}
+
 async fn converse(stream: UnixStream, served: &Arc<Served>, intruders: &Mutex<Sparing>) -> Result<(), LineError> {
     let peer = stream.peer_cred()?.pid().and_then(|pid| u32::try_from(pid).ok());
     let (reading, mut writing) = stream.into_split();
     let mut reading = BufReader::new(reading);
-    let asked = tokio::time::timeout(REQUEST_LIMIT, protocol::read_line(&mut reading)).await;
+    let asked = tokio::time::timeout(REQUEST_LIMIT, read_request(&mut reading)).await;
     let request = match asked {
-        Ok(Ok(Some(request))) => request,
+        Ok(Ok(Some(Asked::Request(request)))) => request,
+        Ok(Ok(Some(Asked::Delivery(request)))) => {
+            let delivered = if peer.is_some_and(|pid| served.pid1.is_the_warden(pid)) {
+                delivery::deliver(&served.pid1, &served.dir, &request.deliver).await
+            } else {
+                Err("only the warden started by `up` may send pages".to_owned())
+            };
+            let answer =
+                delivered.map_or_else(|why| Answer::Refused { why }, |()| Answer::Done { output: String::new() });
+            return protocol::write_line(&mut writing, &answer).await;
+        }
         Ok(Ok(None)) | Err(_) => return Ok(()),
         Ok(Err(error)) => {
             return protocol::write_line(&mut writing, &Answer::Refused { why: error.to_string() }).await;

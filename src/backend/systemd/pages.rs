@@ -8,7 +8,7 @@ use super::bus::{self, manager};
 use super::observer::{Ask, Live};
 use super::proxy::FAIL;
 use crate::backend::BackendError;
-use crate::backend::page::Page;
+use crate::backend::notice::read_failure;
 use crate::sys::paths::Paths;
 use crate::sys::{clock, files};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,7 @@ const WAITING: usize = 64;
 static COUNTER: AtomicU64 = AtomicU64::new(0);
 
 /// Hands a page to the unit that sends it, and waits for its end.
-pub(super) async fn send(live: &Live, paths: &Paths, page: &Page) -> Result<(), BackendError> {
+pub(super) async fn send(live: &Live, paths: &Paths, page: &[u8]) -> Result<(), BackendError> {
     let number = format!("{}{:03}", clock::unix_ms(), COUNTER.fetch_add(1, Ordering::Relaxed) % 1000);
     let file = paths.page(&number);
     let failed = |error: std::io::Error| BackendError::Refused(format!("cannot write {}: {error}", file.display()));
@@ -34,18 +34,18 @@ pub(super) async fn send(live: &Live, paths: &Paths, page: &Page) -> Result<(), 
             )));
         }
     }
-    files::create(&file, &page.to_bytes(), 0o644).map_err(failed)?;
+    files::create(&file, page, 0o644).map_err(failed)?;
     let sent = run(live, &format!("zeta-bft-page@{number}.service")).await;
-    match sent {
-        // The unit may still be about to read it.
-        Ok(None) => tracing::warn!(cause = page.cause, "lost the connection to systemd; page delivery is unconfirmed"),
-        Ok(Some(_)) | Err(_) => drop(std::fs::remove_file(&file)),
+    // After a lost connection the unit may still be about to read it.
+    if !matches!(sent, Ok(None)) {
+        let _ = std::fs::remove_file(&file);
     }
     match sent?.as_deref() {
-        None | Some("done") => Ok(()),
-        Some(result) => Err(BackendError::Refused(format!(
-            "the page command's job ended with result `{result}`. See `journalctl -u zeta-bft-page@{number}`"
-        ))),
+        Some("done") => Ok(()),
+        None => Err(BackendError::Refused("lost the connection to systemd, so delivery is unconfirmed".into())),
+        Some(result) => Err(BackendError::Refused(read_failure(paths, &number).unwrap_or_else(|| {
+            format!("the page unit ended with result `{result}`. See `journalctl -u zeta-bft-page@{number}`")
+        }))),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::posts;
 use crate::protocol::policy::Mode;
 use crate::sys::clock;
 use crate::sys::paths::Paths;
-use crate::wire::v1::{HoldView, PersonaView, QuorumRequest, QuorumView, SubjectView};
+use crate::wire::v1::{HoldView, PageBacklog, PersonaView, QuorumRequest, QuorumView, SubjectView};
 
 /// The warden's notes that `status` reports in its own words, or not at all.
 const REWORDED_NOTES: [&str; 5] = ["no quorum", "mode observe", "drill", "isolation off", "fewer than"];
@@ -138,6 +138,9 @@ async fn of_subject(paths: Paths, view: QuorumView, subject: SubjectView) -> Pro
 }
 
 fn of_hold(paths: &Paths, hold: &HoldView) -> Problem {
+    if hold.uid == crate::protocol::warden::gate::FLEET_HOLD_UID {
+        return Problem::new("hold", notes::of_hold(hold), "When the work is done, run `zeta-bft fleet release`.");
+    }
     let target = hold.subject.as_deref().unwrap_or("--all");
     let next_step = format!("When the work is done, run `zeta-bft release {target}`.");
     Problem {
@@ -232,6 +235,22 @@ pub(super) fn of_posts(paths: &Paths) -> Vec<Problem> {
         Problem { subject: Some(name.to_owned()), ..Problem::new("hold", format!("{name} is held"), next_step) }
     }));
     problems
+}
+
+pub(super) fn of_pages(backlog: PageBacklog) -> Problem {
+    let PageBacklog { destination, count, since, cause, subject, error } = backlog;
+    let pages = if count == 1 { "page is" } else { "pages are" };
+    let text = format!("{count} {pages} undelivered to the {destination}; the oldest is {cause} ({subject})");
+    Problem {
+        since_ms: since.parse::<jiff::Timestamp>().ok().and_then(|at| u64::try_from(at.as_millisecond()).ok()),
+        error: Some(error),
+        urgent: true,
+        ..Problem::new(
+            "pages_undelivered",
+            text,
+            "Fix the destination, then run `zeta-bft test-page` to retry at once.",
+        )
+    }
 }
 
 pub(super) fn of_fleet(trouble: Trouble) -> Problem {

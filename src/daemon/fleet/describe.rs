@@ -39,7 +39,11 @@ pub(super) fn status(
             waiting_for_slot: local.wants_slot(),
         }
     });
-    let (health, note) = health(local);
+    let staffing = (settings.posts > 0).then(|| crate::posts::status::summary(&paths.0, settings.posts));
+    let (health, note) = match (health(local), staffing.filter(|staffing| staffing.is_understaffed())) {
+        ((NodeHealth::Healthy, _), Some(staffing)) => (NodeHealth::Degraded, Some(staffing.to_string())),
+        (own, _) => own,
+    };
     Status {
         cluster: settings.cluster.to_string(),
         node: settings.node.to_string(),
@@ -48,10 +52,7 @@ pub(super) fn status(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         health,
         mode: view.map_or(mode.as_str(), |view| &view.mode).to_owned(),
-        posts: (settings.posts > 0).then(|| Posts {
-            staffed: crate::posts::status::summary(&paths.0, settings.posts).staffed,
-            count: settings.posts,
-        }),
+        posts: staffing.map(|staffing| Posts { staffed: staffing.staffed, count: settings.posts }),
         k3s,
         last_repair: view.and_then(last_repair),
         hold_serial: local.hold_serial,
@@ -83,4 +84,25 @@ fn last_repair(view: &QuorumView) -> Option<Repair> {
     let (subject, action) = actions.max_by_key(|(_, action)| action.at.parse::<jiff::Timestamp>().ok())?;
     let (subject, outcome, at) = (subject.name.clone(), action.outcome.clone(), action.at.clone());
     Some(Repair { subject, action: action.action.clone(), outcome, at })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::warden::gate::GateStatus;
+    use crate::sys::paths::Paths;
+
+    #[test]
+    fn unstaffed_posts_degrade_a_node_whose_warden_sees_nothing_wrong() {
+        let dir = tempfile::tempdir().unwrap();
+        let (paths, file) = (FleetPaths(Paths::below(dir.path())), dir.path().join("node.toml"));
+        let view = QuorumView { status: "healthy".into(), ..QuorumView::default() };
+        let local = Local { gate: Ok(GateStatus::default()), hold_serial: 0, view: Ok(view) };
+        for (posts, expected) in [("", NodeHealth::Healthy), ("[posts]", NodeHealth::Degraded)] {
+            let tables = format!("[fleet]\nendpoints = ['http://127.0.0.1:1']\n{posts}");
+            std::fs::write(&file, crate::config::default_up_toml(false) + &tables).unwrap();
+            let fleet = crate::config::load_file_extended(&paths.0, &file).unwrap().1.fleet.unwrap();
+            assert_eq!(status(&paths, &fleet, Mode::Act, &local, false, &mut None).health, expected);
+        }
+    }
 }

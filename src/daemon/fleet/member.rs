@@ -15,7 +15,7 @@ use crate::net::metrics::fleet::Gauges;
 use crate::protocol::policy::Mode;
 use crate::protocol::signing::SigningKey;
 use crate::protocol::types::Timestamp;
-use crate::protocol::warden::gate::{GateStatus, Grant};
+use crate::protocol::warden::gate::{Alert, GateStatus, Grant};
 use crate::sys::{clock, untrusted};
 use crate::wire::v1;
 use tracing::{info, warn};
@@ -44,6 +44,8 @@ pub(super) struct Member {
     blocker: Option<String>,
     /// Only on a monitor.
     survey: Option<Survey>,
+    /// The enrolment was read, and this node has no others to monitor.
+    skips_survey: bool,
 }
 
 impl Member {
@@ -63,6 +65,7 @@ impl Member {
             retry_at: now,
             blocker: None,
             survey: None,
+            skips_survey: false,
             paths,
             settings,
             mode,
@@ -114,6 +117,7 @@ impl Member {
             hold: self.hold(),
             blocker: self.blocker.as_deref().map(untrusted::line),
             alerts: self.alerts(local),
+            cleared: self.cleared(),
         }
     }
 
@@ -261,8 +265,9 @@ impl Member {
         self.survey = None;
         let enrolment =
             self.enrolment().inspect_err(|error| warn!(error, "cannot watch the fleet")).unwrap_or_default();
-        if enrolment.0.len() > 1 && enrolment.is_monitor(self.settings.node.as_str()) && clock::now() >= self.settled_at
-        {
+        let monitors = enrolment.0.len() > 1 && enrolment.is_monitor(self.settings.node.as_str());
+        self.skips_survey = !monitors && !enrolment.0.is_empty();
+        if monitors && clock::now() >= self.settled_at {
             self.survey = Some(self.survey_and_trip(&enrolment).await?.0);
         }
         Ok(())
@@ -322,6 +327,21 @@ impl Member {
         let breaker = self.saved.breaker.as_ref().filter(|_| watches).and_then(alerts::breaker);
         let stuck = alerts::stuck_slot(slots, self.settings.page_after, clock::unix_ms());
         [breaker, stuck, self.survey.as_ref().and_then(alerts::stale)].into_iter().flatten().collect()
+    }
+
+    /// The causes that the last answer from etcd rules out.
+    fn cleared(&self) -> Vec<String> {
+        if self.outage.is_some() || self.shared.revision == 0 {
+            return Vec::new();
+        }
+        let stuck = alerts::stuck_slot(self.shared.slots.iter(), self.settings.page_after, clock::unix_ms());
+        let checks = [
+            (Alert::Unreachable, true),
+            (Alert::Breaker, self.saved.breaker.as_ref().is_none_or(|breaker| !breaker.on)),
+            (Alert::StuckSlot, stuck.is_none()),
+            (Alert::Stale, self.survey.as_ref().map_or(self.skips_survey, |survey| survey.stale.is_empty())),
+        ];
+        checks.into_iter().filter(|(_, cleared)| *cleared).map(|(alert, _)| alert.to_string()).collect()
     }
 
     /// The hold or release for the warden, once one is known.

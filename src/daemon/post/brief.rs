@@ -73,6 +73,10 @@ pub(super) async fn write(
 
 fn holds(view: &QuorumView) -> Vec<String> {
     let holds = view.holds.iter().map(|hold| {
+        if hold.uid == crate::protocol::warden::gate::FLEET_HOLD_UID {
+            // Its reason comes unsigned from etcd, and must not reach a model.
+            return "- repairs: paused by a fleet hold".to_owned();
+        }
         let (subject, until) =
             (hold.subject.as_deref().unwrap_or("everything"), hold.until.as_deref().unwrap_or("released"));
         format!("- {subject}, until {until}: {}", untrusted::line(&hold.reason))

@@ -11,6 +11,7 @@ use crate::protocol::evidence::{ExitZero, FaultClass, Reason, UnitReading, UnitS
 use crate::protocol::statement::StateName;
 use crate::protocol::types::Timestamp;
 use crate::protocol::view::HeldBy;
+use crate::protocol::warden::gate::FLEET_HOLD_UID;
 use crate::sys::clock;
 use crate::wire::v1::inspect_service_client::InspectServiceClient;
 use crate::wire::v1::{QuorumRequest, QuorumView, SubjectView};
@@ -131,15 +132,13 @@ impl<B: Backend> Observer<B> {
 
     fn read_view(&mut self, view: &QuorumView, seen_at: u64) -> Committee {
         let until = |text: &String| u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()).ok();
-        let mut holds: Vec<_> = view
-            .holds
-            .iter()
-            .map(|hold| (hold.subject.clone().unwrap_or_else(|| ALL.to_owned()), hold.until.as_ref().and_then(until)))
-            .collect();
-        // A node's hold and the fleet's can both cover all subjects. The longer one counts.
-        holds.sort_by_key(|(_, until)| until.unwrap_or(u64::MAX));
+        // The fleet hold is unsigned, so it pauses repairs and nothing else.
+        let holds =
+            view.holds.iter().filter(|hold| hold.uid != FLEET_HOLD_UID).map(|hold| {
+                (hold.subject.clone().unwrap_or_else(|| ALL.to_owned()), hold.until.as_ref().and_then(until))
+            });
         let quarantined = view.personas.iter().filter(|agent| agent.quarantined).map(|agent| agent.persona.clone());
-        let orders = Orders { seen_at, holds: holds.into_iter().collect(), quarantined: quarantined.collect() };
+        let orders = Orders { seen_at, holds: holds.collect(), quarantined: quarantined.collect() };
         let mut committee = Committee { orders, ..Committee::default() };
         for subject in &view.subjects {
             let name = &subject.name;

@@ -5,9 +5,10 @@
 
 use super::journal_thread::{Append, JournalThread};
 use super::mailbox::{Call, Facts, Inbox};
-use super::pager;
+use super::pager::{Event, Pager};
 use super::subscribers::Subscribers;
 use super::timeline::Timelines;
+use crate::backend::notice::Topic;
 use crate::backend::{Backend, BackendError, BackendEvent, cpu};
 use crate::net::grpc::refusals::Refusals;
 use crate::net::http::Health;
@@ -19,6 +20,7 @@ use crate::protocol::record::Record;
 use crate::protocol::roster::Roster;
 use crate::protocol::statement::{Codec as _, JournalHead, StateName};
 use crate::protocol::types::{Digest, SubjectName, Timestamp};
+use crate::protocol::warden::causes::CauseState;
 use crate::protocol::warden::{
     ActionPermit, Answer, NotDone, Page, ReplyTo, Warden, WardenEffect, WardenEvent, WardenInput,
 };
@@ -48,6 +50,7 @@ pub(super) struct Parts<B> {
     pub(super) policy: Arc<Policy>,
     pub(super) isolation: bool,
     pub(super) backend: Arc<B>,
+    pub(super) pager: Pager,
     /// `None`: the journal is damaged, and nothing is written.
     pub(super) journal: Option<JournalThread>,
     /// Bytes of records that may still be written before the journal is to be compacted.
@@ -325,8 +328,12 @@ impl<B: Backend> Engine<B> {
         error!(cause, subject, "page: {text}");
         self.parts.metrics.on_page(cause);
         self.timelines.on_page(clock::unix_ms(), page);
-        let page = crate::backend::page::Page { cause: (*cause).into(), subject: subject.into(), text: text.clone() };
-        tokio::spawn(pager::call(Arc::clone(&self.parts.backend), &pager::WAITS, page));
+        let reason = match self.core.cause_state(cause, page.subject.as_ref()) {
+            CauseState::Lasts(reason) => reason.map(|reason| reason.to_string()),
+            CauseState::Unknown | CauseState::Ended => None,
+        };
+        let topic = Topic { cause: (*cause).into(), subject: page.subject.as_ref().map(ToString::to_string), reason };
+        self.parts.pager.send(Event::Raised(topic, text.clone()));
     }
 
     fn on_event(&mut self, event: &WardenEvent) {

@@ -101,7 +101,7 @@ impl FleetGateService for FleetSocket {
         if Some(peer(&request)?.uid) != self.reporter {
             return Err(Status::permission_denied(format!("only user {USER} may report")));
         }
-        let v1::FleetReport { grant, hold, blocker, alerts } = request.into_inner();
+        let v1::FleetReport { grant, hold, blocker, alerts, cleared } = request.into_inner();
         let hold_serial = self.apply_hold(hold).await?;
         let alert = |alert: &v1::FleetAlert| Some((Alert::from_word(&alert.cause)?, untrusted::line(&alert.text)));
         let report = FleetReport {
@@ -109,6 +109,7 @@ impl FleetGateService for FleetSocket {
                 .map(|grant| Grant { episode: EpisodeId(grant.episode), until: Timestamp::from_nanos(grant.until_ns) }),
             blocker: blocker.as_deref().map(untrusted::line),
             alerts: alerts.iter().filter_map(alert).collect(),
+            cleared: cleared.iter().filter_map(|cause| Alert::from_word(cause)).collect(),
         };
         let status = self.mailbox.with_core(move |core| core.take_fleet_report(clock::now(), report)).await?;
         let status = status.ok_or_else(|| Status::unavailable("it is starting, or its journal is unusable"))?;

@@ -34,7 +34,7 @@ pub enum Obeyed {
 }
 
 impl Obeyed {
-    fn check(self, peer: Peer) -> Result<(), Status> {
+    pub(super) fn check(self, peer: Peer) -> Result<(), Status> {
         match (peer.uid, self) {
             (0, _) => Ok(()),
             (uid, Self::RootAnd { uid: own }) if uid == own => Ok(()),

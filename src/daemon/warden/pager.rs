@@ -1,108 +1,329 @@
-//! Sends pages and retries failed ones.
+//! The task that takes pages from the warden to their destinations.
 //!
-//! The service manager or polkit can be overloaded, and the paging service can be unreachable during the very fault
-//! being reported. A page that was not sent, or whose command failed, is retried after [`WAITS`]. Delivery can repeat:
-//! a command that timed out after delivering is run again.
+//! * [`alerts`] follows each page's cause, to announce its end and to let a new reason through the hourly limit.
+//! * [`queue`] retries each destination separately. Delivery is at least once.
+//! * [`spool`] keeps both across restarts. Delivery never waits for the disk.
+//!
+//! `[page]` is read again for each page, so a change needs no restart. Without a recent page, the task sleeps.
 
-use crate::backend::Backend;
-use crate::backend::page::Page;
+mod alerts;
+mod queue;
+mod spool;
+#[cfg(test)]
+mod tests;
+
+use super::mailbox::Mailbox;
+use crate::backend::notice::{Notice, TEST, Topic};
+use crate::backend::{Backend, BackendError};
+use crate::config::page::Destination;
+use crate::net::metrics::WardenMetrics;
+use crate::protocol::types::{SubjectName, Timestamp};
+use crate::sys::paths::Paths;
+use crate::sys::{clock, untrusted};
+use crate::wire::v1::{PageResult, UndeliveredPages};
+use alerts::Alerts;
+use queue::Queue;
+use spool::Spool;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tracing::{error, info, warn};
+use tokio::sync::{mpsc, oneshot, watch};
+use tracing::{info, warn};
 
-/// Pauses before a page is sent again: within seconds for what was busy, within the hour for what is away. The core calls once an
-/// hour for one cause.
-pub(super) const WAITS: [Duration; 5] = [
-    Duration::from_secs(1),
-    Duration::from_secs(10),
-    Duration::from_secs(60),
-    Duration::from_secs(5 * 60),
-    Duration::from_secs(30 * 60),
-];
+/// How often the causes of recent pages are checked.
+const POLL: Duration = Duration::from_secs(2);
+/// Longest wait for the disk, when reading `[page]` and when stopping.
+const DISK_LIMIT: Duration = Duration::from_secs(2);
 
-/// Sends a page until it is sent, or no pause is left.
-pub(super) async fn call<B: Backend>(backend: Arc<B>, waits: &[Duration], page: Page) {
-    let Page { cause, subject, .. } = &page;
-    let mut left = waits.iter().copied();
-    while let Err(error) = backend.page(&page).await {
-        let Some(wait) = left.next() else {
-            return error!(cause, subject, %error, "page delivery failed; giving up. The page's text is earlier in this log");
-        };
-        warn!(cause, subject, %error, again_in_s = wait.as_secs(), "page delivery failed; will retry");
-        tokio::time::sleep(wait).await;
+type Sending = Pin<Box<dyn Future<Output = Result<(), BackendError>> + Send>>;
+
+/// Makes one attempt at delivering a notice.
+#[derive(Clone)]
+pub(crate) struct Courier {
+    send: Arc<dyn Fn(Notice) -> Sending + Send + Sync>,
+    follows_config: bool,
+}
+
+impl Courier {
+    pub(crate) fn new<F>(send: impl Fn(Notice) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<(), BackendError>> + Send + 'static,
+    {
+        Self { send: Arc::new(move |notice| Box::pin(send(notice))), follows_config: true }
     }
-    if left.len() < waits.len() {
-        info!(cause, subject, "page delivered after a retry");
+
+    /// For a backend from outside this crate, which is one destination and takes no resolved notices.
+    pub(super) fn of_backend<B: Backend>(backend: Arc<B>) -> Self {
+        let send = move |notice: Notice| {
+            let backend = Arc::clone(&backend);
+            async move { backend.page(&notice.page()).await }
+        };
+        Self { follows_config: false, ..Self::new(send) }
+    }
+
+    async fn deliver(self, notice: Notice) -> Result<(), String> {
+        (self.send)(notice).await.map_err(|error| match error {
+            BackendError::Refused(why) => untrusted::line(&why),
+            other => untrusted::line(&other.to_string()),
+        })
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::backend::{ActReport, BackendError, BackendEvent};
-    use crate::protocol::evidence::UnitState;
-    use crate::protocol::types::SubjectName;
-    use crate::protocol::warden::{ActionPermit, PeerUnit};
-    use std::sync::atomic::{AtomicUsize, Ordering};
-    use tokio::sync::mpsc;
+/// The configured destinations.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Routes {
+    all: Vec<Destination>,
+    /// Those that take resolved notices.
+    resolving: Vec<Destination>,
+}
 
-    fn page() -> Page {
-        Page { cause: "ladder_page".into(), subject: "otto".into(), text: "look at it".into() }
+impl From<&crate::config::page::PageSettings> for Routes {
+    fn from(page: &crate::config::page::PageSettings) -> Self {
+        let all = page.destinations();
+        let resolving = all.iter().copied().filter(|to| *to != Destination::Program || page.command_resolved);
+        Self { resolving: resolving.collect(), all }
+    }
+}
+
+pub(super) enum Event {
+    Raised(Topic, String),
+    /// A cause that the core does not know has ended.
+    Ended(Topic),
+    Test(oneshot::Sender<Result<Vec<PageResult>, String>>),
+    Attempted(Notice, Result<(), String>),
+    /// A test page was delivered there.
+    Reachable(Destination),
+    Loaded(Spool),
+}
+
+/// The handle through which the rest of the warden pages.
+#[derive(Clone)]
+pub(super) struct Pager {
+    events: mpsc::UnboundedSender<Event>,
+    undelivered: watch::Sender<UndeliveredPages>,
+}
+
+impl Pager {
+    pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<Event>) {
+        let (events, receiver) = mpsc::unbounded_channel();
+        (Self { events, undelivered: watch::Sender::default() }, receiver)
     }
 
-    /// Nobody can be paged for the first so many times.
-    struct Busy {
-        refuses: usize,
-        asked: AtomicUsize,
+    pub(super) fn send(&self, event: Event) {
+        // The task ends only when the warden does.
+        let _ = self.events.send(event);
     }
 
-    impl Busy {
-        fn new(refuses: usize) -> Arc<Self> {
-            Arc::new(Self { refuses, asked: AtomicUsize::new(0) })
+    pub(super) fn undelivered(&self) -> UndeliveredPages {
+        self.undelivered.borrow().clone()
+    }
+}
+
+/// What the task works with.
+pub(super) struct Parts {
+    pub(super) pager: Pager,
+    pub(super) paths: Paths,
+    pub(super) courier: Courier,
+    pub(super) routes: Routes,
+    pub(super) page_interval: Duration,
+    pub(super) mailbox: Mailbox,
+    pub(super) metrics: WardenMetrics,
+}
+
+struct Task {
+    parts: Parts,
+    alerts: Alerts,
+    queue: Queue,
+    poll_at: Timestamp,
+    /// Until the spool is read, it must not be overwritten.
+    loaded: bool,
+    saved: watch::Sender<Vec<u8>>,
+}
+
+/// Runs until `shutdown`, then saves what is left.
+pub(super) async fn run(
+    mut parts: Parts,
+    mut events: mpsc::UnboundedReceiver<Event>,
+    shutdown: impl Future<Output = ()>,
+) {
+    if !parts.courier.follows_config {
+        parts.routes = Routes { all: vec![Destination::Program], resolving: Vec::new() };
+    }
+    let (saved, to_save) = watch::channel(Vec::new());
+    let keeper = tokio::spawn(spool::keep(spool::file(&parts.paths), parts.pager.clone(), to_save));
+    let alerts = Alerts::new(parts.page_interval);
+    let mut task = Task { parts, alerts, queue: Queue::default(), poll_at: Timestamp::ZERO, loaded: false, saved };
+    tokio::pin!(shutdown);
+    loop {
+        task.start_deliveries();
+        task.publish();
+        let wake_at =
+            task.queue.next_attempt().into_iter().chain((!task.alerts.is_empty()).then_some(task.poll_at)).min();
+        let wait = wake_at.map_or(Duration::ZERO, |at| at.saturating_since(clock::now()));
+        tokio::select! {
+            biased;
+            Some(event) = events.recv() => task.handle(event).await,
+            () = &mut shutdown => break,
+            () = tokio::time::sleep(wait), if wake_at.is_some() => task.poll(&mut events).await,
+        }
+    }
+    drop(task);
+    let _ = tokio::time::timeout(DISK_LIMIT, keeper).await;
+}
+
+impl Task {
+    async fn handle(&mut self, event: Event) {
+        match event {
+            Event::Raised(topic, text) => {
+                // With an unusable configuration, the last known destinations stand.
+                let _ = self.reload().await;
+                let message = self.alerts.raise(clock::now(), clock::unix_ms(), topic, &text);
+                self.queue.push(clock::unix_ms(), &message, &self.parts.routes.all);
+            }
+            Event::Ended(topic) => {
+                let message = self.alerts.end(clock::now(), clock::unix_ms(), &topic);
+                message.iter().for_each(|message| self.announce_end(message));
+            }
+            Event::Test(answer) => match self.reload().await {
+                Ok(()) => drop(tokio::spawn(test(
+                    self.parts.pager.clone(),
+                    self.parts.courier.clone(),
+                    self.parts.routes.all.clone(),
+                    answer,
+                ))),
+                Err(why) => drop(answer.send(Err(why))),
+            },
+            Event::Attempted(notice, result) => {
+                let failed = result.is_err();
+                self.queue.finish(clock::now(), clock::unix_ms(), &notice, result);
+                if failed {
+                    let _ = self.reload().await;
+                }
+            }
+            Event::Reachable(destination) => self.queue.retry_now(destination),
+            Event::Loaded(spool) => {
+                self.loaded = true;
+                // What the file holds now, so that only a change is written.
+                self.saved.send_if_modified(|saved| {
+                    *saved = spool.to_bytes();
+                    false
+                });
+                self.alerts.restore(clock::now(), spool.alerts);
+                self.queue.restore(spool.queue);
+                self.queue.keep_only(&self.parts.routes.all);
+            }
         }
     }
 
-    impl Backend for Busy {
-        fn watch(&self) -> mpsc::Receiver<BackendEvent> {
-            unreachable!("a page needs no unit");
+    async fn reload(&mut self) -> Result<(), String> {
+        if !self.parts.courier.follows_config {
+            return Ok(());
         }
+        let paths = self.parts.paths.clone();
+        let load = tokio::task::spawn_blocking(move || {
+            crate::config::load_extended(&paths).map(|(_, more)| Routes::from(&more.page))
+        });
+        let Ok(Ok(loaded)) = tokio::time::timeout(DISK_LIMIT, load).await else {
+            return Err("reading the configuration timed out; check the disk".to_owned());
+        };
+        self.parts.routes =
+            loaded.map_err(|_| "the warden cannot load the configuration; run `zeta-bft check-config`")?;
+        self.queue.keep_only(&self.parts.routes.all);
+        Ok(())
+    }
 
-        async fn read(&self, _: &SubjectName) -> Result<UnitState, BackendError> {
-            unreachable!("a page needs no unit");
+    /// Asks the core about the causes of recent pages.
+    async fn poll(&mut self, events: &mut mpsc::UnboundedReceiver<Event>) {
+        if clock::now() < self.poll_at || self.alerts.is_empty() {
+            return;
         }
-
-        async fn unit_of(&self, _: u32) -> Result<Option<PeerUnit>, BackendError> {
-            unreachable!("a page needs no unit");
+        self.poll_at = clock::now() + POLL;
+        let subject = |topic: &Topic| topic.subject.as_deref().and_then(|name| SubjectName::new(name).ok());
+        let topics = self.alerts.topics();
+        let states = self.parts.mailbox.with_core(move |core| {
+            let state = |topic: Topic| (core.cause_state(&topic.cause, subject(&topic).as_ref()), topic);
+            topics.into_iter().map(state).collect::<Vec<_>>()
+        });
+        let Ok(states) = states.await else { return };
+        // A page that the core has just raised must be known, or its reason would look new.
+        while let Ok(event) = events.try_recv() {
+            self.handle(event).await;
         }
-
-        async fn act(&self, permit: ActionPermit) -> Result<ActReport, BackendError> {
-            unreachable!("nobody voted for {permit:?}");
+        let (now, wall_ms, mut lift) = (clock::now(), clock::unix_ms(), Vec::new());
+        for (state, topic) in states {
+            let resolved = self.alerts.observe(now, wall_ms, &topic, state);
+            resolved.iter().for_each(|message| self.announce_end(message));
+            // After a resolved notice, a recurrence must not be hidden.
+            let announced = resolved.is_some() && !self.parts.routes.resolving.is_empty();
+            if announced || self.alerts.is_new_reason(now, &topic, state) {
+                lift.push(topic);
+            }
         }
-
-        async fn page(&self, called: &Page) -> Result<(), BackendError> {
-            assert_eq!(*called, page());
-            let before = self.asked.fetch_add(1, Ordering::Relaxed);
-            if before < self.refuses { Err(BackendError::Refused("busy".into())) } else { Ok(()) }
+        for message in self.alerts.upkeep(now) {
+            if self.parts.routes.all.contains(&Destination::Alertmanager) {
+                self.queue.push_refresh(wall_ms, &message);
+            }
+        }
+        if !lift.is_empty() {
+            let lifted = self.parts.mailbox.with_core(move |core| {
+                lift.iter().for_each(|topic| core.lift_page_limit(&topic.cause, subject(topic).as_ref()));
+            });
+            let _ = lifted.await;
         }
     }
 
-    /// How often it was asked, with so short pauses.
-    async fn asked(refuses: usize) -> usize {
-        let (busy, waits) = (Busy::new(refuses), [Duration::from_millis(1); 5]);
-        call(Arc::clone(&busy), &waits, page()).await;
-        busy.asked.load(Ordering::Relaxed)
+    fn announce_end(&mut self, message: &alerts::Message) {
+        info!(cause = message.topic.cause, subject = message.topic.subject_or_node(), "page resolved");
+        self.queue.push(clock::unix_ms(), message, &self.parts.routes.resolving);
     }
 
-    #[tokio::test]
-    async fn a_page_that_nobody_took_is_sent_again_and_once_it_is_taken_not_again() {
-        assert_eq!(asked(0).await, 1);
-        assert_eq!(asked(2).await, 3);
+    fn start_deliveries(&mut self) {
+        while let Some(notice) = self.queue.take_due(clock::now()) {
+            let (pager, courier) = (self.parts.pager.clone(), self.parts.courier.clone());
+            tokio::spawn(async move {
+                let result = courier.deliver(notice.clone()).await;
+                pager.send(Event::Attempted(notice, result));
+            });
+        }
     }
 
-    #[tokio::test]
-    async fn a_page_that_nobody_ever_takes_is_given_up_before_the_next_is_due() {
-        assert_eq!(asked(usize::MAX).await, 6);
-        let hour = crate::protocol::policy::Timing::default().page_interval;
-        assert!(WAITS.iter().sum::<Duration>() < hour);
+    fn publish(&self) {
+        let undelivered = self.queue.undelivered();
+        self.parts.metrics.set_pages_undelivered(undelivered.count);
+        self.parts.pager.undelivered.send_replace(undelivered);
+        if self.loaded {
+            let alerts = if self.parts.routes.all.is_empty() { Vec::new() } else { self.alerts.saved() };
+            let bytes = Spool::new(alerts, self.queue.saved()).to_bytes();
+            if *self.saved.borrow() != bytes {
+                self.saved.send_replace(bytes);
+            }
+        }
     }
+}
+
+/// Sends a test page to all destinations at once, without retries.
+async fn test(
+    pager: Pager,
+    courier: Courier,
+    destinations: Vec<Destination>,
+    answer: oneshot::Sender<Result<Vec<PageResult>, String>>,
+) {
+    let now_ms = clock::unix_ms();
+    let start = |destination| {
+        let (topic, text) =
+            (Topic::of_node(TEST), "test page from `zeta-bft test-page`; no action is needed".to_owned());
+        let notice = Notice { id: now_ms, destination, topic, text, started_ms: now_ms, ended_ms: None };
+        (destination, tokio::spawn(courier.clone().deliver(notice)))
+    };
+    let attempts: Vec<_> = destinations.into_iter().map(start).collect();
+    let mut results = Vec::new();
+    for (destination, attempt) in attempts {
+        let error = attempt.await.unwrap_or_else(|error| Err(error.to_string())).err();
+        match &error {
+            Some(error) => warn!(%destination, error, "test page failed"),
+            None => pager.send(Event::Reachable(destination)),
+        }
+        results.push(PageResult { destination: destination.to_string(), delivered: error.is_none(), error });
+    }
+    let _ = answer.send(Ok(results));
 }

@@ -3,16 +3,14 @@
 //! This reads a few numbers from the posts' heartbeat files. It runs in the warden because that works when every post is down.
 //! Nothing here reaches the protocol core, a vote or a repair.
 
-use super::pager;
-use crate::backend::Backend;
-use crate::backend::page::Page;
+use super::pager::{Event, Pager};
+use crate::backend::notice::Topic;
 use crate::net::metrics::WardenMetrics;
 use crate::posts::layout::MIN_POSTS;
 use crate::posts::status::{self, Summary};
 use crate::protocol::types::Timestamp;
 use crate::sys::clock;
 use crate::sys::paths::Paths;
-use std::sync::Arc;
 use std::time::Duration;
 
 const POLL: Duration = Duration::from_millis(500);
@@ -29,6 +27,13 @@ enum Shortfall {
 }
 
 impl Shortfall {
+    const fn cause(self) -> &'static str {
+        match self {
+            Self::Vendors => "few_vendors",
+            Self::Posts => "posts_unstaffed",
+        }
+    }
+
     /// A hold is the operator's answer, and personas that share a vendor by configuration are no outage.
     fn of(summary: Summary) -> Option<Self> {
         if summary.staffed.saturating_add(summary.held) < MIN_POSTS {
@@ -63,25 +68,30 @@ impl Alarm {
 }
 
 /// Runs until it is aborted. Returns at once if `count` is 0.
-pub(super) async fn watch<B: Backend>(paths: Paths, count: u32, backend: Arc<B>, metrics: WardenMetrics) {
+pub(super) async fn watch(paths: Paths, count: u32, pager: Pager, metrics: WardenMetrics) {
     if count == 0 {
         return;
     }
-    let mut alarm = Alarm::default();
+    let mut alarm = Alarm { since: clock::now(), ..Alarm::default() };
+    // The previous warden may have paged either.
+    let mut unresolved = std::collections::BTreeSet::from([Shortfall::Vendors, Shortfall::Posts]);
     loop {
         let paths = paths.clone();
         let summary = tokio::task::spawn_blocking(move || status::summary(&paths, count)).await.unwrap_or_default();
         metrics.set_staffing(summary);
         if let Some(shortfall) = alarm.step(clock::now(), Shortfall::of(summary)) {
-            let cause = match shortfall {
-                Shortfall::Vendors => "few_vendors",
-                Shortfall::Posts => "posts_unstaffed",
-            };
+            let cause = shortfall.cause();
             let text = format!("{summary}; at least {MIN_POSTS} of each are expected. See `zeta-bft posts`");
             tracing::error!(cause, subject = "node", "page: {text}");
             metrics.on_page(cause);
-            let page = Page { cause: cause.to_owned(), subject: "node".to_owned(), text };
-            tokio::spawn(pager::call(Arc::clone(&backend), &pager::WAITS, page));
+            pager.send(Event::Raised(Topic::of_node(cause), text));
+            unresolved.insert(shortfall);
+        }
+        // A hold excuses a shortfall, but does not end it.
+        if clock::now().saturating_since(alarm.since) >= RECOVERY && !summary.is_understaffed() {
+            for ended in unresolved.extract_if(.., |shortfall| Some(*shortfall) > alarm.current) {
+                pager.send(Event::Ended(Topic::of_node(ended.cause())));
+            }
         }
         tokio::time::sleep(POLL).await;
     }

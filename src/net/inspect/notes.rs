@@ -55,7 +55,7 @@ pub(super) fn of(view: &QuorumView, facts: &WardenView, disk_trouble: bool, now:
 pub(crate) fn of_hold(hold: &HoldView) -> String {
     let what = hold.subject.as_deref().unwrap_or("everything");
     let until = hold.until.as_deref().unwrap_or("released");
-    format!("{what} is held by uid {} until {until}: {}", hold.uid, hold.reason)
+    format!("{what} is held by {} until {until}: {}", super::wording::holder(hold), hold.reason)
 }
 
 pub(crate) fn of_agent(persona: &PersonaView) -> Vec<String> {

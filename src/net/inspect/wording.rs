@@ -165,3 +165,9 @@ pub fn votes_missing(margin: i32) -> String {
 pub(crate) fn summary(headline: &str, repair: Option<String>) -> String {
     repair.map_or_else(|| format!("{headline}."), |repair| format!("{headline}; {repair}."))
 }
+
+/// Who placed a hold.
+pub(crate) fn holder(hold: &crate::wire::v1::HoldView) -> String {
+    let is_fleet = hold.uid == crate::protocol::warden::gate::FLEET_HOLD_UID;
+    if is_fleet { "the fleet".to_owned() } else { format!("uid {}", hold.uid) }
+}

@@ -29,6 +29,7 @@ pub struct WardenMetrics {
     held: Closed<Gauge, 1>,
     health: Closed<Gauge, 2>,
     pages: Closed<Counter, 1>,
+    pages_undelivered: Gauge,
     posts: PostsMetrics,
 }
 
@@ -115,6 +116,9 @@ impl WardenMetrics {
         let posts = PostsMetrics::new(&mut r, post_count);
         let causes = [PAGES, if post_count > 0 { posts::PAGES } else { &[] }].concat();
         let pages = Closed::new(&mut r, "zeta_bft_pages", "Pages raised, by cause", ["cause"], one(&causes));
+        let pages_undelivered: Gauge = Gauge::default();
+        let help = "Pages and resolved notices that a destination has not accepted yet and that are being retried";
+        r.register("zeta_bft_pages_undelivered", help, pages_undelivered.clone());
         for (subject, policy) in &policy.subjects {
             budget.set([subject.as_str()], policy.budget.capacity.into());
             health.set([subject.as_str(), Health::Unknown.as_str()], 1);
@@ -132,6 +136,7 @@ impl WardenMetrics {
             held,
             health,
             pages,
+            pages_undelivered,
             posts,
         }
     }
@@ -161,6 +166,10 @@ impl WardenMetrics {
     /// Counts a call for a human. Its subject is no label: causes are few, and the log names it.
     pub fn on_page(&self, cause: &str) {
         self.pages.count([if posts::PAGES.contains(&cause) { cause } else { closed(PAGES, cause) }]);
+    }
+
+    pub(crate) fn set_pages_undelivered(&self, count: u32) {
+        self.pages_undelivered.set(count.into());
     }
 
     pub(crate) fn set_staffing(&self, summary: crate::posts::status::Summary) {

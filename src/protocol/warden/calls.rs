@@ -3,6 +3,7 @@
 //! * What lasts until a human does something is called out again every `page_interval`: a page can be lost, and whoever heard it may
 //!   have gone. A hold is an answer: whoever holds a subject is not called for it.
 //! * Whatever else is called out once, and at most once in `page_interval` for one cause and subject.
+//! * The daemon can lift that limit for a new reason or a recurrence: see [`super::causes`].
 
 use super::{Page, State, Subject, VOTABLE, Warden, WardenEffect};
 use crate::protocol::codec::StatementCodec;
@@ -50,13 +51,18 @@ impl<C: StatementCodec> Warden<C> {
         if !self.booted {
             return;
         }
-        let calls = self.waiting().chain(self.without_vote()).chain(self.without_quorum()).chain(self.beyond_repair());
-        let calls: Vec<Call> = calls.collect();
-        for (cause, name, text) in calls {
-            if self.hold_on(&name).is_none() {
+        let calls: Vec<_> = self.lasting().collect();
+        for ((cause, name, text), _) in calls {
+            if self.local_hold_on(&name).is_none() {
                 self.page(cause, Some(&name), &text);
             }
         }
+    }
+
+    /// The subjects' lasting problems, each with the reason that a quorum agrees on, if its cause has reasons.
+    pub(super) fn lasting(&self) -> impl Iterator<Item = (Call, Option<Reason>)> {
+        let calls = self.waiting().chain(self.without_vote()).chain(self.without_quorum());
+        calls.map(|call| (call, None)).chain(self.beyond_repair())
     }
 
     /// For people, while nothing can be written: nothing is repaired then.
@@ -209,7 +215,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// What a quorum says is wrong, and no restart helps against: a quota, a login, a vendor, a network or a disk, and of a k3s
     /// whatever its table leaves to a human.
-    fn beyond_repair(&self) -> impl Iterator<Item = Call> {
+    fn beyond_repair(&self) -> impl Iterator<Item = (Call, Option<Reason>)> {
         self.subjects.values().flat_map(|subject| {
             let name = &subject.name;
             let says = |test: &dyn Fn(&Attestation) -> bool| {
@@ -219,8 +225,9 @@ impl<C: StatementCodec> Warden<C> {
             let environment = says(&is_environment).then(|| {
                 // Only what a quorum agrees on is named: one voice alone may lie about it.
                 let why = Reason::ALL.iter().find(|why| says(&|word| is_environment(word) && word.reason == **why));
-                let why = why.map_or("agents report different causes".to_owned(), ToString::to_string);
-                ("environment", name.clone(), format!("{name} is blocked ({why}) and will not be restarted"))
+                let named = why.map_or("agents report different causes".to_owned(), ToString::to_string);
+                let text = format!("{name} is blocked ({named}) and will not be restarted");
+                (("environment", name.clone(), text), why.copied())
             });
             let wants_human =
                 |why: &&Reason| says(&|word: &Attestation| word.repairable_fault().is_none() && word.reason == **why);
@@ -228,10 +235,10 @@ impl<C: StatementCodec> Warden<C> {
             // Of a plain unit: its probe has never passed.
             let is_unit = subject.policy.kind == SubjectKind::Unit;
             let pages = |why: &&Reason| (is_k3s && why.calls_human()) || (is_unit && **why == Reason::WantsHuman);
-            let human = Reason::ALL.iter().filter(pages).find(wants_human).map(|_| {
+            let human = Reason::ALL.iter().filter(pages).find(wants_human).map(|why| {
                 let text =
                     format!("{name} needs attention; no automatic repair applies. See `zeta-bft explain {name}`");
-                ("wants_human", name.clone(), text)
+                (("wants_human", name.clone(), text), Some(*why))
             });
             environment.into_iter().chain(human)
         })

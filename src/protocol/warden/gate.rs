@@ -27,6 +27,8 @@ const OVERRIDE_LIFE: Duration = Duration::from_secs(600);
 const SILENCE: Duration = Duration::from_secs(60);
 /// The reason shown for a k3s that waits here.
 pub(crate) const WAITS_FOR_SLOT: &str = "fleet_slot";
+/// Marks the fleet hold in views. The kernel gives no process this uid, so an operator's hold never has it.
+pub(crate) const FLEET_HOLD_UID: u32 = u32::MAX;
 
 closed_set!(
     /// The pages that the fleet process may ask for.
@@ -39,6 +41,8 @@ closed_set!(
         StuckSlot = "fleet_slot_stuck",
         /// An enrolled node is silent.
         Stale = "fleet_stale",
+        /// One of this node's certificates for etcd expires soon.
+        Credential = "fleet_credential",
     }
 );
 
@@ -56,6 +60,8 @@ pub(crate) struct FleetReport {
     /// Why there is no slot, for pages.
     pub(crate) blocker: Option<String>,
     pub(crate) alerts: Vec<(Alert, String)>,
+    /// Alerts whose cause the fleet process has checked and not found.
+    pub(crate) cleared: Vec<Alert>,
 }
 
 /// What the warden tells the fleet process about its k3s.
@@ -85,6 +91,8 @@ pub(super) struct Gate {
     last_restart: u64,
     reported_at: Timestamp,
     blocker: Option<String>,
+    /// `None` before the first report.
+    cleared: Option<Vec<Alert>>,
     hold: Option<Hold>,
 }
 
@@ -116,6 +124,7 @@ impl<C: StatementCodec> Warden<C> {
             last_restart,
             reported_at: self.now,
             blocker: None,
+            cleared: None,
             hold: None,
         });
     }
@@ -123,7 +132,8 @@ impl<C: StatementCodec> Warden<C> {
     /// Sets or ends the fleet hold: its reason, and its end in seconds of Unix time.
     pub(crate) fn set_fleet_hold(&mut self, hold: Option<(String, Option<u64>)>) {
         if let Some(gate) = &mut self.gate {
-            gate.hold = hold.map(|(reason, until)| Hold { uid: 0, reason, until, ends: None, recovered: true });
+            gate.hold =
+                hold.map(|(reason, until)| Hold { uid: FLEET_HOLD_UID, reason, until, ends: None, recovered: true });
         }
     }
 
@@ -132,7 +142,7 @@ impl<C: StatementCodec> Warden<C> {
         self.now = self.now.max(now);
         let status = self.gate_status();
         let gate = self.gate.as_mut()?;
-        (gate.reported_at, gate.blocker) = (self.now, report.blocker);
+        (gate.reported_at, gate.blocker, gate.cleared) = (self.now, report.blocker, Some(report.cleared));
         if let Some(grant) = report.grant.filter(|grant| grant.until <= self.now + GRANT_LIFE) {
             gate.grant = Some(grant);
         }
@@ -259,6 +269,13 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn hold_on_everything(&self) -> Option<&Hold> {
-        self.holds.get(&None).filter(|hold| hold.is_in_force(self.now, self.wall_ms)).or_else(|| self.fleet_hold())
+        self.holds.get(&None).filter(|hold| hold.is_in_force(self.now, self.wall_ms))
+    }
+
+    /// Whether the fleet process is reporting and, if `alert` is given, has cleared it. True without a fleet.
+    pub(super) fn fleet_has_cleared(&self, alert: Option<Alert>) -> bool {
+        let Some(gate) = &self.gate else { return true };
+        let cleared = gate.cleared.as_ref().filter(|_| self.now.saturating_since(gate.reported_at) < SILENCE);
+        cleared.is_some_and(|cleared| alert.is_none_or(|alert| cleared.contains(&alert)))
     }
 }

@@ -63,9 +63,14 @@ const MAX_REASON: usize = 1024;
 impl<C: StatementCodec> Warden<C> {
     /// The hold that keeps a subject as it is.
     pub(super) fn hold_on(&self, name: &SubjectName) -> Option<&Hold> {
+        self.local_hold_on(name).or_else(|| self.fleet_hold())
+    }
+
+    /// The same without the fleet hold, which is unsigned and therefore only pauses repairs.
+    pub(super) fn local_hold_on(&self, name: &SubjectName) -> Option<&Hold> {
         let in_force = |hold: &&Hold| hold.is_in_force(self.now, self.wall_ms);
         let of_subject = self.holds.get(&Some(name.clone())).filter(in_force);
-        of_subject.or_else(|| self.holds.get(&None).filter(in_force)).or_else(|| self.fleet_hold())
+        of_subject.or_else(|| self.holds.get(&None).filter(in_force))
     }
 
     pub(super) fn ordered(&mut self, uid: u32, order: OperatorOrder, reason: String, reply: ReplyTo) {

@@ -125,7 +125,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Whether a guardian has a session and was heard lately.
-    fn is_live(&self, guardian: &Guardian, now: Timestamp) -> bool {
+    pub(super) fn is_live(&self, guardian: &Guardian, now: Timestamp) -> bool {
         let fresh = guardian.heartbeat_at.and_then(|at| at.age_at(now)).is_some_and(|age| age <= self.word_ttl());
         fresh && guardian.session().is_some() && !guardian.quarantined
     }

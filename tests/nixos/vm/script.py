@@ -40,11 +40,7 @@ with subtest("a stopped persona is left alone"):
     wait_until_healthy()
 
 with subtest("the page command finds programs in page.path"):
-    machine.succeed(
-        "install -d -o zeta-bft-warden -g zeta-bft-warden /run/zeta-bft/warden/pages",
-        """echo '{"cause": "test", "subject": "node", "text": "a test"}' > /run/zeta-bft/warden/pages/1""",
-        "systemctl start zeta-bft-page@1.service",
-    )
+    machine.succeed("zeta-bft test-page")
 
 with subtest("a switch restarts only the persona that changed"):
     unchanged = {unit: show(unit, "InvocationID") for unit in ["zeta-bft-warden", "zeta-lior"]}

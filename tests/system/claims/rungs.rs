@@ -8,6 +8,7 @@ super::claims! {
     a_page_leaves_through_a_unit_of_its_own,
     a_page_that_was_sent_leaves_nothing_behind,
     a_page_whose_command_fails_is_sent_again,
+    a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets,
     a_run_rung_runs_as_root_in_its_own_unit_and_what_had_crashed_is_started_after_it,
     a_file_is_moved_aside_by_the_rung_unit,
     a_rung_of_one_persona_can_write_no_other_home,
@@ -70,6 +71,54 @@ fn a_page_whose_command_fails_is_sent_again(stage: &'static Stage) -> Result<(),
     assert!(!sent().contains("worker"), "{}", sent());
     node.sh("rm /etc/pager-is-away").expect_ok();
     node.await_until("the page", || sent().contains("worker"));
+    Ok(())
+}
+
+/// Appends each request to /var/hook.log.
+const WEBHOOK: &str = r#"
+cat >/usr/local/bin/hook <<'END'
+while read -r line && [ ${#line} -gt 1 ]; do
+    echo "$line" >>/var/hook.log
+    case $line in Content-Length:*) length=$(echo "$line" | tr -dc 0-9) ;; esac
+done
+head -c "$length" >>/var/hook.log
+printf 'HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n'
+END
+printf '[Socket]\nListenStream=127.0.0.1:8998\nAccept=yes\n' >/etc/systemd/system/hook.socket
+printf '[Service]\nExecStart=/bin/sh /usr/local/bin/hook\nStandardInput=socket\n' >/etc/systemd/system/hook@.service
+systemctl daemon-reload && systemctl start hook.socket
+"#;
+
+fn a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets(stage: &'static Stage) -> Result<(), Unfit> {
+    let ladder = "[[subjects.worker.ladder]]\naction = \"page\"\n[[subjects.worker.ladder]]\naction = \"restart\"\n";
+    let node = Node::healthy_with(stage, &Config::drilling().service("worker", SLEEPER, ladder))?;
+    node.sh("umask 022; printf '[page]\\nwebhook = \"secret\"\\ncommand = [\"/bin/true\"]\\n' >/etc/zeta-bft/conf.d/page.toml").expect_ok();
+    let test = || node.sh("zeta-bft test-page").out;
+    let said = test();
+    assert!(
+        said.contains("/etc/zeta-bft/keys/page-webhook-url is missing") && said.contains("command: delivered"),
+        "{said}"
+    );
+    node.sh("umask 077; cd /etc/zeta-bft/keys; echo http://127.0.0.1:8998/hunter2 >page-webhook-url; echo hunter2 >page-webhook-token").expect_ok();
+    let said = test();
+    assert!(said.contains("Connection refused"), "{said}");
+
+    node.sh("mountpoint /run/zeta-bft/page").expect_ok();
+
+    node.signal("worker.service", "KILL");
+    node.await_until("the failure is saved", || {
+        node.sh("cat /var/lib/zeta-bft/warden/pages.json").out.contains("Connection refused")
+    });
+    let log = || node.ask(&["journalctl", "--no-pager", "-o", "cat"]);
+    assert!(log().contains("page delivery failed") && !log().contains("hunter2"));
+    node.off()?;
+    node.boot()?;
+    node.await_until("three vendors after the reboot", || node.quorum().view["vendors_live"] == 3);
+    node.sh(WEBHOOK).expect_ok();
+    assert_eq!(test().trim(), "webhook: delivered\ncommand: delivered");
+    let received = || node.sh("cat /var/hook.log").out;
+    node.await_until("the page from before the reboot", || received().contains("\"cause\":\"ladder_page\""));
+    assert!(received().contains("POST /hunter2 ") && received().contains("Bearer hunter2"), "{}", received());
     Ok(())
 }
 

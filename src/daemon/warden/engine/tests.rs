@@ -86,6 +86,7 @@ fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
         policy: Arc::clone(&policy),
         isolation: false,
         backend: Arc::new(Silent::default()),
+        pager: Pager::new().0,
         journal: None,
         room: 1,
         receipts: Receipts::default(),

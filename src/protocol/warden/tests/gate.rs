@@ -177,6 +177,21 @@ fn an_override_is_journaled_before_intent_and_covers_one_restart() {
 }
 
 #[test]
+fn a_fleet_page_ends_only_when_the_fleet_process_clears_it() {
+    use crate::protocol::warden::causes::CauseState::{Ended, Unknown};
+    let mut bench = in_fleet();
+    bench.report(FleetReport::default());
+    assert_eq!(bench.warden.cause_state("fleet_stale", None), Unknown);
+    bench.report(FleetReport { cleared: vec![Alert::Stale], ..FleetReport::default() });
+    let states = |bench: &Bench| {
+        ["fleet_stale", "fleet_breaker", "fleet_process"].map(|cause| bench.warden.cause_state(cause, None))
+    };
+    assert_eq!(states(&bench), [Ended, Unknown, Ended]);
+    bench.tick(61 * S);
+    assert_eq!(states(&bench), [Unknown; 3]);
+}
+
+#[test]
 fn a_fleet_hold_stops_every_repair_and_a_local_release_does_not_end_it() {
     let mut bench = in_fleet();
     bench.warden.set_fleet_hold(Some(("upgrade".into(), None)));

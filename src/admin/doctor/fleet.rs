@@ -1,0 +1,90 @@
+//! Checks a node with `[fleet]`: its fleet process, certificates, enrolment and etcd.
+
+use super::finding::Section;
+use super::runtime::PATIENCE;
+use crate::config::fleet::{FleetPaths, FleetSettings, UNIT};
+use crate::daemon::fleet::expiry::{self, Expiry, RENEW, WARN_DAYS};
+use crate::daemon::fleet::identity;
+use crate::net::etcd::EtcdError;
+use crate::sys::{clock, files};
+use std::net::SocketAddr;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+const SUBJECT: &str = "fleet";
+const JOIN: &str = "run `zeta-bft fleet join` with this node's bundle";
+
+pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section: &mut Section) {
+    let committee_runs = !section.findings.iter().any(|finding| finding.id == "not-running");
+    if committee_runs && tokio::time::timeout(PATIENCE, process_answers(paths)).await != Ok(Some(true)) {
+        let fix = match paths.0.dir() {
+            Some(_) => "restart `zeta-bft up`".to_owned(),
+            None => format!("check `journalctl -u {UNIT}`, then run `systemctl enable --now {UNIT}`"),
+        };
+        let text = "the fleet process does not answer, so a running k3s cannot be restarted";
+        section.error("fleet-process", SUBJECT, text, fix);
+    }
+    certificates(&expiry::read(paths, settings), clock::unix().as_secs(), section);
+    if paths.0.dir().is_none() && !rustix::process::geteuid().is_root() {
+        return section.skipped("fleet-unchecked", SUBJECT, "enrolment and etcd are checked only as root");
+    }
+    enrolment(paths, settings, section);
+    if let Err(error) = identity::store(paths, settings).exchange(settings.node.as_str(), None).await {
+        let fix = match &error {
+            EtcdError::Credential { .. } => JOIN,
+            EtcdError::Unavailable(_) => "check `systemctl status zeta-bft-etcd` on the members, and the firewall",
+            EtcdError::Refused { .. } => "run `zeta-bft fleet authorize` where you ran `fleet init`",
+        };
+        let text = format!("cannot use the fleet's etcd: {}", crate::sys::untrusted::line(&error.to_string()));
+        section.error("fleet-etcd", SUBJECT, text, fix);
+    }
+}
+
+/// Asks the scrape port, because a stopped process still accepts connections.
+async fn process_answers(paths: &FleetPaths) -> Option<bool> {
+    let announced =
+        files::open_plain(&paths.0.metrics_address("fleet")).and_then(|file| files::read_limited(file, 128));
+    let address: SocketAddr = String::from_utf8(announced.ok()?).ok()?.trim().parse().ok()?;
+    let mut stream = tokio::net::TcpStream::connect(address).await.ok()?;
+    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await.ok()?;
+    let mut response = String::new();
+    stream.take(1024 * 1024).read_to_string(&mut response).await.ok()?;
+    Some(response.contains("\nzeta_bft_fleet_"))
+}
+
+fn certificates(all: &[Expiry], now: u64, section: &mut Section) {
+    for expiry in all {
+        match (&expiry.ends, expiry.within(WARN_DAYS, now)) {
+            (Err(why), _) => {
+                section.error(
+                    "fleet-certificate",
+                    SUBJECT,
+                    format!("cannot use {}: {why}", expiry.file.display()),
+                    JOIN,
+                );
+            }
+            (Ok(ends), Some(text)) if *ends < now => section.error("fleet-certificate-expired", SUBJECT, text, RENEW),
+            (Ok(_), Some(text)) => section.warning("fleet-certificate-expires", SUBJECT, text, RENEW),
+            (Ok(_), None) => {}
+        }
+    }
+}
+
+fn enrolment(paths: &FleetPaths, settings: &FleetSettings, section: &mut Section) {
+    let (enrolment, key) = match identity::read_enrolment(paths).and_then(|all| Ok((all, identity::load_key(paths)?))) {
+        Ok(read) => read,
+        Err(error) => return section.error("fleet-enrolment", SUBJECT, error.to_string(), JOIN),
+    };
+    let (node, file) = (&settings.node, paths.enrolment());
+    let fix = format!("{JOIN}, or pass the output of `zeta-bft fleet key` to `zeta-bft fleet enroll` on every node");
+    match enrolment.0.get(node.as_str()) {
+        None => {
+            let text = format!("{node} is not in {}; nodes that do not list it ignore its status", file.display());
+            section.warning("fleet-not-enrolled", SUBJECT, text, fix);
+        }
+        Some(enrolled) if key.is_none_or(|key| key.public() != enrolled.key) => {
+            let text = format!("{node} does not have the status key that {} lists for it", file.display());
+            section.error("fleet-wrong-key", SUBJECT, text, fix);
+        }
+        Some(_) => {}
+    }
+}

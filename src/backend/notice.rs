@@ -1,0 +1,103 @@
+//! A notice: one page, or its resolution, on its way to one destination.
+//!
+//! The warden has no network, so it hands each notice to a `zeta-bft page` process. Under systemd that is
+//! `zeta-bft-page@NUMBER.service`, which reads the notice from a file and leaves the reason for a failure in another. Under `up` it is
+//! a child of `up`, and no file is involved.
+
+use super::page::Page;
+use crate::config::page::Destination;
+use crate::sys::paths::Paths;
+use crate::sys::{files, untrusted};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+
+/// The cause of `zeta-bft test-page`.
+pub(crate) const TEST: &str = "test";
+/// The directory has room for 64 files. The warden reads each as soon as its unit has ended.
+const KEPT_FAILURES: usize = 32;
+
+/// What a page is about. Pages with the same topic are repeats of each other.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Topic {
+    pub(crate) cause: String,
+    /// `None` for the node as a whole.
+    pub(crate) subject: Option<String>,
+    pub(crate) reason: Option<String>,
+}
+
+impl Topic {
+    pub(crate) fn of_node(cause: &str) -> Self {
+        Self { cause: cause.to_owned(), subject: None, reason: None }
+    }
+
+    pub(crate) fn subject_or_node(&self) -> &str {
+        self.subject.as_deref().unwrap_or("node")
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Notice {
+    /// The same for every attempt and destination.
+    pub(crate) id: u64,
+    pub(crate) destination: Destination,
+    pub(crate) topic: Topic,
+    pub(crate) text: String,
+    /// When the topic first paged, in milliseconds of Unix time.
+    pub(crate) started_ms: u64,
+    /// Set in a resolved notice.
+    pub(crate) ended_ms: Option<u64>,
+}
+
+impl Notice {
+    pub(crate) fn status(&self) -> &'static str {
+        if self.ended_ms.is_some() { "resolved" } else { "firing" }
+    }
+
+    pub(crate) fn page(&self) -> Page {
+        Page {
+            cause: self.topic.cause.clone(),
+            subject: self.topic.subject_or_node().to_owned(),
+            text: self.text.clone(),
+        }
+    }
+
+    pub(crate) fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("a notice has a JSON form")
+    }
+}
+
+/// Asks `up` to deliver a notice. It travels on `up`'s socket beside the released requests, and is answered when delivery has ended.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct DeliveryRequest {
+    pub(crate) deliver: Notice,
+}
+
+/// RFC 3339.
+pub(crate) fn time(unix_ms: u64) -> String {
+    let at = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    at.unwrap_or_default().to_string()
+}
+
+fn failures(paths: &Paths) -> PathBuf {
+    paths.run().join("page")
+}
+
+/// In the page unit: leaves the reason for the warden, and removes old ones, which the warden cannot.
+pub(crate) fn write_failure(paths: &Paths, number: &str, why: &str) -> io::Result<()> {
+    let mut earlier: Vec<_> = std::fs::read_dir(failures(paths))?.flatten().map(|entry| entry.path()).collect();
+    earlier.sort();
+    for old in earlier.iter().rev().skip(KEPT_FAILURES) {
+        let _ = std::fs::remove_file(old);
+    }
+    let file = failures(paths).join(number);
+    std::fs::write(&file, why)?;
+    std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644))
+}
+
+/// In the warden. The page command can write this file too, so it is untrusted.
+pub(super) fn read_failure(paths: &Paths, number: &str) -> Option<String> {
+    let bytes = files::read_limited(files::open_plain(&failures(paths).join(number)).ok()?, 4096).ok()?;
+    Some(untrusted::line(&String::from_utf8_lossy(&bytes))).filter(|why| !why.is_empty())
+}

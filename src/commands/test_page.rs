@@ -1,0 +1,70 @@
+//! `zeta-bft test-page`, and what `status` says about undelivered pages.
+
+use super::ask::{PATIENCE, Silence, block_on, json_line, plain, print};
+use crate::commands::error::Failure;
+use crate::net::grpc::client::connect;
+use crate::sys::paths::Paths;
+use crate::wire::v1::page_service_client::PageServiceClient;
+use crate::wire::v1::{PageResult, TestPageRequest, UndeliveredPages, UndeliveredRequest};
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// Added to the longest configured limit, for starting the page unit.
+const START_LIMIT: Duration = Duration::from_secs(45);
+
+/// Send a test page to every destination in `[page]`, and show each result.
+///
+/// The page takes the path of a real one, through the running warden. Undelivered pages are retried at once for each destination
+/// that accepts it. On a node, run it as root.
+///
+/// Exit code: 0 all delivered, 1 a delivery failed or none is configured, 3 the warden could not be asked.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
+    let page = crate::config::load_extended(paths).map_err(super::misconfigured)?.1.page;
+    if page.destinations().is_empty() {
+        let hint = format!("add [page] with `alertmanager`, `webhook` or `command` to {}", paths.node_toml().display());
+        return Err(Failure::new("no page destination is configured").hint(hint));
+    }
+    let limit = page.command.map_or(Duration::ZERO, |command| command.limit).max(page.http_limit) + START_LIMIT;
+    let results = block_on(async {
+        let answer = tokio::time::timeout(limit, ask(paths)).await;
+        answer.unwrap_or(Err(Silence::TimedOut(limit))).map_err(|silence| match &silence {
+            Silence::Refused(status) if status.code() == tonic::Code::Unimplemented => {
+                Failure::new("the running warden is too old for test pages").hint("restart it").code(3)
+            }
+            _ => silence.into_failure(),
+        })
+    })?;
+    let line = |result: &PageResult| match &result.error {
+        None => format!("{}: delivered\n", result.destination),
+        Some(error) => format!("{}: failed: {}\n", result.destination, plain(error)),
+    };
+    print(&if args.json {
+        json_line(&serde_json::json!({ "results": results }))?
+    } else {
+        results.iter().map(line).collect()
+    })?;
+    let delivered = !results.is_empty() && results.iter().all(|result| result.delivered);
+    Ok(if delivered { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+async fn ask(paths: &Paths) -> Result<Vec<PageResult>, Silence> {
+    let mut client = PageServiceClient::new(connect(&paths.operator_socket()).await?.channel);
+    let answer = client.test(TestPageRequest {}).await.map_err(|status| Silence::Refused(Box::new(status)))?;
+    Ok(answer.into_inner().results)
+}
+
+/// `None` if the warden does not answer.
+pub(super) async fn undelivered(paths: &Paths) -> Option<UndeliveredPages> {
+    let ask = async {
+        let mut client = PageServiceClient::new(connect(&paths.inspect_socket()).await.ok()?.channel);
+        Some(client.undelivered(UndeliveredRequest {}).await.ok()?.into_inner())
+    };
+    tokio::time::timeout(PATIENCE, ask).await.ok()?
+}

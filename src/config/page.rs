@@ -1,0 +1,206 @@
+//! `[page]`: where pages go, and where the secrets for that are.
+
+use super::settings::CommandSettings;
+use crate::sys::paths::Paths;
+use hyper::Uri;
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Stands in `node.toml` for a URL that is kept in a file.
+pub(crate) const SECRET: &str = "secret";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Destination {
+    Alertmanager,
+    Webhook,
+    /// The configured `command`.
+    #[serde(rename = "command")]
+    Program,
+}
+
+impl Destination {
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Alertmanager => "alertmanager",
+            Self::Webhook => "webhook",
+            Self::Program => "command",
+        }
+    }
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PageSettings {
+    pub(crate) alertmanager: Option<Address>,
+    pub(crate) webhook: Option<Address>,
+    /// Certificates that are trusted besides the system's.
+    pub(crate) ca: Option<PathBuf>,
+    pub(crate) http_limit: Duration,
+    pub(crate) command: Option<CommandSettings>,
+    /// Whether the command also gets resolved notices.
+    pub(crate) command_resolved: bool,
+}
+
+impl PageSettings {
+    pub(crate) fn destinations(&self) -> Vec<Destination> {
+        let alertmanager = self.alertmanager.as_ref().map(|_| Destination::Alertmanager);
+        let webhook = self.webhook.as_ref().map(|_| Destination::Webhook);
+        [alertmanager, webhook, self.command.as_ref().map(|_| Destination::Program)].into_iter().flatten().collect()
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Address {
+    Public(Url),
+    /// Read from [`SecretFile`] at each delivery.
+    Secret,
+}
+
+/// An HTTP or HTTPS URL. Path and login can be secrets, so `Debug` leaves them out.
+#[derive(Clone)]
+pub(crate) struct Url {
+    pub(crate) tls: bool,
+    /// A DNS name, or an IP address without brackets.
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    /// Host and port as written, for the `Host` header.
+    pub(crate) authority: String,
+    /// `USER:PASSWORD`, still percent-encoded.
+    pub(crate) login: Option<String>,
+    pub(crate) path: String,
+    /// Empty, or starting with `?`.
+    pub(crate) query: String,
+}
+
+impl Url {
+    /// The error continues the sentence "the URL ...", and never quotes it.
+    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
+        let uri: Uri = text
+            .trim()
+            .parse()
+            .map_err(|_| "is not valid: write one URL, such as https://host:9093, without spaces")?;
+        let tls = match uri.scheme_str() {
+            Some("https") => true,
+            Some("http") => false,
+            _ => return Err("must start with http:// or https://"),
+        };
+        let whole = uri.authority().map_or("", |authority| authority.as_str());
+        let (login, authority) = whole.rsplit_once('@').map_or((None, whole), |(login, rest)| (Some(login), rest));
+        let written_host = uri.host().unwrap_or_default();
+        let host = written_host.trim_matches(['[', ']']);
+        if rustls::pki_types::ServerName::try_from(host).is_err() {
+            return Err("has no valid host name or IP address");
+        }
+        let port = match authority.strip_prefix(written_host) {
+            Some("") => Some(if tls { 443 } else { 80 }),
+            _ => uri.port_u16().filter(|port| *port != 0),
+        };
+        Ok(Self {
+            tls,
+            host: host.to_owned(),
+            port: port.ok_or("must have a port from 1 to 65535, or none")?,
+            authority: authority.to_owned(),
+            login: login.map(str::to_owned),
+            path: uri.path().to_owned(),
+            query: uri.query().map(|query| format!("?{query}")).unwrap_or_default(),
+        })
+    }
+}
+
+impl fmt::Debug for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", if self.tls { "https" } else { "http" }, self.authority)
+    }
+}
+
+/// A file that holds a URL or a token.
+pub(crate) struct SecretFile {
+    /// Where the operator puts it.
+    pub(crate) source: PathBuf,
+    /// Where this process reads it: under systemd, the unit's copy.
+    pub(crate) readable: PathBuf,
+}
+
+impl SecretFile {
+    /// `kind` is `url` or `token`.
+    pub(crate) fn new(paths: &Paths, destination: Destination, kind: &str) -> Self {
+        let name = format!("page-{destination}-{kind}");
+        let source = paths.keys().join(&name);
+        let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").filter(|_| paths.dir().is_none());
+        Self { readable: credentials.map_or_else(|| source.clone(), |dir| PathBuf::from(dir).join(name)), source }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{checks, default_up_toml, inputs::Inputs, settings::Settings, users::Users};
+    use crate::sys::toml_source::Source;
+    use proptest::prelude::*;
+
+    fn read(fragments: &[&str]) -> Result<(Settings, PageSettings), String> {
+        let texts = [default_up_toml(false)].into_iter().chain(fragments.iter().map(ToString::to_string));
+        let sources = texts.map(|text| Source { name: "page.toml".into(), text }).collect();
+        let inputs = Inputs::new(sources).map_err(|error| error.to_string())?;
+        let read = checks::extended(&inputs, &Paths::below("/x".as_ref()), &Users::OfThisMachine);
+        read.map(|(settings, extensions)| (settings, extensions.page)).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn destinations_combine_across_files_and_leave_the_policy_as_it_is() {
+        let files = [
+            "[page]\nwebhook = 'secret'\nlimit = '5s'",
+            "[page]\ncommand = ['/bin/true']",
+            "page.alertmanager = 'http://a'",
+        ];
+        let (settings, page) = read(&files).unwrap();
+        assert_eq!(page.destinations(), [Destination::Alertmanager, Destination::Webhook, Destination::Program]);
+        assert_eq!(settings.page.unwrap().limit, Duration::from_secs(60));
+        assert_eq!(settings.policy, read(&[]).unwrap().0.policy);
+        assert_eq!(read(&files[..1]).unwrap().1.http_limit, Duration::from_secs(5));
+    }
+
+    #[test]
+    fn a_bad_table_is_refused_without_quoting_its_url() {
+        for (table, expected) in [
+            ("", "needs `alertmanager`, `webhook` or `command`"),
+            ("webhook = ''", "page.toml:2: the `webhook` URL is not valid"),
+            ("webhook = 'https://a/hunter2 x'", "is not valid"),
+            ("alertmanager = 'hunter2:9093'", "must start with http://"),
+            ("webhook = 'ftp://a/hunter2'", "must start with http://"),
+            ("webhook = 'http://a:99999/hunter2'", "URL"),
+            ("webhook = 'http://a:0/hunter2'", "port from 1 to 65535"),
+            ("webhook = 'https://me:hunter2@a/'", "put the URL in keys/page-webhook-url"),
+            ("webhook = 'secret'\nca = 'ca.pem'", "absolute path"),
+            ("webhook = 'secret'\ncommand_resolved = true", "needs a `command`"),
+        ] {
+            let error = read(&[&format!("[page]\n{table}")]).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("hunter2"), "{table}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_url_is_split_into_its_parts() {
+        let url = Url::parse("https://me:p%40ss@[::1]:8443/a/b?c=d#e").unwrap();
+        assert_eq!((&*url.host, url.port, &*url.authority), ("::1", 8443, "[::1]:8443"));
+        assert_eq!((url.login.as_deref(), &*url.path, &*url.query), (Some("me:p%40ss"), "/a/b", "?c=d"));
+        let url = Url::parse("HTTPS://example.org").unwrap();
+        assert_eq!((url.port, &*url.path), (443, "/"));
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_is_a_usable_url_or_an_error(text in "(https?://)?[a-c0-9:@/?#%. \\[\\]é-]{0,24}") {
+            if let Ok(url) = Url::parse(&text) {
+                prop_assert!(url.port != 0 && !url.host.is_empty() && !url.authority.contains('@'));
+            }
+        }
+    }
+}

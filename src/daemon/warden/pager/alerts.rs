@@ -1,0 +1,137 @@
+//! The topics that have paged recently, and when each is resolved.
+//!
+//! A topic is resolved once its cause has been seen to be over for [`CALM`]. Each recurrence within `page_interval` makes that six
+//! times longer, up to `page_interval`, so a flapping cause pages at most five times in its first hour and once an hour after that.
+
+use crate::backend::notice::Topic;
+use crate::protocol::types::Timestamp;
+use crate::protocol::warden::causes::CauseState;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const CALM: Duration = Duration::from_secs(10);
+/// Alertmanager keeps alerts in memory only, so open ones are sent again this often.
+const REFRESH: Duration = Duration::from_secs(300);
+const MAX_ALERTS: usize = 256;
+/// Longest text, in characters.
+const MAX_TEXT: usize = 1024;
+
+/// A page or a resolved notice, before it has destinations. Also an open alert in the spool.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Message {
+    pub(super) topic: Topic,
+    pub(super) text: String,
+    pub(super) started_ms: u64,
+    pub(super) ended_ms: Option<u64>,
+}
+
+#[derive(Debug)]
+struct Alert {
+    message: Message,
+    paged_at: Timestamp,
+    refreshed_at: Timestamp,
+    calm: Duration,
+    /// Since when the cause has been over, on the node's clock and in milliseconds of Unix time.
+    over_since: Option<(Timestamp, u64)>,
+    resolved_at: Option<Timestamp>,
+}
+
+impl Alert {
+    fn new(now: Timestamp, message: Message, calm: Duration) -> Self {
+        Self { message, paged_at: now, refreshed_at: now, calm, over_since: None, resolved_at: None }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Alerts {
+    page_interval: Duration,
+    /// The least recently paged first.
+    all: Vec<Alert>,
+}
+
+impl Alerts {
+    pub(super) fn new(page_interval: Duration) -> Self {
+        Self { page_interval, all: Vec::new() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(super) fn topics(&self) -> Vec<Topic> {
+        self.all.iter().map(|alert| alert.message.topic.clone()).collect()
+    }
+
+    pub(super) fn raise(&mut self, now: Timestamp, wall_ms: u64, topic: Topic, text: &str) -> Message {
+        let earlier = self.all.iter().position(|alert| alert.message.topic == topic).map(|at| self.all.remove(at));
+        let (started_ms, calm) = match earlier {
+            Some(open) if open.resolved_at.is_none() => (open.message.started_ms, open.calm),
+            Some(resolved) => (wall_ms, (resolved.calm * 6).min(self.page_interval.max(CALM))),
+            None => (wall_ms, CALM),
+        };
+        if self.all.len() >= MAX_ALERTS {
+            self.all.remove(0);
+        }
+        let message = Message { topic, text: text.chars().take(MAX_TEXT).collect(), started_ms, ended_ms: None };
+        self.all.push(Alert::new(now, message.clone(), calm));
+        message
+    }
+
+    /// Takes the state of a topic's cause. Returns the resolved notice, if it is due.
+    pub(super) fn observe(
+        &mut self,
+        now: Timestamp,
+        wall_ms: u64,
+        topic: &Topic,
+        state: CauseState,
+    ) -> Option<Message> {
+        let alert = self.open(topic)?;
+        alert.over_since = (state == CauseState::Ended).then(|| alert.over_since.unwrap_or((now, wall_ms)));
+        let (_, ended_ms) = alert.over_since.filter(|(since, _)| now.saturating_since(*since) >= alert.calm)?;
+        self.end(now, ended_ms, topic)
+    }
+
+    /// Resolves a topic, if it is open.
+    pub(super) fn end(&mut self, now: Timestamp, ended_ms: u64, topic: &Topic) -> Option<Message> {
+        let alert = self.open(topic)?;
+        alert.resolved_at = Some(now);
+        Some(Message { ended_ms: Some(ended_ms.max(alert.message.started_ms)), ..alert.message.clone() })
+    }
+
+    /// Whether the topic's cause now has a reason that has not paged within `page_interval`. Reasons are a closed set and need a
+    /// quorum, so one agent cannot add pages, and all together can add only one for each reason.
+    pub(super) fn is_new_reason(&self, now: Timestamp, topic: &Topic, state: CauseState) -> bool {
+        let CauseState::Lasts(Some(reason)) = state else { return false };
+        let current = Topic { reason: Some(reason.to_string()), ..topic.clone() };
+        let is_recent = |alert: &Alert| now.saturating_since(alert.paged_at) < self.page_interval + CALM;
+        !self.all.iter().any(|alert| alert.message.topic == current && is_recent(alert))
+    }
+
+    /// Forgets topics that were resolved long ago. Returns the open ones that are due for Alertmanager again.
+    pub(super) fn upkeep(&mut self, now: Timestamp) -> Vec<Message> {
+        self.all.retain(|alert| alert.resolved_at.is_none_or(|at| now.saturating_since(at) < self.page_interval));
+        let is_due =
+            |alert: &&mut Alert| alert.resolved_at.is_none() && now.saturating_since(alert.refreshed_at) >= REFRESH;
+        let refresh = |alert: &mut Alert| {
+            alert.refreshed_at = now;
+            alert.message.clone()
+        };
+        self.all.iter_mut().filter(is_due).map(refresh).collect()
+    }
+
+    pub(super) fn saved(&self) -> Vec<Message> {
+        self.all.iter().filter(|alert| alert.resolved_at.is_none()).map(|alert| alert.message.clone()).collect()
+    }
+
+    pub(super) fn restore(&mut self, now: Timestamp, saved: Vec<Message>) {
+        for message in saved {
+            if self.all.len() < MAX_ALERTS && self.all.iter().all(|alert| alert.message.topic != message.topic) {
+                self.all.push(Alert::new(now, message, CALM));
+            }
+        }
+    }
+
+    fn open(&mut self, topic: &Topic) -> Option<&mut Alert> {
+        self.all.iter_mut().find(|alert| alert.message.topic == *topic && alert.resolved_at.is_none())
+    }
+}

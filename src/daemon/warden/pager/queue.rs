@@ -1,0 +1,217 @@
+//! The notices that wait for delivery, and when each is tried next.
+//!
+//! Destinations do not affect each other. Notices with the same topic and destination go out in order; others overtake a failing one.
+
+use super::alerts::Message;
+use crate::backend::notice::{Notice, time};
+use crate::config::page::Destination;
+use crate::protocol::types::Timestamp;
+use crate::wire::v1::{PageBacklog, UndeliveredPages};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tracing::{error, info, warn};
+
+/// Seconds before each retry; the last repeats.
+const HTTP_WAITS: &[u64] = &[1, 2, 5, 10, 15, 30, 60, 60, 120, 300];
+/// A command that fails may have delivered all the same, so it is retried less often.
+const COMMAND_WAITS: &[u64] = &[1, 10, 60, 300, 1800];
+const GIVE_UP_MS: u64 = 7 * 24 * 3600 * 1000;
+/// Per destination.
+pub(super) const MAX_WAITING: usize = 128;
+/// Per destination.
+const MAX_SENDING: usize = 4;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Delivery {
+    notice: Notice,
+    queued_ms: u64,
+    /// Why the last attempt failed.
+    error: Option<String>,
+    #[serde(skip)]
+    failures: usize,
+    #[serde(skip)]
+    due: Timestamp,
+    #[serde(skip)]
+    sending: bool,
+    /// A repeat for Alertmanager, which is tried once and not saved.
+    #[serde(skip)]
+    is_refresh: bool,
+}
+
+impl Delivery {
+    fn shares_lane(&self, other: &Notice) -> bool {
+        self.notice.destination == other.destination && self.notice.topic == other.topic
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    /// Oldest first.
+    all: Vec<Delivery>,
+    last_id: u64,
+}
+
+impl Queue {
+    /// Queues a message for each destination. A repeat replaces a page that still waits.
+    pub(super) fn push(&mut self, wall_ms: u64, message: &Message, destinations: &[Destination]) {
+        self.last_id = wall_ms.max(self.last_id.saturating_add(1));
+        for destination in destinations {
+            let new = self.delivery(wall_ms, message, *destination);
+            let last = self.all.iter_mut().rfind(|old| old.shares_lane(&new.notice));
+            match last.filter(|old| !old.sending && old.notice.ended_ms.is_none() && new.notice.ended_ms.is_none()) {
+                Some(old) => (old.notice.text, old.due, old.is_refresh) = (new.notice.text, new.due, false),
+                None => self.add(new),
+            }
+        }
+    }
+
+    pub(super) fn push_refresh(&mut self, wall_ms: u64, message: &Message) {
+        self.last_id = wall_ms.max(self.last_id.saturating_add(1));
+        let new = Delivery { is_refresh: true, ..self.delivery(wall_ms, message, Destination::Alertmanager) };
+        if self.to(Destination::Alertmanager).count() < MAX_WAITING
+            && !self.all.iter().any(|old| old.shares_lane(&new.notice))
+        {
+            self.all.push(new);
+        }
+    }
+
+    fn delivery(&self, wall_ms: u64, message: &Message, destination: Destination) -> Delivery {
+        let Message { topic, text, started_ms, ended_ms } = message.clone();
+        let notice = Notice { id: self.last_id, destination, topic, text, started_ms, ended_ms };
+        Delivery {
+            notice,
+            queued_ms: wall_ms,
+            error: None,
+            failures: 0,
+            due: Timestamp::ZERO,
+            sending: false,
+            is_refresh: false,
+        }
+    }
+
+    /// A full queue loses a refresh before a resolved notice, and that before a page.
+    fn add(&mut self, new: Delivery) {
+        let destination = new.notice.destination;
+        self.all.push(new);
+        if self.to(destination).count() <= MAX_WAITING {
+            return;
+        }
+        let waiting =
+            self.all.iter().enumerate().filter(|(_, old)| old.notice.destination == destination && !old.sending);
+        if let Some((at, _)) = waiting.min_by_key(|(_, old)| (!old.is_refresh, old.notice.ended_ms.is_none())) {
+            log_dropped(&self.all.remove(at), "the queue is full");
+        }
+    }
+
+    fn to(&self, destination: Destination) -> impl Iterator<Item = &Delivery> {
+        self.all.iter().filter(move |delivery| delivery.notice.destination == destination)
+    }
+
+    /// The positions of deliveries that wait for nothing but their time.
+    fn ready(&self) -> impl Iterator<Item = usize> {
+        (0..self.all.len()).filter(|at| {
+            let Delivery { notice, sending, .. } = &self.all[*at];
+            !sending
+                && !self.all[..*at].iter().any(|earlier| earlier.shares_lane(notice))
+                && self.to(notice.destination).filter(|other| other.sending).count() < MAX_SENDING
+        })
+    }
+
+    pub(super) fn next_attempt(&self) -> Option<Timestamp> {
+        self.ready().map(|at| self.all[at].due).min()
+    }
+
+    /// Marks a due notice as being sent. New ones come before retries.
+    pub(super) fn take_due(&mut self, now: Timestamp) -> Option<Notice> {
+        let at = self.ready().filter(|at| self.all[*at].due <= now).min_by_key(|at| self.all[*at].failures)?;
+        self.all[at].sending = true;
+        Some(self.all[at].notice.clone())
+    }
+
+    pub(super) fn finish(&mut self, now: Timestamp, wall_ms: u64, notice: &Notice, result: Result<(), String>) {
+        let Some(at) = self.all.iter().position(|old| old.sending && old.shares_lane(notice)) else { return };
+        let (destination, cause, subject) = (notice.destination, &notice.topic.cause, notice.topic.subject_or_node());
+        let delivery = &mut self.all[at];
+        match result {
+            Ok(()) => {
+                let done = self.all.remove(at);
+                if done.error.is_some() {
+                    info!(cause, subject, %destination, "page delivered after a retry");
+                }
+                if !done.is_refresh {
+                    self.retry_now(destination);
+                }
+            }
+            Err(error) if delivery.is_refresh => {
+                warn!(cause, subject, error, "cannot repeat an open alert to Alertmanager");
+                self.all.remove(at);
+            }
+            Err(error) if wall_ms.saturating_sub(delivery.queued_ms) >= GIVE_UP_MS => {
+                log_dropped(&self.all.remove(at), &format!("it has failed for 7 days: {error}"));
+            }
+            Err(error) => {
+                let waits = if destination == Destination::Program { COMMAND_WAITS } else { HTTP_WAITS };
+                let wait = waits[delivery.failures.min(waits.len() - 1)];
+                warn!(cause, subject, %destination, error, again_in_s = wait, "page delivery failed; will retry");
+                delivery.failures += 1;
+                (delivery.due, delivery.sending, delivery.error) =
+                    (now + Duration::from_secs(wait), false, Some(error));
+            }
+        }
+    }
+
+    /// The destination works again.
+    pub(super) fn retry_now(&mut self, destination: Destination) {
+        let waiting = self.all.iter_mut().filter(|delivery| delivery.notice.destination == destination);
+        waiting.for_each(|delivery| delivery.due = Timestamp::ZERO);
+    }
+
+    pub(super) fn keep_only(&mut self, destinations: &[Destination]) {
+        for removed in self.all.extract_if(.., |old| !old.sending && !destinations.contains(&old.notice.destination)) {
+            log_dropped(&removed, "its destination is no longer configured");
+        }
+    }
+
+    /// All that waits for a destination at which a delivery has failed.
+    pub(super) fn undelivered(&self) -> UndeliveredPages {
+        let failing = self.all.iter().filter_map(|old| Some((old.notice.destination, old.error.as_ref()?)));
+        let (mut ids, mut destinations) = (BTreeSet::new(), Vec::new());
+        for (destination, error) in failing.collect::<BTreeMap<_, _>>() {
+            let waiting: Vec<_> = self.to(destination).filter(|old| !old.is_refresh).collect();
+            ids.extend(waiting.iter().map(|old| old.notice.id));
+            destinations.extend(waiting.first().map(|oldest| PageBacklog {
+                destination: destination.to_string(),
+                count: u32::try_from(waiting.len()).unwrap_or(u32::MAX),
+                since: time(oldest.queued_ms / 1000 * 1000),
+                cause: oldest.notice.topic.cause.clone(),
+                subject: oldest.notice.topic.subject_or_node().to_owned(),
+                error: oldest.error.as_ref().unwrap_or(error).clone(),
+            }));
+        }
+        UndeliveredPages { count: u32::try_from(ids.len()).unwrap_or(u32::MAX), destinations }
+    }
+
+    pub(super) fn saved(&self) -> Vec<Delivery> {
+        self.all.iter().filter(|delivery| !delivery.is_refresh).cloned().collect()
+    }
+
+    /// Puts saved deliveries before the waiting ones.
+    pub(super) fn restore(&mut self, saved: Vec<Delivery>) {
+        let (sending, waiting): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.all).into_iter().partition(|new| new.sending);
+        self.all = sending;
+        for delivery in saved.into_iter().take(3 * MAX_WAITING).chain(waiting) {
+            self.last_id = self.last_id.max(delivery.notice.id);
+            self.add(delivery);
+        }
+    }
+}
+
+fn log_dropped(delivery: &Delivery, why: &str) {
+    let Notice { destination, topic, text, .. } = &delivery.notice;
+    let (cause, subject, status) = (&topic.cause, topic.subject_or_node(), delivery.notice.status());
+    if !delivery.is_refresh {
+        error!(cause, subject, status, %destination, text, "page delivery failed; giving up because {why}");
+    }
+}

@@ -1,0 +1,101 @@
+//! The file that keeps open alerts and undelivered notices across restarts. It exists only while there are any.
+//!
+//! It is replaced as a whole, by a task of its own. If it cannot be read or written, paging goes on from memory.
+
+use super::alerts::Message;
+use super::queue::Delivery;
+use super::{Event, Pager};
+use crate::sys::files;
+use crate::sys::paths::Paths;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::sync::watch;
+use tracing::{error, info};
+
+const VERSION: u32 = 1;
+/// More than full queues of the longest texts take.
+const MAX_BYTES: u64 = 8 * 1024 * 1024;
+const WRITE_RETRY: Duration = Duration::from_secs(10);
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Spool {
+    version: u32,
+    pub(super) alerts: Vec<Message>,
+    pub(super) queue: Vec<Delivery>,
+}
+
+impl Spool {
+    pub(super) fn new(alerts: Vec<Message>, queue: Vec<Delivery>) -> Self {
+        Self { version: VERSION, alerts, queue }
+    }
+
+    /// Empty if there is nothing to keep.
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        if self.alerts.is_empty() && self.queue.is_empty() {
+            return Vec::new();
+        }
+        serde_json::to_vec(self).expect("a spool has a JSON form")
+    }
+
+    pub(super) fn parse(bytes: &[u8]) -> io::Result<Self> {
+        #[derive(Deserialize)]
+        struct Header {
+            version: u32,
+        }
+        match serde_json::from_slice::<Header>(bytes)?.version {
+            VERSION => Ok(serde_json::from_slice(bytes)?),
+            other => Err(io::Error::other(format!("it has version {other}, and this release reads version {VERSION}"))),
+        }
+    }
+}
+
+pub(super) fn file(paths: &Paths) -> PathBuf {
+    paths.state().join("warden/pages.json")
+}
+
+/// An unusable file is moved aside for the operator.
+fn load(file: &Path) -> Option<Spool> {
+    match files::read_regular(file, MAX_BYTES).and_then(|bytes| Spool::parse(&bytes)) {
+        Ok(spool) => Some(spool),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => {
+            let aside = file.with_extension("json.damaged");
+            let kept = if std::fs::rename(file, &aside).is_ok() { &aside } else { file };
+            error!(%error, "cannot read the page spool, so earlier undelivered pages are not sent; see {}", kept.display());
+            None
+        }
+    }
+}
+
+/// Loads the file, then writes each new content until the sender is dropped.
+pub(super) async fn keep(file: PathBuf, pager: Pager, mut contents: watch::Receiver<Vec<u8>>) {
+    let path = file.clone();
+    let loaded = tokio::task::spawn_blocking(move || load(&path)).await.ok().flatten();
+    pager.send(Event::Loaded(loaded.unwrap_or_else(|| Spool::new(Vec::new(), Vec::new()))));
+    let mut failing = false;
+    loop {
+        let last = tokio::select! {
+            changed = contents.changed() => changed.is_err(),
+            () = tokio::time::sleep(WRITE_RETRY), if failing => false,
+        };
+        if last && !failing {
+            return;
+        }
+        let (path, bytes) = (file.clone(), contents.borrow_and_update().clone());
+        let write = move || if bytes.is_empty() { files::remove(&path) } else { files::replace(&path, &bytes, 0o600) };
+        let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
+        match (&written, failing) {
+            (Err(error), false) => {
+                error!(%error, "cannot write {}; pages are still sent, but a restart would lose undelivered ones", file.display());
+            }
+            (Ok(()), true) => info!("the page spool can be written again"),
+            _ => {}
+        }
+        failing = written.is_err();
+        if last {
+            return;
+        }
+    }
+}

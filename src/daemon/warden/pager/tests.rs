@@ -1,0 +1,163 @@
+use super::alerts::{Alerts, Message};
+use super::queue::{MAX_WAITING, Queue};
+use super::spool::Spool;
+use crate::backend::notice::Topic;
+use crate::config::page::Destination::{Alertmanager, Program, Webhook};
+use crate::protocol::evidence::Reason;
+use crate::protocol::types::Timestamp;
+use crate::protocol::warden::causes::CauseState::{Ended, Lasts, Unknown};
+use proptest::prelude::*;
+use std::time::Duration;
+
+const HOUR: Duration = Duration::from_secs(3600);
+/// Constructed. It must stay readable.
+const SPOOL_V1: &str = r#"{"version":1,"alerts":[{"topic":{"cause":"environment","subject":"otto","reason":"quota"},"text":"t","started_ms":5,"ended_ms":null}],"queue":[{"notice":{"id":5,"destination":"webhook","topic":{"cause":"environment","subject":"otto","reason":"quota"},"text":"t","started_ms":5,"ended_ms":null},"queued_ms":5,"error":"HTTP 503"}]}"#;
+
+fn at(seconds: u64) -> Timestamp {
+    Timestamp::ZERO + Duration::from_secs(seconds)
+}
+
+fn blocked(reason: Reason) -> Topic {
+    Topic { cause: "environment".into(), subject: Some("otto".into()), reason: Some(reason.to_string()) }
+}
+
+fn page(cause: &str) -> Message {
+    Message { topic: Topic::of_node(cause), text: cause.into(), started_ms: 0, ended_ms: None }
+}
+
+fn resolved(cause: &str) -> Message {
+    Message { ended_ms: Some(1), ..page(cause) }
+}
+
+#[test]
+fn only_unbroken_evidence_resolves_and_only_once() {
+    let (mut alerts, topic) = (Alerts::new(HOUR), blocked(Reason::Quota));
+    alerts.raise(at(0), 0, topic.clone(), "t");
+    let states = [
+        (1, Unknown),
+        (100, Unknown),
+        (101, Ended),
+        (109, Unknown),
+        (110, Ended),
+        (119, Ended),
+        (120, Ended),
+        (200, Ended),
+    ];
+    let ends = states.map(|(second, state)| {
+        alerts.observe(at(second), second * 1000, &topic, state).map(|end| (second, end.ended_ms))
+    });
+    assert_eq!(Vec::from_iter(ends.into_iter().flatten()), [(120, Some(110_000))]);
+    assert!(alerts.upkeep(at(4000)).is_empty() && alerts.is_empty());
+}
+
+#[test]
+fn a_cause_that_returns_after_every_resolved_notice_pages_five_times_and_then_hourly() {
+    let (mut alerts, topic) = (Alerts::new(HOUR), blocked(Reason::Quota));
+    alerts.raise(at(0), 0, topic.clone(), "t");
+    let mut pages = vec![0];
+    for second in 1..3 * 3600 {
+        if alerts.observe(at(second), 0, &topic, Ended).is_some() {
+            alerts.raise(at(second), 0, topic.clone(), "t");
+            pages.push(second);
+        }
+        alerts.upkeep(at(second));
+    }
+    assert_eq!(pages, [0, 11, 72, 433, 2594, 6195, 9796]);
+}
+
+#[test]
+fn each_reason_is_new_once_per_interval() {
+    let (mut alerts, quota) = (Alerts::new(HOUR), blocked(Reason::Quota));
+    alerts.raise(at(0), 0, quota.clone(), "t");
+    let is_new = |alerts: &Alerts, second, reason| alerts.is_new_reason(at(second), &quota, Lasts(reason));
+    assert!(is_new(&alerts, 1, Some(Reason::Auth)));
+    assert!(!is_new(&alerts, 1, Some(Reason::Quota)) && !is_new(&alerts, 1, None));
+    alerts.raise(at(3000), 0, blocked(Reason::Auth), "t");
+    assert!(!is_new(&alerts, 3001, Some(Reason::Quota)) && !is_new(&alerts, 4000, Some(Reason::Auth)));
+    assert!(is_new(&alerts, 4000, Some(Reason::Quota)));
+}
+
+#[test]
+fn an_open_alert_is_repeated_to_alertmanager_without_counting_as_undelivered() {
+    let (mut alerts, mut queue) = (Alerts::new(HOUR), Queue::default());
+    let raised = alerts.raise(at(0), 7, blocked(Reason::Quota), "t");
+    assert_eq!([299, 300, 301].map(|second| alerts.upkeep(at(second))), [vec![], vec![raised.clone()], vec![]]);
+    queue.push_refresh(0, &raised);
+    let notice = queue.take_due(at(300)).unwrap();
+    assert_eq!((notice.destination, notice.started_ms, queue.saved().len()), (Alertmanager, 7, 0));
+    queue.finish(at(300), 0, &notice, Err("down".into()));
+    assert_eq!((queue.undelivered().count, queue.next_attempt()), (0, None));
+}
+
+#[test]
+fn a_dead_destination_is_retried_alone_for_seven_days() {
+    let mut queue = Queue::default();
+    queue.push(0, &page("a"), &[Webhook, Program]);
+    let (mut webhook, mut command) = (Vec::new(), 0);
+    while let Some(now) = queue.next_attempt() {
+        let (notice, second) = (queue.take_due(now).unwrap(), now.saturating_since(Timestamp::ZERO).as_secs());
+        let dead = notice.destination == Webhook;
+        if dead {
+            webhook.push(second)
+        } else {
+            command += 1
+        }
+        queue.finish(now, second * 1000, &notice, if dead { Err("down".into()) } else { Ok(()) });
+    }
+    assert_eq!((&webhook[..5], command), (&[0, 1, 3, 8, 18][..], 1));
+    assert_eq!(webhook.last().unwrap() / 86_400, 7);
+}
+
+#[test]
+fn a_resolved_notice_follows_its_page_while_other_topics_overtake_and_repeats_merge() {
+    let mut queue = Queue::default();
+    queue.push(0, &page("a"), &[Webhook]);
+    let first = queue.take_due(at(0)).unwrap();
+    queue.finish(at(0), 0, &first, Err("down".into()));
+    for message in [page("a"), resolved("a"), page("b")] {
+        queue.push(0, &message, &[Webhook]);
+    }
+    assert_eq!(queue.undelivered().count, 3);
+    let mut sent = Vec::new();
+    while let Some(notice) = queue.take_due(at(0)) {
+        queue.finish(at(0), 0, &notice, Ok(()));
+        sent.push(format!("{} {}", notice.text, notice.status()));
+    }
+    assert_eq!(sent, ["b firing", "a firing", "a resolved"]);
+}
+
+#[test]
+fn a_full_queue_drops_resolved_notices_first_and_spares_other_destinations() {
+    let mut queue = Queue::default();
+    queue.push(0, &page("first"), &[Webhook, Program]);
+    queue.push(0, &resolved("first"), &[Webhook]);
+    (1..MAX_WAITING).for_each(|n| queue.push(0, &page(&n.to_string()), &[Webhook]));
+    let count = |queue: &Queue, word| serde_json::to_string(&queue.saved()).unwrap().matches(word).count();
+    assert_eq!((queue.saved().len(), count(&queue, "\"text\":\"first\"")), (MAX_WAITING + 1, 2));
+    queue.push(0, &page("last"), &[Webhook]);
+    assert_eq!((queue.saved().len(), count(&queue, "\"text\":\"first\"")), (MAX_WAITING + 1, 1));
+}
+
+#[test]
+fn spool_version_1_is_read_and_another_version_is_refused() {
+    let spool = Spool::parse(SPOOL_V1.as_bytes()).unwrap();
+    assert_eq!(spool.to_bytes(), SPOOL_V1.as_bytes());
+    let mut queue = Queue::default();
+    queue.restore(spool.queue);
+    assert_eq!(queue.undelivered().destinations[0].error, "HTTP 503");
+    assert_eq!(queue.take_due(at(0)).unwrap().topic, blocked(Reason::Quota));
+    assert!(Spool::parse(br#"{"version":2}"#).unwrap_err().to_string().contains("version 2"));
+}
+
+proptest! {
+    #[test]
+    fn a_damaged_spool_never_panics(position in 0..SPOOL_V1.len(), damage in "[0-9]{1,20}|.{0,3}") {
+        let text = format!("{}{damage}{}", &SPOOL_V1[..position], &SPOOL_V1[position + 1..]);
+        if let Ok(spool) = Spool::parse(text.as_bytes()) {
+            let mut queue = Queue::default();
+            queue.restore(spool.queue);
+            queue.push(1, &page("a"), &[Program]);
+            prop_assert!(queue.undelivered().count <= 2 && queue.take_due(at(0)).is_some());
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Whether the cause of an earlier page still holds. Nothing here influences a vote or a repair.
+//!
+//! A cause has ended only on evidence. Silence, a hold, a stopped unit or a restarted warden do not end it.
+
+use super::gate::Alert;
+use super::{State, Subject, Warden};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::evidence::{Reason, UnitReading};
+use crate::protocol::types::SubjectName;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CauseState {
+    /// It holds now, with the reason that a quorum agrees on, if any.
+    Lasts(Option<Reason>),
+    Unknown,
+    Ended,
+}
+
+impl<C: StatementCodec> Warden<C> {
+    pub(crate) fn cause_state(&self, cause: &str, subject: Option<&SubjectName>) -> CauseState {
+        if !self.booted || self.journal_trouble().is_some() {
+            return CauseState::Unknown;
+        }
+        if let Some((_, reason)) = self.lasting().find(|(call, _)| call.0 == cause && Some(&call.1) == subject) {
+            return CauseState::Lasts(reason);
+        }
+        let ended = match (cause, subject) {
+            ("no_vote" | "equivocation", Some(name)) => {
+                let mut guardians = self.guardians.iter();
+                let agent = guardians.find(|(persona, _)| SubjectName::agent(persona) == *name);
+                agent.is_none_or(|(_, guardian)| {
+                    self.is_live(guardian, self.now)
+                        && self.now.saturating_since(guardian.counted_at) <= self.word_ttl()
+                })
+            }
+            (_, Some(name)) => self.subjects.get(name).is_none_or(|subject| self.is_working(subject)),
+            ("journal" | "journal_waits", None) => true,
+            ("mass_accusation", None) => self.now >= self.soft_from && self.mass_accusation.is_none(),
+            ("mutual_accusation", None) => self.now >= self.soft_from && self.disputes.is_empty(),
+            ("fleet_process", None) => self.fleet_has_cleared(None),
+            (_, None) => Alert::from_word(cause).is_some_and(|alert| self.fleet_has_cleared(Some(alert))),
+        };
+        if ended { CauseState::Ended } else { CauseState::Unknown }
+    }
+
+    /// Lets the next page for this cause and subject through before `page_interval` is over.
+    pub(crate) fn lift_page_limit(&mut self, cause: &str, subject: Option<&SubjectName>) {
+        self.pages.retain(|(paged, about), _| (*paged, about.as_ref()) != (cause, subject));
+    }
+
+    fn is_working(&self, subject: &Subject) -> bool {
+        matches!(subject.state, State::Healthy | State::Suspect)
+            && self.reading(subject) == Some(UnitReading::Running)
+            && self.says_works(subject)
+    }
+}

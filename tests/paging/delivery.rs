@@ -1,0 +1,139 @@
+//! Retries, the spool, secrets and the test page.
+
+use crate::node::{Node, http_get, stays_true, wait_until};
+use crate::webhook::Webhook;
+use crate::{QUOTA, start, write};
+use serde_json::json;
+
+const SPOOL: &str = "state/warden/pages.json";
+
+fn undelivered(node: &Node, count: u32) -> bool {
+    let address = node.read("run/warden/metrics");
+    std::net::TcpStream::connect(address.trim()).is_ok()
+        && http_get(&address, "/metrics").contains(&format!("\nzeta_bft_pages_undelivered {count}\n"))
+}
+
+pub fn an_undelivered_page_survives_restarts_and_reaches_only_the_destination_that_missed_it() {
+    let webhook = Webhook::new(None);
+    webhook.answer(503);
+    let mut node = start(&format!("webhook = 'http://127.0.0.1:{}/hook?a=b'\n", webhook.port));
+    write(&node, "error", QUOTA);
+    wait_until("it is retried", || webhook.requests().len() >= 2 && undelivered(&node, 1));
+    wait_until("the command has it", || {
+        node.read("pages").lines().count() == 1 && !node.read(SPOOL).contains("\"command\"")
+    });
+    let status = node.run(&["status"]).text;
+    assert!(status.contains("1 page is undelivered to the webhook") && status.contains("HTTP 503"), "{status}");
+    // The hold keeps the next wardens from raising the page again.
+    node.ask(&["hold", "otto", "--reason", "test"]);
+    let old = node.kill(&["warden"]);
+    wait_until("the next warden has it", || {
+        node.child(&["warden"]).is_some_and(|new| new != old) && node.run(&["quorum"]).code < 3
+    });
+    wait_until("it is still undelivered", || undelivered(&node, 1));
+
+    node.process = None;
+    std::fs::remove_dir_all(node.file("run")).unwrap();
+    webhook.answer(200);
+    node.start_up();
+    wait_until("it is delivered", || webhook.accepted().len() == 1 && undelivered(&node, 0));
+    assert!(!node.run(&["status"]).text.contains("undelivered"));
+    let (first, page) = (webhook.requests().remove(0), webhook.accepted().remove(0));
+    assert!(
+        first.head.starts_with("POST /hook?a=b HTTP/1.1\r\n") && first.head.contains("Content-Type: application/json")
+    );
+    assert_eq!((&page["id"], &page["started_at"]), (&first.body["id"], &first.body["started_at"]));
+    let fields =
+        ["version", "status", "cluster", "node", "cause", "subject", "reason", "ended_at"].map(|field| &page[field]);
+    assert_eq!(json!(fields), json!([1, "firing", "zeta", "a", "environment", "otto", "quota", null]));
+    stays_true(14, "neither restart nor hold resolves it", || webhook.accepted().len() == 1);
+
+    write(&node, "error", "");
+    wait_until("otto works", || node.run(&["explain", "otto", "--json"]).text.contains("\"health\":\"ok\""));
+    node.ask(&["release", "otto", "--reason", "test"]);
+    wait_until("it is resolved", || webhook.accepted().len() == 2 && !node.file(SPOOL).exists());
+    let end = webhook.accepted().remove(1);
+    assert!(
+        end["status"] == "resolved" && end["started_at"] == page["started_at"] && end["ended_at"].is_string(),
+        "{end}"
+    );
+    assert_eq!(node.read("pages").lines().count(), 1);
+}
+
+pub fn a_damaged_and_unwritable_spool_stops_no_page_and_the_command_can_take_resolved_notices() {
+    let mut node = start("command_resolved = true\n");
+    node.process = None;
+    let config = node.read("etc/node.toml").replace(
+        "echo \"$*\"",
+        "echo \"$ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_REASON $(cat $ZETA_BFT_PAGE_TOKEN_FILE) $*\"",
+    );
+    write(&node, "etc/node.toml", &config);
+    write(&node, "etc/keys/page-command-token", "t0ken");
+    write(&node, SPOOL, "{\"version\":1,\"alerts\":[");
+    // The spool is written through this name.
+    std::fs::create_dir(node.file("state/warden/pages.json.new")).unwrap();
+    node.start_committee();
+    write(&node, "error", QUOTA);
+    wait_until("it pages", || node.read("pages").starts_with("firing quota t0ken a: otto is blocked"));
+    wait_until("both faults are logged", || {
+        ["cannot read the page spool", "a restart would lose undelivered ones"]
+            .iter()
+            .all(|line| node.read("log").contains(line))
+    });
+    assert!(node.file("state/warden/pages.json.damaged").exists());
+    write(&node, "error", "");
+    wait_until("it is resolved", || node.read("pages").contains("\nresolved quota t0ken a: resolved: otto is blocked"));
+}
+
+pub fn test_page_reports_each_destination_and_no_secret_is_shown() {
+    let (webhook, ca) = Webhook::with_tls();
+    let node = start("");
+    let base = node.read("etc/node.toml");
+    let configure = |keys: &str| write(&node, "etc/node.toml", &format!("{base}{keys}\n"));
+    let fails_with = |expected: &str| {
+        let ran = node.run(&["test-page"]);
+        let line = ran.text.lines().find(|line| line.starts_with("webhook: failed: ")).unwrap_or_default();
+        assert!(ran.code == 1 && line.contains(expected) && ran.text.contains("command: delivered"), "{ran:?}");
+        assert!(!ran.text.contains("hunter2"), "{ran:?}");
+    };
+    let url = |url: &str| write(&node, "etc/keys/page-webhook-url", &url.replace("PORT", &webhook.port.to_string()));
+
+    // No step restarts anything.
+    configure("webhook = 'secret'");
+    fails_with("page-webhook-url is missing or empty");
+    url("hunter2");
+    fails_with("must start with http://");
+    url("\u{feff}https://127.0.0.1:PORT/hunter2\r\n");
+    fails_with("set `ca` in [page]");
+    configure(&format!("webhook = 'secret'\nlimit = '5s'\nca = '{}'", node.file("ca.pem").display()));
+    fails_with("cannot use `ca`");
+    write(&node, "ca.pem", &ca);
+    write(&node, "etc/keys/page-webhook-token", "hunter2\nhunter2\n");
+    fails_with("page-webhook-token must hold only the value");
+    write(&node, "etc/keys/page-webhook-token", "hunter2\n");
+    for (status, expected) in [(401, "HTTP 401 Unauthorized; check the token"), (302, "redirects are not followed")] {
+        webhook.answer(status);
+        fails_with(expected);
+    }
+    webhook.answer(200);
+    let results: serde_json::Value = serde_json::from_str(&node.ask(&["test-page", "--json"])).unwrap();
+    assert_eq!(results["results"][0], json!({"destination": "webhook", "delivered": true, "error": null}));
+    let sent = webhook.requests().pop().unwrap();
+    assert!(
+        sent.head.starts_with("POST /hunter2 ") && sent.head.contains("Authorization: Bearer hunter2\r\n"),
+        "{sent:?}"
+    );
+    assert_eq!(sent.body["cause"], "test");
+
+    std::fs::remove_file(node.file("etc/keys/page-webhook-token")).unwrap();
+    url("https://me:p%40ss@127.0.0.1:PORT/");
+    node.ask(&["test-page"]);
+    assert!(webhook.requests().pop().unwrap().head.contains("Authorization: Basic bWU6cEBzcw==\r\n"));
+    url("https://localhost:PORT/hunter2");
+    fails_with("for another host name");
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    url(&format!("http://{}/hunter2", silent.local_addr().unwrap()));
+    fails_with("no response within 5s");
+    assert!(undelivered(&node, 0) && !node.file(SPOOL).exists(), "a test page is not retried");
+    assert!(node.read("log").contains("test page failed") && !node.read("log").contains("hunter2"));
+}

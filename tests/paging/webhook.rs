@@ -1,0 +1,88 @@
+//! A webhook receiver on loopback, with or without TLS.
+
+use serde_json::Value;
+use std::io::{self, BufRead as _, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::sync::{Arc, Mutex};
+
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// The request line and the headers.
+    pub head: String,
+    pub body: Value,
+    /// What was answered.
+    pub status: u16,
+}
+
+pub struct Webhook {
+    pub port: u16,
+    state: Arc<Mutex<(u16, Vec<Request>)>>,
+}
+
+impl Webhook {
+    pub fn new(tls: Option<rustls::ServerConfig>) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let webhook =
+            Self { port: listener.local_addr().unwrap().port(), state: Arc::new(Mutex::new((200, Vec::new()))) };
+        let (state, tls) = (Arc::clone(&webhook.state), tls.map(Arc::new));
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                // A client that distrusts the certificate hangs up.
+                let _ = match &tls {
+                    Some(tls) => serve(
+                        rustls::StreamOwned::new(rustls::ServerConnection::new(Arc::clone(tls)).unwrap(), stream),
+                        &state,
+                    ),
+                    None => serve(stream, &state),
+                };
+            }
+        });
+        webhook
+    }
+
+    /// A receiver for `127.0.0.1`, and the certificate of its CA in PEM.
+    pub fn with_tls() -> (Self, String) {
+        let (ca_key, key) = (rcgen::KeyPair::generate().unwrap(), rcgen::KeyPair::generate().unwrap());
+        let mut ca = rcgen::CertificateParams::default();
+        ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        ca.distinguished_name.push(rcgen::DnType::CommonName, "test CA");
+        let pem = ca.self_signed(&ca_key).unwrap().pem();
+        let leaf = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        let leaf = leaf.signed_by(&key, &rcgen::Issuer::new(ca, ca_key)).unwrap();
+        let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+        let key = rustls::pki_types::PrivatePkcs8KeyDer::from(key.serialize_der());
+        (Self::new(Some(config.with_single_cert(vec![leaf.der().clone()], key.into()).unwrap())), pem)
+    }
+
+    pub fn answer(&self, status: u16) {
+        self.state.lock().unwrap().0 = status;
+    }
+
+    pub fn requests(&self) -> Vec<Request> {
+        self.state.lock().unwrap().1.clone()
+    }
+
+    /// The bodies that were answered with 200.
+    pub fn accepted(&self) -> Vec<Value> {
+        self.requests().into_iter().filter(|request| request.status == 200).map(|request| request.body).collect()
+    }
+}
+
+/// The response echoes the request's head, as some servers' error pages do.
+fn serve(stream: impl Read + Write, state: &Mutex<(u16, Vec<Request>)>) -> io::Result<()> {
+    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    while stream.read_line(&mut head)? > 2 {}
+    let length = head.lines().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
+    let mut body = vec![0; length.unwrap_or(0)];
+    stream.read_exact(&mut body)?;
+    let mut state = state.lock().unwrap();
+    let status = state.0;
+    state.1.push(Request { head: head.clone(), body: serde_json::from_slice(&body)?, status });
+    write!(
+        stream.get_mut(),
+        "HTTP/1.1 {status} X\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{head}",
+        head.len()
+    )?;
+    stream.get_mut().flush()
+}
