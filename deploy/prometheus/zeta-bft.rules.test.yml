@@ -229,6 +229,22 @@ tests:
               summary: "Prometheus has no zeta-bft warden among its targets"
               runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftnotargets
 
+  - name: a retry that succeeds does not fire
+    interval: 1m
+    input_series:
+      - series: zeta_bft_pages_undelivered{job="zeta-bft", daemon="warden", node="a"}
+        values: 0 1 1 0x6 2x9
+    alert_rule_test:
+      - {alertname: ZetaBftPageUndelivered, eval_time: 2m, exp_alerts: []}
+      - {alertname: ZetaBftPageUndelivered, eval_time: 9m, exp_alerts: []}
+      - alertname: ZetaBftPageUndelivered
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {job: zeta-bft, daemon: warden, node: a, severity: critical}
+            exp_annotations:
+              summary: "a: a page has not been delivered"
+              runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftpageundelivered
+
   - name: two monitors give one alert
     interval: 1m
     input_series:

@@ -114,6 +114,15 @@ groups:
           summary: "Prometheus has no zeta-bft warden among its targets"
           runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftnotargets
 
+      - alert: ZetaBftPageUndelivered
+        expr: zeta_bft_pages_undelivered{job="zeta-bft", daemon="warden"} > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node }}: a page has not been delivered"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftpageundelivered
+
       # Three nodes monitor a fleet. The aggregation makes one alert of their reports.
       - alert: ZetaBftNodeStale
         expr: max by (fleet) (zeta_bft_fleet_nodes{job="zeta-bft", daemon="fleet", state="stale"}) > 0

@@ -125,3 +125,11 @@ pub fn the_page_shows_the_posts_and_the_fleet() {
     assert_eq!(browser.text("#fleet"), "");
     assert_eq!(browser.errors, [""; 0]);
 }
+
+pub fn an_undelivered_page_is_shown() {
+    let node = committee("[page]\ncommand = ['/bin/false']\n");
+    let status = || http(&address(&node, "agent-lior"), "GET /status.json", &["localhost"]).unwrap().body;
+    std::fs::write(node.file("error-vera"), "Invalid API key. Please run /login").unwrap();
+    wait_until("the page is undelivered", || status().contains("undelivered pages: 1"));
+    assert!(status().contains(r#""status":"degraded""#));
+}

@@ -5,12 +5,14 @@ use super::{Inspector, PageOptions, TickLog};
 use crate::config::fleet::FleetPaths;
 use crate::net::grpc::MAX_MESSAGE;
 use crate::net::grpc::client::connect;
+use crate::net::inspect::Status;
 use crate::protocol::policy::Policy;
 use crate::protocol::types::{PersonaId, SubjectName, Timestamp};
 use crate::sys::clock;
 use crate::sys::paths::Paths;
 use crate::wire::v1::inspect_service_client::InspectServiceClient;
-use crate::wire::v1::{ActionView, HistoryEntry, HistoryRequest, QuorumRequest, QuorumView};
+use crate::wire::v1::page_service_client::PageServiceClient;
+use crate::wire::v1::{ActionView, HistoryEntry, HistoryRequest, QuorumRequest, QuorumView, UndeliveredRequest};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,8 +80,13 @@ impl Sources {
     async fn ask_warden(&mut self) -> Result<(QuorumView, Option<Vec<HistoryEntry>>), String> {
         let (client, view) = within(async {
             let connection = connect(&self.paths.inspect_socket()).await.map_err(|error| error.to_string())?;
+            let mut pages = PageServiceClient::new(connection.channel.clone()).max_decoding_message_size(MAX_MESSAGE);
             let mut client = InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_MESSAGE);
-            let view = client.quorum(QuorumRequest::default()).await.map_err(message)?.into_inner();
+            let mut view = client.quorum(QuorumRequest::default()).await.map_err(message)?.into_inner();
+            // During an upgrade the warden may not have this service yet.
+            if let Ok(undelivered) = pages.undelivered(UndeliveredRequest {}).await {
+                add_undelivered(&mut view, undelivered.get_ref().count);
+            }
             Ok((client, view))
         })
         .await?;
@@ -88,6 +95,16 @@ impl Sources {
             self.repairs = within(history(client)).await.ok().map(|repairs| (latest, repairs));
         }
         Ok((view, self.repairs.as_ref().map(|(_, repairs)| repairs.clone())))
+    }
+}
+
+/// As in `status`, an undelivered page makes a healthy node degraded.
+fn add_undelivered(view: &mut QuorumView, count: u32) {
+    if count > 0 {
+        view.notes.insert(0, format!("undelivered pages: {count}; see `zeta-bft status`"));
+        if view.status == Status::Healthy.as_str() {
+            view.status = Status::Degraded.to_string();
+        }
     }
 }
 
