@@ -1,6 +1,7 @@
 //! The operator's tools: set-up, diagnosis, and a whole committee in one terminal.
 
 pub(crate) mod adopt;
+pub(crate) mod change;
 pub mod doctor;
 pub(crate) mod fleet;
 pub(crate) mod guard;

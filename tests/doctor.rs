@@ -140,7 +140,7 @@ fn a_folder_that_was_never_set_up_is_told_to_run_init() {
 fn an_observing_folder_is_told_which_line_lets_it_act() {
     let folder = Folder::ready();
     let said = folder.run(&["doctor"]);
-    assert!(said.text.contains("set mode = \"act\" in "), "{}", said.text);
+    assert!(said.text.contains("run `zeta-bft mode act`"), "{}", said.text);
 }
 
 #[test]

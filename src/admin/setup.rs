@@ -285,14 +285,14 @@ mod tests {
         let error = roster::check_fits(&made.roster, &settings).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "persona vara is in node.toml but not in the roster: sign a new roster (`zeta-bft roster sign`), or remove it from node.toml"
+            "persona vara is in node.toml but not in the roster: sign a new roster (`zeta-bft apply`), or remove it from node.toml"
         );
         let other = default_up_toml(false).replace("\"openai\"", "\"mistral\"");
         let settings = config::parse(&other, "node.toml", &paths).unwrap();
         let error = roster::check_fits(&made.roster, &settings).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "persona vera has vendor openai in the roster but mistral in node.toml: correct node.toml, or sign a new roster (`zeta-bft roster sign`)"
+            "persona vera has vendor openai in the roster but mistral in node.toml: correct node.toml, or sign a new roster (`zeta-bft apply`)"
         );
     }
 

@@ -10,6 +10,7 @@
 
 pub mod act;
 mod banner;
+pub(crate) mod control;
 mod delivery;
 pub(crate) mod events;
 pub mod folder;
@@ -140,12 +141,20 @@ pub(crate) async fn run_with(
     let page = folder.settings.page.clone();
     let served = server::Served { pid1: pid1.clone(), dir: dir.to_owned(), page };
     let server = tokio::spawn(server::serve(listener, served));
+    let socket = control::socket(&folder.paths);
+    let control = server::bind(&socket).map_err(UpError::io(&socket))?;
+    let configured = || {
+        let (settings, extensions) = config::load_extended(&folder.paths)?;
+        Ok(units(&settings, extensions.fleet.is_some(), &program, dir, verbosity))
+    };
+    let control = control::serve(control, &pid1, configured);
     let units = units(&folder.settings, in_fleet, &program, dir, verbosity);
     let run = tokio::select! {
         // Events first: they subscribe before any unit starts.
         biased;
         never = events::report(&pid1, &folder.paths), if verbosity == Verbosity::Events => match never {},
         run = committee(&pid1, units, &folder, dir, stop, say) => run,
+        never = control => match never {},
     };
     let drained = pid1.drain().await;
     server.abort();

@@ -81,12 +81,11 @@ impl SystemdBackend {
         begin: impl Future<Output = bool>,
     ) -> Result<ActReport, BackendError> {
         if self.policy.mode != Mode::Act {
-            let why = "it started in observe mode. If node.toml now has mode = \"act\", run `systemctl restart zeta-bft-hand`";
+            let why = "it started in observe mode. If node.toml now has mode = \"act\", run `zeta-bft apply`";
             return Err(BackendError::NotAsked(why.into()));
         }
         if request.policy != self.policy.digest {
-            let why =
-                "its configuration differs from the warden's. Run `systemctl restart zeta-bft-hand zeta-bft-warden`";
+            let why = "its configuration differs from the warden's. Run `zeta-bft apply`";
             return Err(BackendError::NotAsked(why.into()));
         }
         // Whoever asks has a connection already; when the bus came back just now, this one's may be a moment late.

@@ -4,6 +4,7 @@ use super::daemon;
 use crate::backend::process::ProcessBackend;
 use crate::backend::systemd::SystemdBackend;
 use crate::commands::error::Failure;
+use crate::config::loaded::{self, Daemon};
 use crate::daemon::agent::{self, Agent, AgentError, PageOptions};
 use crate::net::grpc::error::ServeError;
 use crate::protocol::types::PersonaId;
@@ -29,6 +30,7 @@ pub struct Args {
 /// [`Failure`] for people.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
+    loaded::publish(paths, &Daemon::Agent(args.persona.clone()));
     let (settings, roster) = daemon::committee(paths)?;
     let (reloaded, extensions) = crate::config::load_extended(paths).map_err(super::misconfigured)?;
     if reloaded.policy.digest != settings.policy.digest {
@@ -37,6 +39,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let key = keys::load(&keys::place(paths, paths.persona_key(&args.persona)))?;
     let persona = args.persona;
     let (page, probes) = (PageOptions::new(&extensions, crate::admin::report::next_step), extensions.probes);
+    let mut code = ExitCode::SUCCESS;
+    let code_after_run = &mut code;
     daemon::block_on(args.parent, |shutdown| async move {
         let policy = Arc::clone(&settings.policy);
         let ended = if paths.dir().is_some() {
@@ -46,18 +50,21 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             let backend = SystemdBackend::new(policy, paths.clone(), settings.page.is_some());
             agent::run_extended(Agent { persona, key, settings, roster, backend }, probes, page, shutdown).await
         };
+        if matches!(ended, Err(AgentError::Ended(agent::OUTDATED))) {
+            // The log has the reason. A failure status makes any `Restart=` setting start it again.
+            *code_after_run = ExitCode::FAILURE;
+            return Ok(());
+        }
         ended.map_err(explained)
     })?;
-    Ok(ExitCode::SUCCESS)
+    Ok(code)
 }
 
 fn explained(error: AgentError) -> Failure {
     let hint = match &error {
         AgentError::Socket(ServeError::InUse { .. }) => Some("stop the other agent, or give this one its own --dir"),
         AgentError::Socket(ServeError::PathTooLong { .. }) => Some("choose a shorter --dir"),
-        AgentError::NotTheRosters(_) => {
-            Some("create a key with `zeta-bft keygen`, then add it with `zeta-bft roster sign`")
-        }
+        AgentError::NotTheRosters(_) => Some("restore its key, or replace it with `zeta-bft rotate-key NAME`"),
         _ => None,
     };
     let failure = Failure::new(error);

@@ -12,6 +12,7 @@ use super::daemon;
 use super::terminal::Terminal;
 use crate::commands::error::Failure;
 use crate::config::fleet::{FleetPaths, FleetSettings};
+use crate::config::loaded::{self, Daemon};
 use crate::daemon::fleet::identity;
 use crate::fleet::enrolment::Enrolment;
 use crate::net::etcd::EtcdError;
@@ -78,6 +79,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 
 fn serve(paths: FleetPaths, parent: Option<u32>) -> Result<ExitCode, Failure> {
     daemon::start_log();
+    loaded::publish(&paths.0, &Daemon::Fleet);
     let (settings, extensions) = crate::config::load_extended(&paths.0).map_err(super::misconfigured)?;
     let Some(fleet) = extensions.fleet else {
         tracing::info!("the configuration has no [fleet]; exiting");

@@ -72,7 +72,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-    let ca = std::fs::read(found.ca()).map_err(|error| {
+    let ca = files::read_regular(&found.ca(), files::SMALL_FILE).map_err(|error| {
         Failure::new(format!("cannot read {}: {error}", found.ca().display()))
             .hint("run it as root, after k3s has started once")
     })?;
@@ -107,7 +107,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         );
     }
     if settings.policy.mode == Mode::Observe {
-        say!("This node is in observe mode: nothing is repaired until you set mode = \"act\".");
+        say!("This node is in observe mode: nothing is repaired until you run `zeta-bft mode act`.");
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -127,7 +127,10 @@ fn issue_credential(found: &Found, exists: bool) -> Result<(), Failure> {
             }
         }
     }
-    write_new(&server.join("manifests/zeta-bft.yaml"), &std::fs::read(Path::new(SHARE).join("rbac.yaml"))?)
+    write_new(
+        &server.join("manifests/zeta-bft.yaml"),
+        &files::read_regular(&Path::new(SHARE).join("rbac.yaml"), files::SMALL_FILE)?,
+    )
 }
 
 /// Writes a file unless it exists.

@@ -52,6 +52,13 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         &[("up", "with stand-ins for the vendor CLIs"), ("up --config node.toml --verbose", "your own configuration")],
     ),
     ("targets", &[("targets > /etc/prometheus/zeta-bft/node-1.json", "local Prometheus")]),
+    ("mode", &[("mode", "print the mode"), ("mode act", "turn repairs on")]),
+    ("apply", &[("apply --dry-run", "show what would restart"), ("apply", "load the edited node.toml")]),
+    (
+        "member",
+        &[("member add riven --vendor xai-grok", "a fourth vendor"), ("member remove riven", "its data is kept")],
+    ),
+    ("rotate-key", &[("rotate-key vera --operator-key operator.pem", "with an offline operator key")]),
     ("adopt", &[("adopt", "show the plan"), ("adopt lior --apply", "take over one persona")]),
 ];
 

@@ -28,7 +28,7 @@ pub struct Args {
     #[arg(long)]
     no_start: bool,
     /// After a change to node.toml: rewrite the polkit rule, start the units of added personas and stop those of removed ones.
-    /// Changes nothing in /etc/zeta-bft.
+    /// Changes nothing in /etc/zeta-bft, and restarts no daemon; see `zeta-bft apply`.
     #[arg(long, conflicts_with_all = ["node", "cluster"])]
     refresh: bool,
 }
@@ -93,12 +93,12 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     if paths.ca_key().exists() {
         say!("  move {} off this node too: this key signs the TLS certificates", paths.ca_key().display());
     }
-    say!("  review {}, then run `{again} check-config`", paths.node_toml().display());
+    say!("  review {}; after editing it, run `{again} apply`", paths.node_toml().display());
     match made.settings.policy.mode {
         Mode::Observe => say!(
-            "  mode is observe, so nothing is repaired yet. When `{again} history` shows the repairs that you expect, set mode = \"act\""
+            "  mode is observe, so nothing is repaired yet. When `{again} history` shows the repairs that you expect, run `{again} mode act`"
         ),
-        Mode::Act => say!("  mode is act, so faults are repaired. To only record them, set mode = \"observe\""),
+        Mode::Act => say!("  mode is act, so faults are repaired. To only record them, run `{again} mode observe`"),
     }
     crate::admin::guard::hint(&made.settings).inspect(|hint| say!("  {hint}"));
     Ok(if certified.is_ok() { done } else { ExitCode::FAILURE })
@@ -114,15 +114,10 @@ fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
     let fits = roster::load(&paths.roster(), &Proto).and_then(|roster| roster::check_fits(&roster, &settings));
     fits.map_err(super::misconfigured)?;
     let done = follow(&settings, no_start, true);
-    say!("\nnext: running daemons keep their old configuration until you restart them:");
-    say!("  {RESTART_DAEMONS}");
+    say!("\nnext: running daemons keep their old configuration until you run `zeta-bft apply`");
     crate::admin::guard::hint(&settings).inspect(|hint| say!("  {hint}"));
     Ok(done)
 }
-
-/// Restarts the daemons that are running, and leaves stopped ones stopped.
-pub(super) const RESTART_DAEMONS: &str =
-    "systemctl try-restart zeta-bft-hand.service zeta-bft-warden.service 'zeta-bft-agent@*.service'";
 
 /// Writes the polkit rule and activates the units. A failed step is reported and the others still run.
 fn follow(settings: &Settings, no_start: bool, take_back: bool) -> ExitCode {
@@ -197,7 +192,7 @@ fn run_systemctl(verb: &[&str], units: &[String]) -> bool {
 fn explained(paths: &Paths, error: SetupError) -> Failure {
     let hint = match &error {
         SetupError::Finished { .. } if paths.dir().is_none() => {
-            "check it with `zeta-bft check-config`; after changing node.toml, run `zeta-bft init --refresh`"
+            "check it with `zeta-bft check-config`; after changing node.toml, run `zeta-bft apply`"
         }
         SetupError::Finished { .. } => "check it with `zeta-bft check-config`",
         SetupError::EarlierJournal { .. } => "restore the roster, or move the journal away to start over",

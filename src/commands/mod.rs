@@ -16,6 +16,7 @@ pub mod approve;
 pub mod ask;
 mod brief_log;
 pub mod certify;
+mod change;
 pub mod check_config;
 pub mod completions;
 pub mod daemon;
@@ -97,6 +98,10 @@ enum Command {
     TestPage(test_page::Args),
     Fleet(fleet::Args),
     Init(init::Args),
+    Mode(change::ModeArgs),
+    Apply(change::ApplyArgs),
+    Member(change::MemberArgs),
+    RotateKey(change::RotateKeyArgs),
     Adopt(adopt::Args),
     Guard(guard::Args),
     Keygen(keygen::Args),
@@ -172,6 +177,10 @@ impl Cli {
             Command::TestPage(args) => test_page::run(&paths, &args),
             Command::Fleet(args) => fleet::run(&paths, args),
             Command::Init(args) => init::run(&paths, args),
+            Command::Mode(args) => change::mode(&paths, args),
+            Command::Apply(args) => change::apply(&paths, args),
+            Command::Member(args) => change::member(&paths, args),
+            Command::RotateKey(args) => change::rotate_key(&paths, args),
             Command::Adopt(args) => adopt::run(&paths, args),
             Command::Guard(args) => guard::run(&paths, &args),
             Command::Leash(args) => leash::run(&args),

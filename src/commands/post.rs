@@ -6,6 +6,7 @@ use crate::admin::report::Report;
 use crate::backend::process::ProcessBackend;
 use crate::backend::systemd::SystemdBackend;
 use crate::commands::error::Failure;
+use crate::config::loaded::{self, Daemon};
 use crate::daemon::post::{self, Evidence, PostConfig};
 use crate::daemon::wrapper::Relay;
 use crate::sys::paths::Paths;
@@ -23,6 +24,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
+    loaded::publish(paths, &Daemon::Post(args.number));
     let (settings, posts) = super::posts::load(paths)?;
     let (number, count) = (args.number, posts.plan.count);
     if !(1..=count).contains(&number) {

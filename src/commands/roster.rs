@@ -42,10 +42,11 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let Command::Sign(args) = args.command;
     let settings = config::load(paths).map_err(super::misconfigured)?;
+    let _lock = crate::admin::change::lock(paths).map_err(super::change::failure)?;
     let file = args.operator_key.unwrap_or_else(|| paths.operator_key());
     let operator = keys::load(&file).map_err(|error| match error {
         KeyFileError::Missing { .. } => Failure::new(error).hint(
-            "pass it with `--operator-key FILE`. If it is lost, run `zeta-bft keygen FILE` and add `--new-operator`",
+            "pass it with `--operator-key FILE`. If it is lost, run `zeta-bft rotate-key operator --new-key FILE`",
         ),
         _ => Failure::new(error),
     })?;
@@ -55,12 +56,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
     say!("kept roster {} as {}", made.before.epoch(), made.kept.display());
     say!("wrote roster {} to {}", made.after.epoch(), paths.roster().display());
-    say!("\nnext:");
-    say!("  restart the warden and every agent: an agent whose roster differs from the warden's cannot vote");
-    if paths.dir().is_none() {
-        say!("  {}", super::init::RESTART_DAEMONS);
-        say!("  zeta-bft init --refresh     # if personas were added or removed");
-    }
+    say!("\nnext: run `zeta-bft apply` to restart the warden and the agents with this roster");
     Ok(ExitCode::SUCCESS)
 }
 

@@ -4,6 +4,7 @@ use super::daemon;
 use crate::backend::process::ProcessBackend;
 use crate::backend::systemd::SystemdBackend;
 use crate::commands::error::Failure;
+use crate::config::loaded::{self, Daemon};
 use crate::daemon::warden::pager::{Courier, Routes};
 use crate::daemon::warden::succession::SuccessionError;
 use crate::daemon::warden::{self, Extras, OpenJournal, WardenError};
@@ -26,6 +27,7 @@ pub struct Args {
 /// [`Failure`] for people.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
+    loaded::publish(paths, &Daemon::Warden);
     let (settings, roster) = daemon::committee(paths)?;
     let (fleet, routes) = {
         let (_, extensions) = crate::config::load_extended(paths).map_err(super::misconfigured)?;
@@ -77,7 +79,7 @@ fn explained(error: WardenError) -> Failure {
             Some("start the warden once with the old roster and key, so that it records the repair's outcome")
         }
         WardenError::NotTheRosters { .. } => {
-            Some("restore the key that the roster lists, or add this key with `zeta-bft roster sign`")
+            Some("restore the key that the roster lists, or add this key with `zeta-bft apply`")
         }
         _ => None,
     };

@@ -3,6 +3,7 @@
 use super::daemon;
 use crate::admin::up::parent::leave_terminal;
 use crate::commands::error::Failure;
+use crate::config::loaded::{self, Daemon};
 use crate::config::settings::default_probe;
 use crate::daemon::wrapper::rollback::Keeper;
 use crate::daemon::wrapper::{Relay, TickOptions, WrapperConfig, WrapperError, run_with};
@@ -37,6 +38,7 @@ pub struct Args {
 /// # Errors
 /// [`Failure`] for people.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
+    loaded::publish(paths, &Daemon::Wrapper(args.persona.clone()));
     let (settings, mut extensions) = crate::config::load_extended(paths).map_err(super::misconfigured)?;
     let known: Vec<_> = settings.personas.keys().map(PersonaId::as_str).collect();
     let mut persona = settings.personas.get(&args.persona).cloned().ok_or_else(|| {

@@ -13,6 +13,7 @@ pub(crate) mod fleet;
 mod fragments;
 mod inputs;
 pub mod k3s;
+pub(crate) mod loaded;
 pub mod never;
 pub(crate) mod page;
 pub mod patterns;
@@ -111,7 +112,26 @@ pub(crate) fn load_file_extended(paths: &Paths, file: &Path) -> Result<(Settings
     checks::extended(&Inputs::new(vec![files::read_argument(file)?])?, paths, &Users::OfThisMachine)
 }
 
+/// Checks edited [`sources`] before they are written.
+pub(crate) fn check_sources(
+    sources: &[Source],
+    paths: &Paths,
+    users: &Users,
+) -> Result<(Settings, Extensions), ConfigError> {
+    checks::extended(&Inputs::new(sources.to_vec())?, paths, users)
+}
+
+/// Checks only that each file is valid TOML with known keys.
+pub(crate) fn check_syntax(sources: &[Source]) -> Result<(), ConfigError> {
+    Inputs::new(sources.to_vec()).map(drop)
+}
+
 fn node_inputs(paths: &Paths) -> Result<Inputs, ConfigError> {
+    Inputs::new(sources(paths)?)
+}
+
+/// The text of `node.toml` and of each file in `conf.d`, named by its path.
+pub(crate) fn sources(paths: &Paths) -> Result<Vec<Source>, ConfigError> {
     let mut files = vec![paths.node_toml()];
     files.extend(files::fragments_in(&paths.conf_d())?);
     if paths.dir().is_none() {
@@ -121,8 +141,7 @@ fn node_inputs(paths: &Paths) -> Result<Inputs, ConfigError> {
         }
         files.iter().try_for_each(|file| owned_by_root(file))?;
     }
-    let sources = files.iter().map(|file| files::read(file)).collect::<Result<_, _>>()?;
-    Inputs::new(sources)
+    files.iter().map(|file| files::read(file)).collect()
 }
 
 /// One file and nothing beside it (`up --config FILE`).

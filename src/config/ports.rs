@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 
-const HEADER: &str = "# Each persona's offset from the first port in [metrics]. Written by `zeta-bft roster sign`.\n";
+const HEADER: &str = "# Each persona's offset from the first port in [metrics]. Written with each new roster.\n";
 
 /// Port offsets by persona name.
 pub(crate) type Offsets = BTreeMap<String, u16>;
@@ -54,6 +54,10 @@ fn assign(mut offsets: Offsets, personas: BTreeSet<&str>) -> Offsets {
 
 /// Saves `offsets` for every later load of the configuration.
 pub(crate) fn save(paths: &Paths, offsets: &Offsets) -> io::Result<()> {
-    let text = HEADER.to_owned() + &toml::to_string(offsets).map_err(io::Error::other)?;
-    files::replace(&file(paths), text.as_bytes(), 0o644)
+    files::replace(&file(paths), text(offsets)?.as_bytes(), 0o644)
+}
+
+/// The content of the file.
+pub(crate) fn text(offsets: &Offsets) -> io::Result<String> {
+    Ok(HEADER.to_owned() + &toml::to_string(offsets).map_err(io::Error::other)?)
 }

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Largest roster file that is read, in bytes.
-const MAX_BYTES: u64 = 128 * 1024;
+pub(crate) const MAX_BYTES: u64 = 128 * 1024;
 
 /// Why there is no roster.
 #[derive(Debug, thiserror::Error)]
@@ -68,20 +68,20 @@ pub enum RosterFileError {
     },
     /// node.toml has a persona that the roster does not have.
     #[error(
-        "persona {0} is in node.toml but not in the roster: sign a new roster (`zeta-bft roster sign`), or remove \
+        "persona {0} is in node.toml but not in the roster: sign a new roster (`zeta-bft apply`), or remove \
          it from node.toml"
     )]
     MissingMember(PersonaId),
     /// The roster has a persona that node.toml does not have.
     #[error(
         "persona {0} is in the roster but not in node.toml: add [personas.{0}], or sign a new roster (`zeta-bft \
-         roster sign`)"
+         apply`)"
     )]
     MissingPersona(PersonaId),
     /// The two disagree on a vendor.
     #[error(
         "persona {persona} has vendor {roster} in the roster but {configured} in node.toml: correct node.toml, or \
-         sign a new roster (`zeta-bft roster sign`)"
+         sign a new roster (`zeta-bft apply`)"
     )]
     OtherVendor {
         /// Who.

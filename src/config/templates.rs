@@ -27,7 +27,7 @@ pub fn default_up_toml(vendor_clis: bool) -> String {
 /// The same, with a vendor's own CLI only where `wanted` says so of its program.
 pub fn up_toml(wanted: impl Fn(&str) -> bool) -> String {
     let mut text = String::from(
-        "# Written by `zeta-bft up`. After editing it, run `zeta-bft check-config`.\n\n\
+        "# Written by `zeta-bft up`. After editing it, run `zeta-bft apply`.\n\n\
          cluster = \"local\"\nnode = \"local\"\n# act: make repairs. observe: only record them.\n\
          mode = \"act\"\n# f: faulty vendors to tolerate. q: vendors that must agree on a repair.\nf = 1\nq = 2\n",
     );

@@ -84,12 +84,12 @@ impl Users {
 }
 
 /// The user that a persona's wrapper runs as.
-pub(super) fn of_wrapper(persona: &str) -> String {
+pub(crate) fn of_wrapper(persona: &str) -> String {
     format!("zeta-{persona}")
 }
 
 /// The user that a persona's agent runs as.
-pub(super) fn of_agent(persona: &str) -> String {
+pub(crate) fn of_agent(persona: &str) -> String {
     format!("zeta-bft-{persona}")
 }
 

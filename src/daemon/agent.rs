@@ -60,6 +60,9 @@ use tracing::info;
 /// Everybody on the node may knock: peers are known by their process, and statements prove their authors.
 const SOCKET_MODE: u32 = 0o666;
 
+/// The task in [`AgentError::Ended`] when the agent exits on purpose, to load a new roster or configuration.
+pub(crate) const OUTDATED: &str = "configuration";
+
 /// Why an agent did not start, or ended by itself.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
@@ -189,8 +192,10 @@ pub(crate) async fn run_extended<B: Backend>(
     tasks.spawn(units::watch(backend, units, sender.clone()));
     let (signed, counted_by) = (paths.roster(), roster.digest());
     let is_outdated = move || config::roster::load(&signed, &Proto).is_ok_and(|signed| signed.digest() != counted_by);
-    tasks.spawn(warden::keep_connected(paths.warden_socket(), sender.clone(), is_outdated));
-    tasks.spawn(configuration::outdated(paths.clone(), policy.digest, sender.clone()));
+    let end_when_outdated = [
+        tasks.spawn(warden::keep_connected(paths.warden_socket(), sender.clone(), is_outdated)).id(),
+        tasks.spawn(configuration::outdated(paths.clone(), policy.digest, sender.clone())).id(),
+    ];
     let gossip = Arc::new(peers::Gossip {
         me: persona.clone(),
         roster: Arc::clone(&roster),
@@ -243,7 +248,10 @@ pub(crate) async fn run_extended<B: Backend>(
     let ended = tokio::select! {
         () = shutdown => Ok(()),
         () = event_loop.run(receiver) => Err(AgentError::Ended("guardian")),
-        _ = tasks.join_next() => Err(AgentError::Ended("observer")),
+        task = tasks.join_next_with_id() => match task {
+            Some(Ok((id, _))) if end_when_outdated.contains(&id) => Err(AgentError::Ended(OUTDATED)),
+            _ => Err(AgentError::Ended("observer")),
+        },
     };
     info!(%persona, "agent stopping");
     if ended.is_ok() {

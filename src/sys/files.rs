@@ -72,18 +72,38 @@ pub(crate) fn read_regular(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     read_limited(file, limit)
 }
 
+/// The limit for state files, unit files and other small files that have none of their own.
+#[cfg(feature = "node")]
+pub(crate) const SMALL_FILE: u64 = 1024 * 1024;
+
+/// As [`read_regular`], for UTF-8 text.
+#[cfg(feature = "node")]
+pub(crate) fn read_text(path: &Path, limit: u64) -> io::Result<String> {
+    String::from_utf8(read_regular(path, limit)?).map_err(|_| io::Error::new(ErrorKind::InvalidData, "not UTF-8 text"))
+}
+
 /// As [`read_regular`], but also reads a pipe that has a writer, as in `/dev/stdin` or `<(command)`.
 #[cfg(feature = "node")]
 pub(crate) fn read_regular_or_pipe(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
-    use std::os::unix::fs::FileTypeExt as _;
-    if !path.metadata()?.file_type().is_fifo() {
+    if path.metadata()?.is_file() {
         return read_regular(path, limit);
     }
-    // Opening does not wait for a writer. Reading then waits only while there is one.
-    let pipe = open_nonblocking(path)?;
-    rustix::fs::fcntl_setfl(&pipe, rustix::fs::OFlags::empty())?;
-    let bytes = read_limited(pipe, limit)?;
+    let bytes = read_limited(open_regular_or_pipe(path)?, limit)?;
     if bytes.is_empty() { Err(io::Error::other("nothing was written to this pipe")) } else { Ok(bytes) }
+}
+
+/// Opens a regular file or a pipe, and refuses a device. It does not wait for a pipe's writer, and reading waits only while
+/// there is one.
+#[cfg(feature = "node")]
+pub(crate) fn open_regular_or_pipe(path: &Path) -> io::Result<File> {
+    use std::os::unix::fs::FileTypeExt as _;
+    let file = open_nonblocking(path)?;
+    let kind = file.metadata()?.file_type();
+    if !kind.is_file() && !kind.is_fifo() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    rustix::fs::fcntl_setfl(&file, rustix::fs::OFlags::empty())?;
+    Ok(file)
 }
 
 #[cfg(feature = "node")]

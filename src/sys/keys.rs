@@ -144,10 +144,7 @@ pub fn save(path: &Path, key: &SigningKey) -> Result<(), KeyFileError> {
             _ => KeyFileError::Io { doing, path: path.to_owned(), source },
         }
     };
-    let mut pair = KeypairBytes { secret_key: *key.seed(), public_key: None };
-    let pem = pair.to_pkcs8_pem(LineEnding::LF);
-    pair.secret_key.zeroize();
-    let pem = pem.map_err(|e| error("encode")(io::Error::other(e.to_string())))?;
+    let pem = encode(key).map_err(error("encode"))?;
 
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(error("create"))?;
     let written = file.write_all(pem.as_bytes()).and_then(|()| file.sync_all()).and_then(|()| files::sync_folder(path));
@@ -156,6 +153,14 @@ pub fn save(path: &Path, key: &SigningKey) -> Result<(), KeyFileError> {
         let _ = std::fs::remove_file(path);
         error("write")(source)
     })
+}
+
+/// The content of a key file.
+pub(crate) fn encode(key: &SigningKey) -> io::Result<Zeroizing<String>> {
+    let mut pair = KeypairBytes { secret_key: *key.seed(), public_key: None };
+    let pem = pair.to_pkcs8_pem(LineEnding::LF);
+    pair.secret_key.zeroize();
+    pem.map_err(|error| io::Error::other(error.to_string()))
 }
 
 fn is_private(meta: &Metadata, path: &Path, credentials: Option<&Path>) -> bool {

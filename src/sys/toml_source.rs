@@ -14,7 +14,7 @@ const WINDOW: usize = 160;
 const MAX_MESSAGE: usize = 500;
 
 /// A configuration file as read.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Source {
     /// Its name, as shown in complaints.
     pub name: String,

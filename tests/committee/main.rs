@@ -4,8 +4,10 @@
 //! However many threads the tests have, at most two committees run at once ([`turn`]), and one alone where time is measured.
 
 mod budgets;
+mod changes;
 mod doctor;
 mod drill;
+mod edits;
 mod ends;
 mod frozen;
 mod health;

@@ -25,7 +25,7 @@ async fn new_keys_and_their_roster_are_taken_over_with_all_that_the_journal_hold
     new_key(&node.paths.warden_key());
     new_key(&node.paths.persona_key(&PersonaId::new("vera").unwrap()));
     let (code, said) = node.refused();
-    assert!(code == Some(1) && said.contains("add this key with `zeta-bft roster sign`"), "{said}");
+    assert!(code == Some(1) && said.contains("add this key with `zeta-bft apply`"), "{said}");
     let (well, said) = node.run(&["roster", "sign"]);
     assert!(well && said.contains("vera has a new key\nthe warden has a new key\nkept roster 1 as "), "{said}");
     assert_eq!(std::fs::read(node.paths.roster_of(1)).unwrap(), first);

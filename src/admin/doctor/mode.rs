@@ -8,6 +8,8 @@ use crate::protocol::statement::ReceiptKind;
 use crate::wire::v1::HistoryEntry;
 use std::collections::BTreeMap;
 
+const APPLY: &str = "run `zeta-bft apply`";
+
 /// Says what mode the node is in. `asked`: what the warden says.
 pub fn check(settings: &Settings, asked: &Asked) -> Section {
     check_with(settings, settings.page.is_some(), asked)
@@ -22,14 +24,14 @@ pub(super) fn check_with(settings: &Settings, pages: bool, asked: &Asked) -> Sec
         && running.mode != written
     {
         let text = format!("the warden is running in {} mode, but node.toml says {written}", running.mode);
-        section.warning("mode-not-in-force", "mode", text, restart(settings));
+        section.warning("mode-not-in-force", "mode", text, APPLY);
     }
     if settings.policy.drill {
         section.warning(
             "drill",
             "policy",
             "drill mode disables budgets or cool-downs, so a failing repair can repeat without limit",
-            "remove [policy.drill] from node.toml, then restart the warden",
+            "remove [policy.drill] from node.toml, then run `zeta-bft apply`",
         );
     }
     // What `up` runs is for trying things out, in somebody's terminal.
@@ -38,7 +40,7 @@ pub(super) fn check_with(settings: &Settings, pages: bool, asked: &Asked) -> Sec
     }
     match settings.policy.mode {
         Mode::Act => return section.summed_up("act: faults confirmed by a quorum are repaired"),
-        Mode::Observe => would_have(settings, &asked.history, &mut section),
+        Mode::Observe => would_have(&asked.history, &mut section),
     }
     section
 }
@@ -52,17 +54,8 @@ fn nobody_is_called(settings: &Settings, section: &mut Section) {
     }
 }
 
-/// What makes a change of the mode count.
-fn restart(settings: &Settings) -> &'static str {
-    match settings.paths.dir() {
-        None => "run `systemctl restart zeta-bft-hand zeta-bft-warden`",
-        Some(_) => "restart `zeta-bft up`",
-    }
-}
-
-fn would_have(settings: &Settings, history: &Result<Vec<HistoryEntry>, String>, section: &mut Section) {
-    let (file, restart) = (settings.paths.node_toml(), restart(settings));
-    let switch = format!("to enable repairs, set mode = \"act\" in {}, then {restart}", file.display());
+fn would_have(history: &Result<Vec<HistoryEntry>, String>, section: &mut Section) {
+    let switch = "to enable repairs, run `zeta-bft mode act`".to_owned();
     let entries = match history {
         Ok(entries) => entries,
         Err(why) => {
@@ -139,7 +132,7 @@ mod tests {
         let report = Report::of(&[section]);
         let text = report.render();
         assert!(text.contains("observe: repairs are disabled; 3 would have been made"), "{text}");
-        assert!(text.contains("next: to enable repairs, set mode = \"act\" in /d/etc/node.toml"), "{text}");
+        assert!(text.contains("next: to enable repairs, run `zeta-bft mode act`"), "{text}");
         assert!(text.contains("lior: WOULD_ACT: restart after CRASH, 2 times, last at 2026-03-01T00:00:00Z"), "{text}");
         assert!(text.contains("otto/agent: WOULD_ACT: restart after CRASH, once"), "{text}");
         assert!(!text.contains("vera") && report.exit_code() == 0, "{text}");

@@ -294,10 +294,7 @@ fn sessions(view: &QuorumView, section: &mut Section) {
         }
         if persona.policy_matches == Some(false) {
             let text = "uses a different roster or policy than the warden, so it does not vote";
-            let fix = format!(
-                "load the current configuration: `systemctl restart zeta-bft-agent@{} zeta-bft-hand zeta-bft-warden`",
-                persona.persona
-            );
+            let fix = "load the current configuration with `zeta-bft apply`";
             section.warning("agent-other-policy", &who, text, fix);
         }
     }

@@ -70,7 +70,7 @@ pub fn check(node: &Node, settings: &Settings) -> Section {
                     "roster-misfit",
                     "roster",
                     error.to_string(),
-                    "correct node.toml, or run `zeta-bft roster sign` if the personas changed",
+                    "correct node.toml, or run `zeta-bft apply` if the personas changed",
                 );
             }
             let (f, q) = (settings.f as usize, settings.q as usize);
@@ -81,7 +81,7 @@ pub fn check(node: &Node, settings: &Settings) -> Section {
                     "roster-counts",
                     "roster",
                     text,
-                    "set the roster's values in node.toml, or run `zeta-bft roster sign`",
+                    "set the roster's values in node.toml, or run `zeta-bft apply`",
                 );
             }
             Some(roster)
@@ -161,11 +161,11 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Sectio
                 let fix = match &error {
                     KeyFileError::Exposed { path, .. } => {
                         format!(
-                            "chmod 600 {}; if it may have been read, create a new key and sign a new roster",
+                            "chmod 600 {}; if it may have been read, replace it with `zeta-bft rotate-key`",
                             path.display()
                         )
                     }
-                    _ => "restore it from a backup, or run `zeta-bft keygen` and sign a new roster".to_owned(),
+                    _ => "restore it from a backup, or replace it with `zeta-bft rotate-key`".to_owned(),
                 };
                 section.error("key-bad", &file, error.to_string(), fix);
                 continue;
@@ -173,11 +173,16 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Sectio
         };
         if let Some(listed) = listed.filter(|listed| *listed != public) {
             let text = format!("{file} has public key {public}, but the roster lists {listed} for {holder}");
-            section.error("key-misfit", &file, text, "restore the key, or sign a new roster");
+            section.error(
+                "key-misfit",
+                &file,
+                text,
+                "restore the key, or put this one in the roster with `zeta-bft apply`",
+            );
         }
         if let Some(first) = holders.insert(public, holder.clone()) {
             let text = format!("{first} and {holder} share a key; each needs its own");
-            section.error("key-shared", &file, text, "create a new key with `zeta-bft keygen` and sign a new roster");
+            section.error("key-shared", &file, text, "replace one of them with `zeta-bft rotate-key`");
         }
     }
 }

@@ -48,7 +48,7 @@ pub(crate) fn save_known(paths: &Paths, known: &BTreeSet<String>) -> io::Result<
 /// The units that are not new. Without the file (release 0.1.0, or a restored backup) they are inferred: an agent that has ever run
 /// left a state directory, and an enabled unit is linked into the target.
 pub(crate) fn known(paths: &Paths, policy: &Policy, links: &[String]) -> io::Result<BTreeSet<String>> {
-    match std::fs::read_to_string(known_file(paths)) {
+    match files::read_text(&known_file(paths), files::SMALL_FILE) {
         Ok(text) => return Ok(text.split_whitespace().map(str::to_owned).collect()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
@@ -119,7 +119,7 @@ pub(crate) fn plan(
 }
 
 /// Whether `unit` is the shipped persona unit or a copy of it.
-fn is_our_wrapper(unit: &str, persona: &str, found: &UnitStatus) -> bool {
+pub(crate) fn is_our_wrapper(unit: &str, persona: &str, found: &UnitStatus) -> bool {
     let adopted = found.lists("DropInPaths", &adoption_drop_in(unit).to_string_lossy());
     found.starts_wrapper(persona) && found.lists("PartOf", TARGET) && !adopted
 }

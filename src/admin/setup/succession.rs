@@ -106,7 +106,7 @@ pub fn sign_next(
     Ok(Succession { before, kept, after })
 }
 
-fn differences(before: &Roster, after: &Roster) -> Vec<String> {
+pub(crate) fn differences(before: &Roster, after: &Roster) -> Vec<String> {
     let mut found = Vec::new();
     for member in after.members() {
         match before.member(&member.persona) {

@@ -1,14 +1,15 @@
-//! Runs `systemctl` with a time limit, for `init` and `adopt`.
+//! Runs `systemctl` with a time limit, for the commands that set up or change a node.
 
 use crate::backend::systemd::wrapper::Definition;
+use crate::protocol::types::Timestamp;
 use std::collections::BTreeMap;
 use std::process::Stdio;
 use std::time::Duration;
 
 /// A daemon that keeps failing holds its start job open, so `systemctl` may never return.
 const LIMIT: Duration = Duration::from_secs(60);
-const PROPERTIES: &str =
-    "--property=LoadState,ActiveState,UnitFileState,FreezerState,MainPID,ExecStart,PartOf,DropInPaths";
+const PROPERTIES: &str = "--property=LoadState,ActiveState,UnitFileState,FreezerState,MainPID,ExecStart,PartOf,\
+                          DropInPaths,Job,ExecMainStartTimestampMonotonic";
 
 /// A command that failed.
 #[derive(Debug, thiserror::Error)]
@@ -85,6 +86,21 @@ impl UnitStatus {
         matches!(self.get("ActiveState"), "active" | "activating" | "reloading")
     }
 
+    /// Whether it has a job, or is on its way to another state.
+    pub(crate) fn is_changing(&self) -> bool {
+        !matches!(self.get("Job"), "" | "0") || matches!(self.get("ActiveState"), "activating" | "deactivating")
+    }
+
+    pub(crate) fn main_pid(&self) -> Option<u32> {
+        self.get("MainPID").parse().ok().filter(|pid| *pid != 0)
+    }
+
+    /// When the main process started, on `CLOCK_MONOTONIC`.
+    pub(crate) fn started_at(&self) -> Timestamp {
+        let micros: u64 = self.get("ExecMainStartTimestampMonotonic").parse().unwrap_or(0);
+        Timestamp::from_nanos(micros.saturating_mul(1000))
+    }
+
     pub(crate) fn is_failed(&self) -> bool {
         self.get("ActiveState") == "failed"
     }
@@ -100,8 +116,7 @@ impl UnitStatus {
 
     /// Whether the main process is the wrapper; `None` without one.
     pub(crate) fn runs_wrapper(&self) -> Option<bool> {
-        let pid = self.get("MainPID").parse().ok().filter(|pid| *pid != 0)?;
-        Definition::of(self.get("ExecStart")).is_wrapper_process(pid)
+        Definition::of(self.get("ExecStart")).is_wrapper_process(self.main_pid()?)
     }
 
     /// Whether `word` is an item of the list property `name`.

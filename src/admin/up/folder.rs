@@ -164,7 +164,7 @@ fn fits(socket: &Path) -> Result<(), UpError> {
     if fits { Ok(()) } else { Err(UpError::PathTooLong { path: socket.to_owned() }) }
 }
 
-/// Sockets and scrape addresses, in `run` itself and in the folders of the daemons.
+/// Sockets, scrape addresses and records of the loaded configuration, in `run` itself and in the folders of the daemons.
 fn leftovers(paths: &Paths) -> std::io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(paths.run())? {
@@ -178,7 +178,8 @@ fn leftovers(paths: &Paths) -> std::io::Result<Vec<PathBuf>> {
         }
     }
     let left = |path: &PathBuf| {
-        path.extension().is_some_and(|kind| kind == "sock") || path.file_name().is_some_and(|name| name == "metrics")
+        path.extension().is_some_and(|kind| kind == "sock")
+            || path.file_name().is_some_and(|name| name == "metrics" || name == "loaded.json")
     };
     found.retain(left);
     Ok(found)

@@ -198,6 +198,16 @@ impl Pid1 {
         self.table().units.get(unit).map(|unit| unit.state)
     }
 
+    /// Every unit's state.
+    pub(super) fn units(&self) -> Vec<(UnitName, UnitState)> {
+        self.table().units.iter().map(|(name, unit)| (name.clone(), unit.state)).collect()
+    }
+
+    /// Removes a stopped unit.
+    pub(super) fn forget(&self, unit: &UnitName) {
+        self.table().units.remove(unit);
+    }
+
     /// Every subject's state, and what changes from then on.
     pub fn watch(&self) -> (Vec<(SubjectName, UnitState)>, broadcast::Receiver<Change>) {
         let table = self.table();

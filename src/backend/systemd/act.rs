@@ -104,8 +104,7 @@ fn unchanged(paths: &Paths, request: &ActionRequest) -> Result<(), BackendError>
     match digest {
         Ok(digest) if digest == request.policy => Ok(()),
         Ok(_) => Err(BackendError::NotAsked(
-            "node.toml changed after this repair was authorised. Run `systemctl restart zeta-bft-hand zeta-bft-warden`"
-                .into(),
+            "node.toml changed after this repair was authorised. Run `zeta-bft apply`".into(),
         )),
         Err(error) => Err(BackendError::NotAsked(format!("cannot reload the configuration: {error}"))),
     }
@@ -422,7 +421,7 @@ pub(super) fn refused(error: zbus::Error) -> BackendError {
 fn output(path: &Path) -> String {
     use std::io::Read as _;
     let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(OUTPUT_MAX).read_to_end(&mut bytes));
+    let read = crate::sys::files::open_plain(path).and_then(|file| file.take(OUTPUT_MAX).read_to_end(&mut bytes));
     match read {
         Ok(_) => String::from_utf8_lossy(&bytes).into_owned(),
         Err(error) => format!("(no output: {error})"),

@@ -5,7 +5,7 @@ use crate::config;
 use crate::protocol::types::Digest;
 use crate::sys::paths::Paths;
 use std::time::Duration;
-use tracing::error;
+use tracing::warn;
 
 /// How often it is looked whether the warden counts by another configuration.
 const LOOK: Duration = Duration::from_secs(5);
@@ -22,7 +22,7 @@ pub(super) async fn outdated(paths: Paths, counted_by: Digest, sender: EventSend
         let paths = paths.clone();
         let written = tokio::task::spawn_blocking(move || config::load(&paths)).await;
         if written.is_ok_and(|written| written.is_ok_and(|settings| settings.policy.digest != counted_by)) {
-            return error!(
+            return warn!(
                 "the configuration changed since this agent started; exiting so that it restarts with the new one"
             );
         }

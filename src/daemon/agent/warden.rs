@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 /// Longest wait for the answer to a call.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
@@ -53,7 +53,7 @@ pub(super) async fn keep_connected(socket: PathBuf, sender: EventSender, is_outd
         let mut stood = false;
         let Err(broken) = hold_line(&socket, &sender, &mut stood, &is_outdated).await;
         if matches!(broken, Broken::Outdated) {
-            return error!("{broken}");
+            return warn!("{broken}");
         }
         if matches!(broken, Broken::Gone(_)) || sender.send(Message::WardenDown).await.is_err() {
             return;

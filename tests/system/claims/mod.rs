@@ -1,6 +1,7 @@
 //! The claims, by area.
 
 mod adopt;
+mod changes;
 mod crashes;
 mod doctor;
 mod faults;
@@ -35,6 +36,7 @@ pub fn all() -> impl Iterator<Item = Claim> {
         vendor_clis::CLAIMS,
         vendor_presets::CLAIMS,
         posts::CLAIMS,
+        changes::CLAIMS,
         crashes::CLAIMS,
         k3s::CLAIMS,
         lookout::CLAIMS,

@@ -1,0 +1,132 @@
+//! Changes a running node in one step: `mode`, `apply`, `member` and `rotate-key`.
+//!
+//! 1. [`draft`] works out the new configuration, keys and roster in memory, and validates them.
+//! 2. [`plan`] compares them with what each daemon has loaded, and [`committee`] decides whether it is safe to begin.
+//! 3. [`transaction`] writes the files. It saves them in one record first, so an interrupted run is completed by the next.
+//! 4. [`rollout`] restarts the outdated daemons. It needs no record: a daemon that is up to date is skipped.
+//!
+//! No hold is placed or released: `release --all` would also lift the operator's holds and reset budgets. A restart is a job
+//! of the service manager, and the committee never repairs a unit that has one.
+
+mod accounts;
+pub(crate) mod committee;
+mod draft;
+mod edit;
+mod plan;
+mod rollout;
+mod roster;
+mod services;
+mod transaction;
+mod wait;
+
+pub(crate) use draft::{NewMember, Request};
+pub(crate) use roster::KeyOwner;
+pub(crate) use transaction::lock;
+
+use crate::sys::paths::Paths;
+use committee::Committee;
+use draft::Draft;
+use plan::Plan;
+use services::Services;
+use std::path::PathBuf;
+use std::time::Duration;
+use transaction::Transaction;
+
+/// The flags that all of these commands share.
+#[derive(Debug)]
+pub(crate) struct Options {
+    pub(crate) dry_run: bool,
+    /// Go on although an agent is missing or a repair does not end.
+    pub(crate) force: bool,
+    /// Longest wait for running ticks, and for a running repair.
+    pub(crate) wait: Duration,
+    pub(crate) interrupt_ticks: bool,
+    pub(crate) operator_key: Option<PathBuf>,
+    pub(crate) ca_key: Option<PathBuf>,
+}
+
+/// Why a change was refused or stopped, and what to do about it.
+#[derive(Debug)]
+pub(crate) struct ChangeError {
+    pub(crate) source: Box<dyn std::error::Error + Send + Sync>,
+    pub(crate) hint: Option<String>,
+}
+
+impl ChangeError {
+    fn new(problem: impl Into<Box<dyn std::error::Error + Send + Sync>>, hint: impl Into<String>) -> Self {
+        Self { source: problem.into(), hint: Some(hint.into()) }
+    }
+
+    fn io(verb: &str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Self {
+        let action = format!("cannot {verb} {}", path.display());
+        move |error| Self {
+            hint: (error.kind() == std::io::ErrorKind::PermissionDenied)
+                .then(|| "run this command as root, or as the user that started `zeta-bft up`".to_owned()),
+            source: format!("{action}: {error}").into(),
+        }
+    }
+}
+
+impl<E: std::error::Error + Send + Sync + 'static> From<E> for ChangeError {
+    fn from(error: E) -> Self {
+        Self { source: error.into(), hint: None }
+    }
+}
+
+/// Carries out `request`, or with `dry_run` lists its steps. `say` gets each line of output.
+pub(crate) fn run(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(&str)) -> Result<(), ChangeError> {
+    request.refuse_on_nixos(paths)?;
+    crate::config::roster::read(&paths.roster())?;
+    let _lock = lock(paths)?;
+    let interrupted = Transaction::interrupted(paths)?;
+    if let Some(earlier) = &interrupted {
+        say(&format!("`zeta-bft {}` did not finish; continuing it", earlier.command));
+        if options.dry_run && !earlier.is_written() {
+            say("dry run: its remaining files would be written first. The other steps can be listed only after that");
+            return Ok(());
+        }
+        if !options.dry_run {
+            earlier.write(paths, say)?;
+        }
+    }
+    // Repeating a rotation would otherwise replace the key a second time.
+    let repeated = interrupted.as_ref().is_some_and(|earlier| earlier.command == request.to_string());
+    let draft = Draft::new(paths, request, repeated, options)?;
+    let services = Services::find(paths, &draft.settings)?;
+    let committee = Committee { paths, services: &services, options, say };
+    let plan = Plan::new(&draft, &committee, request)?;
+    if !plan.steps.is_empty() {
+        committee.check_ready(&draft, request, interrupted.is_some())?;
+    }
+    let mut steps = draft.steps();
+    steps.extend(plan.steps.iter().map(ToString::to_string));
+    let finish = |plan: &Plan, last_line: &str| {
+        draft.notes.iter().chain(&plan.notes).for_each(|note| say(&format!("note: {note}")));
+        say(last_line);
+    };
+    if options.dry_run {
+        steps.iter().enumerate().for_each(|(index, step)| say(&format!("{:>2}. {step}", index + 1)));
+        finish(&plan, if steps.is_empty() { "dry run: nothing to do" } else { "dry run: nothing was changed" });
+        return Ok(());
+    }
+    if steps.is_empty() && interrupted.is_none() {
+        finish(&plan, &format!("nothing to do: {}", draft.summary()));
+        return Ok(());
+    }
+    if !plan.steps.is_empty() && draft.changes_roster() {
+        committee.await_repairs(&draft)?;
+    }
+    draft.prepare(say)?;
+    Transaction::begin(paths, request.to_string(), &draft.writes, draft.roster.digest())?.write(paths, say)?;
+    // New units and users exist only now, and a daemon may have restarted meanwhile.
+    let draft = Draft::new(paths, request, true, options)?;
+    if !draft.writes.is_empty() {
+        return Err(ChangeError::new("the configuration changed while this command was running", "run it again"));
+    }
+    services.reload()?;
+    let plan = Plan::new(&draft, &committee, request)?;
+    rollout::run(&plan, &draft, &committee)?;
+    Transaction::end(paths)?;
+    finish(&plan, &format!("done: {}", draft.summary()));
+    Ok(())
+}

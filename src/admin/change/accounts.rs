@@ -1,0 +1,150 @@
+//! Creates the users, home and unit of a new member whose name the package does not ship.
+
+use super::ChangeError;
+use crate::admin::setup::systemctl::{self, UnitStatus};
+use crate::config::users::{self, Account, Users};
+use crate::protocol::roster::Roster;
+use crate::protocol::types::PersonaId;
+use crate::sys::files;
+use crate::sys::paths::Paths;
+use crate::sys::toml_source::Source;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use toml::{Table, Value};
+
+const SHIPPED_UNIT: &str = "/lib/systemd/system/zeta-otto.service";
+/// systemd accepts user names of 31 bytes, and an agent's starts with `zeta-bft-`.
+const MAX_NAME: usize = 22;
+
+/// The new members that lack a user, a home or a unit.
+#[derive(Debug, Default)]
+pub(super) struct Accounts {
+    without_users: Vec<String>,
+    without_unit: Vec<String>,
+}
+
+fn tables(sources: &[Source]) -> impl Iterator<Item = Table> {
+    sources.iter().filter_map(|source| source.text.parse().ok())
+}
+
+/// Every name under `[personas]`.
+pub(super) fn persona_names(sources: &[Source]) -> BTreeSet<String> {
+    let personas = tables(sources).filter_map(|file| file.get("personas")?.as_table().cloned());
+    personas.flat_map(|personas| personas.into_iter().map(|(name, _)| name)).collect()
+}
+
+/// NixOS creates users and units itself.
+pub(super) fn is_nixos(paths: &Paths) -> bool {
+    paths.dir().is_none() && Path::new("/etc/NIXOS").exists()
+}
+
+fn home(name: &str) -> PathBuf {
+    Path::new("/var/lib/zeta").join(name)
+}
+
+impl Accounts {
+    pub(super) fn missing(paths: &Paths, sources: &[Source], roster: &Roster) -> Result<Self, ChangeError> {
+        let mut missing = Self::default();
+        if paths.dir().is_some() || is_nixos(paths) || !systemctl::is_booted() {
+            return Ok(missing);
+        }
+        let files: Vec<_> = tables(sources).collect();
+        for name in persona_names(sources) {
+            let has =
+                |key| files.iter().any(|file| file.get("personas").and_then(|all| all.get(&name)?.get(key)).is_some());
+            // An invalid name is reported when the configuration is checked.
+            if !has("vendor") || !PersonaId::new(&name).is_ok_and(|persona| roster.member(&persona).is_none()) {
+                continue;
+            }
+            let is_taken = matches!(&*name, "agents" | "fleet" | "page" | "post");
+            if is_taken || name.starts_with("bft-") || name.starts_with("guard-post-") || name.len() > MAX_NAME {
+                return Err(ChangeError::new(
+                    format!(
+                        "`{name}` cannot name a persona: its users or unit would clash with zeta-bft's own, or be too long"
+                    ),
+                    format!("choose another name of at most {MAX_NAME} characters"),
+                ));
+            }
+            let exists = |user: String| Users::OfThisMachine.find(&user).is_some();
+            if !(exists(users::of_wrapper(&name)) && exists(users::of_agent(&name)) && home(&name).exists()) {
+                missing.without_users.push(name.clone());
+            }
+            if !has("unit") && UnitStatus::read(&format!("zeta-{name}.service"))?.is_missing() {
+                missing.without_unit.push(name);
+            }
+        }
+        Ok(missing)
+    }
+
+    /// This machine's users, and stand-ins for those that will be created, to check the configuration against.
+    pub(super) fn users(&self, sources: &[Source]) -> Users {
+        if self.without_users.is_empty() {
+            return Users::OfThisMachine;
+        }
+        let defaults = |name: &String| [users::of_wrapper(name), users::of_agent(name)];
+        let mut names: BTreeSet<_> = persona_names(sources).iter().flat_map(defaults).collect();
+        names.extend([users::WARDEN, users::PAGE, crate::posts::layout::USER].map(str::to_owned));
+        tables(sources).for_each(|file| named_users(&Value::Table(file), &mut names));
+        let mut found: BTreeMap<_, _> =
+            names.into_iter().filter_map(|name| Users::OfThisMachine.find(&name).map(|user| (name, user))).collect();
+        for (name, id) in self.without_users.iter().flat_map(defaults).zip((0..u32::MAX - 1).rev()) {
+            found.entry(name).or_insert(Account { uid: id, gid: id });
+        }
+        Users::Only(found)
+    }
+
+    pub(super) fn creates_unit(&self, unit: &str) -> bool {
+        self.without_unit.iter().any(|name| unit == format!("zeta-{name}.service"))
+    }
+
+    pub(super) fn steps(&self) -> Vec<String> {
+        let users = self.without_users.iter().map(|name| users_step(name));
+        users.chain(self.without_unit.iter().map(|name| format!("write {}", unit_file(name)))).collect()
+    }
+
+    pub(super) fn create(&self, say: &dyn Fn(&str)) -> Result<(), ChangeError> {
+        for name in &self.without_users {
+            say(&users_step(name));
+            let home = home(name).display().to_string();
+            let sysusers = format!(
+                "u zeta-bft-{name} - \"zeta-bft agent of {name}\"\nu zeta-{name} - \"Zeta persona {name}\" {home} /bin/bash\n"
+            );
+            let file = format!("/etc/sysusers.d/zeta-bft-{name}.conf");
+            write(&file, &sysusers)?;
+            systemctl::output("systemd-sysusers", &[&file])?;
+            let file = format!("/etc/tmpfiles.d/zeta-bft-{name}.conf");
+            write(&file, &format!("d {home} 0700 zeta-{name} zeta-{name} -\n"))?;
+            systemctl::output("systemd-tmpfiles", &["--create", &file])?;
+        }
+        for name in &self.without_unit {
+            say(&format!("write {}", unit_file(name)));
+            let shipped = Path::new(SHIPPED_UNIT);
+            let text = files::read_text(shipped, files::SMALL_FILE).map_err(ChangeError::io("read", shipped))?;
+            write(&unit_file(name), &text.replace("otto", name))?;
+        }
+        Ok(())
+    }
+}
+
+fn users_step(name: &str) -> String {
+    format!("create the users zeta-{name} and zeta-bft-{name}, and the home {}", home(name).display())
+}
+
+fn unit_file(name: &str) -> String {
+    format!("/etc/systemd/system/zeta-{name}.service")
+}
+
+fn named_users(value: &Value, names: &mut BTreeSet<String>) {
+    names.extend(value.get("user").and_then(Value::as_str).map(str::to_owned));
+    value.as_table().into_iter().flat_map(Table::values).for_each(|inner| named_users(inner, names));
+}
+
+/// Leaves an existing file as it is.
+fn write(path: &str, text: &str) -> Result<(), ChangeError> {
+    let path = Path::new(path);
+    if path.exists() {
+        return Ok(());
+    }
+    let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    directory.and_then(|()| files::replace(path, text.as_bytes(), 0o644)).map_err(ChangeError::io("write", path))
+}

@@ -1,0 +1,198 @@
+//! Asks the running committee whether a change may begin, and whether a repair or a tick is in the way.
+
+use super::draft::{Draft, Request};
+use super::roster::KeyOwner;
+use super::services::{Services, State};
+use super::wait::{block_on, wait_until};
+use super::{ChangeError, Options};
+use crate::config::loaded::{self, Daemon};
+use crate::net::grpc::MAX_MESSAGE;
+use crate::net::grpc::client::connect;
+use crate::posts::{layout, status};
+use crate::protocol::policy::Mode;
+use crate::protocol::types::{PersonaId, Timestamp};
+use crate::sys::clock;
+use crate::sys::paths::Paths;
+use crate::wire::Proto;
+use crate::wire::v1::inspect_service_client::InspectServiceClient;
+use crate::wire::v1::wrapper_service_client::WrapperServiceClient;
+use crate::wire::v1::{PersonaView, QuorumRequest, QuorumView, TicksRequest};
+use std::time::Duration;
+
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// How long a daemon that has just restarted may take to report before it counts as missing.
+const SETTLE: Duration = Duration::from_secs(10);
+/// A restart should be under way before the next tick is due.
+const TICK_MARGIN: Duration = Duration::from_secs(2);
+
+/// The warden's view, if it answers.
+pub(crate) fn view(paths: &Paths) -> Option<QuorumView> {
+    let request = async {
+        let client = InspectServiceClient::new(connect(&paths.inspect_socket()).await.ok()?.channel);
+        client.max_decoding_message_size(MAX_MESSAGE).quorum(QuorumRequest::default()).await.ok()
+    };
+    block_on(ANSWER_LIMIT, request).flatten().map(tonic::Response::into_inner)
+}
+
+pub(super) fn persona<'a>(view: &'a QuorumView, name: &PersonaId) -> Option<&'a PersonaView> {
+    view.personas.iter().find(|persona| persona.persona == name.as_str())
+}
+
+pub(super) struct Committee<'a> {
+    pub(super) paths: &'a Paths,
+    pub(super) services: &'a Services,
+    pub(super) options: &'a Options,
+    pub(super) say: &'a dyn Fn(&str),
+}
+
+impl Committee<'_> {
+    /// Whether process `pid` of `daemon` runs with other settings than the draft's. One that left no record does.
+    pub(super) fn is_outdated(&self, daemon: &Daemon, pid: u32, draft: &Draft) -> Result<bool, ChangeError> {
+        if *daemon == Daemon::Executor {
+            return self.services.executor_is_older_than_files();
+        }
+        let loaded = loaded::read(self.paths, daemon).filter(|loaded| loaded.pid == pid);
+        Ok(loaded.is_none_or(|loaded| draft.snapshot.outdates(&loaded, daemon, self.paths)))
+    }
+
+    /// Refuses to take another agent away from a committee that already misses one, unless the change is the cure.
+    pub(super) fn check_ready(&self, draft: &Draft, request: &Request, resumed: bool) -> Result<(), ChangeError> {
+        // Observing needs no quorum, and turning repairs off must always be possible.
+        if self.options.force || matches!(request, Request::Mode(Mode::Observe)) {
+            return Ok(());
+        }
+        self.check_holds(draft)?;
+        let mut problem = None;
+        wait_until(SETTLE, || {
+            problem = self.shortage(draft, request, resumed)?;
+            Ok(problem.as_ref().is_none_or(|(_, may_pass)| !may_pass))
+        })?;
+        problem.map_or(Ok(()), |(problem, _)| {
+            Err(ChangeError::new(
+                format!("the committee is already short: {problem}. Nothing was changed"),
+                "fix that first (see `zeta-bft quorum`), or pass `--force` and accept that repairs may be impossible meanwhile",
+            ))
+        })
+    }
+
+    /// A hold on a subject that is no longer configured cannot be released, and would keep the node degraded.
+    fn check_holds(&self, draft: &Draft) -> Result<(), ChangeError> {
+        let view = view(self.paths).unwrap_or_default();
+        let is_leaving = |name: &&str| {
+            view.subjects.iter().any(|subject| subject.name == *name)
+                && draft.settings.policy.subjects.keys().all(|subject| subject.as_str() != *name)
+        };
+        let mut held = view.holds.iter().filter(|hold| hold.until.is_none()).filter_map(|hold| hold.subject.as_deref());
+        held.find(is_leaving).map_or(Ok(()), |name| {
+            Err(ChangeError::new(
+                format!("{name} is on hold, and the hold could not be released after its removal. Nothing was changed"),
+                format!("run `zeta-bft release {name}`, or give the hold an end with `zeta-bft hold {name} --for 1h`"),
+            ))
+        })
+    }
+
+    /// What is missing, and whether it may come back by itself.
+    fn shortage(&self, draft: &Draft, request: &Request, resumed: bool) -> Result<Option<(String, bool)>, ChangeError> {
+        let warden = self.services.state(&Daemon::Warden)?;
+        let Some(view) = view(self.paths) else {
+            let mut agents = draft.roster.members().map(|member| Daemon::Agent(member.persona.clone()));
+            let is_off = warden == State::Stopped
+                && agents.all(|agent| self.services.state(&agent).is_ok_and(|state| state == State::Stopped));
+            let is_cure = warden == State::Changing || matches!(request, Request::RotateKey(KeyOwner::Warden));
+            let problem = if warden == State::Stopped { "the warden is stopped" } else { "the warden does not answer" };
+            return Ok((!is_off && !is_cure).then(|| (problem.to_owned(), warden != State::Stopped)));
+        };
+        // A roster was signed earlier and the warden has yet to load it. Finishing that brings the agents back.
+        let half_applied = !draft.changes_roster() && view.roster_epoch != draft.roster.epoch();
+        for member in draft.roster.members() {
+            let (name, agent) = (&member.persona, Daemon::Agent(member.persona.clone()));
+            let Some(seen) = persona(&view, name).filter(|seen| !seen.live || seen.quarantined) else { continue };
+            if matches!(request, Request::RotateKey(KeyOwner::Persona(rotated)) if rotated == name) {
+                continue;
+            }
+            let (problem, may_pass) = match self.services.state(&agent)? {
+                _ if seen.quarantined => ("is quarantined", false),
+                State::Stopped => ("is stopped", false),
+                _ if half_applied => continue,
+                // It cannot start, and the changed files may be what it needs. It is awaited before any other agent restarts.
+                State::Changing if matches!(request, Request::Apply { .. }) => continue,
+                State::Running { pid } if resumed && self.is_outdated(&agent, pid, draft)? => continue,
+                _ => ("does not report to the warden", true),
+            };
+            return Ok(Some((format!("{agent} {problem}"), may_pass)));
+        }
+        Ok(None)
+    }
+
+    /// Waits for running repairs. A warden with a new key also needs every earlier repair to have its outcome.
+    pub(super) fn await_repairs(&self, draft: &Draft) -> Result<(), ChangeError> {
+        let (next, acts) = (&draft.roster, draft.settings.policy.mode == Mode::Act);
+        let Some(first) = view(self.paths) else { return Ok(()) };
+        let files = [self.paths.roster_of(first.roster_epoch), self.paths.roster()];
+        let running = files.iter().find_map(|file| crate::config::roster::load(file, &Proto).ok());
+        let has_new_key = running.is_some_and(|running| running.statement().warden != next.statement().warden);
+        if has_new_key && first.subjects.iter().any(|subject| subject.held_by.as_deref() == Some("journal")) {
+            return Err(ChangeError::new(
+                "the warden's key cannot be replaced while its journal has a problem",
+                "see `zeta-bft quorum`, and repair the journal as recovery.md describes",
+            ));
+        }
+        let is_open = |state: &str| {
+            match state {
+                "acting" => true,
+                // Settling is not journaled, so a restarted warden could repeat the step.
+                "settling" => acts || has_new_key,
+                "unconfirmed" | "reconciling" => has_new_key,
+                _ => false,
+            }
+        };
+        let mut announced = false;
+        let ended = wait_until(self.options.wait, || {
+            let subjects = view(self.paths).map(|view| view.subjects).unwrap_or_default();
+            let subject = subjects.into_iter().find(|subject| is_open(&subject.state)).map(|subject| subject.name);
+            let repair = subject.map(|name| format!("the repair of {name}"));
+            let repair = repair.or_else(|| self.services.runs_repair_step().then(|| "a repair step".to_owned()));
+            if let Some(repair) = repair.as_ref().filter(|_| !std::mem::replace(&mut announced, true)) {
+                (self.say)(&format!(
+                    "wait up to {} for {repair} to end",
+                    humantime::format_duration(self.options.wait)
+                ));
+            }
+            announced &= repair.is_some();
+            Ok(repair.is_none())
+        })?;
+        if ended || (self.options.force && !has_new_key) {
+            return Ok(());
+        }
+        Err(ChangeError::new(
+            format!("a repair is still running after {}", humantime::format_duration(self.options.wait)),
+            "see `zeta-bft quorum`, then run the same command again",
+        ))
+    }
+
+    /// Whether a wrapper or a post can be restarted without ending a tick. One that does not answer may be in a tick.
+    pub(super) fn is_between_ticks(&self, daemon: &Daemon) -> bool {
+        let persona = match daemon {
+            Daemon::Wrapper(persona) => persona,
+            Daemon::Post(number) => {
+                let rows = status::board(self.paths, layout::MAX_POSTS).map(|board| board.posts);
+                return rows.is_some_and(|rows| !rows.iter().any(|row| row.post == *number && row.state == "running"));
+            }
+            _ => return true,
+        };
+        let request = async {
+            let client = WrapperServiceClient::new(connect(&self.paths.wrapper_socket(persona)).await.ok()?.channel);
+            client.max_decoding_message_size(MAX_MESSAGE).ticks(TicksRequest {}).await.ok()
+        };
+        let Some(ticks) = block_on(ANSWER_LIMIT, request).flatten().map(tonic::Response::into_inner) else {
+            return false;
+        };
+        let interval = Duration::from_nanos(ticks.interval_ns);
+        let is_due_soon = ticks.last.is_some_and(|last| {
+            let ended = Timestamp::from_nanos(last.began_at_ns.saturating_add(last.duration_ns));
+            let left = interval.checked_sub(clock::now().saturating_since(ended));
+            left.is_some_and(|left| left < TICK_MARGIN.min(interval / 2))
+        });
+        ticks.running_since_ns.is_none() && !is_due_soon
+    }
+}

@@ -1,0 +1,116 @@
+//! Edits configuration files in place, keeping comments, layout and line ends.
+//!
+//! Each edit changes only the bytes that the parser points to. The result is parsed again and compared with the expected
+//! values, so a layout that an edit cannot handle is refused, never damaged.
+
+use super::ChangeError;
+use crate::sys::toml_source::Source;
+use std::ops::Range;
+use toml::de::{DeTable, DeValue};
+use toml::{Spanned, Table, Value};
+
+/// Sets a top-level key in the last file that has it. A key that no file has is put above `mode`, which is required.
+pub(super) fn set(sources: &mut [Source], key: &str, value: &Value) -> Result<(), ChangeError> {
+    let find =
+        |key: &str| {
+            sources.iter().enumerate().rev().find_map(|(index, source)| {
+                Some((index, DeTable::parse(&source.text).ok()?.get_ref().get(key)?.span()))
+            })
+        };
+    let (index, span, text) = match (find(key), find("mode")) {
+        (Some((index, span)), _) => (index, span, value.to_string()),
+        (None, Some((index, mode))) => {
+            let text = &sources[index].text;
+            let start = line_start(text, mode.start);
+            (index, start..start, format!("{key} = {value}{}", line_end(text)))
+        }
+        (None, None) => (0, 0..0, format!("{key} = {value}{}", line_end(&sources[0].text))),
+    };
+    let source = &mut sources[index];
+    let mut expected = values(source)?;
+    if expected.insert(key.to_owned(), value.clone()).as_ref() == Some(value) {
+        return Ok(());
+    }
+    let mut edited = source.text.clone();
+    edited.replace_range(span, &text);
+    accept(source, edited, expected)
+}
+
+/// Appends `[personas.NAME]` with these keys.
+pub(super) fn add_persona(source: &mut Source, name: &str, keys: &[(&str, Value)]) -> Result<(), ChangeError> {
+    let (end, mut edited) = (line_end(&source.text), source.text.clone());
+    if !edited.ends_with('\n') {
+        edited += end;
+    }
+    edited += &format!("{end}[personas.{name}]{end}");
+    edited.extend(keys.iter().map(|(key, value)| format!("{key} = {value}{end}")));
+    let mut expected = values(source)?;
+    let persona: Table = keys.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
+    if let Value::Table(personas) = expected.entry("personas").or_insert_with(|| Table::new().into()) {
+        personas.insert(name.to_owned(), persona.into());
+    }
+    accept(source, edited, expected)
+}
+
+/// Turns everything under `table.name` into comments, so that the settings are not lost.
+pub(super) fn comment_out(source: &mut Source, table: &str, name: &str) -> Result<(), ChangeError> {
+    let mut expected = values(source)?;
+    if expected.get_mut(table).and_then(|all| all.as_table_mut()?.remove(name)).is_none() {
+        return Ok(());
+    }
+    let (text, mut spans) = (&source.text, Vec::new());
+    let document = DeTable::parse(text)?;
+    if let Some(entry) = document.get_ref().get(table).and_then(|all| all.get_ref().get(name)) {
+        collect_spans(text, entry, &mut spans);
+    }
+    let (mut edited, mut start) = (String::new(), 0);
+    for line in text.split_inclusive('\n') {
+        let end = start + line.len();
+        if spans.iter().any(|span| span.start < end && start < span.end) {
+            edited += "# ";
+        }
+        edited += line;
+        start = end;
+    }
+    accept(source, edited, expected)
+}
+
+/// The bytes that define `value`. A table with a header has only that header as its span, so its keys are visited too.
+fn collect_spans(text: &str, value: &Spanned<DeValue<'_>>, spans: &mut Vec<Range<usize>>) {
+    let span = value.span();
+    match value.get_ref() {
+        DeValue::Table(table) if !text[span.clone()].starts_with('{') => {
+            table.values().for_each(|inner| collect_spans(text, inner, spans));
+        }
+        DeValue::Array(items) => items.iter().for_each(|inner| collect_spans(text, inner, spans)),
+        _ => {}
+    }
+    spans.push(span);
+}
+
+fn values(source: &Source) -> Result<Table, ChangeError> {
+    Ok(source.text.parse()?)
+}
+
+fn accept(source: &mut Source, edited: String, mut expected: Table) -> Result<(), ChangeError> {
+    // `[personas]` disappears with its last entry unless it has a header of its own.
+    let is_kept = |_: &str, value: &mut Value| value.as_table().is_none_or(|table| !table.is_empty());
+    let mut found: Option<Table> = edited.parse().ok();
+    found.iter_mut().chain([&mut expected]).for_each(|table| table.retain(is_kept));
+    if found != Some(expected) {
+        return Err(ChangeError::new(
+            format!("cannot edit {} without changing other settings, because of its layout", source.name),
+            "edit the file yourself, then run `zeta-bft apply`",
+        ));
+    }
+    source.text = edited;
+    Ok(())
+}
+
+fn line_start(text: &str, at: usize) -> usize {
+    text[..at].rfind('\n').map_or(0, |newline| newline + 1)
+}
+
+fn line_end(text: &str) -> &'static str {
+    if text.contains("\r\n") { "\r\n" } else { "\n" }
+}

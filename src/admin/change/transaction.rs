@@ -1,0 +1,158 @@
+//! Writes several files so that an interrupted change can be completed, and locks out a second change.
+//!
+//! The new contents are first saved in `keys/pending-change.json`, which is private because it may hold a new key. Each file is
+//! then replaced atomically. The record stays, without the contents, until the daemons have been restarted.
+
+use super::ChangeError;
+use crate::config::roster;
+use crate::protocol::types::Digest;
+use crate::sys::files;
+use crate::sys::paths::Paths;
+use data_encoding::BASE64;
+use serde::{Deserialize, Serialize};
+use std::fs::{File, Permissions, TryLockError};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+const MAX_RECORD: u64 = 64 * 1024 * 1024;
+
+/// The new content of one file.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct FileWrite {
+    pub(super) description: String,
+    path: PathBuf,
+    mode: u32,
+    /// The digest of the content that this replaces; `None` if there was no file.
+    replaces: Option<String>,
+    base64: String,
+}
+
+impl FileWrite {
+    /// A symbolic link stays, and its target is replaced. A public file keeps its mode.
+    pub(super) fn new(path: &Path, bytes: &[u8], mode: u32, description: String) -> Result<Self, ChangeError> {
+        let path = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(ChangeError::io("find", path))?;
+        let kept = path.metadata().ok().filter(|_| mode & 0o004 != 0).map(|meta| meta.mode() & 0o777);
+        let directory = path.parent().unwrap_or(&path);
+        rustix::fs::access(directory, rustix::fs::Access::WRITE_OK)
+            .map_err(|error| ChangeError::io("write", &path)(error.into()))?;
+        let replaces = digest_of(&path)?;
+        Ok(Self { description, path, mode: kept.unwrap_or(mode), replaces, base64: BASE64.encode(bytes) })
+    }
+}
+
+fn digest_of(path: &Path) -> Result<Option<String>, ChangeError> {
+    match files::read_regular(path, MAX_RECORD) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => Ok(Some(Digest::of(&read.map_err(ChangeError::io("read", path))?).to_string())),
+    }
+}
+
+/// A change that has begun.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Transaction {
+    /// The command without its flags, such as `rotate-key vera`.
+    pub(super) command: String,
+    /// The digest of the roster that it leads to.
+    roster: String,
+    writes: Vec<FileWrite>,
+}
+
+fn record(paths: &Paths) -> PathBuf {
+    paths.keys().join("pending-change.json")
+}
+
+/// Where the warden's old key is kept until the warden runs with the new one.
+pub(super) fn previous_warden_key(paths: &Paths) -> PathBuf {
+    paths.keys().join("warden.pem.previous")
+}
+
+/// Locks the keys directory until the result is dropped. Other users cannot open it, so they cannot block a change.
+pub(crate) fn lock(paths: &Paths) -> Result<File, ChangeError> {
+    let path = paths.keys();
+    let flags = rustix::fs::OFlags::DIRECTORY | rustix::fs::OFlags::CLOEXEC;
+    let opened = rustix::fs::open(&path, flags, rustix::fs::Mode::empty());
+    let directory = File::from(opened.map_err(|error| ChangeError::io("open", &path)(error.into()))?);
+    match directory.try_lock() {
+        Ok(()) => Ok(directory),
+        Err(TryLockError::WouldBlock) => Err(ChangeError::new(
+            "another zeta-bft command is changing this node",
+            "wait for it to finish, or stop it with Ctrl-C; then run this command again",
+        )),
+        Err(TryLockError::Error(error)) => Err(ChangeError::io("lock", &path)(error)),
+    }
+}
+
+impl Transaction {
+    /// The change that an earlier run left unfinished, unless the operator has replaced the roster since.
+    pub(super) fn interrupted(paths: &Paths) -> Result<Option<Self>, ChangeError> {
+        let path = record(paths);
+        let bytes = match files::read_regular(&path, MAX_RECORD) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(ChangeError::io("read", &path))?,
+        };
+        let found: Self = serde_json::from_slice(&bytes).map_err(|error| {
+            ChangeError::new(format!("{} is damaged: {error}", path.display()), "delete it, then run `zeta-bft apply`")
+        })?;
+        let superseded = found.is_written() && roster::read(&paths.roster())?.digest().to_string() != found.roster;
+        Ok((!superseded).then_some(found))
+    }
+
+    pub(super) fn is_written(&self) -> bool {
+        self.writes.is_empty()
+    }
+
+    pub(super) fn begin(
+        paths: &Paths,
+        command: String,
+        writes: &[FileWrite],
+        roster: Digest,
+    ) -> Result<Self, ChangeError> {
+        let transaction = Self { command, roster: roster.to_string(), writes: writes.to_vec() };
+        let unchanged = |write: &FileWrite| digest_of(&write.path).is_ok_and(|found| found == write.replaces);
+        if let Some(write) = writes.iter().find(|write| !unchanged(write)) {
+            let problem = format!("{} changed while this command was running", write.path.display());
+            return Err(ChangeError::new(problem, "run the command again"));
+        }
+        transaction.save(paths)?;
+        Ok(transaction)
+    }
+
+    fn save(&self, paths: &Paths) -> Result<(), ChangeError> {
+        let path = record(paths);
+        files::replace(&path, &serde_json::to_vec(self)?, 0o600).map_err(ChangeError::io("write", &path))
+    }
+
+    /// Writes the files that are still missing. It never overwrites an edit that was made in between.
+    pub(super) fn write(&self, paths: &Paths, say: &dyn Fn(&str)) -> Result<(), ChangeError> {
+        let mut remaining = Vec::new();
+        for write in &self.writes {
+            let (bytes, found) = (BASE64.decode(write.base64.as_bytes())?, digest_of(&write.path)?);
+            if found == write.replaces {
+                remaining.push((write, bytes));
+            } else if found != Some(Digest::of(&bytes).to_string()) {
+                return Err(ChangeError::new(
+                    format!("{} was edited after `zeta-bft {}` began", write.path.display(), self.command),
+                    format!("to keep the edit, delete {} and run `zeta-bft apply`", record(paths).display()),
+                ));
+            }
+        }
+        for (FileWrite { description, path, mode, .. }, bytes) in remaining {
+            say(description);
+            files::replace(path, &bytes, *mode)
+                .and_then(|()| std::fs::set_permissions(path, Permissions::from_mode(*mode)))
+                .map_err(|error| {
+                    let problem = format!("cannot write {}: {error}", path.display());
+                    ChangeError::new(problem, "fix the cause, then run the same command again to finish the change")
+                })?;
+        }
+        if self.is_written() {
+            return Ok(());
+        }
+        Self { command: self.command.clone(), roster: self.roster.clone(), writes: Vec::new() }.save(paths)
+    }
+
+    pub(super) fn end(paths: &Paths) -> Result<(), ChangeError> {
+        files::remove(&record(paths)).map_err(ChangeError::io("remove", &record(paths)))
+    }
+}

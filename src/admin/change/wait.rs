@@ -1,0 +1,29 @@
+//! Waiting with a time limit.
+
+use super::ChangeError;
+use crate::sys::clock;
+use std::time::Duration;
+
+const POLL: Duration = Duration::from_millis(100);
+
+/// Runs one request on a runtime of its own. `None` if it takes longer than `limit`.
+pub(super) fn block_on<T>(limit: Duration, request: impl Future<Output = T>) -> Option<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+    runtime.block_on(async { tokio::time::timeout(limit, request).await.ok() })
+}
+
+/// Polls until `done` is true or `limit` has passed, and returns which.
+pub(super) fn wait_until(
+    limit: Duration,
+    mut done: impl FnMut() -> Result<bool, ChangeError>,
+) -> Result<bool, ChangeError> {
+    let began = clock::now();
+    while !done()? {
+        let waited = clock::now().saturating_since(began);
+        if waited >= limit {
+            return Ok(false);
+        }
+        std::thread::sleep((waited / 50).clamp(POLL, 5 * POLL));
+    }
+    Ok(true)
+}

@@ -1,0 +1,121 @@
+//! The socket through which `zeta-bft apply` and its siblings restart, add and remove the units of a running `up`.
+//!
+//! Only the user that runs `up` can open it. Each connection carries one JSON [`Request`] and one [`Reply`].
+
+use super::pid1::{Pid1, UnitName, UnitSpec};
+use crate::backend::process::protocol::{self, LineError};
+use crate::config::ConfigError;
+use crate::protocol::evidence::Activity;
+use crate::sys::paths::Paths;
+use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::io::BufReader;
+use tokio::net::{UnixListener, UnixStream};
+
+const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+
+/// Units are named as in `up`'s log: `warden`, `otto`, `otto/agent`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Request {
+    List,
+    /// Restarts the unit if it is running.
+    Restart(String),
+    /// Starts a unit that was added to the configuration.
+    Add(String),
+    /// Stops a unit and forgets it.
+    Remove(String),
+}
+
+/// Every unit after the request, or why it failed.
+pub(crate) type Reply = Result<Vec<Unit>, String>;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Unit {
+    pub(crate) name: String,
+    pub(crate) pid: Option<u32>,
+    /// It is being repaired or restarted.
+    pub(crate) changing: bool,
+}
+
+pub(crate) fn socket(paths: &Paths) -> PathBuf {
+    paths.run().join("control.sock")
+}
+
+/// Sends one request. `None` if `up` is not running.
+pub(crate) async fn ask(paths: &Paths, request: &Request) -> Result<Option<Reply>, LineError> {
+    use std::io::ErrorKind::{ConnectionRefused, NotFound};
+    let mut stream = match UnixStream::connect(socket(paths)).await {
+        Err(error) if matches!(error.kind(), NotFound | ConnectionRefused) => return Ok(None),
+        stream => BufReader::new(stream?),
+    };
+    protocol::write_line(stream.get_mut(), request).await?;
+    let reply = protocol::read_line(&mut stream).await?;
+    Ok(Some(reply.unwrap_or_else(|| Err("it closed the connection".to_owned()))))
+}
+
+/// Serves one request at a time, and finishes it even if the client has gone. `configured` lists the units in the configuration.
+pub(super) async fn serve(
+    listener: UnixListener,
+    pid1: &Pid1,
+    configured: impl Fn() -> Result<Vec<(UnitName, UnitSpec)>, ConfigError>,
+) -> Infallible {
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            continue;
+        };
+        let mut stream = BufReader::new(stream);
+        let Ok(Ok(Some(request))) = tokio::time::timeout(REQUEST_LIMIT, protocol::read_line(&mut stream)).await else {
+            continue;
+        };
+        let done = carry_out(&request, pid1, &configured).await;
+        let reply: Reply = done.map(|()| list(pid1)).map_err(|error| error.to_string());
+        let _ = tokio::time::timeout(REQUEST_LIMIT, protocol::write_line(stream.get_mut(), &reply)).await;
+    }
+}
+
+async fn carry_out(
+    request: &Request,
+    pid1: &Pid1,
+    configured: impl Fn() -> Result<Vec<(UnitName, UnitSpec)>, ConfigError>,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let find = |name: &str| pid1.units().into_iter().find(|(unit, _)| unit.to_string() == name);
+    match request {
+        Request::List => {}
+        Request::Restart(name) => {
+            if let Some((unit, state)) = find(name).filter(|(_, state)| state.main_pid.is_some() && !state.job_pending)
+            {
+                tracing::info!("{unit}: restarting to load the changed configuration");
+                pid1.restart(&pid1.claim(unit, state.incarnation)?, false).await?;
+            }
+        }
+        Request::Add(name) if find(name).is_some() => {}
+        Request::Add(name) => {
+            let found = configured()?.into_iter().find(|(unit, _)| unit.to_string() == *name);
+            let (unit, spec) = found.ok_or_else(|| format!("`{name}` is not in the configuration"))?;
+            tracing::info!("{unit}: added to the configuration; starting");
+            pid1.add(unit.clone(), spec);
+            pid1.start(&unit)?;
+        }
+        Request::Remove(name) => {
+            if let Some((unit, state)) = find(name) {
+                tracing::info!("{unit}: removed from the configuration; stopping");
+                pid1.stop(&pid1.claim(unit.clone(), state.incarnation)?, false).await?;
+                pid1.forget(&unit);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn list(pid1: &Pid1) -> Vec<Unit> {
+    let units = pid1.units().into_iter().map(|(name, state)| Unit {
+        name: name.to_string(),
+        pid: state.main_pid,
+        changing: state.job_pending || matches!(state.activity, Activity::AutoRestart { .. }),
+    });
+    units.collect()
+}

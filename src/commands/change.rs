@@ -1,0 +1,214 @@
+//! `zeta-bft mode`, `apply`, `member` and `rotate-key`
+
+use crate::admin::change::{self, ChangeError, KeyOwner, NewMember, Options, Request};
+use crate::commands::error::Failure;
+use crate::protocol::policy::Mode;
+use crate::protocol::types::PersonaId;
+use crate::sys::paths::Paths;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+#[derive(Debug, clap::Args)]
+struct Rollout {
+    /// Print the steps and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// How long to wait for running ticks, and for a running repair.
+    #[arg(long, value_name = "TIME", default_value = "30m", value_parser = crate::sys::duration::parse)]
+    wait: Duration,
+    /// End the ticks that are still running after --wait.
+    #[arg(long)]
+    interrupt_ticks: bool,
+    /// Go ahead although an agent or the warden is missing.
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Debug, Default, clap::Args)]
+struct Keys {
+    /// The operator's private key, to sign a new roster [default: keys/operator.pem in the configuration directory].
+    #[arg(long, value_name = "FILE")]
+    operator_key: Option<PathBuf>,
+    /// The CA's private key, if agents use TCP [default: keys/ca.pem in the configuration directory].
+    #[arg(long, value_name = "FILE")]
+    ca_key: Option<PathBuf>,
+}
+
+/// Show the mode, or switch between observing and repairing.
+///
+/// Edits `mode` in the configuration and restarts the daemons one at a time. Personas keep running.
+#[derive(Debug, clap::Args)]
+pub(super) struct ModeArgs {
+    /// The new mode. Without it, the current one is printed.
+    mode: Option<ModeArg>,
+    #[command(flatten)]
+    rollout: Rollout,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum ModeArg {
+    /// Only record the repairs that would be made.
+    Observe,
+    /// Make repairs.
+    Act,
+}
+
+/// Load a changed configuration into the running committee.
+///
+/// Checks the configuration, signs a new roster if personas, f or q changed, and restarts the outdated daemons one at a time. A
+/// persona restarts between two ticks. Units that you stopped stay stopped. If it is interrupted, run it again.
+#[derive(Debug, clap::Args)]
+pub(super) struct ApplyArgs {
+    /// Also restart the daemons that are up to date, for example after changing a unit or an environment file.
+    #[arg(long)]
+    restart_all: bool,
+    #[command(flatten)]
+    rollout: Rollout,
+    #[command(flatten)]
+    keys: Keys,
+}
+
+/// Add a persona to the committee, or remove one.
+#[derive(Debug, clap::Args)]
+pub(super) struct MemberArgs {
+    #[command(subcommand)]
+    command: MemberCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum MemberCommand {
+    /// Add a persona: its settings, key, users and units, and a new roster.
+    ///
+    /// Example: zeta-bft member add riven --vendor xai-grok --operator-key /media/safe/operator.pem
+    Add {
+        /// The new persona's name.
+        #[arg(value_parser = PersonaId::new)]
+        name: PersonaId,
+        /// Its vendor, such as xai-grok or amazon-nova.
+        #[arg(long)]
+        vendor: String,
+        /// The preset of its CLI [default: the vendor's usual CLI; under `up`, a demo command].
+        #[arg(long)]
+        harness: Option<String>,
+        /// The model that the CLI uses.
+        #[arg(long, conflicts_with = "command")]
+        model: Option<String>,
+        /// Also set q, the number of vendors that must agree. With five vendors, 3 is recommended.
+        #[arg(long, value_name = "Q")]
+        quorum: Option<u32>,
+        /// Start only its agent, so that you can log in to its CLI first.
+        #[arg(long)]
+        no_start: bool,
+        #[command(flatten)]
+        rollout: Rollout,
+        #[command(flatten)]
+        keys: Keys,
+        /// Run this command on each tick instead of a preset.
+        #[arg(last = true, value_name = "CMD")]
+        command: Vec<String>,
+    },
+    /// Remove a persona. Its settings become comments; its key, home and receipts are kept.
+    Remove {
+        /// The persona's name.
+        #[arg(value_parser = |name: &str| PersonaId::new(&name.to_lowercase()))]
+        name: PersonaId,
+        /// Also set q, the number of vendors that must agree.
+        #[arg(long, value_name = "Q")]
+        quorum: Option<u32>,
+        #[command(flatten)]
+        rollout: Rollout,
+        #[command(flatten)]
+        keys: Keys,
+    },
+}
+
+/// Replace the key of a persona, the warden or the operator.
+///
+/// Generates the key, signs a new roster and restarts the warden and the agents. Old receipts can still be verified. If it is
+/// interrupted, run it again.
+#[derive(Debug, clap::Args)]
+pub(super) struct RotateKeyArgs {
+    /// A persona, `warden` or `operator`.
+    #[arg(value_name = "NAME", value_parser = KeyOwner::parse)]
+    owner: KeyOwner,
+    /// For `operator`: the file of the new key, which is generated unless it exists. The old key is not needed.
+    #[arg(long, value_name = "FILE", conflicts_with = "operator_key")]
+    new_key: Option<PathBuf>,
+    #[command(flatten)]
+    rollout: Rollout,
+    #[command(flatten)]
+    keys: Keys,
+}
+
+pub(super) fn mode(paths: &Paths, args: ModeArgs) -> Result<ExitCode, Failure> {
+    let mode = match args.mode {
+        Some(ModeArg::Observe) => Mode::Observe,
+        Some(ModeArg::Act) => Mode::Act,
+        None => return show_mode(paths),
+    };
+    run(paths, &Request::Mode(mode), &args.rollout, Keys::default())
+}
+
+fn show_mode(paths: &Paths) -> Result<ExitCode, Failure> {
+    let configured = crate::config::load(paths).map(|settings| settings.policy.mode.as_str());
+    let Some(view) = change::committee::view(paths) else {
+        say!("{}", configured.map_err(super::misconfigured)?);
+        complain!("note: this is the configured mode; the warden does not answer");
+        return Ok(ExitCode::SUCCESS);
+    };
+    say!("{}", super::ask::plain(&view.mode));
+    if let Some(configured) = configured.ok().filter(|configured| *configured != view.mode) {
+        complain!("note: the configuration says {configured}; load it with `zeta-bft apply`");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn apply(paths: &Paths, args: ApplyArgs) -> Result<ExitCode, Failure> {
+    run(paths, &Request::Apply { restart_all: args.restart_all }, &args.rollout, args.keys)
+}
+
+pub(super) fn member(paths: &Paths, args: MemberArgs) -> Result<ExitCode, Failure> {
+    match args.command {
+        MemberCommand::Add { no_start: true, .. } if paths.dir().is_some() => {
+            Err(Failure::new("--no-start needs systemd; `up` starts every persona").code(2))
+        }
+        MemberCommand::Add { name, vendor, harness, model, quorum, no_start, rollout, keys, command } => {
+            let member = NewMember { name, vendor, harness, model, command, no_start };
+            run(paths, &Request::Add { member, q: quorum }, &rollout, keys)
+        }
+        MemberCommand::Remove { name, quorum, rollout, keys } => {
+            run(paths, &Request::Remove { name, q: quorum }, &rollout, keys)
+        }
+    }
+}
+
+pub(super) fn rotate_key(paths: &Paths, args: RotateKeyArgs) -> Result<ExitCode, Failure> {
+    if (args.owner == KeyOwner::Operator) != args.new_key.is_some() {
+        return Err(Failure::new("--new-key is required for the operator key, and only for that")
+            .hint("example: zeta-bft rotate-key operator --new-key /media/safe/operator-2.pem")
+            .code(2));
+    }
+    let keys = Keys { operator_key: args.new_key.or(args.keys.operator_key), ..args.keys };
+    run(paths, &Request::RotateKey(args.owner), &args.rollout, keys)
+}
+
+fn run(paths: &Paths, request: &Request, rollout: &Rollout, keys: Keys) -> Result<ExitCode, Failure> {
+    // Every daemon's user reads the configuration and the roster.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+    let (Rollout { dry_run, wait, interrupt_ticks, force }, Keys { operator_key, ca_key }) = (rollout, keys);
+    let options = Options {
+        dry_run: *dry_run,
+        force: *force,
+        wait: *wait,
+        interrupt_ticks: *interrupt_ticks,
+        operator_key,
+        ca_key,
+    };
+    change::run(paths, request, &options, &|line| say!("{line}")).map_err(failure)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn failure(ChangeError { source, hint }: ChangeError) -> Failure {
+    hint.into_iter().fold(Failure::new(source), Failure::hint)
+}
