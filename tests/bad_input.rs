@@ -298,6 +298,44 @@ fn a_huge_file_a_pipe_or_a_device_in_place_of_any_input_is_refused() {
     }
 }
 
+/// Puts a huge file, a pipe and a device at `path` in turn. The command must refuse each, and name the file and the reason.
+fn refuses_unbounded_files(folder: &Folder, path: &Path, words: &[&str], limit: u64) {
+    let refused_with = |reason: &str| {
+        let output = folder.run(words);
+        assert!(!output.status.success(), "{words:?}: {}", text(&output));
+        says(&text(&output), &[path.file_name().unwrap().to_str().unwrap(), reason]);
+        std::fs::remove_file(path).unwrap();
+    };
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::File::create(path).unwrap().set_len(3 << 30).unwrap();
+    refused_with(&format!("larger than the limit of {limit} bytes"));
+    assert!(Command::new("mkfifo").arg(path).status().unwrap().success());
+    refused_with(if words[0] == "verify" { "nothing was written" } else { "not a regular file" });
+    std::os::unix::fs::symlink("/dev/zero", path).unwrap();
+    refused_with("not a regular file");
+}
+
+#[test]
+fn every_command_limits_the_files_that_it_reads() {
+    let folder = Folder::ready();
+    let (given, roster) = (folder.dir.path().join("given"), folder.paths.roster());
+    let (name, journal) = (given.to_str().unwrap(), folder.paths.journal());
+    refuses_unbounded_files(&folder, &given, &["verify", "--roster", name, journal.to_str().unwrap()], 128 * 1024);
+    let pending = folder.paths.keys().join("pending-change.json");
+    refuses_unbounded_files(&folder, &pending, &["apply"], 64 << 20);
+
+    let (nodes, key) = (folder.paths.config().join("fleet/nodes"), keys::generate().public().to_string());
+    std::fs::write(folder.paths.node_toml(), format!("{NODE}[fleet]\nendpoints = [\"http://127.0.0.1:1\"]\n")).unwrap();
+    refuses_unbounded_files(&folder, &nodes, &["fleet", "enroll", "other", &key], 1 << 20);
+
+    assert!(Command::new("mkfifo").arg(&given).status().unwrap().success());
+    for (file, reason) in [(name, "empty"), ("/dev/zero", "not a regular file")] {
+        let output = folder.run(&["verify", "--roster", roster.to_str().unwrap(), file]);
+        assert!(!output.status.success());
+        says(&text(&output), &[reason]);
+    }
+}
+
 #[test]
 fn a_file_argument_may_be_a_pipe_but_not_an_endless_or_abandoned_one() {
     let folder = Folder::ready();

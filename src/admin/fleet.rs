@@ -9,6 +9,7 @@ pub(crate) mod bundle;
 mod certificates;
 pub(crate) mod plan;
 
+use crate::sys::files;
 use crate::sys::keys::KeyFileError;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -30,7 +31,7 @@ fn at<E: ToString>(path: &Path) -> impl FnOnce(E) -> SetupError {
 }
 
 fn read(path: &Path) -> Result<String, SetupError> {
-    std::fs::read_to_string(path).map_err(at(path))
+    files::read_text(path, files::SMALL_FILE).map_err(at(path))
 }
 
 fn make_directory(path: &Path, mode: u32) -> Result<(), SetupError> {
@@ -39,8 +40,8 @@ fn make_directory(path: &Path, mode: u32) -> Result<(), SetupError> {
 
 /// Replaces a file as a whole, unless it already has this text.
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), SetupError> {
-    if std::fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
+    if files::read_regular(path, files::SMALL_FILE).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());
     }
-    crate::sys::files::replace(path, text.as_bytes(), mode).map_err(at(path))
+    files::replace(path, text.as_bytes(), mode).map_err(at(path))
 }

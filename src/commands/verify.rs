@@ -9,12 +9,11 @@ mod sequence;
 use super::ask::{plain, print};
 use crate::commands::error::Failure;
 use crate::protocol::roster::Roster;
+use crate::sys::files;
 use crate::sys::paths::Paths;
 use crate::wire::{Proto, decode_envelope};
 use checker::Checker;
-use inputs::{Inputs, MAX_STATEMENT};
-use std::fs::File;
-use std::io::Read as _;
+use inputs::Inputs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -98,9 +97,7 @@ const fn exit_code(faults: usize, empty: usize) -> u8 {
 }
 
 fn read_roster(path: &Path) -> Result<Roster, Failure> {
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(MAX_STATEMENT).read_to_end(&mut bytes))
+    let bytes = files::read_regular_or_pipe(path, crate::config::roster::MAX_BYTES)
         .map_err(|error| Failure::new(plain(&format!("cannot read {}: {error}", path.display()))))?;
     Ok(Roster::open(&decode_envelope(&bytes)?, &Proto)?)
 }

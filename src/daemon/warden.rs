@@ -48,6 +48,7 @@ use crate::protocol::signing::{KeyError, SigningKey, VerifyingKey};
 use crate::protocol::types::{BootId, PersonaId, PublicKey};
 use crate::protocol::warden::{Recovered, Warden, WardenConfig, gate};
 use crate::sys::clock;
+use crate::sys::files;
 use crate::sys::paths::Paths;
 use crate::sys::service_manager::notify;
 use crate::wire::Proto;
@@ -389,7 +390,7 @@ fn fail_closed(error: &Failed<JournalError>, word: &Path, boot: BootId) {
 
 /// What a warden of this boot left word of. Half a word counts: the disk may have failed it, too.
 fn failure_in(word: &Path, boot: BootId) -> Option<String> {
-    match std::fs::read_to_string(word) {
+    match files::read_text(word, files::SMALL_FILE) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         Err(error) => Some(error.to_string()),
         Ok(left) => match left.split_once('\n') {

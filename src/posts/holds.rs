@@ -34,7 +34,7 @@ pub(crate) fn release(paths: &Paths, persona: &str) -> io::Result<()> {
 
 /// A hold that cannot be read counts as in force.
 pub(crate) fn is_held(paths: &Paths, persona: &str, now_ms: u64) -> bool {
-    match std::fs::read(file(paths, persona)) {
+    match files::read_regular(&file(paths, persona), files::SMALL_FILE) {
         Ok(bytes) => {
             let until = serde_json::from_slice::<Hold>(&bytes).ok().and_then(|hold| hold.until_ms);
             until.is_none_or(|until| now_ms < until)

@@ -103,7 +103,8 @@ impl Store {
         let loaded = self.load()?;
         if matches!(loaded, Loaded::Lost(_)) {
             // For the operator. There is nothing to copy if the file is missing.
-            let _ = std::fs::copy(self.file(), self.dir.join("state.json.damaged"));
+            let _ = files::read_regular(&self.file(), MAX_BYTES)
+                .and_then(|bytes| files::replace(&self.dir.join("state.json.damaged"), &bytes, 0o600));
         }
         let (state, result) = change(loaded);
         file.write_all(&serde_json::to_vec(&Stored { format: FORMAT, state: &state })?)?;

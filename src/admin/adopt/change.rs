@@ -197,7 +197,8 @@ impl<'a> Changer<'a> {
             let (name, path) = (entry.file_name(), entry.path());
             let persona = name.to_str().and_then(|name| PersonaId::new(name.strip_suffix(".json")?).ok());
             let Some(persona) = persona else { continue };
-            let record = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+            let record =
+                files::read_regular(&path, files::SMALL_FILE).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
             records.insert(persona, record.map_err(AdoptError::io(&path))?);
         }
         Ok(records)
@@ -216,7 +217,7 @@ impl<'a> Changer<'a> {
     /// Deletes a file of `record`. One that was edited is renamed, so that the edit is not lost.
     fn remove(&self, path: &Path, record: &Record) -> Result<(), AdoptError> {
         files::remove(&with_suffix(path, ".new")).map_err(AdoptError::io(path))?;
-        let bytes = match fs::read(path) {
+        let bytes = match files::read_regular(path, crate::config::files::MAX_BYTES) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
             read => read.map_err(AdoptError::io(path))?,
         };
@@ -243,7 +244,8 @@ impl<'a> Changer<'a> {
     /// Deletes the record, and with the last one a node.toml that only `adopt` needed.
     fn forget(&self, persona: &PersonaId, record: &Record) -> Result<(), AdoptError> {
         let node_toml = self.paths.node_toml();
-        let unchanged = fs::read(&node_toml).is_ok_and(|bytes| record.node_toml == Some(checksum(&bytes)));
+        let unchanged = files::read_regular(&node_toml, crate::config::files::MAX_BYTES)
+            .is_ok_and(|bytes| record.node_toml == Some(checksum(&bytes)));
         if unchanged && !self.paths.roster().exists() && self.records()?.len() == 1 {
             files::remove(&node_toml).map_err(AdoptError::io(&node_toml))?;
             (self.say)(&format!("removed {}", node_toml.display()));

@@ -10,6 +10,7 @@ use crate::admin::setup::systemctl::UnitStatus;
 use crate::config::users::Users;
 use crate::config::{self, ConfigError, Settings};
 use crate::protocol::types::{PersonaId, SubjectName};
+use crate::sys::files;
 use crate::sys::paths::Paths;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -77,7 +78,7 @@ impl Configuration<'_> {
 
 /// Reads the node. `default_node_toml` stands in for a missing node.toml.
 pub(crate) fn make(paths: &Paths, default_node_toml: String, request: &Request) -> Result<Plan, AdoptError> {
-    let read = |path: &PathBuf| std::fs::read_to_string(path).map_err(AdoptError::io(path));
+    let read = |path: &PathBuf| files::read_text(path, config::files::MAX_BYTES).map_err(AdoptError::io(path));
     let new_node_toml = (!paths.node_toml().exists()).then_some(default_node_toml);
     let node_toml = match &new_node_toml {
         Some(text) => text.clone(),

@@ -159,7 +159,10 @@ pub(super) fn read_text(path: &Path) -> io::Result<(String, Metadata)> {
     let file = crate::sys::files::open_plain(&path.canonicalize()?)?;
     let (meta, mut text) = (file.metadata()?, String::new());
     if meta.len() > MAX_BYTES {
-        return Err(io::ErrorKind::FileTooLarge.into());
+        return Err(io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            format!("it is larger than the limit of {MAX_BYTES} bytes"),
+        ));
     }
     file.take(MAX_BYTES).read_to_string(&mut text)?;
     Ok((text, meta))

@@ -150,7 +150,10 @@ impl Ca {
             Ok::<_, CertifyError>(())
         };
         for (from, name) in [(paths.tls_ca(), "ca.crt"), (paths.roster(), "roster")] {
-            let bytes = std::fs::read(&from).map_err(|source| CertifyError::Io { path: from, source })?;
+            let bytes = files::read_regular(&from, crate::config::roster::MAX_BYTES).map_err(|error| {
+                let source = io::Error::new(error.kind(), format!("cannot read {}: {error}", from.display()));
+                CertifyError::Io { path: into.join(name), source }
+            })?;
             put(into.join(name), &bytes)?;
         }
         let place = Place::of_inspector(into);

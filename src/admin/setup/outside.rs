@@ -43,7 +43,7 @@ pub fn write_rule(folder: &Path) -> Result<RuleFile, (PathBuf, io::Error)> {
         return Ok(RuleFile::NoPolkit);
     }
     let (path, text) = (folder.join(RULE), polkit::rule());
-    if std::fs::read(&path).is_ok_and(|there| there == text.as_bytes()) {
+    if files::read_regular(&path, files::SMALL_FILE).is_ok_and(|there| there == text.as_bytes()) {
         return Ok(RuleFile::Unchanged(path));
     }
     match files::replace(&path, text.as_bytes(), 0o644) {

@@ -10,6 +10,7 @@ use crate::daemon::fleet::identity;
 use crate::fleet::enrolment::{Enrolled, parse_key};
 use crate::fleet::slot::Group;
 use crate::protocol::types::{NodeId, PublicKey};
+use crate::sys::files;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
@@ -173,11 +174,14 @@ fn enroll(paths: &FleetPaths, node: &NodeId, enrolled: Enrolled) -> Result<(), F
         }
         None => {
             // Appended, so that the operator's comments stay.
-            let old = std::fs::read_to_string(&file).unwrap_or_default();
+            let old = match files::read_text(&file, files::SMALL_FILE) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+                read => read.map_err(|error| Failure::new(format!("cannot read {}: {error}", file.display())))?,
+            };
             let separator = if old.is_empty() || old.ends_with('\n') { "" } else { "\n" };
             let line = crate::fleet::enrolment::Enrolment([(node.to_string(), enrolled)].into());
             std::fs::create_dir_all(paths.public())
-                .and_then(|()| crate::sys::files::replace(&file, format!("{old}{separator}{line}").as_bytes(), 0o644))
+                .and_then(|()| files::replace(&file, format!("{old}{separator}{line}").as_bytes(), 0o644))
                 .map_err(|error| Failure::new(format!("cannot write {}: {error}", file.display())))?;
         }
     }

@@ -16,7 +16,7 @@ use std::io::{self, BufReader, Cursor, Read};
 use std::path::Path;
 
 /// Only journals and exports are larger than this, in bytes.
-pub(super) const MAX_STATEMENT: u64 = 1024 * 1024;
+const MAX_STATEMENT: u64 = 1024 * 1024;
 
 /// An input that is not a journal.
 struct Document {
@@ -57,7 +57,7 @@ impl Inputs {
     }
 
     fn add_file(&mut self, path: &Path) -> io::Result<()> {
-        let (name, file, mut start) = (path.display().to_string(), File::open(path)?, Vec::new());
+        let (name, file, mut start) = (path.display().to_string(), files::open_regular_or_pipe(path)?, Vec::new());
         let len = (&file).take(MAX_STATEMENT).read_to_end(&mut start)? as u64;
         if !start.starts_with(MAGIC) {
             self.documents.push(Document { name, start, rest: (len == MAX_STATEMENT).then_some(file) });

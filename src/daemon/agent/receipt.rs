@@ -11,7 +11,7 @@ use tokio::sync::watch;
 /// The receipt kept at `path`, if there is one that can be read. A damaged one is as good as none: it is one witness of
 /// several.
 pub(super) fn load(path: &Path) -> Option<Envelope> {
-    match std::fs::read(path) {
+    match files::read_regular(path, files::SMALL_FILE) {
         Ok(bytes) => decode_envelope(&bytes)
             .inspect_err(|error| tracing::warn!(path = %path.display(), %error, "the saved receipt is damaged"))
             .ok(),

@@ -7,6 +7,7 @@ use crate::net::etcd::store::Store;
 use crate::net::etcd::{Client, Credential};
 use crate::protocol::signing::SigningKey;
 use crate::protocol::types::PublicKey;
+use crate::sys::files;
 use crate::sys::keys::{self, KeyFileError};
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -53,7 +54,7 @@ pub(super) fn load_or_create_key(paths: &FleetPaths) -> Result<SigningKey, Ident
 pub(crate) fn read_enrolment(paths: &FleetPaths) -> Result<Enrolment, IdentityError> {
     let file = paths.enrolment();
     let unusable = |problem: String| IdentityError::File { path: file.clone(), problem };
-    let text = match std::fs::read_to_string(&file) {
+    let text = match files::read_text(&file, files::SMALL_FILE) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Enrolment::default()),
         text => text.map_err(|error| unusable(error.to_string()))?,
     };

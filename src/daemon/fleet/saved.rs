@@ -26,7 +26,8 @@ pub(super) struct StateFile {
 impl StateFile {
     /// Starting without the file is safe: a claim in this node's name is then kept until k3s is healthy.
     pub(super) fn open(path: PathBuf) -> (Self, Saved) {
-        let read = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Saved>(&bytes)?));
+        let read = files::read_regular(&path, files::SMALL_FILE)
+            .and_then(|bytes| Ok(serde_json::from_slice::<Saved>(&bytes)?));
         let saved = read.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(path = %path.display(), %error, "ignoring the unreadable state file");

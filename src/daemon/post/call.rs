@@ -9,6 +9,7 @@ use crate::posts::memory::history::History;
 use crate::posts::plan::Tier;
 use crate::posts::state::{Claim, State};
 use crate::protocol::types::PersonaId;
+use crate::sys::files;
 use crate::sys::paths::Paths;
 use crate::sys::untrusted;
 use crate::wire::v1::host_service_client::HostServiceClient;
@@ -123,9 +124,8 @@ impl Call {
     fn token(&self) -> Option<String> {
         let persona = &self.claim.persona;
         let file = &self.config.posts.profiles.get(persona)?.token_for(&self.claim.placement.model_line)?.file;
-        let token = std::fs::read_to_string(file).map_err(|error| error.to_string()).and_then(|text| {
-            let is_valid = text.len() <= MAX_TOKEN && !text.contains('\0');
-            is_valid.then(|| text.trim().to_owned()).ok_or(format!("it is not text of at most {MAX_TOKEN} bytes"))
+        let token = files::read_text(file, MAX_TOKEN as u64).map_err(|error| error.to_string()).and_then(|text| {
+            (!text.contains('\0')).then(|| text.trim().to_owned()).ok_or("it contains a NUL byte".to_owned())
         });
         token
             .inspect_err(

@@ -53,7 +53,7 @@ pub(super) fn install_gate(core: &mut Warden<Proto>, paths: &FleetPaths, fleet: 
 
 /// A file that cannot be read counts as a hold until the fleet process replaces it.
 fn read_hold(file: &Path) -> v1::FleetHold {
-    let read = match std::fs::read(file) {
+    let read = match files::read_regular(file, files::SMALL_FILE) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return v1::FleetHold::default(),
         read => read.ok().and_then(|bytes| v1::FleetHold::decode(&bytes[..]).ok()),
     };

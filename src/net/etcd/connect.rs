@@ -1,6 +1,7 @@
 //! One connection to one etcd member, over mutual TLS or plain loopback.
 
 use crate::config::fleet::Endpoint;
+use crate::sys::files;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use std::io;
@@ -38,7 +39,8 @@ impl Credential {
             roots.add(certificate).map_err(|error| unusable(&self.ca, error))?;
         }
         let chain = certificates(&self.certificate)?;
-        let key = PrivateKeyDer::from_pem_file(&self.key).map_err(|error| unusable(&self.key, error))?;
+        let key = PrivateKeyDer::from_pem_slice(&zeroize::Zeroizing::new(read(&self.key)?))
+            .map_err(|error| unusable(&self.key, error))?;
         let mut config =
             rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
                 .with_safe_default_protocol_versions()
@@ -51,9 +53,13 @@ impl Credential {
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, EtcdError> {
-    let all = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let all = CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>();
     let all = all.map_err(|error| unusable(path, error))?;
     if all.is_empty() { Err(unusable(path, "it holds no PEM certificate")) } else { Ok(all) }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, EtcdError> {
+    files::read_regular(path, files::SMALL_FILE).map_err(|error| unusable(path, error))
 }
 
 fn unusable(path: &Path, problem: impl ToString) -> EtcdError {

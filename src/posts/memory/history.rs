@@ -9,6 +9,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::PathBuf;
 
+/// Room for a full memory in which every byte needs a JSON escape.
+const MAX_VERSION_BYTES: u64 = 4 * 1024 * 1024;
+
 /// How many of the latest versions are kept.
 const RECENT: usize = 50;
 /// How many versions from just before a change of vendor are kept besides, so that one vendor cannot flush the history.
@@ -42,7 +45,8 @@ impl History {
 
     pub fn version(&self, number: u64) -> io::Result<Version> {
         let file = files::open_plain(&self.path(number, ".json"))?;
-        serde_json::from_reader(io::BufReader::new(file)).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+        serde_json::from_slice(&files::read_limited(file, MAX_VERSION_BYTES)?)
+            .map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
     }
 
     /// The latest version that is not damaged.

@@ -10,7 +10,7 @@ use super::tree::{self, Tree};
 use crate::sys::files;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
-use std::io::{BufReader, ErrorKind};
+use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
@@ -55,7 +55,8 @@ impl<'a> Store<'a> {
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(RollbackError::NoCopy(self.dir.into())),
             opened => opened.at(&path)?,
         };
-        let manifest = serde_json::from_reader::<_, Manifest>(BufReader::new(file)).ok();
+        let manifest = files::read_limited(file, files::SMALL_FILE).ok();
+        let manifest = manifest.and_then(|bytes| serde_json::from_slice::<Manifest>(&bytes).ok());
         manifest.filter(|manifest| manifest.version == VERSION).ok_or_else(|| RollbackError::Damaged(self.dir.into()))
     }
 
