@@ -180,7 +180,8 @@ impl Plan {
             return Ok(());
         }
         let known = services.known_units()?;
-        let found = activation::plan(&settings.policy, &Services::enabled_units(), &known, UnitStatus::read)?;
+        let found =
+            activation::plan(&settings.policy, draft.in_fleet, &Services::enabled_units(), &known, UnitStatus::read)?;
         let (created, missing): (Vec<_>, Vec<_>) =
             found.missing.into_iter().partition(|unit| draft.accounts.creates_unit(unit));
         self.notes.extend(

@@ -6,6 +6,7 @@ use crate::config::settings::PersonaSettings;
 use crate::config::{self, Settings, default_up_toml};
 use crate::net::inspect::Status;
 use crate::protocol::types::PersonaId;
+use crate::sys::files;
 use crate::sys::paths::Paths;
 use crate::wire::v1::QuorumView;
 use std::collections::BTreeMap;
@@ -34,7 +35,7 @@ pub(super) fn lines(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> V
 
 /// Scripts wait for this line and read the metrics address from it.
 fn ready_line(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> String {
-    let announced = std::fs::read_to_string(folder.paths.metrics_address("warden"));
+    let announced = files::read_text(&folder.paths.metrics_address("warden"), files::SMALL_FILE);
     let metrics = announced.map_or_else(|_| folder.settings.warden_metrics.to_string(), |text| text.trim().to_owned());
     let (q, limit) = (folder.settings.q, READY_LIMIT.as_secs());
     let vendors = match view {
@@ -51,7 +52,8 @@ fn ready_line(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> String 
 fn status_page(folder: &Folder) -> Option<String> {
     config::load_extended(&folder.paths).ok().filter(|(_, extensions)| extensions.status_page.enabled)?;
     folder.settings.personas.keys().find_map(|persona| {
-        let announced = std::fs::read_to_string(folder.paths.metrics_address(&format!("agent-{persona}"))).ok()?;
+        let announced =
+            files::read_text(&folder.paths.metrics_address(&format!("agent-{persona}")), files::SMALL_FILE).ok()?;
         Some(format!("http://{}/", crate::net::http::on_loopback(announced.trim().parse().ok()?)))
     })
 }
