@@ -9,6 +9,8 @@ pub mod duration;
 #[cfg(feature = "node")]
 pub mod keys;
 #[cfg(feature = "node")]
+pub(crate) mod log;
+#[cfg(feature = "node")]
 pub mod ownership;
 #[cfg(feature = "node")]
 pub mod paths;

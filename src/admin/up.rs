@@ -224,6 +224,9 @@ fn units(
             spec.args.push(format!("--brief-log={unit}").into());
         }
     }
+    if let Some(flag) = crate::sys::log::format_flag() {
+        units.iter_mut().for_each(|(_, spec)| spec.args.push(flag.into()));
+    }
     units
 }
 

@@ -9,7 +9,7 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter};
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
 /// Modules that warn at every start or failed tick. The events report the result instead.
@@ -27,20 +27,18 @@ pub(super) fn is_selected() -> bool {
     PROCESS.get().is_some()
 }
 
-/// Starts the brief log if it is selected. A log that is started afterwards has no effect.
-pub(super) fn start_if_selected(writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static) {
-    let Some(process) = PROCESS.get() else { return };
-    let errors_only = ERRORS_ONLY.map(|module| format!("zeta_bft::daemon::{module}=error")).join(",");
-    let _ = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(format!("warn,{errors_only},{}=info", events::TARGET)))
-        .with_writer(writer)
-        .log_internal_errors(false)
-        .event_format(Brief { process })
-        .try_init();
+pub(super) fn process() -> Option<&'static str> {
+    PROCESS.get().map(String::as_str)
 }
 
-struct Brief {
-    process: &'static str,
+pub(super) fn filter() -> EnvFilter {
+    let errors_only = ERRORS_ONLY.map(|module| format!("zeta_bft::daemon::{module}=error")).join(",");
+    EnvFilter::new(format!("warn,{errors_only},{}=info", events::TARGET))
+}
+
+/// The text format of the brief log.
+pub(super) struct Brief {
+    pub process: &'static str,
 }
 
 impl<S, N> FormatEvent<S, N> for Brief

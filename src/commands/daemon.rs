@@ -1,11 +1,13 @@
 //! What the daemons' commands share: the log, the runtime, and when to stop.
 
+use super::brief_log;
+use super::terminal::Terminal;
 use crate::admin::up::parent::watch_parent;
 use crate::commands::error::Failure;
 use crate::config::{self, Settings};
 use crate::protocol::roster::Roster;
 use crate::sys::paths::Paths;
-use crate::sys::service_manager;
+use crate::sys::{log, service_manager};
 use crate::wire::Proto;
 use sd_notify::NotifyState;
 use std::future::Future;
@@ -14,24 +16,31 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
+use tracing_subscriber::fmt::MakeWriter;
 
 /// How long a daemon that cannot start stays before it ends.
 const NEXT_TRY: Duration = Duration::from_secs(10);
 /// How long threads that read or write a file may still take when their daemon has ended.
 const LAST_FILES: Duration = Duration::from_secs(1);
 
-/// Log events go to standard error, from `info` up unless `RUST_LOG` says otherwise.
+/// Starts the log on standard error, from `info` up unless `RUST_LOG` says otherwise.
 pub fn start_log() {
-    super::brief_log::start_if_selected(std::io::stderr);
-    let filter = super::log_filter::from_env("info");
-    // A log that is already set up (the brief log, or in tests) stays.
-    let _ = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        // Else a line that cannot be written, as when journald was restarted, would end whatever wrote it.
-        .log_internal_errors(false)
-        .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()))
-        .try_init();
+    start_log_to(|| log::Stderr, Terminal::stderr().has_colour());
+}
+
+/// Starts the log in the selected format, unless one is running. Text and JSON go to `writer`, which must not block.
+pub(super) fn start_log_to(writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static, colour: bool) {
+    let process = brief_log::process();
+    let filter = if process.is_some() { brief_log::filter() } else { super::log_filter::from_env("info") };
+    if log::is_structured() {
+        return log::start_structured(filter, process, writer);
+    }
+    // Without this, a line that cannot be written would end the process.
+    let text = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).log_internal_errors(false);
+    let _ = match process {
+        Some(process) => text.event_format(brief_log::Brief { process }).try_init(),
+        None => text.with_ansi(colour).try_init(),
+    };
 }
 
 /// What is configured, and who may vote.

@@ -1,6 +1,7 @@
 //! Formats a command's failure for the terminal: the error, its causes and a hint. Lower layers have typed errors.
 
 use super::terminal::{Terminal, Tone};
+use crate::sys::log;
 use std::fmt;
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -41,6 +42,10 @@ impl Failure {
 
     /// Prints it to standard error and gives the exit code: the one place where an error becomes one.
     pub fn report(&self) -> ExitCode {
+        log::flush();
+        if log::report_fatal(&self.to_string()) {
+            return ExitCode::from(self.code);
+        }
         let terminal = Terminal::stderr();
         let text = self.to_string().replacen("error", &terminal.paint(Tone::Bad, "error"), 1);
         // An excerpt of a file must stay aligned with the marker below it.

@@ -76,8 +76,9 @@ fn no_such_episode(paths: &Paths, episode: &str, recorded: std::io::Result<past:
         }
         Err(error) => {
             let journal = paths.journal();
+            let denied = error.kind() == std::io::ErrorKind::PermissionDenied;
             Failure::new(format!("episode {episode} is not recent, and {} cannot be read: {error}", journal.display()))
-                .hint("run this command as root")
+                .hint(if denied { "run this command as root" } else { "run `zeta-bft doctor`" })
         }
     };
     failure.code(3)

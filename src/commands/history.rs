@@ -5,7 +5,7 @@ pub(super) mod order;
 pub(super) mod trail;
 
 use super::ask::{Silence, block_on, inspect, json_line, plain, print, print_to_reader, say};
-use super::names;
+use super::names::{self, Names};
 use super::terminal::Terminal;
 use crate::commands::error::Failure;
 use crate::protocol::statement::Outcome;
@@ -100,11 +100,18 @@ fn resolve(paths: &Paths, typed: &str, offline: bool) -> Result<String, Failure>
         return names::subject(paths, typed, 3)
             .map_err(|failure| failure.or_hint("for a subject that is no longer configured, add --offline"));
     }
-    let name = names::subject_offline(paths, typed, 3)?;
     // A subject that is no longer configured keeps its exact name, even if that is now the name of a unit.
     let has_repairs =
         |mut trail: Trail| trail.any(|event| matches!(event, Event::Action(entry) if entry.subject == typed));
-    Ok(if name != typed && Trail::open(&paths.journal()).is_ok_and(has_repairs) { typed.to_owned() } else { name })
+    let names = Names::subjects(paths);
+    if names.contains(typed) || Trail::open(&paths.journal()).is_ok_and(has_repairs) {
+        return Ok(typed.to_owned());
+    }
+    let name = names.resolve_or_keep(typed, 3)?;
+    if let Some(near) = names.suggestion(&name).filter(|_| !names.contains(&name)) {
+        warn(&format!("`{name}` is not a configured subject; did you mean `{near}`?"));
+    }
+    Ok(name)
 }
 
 async fn ask_warden(paths: &Paths, args: &Args) -> Result<Streaming<HistoryEntry>, Failure> {

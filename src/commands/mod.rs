@@ -57,6 +57,7 @@ pub mod warden;
 pub mod wrap;
 
 use crate::sys::paths::Paths;
+use crate::sys::{log, service_manager};
 use clap::{CommandFactory as _, FromArgMatches as _};
 use error::Failure;
 use std::path::PathBuf;
@@ -73,6 +74,17 @@ pub struct Cli {
     /// Log only warnings and errors, labelled with NAME, and no tick output. `up` passes this to its children.
     #[arg(long, global = true, hide = true, value_name = "NAME")]
     brief_log: Option<String>,
+    /// The format of log events.
+    // `help` shows it for the commands that log.
+    #[arg(
+        long,
+        global = true,
+        hide = true,
+        env = "ZETA_BFT_LOG_FORMAT",
+        value_name = "FORMAT",
+        default_value = "auto"
+    )]
+    log_format: log::Format,
     #[command(subcommand)]
     command: Command,
 }
@@ -132,7 +144,12 @@ enum Command {
 /// Parses this process's arguments, runs the command and reports its failure.
 pub fn main() -> ExitCode {
     match command_line().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Ok(cli) => cli.run().unwrap_or_else(|failure| failure.report()),
+        Ok(cli) => {
+            let code = cli.run().unwrap_or_else(|failure| failure.report());
+            service_manager::clear_status();
+            log::flush();
+            code
+        }
         Err(outcome) => help::print(&outcome),
     }
 }
@@ -148,6 +165,7 @@ impl Cli {
     /// # Errors
     /// [`Failure`] for people.
     pub fn run(self) -> Result<ExitCode, Failure> {
+        log::select(self.log_format);
         if let Some(process) = &self.brief_log {
             brief_log::select(process);
         }

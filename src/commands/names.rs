@@ -45,7 +45,7 @@ impl Names {
     }
 
     /// The configured subjects; none if the configuration cannot be read.
-    fn subjects(paths: &Paths) -> Self {
+    pub(super) fn subjects(paths: &Paths) -> Self {
         let mut names = Self::new("subject");
         for (name, subject) in config::load(paths).iter().flat_map(|settings| &settings.policy.subjects) {
             names.add(name.as_str(), Some(&subject.unit));
@@ -104,7 +104,7 @@ impl Names {
     }
 
     fn find(&self, typed: &str) -> Result<String, Mismatch> {
-        if self.spellings.contains_key(typed) {
+        if self.contains(typed) {
             return Ok(typed.to_owned());
         }
         let (kind, lower) = (self.kind, typed.to_ascii_lowercase());
@@ -131,7 +131,12 @@ impl Names {
         }
     }
 
-    fn suggestion(&self, typed: &str) -> Option<&str> {
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.spellings.contains_key(name)
+    }
+
+    /// The name that the lower-case `typed` most likely misspells.
+    pub(super) fn suggestion(&self, typed: &str) -> Option<&str> {
         // A shared suffix would make all unit names look alike.
         let stem = typed.strip_suffix(".service").unwrap_or(typed);
         let spellings = self.spellings.values().flatten().filter(|spelling| !spelling.ends_with(".service"));
@@ -147,7 +152,7 @@ impl Names {
         code: u8,
         running: fn(&QuorumView) -> Vec<&String>,
     ) -> Result<String, Failure> {
-        if self.spellings.contains_key(typed) {
+        if self.contains(typed) {
             return Ok(typed.to_owned());
         }
         let socket = paths.inspect_socket();
@@ -170,11 +175,6 @@ fn subjects_of(view: &QuorumView) -> Vec<&String> {
 /// A subject of this node. `code` is the exit code for an unknown one. Call it outside a runtime.
 pub(super) fn subject(paths: &Paths, typed: &str, code: u8) -> Result<String, Failure> {
     Names::subjects(paths).resolve_running(paths, typed, code, subjects_of)
-}
-
-/// A subject of this node, or one that is no longer configured. The warden is not contacted.
-pub(super) fn subject_offline(paths: &Paths, typed: &str, code: u8) -> Result<String, Failure> {
-    Names::subjects(paths).resolve_or_keep(typed, code)
 }
 
 /// What `hold` and `release` take: a subject, or a persona that works at guard posts.

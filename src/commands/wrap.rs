@@ -98,13 +98,5 @@ fn explained(error: WrapperError) -> Failure {
 
 /// Sends log events through the relay, so that a stalled log reader cannot make this process look hung.
 pub(super) fn log_through(relay: Relay) {
-    let brief = relay.clone();
-    super::brief_log::start_if_selected(move || brief.clone());
-    let filter = super::log_filter::from_env("info");
-    // A subscriber that is there already stays.
-    let _ = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(false)
-        .with_writer(move || relay.clone())
-        .try_init();
+    daemon::start_log_to(move || relay.clone(), false);
 }

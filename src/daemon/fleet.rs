@@ -16,7 +16,7 @@ use crate::config::fleet::{FleetPaths, FleetSettings};
 use crate::net::http::{self, Health, HttpError};
 use crate::net::metrics::fleet::FleetMetrics;
 use crate::protocol::policy::Mode;
-use crate::sys::service_manager::{feed_watchdog, notify};
+use crate::sys::service_manager::{feed_watchdog, notify, set_status};
 use crate::wire::v1;
 use identity::IdentityError;
 use link::Link;
@@ -61,6 +61,10 @@ pub(crate) async fn run(
                 Some(problem) => health.not_ready(format!("etcd is unreachable: {problem}")),
                 None => health.ready(),
             }
+            set_status(|| match member.outage() {
+                Some(_) => "etcd is unreachable; see the log for the error".to_owned(),
+                None => "connected to etcd".to_owned(),
+            });
             if next.grant.is_none() && next.hold == report.hold {
                 tokio::time::sleep(TICK).await;
             }

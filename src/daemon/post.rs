@@ -23,7 +23,7 @@ use crate::posts::store::unique_id;
 use crate::protocol::types::Timestamp;
 use crate::sys::clock;
 use crate::sys::paths::Paths;
-use crate::sys::service_manager::{Watchdog, notify};
+use crate::sys::service_manager::{Watchdog, notify, set_status};
 use call::{Call, CallEnd};
 use observer::Observer;
 use shared::Shared;
@@ -186,6 +186,12 @@ impl<B: Backend> Post<B> {
         }
         let row_of = |board: &Board| board.posts.iter().find(|row| row.post == *number).cloned().unwrap_or_default();
         log_assignment(&previous.map(|(_, board)| row_of(board)).unwrap_or_default(), &row_of(&board));
+        set_status(|| match row_of(&board) {
+            PostRow { persona: Some(persona), model_line: Some(line), why, .. } => {
+                format!("{persona} works on {line} ({why})")
+            }
+            PostRow { why, .. } => format!("unstaffed ({why})"),
+        });
         let written = if is_new { status::publish_board(paths, *number, &board) } else { Ok(()) };
         match written.and_then(|()| status::publish_heartbeat(paths, *number, board.summary)) {
             Ok(()) => self.published = Some((now, board)),

@@ -33,7 +33,7 @@ use crate::net::http::{self, Health, HttpError};
 use crate::net::metrics::WrapperMetrics;
 use crate::protocol::types::PersonaId;
 use crate::sys::paths::Paths;
-use crate::sys::service_manager::{feed_watchdog, notify};
+use crate::sys::service_manager::{feed_watchdog, notify, set_status};
 use crate::wire::v1::host_service_server::{self, HostServiceServer};
 use crate::wire::v1::wrapper_service_server::{SERVICE_NAME, WrapperServiceServer};
 use service::{Progress, Service};
@@ -137,6 +137,7 @@ pub(crate) async fn run_with(
         None => tokio::spawn(tick_loop.run(server.file().clone())),
     };
     tracing::info!(persona = %config.persona, socket = %socket.display(), metrics = %scrape.addr, "wrapper ready");
+    set_status(|| "no tick of its own persona has finished yet".to_owned());
     health.ready();
     notify(&[sd_notify::NotifyState::Ready]);
 

@@ -84,6 +84,8 @@ pub fn watched(settings: &Settings) -> Vec<Watched> {
 /// [`CollectorError`] when it had better be started anew.
 pub async fn run(watched: Vec<Watched>, shutdown: impl Future<Output = ()>) -> Result<(), CollectorError> {
     let boot = clock::boot_id().map_err(CollectorError::Boot)?;
+    let subjects: Vec<_> = watched.iter().map(|watched| watched.subject.as_str()).collect();
+    crate::sys::service_manager::set_status(|| format!("collecting files and log lines for {}", subjects.join(", ")));
     let mut watches = JoinSet::new();
     for watched in watched {
         info!(subject = %watched.subject, unit = watched.unit, place = %watched.place.display(), "collecting");

@@ -18,6 +18,7 @@ use crate::backend::systemd::{SystemdBackend, request};
 use crate::backend::{Backend as _, BackendError};
 use crate::sys::clock;
 use crate::sys::rate::Sparing;
+use crate::sys::service_manager::set_status;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
@@ -73,6 +74,7 @@ pub async fn run(
     warden: u32,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ExecutorError> {
+    set_status(|| "ready; no action requested yet".to_owned());
     let mut changes = backend.watch();
     let backend = Arc::new(backend);
     let (free, told) = (Arc::new(Semaphore::new(AT_ONCE)), Arc::new(Semaphore::new(TOLD)));
@@ -153,5 +155,10 @@ async fn serve(backend: &SystemdBackend, stream: UnixStream, warden: u32, outdat
     if let Err(error) = &went {
         warn!(subject = %request.subject, %error, "action not completed");
     }
-    request::tell(&mut stream, went).await
+    let result = if went.is_ok() { "done" } else { "not completed" };
+    let told = request::tell(&mut stream, went).await;
+    set_status(|| {
+        format!("ready; last action: step {} of {}, {result}", request.rung.saturating_add(1), request.subject)
+    });
+    told
 }

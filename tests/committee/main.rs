@@ -13,6 +13,7 @@ mod frozen;
 mod health;
 mod kills;
 mod limits;
+mod logs;
 mod node;
 mod operator;
 mod posts;

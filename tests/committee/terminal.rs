@@ -164,6 +164,7 @@ fn subjects_are_taken_as_typed_and_episodes_outlive_the_warden() {
         assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("did you mean `lior`?"));
     }
     assert_eq!(node.quorum().view["holds"], serde_json::json!([]));
+    assert!(String::from_utf8_lossy(&node.run(&["history", "--offline", "loir"]).stderr).contains("mean `lior`?"));
     let readmit = node.run(&["readmit", "zeta-bft-agent@lior.service"]);
     assert!(String::from_utf8_lossy(&readmit.stderr).contains("lior is not quarantined"), "{readmit:?}");
 

@@ -96,6 +96,12 @@ pub fn endpoints_alone_give_a_view_that_trusts_only_enrolled_nodes() {
     let ran = a.run(&["fleet"]);
     assert!(ran.code == 1 && ran.text.contains("1 of 2 nodes healthy") && ran.text.contains("b: silent"), "{ran:?}");
     wait_until("a pages", || a.read("pages").contains("1 of 2 nodes are silent: b."));
+    wait_until("status names b", || a.run(&["status"]).text.contains("not healthy (1): b (stale)"));
+    let mut pty = std::process::Command::new("script");
+    pty.args(["--quiet", "--command", "stty cols 50 rows 24; exec \"$PROGRAM\" fleet", "/dev/null"]);
+    pty.env("PROGRAM", env!("CARGO_BIN_EXE_zeta-bft")).env("ZETA_BFT_DIR", a.file("")).env("NO_COLOR", "1");
+    let narrow = String::from_utf8(pty.env_remove("COLUMNS").output().unwrap().stdout).unwrap();
+    assert!(narrow.contains("LAST REPAIR") && narrow.lines().all(|line| line.len() <= 50), "{narrow}");
     wait_until("--watch shows it", || a.read("watched").contains("\"health\":\"stale\""));
     let scrape = http_get(&a.read("run/fleet/metrics"), "/metrics");
     assert!(scrape.contains("zeta_bft_fleet_nodes{state=\"stale\"} 1\n"), "{scrape}");

@@ -274,6 +274,8 @@ impl Pid1 {
         let invocation = fresh_invocation()?;
         let mut command = Command::new(&unit.spec.program);
         command.args(&unit.spec.args).env(tree::INVOCATION_ENV, invocation.to_string());
+        // If `up` itself runs in a unit, its children must not report to that unit.
+        command.env_remove("NOTIFY_SOCKET");
         let spawned = command.stdin(Stdio::null()).process_group(0).spawn();
         let restarts = if generation.is_some() { unit.state.restarts + 1 } else { 0 };
         unit.state =

@@ -14,7 +14,7 @@ use crate::protocol::guardian::{Guardian, GuardianEffect, GuardianEvent, Guardia
 use crate::protocol::statement::Envelope;
 use crate::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp};
 use crate::sys::clock;
-use crate::sys::service_manager::Watchdog;
+use crate::sys::service_manager::{Watchdog, set_status};
 use crate::sys::suspend::SuspendWatch;
 use crate::wire::v1;
 use crate::wire::v1::submit_request::Submission;
@@ -227,6 +227,12 @@ impl<C: StatementCodec> EventLoop<C> {
         if now.saturating_since(self.shown_at) < NAP {
             return;
         }
+        set_status(|| match (self.warden.is_some(), self.guardian.abstention()) {
+            (false, _) | (_, Some("no_session")) => "not voting: no session with the warden".to_owned(),
+            (true, Some(reason)) => format!("not voting: {}", reason.replace('_', " ")),
+            (true, None) if self.peers.len() == 1 => "voting; 1 peer connected".to_owned(),
+            (true, None) => format!("voting; {} peers connected", self.peers.len()),
+        });
         self.shown_at = now;
         let view = self.guardian.view();
         self.metrics.self_health(view.health);

@@ -25,7 +25,7 @@ use crate::protocol::warden::{
     ActionPermit, Answer, NotDone, Page, ReplyTo, Warden, WardenEffect, WardenEvent, WardenInput,
 };
 use crate::sys::clock;
-use crate::sys::service_manager::{Watchdog, notify};
+use crate::sys::service_manager::{Watchdog, notify, set_status};
 use crate::sys::suspend::SuspendWatch;
 use crate::wire::Proto;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -411,7 +411,9 @@ impl<B: Backend> Engine<B> {
         }
         let Parts { roster, policy, isolation, .. } = &self.parts;
         let background = Background { roster, policy, isolation: *isolation, disk_trouble: false, now };
-        self.parts.metrics.set_view(&inspect::quorum(&self.core.view(now), background, None, |_| None));
+        let view = inspect::quorum(&self.core.view(now), background, None, |_| None);
+        self.parts.metrics.set_view(&view);
+        set_status(|| inspect::wording::status_line(&view, self.core.journal_trouble().is_some()));
     }
 }
 

@@ -141,6 +141,10 @@ impl TickLoop {
         if let Some(usage) = &report.usage {
             self.metrics.add_usage(usage);
         }
+        crate::sys::service_manager::set_status(|| match end.fault {
+            None => "the last tick succeeded".to_owned(),
+            Some(_) => format!("the last tick failed: {}", crate::net::inspect::wording::cause(end.reason)),
+        });
         self.progress.set_error_line(report.error_line.as_deref());
         self.progress.end(end);
     }

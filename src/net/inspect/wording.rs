@@ -2,6 +2,7 @@
 
 use super::health::{self, Assessment, Health};
 use crate::protocol::evidence::Reason;
+use crate::protocol::policy::Mode;
 use crate::protocol::statement::StateName;
 use crate::protocol::warden::gate::WAITS_FOR_SLOT;
 use crate::wire::v1::{QuorumView, SubjectView, VerdictView};
@@ -35,6 +36,21 @@ pub(crate) fn counts(view: &QuorumView) -> String {
     let ok = view.subjects.iter().filter(|subject| health::assess(view, subject).health == Health::Ok).count();
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
     format!("{ok} of {} subjects ok, {} of {vendors} vendors live", view.subjects.len(), view.vendors_live)
+}
+
+/// The warden's line in `systemctl status`. It does not change merely because time passes.
+pub(crate) fn status_line(view: &QuorumView, journal_trouble: bool) -> String {
+    let mut parts = vec![format!("{}: {}", view.status, counts(view))];
+    parts.extend(journal_trouble.then(|| "repairs paused: the journal cannot be written".to_owned()));
+    parts.extend((view.mode == Mode::Observe.as_str()).then(|| "observe mode".to_owned()));
+    parts.extend(view.holds.iter().map(|hold| format!("{} held", hold.subject.as_deref().unwrap_or("everything"))));
+    for subject in &view.subjects {
+        let health = health::assess(view, subject).health;
+        parts.extend(
+            (!matches!(health, Health::Ok | Health::Unknown)).then(|| format!("{}: {}", subject.name, health.as_str())),
+        );
+    }
+    parts.join("; ")
 }
 
 /// What a verdict's reason means.

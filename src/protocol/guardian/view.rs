@@ -37,4 +37,10 @@ impl<C: StatementCodec> Guardian<C> {
             peers: peers.collect(),
         }
     }
+
+    /// [`GuardianView::abstains`], without making a view.
+    #[cfg_attr(not(feature = "node"), allow(dead_code))]
+    pub(crate) fn abstention(&self) -> Option<&'static str> {
+        self.abstains
+    }
 }

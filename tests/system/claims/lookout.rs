@@ -20,6 +20,8 @@ fn the_lookout_tells_agents_what_root_alone_may_read_and_writes_nothing_else(
     let kube = Kube::with(stage, &Config::observing().with(&subject("")))?;
     kube.ask(&["chmod", "700", "/var/lib/rancher/k3s/agent"]);
     kube.await_until("the lookout", || kube.unit(UNIT).runs());
+    let status = || kube.ask(&["systemctl", "show", "--value", "--property=StatusText", UNIT]);
+    kube.await_until("its status line", || status().trim() == "collecting files and log lines for k3s");
     sees_what_agents_may_not(&kube);
     tells_the_line_that_k3s_ended_by(&kube);
     is_closed(&kube);

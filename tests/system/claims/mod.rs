@@ -13,6 +13,7 @@ mod k3s;
 mod k3s_credential;
 mod k3s_faults;
 mod k3s_setup;
+mod logs;
 mod lookout;
 mod machines;
 mod operator;
@@ -43,6 +44,7 @@ pub fn all() -> impl Iterator<Item = Claim> {
         k3s_faults::CLAIMS,
         k3s_setup::CLAIMS,
         probes::CLAIMS,
+        logs::CLAIMS,
         operator::CLAIMS,
         hand::CLAIMS,
         faults::CLAIMS,

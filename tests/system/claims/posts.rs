@@ -71,6 +71,9 @@ fn otto_continues_under_codex_with_its_memory_while_anthropic_is_down_and_then_r
     assert_eq!((wrappers(), node.history().len()), (before, 0));
     assert!(node.ask(&["journalctl", "-u", "zeta-guard-post-1.service", "-o", "cat"]).contains("output of lior"));
 
+    let status = || node.ask(&["systemctl", "show", "--value", "--property=StatusText", "zeta-guard-post-1.service"]);
+    node.await_until("the status line of a post", || status().contains("lior works on "));
+
     let post = node.unit("zeta-guard-post-1.service");
     node.signal("zeta-guard-post-1.service", "KILL");
     node.await_replaced("zeta-guard-post-1.service", &post);

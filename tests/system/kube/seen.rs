@@ -52,7 +52,7 @@ impl Node {
         let found = |persona: &&&str| {
             let unit = format!("zeta-bft-agent@{persona}.service");
             let log = self.ask(&["journalctl", "--no-pager", "-o", "cat", "-u", &unit]);
-            log.lines().any(|line| line.contains(&format!(": {row} ({class}): ")) && !line.contains("held back"))
+            log.lines().any(|line| line.starts_with(&format!("{row} ({class}): ")) && !line.contains("held back"))
         };
         PERSONAS.iter().filter(found).count()
     }

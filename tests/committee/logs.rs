@@ -1,0 +1,59 @@
+//! JSON logs, and daemons whose log is not read.
+
+use super::node::{Config, Folder, PATIENCE, comes_true, command, tick};
+use super::process::kill;
+use rustix::process::Signal;
+use serde_json::Value;
+use std::io::Write as _;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Stdio;
+
+#[test]
+fn up_passes_the_json_format_to_every_daemon() {
+    let config =
+        Config::default().persona("lior", tick("echo 'Invalid API key. Please run /login' >&2; exit 1", "200ms"));
+    let node = Folder::new().up_unchecked(&config, &["--log-format", "json"]);
+    kill(node.pid("otto"), Signal::KILL);
+    node.wait_until(PATIENCE, "events of `up` and of the warden", || {
+        node.log().contains("killed by signal 9") && node.log().contains("page: ")
+    });
+    let (_, folder) = node.stop(Signal::TERM);
+    let log = std::fs::read_to_string(folder.file("stderr")).unwrap();
+    let events: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
+    let page = events.iter().find(|event| event["message"].as_str().unwrap().starts_with("page: ")).unwrap();
+    assert_eq!((&page["level"], &page["fields"]["process"]), (&"ERROR".into(), &"warden".into()));
+    assert!(
+        page["timestamp"].as_str().unwrap().parse::<jiff::Timestamp>().is_ok() && page["fields"]["cause"].is_string()
+    );
+}
+
+#[test]
+fn a_fatal_error_is_json_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let output = command(dir.path()).arg("warden").env("ZETA_BFT_LOG_FORMAT", "json").output().unwrap();
+    let event: Value = serde_json::from_slice(&output.stderr).unwrap();
+    assert!(event["level"] == "ERROR" && event["message"].as_str().unwrap().contains("node.toml"), "{event}");
+    assert_eq!(output.status.code(), Some(1));
+}
+
+#[test]
+fn a_log_that_is_not_read_stops_no_daemon() {
+    let (_reader, mut full) = UnixStream::pair().unwrap();
+    full.set_nonblocking(true).unwrap();
+    while full.write(&[b'\n'; 4096]).is_ok() {}
+    full.set_nonblocking(false).unwrap();
+
+    let folder = Folder::new();
+    let config = folder.file("given.toml");
+    std::fs::write(&config, Config::default().text()).unwrap();
+    let mut up = command(folder.path());
+    up.args(["up", "--verbose", "--config", &config]).stdout(Stdio::null()).stderr(OwnedFd::from(full));
+    let mut up = up.spawn().unwrap();
+    let healthy = comes_true(PATIENCE, &mut || command(folder.path()).arg("status").output().unwrap().status.success());
+    kill(up.id(), Signal::TERM);
+    let ended = comes_true(PATIENCE, &mut || up.try_wait().unwrap().is_some());
+    let _ = up.kill();
+    up.wait().unwrap();
+    assert!(healthy && ended, "healthy: {healthy}, ended: {ended}");
+}
