@@ -150,7 +150,8 @@ mod tests {
     #[test]
     fn every_example_is_a_valid_command_line() {
         for (args, _) in EXAMPLES.iter().flat_map(|(_, examples)| *examples) {
-            let parsed = arrange(Cli::command()).try_get_matches_from(["zeta-bft"].into_iter().chain(args.split(' ')));
+            let words = args.split(' ').take_while(|word| ![">", "|"].contains(word));
+            let parsed = arrange(Cli::command()).try_get_matches_from(["zeta-bft"].into_iter().chain(words));
             assert!(parsed.as_ref().err().is_none_or(|outcome| !outcome.use_stderr()), "{args}: {parsed:?}");
         }
     }
