@@ -6,3 +6,4 @@ pub mod http;
 pub mod inspect;
 pub mod metrics;
 pub(crate) mod notify;
+pub(crate) mod pulse;

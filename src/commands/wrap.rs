@@ -58,6 +58,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         blocked_retry_max: extension.blocked_retry_max,
         keeper: Keeper::default(),
         posts: posts.map(std::sync::Arc::new),
+        ping: settings.policy.timing.ping,
     };
     if args.command.is_empty() {
         // Only ticks of the configured command show that the configured installation works.

@@ -18,6 +18,7 @@ mod mailbox;
 mod outbox;
 mod peers;
 mod probes;
+mod pulses;
 mod receipt;
 mod status_page;
 mod tcp;
@@ -158,6 +159,7 @@ pub(crate) async fn run_extended<B: Backend>(
     let mut observers = BTreeMap::new();
     let tick_log = status_page::TickLog::default();
     let findings = k3s::Findings::default();
+    let idle = pulses::Idle::default();
     for (subject, config) in &settings.k3s {
         let Some(configured) = policy.subject(subject) else { continue };
         let (observe, wanted) = mpsc::channel(4);
@@ -177,6 +179,8 @@ pub(crate) async fn run_extended<B: Backend>(
             socket: paths.wrapper_socket(watched),
             ping: policy.timing.ping,
             tick_log: tick_log.clone(),
+            round: guardian.idle_round(),
+            idle: idle.clone(),
         };
         tasks.spawn(wrapper.watch(sender.clone(), known_units.clone(), wanted, metrics.clone()));
     }
@@ -244,7 +248,8 @@ pub(crate) async fn run_extended<B: Backend>(
     info!(%persona, socket = %socket.path().display(), metrics = %scrape.addr, "agent started");
     notify(&[sd_notify::NotifyState::Ready]);
 
-    let event_loop = event_loop::EventLoop::new(guardian, gossip, observers, metrics, health, receipt::keeper(receipt));
+    let event_loop =
+        event_loop::EventLoop::new(guardian, gossip, observers, metrics, health, receipt::keeper(receipt), idle);
     let ended = tokio::select! {
         () = shutdown => Ok(()),
         () = event_loop.run(receiver) => Err(AgentError::Ended("guardian")),

@@ -16,6 +16,7 @@ mod output;
 mod probe;
 mod process;
 mod process_tree;
+mod pulse;
 mod relay;
 mod repair;
 pub(crate) mod rollback;
@@ -131,7 +132,9 @@ pub(crate) async fn run_with(
     };
 
     let answering = tokio::spawn(challenge::answer(config.paths.warden_socket()));
-    let tick_loop = tick::TickLoop { config: config.clone(), options, progress, metrics, relay, stopped };
+    let ping = options.ping;
+    let tick_loop =
+        tick::TickLoop { config: config.clone(), options, progress: progress.clone(), metrics, relay, stopped };
     let mut ticking = match hosting {
         Some((host, ticks)) => tokio::spawn(tick_loop.host(host, ticks, server.file().clone())),
         None => tokio::spawn(tick_loop.run(server.file().clone())),
@@ -147,9 +150,10 @@ pub(crate) async fn run_with(
         _ = &mut ticking => Err(if server.file().is_there() {
             WrapperError::Ended("the tick loop")
         } else {
-            WrapperError::SocketGone(socket)
+            WrapperError::SocketGone(socket.clone())
         }),
         never = feed_watchdog() => match never {},
+        never = pulse::keep_writing(&socket, ping, &progress) => match never {},
     };
     tracing::info!(persona = %config.persona, "shutting down");
     health.not_ready("draining");

@@ -132,6 +132,15 @@ impl HangDetector {
         self.due = self.next_due(now);
     }
 
+    /// Counts a pulse like a heartbeat received `at`, unless it is old news. Returns false, and does nothing, if this run was never heard.
+    pub(super) fn pulse(&mut self, at: Timestamp) -> bool {
+        let counts = self.heard > 0;
+        if counts && self.next_due(at) > self.due {
+            self.heard(at, None);
+        }
+        counts
+    }
+
     /// When it was last heard in this run.
     pub fn heard_at(&self) -> Option<Timestamp> {
         self.heard_at

@@ -1,7 +1,8 @@
 //! The guardian: one persona's sidecar. Observes every subject, signs, gossips, votes.
 //!
 //! Upon every input: judge every subject anew ([`observation`]), vote on what changed or must be renewed ([`voting`]), and
-//! speak: a heartbeat at once when a word changed, otherwise every [`super::policy::Timing::heartbeat`].
+//! speak: a heartbeat at once when a word changed, otherwise every [`super::policy::Timing::heartbeat`], or less often while idle
+//! ([`pace`]).
 //!
 //! * Without a session it signs nothing. One run has one session key and one sequence of numbers, which never goes back:
 //!   a warden that restarts opens a new session for the same key, and nothing is ever signed twice under one number (S8).
@@ -14,6 +15,7 @@ mod crash_loop;
 mod exploration;
 mod link;
 mod observation;
+mod pace;
 mod peers;
 mod probe;
 mod service;
@@ -21,6 +23,7 @@ mod view;
 mod voting;
 
 use self::observation::Observation;
+use self::pace::{Pace, Receivers};
 use self::peers::{Peer, reject};
 use self::voting::Cast;
 use super::codec::StatementCodec;
@@ -273,6 +276,7 @@ pub struct Guardian<C: StatementCodec> {
     receipt: JournalHead,
     last_receipt: Option<Envelope>,
     heartbeat_due: Timestamp,
+    pace: Pace,
     /// The time of the last step.
     stepped_at: Timestamp,
     /// When the next step was due, to know how late it is.
@@ -320,6 +324,7 @@ impl<C: StatementCodec> Guardian<C> {
             receipt: JournalHead::default(),
             last_receipt: None,
             heartbeat_due: Timestamp::ZERO,
+            pace: Pace::default(),
             stepped_at: Timestamp::ZERO,
             due: None,
             config: Arc::new(config),
@@ -342,10 +347,14 @@ impl<C: StatementCodec> Guardian<C> {
     pub fn step(&mut self, now: Timestamp, input: GuardianInput) -> Vec<GuardianEffect> {
         let mut out = Vec::new();
         self.notice_own_lateness(now);
+        let routine = pace::is_routine(&input);
         self.take(now, input, &mut out);
         let changed = self.judge(now, &mut out);
         self.notice_abstention(&mut out);
         self.vote(now, &mut out);
+        if changed || !routine || self.is_troubled() {
+            self.stay_busy(now);
+        }
         if changed || now >= self.heartbeat_due {
             self.heartbeat(now, &mut out);
         }
@@ -489,23 +498,28 @@ impl<C: StatementCodec> Guardian<C> {
     fn heartbeat(&mut self, now: Timestamp, out: &mut Vec<GuardianEffect>) {
         // In step with the others of the node, and never later than an interval from now.
         self.heartbeat_due = now.next_multiple_of(self.config.policy.timing.heartbeat);
+        let Some(receivers) = self.choose_receivers(now) else { return };
+        let to_peers = receivers == Receivers::WardenAndPeers;
         let Some(header) = self.next_header(now) else { return };
         let heartbeat = Heartbeat {
             header,
             attestations: self.observations.values().map(|seen| seen.attestation().clone()).collect(),
             health: self.health.score(),
-            heads: self.take_heads(),
+            heads: if to_peers { self.take_heads() } else { Vec::new() },
             receipt: self.receipt,
         };
         let envelope = self.seal(&heartbeat);
         if self.link_is_open() {
             out.push(GuardianEffect::ToWarden(envelope.clone()));
         }
+        if !to_peers {
+            return;
+        }
         out.push(GuardianEffect::Broadcast(envelope));
         // Who lost the session, or had no room for it among what a liar sent, hears nothing else of this guardian.
         let count =
             now.as_nanos() / u64::try_from(self.config.policy.timing.heartbeat.as_nanos()).unwrap_or(u64::MAX).max(1);
-        if count.is_multiple_of(SESSION_AGAIN) {
+        if count.is_multiple_of(SESSION_AGAIN) && !self.is_idle(now) {
             out.extend(self.session.as_ref().map(|session| GuardianEffect::Broadcast(session.envelope().clone())));
         }
     }

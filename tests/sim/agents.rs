@@ -4,9 +4,10 @@ use crate::actors::Liar;
 use crate::network::End;
 use crate::signatures::Scheme;
 use std::collections::{BTreeMap, VecDeque};
+use zeta_bft::protocol::evidence::TickState;
 use zeta_bft::protocol::guardian::{Guardian, GuardianInput};
 use zeta_bft::protocol::statement::Envelope;
-use zeta_bft::protocol::types::{Nonce, PersonaId, PublicKey, SubjectName};
+use zeta_bft::protocol::types::{Nonce, PersonaId, PublicKey, SubjectName, Timestamp};
 use zeta_bft::protocol::warden::{Warden, WardenInput};
 
 /// Who sits in an agent's process.
@@ -27,6 +28,10 @@ pub struct AgentProcess {
     pub refused: bool,
     /// The liar's own session, for peers that connect later.
     pub own: Option<Envelope>,
+    /// Its last pulse, with the processes whose pulses it reads.
+    pub pulse: Option<(Timestamp, Vec<u32>)>,
+    /// Of each wrapper's last ping: the end of that round, the process and its ticks.
+    pub pinged: BTreeMap<SubjectName, (Timestamp, u32, TickState)>,
 }
 
 /// The one armed timer of a process.
@@ -71,6 +76,8 @@ impl AgentProcess {
             has_session: false,
             refused: false,
             own: None,
+            pulse: None,
+            pinged: BTreeMap::new(),
         }
     }
 

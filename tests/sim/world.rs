@@ -7,6 +7,7 @@ mod faults;
 mod guardians;
 mod healing;
 mod links;
+mod pulses;
 mod units;
 mod warden;
 
@@ -83,6 +84,7 @@ pub struct World {
     meddle: Option<Meddling>,
     booting: bool,
     healed: bool,
+    pulses: bool,
     pub checker: Checker,
     pub states: BTreeMap<&'static str, u64>,
     pub transitions: Seen,
@@ -146,6 +148,7 @@ impl World {
             meddle: None,
             booting: false,
             healed: false,
+            pulses: seed % 2 == 1,
             checker,
             states: BTreeMap::new(),
             transitions: Seen::default(),

@@ -5,8 +5,9 @@
 
 use super::connections::{Change, ChangeLog};
 use super::mailbox::{EventReceiver, Message};
-use super::outbox::{PeerConnection, WardenConnection};
+use super::outbox::{DelayedGossip, PeerConnection, WardenConnection};
 use super::peers::{self, Gossip};
+use super::pulses::{Idle, Pulses};
 use crate::net::http::Health;
 use crate::net::metrics::AgentMetrics;
 use crate::protocol::codec::StatementCodec;
@@ -35,6 +36,11 @@ pub(super) struct EventLoop<C: StatementCodec> {
     /// With the number of each.
     peers: BTreeMap<PersonaId, (u64, PeerConnection)>,
     words: ChangeLog,
+    pulses: Option<Pulses>,
+    idle: Idle,
+    delayed: DelayedGossip,
+    /// The guardian's next deadline.
+    due: Timestamp,
     observers: BTreeMap<SubjectName, mpsc::Sender<Nonce>>,
     metrics: AgentMetrics,
     health: Health,
@@ -54,10 +60,15 @@ impl<C: StatementCodec> EventLoop<C> {
         metrics: AgentMetrics,
         health: Health,
         receipts: watch::Sender<Option<Envelope>>,
+        idle: Idle,
     ) -> Self {
         let now = clock::now();
         health.not_ready("no session with the warden");
         Self {
+            pulses: Pulses::create(&gossip),
+            idle,
+            delayed: DelayedGossip::new(gossip.policy.timing.heartbeat),
+            due: now,
             guardian,
             gossip,
             warden: None,
@@ -77,14 +88,14 @@ impl<C: StatementCodec> EventLoop<C> {
     /// Runs for ever.
     pub(super) async fn run(mut self, mut receiver: EventReceiver) {
         loop {
-            let now = clock::now();
-            let nap = self.guardian.next_deadline().map_or(NAP, |due| due.saturating_since(now).min(NAP));
-            let message = receiver.next(nap).await;
+            let due = self.delayed.due().map_or(self.due, |delayed| delayed.min(self.due));
+            let message = receiver.next(due.saturating_since(clock::now()).min(NAP)).await;
             self.notice_resume();
             if let Some(message) = message {
                 self.take(message);
             }
             self.keep_deadline();
+            self.send_gossip();
             self.show();
             self.watchdog.feed();
         }
@@ -136,7 +147,7 @@ impl<C: StatementCodec> EventLoop<C> {
 
     /// A stream of inputs must not keep a deadline waiting. How late the timer is, the guardian tells from its own deadline.
     fn keep_deadline(&mut self) {
-        if self.guardian.next_deadline().is_some_and(|due| due <= clock::now()) {
+        if self.due <= clock::now() {
             self.step(GuardianInput::Timer);
         }
     }
@@ -149,8 +160,24 @@ impl<C: StatementCodec> EventLoop<C> {
     }
 
     fn step(&mut self, input: GuardianInput) {
-        for effect in self.guardian.step(clock::now(), input) {
+        let mut now = clock::now();
+        if let Some(pulses) = self.pulses.as_mut().filter(|_| self.due <= now) {
+            pulses.exchange(&mut self.guardian, &self.gossip, self.peers.keys());
+            now = clock::now();
+        }
+        for effect in self.guardian.step(now, input) {
+            if matches!(effect, GuardianEffect::Event(GuardianEvent::VerdictChanged(_))) {
+                self.delayed.pause(now);
+            }
             self.carry_out(effect);
+        }
+        self.due = self.guardian.next_deadline().unwrap_or(now + NAP);
+        self.idle.set(self.guardian.is_idle(now));
+    }
+
+    fn send_gossip(&mut self) {
+        for statement in self.delayed.take(clock::now()) {
+            self.peers.values().for_each(|(_, peer)| peer.send(&statement));
         }
     }
 
@@ -170,7 +197,7 @@ impl<C: StatementCodec> EventLoop<C> {
             GuardianEffect::ToWarden(statement) => self.submit(Submission::Statement((&statement).into())),
             GuardianEffect::ProofToWarden(proof) => self.submit(Submission::Proof((&proof).into())),
             GuardianEffect::ReceiptToWarden(receipt) => self.submit(Submission::Receipt((&receipt).into())),
-            GuardianEffect::Broadcast(statement) => self.peers.values().for_each(|(_, peer)| peer.send(&statement)),
+            GuardianEffect::Broadcast(statement) => self.delayed.push(statement),
             GuardianEffect::BroadcastProof(proof) => self.peers.values().for_each(|(_, peer)| peer.send_proof(&proof)),
             GuardianEffect::ProofToPeer(persona, proof) => {
                 if let Some((_, peer)) = self.peers.get(&persona) {
@@ -234,16 +261,11 @@ impl<C: StatementCodec> EventLoop<C> {
             (true, None) => format!("voting; {} peers connected", self.peers.len()),
         });
         self.shown_at = now;
-        let view = self.guardian.view();
-        self.metrics.self_health(view.health);
-        // Its own beats too, while somebody may hear them: a 0 would read as a persona that never spoke.
-        if view.session.is_some() {
-            self.metrics.peer_heartbeat(&self.gossip.me);
-        }
-        for peer in view.peers {
-            let Some(at) = peer.heartbeat_at else { continue };
-            if self.heard.insert(peer.persona.clone(), at) != Some(at) {
-                self.metrics.peer_heartbeat(&peer.persona);
+        let (health, alive) = self.guardian.gauges();
+        self.metrics.self_health(health);
+        for (persona, at) in alive {
+            if self.heard.insert(persona.clone(), at) != Some(at) {
+                self.metrics.peer_heartbeat(persona);
             }
         }
     }

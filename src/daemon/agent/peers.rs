@@ -11,7 +11,7 @@ use super::mailbox::{self, EventSender, Message};
 use super::outbox::{PeerConnection, PeerConnectionEnds};
 use super::tcp::Tcp;
 use super::units::KnownUnits;
-use crate::net::grpc::client::{Backoff, ConnectError, Connection, connect};
+use crate::net::grpc::client::{Backoff, ConnectError, Connection, connect_quietly};
 use crate::net::grpc::limits::Lane;
 use crate::net::grpc::tls::{self, Holder, Wanted};
 use crate::net::grpc::{MAX_MESSAGE, Peer, server};
@@ -151,7 +151,7 @@ impl Gossip {
         let channel = if let Some((tcp, address)) = tcp {
             tcp.identity.connect(address, Wanted::Agent(peer.clone())).await?.0
         } else {
-            let Connection { channel, peer: process } = connect(&self.paths.agent_socket(peer)).await?;
+            let Connection { channel, peer: process } = connect_quietly(&self.paths.agent_socket(peer)).await?;
             self.check(peer, process)?;
             channel
         };

@@ -6,15 +6,19 @@
 //!   response only signals that there is a new tick state.
 //! * The tick state is read when it changes, and repeatedly while it shows a fault, because a vote is only as fresh as
 //!   its reading.
+//! * While the agent is idle and the wrapper's pulse is on time, one ping per round is enough. A late pulse is followed by a ping
+//!   at once, so a HANG verdict always rests on unanswered pings.
 //! * An unsolicited response closes the connection, as does no response within [`ANSWER_LIMIT`].
 
 use super::connections::Gone;
 use super::mailbox::{EventSender, Message};
 use super::status_page::TickLog;
+use super::pulses::Idle;
 use super::units::KnownUnits;
-use crate::net::grpc::client::{Connection, connect};
+use crate::net::grpc::client::{Connection, connect_quietly};
 use crate::net::grpc::{ERROR_LINE_HEADER, MAX_MESSAGE, Peer};
 use crate::net::metrics::AgentMetrics;
+use crate::net::pulse::PulseReader;
 use crate::protocol::evidence::TickState;
 use crate::protocol::guardian::GuardianInput;
 use crate::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp};
@@ -45,6 +49,9 @@ pub(super) struct Wrapper {
     pub(super) socket: PathBuf,
     pub(super) ping: Duration,
     pub(super) tick_log: TickLog,
+    /// Time between pings while `idle`.
+    pub(super) round: Duration,
+    pub(super) idle: Idle,
 }
 
 /// A connection with its pings.
@@ -103,7 +110,9 @@ impl Wrapper {
     ) {
         let (words, mut heard) = mpsc::channel(UNREAD);
         let context = Context { sender, units: units.clone(), metrics, words };
-        let (mut pings, mut readings) = (in_step(self.ping), in_step(READ_AGAIN));
+        let mut readings = in_step(READ_AGAIN);
+        let mut next_ping = std::pin::pin!(tokio::time::sleep_until(next_multiple(self.ping)));
+        let (mut pulse, mut round_ends) = (PulseReader::new(&self.socket), Timestamp::ZERO);
         let (mut line, mut lines, mut number, mut run) = (None::<WrapperConnection>, 0, 0, None);
         loop {
             tokio::select! {
@@ -113,7 +122,7 @@ impl Wrapper {
                     if now != run {
                         run = now;
                         line = None;
-                        pings.reset_immediately();
+                        next_ping.as_mut().reset(clock::deadline(Duration::ZERO));
                     }
                 }
                 Some((of, word)) = heard.recv() => {
@@ -131,7 +140,12 @@ impl Wrapper {
                         self.read_ticks(line.as_ref(), Some(challenge), &context);
                     }
                 }
-                _ = pings.tick() => {
+                () = &mut next_ping => {
+                    next_ping.as_mut().reset(next_multiple(self.ping));
+                    if clock::now() < round_ends && line.as_ref().is_some_and(|line| self.can_skip_ping(line, &mut pulse)) {
+                        continue;
+                    }
+                    round_ends = clock::now().next_multiple_of(self.round);
                     let sent = GuardianInput::PingSent { subject: self.subject.clone() };
                     if context.sender.send(Message::Input(sent)).await.is_err() {
                         return;
@@ -150,6 +164,16 @@ impl Wrapper {
                 }
             }
         }
+    }
+
+    /// Whether the pulse already says what the answer to a ping would.
+    fn can_skip_ping(&self, line: &WrapperConnection, reader: &mut PulseReader) -> bool {
+        self.idle.get()
+            && line.open.is_empty()
+            && reader.read(line.connection.peer.pid).is_some_and(|pulse| {
+                let on_time = pulse.at.age_at(clock::now()).is_some_and(|age| age <= self.ping / 2);
+                on_time && line.changes == Some(pulse.changes)
+            })
     }
 
     /// Takes in what came on the line that stands; false when it is to be given up.
@@ -176,7 +200,7 @@ impl Wrapper {
     /// Makes sure of a line; false when there is none to be had.
     async fn reach(&self, line: &mut Option<WrapperConnection>, lines: &mut u64, context: &Context) -> bool {
         if line.is_none() {
-            match connect(&self.socket).await {
+            match connect_quietly(&self.socket).await {
                 Ok(connection) => {
                     *lines += 1;
                     let (pings, sent) = mpsc::channel(UNREAD);
@@ -234,10 +258,14 @@ fn client(connection: &Connection) -> WrapperServiceClient<tonic::transport::Cha
     WrapperServiceClient::new(connection.channel.clone()).max_decoding_message_size(MAX_MESSAGE)
 }
 
-/// Ticks of the node's clock: all agents ping in the same moment, so that whoever is asked wakes up once for all of them.
-fn in_step(every: Duration) -> Interval {
+/// The next multiple of `every` on the node's clock. All agents ask at that moment, so a wrapper wakes once for all of them.
+fn next_multiple(every: Duration) -> tokio::time::Instant {
     let now = clock::now();
-    let mut interval = interval_at(clock::deadline(now.next_multiple_of(every).saturating_since(now)), every);
+    clock::deadline(now.next_multiple_of(every).saturating_since(now))
+}
+
+fn in_step(every: Duration) -> Interval {
+    let mut interval = interval_at(next_multiple(every), every);
     interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
     interval
 }

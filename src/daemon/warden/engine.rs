@@ -35,8 +35,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, error, info, warn};
 
-/// Longest the engine sleeps: bounds how late it notices a resume from suspend.
-const NAP: Duration = Duration::from_millis(250);
+/// Longest the engine sleeps when no agent sends heartbeats.
+const NAP: Duration = Duration::from_secs(1);
 /// Shortest: a core whose deadline has passed is asked again, but never in a tight loop.
 const BLINK: Duration = Duration::from_millis(1);
 /// What has reached a socket by now is heard within so many turns of its tasks, each at least a [`BLINK`] long.

@@ -1,7 +1,7 @@
 //! The wrapper's stream to the warden, on which it answers challenges.
 
 use crate::net::grpc::MAX_MESSAGE;
-use crate::net::grpc::client::{Backoff, connect};
+use crate::net::grpc::client::{Backoff, connect_quietly};
 use crate::wire::v1::ChallengeReply;
 use crate::wire::v1::warden_service_client::WardenServiceClient;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ pub async fn answer(warden: PathBuf) {
 }
 
 async fn answer_one_stream(warden: &Path) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    let connection = connect(warden).await?;
+    let connection = connect_quietly(warden).await?;
     let mut client = WardenServiceClient::new(connection.channel).max_decoding_message_size(MAX_MESSAGE);
     let (replies, outgoing) = mpsc::channel(8);
     replies.send(ChallengeReply { nonce: Vec::new() }).await?;

@@ -44,6 +44,11 @@ impl Progress {
         self.told.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// How often the tick state has changed.
+    pub(super) fn changes(&self) -> u64 {
+        self.told().changes
+    }
+
     fn change<T>(&self, change: impl FnOnce(&mut TickState) -> T) -> T {
         let mut told = self.told();
         told.changes += 1;
@@ -110,7 +115,7 @@ impl WrapperService for Service {
 
     async fn ping(&self, request: Request<Streaming<PingRequest>>) -> Result<Response<Self::PingStream>, Status> {
         let progress = self.progress.clone();
-        let answer = move |PingRequest { number }| PingResponse { number, changes: progress.told().changes };
+        let answer = move |PingRequest { number }| PingResponse { number, changes: progress.changes() };
         Ok(Response::new(Box::pin(request.into_inner().map(move |ping| ping.map(&answer)))))
     }
 

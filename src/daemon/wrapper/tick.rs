@@ -11,6 +11,7 @@ use crate::harness::{self, Classifier, Ended, Harness, Reading, Report};
 use crate::net::grpc::server::SocketFile;
 use crate::net::metrics::WrapperMetrics;
 use crate::protocol::evidence::{FaultClass, TickEnd};
+use crate::protocol::policy::Timing;
 use crate::protocol::types::PersonaId;
 use std::ffi::OsString;
 use std::sync::Arc;
@@ -28,11 +29,19 @@ pub(crate) struct TickOptions {
     pub keeper: Keeper,
     /// With guard posts, the wrapper runs ticks only when a post asks.
     pub posts: Option<Arc<PostsConfig>>,
+    /// The agents' ping interval.
+    pub ping: Duration,
 }
 
 impl Default for TickOptions {
     fn default() -> Self {
-        Self { harness: None, blocked_retry_max: harness::BLOCKED_RETRY_MAX, keeper: Keeper::default(), posts: None }
+        Self {
+            harness: None,
+            blocked_retry_max: harness::BLOCKED_RETRY_MAX,
+            keeper: Keeper::default(),
+            posts: None,
+            ping: Timing::default().ping,
+        }
     }
 }
 

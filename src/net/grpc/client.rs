@@ -15,7 +15,9 @@ use tonic::transport::{Channel, Endpoint};
 /// Longest that connecting may take.
 pub const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 /// How often an idle connection is tried, and how long the answer may take.
-const KEEP_ALIVE: Duration = Duration::from_secs(2);
+pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(2);
+/// The same for [`connect_quietly`].
+const QUIET_KEEP_ALIVE: Duration = Duration::from_secs(60);
 
 /// A connection to one process.
 #[derive(Clone, Debug)]
@@ -74,16 +76,26 @@ pub enum ConnectError {
 /// # Errors
 /// [`ConnectError`] says what is missing.
 pub async fn connect(path: &Path) -> Result<Connection, ConnectError> {
+    connect_with(path, KEEP_ALIVE).await
+}
+
+/// As [`connect`], with rare keep-alive pings, for callers that need not learn from the connection that the other process is stuck.
+/// The kernel closes it when that process exits.
+pub(crate) async fn connect_quietly(path: &Path) -> Result<Connection, ConnectError> {
+    connect_with(path, QUIET_KEEP_ALIVE).await
+}
+
+async fn connect_with(path: &Path, keep_alive: Duration) -> Result<Connection, ConnectError> {
     let len = path.as_os_str().as_bytes().len();
     if len > MAX_SOCKET_PATH {
         return Err(ConnectError::PathTooLong { path: path.to_owned(), len });
     }
-    tokio::time::timeout(CONNECT_LIMIT, dial(path))
+    tokio::time::timeout(CONNECT_LIMIT, dial(path, keep_alive))
         .await
         .unwrap_or_else(|_| Err(ConnectError::TimedOut { path: path.to_owned() }))
 }
 
-async fn dial(path: &Path) -> Result<Connection, ConnectError> {
+async fn dial(path: &Path, keep_alive: Duration) -> Result<Connection, ConnectError> {
     use std::io::ErrorKind;
     let refused = |source: std::io::Error| match source.kind() {
         ErrorKind::NotFound | ErrorKind::ConnectionRefused => ConnectError::Absent { path: path.to_owned(), source },
@@ -91,13 +103,14 @@ async fn dial(path: &Path) -> Result<Connection, ConnectError> {
     };
     let stream = UnixStream::connect(path).await.map_err(refused)?;
     let peer = Peer::of(&stream).map_err(refused)?;
-    let channel =
-        channel_over(stream).await.map_err(|source| ConnectError::Handshake { path: path.to_owned(), source })?;
+    let channel = channel_over(stream, keep_alive)
+        .await
+        .map_err(|source| ConnectError::Handshake { path: path.to_owned(), source })?;
     Ok(Connection { channel, peer })
 }
 
 /// HTTP/2 over one stream, and over no other once that has broken.
-pub(super) async fn channel_over<S>(stream: S) -> Result<Channel, tonic::transport::Error>
+pub(super) async fn channel_over<S>(stream: S, keep_alive: Duration) -> Result<Channel, tonic::transport::Error>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -112,8 +125,8 @@ where
     });
     // The address is never resolved: the connector above ignores it.
     Endpoint::from_static("http://localhost")
-        .http2_keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE)
+        .http2_keep_alive_interval(keep_alive)
+        .keep_alive_timeout(keep_alive)
         .keep_alive_while_idle(true)
         .connect_with_connector(once)
         .await

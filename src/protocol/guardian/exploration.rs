@@ -27,6 +27,7 @@ impl<C: StatementCodec> Guardian<C> {
             receipt: self.receipt,
             last_receipt: self.last_receipt.clone(),
             heartbeat_due: self.heartbeat_due,
+            pace: self.pace,
             stepped_at: self.stepped_at,
             due: self.due,
         }
@@ -52,12 +53,13 @@ impl<C: StatementCodec> Guardian<C> {
             receipt,
             last_receipt: _,
             heartbeat_due,
+            pace,
             stepped_at,
             due,
         } = self;
         let run = session.as_ref().map(|session| (session.incarnation, session.session_key));
         (link, run, seq, observations, casts, observing, health, abstains, receipt.seq).hash(into);
-        (heartbeat_due, stepped_at, due).hash(into);
+        (heartbeat_due, pace, stepped_at, due).hash(into);
         for Published { statement, mismatch } in episodes.values() {
             (&**statement, mismatch).hash(into);
         }
@@ -70,7 +72,7 @@ impl<C: StatementCodec> Guardian<C> {
 
 impl Peer {
     fn hash_future(&self, into: &mut impl Hasher) {
-        let Self { window, heartbeat, heartbeat_at, quarantined, proof, forgiven, unnamed, again } = self;
+        let Self { window, heartbeat, heartbeat_at, pulse_at: _, quarantined, proof, forgiven, unnamed, again } = self;
         let heard = heartbeat.as_ref().map(|heartbeat| (&heartbeat.header, &heartbeat.attestations, heartbeat.health));
         (heard, heartbeat_at, quarantined, proof.is_some(), forgiven, unnamed, again).hash(into);
         if let Some(window) = window {

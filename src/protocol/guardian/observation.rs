@@ -196,6 +196,11 @@ impl Observation {
         }
     }
 
+    /// Takes this agent's pulse. Returns whether it counts.
+    pub(super) fn pulse(&mut self, at: Timestamp) -> bool {
+        self.detector.as_mut().is_some_and(|detector| detector.pulse(at))
+    }
+
     /// Ticks count only when the unit's main process told them; they are progress, and no sign of life. Returns whether
     /// they count.
     pub(super) fn ticks_read(&mut self, now: Timestamp, pid: u32, ticks: TickState, challenge: Option<Nonce>) -> bool {

@@ -29,6 +29,8 @@ pub(super) struct Peer {
     pub(super) window: Option<StatementWindow>,
     pub(super) heartbeat: Option<Heartbeat>,
     pub(super) heartbeat_at: Option<Timestamp>,
+    /// The time of its last pulse that counted.
+    pub(super) pulse_at: Option<Timestamp>,
     /// The newest session it had when it was proven to lie.
     pub(super) quarantined: Option<SessionIncarnation>,
     /// Its last lie. Kept also when it has our ear again: which session it shows first is its own choice, and says nothing of whether
@@ -148,8 +150,12 @@ impl<C: StatementCodec> Guardian<C> {
         if let GuardianStatement::Heartbeat(heartbeat) = statement {
             let heartbeat = heartbeat.into_inner();
             let heads = heartbeat.heads.clone();
+            let reports_fault = heartbeat.attestations.iter().any(|said| said.repairable_fault().is_some());
             peer.heartbeat = Some(heartbeat);
             peer.heartbeat_at = Some(now);
+            if reports_fault {
+                self.stay_busy(now);
+            }
             if let Some(observation) = self.observations.get_mut(&SubjectName::agent(from)) {
                 observation.heartbeat(now);
             }
@@ -291,6 +297,11 @@ impl<C: StatementCodec> Guardian<C> {
 }
 
 impl Peer {
+    /// When its last heartbeat arrived, or a pulse last confirmed it.
+    pub(super) fn alive_at(&self) -> Option<Timestamp> {
+        self.heartbeat_at.max(self.pulse_at)
+    }
+
     /// What was proven of sessions up to this one is over and done with, and must not be found again.
     fn settle(&mut self, last: SessionIncarnation) {
         self.forgiven = Some(last);

@@ -3,6 +3,7 @@
 mod abstaining;
 mod alone;
 mod equivocation;
+mod idle;
 mod probe;
 mod service;
 mod silence;

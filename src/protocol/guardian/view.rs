@@ -1,10 +1,19 @@
 //! What a guardian shows of itself.
 
 use super::super::codec::StatementCodec;
+use super::super::types::{PersonaId, Timestamp};
 use super::super::view::{GuardianPeer, GuardianView};
 use super::Guardian;
 
 impl<C: StatementCodec> Guardian<C> {
+    /// The health score, and when each persona was last alive: what the gauges need of [`Self::view`], without its copies.
+    #[cfg_attr(not(feature = "node"), allow(dead_code))]
+    pub(crate) fn gauges(&self) -> (u32, impl Iterator<Item = (&PersonaId, Timestamp)>) {
+        let own = self.link_is_open().then_some((&self.config.persona, self.stepped_at));
+        let peers = self.peers.iter().filter_map(|(persona, peer)| Some((persona, peer.alive_at()?)));
+        (self.health.score(), own.into_iter().chain(peers))
+    }
+
     /// Everything there is to show, at `now`.
     pub fn view(&self) -> GuardianView {
         let peers = self.peers.iter().map(|(persona, peer)| {
@@ -12,7 +21,7 @@ impl<C: StatementCodec> Guardian<C> {
             GuardianPeer {
                 persona: persona.clone(),
                 session: peer.window.as_ref().map(|window| window.session().incarnation),
-                heartbeat_at: peer.heartbeat_at,
+                heartbeat_at: peer.alive_at(),
                 attestations: heartbeat.map(|heartbeat| heartbeat.attestations.clone()).unwrap_or_default(),
                 health: heartbeat.map_or(0, |heartbeat| heartbeat.health),
                 guilty: peer.quarantined.is_some(),

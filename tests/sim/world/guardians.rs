@@ -83,6 +83,9 @@ impl World {
         let silent = self.is_silent(index);
         let now = self.boottime();
         self.mix_words(&input);
+        if !silent {
+            self.exchange_pulses(index);
+        }
         let Some(agent) = &mut self.agents[index] else { return };
         if silent {
             if agent.backlog.len() < 4096 {
@@ -258,9 +261,16 @@ impl World {
         if !self.is_silent(index) {
             let wrappers: Vec<_> = (0..self.plan.personas).map(schedule::wrapper).collect();
             for subject in wrappers {
-                self.step_agent(index, GuardianInput::PingSent { subject: subject.clone() });
                 let unit = self.pid1.unit(&subject);
-                if unit.breath != Breath::Well || unit.state.frozen {
+                let answers = unit.breath == Breath::Well && !unit.state.frozen;
+                if answers && self.skips_ping(index, &subject) {
+                    continue;
+                }
+                self.step_agent(index, GuardianInput::PingSent { subject: subject.clone() });
+                if !answers {
+                    if let Some(agent) = &mut self.agents[index] {
+                        agent.pinged.remove(&subject);
+                    }
                     continue;
                 }
                 if let Some(wrapper) = self.wrappers.get(&subject) {

@@ -104,7 +104,9 @@ impl World {
             for lie in held {
                 lies.entry(lie).or_insert(self.now);
             }
-            let soon = nanos(self.policy.timing.heartbeat * 5);
+            // An idle guardian compares statements once per round.
+            let round = if self.pulses { 2 * (u32::try_from(self.plan.personas).expect("few") + 1) } else { 0 };
+            let soon = nanos(self.policy.timing.heartbeat * (5 + round));
             if let Some(((liar, number), _)) = lies.iter().find(|(_, since)| self.now - **since > soon) {
                 let what = format!("guardians hold two statements with number {number} of {liar}, and prove nothing");
                 self.checker.broken("L3", what);

@@ -2,7 +2,7 @@
 
 use super::identity::Identity;
 use super::{Holder, Wanted};
-use crate::net::grpc::client::{CONNECT_LIMIT, channel_over};
+use crate::net::grpc::client::{CONNECT_LIMIT, KEEP_ALIVE, channel_over};
 use crate::net::grpc::running::Accepted;
 use rustls::AlertDescription;
 use rustls::pki_types::ServerName;
@@ -90,7 +90,7 @@ impl Identity {
             return Err(not_trusted(io::ErrorKind::UnexpectedEof.into()));
         }
         let fallen = self.clone().fallen(chain, holder.clone());
-        let channel = channel_over(Accepted::new(stream, (), fallen)).await;
+        let channel = channel_over(Accepted::new(stream, (), fallen), KEEP_ALIVE).await;
         Ok((channel.map_err(|source| ConnectError::Handshake { address, source })?, holder))
     }
 }

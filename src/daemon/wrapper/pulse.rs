@@ -1,0 +1,21 @@
+//! Writes the wrapper's pulse, on the thread that answers pings.
+
+use super::service::Progress;
+use crate::net::pulse::PulseWriter;
+use crate::sys::clock;
+use std::convert::Infallible;
+use std::path::Path;
+use std::time::Duration;
+
+/// Writes a pulse just before each multiple of `ping`, which is when the agents decide whether to ping.
+pub(super) async fn keep_writing(socket: &Path, ping: Duration, progress: &Progress) -> Infallible {
+    let lead = ping / 50;
+    // Creating a file is left out of the wrapper's start.
+    tokio::time::sleep(ping).await;
+    let Some(writer) = PulseWriter::create(socket) else { return std::future::pending().await };
+    loop {
+        let now = clock::now() + lead;
+        tokio::time::sleep(now.next_multiple_of(ping).saturating_since(now)).await;
+        writer.write(clock::now(), progress.changes(), &[]);
+    }
+}

@@ -1,0 +1,129 @@
+//! Fewer heartbeats while nothing happens.
+//!
+//! A *pulse* is an unsigned timestamp that a process updates every interval and that others read without waking it.
+//!
+//! * A guardian is *idle* if every connected peer reads its pulse and, for the last [`BUSY_INTERVALS`] intervals, no verdict, vote,
+//!   session or episode changed, it was on time, and neither it nor a peer reported a repairable fault.
+//! * An idle guardian sends its heartbeat to the warden every second interval, and to its peers once per *round*. Otherwise both
+//!   get one every interval. A changed verdict is always sent at once.
+//! * A round grows with the roster, so that a guardian's idle work does not.
+//! * If a peer has made statements that no heartbeat has named yet, beyond its newest, the round ends early (L3).
+//! * A peer's pulse is a sign of life only if this run of the peer has sent a signed heartbeat within two rounds. A pulse is never
+//!   evidence of a fault, and never reaches the warden.
+
+use super::super::codec::StatementCodec;
+use super::super::signing::Domain;
+use super::super::types::{PersonaId, SubjectName, Timestamp};
+use super::{Guardian, GuardianInput};
+use std::time::Duration;
+
+/// Intervals at the full rate after anything happens.
+const BUSY_INTERVALS: u32 = 8;
+/// Intervals between idle heartbeats to the warden, which counts a verdict for four.
+const WARDEN_INTERVALS: u32 = 2;
+
+/// When an idle guardian sends next. It never changes while pulses are not in use.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(super) struct Pace {
+    pulse_is_read: bool,
+    busy_until: Timestamp,
+    warden_due: Timestamp,
+    peers_due: Timestamp,
+}
+
+/// The receivers of one heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Receivers {
+    Warden,
+    WardenAndPeers,
+}
+
+impl<C: StatementCodec> Guardian<C> {
+    /// Tells the guardian whether every connected peer reads its pulse. Until this is true, it is never idle.
+    pub fn set_pulse_is_read(&mut self, now: Timestamp, is_read: bool) {
+        if self.pace.pulse_is_read != is_read {
+            self.pace.pulse_is_read = is_read;
+            self.stay_busy(now);
+        }
+    }
+
+    /// Takes the pulse that `peer`'s main process wrote at `at`. Call it before a step that is due.
+    ///
+    /// Returns whether this peer's pulses count. Only then may the peer be told that they are read.
+    pub fn take_pulse(&mut self, now: Timestamp, peer: &PersonaId, at: Timestamp) -> bool {
+        let max_age = self.idle_round() * 2;
+        let Some(known) = self.peers.get_mut(peer).filter(|known| known.quarantined.is_none()) else { return false };
+        let counts = at <= now
+            && known.heartbeat_at.is_some_and(|signed| now.saturating_since(signed) <= max_age)
+            && self.observations.get_mut(&SubjectName::agent(peer)).is_some_and(|seen| seen.pulse(at));
+        if counts {
+            known.pulse_at = Some(at);
+        }
+        counts
+    }
+
+    /// Whether the guardian is idle. If so, a wrapper with a current pulse needs only one ping per [`Self::idle_round`].
+    pub fn is_idle(&self, now: Timestamp) -> bool {
+        self.pace.pulse_is_read && now >= self.pace.busy_until
+    }
+
+    /// Time between an idle guardian's heartbeats to its peers: 2 s for three members and 4 s for seven, by default.
+    pub fn idle_round(&self) -> Duration {
+        let members = u32::try_from(self.peers.len() + 1).unwrap_or(u32::MAX / 4);
+        self.config.policy.timing.heartbeat * WARDEN_INTERVALS * (members + 1)
+    }
+
+    pub(super) fn stay_busy(&mut self, now: Timestamp) {
+        if self.pace.pulse_is_read {
+            self.pace.busy_until = now + self.config.policy.timing.heartbeat * BUSY_INTERVALS;
+        }
+    }
+
+    /// Whether the guardian's own state needs the full rate.
+    pub(super) fn is_troubled(&self) -> bool {
+        self.health.score() > 0
+            || self.abstains.is_some()
+            || self.observations.values().any(|seen| seen.attestation().repairable_fault().is_some())
+    }
+
+    /// Chooses who gets the heartbeat that is due now, if anyone does.
+    pub(super) fn choose_receivers(&mut self, now: Timestamp) -> Option<Receivers> {
+        if !self.pace.pulse_is_read {
+            return Some(Receivers::WardenAndPeers);
+        }
+        let to_compare = self.peers.values().any(|peer| peer.unnamed.len() > 1 || !peer.again.is_empty());
+        let receivers = if !self.is_idle(now) || to_compare || now >= self.pace.peers_due {
+            self.pace.peers_due = now.next_multiple_of(self.idle_round());
+            Receivers::WardenAndPeers
+        } else if now >= self.pace.warden_due {
+            Receivers::Warden
+        } else {
+            return None;
+        };
+        self.pace.warden_due = now.next_multiple_of(self.config.policy.timing.heartbeat * WARDEN_INTERVALS);
+        Some(receivers)
+    }
+}
+
+/// Whether an input also arrives when nothing is happening. What it changes is judged separately.
+pub(super) fn is_routine(input: &GuardianInput) -> bool {
+    match input {
+        GuardianInput::FromPeer { envelope, .. } => envelope.domain != Domain::Vote,
+        GuardianInput::UnitChanged { .. }
+        | GuardianInput::PingSent { .. }
+        | GuardianInput::PingAnswered { .. }
+        | GuardianInput::TicksRead { .. }
+        | GuardianInput::ServiceRead { .. }
+        | GuardianInput::TimerLate(_)
+        | GuardianInput::Timer => true,
+        GuardianInput::WardenConnected { .. }
+        | GuardianInput::WardenLost
+        | GuardianInput::SessionOpened(_)
+        | GuardianInput::FromWarden(_)
+        | GuardianInput::ProofFromPeer(_)
+        | GuardianInput::PeerConnected(_)
+        | GuardianInput::PeerLost(_)
+        | GuardianInput::Fetched { .. }
+        | GuardianInput::Resumed => false,
+    }
+}

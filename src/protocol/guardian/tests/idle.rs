@@ -1,0 +1,111 @@
+//! Heartbeats and pulses while nothing happens.
+
+use super::alone::*;
+use super::*;
+
+/// Runs for `ms` with the pulses of `pulsing`. Peers in `signing` send a heartbeat every 2 s, and none in between.
+fn run_idle(alone: &mut Alone, ms: u64, pulsing: &[&str], signing: &[&str]) {
+    let mut next_seq = std::mem::take(&mut alone.speaking);
+    for _ in 0..ms / 50 {
+        alone.run(50);
+        let now = Timestamp::from_nanos(alone.now * MS);
+        alone.guardian.set_pulse_is_read(now, true);
+        for name in pulsing.iter().filter(|_| alone.now.is_multiple_of(250)) {
+            alone.guardian.take_pulse(now, &persona(name), now);
+        }
+        for name in signing.iter().filter(|_| alone.now.is_multiple_of(2_000)).collect::<Vec<_>>() {
+            let seq = next_seq.get_mut(*name).unwrap();
+            alone.peer(name, heartbeat_of(name, *seq, 0, Vec::new()));
+            *seq += 1;
+        }
+    }
+    alone.speaking = next_seq;
+}
+
+const BOTH: &[&str] = &["otto", "vera"];
+
+fn idle() -> Alone {
+    let mut alone = Alone::well();
+    run_idle(&mut alone, 4_000, BOTH, BOTH);
+    alone.out.clear();
+    alone
+}
+
+/// Heartbeats sent to the warden and to the peers since the last call.
+fn heartbeats(alone: &mut Alone) -> (usize, usize) {
+    use crate::protocol::signing::Domain::Heartbeat;
+    let out = std::mem::take(&mut alone.out);
+    let to_warden =
+        out.iter().filter(|effect| matches!(effect, GuardianEffect::ToWarden(sent) if sent.domain == Heartbeat));
+    let to_peers =
+        out.iter().filter(|effect| matches!(effect, GuardianEffect::Broadcast(sent) if sent.domain == Heartbeat));
+    (to_warden.count(), to_peers.count())
+}
+
+#[test]
+fn an_idle_guardian_sends_to_the_warden_twice_a_second_and_to_peers_every_two_seconds() {
+    let mut alone = idle();
+    run_idle(&mut alone, 20_000, BOTH, BOTH);
+    assert_eq!(heartbeats(&mut alone), (40, 10));
+    assert_eq!((alone.word("otto/agent").verdict, alone.word("vera/agent").verdict), (UP, UP));
+}
+
+#[test]
+fn a_peer_that_does_not_read_pulses_gets_every_heartbeat() {
+    let mut alone = idle();
+    alone.guardian.set_pulse_is_read(Timestamp::from_nanos(alone.now * MS), false);
+    alone.run(20_000);
+    assert_eq!(heartbeats(&mut alone), (80, 80));
+}
+
+#[test]
+fn a_peer_whose_pulse_stops_is_hung_as_soon_as_one_whose_heartbeats_stop() {
+    let mut alone = idle();
+    run_idle(&mut alone, 800, &["vera"], &["vera"]);
+    assert_eq!(alone.word("otto/agent").verdict, UP);
+    run_idle(&mut alone, 50, &["vera"], &["vera"]);
+    assert_eq!(alone.says("otto/agent"), (DOWN, Some(FaultClass::Hang), Reason::PingSilent));
+    alone.out.clear();
+    run_idle(&mut alone, 5_000, &["vera"], &["vera"]);
+    assert_eq!(heartbeats(&mut alone), (20, 20), "a fault is reported at the full rate");
+}
+
+#[test]
+fn pulses_without_signed_heartbeats_count_for_two_rounds_only() {
+    let mut alone = idle();
+    run_idle(&mut alone, 4_800, BOTH, &["vera"]);
+    assert_eq!(alone.word("otto/agent").verdict, UP);
+    run_idle(&mut alone, 50, BOTH, &["vera"]);
+    assert_eq!(alone.says("otto/agent"), (DOWN, Some(FaultClass::Hang), Reason::PingSilent));
+}
+
+#[test]
+fn the_pulse_of_a_new_run_or_from_the_future_does_not_count() {
+    let mut alone = idle();
+    let now = Timestamp::from_nanos(alone.now * MS);
+    alone.unit("otto/agent", Some(running(40)));
+    assert!(!alone.guardian.take_pulse(now, &persona("otto"), now));
+    assert!(!alone.guardian.take_pulse(now, &persona("vera"), now + Duration::from_secs(60)));
+    run_idle(&mut alone, 1_000, BOTH, &[]);
+    assert_eq!(alone.word("otto/agent").verdict, UNKNOWN);
+}
+
+#[test]
+fn a_crash_is_voted_on_and_gossiped_at_once_while_idle() {
+    let mut alone = idle();
+    run_idle(&mut alone, 100, BOTH, BOTH);
+    alone.unit("otto", Some(killed(2)));
+    assert_eq!(alone.out.iter().filter(|effect| matches!(effect, GuardianEffect::Broadcast(_))).count(), 2);
+    assert_eq!(alone.votes().len(), 1);
+}
+
+#[test]
+fn a_peer_cannot_hide_a_statement_behind_later_ones_until_the_round_ends() {
+    let mut alone = idle();
+    run_idle(&mut alone, 250, BOTH, BOTH);
+    for seq in [100, 101] {
+        alone.peer("otto", heartbeat_of("otto", seq, 0, Vec::new()));
+    }
+    run_idle(&mut alone, 250, BOTH, BOTH);
+    assert!(alone.named("otto").contains(&100), "{:?}", alone.named("otto"));
+}

@@ -1,0 +1,53 @@
+//! Pulses, as the agent daemon exchanges them. They are on for odd seeds.
+//!
+//! A pulse stays readable when the connection to its writer loses messages, and a liar's pulse claims whatever keeps others idle.
+
+use super::World;
+use crate::agents::{AgentProcess, Mind};
+use crate::network::End;
+use crate::schedule;
+use zeta_bft::protocol::types::SubjectName;
+
+impl World {
+    /// Reads the peers' pulses and writes the agent's own, if a step is due.
+    pub(super) fn exchange_pulses(&mut self, index: usize) {
+        let now = self.boottime();
+        let Some(AgentProcess { pid: me, mind: Mind::Correct(guardian), .. }) = &self.agents[index] else { return };
+        if !self.pulses || guardian.next_deadline().is_none_or(|due| due > now) {
+            return;
+        }
+        let connected = |peer: &usize| *peer != index && self.network.link(End::Agent(index), End::Agent(*peer)).up;
+        let pulse_of = |peer: usize| {
+            let agent = self.agents[peer].as_ref()?;
+            match &agent.mind {
+                Mind::Liar(_) => (!self.is_silent(peer)).then_some((agent.pid, now, true)),
+                Mind::Correct(_) => agent.pulse.as_ref().map(|(at, reads)| (agent.pid, *at, reads.contains(me))),
+            }
+        };
+        let pulses: Vec<_> = (0..self.plan.personas).filter(connected).map(|peer| (peer, pulse_of(peer))).collect();
+
+        let Some(AgentProcess { mind: Mind::Correct(guardian), pulse, .. }) = &mut self.agents[index] else { return };
+        let mut reads = Vec::new();
+        for (peer, read) in &pulses {
+            reads.extend(
+                read.filter(|(_, at, _)| guardian.take_pulse(now, &schedule::persona(*peer), *at)).map(|read| read.0),
+            );
+        }
+        guardian.set_pulse_is_read(now, pulses.iter().all(|(_, read)| read.is_some_and(|(.., reads_me)| reads_me)));
+        *pulse = Some((now, reads));
+        if guardian.is_idle(now) {
+            *self.states.entry("idle agent").or_default() += 1;
+        }
+    }
+
+    /// Whether the agent leaves out this ping of a wrapper that is running normally.
+    pub(super) fn skips_ping(&mut self, index: usize, subject: &SubjectName) -> bool {
+        let now = self.boottime();
+        let Some(wrapper) = self.wrappers.get(subject).filter(|_| self.pulses) else { return false };
+        let Some(AgentProcess { mind: Mind::Correct(guardian), pinged, .. }) = &mut self.agents[index] else {
+            return false;
+        };
+        let ping = (now.next_multiple_of(guardian.idle_round()), wrapper.pid, wrapper.ticks.clone());
+        pinged.insert(subject.clone(), ping.clone()) == Some(ping) && guardian.is_idle(now)
+    }
+}
