@@ -25,6 +25,11 @@ pub const PACKAGE: &str = "/root/zeta-bft.deb";
 pub const COUNTED: &str =
     "[Service]\nExecStartPre=+/bin/sh -c 'mkdir -p /run/starts; echo \"$$INVOCATION_ID\" >>/run/starts/%n'\n";
 
+/// The program under test: this build, or the one that `ZETA_BFT_BINARY` names.
+pub fn binary() -> String {
+    std::env::var("ZETA_BFT_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_zeta-bft").into())
+}
+
 /// The lab, with its layers.
 #[derive(Debug)]
 pub struct Stage {
@@ -101,7 +106,7 @@ impl Stage {
 
     fn build(&self) -> Result<PathBuf, Unfit> {
         let build = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/debian/build");
-        let binary = env!("CARGO_BIN_EXE_zeta-bft");
+        let binary = &binary();
         let done = run(Duration::from_secs(120), &[build, "--fast", "--binary", binary, "--output", &self.lab.place()]);
         if !done.ok() {
             return Err(Unfit::Broken(done.to_string()));

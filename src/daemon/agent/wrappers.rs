@@ -12,8 +12,8 @@
 
 use super::connections::Gone;
 use super::mailbox::{EventSender, Message};
-use super::status_page::TickLog;
 use super::pulses::Idle;
+use super::status_page::TickLog;
 use super::units::KnownUnits;
 use crate::net::grpc::client::{Connection, connect_quietly};
 use crate::net::grpc::{ERROR_LINE_HEADER, MAX_MESSAGE, Peer};

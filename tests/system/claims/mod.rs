@@ -13,6 +13,7 @@ mod k3s;
 mod k3s_credential;
 mod k3s_faults;
 mod k3s_setup;
+mod limits;
 mod logs;
 mod lookout;
 mod machines;
@@ -38,6 +39,7 @@ pub fn all() -> impl Iterator<Item = Claim> {
         vendor_presets::CLAIMS,
         posts::CLAIMS,
         changes::CLAIMS,
+        limits::CLAIMS,
         crashes::CLAIMS,
         k3s::CLAIMS,
         lookout::CLAIMS,

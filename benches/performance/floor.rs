@@ -25,12 +25,14 @@ async fn watch(unit: &str) -> zbus::Result<()> {
         .member("PropertiesChanged")
         .build()?;
     let mut changes = MessageStream::for_match_rule(rule, &bus, None).await?;
+    let mut was_down = false;
     while let Some(change) = changes.next().await {
         let change = change?;
         let body = change.body();
         let (_, changed, _): (&str, std::collections::BTreeMap<&str, Variant<'_>>, Vec<&str>) = body.deserialize()?;
-        let failed = matches!(changed.get("ActiveState"), Some(Variant::Str(state)) if state.as_str() == "failed");
-        if failed {
+        let Some(Variant::Str(state)) = changed.get("SubState") else { continue };
+        let down = matches!(state.as_str(), "failed" | "auto-restart");
+        if !std::mem::replace(&mut was_down, down) && down {
             bus.call_method(Some(SYSTEMD), ROOT, Some(MANAGER), "RestartUnit", &(unit, "replace")).await?;
         }
     }

@@ -1,16 +1,17 @@
-//! What zeta-bft costs while nothing happens, with and without a k3s to look at.
+//! The idle cost of a booted node, with and without a k3s to probe.
 
 use super::kube::{Kube, subject};
 use super::lab::Unfit;
 use super::node::{Config, Node};
 use super::stage::Stage;
+use super::table::Table;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long the idle committee is watched.
-const IDLE: Duration = Duration::from_secs(30);
-/// How long agents are watched that look at k3s: some looks of every one of them.
-const LOOKS: Duration = Duration::from_secs(120);
+/// Start-up work is over by then.
+const SETTLE: Duration = Duration::from_secs(12);
+/// Eight probes by each agent.
+const WINDOW: Duration = Duration::from_secs(40);
 
 /// For every process of zeta-bft its subcommand, its share of memory (KiB) and the time it was on a CPU (ns), all threads.
 const READ: &str = "for p in $(pgrep -x zeta-bft); do \
@@ -53,30 +54,27 @@ fn watched(node: &Node, time: Duration) -> BTreeMap<String, (Cost, f64)> {
     read(node).into_iter().map(|(name, cost)| (name.clone(), share(&name, cost))).collect()
 }
 
-/// Prints what the committee costs.
-pub fn idle(node: &Node) {
-    let costs = watched(node, IDLE);
-    let (kib, cpu) = costs.values().fold((0.0, 0.0), |(kib, cpu), (cost, share)| (kib + cost.kib, cpu + share));
-    println!("idle: {:.1} MiB Pss, {cpu:.2} % of one core, warden, agents and wrappers together", kib / 1024.0);
+/// Percent of a core and MiB of all of zeta-bft's processes, after printing each kind's.
+fn total(what: &str, node: &Node) -> (f64, f64) {
+    std::thread::sleep(SETTLE);
+    let costs = watched(node, WINDOW);
+    for (name, (cost, share)) in &costs {
+        println!("{what}: {} x {name}: {share:.3} % of a core, {:.1} MiB", cost.processes, cost.kib / 1024.0);
+    }
+    costs.values().fold((0.0, 0.0), |(cpu, mib), (cost, share)| (cpu + share, mib + cost.kib / 1024.0))
 }
 
-/// Prints what looking at k3s every 5 s costs: the agents of two like nodes, one of which has a k3s to look at.
-pub fn of_looks(stage: &'static Stage) -> Result<(), Unfit> {
-    let agents = |costs: &BTreeMap<String, (Cost, f64)>| costs["agent"].1 / f64::from(costs["agent"].0.processes);
-    let without = {
-        let node = Node::healthy_with(stage, &Config::drilling().ticking_every("60s"))?;
-        watched(&node, LOOKS)
-    };
-    let kube = Kube::with(stage, &Config::acting().ticking_every("60s").with(&subject("")))?;
+pub fn measure(stage: &'static Stage, table: &mut Table) -> Result<(), Unfit> {
+    let config = Config::acting().ticking_every("1h");
+    let (cpu, mib) = total("without k3s", &Node::healthy_with(stage, &config)?);
+    table.plain("Idle systemd node, executor included", &format!("{cpu:.2} % of a core, {mib:.1} MiB"), "");
+    let kube = Kube::with(stage, &config.with(&subject("")))?;
     kube.await_row("answers-readiness-unknown", "healthy");
-    let with = watched(&kube, LOOKS);
-    let (least, most) = (agents(&without), agents(&with));
-    println!(
-        "an agent: {least:.3} % of one core without k3s, {most:.3} % with it: its looks cost {:.3} %",
-        most - least
+    let with = total("with k3s", &kube);
+    table.plain(
+        "Added by k3s probes and the collector",
+        &format!("{:+.2} % of a core, {:+.1} MiB", with.0 - cpu, with.1 - mib),
+        "",
     );
-    for (name, (cost, share)) in &with {
-        println!("with k3s: {} x {name}: {:.1} MiB Pss, {share:.3} % of one core", cost.processes, cost.kib / 1024.0);
-    }
     Ok(())
 }

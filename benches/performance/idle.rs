@@ -1,0 +1,70 @@
+//! CPU and memory of a committee in which nothing happens.
+
+use crate::lab::{Unfit, await_true};
+use crate::local::{Committee, PATIENCE, Process, Usage, usage};
+use crate::table::Table;
+use std::process::Command;
+use std::time::Duration;
+
+/// Start-up work is over by then.
+const SETTLE: Duration = Duration::from_secs(12);
+/// A whole number of idle rounds for 3 and for 7 members.
+const WINDOW: Duration = Duration::from_secs(32);
+
+/// Three serf agents with default settings.
+fn start_serf() -> Result<Vec<Process>, Unfit> {
+    let agent = |n: u16| {
+        let mut serf = Command::new("serf");
+        serf.args(["agent", &format!("-node=n{n}"), "-retry-join=127.0.0.1:17956", "-retry-interval=1s"]);
+        Process::spawn(
+            serf.arg(format!("-bind=127.0.0.1:{}", 17956 + n)).arg(format!("-rpc-addr=127.0.0.1:{}", 17383 + n)),
+        )
+    };
+    let agents = (0..3).map(agent).collect::<Result<_, _>>()?;
+    let joined = || {
+        let members = Command::new("serf").args(["members", "-status=alive", "-rpc-addr=127.0.0.1:17383"]).output();
+        members.is_ok_and(|members| String::from_utf8_lossy(&members.stdout).lines().count() == 3)
+    };
+    assert!(await_true(PATIENCE, joined), "the serf agents did not join");
+    Ok(agents)
+}
+
+/// The usage of a new committee, and of `peers` over the same time.
+fn watch(members: usize, tables: &str, peers: &[u32]) -> Result<[Usage; 2], Unfit> {
+    let committee = Committee::start(members, tables)?;
+    std::thread::sleep(SETTLE);
+    let daemons = committee.daemons();
+    let [ours, theirs] = usage([&daemons, peers], WINDOW);
+    println!("{members} members, {} processes: {:.3} % of a core, {:.1} MiB", daemons.len(), ours.cpu, ours.memory);
+    Ok([ours, theirs])
+}
+
+pub fn beside_serf(table: &mut Table) -> Result<(), Unfit> {
+    let agents = start_serf()?;
+    let pids: Vec<u32> = agents.iter().map(Process::pid).collect();
+    let [three, serf] = watch(3, "", &pids)?;
+    let [seven, _] = watch(7, "", &pids)?;
+    table.ratio("Idle CPU, 3 members", "%", three.cpu, ("3 serf agents", serf.cpu), Some(1.0));
+    table.ratio("Idle memory (Pss), 3 members", "MiB", three.memory, ("3 serf agents", serf.memory), Some(0.75));
+    table.ratio("Idle CPU, 7 members", "%", seven.cpu, ("3 members", three.cpu), Some(2.5));
+    Ok(())
+}
+
+/// What guard posts and the fleet layer add, etcd excluded.
+pub fn extras(table: &mut Table) -> Result<(), Unfit> {
+    let [plain, _] = watch(3, "", &[])?;
+    let mut add = |what: &str, with: Usage| {
+        let added = format!("{:+.2} % of a core, {:+.1} MiB", with.cpu - plain.cpu, with.memory - plain.memory);
+        table.plain(what, &added, "");
+    };
+    add("Added by 3 guard posts", watch(3, "[posts]\ncount = 3\n", &[])?[0]);
+
+    let (url, data) = ("http://127.0.0.1:17479", tempfile::tempdir()?);
+    let mut etcd = Command::new("etcd");
+    etcd.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
+    let _etcd =
+        Process::spawn(etcd.args(["--listen-peer-urls", "http://127.0.0.1:17480", "--data-dir"]).arg(data.path()))?;
+    let fleet = format!("[fleet]\nendpoints = ['{url}']\nmetrics = '127.0.0.1:0'\n");
+    add("Added by the fleet layer", watch(3, &fleet, &[])?[0]);
+    Ok(())
+}

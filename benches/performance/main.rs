@@ -1,0 +1,92 @@
+//! Repair time and idle cost, each beside a peer in the same run.
+//!
+//! ```text
+//! sudo -E cargo bench --bench performance                  # everything, about 15 minutes
+//! cargo bench --bench performance -- idle scale            # only these parts
+//! ```
+//!
+//! | Part | Measures | Needs |
+//! |---|---|---|
+//! | `systemd` | kill and hang to the new process, and the stages of that | root on Debian |
+//! | `idle` | CPU and memory of 3 and 7 members under `up`, beside serf | serf |
+//! | `scale` | repair time of 3 and 7 members, and 16 members left alone | |
+//! | `extras` | the added idle cost of guard posts and the fleet layer | etcd |
+//! | `k3s` | the added idle cost of k3s probes | root on Debian |
+//!
+//! `ZETA_BFT_KILLS` and `ZETA_BFT_STOPS` set the number of trials. `ZETA_BFT_BINARY` measures another build.
+
+mod driver;
+mod floor;
+mod idle;
+mod k3s;
+#[path = "../../tests/system/kube/mod.rs"]
+#[allow(dead_code, unused_imports, reason = "shared with the system tests")]
+mod kube;
+#[path = "../../tests/system/lab/mod.rs"]
+#[allow(dead_code, reason = "shared with the system tests")]
+mod lab;
+mod local;
+#[path = "../../tests/system/node.rs"]
+#[allow(dead_code, reason = "shared with the system tests")]
+mod node;
+mod scale;
+#[path = "../../tests/system/stage.rs"]
+#[allow(dead_code, reason = "shared with the system tests")]
+mod stage;
+mod systemd;
+mod table;
+
+use lab::Unfit;
+use stage::Stage;
+use table::Table;
+
+type Part = fn(&mut Table) -> Result<(), Unfit>;
+
+const PARTS: [(&str, Part); 5] = [
+    ("systemd", |table| on_nodes(table, systemd::measure)),
+    ("idle", idle::beside_serf),
+    ("scale", scale::measure),
+    ("extras", idle::extras),
+    ("k3s", |table| on_nodes(table, k3s::measure)),
+];
+
+fn main() {
+    let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
+    let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    match words.as_slice() {
+        // The next three run inside the node.
+        ["drive", kills, stops] => driver::run(number(kills), number(stops)),
+        ["floor", unit] => floor::run(unit),
+        ["feed"] => driver::feed(),
+        ["--test", ..] => println!("run it with `cargo bench --bench performance`"),
+        wanted => measure(wanted),
+    }
+}
+
+fn measure(wanted: &[&str]) {
+    let names = PARTS.map(|(name, _)| name);
+    assert!(wanted.iter().all(|name| names.contains(name)), "unknown part in {wanted:?}; the parts are {names:?}");
+    let mut table = Table::default();
+    for (name, part) in PARTS.iter().filter(|(name, _)| wanted.is_empty() || wanted.contains(name)) {
+        println!("\n## {name}\n");
+        if let Err(unfit) = part(&mut table) {
+            println!("skipped: {unfit}");
+        }
+    }
+    println!("\n{table}");
+}
+
+fn on_nodes(table: &mut Table, part: fn(&'static Stage, &mut Table) -> Result<(), Unfit>) -> Result<(), Unfit> {
+    let stage: &'static Stage = Box::leak(Box::new(Stage::set(lab::Lab::open()?)?));
+    let result = part(stage, table);
+    stage.lab.close();
+    result
+}
+
+fn number(text: &str) -> usize {
+    text.parse().unwrap_or_else(|_| panic!("{text} is not a number"))
+}
+
+fn trials(variable: &str, default: usize) -> usize {
+    std::env::var(variable).map_or(default, |text| number(&text))
+}

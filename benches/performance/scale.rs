@@ -1,0 +1,48 @@
+//! Larger committees under `up`: repair time, and whether the largest one leaves itself alone.
+
+use crate::lab::{Unfit, await_true};
+use crate::local::{Committee, PATIENCE, pss_mib, signal, usage};
+use crate::table::{Table, median};
+use rustix::process::Signal;
+use std::time::Duration;
+use zeta_bft::clock;
+
+/// Nothing is asked for this long after a kill, so that measuring does not slow the repair.
+const HANDS_OFF: Duration = Duration::from_millis(150);
+
+pub fn measure(table: &mut Table) -> Result<(), Unfit> {
+    let kills = crate::trials("ZETA_BFT_KILLS", 50);
+    let (three, seven) = (repair_ms(3, kills)?, repair_ms(7, kills)?);
+    table.ratio("Kill to new process under `up`, 7 members", "ms", seven, ("3 members", three), Some(1.3));
+
+    let largest = Committee::start(16, "")?;
+    let [used] = usage([&largest.daemons()], Duration::from_secs(30));
+    let health = if largest.run(&["quorum"]).0 == Some(0) { "healthy" } else { "not healthy" };
+    let actions = largest.run(&["history", "--json"]).1.lines().count();
+    println!("16 members: {:.2} % of a core, {:.1} MiB", used.cpu, used.memory);
+    table.plain("16 members under `up` for 30 s", &format!("{health}, {actions} receipts"), "healthy, 0 receipts");
+    Ok(())
+}
+
+/// The median time from killing a wrapper until `up` has started the next one.
+fn repair_ms(members: usize, kills: usize) -> Result<f64, Unfit> {
+    let committee = Committee::start(members, "")?;
+    let trial = |n: usize| {
+        let subject = format!("p{}", n % members);
+        committee.await_healthy();
+        std::thread::sleep(HANDS_OFF);
+        let pid = committee.unit(&subject).main_pid.expect("a healthy wrapper runs");
+        let killed = clock::now();
+        signal(pid, Signal::KILL);
+        std::thread::sleep(HANDS_OFF);
+        let started = || committee.unit(&subject).active_since.filter(|since| *since > killed);
+        assert!(await_true(PATIENCE, || started().is_some()), "{subject} was not restarted");
+        started().expect("it just ran").saturating_since(killed).as_secs_f64() * 1000.0
+    };
+    let time = median((0..kills).map(trial));
+    println!(
+        "{members} members: median {time:.2} ms of {kills} kills; {:.1} MiB afterwards",
+        pss_mib(&committee.daemons())
+    );
+    Ok(time)
+}

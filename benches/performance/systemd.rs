@@ -1,0 +1,107 @@
+//! Time to a new process on a booted node.
+//!
+//! All contestants take turns on one node. A repair is timed from just before the signal to `ExecMainStartTimestampMonotonic`.
+//!
+//! | Contestant | Restarted by |
+//! |---|---|
+//! | `restart-0` | systemd, with `RestartSec=0` |
+//! | `floor` | a root process that calls `RestartUnit` on systemd's signal, without quorum, journal or recheck |
+//! | `floor, wrapper's settings` | the same, for a copy of the wrapper's unit file |
+//! | `unit` | zeta-bft; the unit is the same as `floor`'s |
+//! | `wrapper` | zeta-bft; a persona's unit as shipped |
+//! | `watchdog-1s` | systemd, with `WatchdogSec=1s` and `RestartSec=0` |
+
+use crate::driver::Trial;
+use crate::lab::Unfit;
+use crate::node::{Config, Node};
+use crate::stage::Stage;
+use crate::table::{Table, median, quantile};
+use std::fs;
+use std::time::Duration;
+use zeta_bft::clock;
+use zeta_bft::protocol::statement::ReceiptKind;
+
+/// This program's path inside the node.
+const DRIVER: &str = "/usr/local/bin/zeta-bft-bench";
+
+pub fn measure(stage: &'static Stage, table: &mut Table) -> Result<(), Unfit> {
+    let node = set_up(stage)?;
+    let [kills, stops] =
+        [("ZETA_BFT_KILLS", 50), ("ZETA_BFT_STOPS", 25)].map(|(name, n)| crate::trials(name, n).to_string());
+    let done = node.machine.exec_within(Duration::from_secs(3600), &[DRIVER, "drive", &kills, &stops]);
+    let trials: Vec<Trial> =
+        done.expect_ok().lines().map(|line| serde_json::from_str(line).expect("a trial")).collect();
+    node.verify();
+    print_stages(&node, &trials);
+
+    let time =
+        |fault: &str, name: &str| median(trials.iter().filter(|trial| trial.is(fault, name)).map(Trial::total_ms));
+    let peer = |fault: &str, name: &'static str| (name, time(fault, name));
+    let wrapper = time("kill", "wrapper");
+    table.ratio("Kill to new wrapper, systemd", "ms", wrapper, peer("kill", "floor"), Some(1.25));
+    table.ratio("The same", "ms", wrapper, peer("kill", "floor, wrapper's settings"), None);
+    table.ratio("Kill to new plain unit, systemd", "ms", time("kill", "unit"), peer("kill", "floor"), Some(1.1));
+    table.ratio("Hang to new wrapper, systemd", "ms", time("stop", "wrapper"), peer("stop", "watchdog-1s"), Some(0.93));
+    Ok(())
+}
+
+fn set_up(stage: &'static Stage) -> Result<Node, Unfit> {
+    let service = |restart: &str| {
+        format!("[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/bin/sleep infinity\n{restart}\n")
+    };
+    let config = Config::drilling().ticking_every("60s").service("bench", &service("Restart=no"), "");
+    let node = Node::healthy_with(stage, &config)?;
+    let place = node.machine.file(DRIVER);
+    fs::create_dir_all(place.parent().unwrap_or(&place))?;
+    fs::copy(std::env::current_exe()?, &place)?;
+    let like_wrapper = include_str!("../../deploy/systemd/zeta-otto.service")
+        .replace("/usr/bin/zeta-bft wrap --persona otto", &format!("{DRIVER} feed"))
+        .replace("wrap-otto", "wrap-floor");
+    let watchdog = service("Type=notify\nWatchdogSec=1s\nRestart=always\nRestartSec=0")
+        .replace("/bin/sleep infinity", &format!("{DRIVER} feed"));
+    let units = [
+        ("restart-0", service("Restart=always\nRestartSec=0")),
+        ("floored", service("Restart=no")),
+        ("floored-wrapper", like_wrapper),
+        ("floor", format!("[Service]\nExecStart={DRIVER} floor floored.service\n")),
+        ("floor-wrapper", format!("[Service]\nExecStart={DRIVER} floor floored-wrapper.service\n")),
+        ("watchdog", watchdog),
+    ];
+    for (name, unit) in &units {
+        fs::write(node.machine.file(&format!("/etc/systemd/system/{name}.service")), unit)?;
+    }
+    // Test nodes count starts with an `ExecStartPre=`, which would add a whole process start to zeta-bft's contestants only.
+    let uncount = "cd /etc/systemd/system && rm ./*.d/counted.conf && sed -i '/^ExecStartPre=/d' bench.service";
+    let names = units.map(|(name, _)| name).join(" ");
+    node.sh(&format!("{uncount} && systemctl daemon-reload && systemctl start {names}")).expect_ok();
+    node.await_healthy();
+    Ok(node)
+}
+
+/// Prints the median of each stage. The times of INTENT come from the journal, and the others from systemd.
+fn print_stages(node: &Node, trials: &[Trial]) {
+    let suspended = clock::now().saturating_since(clock::monotonic());
+    let intents = node.receipts().into_iter().filter(|receipt| receipt.kind == ReceiptKind::Intent);
+    let intents: Vec<u64> = intents.map(|receipt| (receipt.at - suspended).as_nanos() / 1000).collect();
+    println!("| Fault | Contestant | Trials | Exit seen | INTENT | Start job | Forked | Ready | Forked, p95 |");
+    println!("|---|---|---|---|---|---|---|---|---|");
+    let mut series: Vec<(&str, &str)> = trials.iter().map(|trial| (&*trial.fault, &*trial.name)).collect();
+    series.sort_unstable();
+    series.dedup();
+    for (fault, name) in series {
+        let mine = || trials.iter().filter(|trial| trial.is(fault, name));
+        let stage = |at: &dyn Fn(&Trial) -> Option<u64>| {
+            let time = median(mine().filter_map(|trial| Some(trial.ms_until(at(trial)?))));
+            if time.is_nan() { String::new() } else { format!("{time:.1}") }
+        };
+        let stages = [
+            stage(&|trial| Some(trial.exit_seen)),
+            stage(&|trial| intents.iter().copied().find(|at| (trial.struck..trial.forked).contains(at))),
+            stage(&|trial| Some(trial.job_began)),
+            stage(&|trial| Some(trial.forked)),
+            stage(&|trial| Some(trial.ready)),
+        ];
+        let slow = quantile(mine().map(Trial::total_ms), 0.95);
+        println!("| {fault} | {name} | {} | {} | {slow:.1} |", mine().count(), stages.join(" | "));
+    }
+}

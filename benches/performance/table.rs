@@ -1,0 +1,41 @@
+//! The summary: each result as a ratio to its peer.
+
+use std::fmt;
+
+#[derive(Default)]
+pub struct Table(Vec<String>);
+
+impl Table {
+    /// Adds a result. `peer` is its name and value, and `target` the highest ratio that is aimed for.
+    pub fn ratio(&mut self, what: &str, unit: &str, ours: f64, peer: (&str, f64), target: Option<f64>) {
+        let (name, theirs) = peer;
+        let ratio = ours / theirs;
+        let verdict = |target: f64| format!("{target:.2}, {}", if ratio <= target { "met" } else { "missed" });
+        let target = target.map(verdict).unwrap_or_default();
+        self.0.push(format!("| {what} | {ours:.2} {unit} | {name}: {theirs:.2} {unit} | {ratio:.2} | {target} |"));
+    }
+
+    /// Adds a result that has no peer.
+    pub fn plain(&mut self, what: &str, result: &str, target: &str) {
+        self.0.push(format!("| {what} | {result} | | | {target} |"));
+    }
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "| Measure | zeta-bft | Peer | Ratio | Target |\n|---|---|---|---|---|")?;
+        self.0.iter().try_for_each(|row| writeln!(f, "{row}"))
+    }
+}
+
+/// The value below which `part` of the values lie.
+pub fn quantile(values: impl IntoIterator<Item = f64>, part: f64) -> f64 {
+    let mut values: Vec<f64> = values.into_iter().collect();
+    values.sort_by(f64::total_cmp);
+    let rank = (values.len() as f64 * part).ceil() as usize;
+    values.get(rank.max(1) - 1).copied().unwrap_or(f64::NAN)
+}
+
+pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
+    quantile(values, 0.5)
+}
