@@ -15,6 +15,8 @@ use zeta_bft::protocol::evidence::UnitState;
 
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
+const VENDORS: [&str; 7] = ["anthropic", "openai", "google-gemini", "xai-grok", "mistral", "deepseek", "cohere"];
+
 /// A child that is stopped on drop.
 pub struct Process(Child);
 
@@ -40,7 +42,7 @@ pub fn signal(pid: u32, signal: Signal) {
     let _ = kill_process(pid.try_into().ok().and_then(Pid::from_raw).expect("a pid"), signal);
 }
 
-/// A committee of personas `p0`, `p1`, ..., each with its own vendor and one tick an hour.
+/// A committee of personas `p0`, `p1`, ..., of up to seven vendors, each with one tick an hour.
 pub struct Committee {
     up: Process,
     dir: tempfile::TempDir,
@@ -50,8 +52,8 @@ impl Committee {
     /// Starts it and waits until it is healthy. `tables` is added to the configuration.
     pub fn start(members: usize, tables: &str) -> Result<Self, Unfit> {
         let mut config = String::from("cluster = 'bench'\nnode = 'bench'\nmode = 'act'\nf = 1\nq = 2\n");
-        for n in 0..members {
-            let _ = writeln!(config, "[personas.p{n}]\nvendor = 'v{n}'\ncommand = ['date']\ntick_interval = '1h'");
+        for (n, vendor) in (0..members).zip(VENDORS.iter().cycle()) {
+            let _ = writeln!(config, "[personas.p{n}]\nvendor = '{vendor}'\ncommand = ['date']\ntick_interval = '1h'");
         }
         config += "[metrics]\nwarden = '127.0.0.1:0'\nagents = '127.0.0.1:0'\nwrappers = '127.0.0.1:0'\n";
         let dir = tempfile::tempdir()?;

@@ -1,6 +1,6 @@
 //! The connection to the system bus, and what is asked of it.
 
-use super::facts::{Facts, Glance};
+use super::facts::{BUSY, Facts, Glance};
 use super::filter::{BUS, Filter};
 use super::proxy::{ManagerProxy, SERVICE, SYSTEMD, UNIT};
 use crate::protocol::types::InvocationId;
@@ -16,6 +16,9 @@ use zbus::{Connection, MatchRule};
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// What is started when the system goes down.
 pub(super) const SHUTDOWN: &str = "shutdown.target";
+
+/// The most units that are followed one by one. Each takes three match rules, and dbus-daemon allows 512 per connection by default.
+pub(super) const MAX_FOLLOWED: usize = 128;
 
 /// Where every Linux has it.
 const SOCKET: &str = "/run/dbus/system_bus_socket";
@@ -71,6 +74,29 @@ pub(super) async fn follow_unit(bus: &DBusProxy<'_>, path: &str, unit: &str) -> 
         bus.add_match_rule(signals().sender(SYSTEMD).member(member).arg(2, unit).build()?).await?;
     }
     Ok(())
+}
+
+/// Asks the bus for what systemd says of all units and jobs. For more than [`MAX_FOLLOWED`] units.
+pub(super) async fn follow_all_units(bus: &DBusProxy<'_>) -> Result<(), Lost> {
+    for member in ["PropertiesChanged", "JobNew", "JobRemoved"] {
+        bus.add_match_rule(signals().sender(SYSTEMD).member(member).build()?).await?;
+    }
+    Ok(())
+}
+
+/// The objects of those of these units that are running, starting or stopping. Loads no unit.
+pub(super) async fn busy_units(manager: &ManagerProxy<'_>, patterns: &[&str]) -> Result<Vec<String>, Lost> {
+    let listed = manager.list_units_by_patterns(&BUSY, patterns).await?;
+    Ok(listed.into_iter().map(|(_, _, _, _, _, _, path, ..)| path.to_string()).collect())
+}
+
+/// A unit's object. As in `sd_bus_path_encode(3)`, everything but letters and non-leading digits is written as `_xx`.
+pub(super) fn object_of(unit: &str) -> String {
+    let escape = |(place, byte): (usize, u8)| match byte.is_ascii_alphabetic() || (place > 0 && byte.is_ascii_digit()) {
+        true => char::from(byte).to_string(),
+        false => format!("_{byte:02x}"),
+    };
+    format!("/org/freedesktop/systemd1/unit/{}", unit.bytes().enumerate().map(escape).collect::<String>())
 }
 
 /// The end of a page unit's job: added before the unit is started, removed when it has ended.

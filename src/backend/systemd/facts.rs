@@ -25,6 +25,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use zbus::Variant;
 
+/// The values of `ActiveState` in which a unit may have processes.
+pub(super) const BUSY: [&str; 4] = ["active", "activating", "reloading", "deactivating"];
+
 /// `ExecMainCode` when the main process exited (`CLD_EXITED` of `waitid(2)`).
 const CLD_EXITED: i32 = 1;
 
@@ -217,7 +220,7 @@ impl Facts {
 
     /// Whether it runs or is being started: what is asked of the unit of a rung.
     pub(super) fn is_busy(&self) -> bool {
-        matches!(self.active_state.as_str(), "active" | "activating" | "reloading" | "deactivating")
+        BUSY.contains(&self.active_state.as_str())
     }
 
     /// Whether the operator froze it, or is about to.

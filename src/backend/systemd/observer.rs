@@ -34,6 +34,9 @@ use zbus::{Connection, MessageStream};
 /// Signals that may wait while something else is done.
 const QUEUE: usize = 4096;
 
+/// Matches the units of all rungs.
+const RUNG_UNITS: &str = "zeta-bft-*rung@*.service";
+
 /// How often a frozen unit is read.
 const THAW_LOOK: Duration = Duration::from_secs(5);
 
@@ -112,15 +115,23 @@ impl Observer {
         let _ = systemd.set(observer.owner.clone());
         let manager = observer.manager.clone();
         manager.subscribe().await?;
+        let one_by_one = wanted.iter().map(|wanted| 1 + wanted.rungs.len()).sum::<usize>() <= bus::MAX_FOLLOWED;
+        if !one_by_one {
+            bus::follow_all_units(&calls).await?;
+        }
         for wanted in wanted {
             let path = manager.load_unit(&wanted.unit).await?.to_string();
             let named = Wanted { unit: bus::own_name(&connection, &path).await?, ..wanted.clone() };
-            bus::follow_unit(&calls, &path, &named.unit).await?;
+            if one_by_one {
+                bus::follow_unit(&calls, &path, &named.unit).await?;
+            }
             let memory = memories.get(&wanted.subject).copied().unwrap_or_default();
             observer.units.insert(path, Watched::new(&named, memory));
             for rung in &wanted.rungs {
-                let path = manager.load_unit(rung).await?.to_string();
-                bus::follow_unit(&calls, &path, rung).await?;
+                let path = bus::object_of(rung);
+                if one_by_one {
+                    bus::follow_unit(&calls, &path, rung).await?;
+                }
                 observer.rungs.insert(path, (wanted.subject.clone(), false));
             }
         }
@@ -221,12 +232,9 @@ impl Observer {
                 watched.facts = facts;
             }
         }
-        let rungs: Vec<_> = self.rungs.keys().cloned().collect();
-        for path in rungs {
-            let facts = bus::properties(self.connection.clone(), path.clone()).await?;
-            if let Some((_, runs)) = self.rungs.get_mut(&path) {
-                *runs = facts.is_busy();
-            }
+        if !self.rungs.is_empty() {
+            let busy = bus::busy_units(&self.manager, &[RUNG_UNITS]).await?;
+            self.rungs.iter_mut().for_each(|(path, (_, runs))| *runs = busy.contains(path));
         }
         paths.iter().for_each(|path| self.form(path));
         Ok(())

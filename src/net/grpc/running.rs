@@ -1,9 +1,9 @@
 //! The transport-independent part of a server: routes, limits, health, reflection and shutdown.
 
 use super::calls::{self, Visitor};
-use super::error::ServeError;
 use crate::wire;
 use std::pin::Pin;
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -11,11 +11,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 use tonic::transport::server::Connected;
+use tower::ServiceExt as _;
 
 /// How often an idle connection is tried, and how long the answer may take.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Longest that open calls may take once the server is to stop.
 const DRAIN_LIMIT: Duration = Duration::from_secs(1);
+
+const REFLECTION: &str = "/grpc.reflection.v1.ServerReflection/{*method}";
 
 /// How far a server is. Only ever rises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,14 +52,14 @@ impl Running {
         routes: Routes,
         incoming: mpsc::Receiver<std::io::Result<Accepted<S, I>>>,
         place: String,
-    ) -> Result<Self, ServeError>
+    ) -> Self
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
         I: Visitor + Unpin,
     {
         let (health, health_service) = tonic_health::server::health_reporter();
-        let routes = routes.add_service(health_service).add_service(reflection(services).build_v1()?);
-        let routes = Routes::from(routes.into_axum_router().layer(axum::middleware::from_fn(calls::limit::<I>)));
+        let router = routes.add_service(health_service).into_axum_router().route(REFLECTION, reflection(services));
+        let routes = Routes::from(router.layer(axum::middleware::from_fn(calls::limit::<I>)));
         let (phase, phases) = watch::channel(Phase::Serving);
         let server = tonic::transport::Server::builder()
             .max_concurrent_streams(calls::OF_ONE_CONNECTION)
@@ -79,7 +82,7 @@ impl Running {
                 tracing::error!(place, %error, "gRPC server exited");
             }
         });
-        Ok(Self { phase, task, health })
+        Self { phase, task, health }
     }
 
     pub(super) fn phases(&self) -> watch::Receiver<Phase> {
@@ -107,12 +110,22 @@ impl Running {
     }
 }
 
-fn reflection<'a>(services: &[&'static str]) -> tonic_reflection::server::Builder<'a> {
-    let builder = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(wire::DESCRIPTORS)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        .with_service_name("grpc.health.v1.Health");
-    services.iter().fold(builder, |builder, name| builder.with_service_name(*name))
+/// Server reflection. It is built on first use: its tables take 200 KiB, and most servers are never asked.
+fn reflection(services: &[&'static str]) -> axum::routing::MethodRouter {
+    let services = services.to_vec();
+    let built = Arc::new(LazyLock::new(move || {
+        let builder = tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(wire::DESCRIPTORS)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+            .with_service_name("grpc.health.v1.Health");
+        services.iter().fold(builder, |builder, name| builder.with_service_name(*name)).build_v1()
+    }));
+    axum::routing::any(move |request: axum::extract::Request| async move {
+        match &**built {
+            Ok(service) => service.clone().oneshot(request).await.unwrap_or_else(|never| match never {}),
+            Err(error) => tonic::Status::internal(error.to_string()).into_http(),
+        }
+    })
 }
 
 /// A connection that may be cut, with whom it is to. What else is dropped with it is up to `I`.

@@ -101,7 +101,7 @@ pub fn serve(
 ) -> Result<Server, ServeError> {
     let (listener, file) = listen(path, mode)?;
     let (accepted, incoming) = mpsc::channel(1);
-    let running = Running::start(services, routes, incoming, path.display().to_string())?;
+    let running = Running::start(services, routes, incoming, path.display().to_string());
     let refusals = Refusals::default();
     tokio::spawn(accept(listener, Neighbours::new(users), refusals.clone(), accepted, running.phases()));
     Ok(Server { running, file, refusals })

@@ -87,7 +87,7 @@ pub fn serve(
     seen: impl Fn(Outcome) + Send + Sync + 'static,
 ) -> Result<TcpServer, ServeError> {
     let (accepted, incoming) = mpsc::channel(1);
-    let running = Running::start(services, routes, incoming, address.to_string())?;
+    let running = Running::start(services, routes, incoming, address.to_string());
     let acceptor = Arc::new(Acceptor {
         identity,
         accepted,
