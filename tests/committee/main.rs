@@ -11,6 +11,7 @@ mod edits;
 mod ends;
 mod frozen;
 mod health;
+mod idle;
 mod kills;
 mod limits;
 mod logs;

@@ -1,0 +1,49 @@
+//! An idle committee, whose processes show liveness by their pulses.
+
+use super::node::{Config, Folder, Frozen, Node, PATIENCE, tick};
+use std::time::Duration;
+
+/// Only an idle agent lets its last heartbeat get this old. A busy one sends every 250 ms.
+const IDLE_AGE_MS: u64 = 300;
+
+/// Waits until every agent has been seen to skip a heartbeat.
+fn wait_idle(node: &Node) {
+    node.wait_healthy();
+    let mut skipped = [0; 3];
+    node.wait_until(PATIENCE, "every agent skips heartbeats", || {
+        let view = node.quorum().view;
+        for (count, persona) in skipped.iter_mut().zip(view["personas"].as_array().unwrap()) {
+            *count += usize::from(persona["heartbeat_age_ms"].as_u64().is_some_and(|age| age > IDLE_AGE_MS));
+        }
+        skipped.iter().all(|count| *count >= 10)
+    });
+}
+
+#[test]
+fn an_idle_committee_stays_healthy_and_repairs_a_hung_wrapper_and_a_hung_agent() {
+    let node = Folder::alone().up(&Config::default().everybody(&tick("date", "1h")), &["--drill"]);
+    wait_idle(&node);
+    // Longer than pulses count without a signed heartbeat.
+    node.holds_for(Duration::from_secs(5), "no repair", || node.receipts().is_empty());
+    for subject in ["lior", "otto/agent"] {
+        wait_idle(&node);
+        let old = node.unit(subject);
+        let _frozen = Frozen::new(&[node.pid(subject)]);
+        node.wait_replaced(subject, &old);
+    }
+    assert_eq!(node.history().len(), 2);
+}
+
+#[test]
+fn a_forged_pulse_does_not_hide_a_hung_wrapper() {
+    let node = Folder::new().up(&Config::default().everybody(&tick("date", "1h")), &["--drill"]);
+    wait_idle(&node);
+    let pulse = std::fs::File::options().write(true).open(node.file("run/wrap-lior/pulse")).unwrap();
+    let old = node.unit("lior");
+    let _frozen = Frozen::new(&[node.pid("lior")]);
+    node.wait_until(PATIENCE, "lior is replaced", || {
+        let now = zeta_bft::clock::now().as_nanos().to_le_bytes();
+        std::os::unix::fs::FileExt::write_all_at(&pulse, &now, 16).unwrap();
+        node.unit("lior").incarnation != old.incarnation
+    });
+}
