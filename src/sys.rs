@@ -1,5 +1,7 @@
 //! Clocks, files and text handling that all other layers share.
 
+#[cfg(feature = "node")]
+pub(crate) mod alarm;
 pub mod clock;
 pub mod files;
 pub mod rate;

@@ -14,6 +14,8 @@ rustPlatform.buildRustPackage {
         [ "Cargo.toml" "Cargo.lock" "build.rs" "src" "proto" "deploy" ];
   };
   cargoLock.lockFile = ../../Cargo.lock;
+  # The settings of the `dist` profile in Cargo.toml.
+  env = { CARGO_PROFILE_RELEASE_LTO = "fat"; CARGO_PROFILE_RELEASE_CODEGEN_UNITS = "1"; };
   postInstall = ''
     install -D -m 755 deploy/k3s/mint-credential $out/share/zeta-bft/k3s/mint-credential
     install -D -m 644 deploy/k3s/rbac.yaml $out/share/zeta-bft/k3s/rbac.yaml

@@ -17,6 +17,7 @@ mod k3s;
 mod mailbox;
 mod outbox;
 mod peers;
+mod ping_schedule;
 mod probes;
 mod pulses;
 mod receipt;
@@ -160,6 +161,7 @@ pub(crate) async fn run_extended<B: Backend>(
     let tick_log = status_page::TickLog::default();
     let findings = k3s::Findings::default();
     let idle = pulses::Idle::default();
+    let mut schedule = ping_schedule::PingSchedule::new(policy.timing.ping, guardian.idle_round(), idle.clone());
     for (subject, config) in &settings.k3s {
         let Some(configured) = policy.subject(subject) else { continue };
         let (observe, wanted) = mpsc::channel(4);
@@ -177,13 +179,12 @@ pub(crate) async fn run_extended<B: Backend>(
             subject: subject.clone(),
             persona: watched.clone(),
             socket: paths.wrapper_socket(watched),
-            ping: policy.timing.ping,
             tick_log: tick_log.clone(),
-            round: guardian.idle_round(),
-            idle: idle.clone(),
+            pings: schedule.add(&paths.wrapper_socket(watched)),
         };
         tasks.spawn(wrapper.watch(sender.clone(), known_units.clone(), wanted, metrics.clone()));
     }
+    tasks.spawn(schedule.run());
     let probe_results = probes::ProbeResults::default();
     for (subject, probe) in probes {
         let (observe, challenges) = mpsc::channel(4);

@@ -116,6 +116,8 @@ pub struct Warden<C: StatementCodec> {
     broken: BTreeSet<SubjectName>,
     /// `None` without `[fleet]`.
     gate: Option<gate::Gate>,
+    /// How many heartbeats have said something new. No rule reads it.
+    heartbeat_news: u64,
     out: Vec<WardenEffect>,
 }
 
@@ -163,6 +165,7 @@ impl<C: StatementCodec> Warden<C> {
             disputes: BTreeMap::new(),
             broken: BTreeSet::new(),
             gate: None,
+            heartbeat_news: 0,
             out: Vec::new(),
             roster,
             policy,

@@ -14,6 +14,7 @@ use crate::protocol::codec::StatementCodec;
 use crate::protocol::guardian::{Guardian, GuardianEffect, GuardianEvent, GuardianInput};
 use crate::protocol::statement::Envelope;
 use crate::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp};
+use crate::sys::alarm::Alarm;
 use crate::sys::clock;
 use crate::sys::service_manager::{Watchdog, set_status};
 use crate::sys::suspend::SuspendWatch;
@@ -25,8 +26,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, error, info, warn};
 
-/// Longest sleep, so that a resume from suspend is noticed and the watchdog is fed.
-const NAP: Duration = Duration::from_millis(250);
+/// Time between updates of the gauges.
+const GAUGES: Duration = Duration::from_secs(1);
 
 /// The guardian with its lines.
 pub(super) struct EventLoop<C: StatementCodec> {
@@ -87,9 +88,10 @@ impl<C: StatementCodec> EventLoop<C> {
 
     /// Runs for ever.
     pub(super) async fn run(mut self, mut receiver: EventReceiver) {
+        let mut alarm = Alarm::new();
         loop {
             let due = self.delayed.due().map_or(self.due, |delayed| delayed.min(self.due));
-            let message = receiver.next(due.saturating_since(clock::now()).min(NAP)).await;
+            let message = receiver.next(alarm.until(due)).await;
             self.notice_resume();
             if let Some(message) = message {
                 self.take(message);
@@ -171,7 +173,7 @@ impl<C: StatementCodec> EventLoop<C> {
             }
             self.carry_out(effect);
         }
-        self.due = self.guardian.next_deadline().unwrap_or(now + NAP);
+        self.due = self.guardian.next_deadline().unwrap_or(now + GAUGES);
         self.idle.set(self.guardian.is_idle(now));
     }
 
@@ -251,7 +253,7 @@ impl<C: StatementCodec> EventLoop<C> {
     /// Gauges, now and then.
     fn show(&mut self) {
         let now = clock::now();
-        if now.saturating_since(self.shown_at) < NAP {
+        if now.saturating_since(self.shown_at) < GAUGES {
             return;
         }
         set_status(|| match (self.warden.is_some(), self.guardian.abstention()) {

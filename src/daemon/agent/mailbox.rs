@@ -12,7 +12,6 @@ use crate::protocol::statement::{DecodeError, Envelope};
 use crate::protocol::types::{Nonce, PersonaId, PublicKey};
 use crate::protocol::view::GuardianView;
 use crate::wire::v1;
-use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
@@ -95,15 +94,15 @@ pub(super) fn open() -> (EventSender, EventReceiver) {
 }
 
 impl EventReceiver {
-    /// The next message, or `None` after a nap. Cancel safe.
-    pub(super) async fn next(&mut self, nap: Duration) -> Option<Message> {
+    /// The next message, or `None` once `timer` is done. Cancel safe.
+    pub(super) async fn next(&mut self, timer: impl Future<Output = ()>) -> Option<Message> {
         tokio::select! {
             biased;
             Some(challenge) = self.challenges.recv() => Some(challenge),
             Some(send) = self.local.recv() => Some(send),
             changes = self.lines.next() => Some(Message::Lines(changes)),
             Some(heard) = self.peers.recv() => Some(heard),
-            () = tokio::time::sleep(nap) => None,
+            () = timer => None,
         }
     }
 }
@@ -166,7 +165,7 @@ mod tests {
         }
         let (replies, _reader) = mpsc::channel(1);
         sender.challenge(Nonce([1; 16]), replies).await.unwrap();
-        assert!(matches!(receiver.next(Duration::from_secs(1)).await, Some(Message::Challenge { .. })));
-        assert!(matches!(receiver.next(Duration::from_secs(1)).await, Some(Message::WardenDown)));
+        assert!(matches!(receiver.next(std::future::ready(())).await, Some(Message::Challenge { .. })));
+        assert!(matches!(receiver.next(std::future::ready(())).await, Some(Message::WardenDown)));
     }
 }

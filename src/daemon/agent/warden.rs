@@ -4,7 +4,7 @@ use super::connections::Gone;
 use super::mailbox::{EventSender, Message};
 use super::outbox::WardenConnection;
 use crate::net::grpc::MAX_MESSAGE;
-use crate::net::grpc::client::{Backoff, ConnectError, connect};
+use crate::net::grpc::client::{Backoff, ConnectError, connect_with};
 use crate::protocol::guardian::GuardianInput;
 use crate::protocol::statement::{DecodeError, Envelope};
 use crate::protocol::types::Nonce;
@@ -77,7 +77,7 @@ async fn hold_line(
     stood: &mut bool,
     is_outdated: &impl Fn() -> bool,
 ) -> Result<std::convert::Infallible, Broken> {
-    let connection = connect(socket).await?;
+    let connection = connect_with(socket, ANSWER_LIMIT).await?;
     let mut client = WardenServiceClient::new(connection.channel).max_decoding_message_size(MAX_MESSAGE);
 
     let (replies, outgoing) = mpsc::channel(16);

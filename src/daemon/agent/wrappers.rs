@@ -6,19 +6,16 @@
 //!   response only signals that there is a new tick state.
 //! * The tick state is read when it changes, and repeatedly while it shows a fault, because a vote is only as fresh as
 //!   its reading.
-//! * While the agent is idle and the wrapper's pulse is on time, one ping per round is enough. A late pulse is followed by a ping
-//!   at once, so a HANG verdict always rests on unanswered pings.
 //! * An unsolicited response closes the connection, as does no response within [`ANSWER_LIMIT`].
 
 use super::connections::Gone;
 use super::mailbox::{EventSender, Message};
-use super::pulses::Idle;
+use super::ping_schedule::{Answered, Pings};
 use super::status_page::TickLog;
 use super::units::KnownUnits;
 use crate::net::grpc::client::{Connection, connect_quietly};
 use crate::net::grpc::{ERROR_LINE_HEADER, MAX_MESSAGE, Peer};
 use crate::net::metrics::AgentMetrics;
-use crate::net::pulse::PulseReader;
 use crate::protocol::evidence::TickState;
 use crate::protocol::guardian::GuardianInput;
 use crate::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp};
@@ -27,6 +24,7 @@ use crate::wire::v1;
 use crate::wire::v1::wrapper_service_client::WrapperServiceClient;
 use std::collections::VecDeque;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -47,11 +45,8 @@ pub(super) struct Wrapper {
     pub(super) subject: SubjectName,
     pub(super) persona: PersonaId,
     pub(super) socket: PathBuf,
-    pub(super) ping: Duration,
     pub(super) tick_log: TickLog,
-    /// Time between pings while `idle`.
-    pub(super) round: Duration,
-    pub(super) idle: Idle,
+    pub(super) pings: Arc<Pings>,
 }
 
 /// A connection with its pings.
@@ -85,6 +80,10 @@ impl WrapperConnection {
         Some(at.saturating_since(sent))
     }
 
+    fn answered(&self) -> Option<Answered> {
+        Some(Answered { pid: self.connection.peer.pid, changes: self.changes.filter(|_| self.open.is_empty())? })
+    }
+
     fn is_late(&self, now: Timestamp) -> bool {
         self.open.front().is_some_and(|(_, sent)| now.saturating_since(*sent) >= ANSWER_LIMIT)
     }
@@ -111,10 +110,9 @@ impl Wrapper {
         let (words, mut heard) = mpsc::channel(UNREAD);
         let context = Context { sender, units: units.clone(), metrics, words };
         let mut readings = in_step(READ_AGAIN);
-        let mut next_ping = std::pin::pin!(tokio::time::sleep_until(next_multiple(self.ping)));
-        let (mut pulse, mut round_ends) = (PulseReader::new(&self.socket), Timestamp::ZERO);
         let (mut line, mut lines, mut number, mut run) = (None::<WrapperConnection>, 0, 0, None);
         loop {
+            self.pings.set_answered(line.as_ref().and_then(WrapperConnection::answered));
             tokio::select! {
                 biased;
                 () = units.changed() => {
@@ -122,7 +120,7 @@ impl Wrapper {
                     if now != run {
                         run = now;
                         line = None;
-                        next_ping.as_mut().reset(clock::deadline(Duration::ZERO));
+                        self.pings.due.notify_one();
                     }
                 }
                 Some((of, word)) = heard.recv() => {
@@ -140,12 +138,7 @@ impl Wrapper {
                         self.read_ticks(line.as_ref(), Some(challenge), &context);
                     }
                 }
-                () = &mut next_ping => {
-                    next_ping.as_mut().reset(next_multiple(self.ping));
-                    if clock::now() < round_ends && line.as_ref().is_some_and(|line| self.can_skip_ping(line, &mut pulse)) {
-                        continue;
-                    }
-                    round_ends = clock::now().next_multiple_of(self.round);
+                () = self.pings.due.notified() => {
                     let sent = GuardianInput::PingSent { subject: self.subject.clone() };
                     if context.sender.send(Message::Input(sent)).await.is_err() {
                         return;
@@ -164,16 +157,6 @@ impl Wrapper {
                 }
             }
         }
-    }
-
-    /// Whether the pulse already says what the answer to a ping would.
-    fn can_skip_ping(&self, line: &WrapperConnection, reader: &mut PulseReader) -> bool {
-        self.idle.get()
-            && line.open.is_empty()
-            && reader.read(line.connection.peer.pid).is_some_and(|pulse| {
-                let on_time = pulse.at.age_at(clock::now()).is_some_and(|age| age <= self.ping / 2);
-                on_time && line.changes == Some(pulse.changes)
-            })
     }
 
     /// Takes in what came on the line that stands; false when it is to be given up.
@@ -258,14 +241,10 @@ fn client(connection: &Connection) -> WrapperServiceClient<tonic::transport::Cha
     WrapperServiceClient::new(connection.channel.clone()).max_decoding_message_size(MAX_MESSAGE)
 }
 
-/// The next multiple of `every` on the node's clock. All agents ask at that moment, so a wrapper wakes once for all of them.
-fn next_multiple(every: Duration) -> tokio::time::Instant {
-    let now = clock::now();
-    clock::deadline(now.next_multiple_of(every).saturating_since(now))
-}
-
+/// Ticks on the node's clock, so that a wrapper wakes once for all agents.
 fn in_step(every: Duration) -> Interval {
-    let mut interval = interval_at(next_multiple(every), every);
+    let now = clock::now();
+    let mut interval = interval_at(clock::deadline(now.next_multiple_of(every).saturating_since(now)), every);
     interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
     interval
 }

@@ -41,8 +41,10 @@ const NAP: Duration = Duration::from_secs(1);
 const BLINK: Duration = Duration::from_millis(1);
 /// What has reached a socket by now is heard within so many turns of its tasks, each at least a [`BLINK`] long.
 const HEARING_TURNS: u32 = 5;
-/// Time between two updates of the gauges.
+/// Least time between two updates of the gauges.
 const GAUGES: Duration = Duration::from_secs(1);
+/// Gauges and watchers are updated after this time even without news, because silence changes them too.
+const REFRESH: Duration = Duration::from_secs(3);
 
 /// What an engine is made from, beside the core.
 pub(super) struct Parts<B> {
@@ -80,6 +82,9 @@ pub(super) struct Engine<B> {
     seen: BTreeSet<SubjectName>,
     gauges_at: Timestamp,
     stepped_at: Timestamp,
+    /// Whether something changed since watchers were last told.
+    has_news: bool,
+    news_at: Timestamp,
 }
 
 impl<B: Backend> Engine<B> {
@@ -97,6 +102,8 @@ impl<B: Backend> Engine<B> {
             seen: BTreeSet::new(),
             gauges_at: Timestamp::ZERO,
             stepped_at: clock::now(),
+            has_news: true,
+            news_at: Timestamp::ZERO,
         };
         let mut next = VecDeque::new();
         for effect in born {
@@ -141,20 +148,21 @@ impl<B: Backend> Engine<B> {
                 Some(vote) = inbox.votes.recv() => Some(vote),
                 Some(statement) = inbox.statements.recv() => Some(statement),
                 Some(call) = inbox.calls.recv() => self.take_call(call),
-                () = tokio::time::sleep(nap) => Some(WardenInput::Timer),
+                () = tokio::time::sleep(nap) => {
+                    self.has_news = true;
+                    Some(WardenInput::Timer)
+                }
             };
-            // Not only with an input: while looks never cease, nobody sleeps until a deadline.
-            let mut stepped = input.is_some();
             if self.suspend.resumed() {
                 info!("the node resumed from suspend");
                 self.step(WardenInput::Resumed);
-                stepped = true;
             }
             for input in first.into_iter().chain(input) {
                 self.step(input);
             }
-            stepped |= self.step_when_due();
-            if stepped {
+            self.step_when_due();
+            if std::mem::take(&mut self.has_news) || self.stepped_at.saturating_since(self.news_at) >= REFRESH {
+                self.news_at = clock::now();
                 inbox.news.send_replace(());
             }
             if self.parts.room == 0 && self.is_at_rest() {
@@ -179,14 +187,13 @@ impl<B: Backend> Engine<B> {
         due.clamp(BLINK, NAP)
     }
 
-    /// A stream of inputs or looks must not keep a deadline waiting, nor the core from the time of day. Whether it stepped.
-    fn step_when_due(&mut self) -> bool {
+    /// A stream of inputs or looks must not keep a deadline waiting, nor the core from the time of day.
+    fn step_when_due(&mut self) {
         let now = clock::now();
         let due = self.core.next_deadline().is_some_and(|at| at <= now) || now.saturating_since(self.stepped_at) >= NAP;
         if due {
             self.step(WardenInput::Timer);
         }
-        due
     }
 
     fn step(&mut self, input: WardenInput) {
@@ -200,7 +207,11 @@ impl<B: Backend> Engine<B> {
                 let (subscribers, refusals, now) = (&self.subscribers, &self.parts.refusals, self.stepped_at);
                 self.core.excuse_if_refused(*nonce, |pid| !subscribers.has_line(pid) && refusals.includes(pid, now));
             }
-            for effect in self.core.step(self.stepped_at, clock::unix_ms(), input) {
+            let routine = matches!(input, WardenInput::Submitted(_) | WardenInput::Timer);
+            let heard = self.core.heartbeat_news();
+            let effects = self.core.step(self.stepped_at, clock::unix_ms(), input);
+            self.has_news |= !routine || !effects.is_empty() || heard != self.core.heartbeat_news();
+            for effect in effects {
                 next.extend(self.carry_out(effect));
             }
         }
@@ -392,6 +403,7 @@ impl<B: Backend> Engine<B> {
             }
             Call::Core(call) => {
                 call(&mut self.core);
+                self.has_news = true;
                 return Some(WardenInput::Timer);
             }
             Call::Watch { of, watcher } => self.subscribers.watch(of, watcher),
@@ -402,7 +414,7 @@ impl<B: Backend> Engine<B> {
 
     fn show_gauges(&mut self) {
         let now = clock::now();
-        if now.saturating_since(self.gauges_at) < GAUGES {
+        if self.news_at < self.gauges_at || now.saturating_since(self.gauges_at) < GAUGES {
             return;
         }
         self.gauges_at = now;

@@ -2,6 +2,7 @@
 
 use super::service::Progress;
 use crate::net::pulse::PulseWriter;
+use crate::sys::alarm::Alarm;
 use crate::sys::clock;
 use std::convert::Infallible;
 use std::path::Path;
@@ -13,9 +14,9 @@ pub(super) async fn keep_writing(socket: &Path, ping: Duration, progress: &Progr
     // Creating a file is left out of the wrapper's start.
     tokio::time::sleep(ping).await;
     let Some(writer) = PulseWriter::create(socket) else { return std::future::pending().await };
+    let mut alarm = Alarm::new();
     loop {
-        let now = clock::now() + lead;
-        tokio::time::sleep(now.next_multiple_of(ping).saturating_since(now)).await;
+        alarm.until((clock::now() + lead).next_multiple_of(ping) - lead).await;
         writer.write(clock::now(), progress.changes(), &[]);
     }
 }

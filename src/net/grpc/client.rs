@@ -85,7 +85,8 @@ pub(crate) async fn connect_quietly(path: &Path) -> Result<Connection, ConnectEr
     connect_with(path, QUIET_KEEP_ALIVE).await
 }
 
-async fn connect_with(path: &Path, keep_alive: Duration) -> Result<Connection, ConnectError> {
+/// As [`connect`], with this time between keep-alive pings, and for their answers.
+pub(crate) async fn connect_with(path: &Path, keep_alive: Duration) -> Result<Connection, ConnectError> {
     let len = path.as_os_str().as_bytes().len();
     if len > MAX_SOCKET_PATH {
         return Err(ConnectError::PathTooLong { path: path.to_owned(), len });

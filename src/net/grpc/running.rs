@@ -13,8 +13,8 @@ use tonic::service::Routes;
 use tonic::transport::server::Connected;
 use tower::ServiceExt as _;
 
-/// How often an idle connection is tried, and how long the answer may take.
-const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// How long the answer to a keep-alive ping may take.
+const KEEP_ALIVE_LIMIT: Duration = Duration::from_secs(5);
 /// Longest that open calls may take once the server is to stop.
 const DRAIN_LIMIT: Duration = Duration::from_secs(1);
 
@@ -46,12 +46,13 @@ pub(super) struct Running {
 
 impl Running {
     /// Serves `routes` to whatever comes out of `incoming`, with `grpc.health.v1` and server reflection for `services`. `place`
-    /// is for the log.
+    /// is for the log. An idle connection is pinged every `keep_alive`.
     pub(super) fn start<S, I>(
         services: &[&'static str],
         routes: Routes,
         incoming: mpsc::Receiver<std::io::Result<Accepted<S, I>>>,
         place: String,
+        keep_alive: Duration,
     ) -> Self
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -66,8 +67,8 @@ impl Running {
             .initial_stream_window_size(calls::STREAM_WINDOW)
             .initial_connection_window_size(calls::CONNECTION_WINDOW)
             .http2_max_header_list_size(calls::HEADERS)
-            .http2_keepalive_interval(Some(KEEP_ALIVE))
-            .http2_keepalive_timeout(Some(KEEP_ALIVE))
+            .http2_keepalive_interval(Some(keep_alive))
+            .http2_keepalive_timeout(Some(KEEP_ALIVE_LIMIT))
             .add_routes(routes)
             .serve_with_incoming_shutdown(
                 tokio_stream::wrappers::ReceiverStream::new(incoming),

@@ -27,6 +27,9 @@ use tonic::service::Routes;
 /// Wait after a failed accept, as when no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
+/// Pings are rare, because the kernel closes the connections of a process that exits.
+const KEEP_ALIVE: Duration = Duration::from_secs(60);
+
 /// A running server. Stops when dropped, without waiting.
 #[derive(Debug)]
 pub struct Server {
@@ -101,7 +104,7 @@ pub fn serve(
 ) -> Result<Server, ServeError> {
     let (listener, file) = listen(path, mode)?;
     let (accepted, incoming) = mpsc::channel(1);
-    let running = Running::start(services, routes, incoming, path.display().to_string());
+    let running = Running::start(services, routes, incoming, path.display().to_string(), KEEP_ALIVE);
     let refusals = Refusals::default();
     tokio::spawn(accept(listener, Neighbours::new(users), refusals.clone(), accepted, running.phases()));
     Ok(Server { running, file, refusals })

@@ -14,6 +14,7 @@ use super::{Answer, PeerFacts, Recovered, ReplyTo, Warden, WardenEffect, WardenE
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Word;
 use crate::protocol::equivocation::{GuardianStatement, Observed, ProvenEquivocation, StatementWindow};
+use crate::protocol::evidence::Attestation;
 use crate::protocol::record::{Forgiveness, Record};
 use crate::protocol::rejection::Rejection;
 use crate::protocol::roster::Roster;
@@ -380,12 +381,14 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn heard(&mut self, persona: &PersonaId, heartbeat: &Heartbeat, counts: bool) {
-        let now = self.now;
+        let (now, word_ttl) = (self.now, self.word_ttl());
         let guardian = self.guardians.get_mut(persona).expect("callers pass a member");
         let (session, seq) = (heartbeat.header.incarnation, heartbeat.header.seq);
         if seq <= guardian.heartbeat_seq {
             return;
         }
+        let was_live = guardian.heartbeat_at.is_some_and(|at| now.saturating_since(at) <= word_ttl);
+        self.heartbeat_news += u64::from(!was_live || !counts || guardian.health != heartbeat.health);
         guardian.heartbeat_seq = seq;
         guardian.heartbeat_at = Some(now);
         guardian.health = heartbeat.health;
@@ -398,9 +401,17 @@ impl<C: StatementCodec> Warden<C> {
             return;
         }
         guardian.counted_at = now;
+        let said = &heartbeat.attestations;
+        let in_order = said.is_sorted_by(|one, next| one.subject < next.subject);
         for (name, subject) in &mut self.subjects {
-            // Ordered by name, one each; a liar's second entry for a subject is not looked at.
-            let word = heartbeat.attestations.iter().find(|attestation| attestation.subject == *name);
+            // A correct guardian sends them ordered by name, one each. A liar's second entry for a subject is ignored.
+            let word = match in_order {
+                true => said.binary_search_by(|attestation| attestation.subject.cmp(name)).ok().map(|at| &said[at]),
+                false => said.iter().find(|attestation| attestation.subject == *name),
+            };
+            let shown = |said: &Attestation| (said.incarnation, said.verdict, said.class, said.reason, said.resume_at);
+            let before = subject.words.get(persona).map(|known| shown(&known.attestation));
+            self.heartbeat_news += u64::from(before != word.map(shown));
             subject.votes.heard(persona, session, seq, word);
             if subject.words.get(persona).is_some_and(|latest| latest.seq > seq) {
                 // A vote overtook this heartbeat.
@@ -416,6 +427,12 @@ impl<C: StatementCodec> Warden<C> {
                 }
             }
         }
+    }
+
+    /// A number that grows whenever a heartbeat says something new, so that views need not be rebuilt for the others.
+    #[cfg_attr(not(feature = "node"), allow(dead_code))]
+    pub(crate) fn heartbeat_news(&self) -> u64 {
+        self.heartbeat_news
     }
 
     fn voted(&mut self, persona: PersonaId, vote: Verified<Vote>) {

@@ -48,6 +48,7 @@ impl<C: StatementCodec + Clone> Warden<C> {
             disputes: self.disputes.clone(),
             broken: self.broken.clone(),
             gate: self.gate.clone(),
+            heartbeat_news: self.heartbeat_news,
             // Every step hands all of it out.
             out: Vec::new(),
         }
@@ -62,6 +63,7 @@ impl<C: StatementCodec + Clone> Warden<C> {
             policy: _,
             codec: _,
             entropy: _,
+            heartbeat_news: _,
             boot,
             drawn,
             instance,

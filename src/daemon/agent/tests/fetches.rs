@@ -79,7 +79,7 @@ async fn a_liar_that_answers_no_fetch_hides_no_lie_that_another_peer_can_show() 
         tokio::task::yield_now().await;
     }
     fetch(Arc::clone(&gossip), persona("otto"), v1::FetchRequest::default()).await;
-    let heard = receiver.next(Duration::from_secs(1)).await;
+    let heard = receiver.next(tokio::time::sleep(Duration::from_secs(1))).await;
     assert!(matches!(heard, Some(Message::Input(GuardianInput::Fetched { .. }))), "{heard:?}");
     assert!(waiting.load(Ordering::SeqCst) < 4, "of one peer few are under way");
     for fetch in asked {

@@ -41,7 +41,7 @@ async fn who_hangs_up_on_an_agent_waits_for_no_look_and_makes_no_room_for_more()
     let asking = tokio::spawn(async move { inspector.quorum(request()).await });
     let mut asked = 0;
     while !asking.is_finished() {
-        match receiver.next(Duration::from_millis(10)).await {
+        match receiver.next(tokio::time::sleep(Duration::from_millis(10))).await {
             Some(Message::Look(asker)) => drop(asker),
             Some(other) => panic!("{other:?}"),
             None => continue,

@@ -22,6 +22,8 @@ use tonic::service::Routes;
 
 /// Wait after a failed accept, as when no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Time between pings on an idle connection.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// How often an address that cannot be had yet is tried again.
 const TRY_AGAIN: Duration = Duration::from_secs(5);
 /// Handshakes of one origin that are usual: an honest peer dials, and dials again when that was cut.
@@ -87,7 +89,7 @@ pub fn serve(
     seen: impl Fn(Outcome) + Send + Sync + 'static,
 ) -> Result<TcpServer, ServeError> {
     let (accepted, incoming) = mpsc::channel(1);
-    let running = Running::start(services, routes, incoming, address.to_string());
+    let running = Running::start(services, routes, incoming, address.to_string(), KEEP_ALIVE);
     let acceptor = Arc::new(Acceptor {
         identity,
         accepted,
