@@ -86,6 +86,7 @@ fn hostile_schedules_break_no_safety_rule() {
         for state in StateName::ALL {
             assert!(totals.states.contains_key(state.as_str()), "no seed was seen in the state {state}");
         }
+        assert!(totals.states.contains_key("idle agent"), "no agent became idle");
         for why in ["other_incarnation", "unit_unseen", "nobody acts"] {
             assert!(totals.aborts.contains_key(why), "no repair was aborted for {why}: {:?}", totals.aborts);
         }

@@ -74,6 +74,8 @@ pub struct Plan {
     pub auto_restart: Duration,
     /// Signs by Ed25519, not symbolically.
     pub ed25519: bool,
+    /// Agents exchange pulses, and so can become idle.
+    pub pulses: bool,
 }
 
 /// Short deadlines, so that a minute of virtual time sees every state and every exit.
@@ -185,6 +187,7 @@ impl Plan {
             weather: crate::network::Weather { delay: Duration::from_millis(2), ..Default::default() },
             faults: Vec::new(),
             heal_at: Duration::from_secs(3600),
+            pulses: false,
             keep_holds: true,
             recovery: Duration::from_secs(60),
             auto_restart: Duration::from_millis(100),
@@ -272,6 +275,9 @@ impl Plan {
             faults.push((at + rng.ms(5, 3000), stop));
         }
         faults.sort_by_key(|(at, _)| *at);
+        // Time to become idle before the first fault.
+        let quiet = Duration::from_secs(if seed % 8 == 1 { 10 } else { 0 });
+        faults.iter_mut().for_each(|(at, _)| *at += quiet);
         Self {
             personas,
             f,
@@ -281,7 +287,8 @@ impl Plan {
             guise,
             weather,
             faults,
-            heal_at,
+            heal_at: heal_at + quiet,
+            pulses: seed % 2 == 1,
             keep_holds,
             recovery: Duration::from_secs(60),
             auto_restart,

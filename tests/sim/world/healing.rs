@@ -105,7 +105,7 @@ impl World {
                 lies.entry(lie).or_insert(self.now);
             }
             // An idle guardian compares statements once per round.
-            let round = if self.pulses { 2 * (u32::try_from(self.plan.personas).expect("few") + 1) } else { 0 };
+            let round = if self.plan.pulses { 2 * (u32::try_from(self.plan.personas).expect("few") + 1) } else { 0 };
             let soon = nanos(self.policy.timing.heartbeat * (5 + round));
             if let Some(((liar, number), _)) = lies.iter().find(|(_, since)| self.now - **since > soon) {
                 let what = format!("guardians hold two statements with number {number} of {liar}, and prove nothing");

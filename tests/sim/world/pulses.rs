@@ -1,4 +1,4 @@
-//! Pulses, as the agent daemon exchanges them. They are on for odd seeds.
+//! Pulses, as the agent daemon exchanges them.
 //!
 //! A pulse stays readable when the connection to its writer loses messages, and a liar's pulse claims whatever keeps others idle.
 
@@ -13,7 +13,7 @@ impl World {
     pub(super) fn exchange_pulses(&mut self, index: usize) {
         let now = self.boottime();
         let Some(AgentProcess { pid: me, mind: Mind::Correct(guardian), .. }) = &self.agents[index] else { return };
-        if !self.pulses || guardian.next_deadline().is_none_or(|due| due > now) {
+        if !self.plan.pulses || guardian.next_deadline().is_none_or(|due| due > now) {
             return;
         }
         let connected = |peer: &usize| *peer != index && self.network.link(End::Agent(index), End::Agent(*peer)).up;
@@ -43,7 +43,7 @@ impl World {
     /// Whether the agent leaves out this ping of a wrapper that is running normally.
     pub(super) fn skips_ping(&mut self, index: usize, subject: &SubjectName) -> bool {
         let now = self.boottime();
-        let Some(wrapper) = self.wrappers.get(subject).filter(|_| self.pulses) else { return false };
+        let Some(wrapper) = self.wrappers.get(subject).filter(|_| self.plan.pulses) else { return false };
         let Some(AgentProcess { mind: Mind::Correct(guardian), pinged, .. }) = &mut self.agents[index] else {
             return false;
         };
