@@ -178,6 +178,7 @@ pub(super) fn member(paths: &Paths, args: MemberArgs) -> Result<ExitCode, Failur
             run(paths, &Request::Add { member, q: quorum }, &rollout, keys)
         }
         MemberCommand::Remove { name, quorum, rollout, keys } => {
+            let name = super::names::persona_or_former(paths, &name)?;
             run(paths, &Request::Remove { name, q: quorum }, &rollout, keys)
         }
     }
@@ -190,7 +191,11 @@ pub(super) fn rotate_key(paths: &Paths, args: RotateKeyArgs) -> Result<ExitCode,
             .code(2));
     }
     let keys = Keys { operator_key: args.new_key.or(args.keys.operator_key), ..args.keys };
-    run(paths, &Request::RotateKey(args.owner), &args.rollout, keys)
+    let owner = match args.owner {
+        KeyOwner::Persona(name) => KeyOwner::Persona(super::names::persona_or_former(paths, &name)?),
+        other => other,
+    };
+    run(paths, &Request::RotateKey(owner), &args.rollout, keys)
 }
 
 fn run(paths: &Paths, request: &Request, rollout: &Rollout, keys: Keys) -> Result<ExitCode, Failure> {

@@ -177,10 +177,14 @@ pub(super) fn subject(paths: &Paths, typed: &str, code: u8) -> Result<String, Fa
     Names::subjects(paths).resolve_running(paths, typed, code, subjects_of)
 }
 
-/// What `hold` and `release` take: a subject, or a persona that works at guard posts.
+/// What `hold` and `release` take: a subject, a removed subject that is still on hold, or a persona that works at guard posts.
 pub(super) fn hold_target(paths: &Paths, typed: Option<String>) -> Result<Option<String>, Failure> {
-    let resolve =
-        |typed: String| Names::subjects(paths).with_post_personas(paths).resolve_running(paths, &typed, 1, subjects_of);
+    fn subjects_and_held(view: &QuorumView) -> Vec<&String> {
+        subjects_of(view).into_iter().chain(view.holds.iter().filter_map(|hold| hold.subject.as_ref())).collect()
+    }
+    let resolve = |typed: String| {
+        Names::subjects(paths).with_post_personas(paths).resolve_running(paths, &typed, 1, subjects_and_held)
+    };
     typed.map(resolve).transpose()
 }
 
@@ -189,6 +193,12 @@ pub(super) fn persona(paths: &Paths, typed: &str) -> Result<PersonaId, Failure> 
     let names = config::load(paths).map_or_else(|_| Names::new("persona"), |settings| Names::personas(&settings));
     let name = names.resolve_running(paths, typed, 1, |view| view.personas.iter().map(|p| &p.persona).collect())?;
     PersonaId::new(&name).map_err(|error| Failure::new(error).code(BAD_USAGE))
+}
+
+/// A configured persona. An unknown name is kept, because it may be one that an interrupted command has already removed.
+pub(super) fn persona_or_former(paths: &Paths, typed: &PersonaId) -> Result<PersonaId, Failure> {
+    let names = config::load(paths).map_or_else(|_| Names::new("persona"), |settings| Names::personas(&settings));
+    PersonaId::new(&names.resolve_or_keep(typed.as_str(), 1)?).map_err(|error| Failure::new(error).code(BAD_USAGE))
 }
 
 #[cfg(test)]

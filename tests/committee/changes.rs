@@ -130,12 +130,13 @@ fn members_join_and_leave_and_a_stopped_persona_stays_stopped() {
     assert_eq!(["vendors_live", "threshold", "roster_epoch"].map(|field| number(&node, field)), [5, 3, 3]);
 
     node.ask(&["hold", "vera", "--reason", "mine"]);
-    assert!(refused(&node, &["member", "remove", "vera"]).contains("vera is on hold"));
-    node.ask(&["release", "vera", "--reason", "leaving"]);
     let wrapper = node.pid("vera");
-    node.ask(&["member", "remove", "vera"]);
+    node.ask(&["member", "remove", "zeta-vera.service"]);
     assert!(!super::process::is_alive(wrapper) && node.paths.keys().join("vera.pem").exists());
     assert_eq!(number(&node, "vendors_live"), 4);
+    assert_eq!(node.quorum().view["holds"][0]["subject"], "vera", "a hold outlives its subject");
+    assert!(node.ask(&["release", "vera"]).contains("no longer configured"));
+    assert_eq!(node.quorum().view["holds"].as_array().map(Vec::len), Some(0));
     assert!(node.ask(&["member", "remove", "vera"]).contains("nothing to do"));
     assert!(refused(&node, &["member", "remove", "riven"]).contains("pass `--quorum 2`"));
     assert_eq!(node.unit("lior").main_pid, None);

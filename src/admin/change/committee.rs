@@ -61,7 +61,6 @@ impl Committee<'_> {
         if self.options.force || matches!(request, Request::Mode(Mode::Observe)) {
             return Ok(());
         }
-        self.check_holds(draft)?;
         let mut problem = None;
         wait_until(SETTLE, || {
             problem = self.shortage(draft, request, resumed)?;
@@ -71,22 +70,6 @@ impl Committee<'_> {
             Err(ChangeError::new(
                 format!("the committee is already short: {problem}. Nothing was changed"),
                 "fix that first (see `zeta-bft quorum`), or pass `--force` and accept that repairs may be impossible meanwhile",
-            ))
-        })
-    }
-
-    /// A hold on a subject that is no longer configured cannot be released, and would keep the node degraded.
-    fn check_holds(&self, draft: &Draft) -> Result<(), ChangeError> {
-        let view = view(self.paths).unwrap_or_default();
-        let is_leaving = |name: &&str| {
-            view.subjects.iter().any(|subject| subject.name == *name)
-                && draft.settings.policy.subjects.keys().all(|subject| subject.as_str() != *name)
-        };
-        let mut held = view.holds.iter().filter(|hold| hold.until.is_none()).filter_map(|hold| hold.subject.as_deref());
-        held.find(is_leaving).map_or(Ok(()), |name| {
-            Err(ChangeError::new(
-                format!("{name} is on hold, and the hold could not be released after its removal. Nothing was changed"),
-                format!("run `zeta-bft release {name}`, or give the hold an end with `zeta-bft hold {name} --for 1h`"),
             ))
         })
     }

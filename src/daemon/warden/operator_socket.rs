@@ -85,6 +85,7 @@ impl OperatorSocket {
         tracing::info!(uid = peer.uid, ?order, reason, "operator command received");
         match self.mailbox.ask(|reply| WardenInput::Ordered { uid: peer.uid, order, reason, reply }).await? {
             Answer::Done(text) => Ok(Response::new(v1::OperatorResponse { text })),
+            Answer::Refused { reason: "unknown_subject", text } => Err(Status::not_found(text)),
             other => Err(refusal(other)),
         }
     }
@@ -113,7 +114,10 @@ impl OperatorService for OperatorSocket {
 
     async fn release(&self, request: Request<v1::ReleaseRequest>) -> Result<Response<v1::OperatorResponse>, Status> {
         self.order(request, |release| {
-            Ok((OperatorOrder::Release { subject: self.subject(release.subject.as_deref())? }, &release.reason))
+            // The core checks a well-formed name, because a hold outlives its subject's removal from the configuration.
+            let name = release.subject.as_deref();
+            let subject = name.map(SubjectName::new).transpose().or_else(|_| self.subject(name))?;
+            Ok((OperatorOrder::Release { subject }, &release.reason))
         })
         .await
     }

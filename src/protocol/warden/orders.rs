@@ -111,6 +111,8 @@ impl<C: StatementCodec> Warden<C> {
             _ => Ok(()),
         };
         match order {
+            // A hold outlives its subject's removal from the configuration.
+            OperatorOrder::Release { subject } if self.holds.contains_key(subject) => Ok(()),
             OperatorOrder::Hold { subject, .. } | OperatorOrder::Release { subject } => known(subject),
             OperatorOrder::Approve { episode } => {
                 let waits = self.subjects.values().any(|subject| {
@@ -173,6 +175,7 @@ impl<C: StatementCodec> Warden<C> {
             }
         }
         match which {
+            Some(name) if names.is_empty() => format!("{name} is released; it is no longer configured"),
             _ if self.fleet_hold().is_some() => {
                 "released on this node, but the fleet is on hold; end that with `zeta-bft fleet release`".to_owned()
             }
