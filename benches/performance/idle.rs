@@ -8,8 +8,8 @@ use std::time::Duration;
 
 /// Start-up work is over by then.
 const SETTLE: Duration = Duration::from_secs(12);
-/// A whole number of idle rounds for 3 and for 7 members.
-const WINDOW: Duration = Duration::from_secs(32);
+/// The longest period of any idle work, that of keep-alive pings.
+const WINDOW: Duration = Duration::from_secs(60);
 
 /// Three serf agents with default settings.
 fn start_serf() -> Result<Vec<Process>, Unfit> {

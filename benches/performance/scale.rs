@@ -18,7 +18,9 @@ pub fn measure(table: &mut Table) -> Result<(), Unfit> {
     let largest = Committee::start(16, "")?;
     let [used] = usage([&largest.daemons()], Duration::from_secs(30));
     let health = if largest.run(&["quorum"]).0 == Some(0) { "healthy" } else { "not healthy" };
-    let actions = largest.run(&["history", "--json"]).1.lines().count();
+    let (code, history) = largest.run(&["history", "--json"]);
+    assert_eq!(code, Some(0), "`history` failed");
+    let actions = history.lines().count();
     println!("16 members: {:.2} % of a core, {:.1} MiB", used.cpu, used.memory);
     table.plain("16 members under `up` for 30 s", &format!("{health}, {actions} receipts"), "healthy, 0 receipts");
     Ok(())

@@ -14,7 +14,7 @@ rustPlatform.buildRustPackage {
         [ "Cargo.toml" "Cargo.lock" "build.rs" "src" "proto" "deploy" ];
   };
   cargoLock.lockFile = ../../Cargo.lock;
-  # The settings of the `dist` profile in Cargo.toml.
+  # Link-time optimisation, as in the `dist` profile of Cargo.toml.
   env = { CARGO_PROFILE_RELEASE_LTO = "fat"; CARGO_PROFILE_RELEASE_CODEGEN_UNITS = "1"; };
   postInstall = ''
     install -D -m 755 deploy/k3s/mint-credential $out/share/zeta-bft/k3s/mint-credential

@@ -114,7 +114,7 @@ impl PulseReader {
         Self { path: beside(socket), file: None }
     }
 
-    /// The latest pulse, if process `pid` wrote one. Never blocks.
+    /// The latest pulse, if process `pid` wrote one. Only looking up the path can block, as it can for the socket beside it.
     pub fn read(&mut self, pid: u32) -> Option<Pulse> {
         // The file is kept open only while it holds a pulse of this process.
         let file = self.file.take().and_then(|file| Some((parse(&file, pid)?, file)));

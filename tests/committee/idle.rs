@@ -47,3 +47,19 @@ fn a_forged_pulse_does_not_hide_a_hung_wrapper() {
         node.unit("lior").incarnation != old.incarnation
     });
 }
+
+#[test]
+fn an_agent_whose_pulse_file_is_replaced_by_a_stale_copy_is_not_reported_hung() {
+    let node = Folder::alone().up(&Config::default().everybody(&tick("date", "1h")), &["--drill"]);
+    wait_idle(&node);
+    let (path, copy) = (node.file("run/agent-lior/pulse"), tempfile::NamedTempFile::new_in("/dev/shm").unwrap());
+    let original = std::fs::File::options().write(true).open(&path).unwrap();
+    std::fs::write(&copy, std::fs::read(&path).unwrap()).unwrap();
+    std::fs::remove_file(&path).unwrap();
+    std::os::unix::fs::symlink(&copy, &path).unwrap();
+    node.holds_for(Duration::from_secs(5), "lior's agent is not challenged", || {
+        // Makes the readers open the path again.
+        original.set_len(0).unwrap();
+        !node.log().contains("subject=lior/agent from=suspect to=challenged")
+    });
+}

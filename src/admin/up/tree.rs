@@ -11,20 +11,23 @@ pub const INVOCATION_ENV: &str = "INVOCATION_ID";
 /// The processes whose parent is `parent`, zombies left out.
 ///
 /// # Errors
-/// When `/proc` cannot be listed.
+/// When the kernel cannot list children (`CONFIG_PROC_CHILDREN`), which wrappers need too.
 pub fn children_of(parent: u32) -> std::io::Result<Vec<u32>> {
-    let mut children = Vec::new();
-    for entry in std::fs::read_dir("/proc")? {
-        let name = entry?.file_name();
-        let Some(pid) = name.to_str().and_then(|name| name.parse::<u32>().ok()) else { continue };
-        if let Some(stat) = stat(pid)
-            && stat.ppid.cast_unsigned() == parent
-            && !matches!(stat.state, 'Z' | 'X')
-        {
-            children.push(pid);
+    children_except(parent, |_| false)
+}
+
+/// The same without the `known` ones, whose state is then not read.
+pub(super) fn children_except(parent: u32, known: impl Fn(&u32) -> bool) -> std::io::Result<Vec<u32>> {
+    let mut lists = std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children"))?;
+    for thread in std::fs::read_dir(format!("/proc/{parent}/task"))? {
+        let thread = thread?.path();
+        if !thread.ends_with(parent.to_string()) {
+            // The thread may have ended.
+            lists += &std::fs::read_to_string(thread.join("children")).unwrap_or_default();
         }
     }
-    Ok(children)
+    let pids = lists.split_ascii_whitespace().filter_map(|pid| pid.parse().ok());
+    Ok(pids.filter(|pid| !known(pid) && stat(*pid).is_some_and(|stat| !matches!(stat.state, 'Z' | 'X'))).collect())
 }
 
 /// Whether `pid` is `ancestor`, or descends from it.

@@ -53,7 +53,8 @@ impl<C: StatementCodec> Guardian<C> {
     pub fn take_pulse(&mut self, now: Timestamp, peer: &PersonaId, at: Timestamp) -> bool {
         let max_age = self.idle_round() * 2;
         let Some(known) = self.peers.get_mut(peer).filter(|known| known.quarantined.is_none()) else { return false };
-        let counts = at <= now
+        // A peer that is told in time that its pulse is stale sends heartbeats again before it is taken for hung.
+        let counts = at.age_at(now).is_some_and(|age| age <= self.config.policy.timing.heartbeat * 3 / 2)
             && known.heartbeat_at.is_some_and(|signed| now.saturating_since(signed) <= max_age)
             && self.observations.get_mut(&SubjectName::agent(peer)).is_some_and(|seen| seen.pulse(at));
         if counts {

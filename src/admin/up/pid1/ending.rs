@@ -147,9 +147,9 @@ impl Pid1 {
                 || table.commands.contains_key(pid)
                 || table.units.values().any(|unit| unit.state.main_pid == Some(*pid))
         };
-        let mut strays =
-            tree::children_of(std::process::id()).map_err(Pid1Error::kernel("cannot list processes in /proc"))?;
-        strays.retain(|pid| !is_known(pid) && tree::invocation_of(*pid).is_none_or(|run| !living.contains(&run)));
+        let mut strays = tree::children_except(std::process::id(), is_known)
+            .map_err(Pid1Error::kernel("cannot list processes in /proc"))?;
+        strays.retain(|pid| tree::invocation_of(*pid).is_none_or(|run| !living.contains(&run)));
         for pid in &strays {
             let Some(target) = kernel_pid(*pid) else { continue };
             // Our unreaped children: neither their number nor that of the group they lead can be another's by now.

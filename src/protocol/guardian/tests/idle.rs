@@ -80,12 +80,14 @@ fn pulses_without_signed_heartbeats_count_for_two_rounds_only() {
 }
 
 #[test]
-fn the_pulse_of_a_new_run_or_from_the_future_does_not_count() {
+fn a_pulse_that_is_stale_of_a_new_run_or_from_the_future_does_not_count() {
     let mut alone = idle();
     let now = Timestamp::from_nanos(alone.now * MS);
     alone.unit("otto/agent", Some(running(40)));
     assert!(!alone.guardian.take_pulse(now, &persona("otto"), now));
     assert!(!alone.guardian.take_pulse(now, &persona("vera"), now + Duration::from_secs(60)));
+    assert!(alone.guardian.take_pulse(now, &persona("vera"), now - Duration::from_millis(260)));
+    assert!(!alone.guardian.take_pulse(now, &persona("vera"), now - Duration::from_millis(500)));
     run_idle(&mut alone, 1_000, BOTH, &[]);
     assert_eq!(alone.word("otto/agent").verdict, UNKNOWN);
 }
