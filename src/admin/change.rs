@@ -78,19 +78,45 @@ pub(crate) fn run(paths: &Paths, request: &Request, options: &Options, say: &dyn
     request.refuse_on_nixos(paths)?;
     crate::config::roster::read(&paths.roster())?;
     let _lock = lock(paths)?;
+    if run_locked(paths, request, options, say)? == Outcome::OnlyCleanedUp {
+        say("that rotation was already in force; replacing the key again");
+        run_locked(paths, request, options, say)?;
+    }
+    Ok(())
+}
+
+#[derive(PartialEq, Eq)]
+enum Outcome {
+    Done,
+    /// An earlier rotation lacked only its clean-up. It may be months old, so it does not answer this request.
+    OnlyCleanedUp,
+}
+
+/// Whether `request` can be the same as an interrupted one of its name. A new operator key must also be the same key.
+fn may_be_repeated(paths: &Paths, request: &Request, options: &Options) -> bool {
+    let is_in_force = |file: &PathBuf| {
+        let roster = crate::config::roster::load(&paths.roster(), &crate::wire::Proto);
+        crate::sys::keys::load(file)
+            .is_ok_and(|key| roster.is_ok_and(|roster| roster.statement().operator == key.public()))
+    };
+    !matches!(request, Request::RotateKey(KeyOwner::Operator)) || options.operator_key.as_ref().is_some_and(is_in_force)
+}
+
+fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(&str)) -> Result<Outcome, ChangeError> {
     let interrupted = Transaction::interrupted(paths)?;
     if let Some(earlier) = &interrupted {
         say(&format!("`zeta-bft {}` did not finish; continuing it", earlier.command));
         if options.dry_run && !earlier.is_written() {
             say("dry run: its remaining files would be written first. The other steps can be listed only after that");
-            return Ok(());
+            return Ok(Outcome::Done);
         }
         if !options.dry_run {
             earlier.write(paths, say)?;
         }
     }
     // Repeating a rotation would otherwise replace the key a second time.
-    let repeated = interrupted.as_ref().is_some_and(|earlier| earlier.command == request.to_string());
+    let repeated = interrupted.as_ref().is_some_and(|earlier| earlier.command == request.to_string())
+        && may_be_repeated(paths, request, options);
     let draft = Draft::new(paths, request, repeated, options)?;
     let services = Services::find(paths, &draft.settings)?;
     let committee = Committee { paths, services: &services, options, say };
@@ -98,6 +124,9 @@ pub(crate) fn run(paths: &Paths, request: &Request, options: &Options, say: &dyn
     if !plan.steps.is_empty() {
         committee.check_ready(&draft, request, interrupted.is_some())?;
     }
+    let generates_key = matches!(request, Request::RotateKey(KeyOwner::Persona(_) | KeyOwner::Warden));
+    let was_in_force =
+        generates_key && repeated && plan.steps.is_empty() && interrupted.as_ref().is_some_and(Transaction::is_written);
     let mut steps = draft.steps();
     steps.extend(plan.steps.iter().map(ToString::to_string));
     let finish = |plan: &Plan, last_line: &str| {
@@ -107,11 +136,11 @@ pub(crate) fn run(paths: &Paths, request: &Request, options: &Options, say: &dyn
     if options.dry_run {
         steps.iter().enumerate().for_each(|(index, step)| say(&format!("{:>2}. {step}", index + 1)));
         finish(&plan, if steps.is_empty() { "dry run: nothing to do" } else { "dry run: nothing was changed" });
-        return Ok(());
+        return Ok(Outcome::Done);
     }
     if steps.is_empty() && interrupted.is_none() {
         finish(&plan, &format!("nothing to do: {}", draft.summary()));
-        return Ok(());
+        return Ok(Outcome::Done);
     }
     if !plan.steps.is_empty() && draft.changes_roster() {
         committee.await_repairs(&draft)?;
@@ -127,6 +156,12 @@ pub(crate) fn run(paths: &Paths, request: &Request, options: &Options, say: &dyn
     let plan = Plan::new(&draft, &committee, request)?;
     rollout::run(&plan, &draft, &committee)?;
     Transaction::end(paths)?;
+    if was_in_force {
+        return Ok(Outcome::OnlyCleanedUp);
+    }
+    if generates_key && repeated {
+        say("note: the new key is the one that the interrupted run generated");
+    }
     finish(&plan, &format!("done: {}", draft.summary()));
-    Ok(())
+    Ok(Outcome::Done)
 }

@@ -25,7 +25,7 @@ struct Rollout {
     force: bool,
 }
 
-#[derive(Debug, Default, clap::Args)]
+#[derive(Debug, clap::Args)]
 struct Keys {
     /// The operator's private key, to sign a new roster [default: keys/operator.pem in the configuration directory].
     #[arg(long, value_name = "FILE")]
@@ -44,6 +44,8 @@ pub(super) struct ModeArgs {
     mode: Option<ModeArg>,
     #[command(flatten)]
     rollout: Rollout,
+    #[command(flatten)]
+    keys: Keys,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -147,7 +149,11 @@ pub(super) fn mode(paths: &Paths, args: ModeArgs) -> Result<ExitCode, Failure> {
         Some(ModeArg::Act) => Mode::Act,
         None => return show_mode(paths),
     };
-    run(paths, &Request::Mode(mode), &args.rollout, Keys::default())
+    run(paths, &Request::Mode(mode), &args.rollout, args.keys).inspect_err(|_| {
+        if mode == Mode::Observe {
+            complain!("note: repairs may still be on; stop them now with `zeta-bft hold --all --reason TEXT`");
+        }
+    })
 }
 
 fn show_mode(paths: &Paths) -> Result<ExitCode, Failure> {

@@ -98,7 +98,8 @@ fn part_read_by(daemon: &Daemon, file: &Table, has_posts: bool) -> Table {
             part.extend(port.map(|port| ("port".to_owned(), port.clone())));
         }
         Daemon::Post(_) => part.retain(|key, _| !matches!(key, "mode" | "f" | "q" | "page" | "tcp")),
-        Daemon::Warden | Daemon::Executor | Daemon::Agent(_) | Daemon::Fleet => {}
+        Daemon::Executor | Daemon::Agent(_) | Daemon::Fleet => part.retain(|key, _| key != "page"),
+        Daemon::Warden => {}
     }
     part
 }

@@ -156,15 +156,47 @@ fn a_rotation_killed_after_any_step_is_finished_by_running_it_again() {
         rotate.kill().unwrap();
         rotate.wait().unwrap();
         // The last steps can be faster than the signal.
+        let mut rotations = 1;
         if node.paths.keys().join("pending-change.json").exists() {
             interrupted += 1;
-            assert!(node.ask(&["rotate-key", "vera"]).contains("did not finish; continuing it"), "{line}");
+            let output = node.ask(&["rotate-key", "vera"]);
+            assert!(output.contains("did not finish; continuing it"), "{line}");
+            rotations += output.matches("replacing the key again").map(|_| 1).next().unwrap_or(0);
         }
-        assert_eq!([number(&node, "roster_epoch"), number(&node, "vendors_live")], [epoch + 1, 3], "{line}");
+        assert_eq!([number(&node, "roster_epoch"), number(&node, "vendors_live")], [epoch + rotations, 3], "{line}");
     }
     assert!(interrupted > 0);
     node.nobody_is_accused();
     assert_no_repair_and_no_page(&node);
+}
+
+/// Runs a command until it has begun to restart daemons.
+fn interrupt(node: &Node, args: &[&str]) {
+    let mut child = command(node.path()).args(args).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    lines.find(|line| line.as_ref().unwrap().contains("restart")).unwrap().unwrap();
+    child.kill().unwrap();
+    child.wait().unwrap();
+    assert!(node.paths.keys().join("pending-change.json").exists());
+}
+
+#[test]
+fn an_old_interrupted_rotation_does_not_answer_a_new_one() {
+    let node = start(|_| Config::default());
+    interrupt(&node, &["rotate-key", "vera"]);
+    let node = node.stop(Signal::TERM).1.up(&Config::default(), &[]);
+    let key = || std::fs::read(node.paths.keys().join("vera.pem")).unwrap();
+    let leaked = key();
+    node.ask(&["rotate-key", "vera"]);
+    assert_ne!(key(), leaked);
+
+    let [second, third] = ["operator-2.pem", "operator-3.pem"].map(|name| node.file(name));
+    interrupt(&node, &["rotate-key", "operator", "--new-key", &second]);
+    node.ask(&["rotate-key", "operator", "--new-key", &third]);
+    assert!(refused(&node, &["rotate-key", "otto", "--operator-key", &second]).contains("is not the operator key"));
+    node.ask(&["rotate-key", "otto", "--operator-key", &third, "--dry-run"]);
+    // This second `up` took its mode from `--config`.
+    assert!(refused(&node, &["mode", "observe"]).contains("hold --all"));
 }
 
 #[test]

@@ -121,6 +121,12 @@ impl Draft {
         let mut writes = Vec::new();
         for (old, new) in before.iter().zip(&sources).filter(|(old, new)| old.text != new.text) {
             let path = Path::new(&old.name);
+            if paths.dir().is_some() && path.ends_with(crate::admin::up::folder::RUN_OVERRIDE) {
+                return Err(ChangeError::new(
+                    "this setting comes from `up --config`, so the next start would undo the change. Nothing was changed",
+                    "edit that file and restart `up`, or start `up` without --config",
+                ));
+            }
             let on_disk = files::read_regular(path, config::files::MAX_BYTES).map_err(ChangeError::io("read", path))?;
             let mark = if on_disk.starts_with("\u{feff}".as_bytes()) { "\u{feff}" } else { "" };
             let text = format!("{mark}{}", new.text);

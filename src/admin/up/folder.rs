@@ -46,7 +46,8 @@ pub struct Folder {
     _lock: File,
 }
 
-const RUN_OVERRIDE: &str = "80-up.toml";
+/// Holds `--config` on later runs, and is rewritten or removed by each.
+pub(in crate::admin) const RUN_OVERRIDE: &str = "80-up.toml";
 const DRILL_OVERRIDE: &str = "90-drill.toml";
 const DRILL: &str = "# Written by `zeta-bft up --drill`, and removed by the next `zeta-bft up` without it.\n\
                      [policy.drill]\nenabled = true\n";
