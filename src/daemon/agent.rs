@@ -228,7 +228,14 @@ pub(crate) async fn run_extended<B: Backend>(
     };
     let routes = || peers::routes(Arc::clone(&gossip)).add_service(inspect::service(inspector.clone()));
     let place = paths.agent_socket(&persona);
-    let socket = server::serve(&place, SOCKET_MODE, unit_users(policy), &[PEER, INSPECT], routes())?;
+    let socket = server::serve_with(
+        &place,
+        SOCKET_MODE,
+        unit_users(policy),
+        &[PEER, INSPECT],
+        routes(),
+        server::QUIET_KEEP_ALIVE,
+    )?;
     let mut door = None;
     if let Some(tcp) = tcp {
         door = tcp.serve(routes(), metrics.clone())?;

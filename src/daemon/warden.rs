@@ -39,7 +39,7 @@ use crate::journal::rotation::{reclaim_space, rotate};
 use crate::journal::{Journal, JournalError, last_roster, recover};
 use crate::net::grpc::error::ServeError;
 use crate::net::grpc::limits::unit_users;
-use crate::net::grpc::server::{Server, serve};
+use crate::net::grpc::server::{QUIET_KEEP_ALIVE, Server, serve, serve_with};
 use crate::net::http::{self, Health, HttpError};
 use crate::net::inspect::receipts::Receipts;
 use crate::net::metrics::WardenMetrics;
@@ -279,7 +279,14 @@ pub(crate) async fn run_with<B: Backend>(
     let operator = page_socket::add_to(operator.routes(), &pager, Some(obeyed));
     let inspect = page_socket::add_to(InspectSocket::new(committee, mailbox.clone()).routes(), &pager, None);
     let servers: [Server; 3] = [
-        serve(&paths.warden_socket(), shared, unit_users(&policy), &[AgentsSocket::<B>::NAME], agents.routes())?,
+        serve_with(
+            &paths.warden_socket(),
+            shared,
+            unit_users(&policy),
+            &[AgentsSocket::<B>::NAME],
+            agents.routes(),
+            QUIET_KEEP_ALIVE,
+        )?,
         serve(&paths.operator_socket(), 0o600, [], &[OperatorSocket::NAME, page_socket::NAME], operator)?,
         serve(
             &paths.inspect_socket(),

@@ -122,7 +122,10 @@ pub(crate) async fn run_with(
         services.push(host_service_server::SERVICE_NAME);
         (host, ticks)
     });
-    let mut server = server::serve(&socket, SOCKET_MODE, config.users.iter().copied(), &services, routes)?;
+    // A tick ends with its guard post's connection, so a frozen post must be noticed soon.
+    let keep_alive = if hosting.is_some() { server::KEEP_ALIVE } else { server::QUIET_KEEP_ALIVE };
+    let mut server =
+        server::serve_with(&socket, SOCKET_MODE, config.users.iter().copied(), &services, routes, keep_alive)?;
     let announce = config.paths.metrics_address(&format!("wrap-{}", config.persona));
     let (addr, exposition) = (config.settings.wrapper_metrics, metrics.exposition());
     let scrape = if config.paths.dir().is_none() {

@@ -27,8 +27,10 @@ use tonic::service::Routes;
 /// Wait after a failed accept, as when no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Pings are rare, because the kernel closes the connections of a process that exits.
-const KEEP_ALIVE: Duration = Duration::from_secs(60);
+/// Time between pings on an idle connection, which end the calls of a client that is stuck.
+pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// The same where a stuck client harms nobody. The kernel closes the connections of one that exits.
+pub(crate) const QUIET_KEEP_ALIVE: Duration = Duration::from_secs(60);
 
 /// A running server. Stops when dropped, without waiting.
 #[derive(Debug)]
@@ -102,9 +104,21 @@ pub fn serve(
     services: &[&'static str],
     routes: Routes,
 ) -> Result<Server, ServeError> {
+    serve_with(path, mode, users, services, routes, KEEP_ALIVE)
+}
+
+/// As [`serve`], with this time between keep-alive pings.
+pub(crate) fn serve_with(
+    path: &Path,
+    mode: u32,
+    users: impl IntoIterator<Item = u32>,
+    services: &[&'static str],
+    routes: Routes,
+    keep_alive: Duration,
+) -> Result<Server, ServeError> {
     let (listener, file) = listen(path, mode)?;
     let (accepted, incoming) = mpsc::channel(1);
-    let running = Running::start(services, routes, incoming, path.display().to_string(), KEEP_ALIVE);
+    let running = Running::start(services, routes, incoming, path.display().to_string(), keep_alive);
     let refusals = Refusals::default();
     tokio::spawn(accept(listener, Neighbours::new(users), refusals.clone(), accepted, running.phases()));
     Ok(Server { running, file, refusals })
