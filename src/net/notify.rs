@@ -96,7 +96,7 @@ fn alert(node: &Settings, notice: &Notice) -> Value {
     }
     let is_test = topic.cause == TEST;
     if is_test {
-        // Otherwise a second test would count as a repeat, and notify nobody.
+        // Otherwise a second test would count as a repeat and send no notification.
         labels["test"] = json!(notice.id.to_string());
     }
     let expires =

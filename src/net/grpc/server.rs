@@ -29,7 +29,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Time between pings on an idle connection, which end the calls of a client that is stuck.
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// The same where a stuck client harms nobody. The kernel closes the connections of one that exits.
+/// Time between pings where a stuck client blocks no work. The kernel closes the connections of a client that exits.
 pub(crate) const QUIET_KEEP_ALIVE: Duration = Duration::from_secs(60);
 
 /// A running server. Stops when dropped, without waiting.
