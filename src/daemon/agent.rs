@@ -11,6 +11,7 @@
 
 mod configuration;
 mod connections;
+mod delay;
 mod event_loop;
 mod inspect;
 mod k3s;

@@ -6,9 +6,13 @@
 //! The file is `pulse`, beside the process's socket. It is always in memory, because a write to a busy disk would stall the event
 //! loop. Where the directory is on a disk, as under `up`, `pulse` is a link to a memfd.
 //!
-//! Format 1, in little-endian 64-bit words: 1, pid, `CLOCK_BOOTTIME` in ns, tick state changes, then [`MAX_READS`] pids or zeros.
+//! Format 1, in little-endian 64-bit words: 1, pid, `CLOCK_BOOTTIME` in ns, a count of changes, then [`MAX_READS`] pids or zeros.
+//! An agent's pulse continues with a length-delimited `Heartbeat` message that has only `heads`.
 
+use crate::protocol::statement::Head;
 use crate::protocol::types::Timestamp;
+use crate::wire::v1;
+use prost::Message as _;
 use rustix::fs::{MemfdFlags, Mode, OFlags};
 use std::fs::{File, Permissions};
 use std::io;
@@ -21,12 +25,15 @@ const FORMAT: u64 = 1;
 const MAX_READS: usize = 15;
 const HEADER_WORDS: usize = 4;
 const WORDS: usize = HEADER_WORDS + MAX_READS;
+const HEADS_OFFSET: u64 = WORDS as u64 * 8;
+/// Enough for one head of each peer.
+const MAX_HEADS_BYTES: usize = MAX_READS * 256;
 
 /// One sign of life.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pulse {
     pub at: Timestamp,
-    /// A wrapper's count of tick state changes, as in its ping responses.
+    /// How often a wrapper's tick state changed, as in its ping responses, or an agent's heads.
     pub changes: u64,
     reads: [u64; MAX_READS],
 }
@@ -77,6 +84,13 @@ impl PulseWriter {
         // Readers notice a pulse that is not updated.
         let _ = self.file.write_all_at(bytes.as_flattened(), 0);
     }
+
+    /// Replaces the heads. Readers look at them when the next pulse has a new count of changes.
+    pub fn write_heads(&self, heads: &[Head]) {
+        let message = v1::Heartbeat { heads: heads.iter().map(Into::into).collect(), ..Default::default() };
+        // The file is in memory and fits in one page, so this write fails only if the others do.
+        let _ = self.file.write_all_at(&message.encode_length_delimited_to_vec(), HEADS_OFFSET);
+    }
 }
 
 impl Drop for PulseWriter {
@@ -123,6 +137,19 @@ impl PulseReader {
         Some(pulse)
     }
 
+    /// The heads that follow the last pulse that was read. `None` if they are malformed, as they can be during a write.
+    pub fn heads(&self) -> Option<Vec<Head>> {
+        let mut bytes = [0; MAX_HEADS_BYTES];
+        let length = self.file.as_ref()?.read_at(&mut bytes, HEADS_OFFSET).ok()?;
+        let message = v1::Heartbeat::decode_length_delimited(&bytes[..length]).ok()?;
+        message.heads.into_iter().map(|head| head.try_into().ok()).collect()
+    }
+
+    /// Closes the file until the next read. An open file would keep its writer's runtime directory from being unmounted.
+    pub fn close(&mut self) {
+        self.file = None;
+    }
+
     fn open(&self) -> Option<File> {
         // The other user controls the path, and could make it a FIFO or a link to a device.
         if !std::fs::metadata(&self.path).ok()?.is_file() {
@@ -161,6 +188,24 @@ mod tests {
             drop(writer);
             assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
         }
+    }
+
+    #[test]
+    fn the_heads_of_the_largest_roster_fit_and_shorter_ones_replace_them() {
+        use crate::protocol::types::{Digest, PersonaId, PublicKey};
+        let longest = (1..100).map_while(|length| PersonaId::new(&"a".repeat(length)).ok()).last().unwrap();
+        let head = Head { persona: longest, session_key: PublicKey([1; 32]), seq: u64::MAX, digest: Digest([2; 32]) };
+        let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+        let socket = dir.path().join("agent.sock");
+        let (writer, mut reader) = (PulseWriter::create(&socket).unwrap(), PulseReader::new(&socket));
+        for count in [MAX_READS, 1, 0] {
+            writer.write_heads(&vec![head.clone(); count]);
+            writer.write(AT, 1, &[]);
+            reader.read(std::process::id()).unwrap();
+            assert_eq!(reader.heads(), Some(vec![head.clone(); count]));
+        }
+        writer.file.write_all_at(&[0xff; 16], HEADS_OFFSET).unwrap();
+        assert_eq!(reader.heads(), None);
     }
 
     #[test]

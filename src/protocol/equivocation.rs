@@ -236,8 +236,13 @@ impl StatementWindow {
 
     /// The newest statement, as peers compare it.
     pub fn head(&self) -> Option<Head> {
-        let ((_, seq), (_, envelope)) = self.kept.last_key_value()?;
-        self.head_at(&envelope.key, *seq)
+        let (session_key, seq) = self.newest_place()?;
+        self.head_at(&session_key, seq)
+    }
+
+    /// Session key and number of the newest statement.
+    pub(super) fn newest_place(&self) -> Option<(PublicKey, u64)> {
+        self.kept.last_key_value().map(|((_, seq), (_, envelope))| (envelope.key, *seq))
     }
 
     /// One kept statement, as peers compare it.

@@ -1,7 +1,12 @@
 //! An idle committee, whose processes show liveness by their pulses.
 
 use super::node::{Config, Folder, Frozen, Node, PATIENCE, tick};
+use super::process::kill;
+use prost::Message as _;
+use rustix::process::Signal;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::time::Duration;
+use zeta_bft::wire::v1;
 
 /// Only an idle agent lets its last heartbeat get this old. A busy one sends every 250 ms.
 const IDLE_AGE_MS: u64 = 300;
@@ -35,6 +40,49 @@ fn an_idle_committee_stays_healthy_and_repairs_a_hung_wrapper_and_a_hung_agent()
 }
 
 #[test]
+fn agents_close_the_pulse_files_of_processes_that_have_exited() {
+    let node = Folder::alone().up(&Config::default().everybody(&tick("date", "1h")), &["--drill"]);
+    wait_idle(&node);
+    let inode = |path: &std::path::Path| std::fs::metadata(path).map(|file| (file.dev(), file.ino())).ok();
+    // Holding it open keeps its inode number from being reused.
+    let path = node.file("run/wrap-lior/pulse");
+    let (_file, pulse) = (std::fs::File::open(&path).unwrap(), inode(path.as_ref()));
+    let files = format!("/proc/{}/fd", node.pid("otto/agent"));
+    let is_open = || std::fs::read_dir(&files).unwrap().flatten().any(|file| inode(&file.path()) == pulse);
+    node.wait_until(PATIENCE, "the agent reads lior's pulse", is_open);
+    // An exit after SIGTERM is the operator's, so nothing restarts the wrapper.
+    kill(node.pid("lior"), Signal::TERM);
+    node.wait_until(PATIENCE, "the agent closes lior's pulse", || !is_open());
+}
+
+#[test]
+fn an_idle_agent_fetches_a_statement_that_a_peers_pulse_names_differently() {
+    const CHANGES_OFFSET: u64 = 24;
+    const HEADS_OFFSET: usize = 152;
+    let folder = Folder::alone().logging("info,zeta_bft::daemon::agent::event_loop=debug");
+    let node = folder.up(&Config::default().everybody(&tick("date", "1h")), &["--drill"]);
+    wait_idle(&node);
+    let fetches = || node.log().contains("a peer names a different statement");
+    assert!(!fetches());
+    let mut changes = u64::from(u32::MAX);
+    node.wait_until(PATIENCE, "an agent fetches", || {
+        for persona in ["lior", "otto", "vera"] {
+            let path = node.file(&format!("run/agent-{persona}/pulse"));
+            let pulse = std::fs::read(&path).unwrap();
+            let Ok(mut message) = v1::Heartbeat::decode_length_delimited(&pulse[HEADS_OFFSET..]) else { continue };
+            message.heads.iter_mut().for_each(|head| head.digest = vec![7; 32]);
+            let file = std::fs::File::options().write(true).open(&path).unwrap();
+            file.write_all_at(&message.encode_length_delimited_to_vec(), HEADS_OFFSET as u64).unwrap();
+            changes += 1;
+            file.write_all_at(&changes.to_le_bytes(), CHANGES_OFFSET).unwrap();
+        }
+        fetches()
+    });
+    node.wait_healthy();
+    assert!(node.receipts().is_empty());
+}
+
+#[test]
 fn a_forged_pulse_does_not_hide_a_hung_wrapper() {
     let node = Folder::new().up(&Config::default().everybody(&tick("date", "1h")), &["--drill"]);
     wait_idle(&node);
@@ -43,7 +91,7 @@ fn a_forged_pulse_does_not_hide_a_hung_wrapper() {
     let _frozen = Frozen::new(&[node.pid("lior")]);
     node.wait_until(PATIENCE, "lior is replaced", || {
         let now = zeta_bft::clock::now().as_nanos().to_le_bytes();
-        std::os::unix::fs::FileExt::write_all_at(&pulse, &now, 16).unwrap();
+        pulse.write_all_at(&now, 16).unwrap();
         node.unit("lior").incarnation != old.incarnation
     });
 }

@@ -94,6 +94,7 @@ impl Config {
 /// A folder that no committee has run on yet.
 pub struct Folder {
     dir: tempfile::TempDir,
+    log_filter: Option<&'static str>,
     _turn: Turn,
 }
 
@@ -107,7 +108,12 @@ impl Folder {
     }
 
     fn on(turn: Turn) -> Self {
-        Self { dir: tempfile::Builder::new().prefix("zeta-bft-").tempdir().unwrap(), _turn: turn }
+        Self { dir: tempfile::Builder::new().prefix("zeta-bft-").tempdir().unwrap(), log_filter: None, _turn: turn }
+    }
+
+    /// Sets `RUST_LOG` for the committee.
+    pub fn logging(self, filter: &'static str) -> Self {
+        Self { log_filter: Some(filter), ..self }
     }
 
     /// A file in the folder, for ticks and tests to meet in.
@@ -138,7 +144,11 @@ impl Folder {
     pub fn up_from_file(self, given: &str, args: &[&str]) -> Node {
         let mut all = vec!["--config", given];
         all.extend(args);
-        Node { up: Up::start(self.dir.path(), &all), paths: Paths::below(self.dir.path()), folder: self }
+        Node {
+            up: Up::start(self.dir.path(), &all, self.log_filter),
+            paths: Paths::below(self.dir.path()),
+            folder: self,
+        }
     }
 }
 
@@ -359,10 +369,11 @@ struct Up {
 }
 
 impl Up {
-    fn start(dir: &Path, args: &[&str]) -> Self {
+    fn start(dir: &Path, args: &[&str], log_filter: Option<&str>) -> Self {
         let log = dir.join("stderr");
         let stderr = File::options().create(true).append(true).open(&log).unwrap();
         let mut up = command(dir);
+        up.envs(log_filter.map(|filter| ("RUST_LOG", filter)));
         up.arg("up").args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
         let mut child = up.spawn().unwrap();
         let mut out = BufReader::new(child.stdout.take().unwrap());

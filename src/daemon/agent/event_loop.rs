@@ -4,8 +4,9 @@
 //! Inputs are taken in the priority order of `mailbox`.
 
 use super::connections::{Change, ChangeLog};
+use super::delay::{Batch, Delayed};
 use super::mailbox::{EventReceiver, Message};
-use super::outbox::{DelayedGossip, PeerConnection, WardenConnection};
+use super::outbox::{PeerConnection, WardenConnection};
 use super::peers::{self, Gossip};
 use super::pulses::{Idle, Pulses};
 use crate::net::http::Health;
@@ -39,7 +40,7 @@ pub(super) struct EventLoop<C: StatementCodec> {
     words: ChangeLog,
     pulses: Option<Pulses>,
     idle: Idle,
-    delayed: DelayedGossip,
+    delayed: Delayed,
     /// The guardian's next deadline.
     due: Timestamp,
     observers: BTreeMap<SubjectName, mpsc::Sender<Nonce>>,
@@ -68,7 +69,7 @@ impl<C: StatementCodec> EventLoop<C> {
         Self {
             pulses: Pulses::create(&gossip),
             idle,
-            delayed: DelayedGossip::new(gossip.policy.timing.heartbeat),
+            delayed: Delayed::new(gossip.policy.timing.heartbeat),
             due: now,
             guardian,
             gossip,
@@ -97,7 +98,7 @@ impl<C: StatementCodec> EventLoop<C> {
                 self.take(message);
             }
             self.keep_deadline();
-            self.send_gossip();
+            self.send_delayed();
             self.show();
             self.watchdog.feed();
         }
@@ -113,6 +114,7 @@ impl<C: StatementCodec> EventLoop<C> {
             }
             Message::WardenUp { nonce, line } => {
                 self.warden = Some(line);
+                self.delayed.warden_changed();
                 self.step(GuardianInput::WardenConnected { nonce });
             }
             Message::WardenDown => {
@@ -143,6 +145,9 @@ impl<C: StatementCodec> EventLoop<C> {
                 info!(peer = %persona, unsaid, "peer disconnected");
             }
             self.peers.remove(&persona);
+            if let Some(pulses) = &mut self.pulses {
+                pulses.disconnected(&persona);
+            }
             self.step(GuardianInput::PeerLost(persona));
         }
     }
@@ -164,21 +169,31 @@ impl<C: StatementCodec> EventLoop<C> {
     fn step(&mut self, input: GuardianInput) {
         let mut now = clock::now();
         if let Some(pulses) = self.pulses.as_mut().filter(|_| self.due <= now) {
-            pulses.exchange(&mut self.guardian, &self.gossip, self.peers.keys());
+            for fetch in pulses.exchange(&mut self.guardian, &self.gossip, self.peers.keys()) {
+                self.carry_out(fetch);
+            }
             now = clock::now();
         }
+        let from_peer = matches!(input, GuardianInput::FromPeer { .. });
         for effect in self.guardian.step(now, input) {
             if matches!(effect, GuardianEffect::Event(GuardianEvent::VerdictChanged(_))) {
                 self.delayed.pause(now);
             }
             self.carry_out(effect);
         }
+        if let Some(pulses) = self.pulses.as_mut().filter(|_| from_peer) {
+            pulses.publish_heads(&self.guardian);
+        }
         self.due = self.guardian.next_deadline().unwrap_or(now + GAUGES);
         self.idle.set(self.guardian.is_idle(now));
     }
 
-    fn send_gossip(&mut self) {
-        for statement in self.delayed.take(clock::now()) {
+    fn send_delayed(&mut self) {
+        let Batch { to_peers, to_warden } = self.delayed.take(clock::now());
+        for statement in to_warden {
+            self.submit(Submission::Statement((&statement).into()));
+        }
+        for statement in to_peers {
             self.peers.values().for_each(|(_, peer)| peer.send(&statement));
         }
     }
@@ -196,10 +211,14 @@ impl<C: StatementCodec> EventLoop<C> {
                     warden.request_session(request);
                 }
             }
-            GuardianEffect::ToWarden(statement) => self.submit(Submission::Statement((&statement).into())),
+            GuardianEffect::ToWarden(statement) => {
+                if let Some(statement) = self.delayed.push_for_warden(statement) {
+                    self.submit(Submission::Statement((&statement).into()));
+                }
+            }
             GuardianEffect::ProofToWarden(proof) => self.submit(Submission::Proof((&proof).into())),
             GuardianEffect::ReceiptToWarden(receipt) => self.submit(Submission::Receipt((&receipt).into())),
-            GuardianEffect::Broadcast(statement) => self.delayed.push(statement),
+            GuardianEffect::Broadcast(statement) => self.delayed.push_for_peers(statement),
             GuardianEffect::BroadcastProof(proof) => self.peers.values().for_each(|(_, peer)| peer.send_proof(&proof)),
             GuardianEffect::ProofToPeer(persona, proof) => {
                 if let Some((_, peer)) = self.peers.get(&persona) {
@@ -212,6 +231,7 @@ impl<C: StatementCodec> EventLoop<C> {
                 }
             }
             GuardianEffect::Fetch { from, author, session_key, seq } => {
+                debug!(peer = %from, %author, seq, "a peer names a different statement; fetching it");
                 let session_key = session_key.0.to_vec();
                 let request = v1::FetchRequest { session_key, seq, persona: author.to_string() };
                 tokio::spawn(peers::fetch(Arc::clone(&self.gossip), from, request));

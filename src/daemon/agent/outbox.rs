@@ -1,11 +1,10 @@
 //! The sending ends of the agent's connections. A full queue drops the message, so a slow reader never blocks the event loop.
 
 use crate::protocol::statement::{Envelope, EquivocationProof};
-use crate::protocol::types::{PersonaId, Timestamp};
+use crate::protocol::types::PersonaId;
 use crate::wire::v1;
 use crate::wire::v1::peer_message::Message as Kind;
 use crate::wire::v1::submit_request::Submission;
-use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::{debug, warn};
@@ -47,40 +46,6 @@ impl PeerConnection {
 
     pub(super) fn send_proof(&self, proof: &EquivocationProof) {
         self.put(Kind::Proof(proof.into()));
-    }
-}
-
-/// Statements for all peers, in order. They wait briefly after a verdict changes: only the warden's copy leads to a repair, and
-/// n agents verifying each other's votes would compete with that repair for the CPU.
-#[derive(Debug)]
-pub(super) struct DelayedGossip {
-    delay: Duration,
-    paused_until: Option<Timestamp>,
-    statements: Vec<Envelope>,
-}
-
-impl DelayedGossip {
-    pub(super) fn new(heartbeat: Duration) -> Self {
-        Self { delay: (heartbeat / 5).min(Duration::from_millis(50)), paused_until: None, statements: Vec::new() }
-    }
-
-    /// Starts a pause. One that has begun is not extended.
-    pub(super) fn pause(&mut self, now: Timestamp) {
-        self.paused_until.get_or_insert(now + self.delay);
-    }
-
-    pub(super) fn due(&self) -> Option<Timestamp> {
-        self.paused_until
-    }
-
-    pub(super) fn push(&mut self, statement: Envelope) {
-        self.statements.push(statement);
-    }
-
-    /// The statements to send now.
-    pub(super) fn take(&mut self, now: Timestamp) -> Vec<Envelope> {
-        self.paused_until.take_if(|until| *until <= now);
-        if self.paused_until.is_some() { Vec::new() } else { std::mem::take(&mut self.statements) }
     }
 }
 

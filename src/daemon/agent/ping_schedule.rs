@@ -10,7 +10,7 @@ use crate::protocol::types::Timestamp;
 use crate::sys::alarm::Alarm;
 use crate::sys::clock;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -22,20 +22,40 @@ pub(super) struct Answered {
 }
 
 /// Shared between the schedule and the task that talks to one wrapper.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Pings {
     pub due: Notify,
-    answered: Mutex<Option<Answered>>,
+    known: Mutex<Known>,
+}
+
+#[derive(Debug)]
+struct Known {
+    answered: Option<Answered>,
+    pulse: PulseReader,
 }
 
 impl Pings {
-    /// `None` without a connection, and while a ping is unanswered.
+    /// `None` while a ping is unanswered.
     pub fn set_answered(&self, answered: Option<Answered>) {
-        *self.answered.lock().unwrap_or_else(PoisonError::into_inner) = answered;
+        self.known().answered = answered;
     }
 
-    fn answered(&self) -> Option<Answered> {
-        *self.answered.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn disconnected(&self) {
+        let mut known = self.known();
+        known.answered = None;
+        known.pulse.close();
+    }
+
+    /// Whether the wrapper's pulse is at most `max_age` old and agrees with its last ping response.
+    fn is_unchanged(&self, now: Timestamp, max_age: Duration) -> bool {
+        let mut known = self.known();
+        let Some(Answered { pid, changes }) = known.answered else { return false };
+        let on_time = |at: Timestamp| at.age_at(now).is_some_and(|age| age <= max_age);
+        known.pulse.read(pid).is_some_and(|pulse| on_time(pulse.at) && pulse.changes == changes)
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -43,7 +63,7 @@ pub(super) struct PingSchedule {
     interval: Duration,
     round: Duration,
     idle: Idle,
-    wrappers: Vec<(Arc<Pings>, PulseReader)>,
+    wrappers: Vec<Arc<Pings>>,
 }
 
 impl PingSchedule {
@@ -53,25 +73,22 @@ impl PingSchedule {
 
     /// Adds the wrapper that serves `socket`.
     pub fn add(&mut self, socket: &Path) -> Arc<Pings> {
-        let pings = Arc::<Pings>::default();
-        self.wrappers.push((Arc::clone(&pings), PulseReader::new(socket)));
+        let known = Mutex::new(Known { answered: None, pulse: PulseReader::new(socket) });
+        let pings = Arc::new(Pings { due: Notify::new(), known });
+        self.wrappers.push(Arc::clone(&pings));
         pings
     }
 
     /// Runs until it is aborted.
-    pub async fn run(mut self) {
+    pub async fn run(self) {
         let (mut alarm, mut round_ends) = (Alarm::new(), Timestamp::ZERO);
         loop {
             alarm.until(clock::now().next_multiple_of(self.interval)).await;
             let now = clock::now();
             let may_skip = self.idle.get() && now < round_ends;
             round_ends = now.next_multiple_of(self.round);
-            for (pings, reader) in &mut self.wrappers {
-                let unchanged = |Answered { pid, changes }| {
-                    let on_time = |at: Timestamp| at.age_at(now).is_some_and(|age| age <= self.interval / 2);
-                    reader.read(pid).is_some_and(|pulse| on_time(pulse.at) && pulse.changes == changes)
-                };
-                if !(may_skip && pings.answered().is_some_and(unchanged)) {
+            for pings in &self.wrappers {
+                if !(may_skip && pings.is_unchanged(now, self.interval / 2)) {
                     pings.due.notify_one();
                 }
             }

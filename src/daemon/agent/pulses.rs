@@ -3,8 +3,8 @@
 use super::peers::Gossip;
 use crate::net::pulse::{PulseReader, PulseWriter};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::guardian::Guardian;
-use crate::protocol::types::{PersonaId, SubjectName};
+use crate::protocol::guardian::{Guardian, GuardianEffect};
+use crate::protocol::types::{PersonaId, SubjectName, Timestamp};
 use crate::sys::clock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,10 +24,20 @@ impl Idle {
     }
 }
 
+struct PeerPulse {
+    unit: SubjectName,
+    reader: PulseReader,
+    /// The pid and count of changes of the last pulse whose heads showed no conflict.
+    compared: Option<(u32, u64)>,
+}
+
 pub(super) struct Pulses {
     writer: PulseWriter,
-    readers: BTreeMap<PersonaId, (SubjectName, PulseReader)>,
+    peers: BTreeMap<PersonaId, PeerPulse>,
     pid: u32,
+    written_at: Timestamp,
+    head_changes: u64,
+    reads: Vec<u32>,
 }
 
 impl Pulses {
@@ -36,36 +46,71 @@ impl Pulses {
         if gossip.tcp.is_some() {
             return None;
         }
-        let reader = |peer: &PersonaId| (SubjectName::agent(peer), PulseReader::new(&gossip.paths.agent_socket(peer)));
+        let peer = |peer: &PersonaId| PeerPulse {
+            unit: SubjectName::agent(peer),
+            reader: PulseReader::new(&gossip.paths.agent_socket(peer)),
+            compared: None,
+        };
+        let writer = PulseWriter::create(&gossip.paths.agent_socket(&gossip.me))?;
+        writer.write_heads(&[]);
         Some(Self {
-            writer: PulseWriter::create(&gossip.paths.agent_socket(&gossip.me))?,
-            readers: gossip.roster.members().map(|member| (member.persona.clone(), reader(&member.persona))).collect(),
+            writer,
+            peers: gossip.roster.members().map(|member| (member.persona.clone(), peer(&member.persona))).collect(),
             pid: std::process::id(),
+            written_at: Timestamp::ZERO,
+            head_changes: 0,
+            reads: Vec::new(),
         })
     }
 
-    /// Reads the pulses of the `connected` peers, then writes this agent's.
+    /// Reads the pulses of the `connected` peers, then writes this agent's. Returns the fetches that their heads call for.
     pub(super) fn exchange<'a, C: StatementCodec>(
         &mut self,
         guardian: &mut Guardian<C>,
         gossip: &Gossip,
         connected: impl Iterator<Item = &'a PersonaId>,
-    ) {
-        let (mut reads, mut is_read) = (Vec::new(), true);
-        for peer in connected {
-            let read = self.readers.get_mut(peer).and_then(|(unit, reader)| {
-                let pid = gossip.units.main_pid(unit)?;
-                Some((pid, reader.read(pid)?))
+    ) -> Vec<GuardianEffect> {
+        let (mut fetches, mut is_read) = (Vec::new(), true);
+        self.reads.clear();
+        for name in connected {
+            let read = self.peers.get_mut(name).and_then(|peer| {
+                let pid = gossip.units.main_pid(&peer.unit)?;
+                Some((pid, peer.reader.read(pid)?, peer))
             });
-            is_read &= read.is_some_and(|(_, pulse)| pulse.reads(self.pid));
-            if let Some((pid, pulse)) = read
-                && guardian.take_pulse(clock::now(), peer, pulse.at)
+            is_read &= read.as_ref().is_some_and(|(_, pulse, _)| pulse.reads(self.pid));
+            let Some((pid, pulse, peer)) = read else { continue };
+            if !guardian.take_pulse(clock::now(), name, pulse.at) {
+                continue;
+            }
+            self.reads.push(pid);
+            if peer.compared != Some((pid, pulse.changes))
+                && let Some(heads) = peer.reader.heads()
             {
-                reads.push(pid);
+                let conflicts = guardian.compare_heads(name, &heads);
+                peer.compared = conflicts.is_empty().then_some((pid, pulse.changes));
+                fetches.extend(conflicts);
             }
         }
-        let now = clock::now();
-        guardian.set_pulse_is_read(now, is_read);
-        self.writer.write(now, 0, &reads);
+        self.written_at = clock::now();
+        guardian.set_pulse_is_read(self.written_at, is_read);
+        self.write();
+        fetches
+    }
+
+    /// Publishes the guardian's heads at once, so that peers compare them within one interval (L3).
+    pub(super) fn publish_heads<C: StatementCodec>(&mut self, guardian: &Guardian<C>) {
+        self.writer.write_heads(&guardian.newest_heads());
+        self.head_changes += 1;
+        self.write();
+    }
+
+    pub(super) fn disconnected(&mut self, peer: &PersonaId) {
+        if let Some(peer) = self.peers.get_mut(peer) {
+            peer.reader.close();
+        }
+    }
+
+    fn write(&self) {
+        self.writer.write(self.written_at, self.head_changes, &self.reads);
     }
 }

@@ -6,7 +6,11 @@ use crate::sys::files;
 use crate::wire::{decode_envelope, encode_envelope};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tokio::sync::watch;
+
+/// An INTENT arrives just before its repair starts, which should have the CPU and the disk first.
+const SAVE_DELAY: Duration = Duration::from_millis(50);
 
 /// The receipt kept at `path`, if there is one that can be read. A damaged one is as good as none: it is one witness of
 /// several.
@@ -28,6 +32,7 @@ pub(super) fn keeper(path: PathBuf) -> watch::Sender<Option<Envelope>> {
     let (sender, mut newest) = watch::channel(None::<Envelope>);
     tokio::spawn(async move {
         while newest.changed().await.is_ok() {
+            tokio::time::sleep(SAVE_DELAY).await;
             let Some(receipt) = newest.borrow_and_update().clone() else { continue };
             let place = path.clone();
             let kept = tokio::task::spawn_blocking(move || keep(&place, &receipt)).await;

@@ -112,7 +112,10 @@ impl Wrapper {
         let mut readings = in_step(READ_AGAIN);
         let (mut line, mut lines, mut number, mut run) = (None::<WrapperConnection>, 0, 0, None);
         loop {
-            self.pings.set_answered(line.as_ref().and_then(WrapperConnection::answered));
+            match &line {
+                Some(line) => self.pings.set_answered(line.answered()),
+                None => self.pings.disconnected(),
+            }
             tokio::select! {
                 biased;
                 () = units.changed() => {

@@ -7,20 +7,24 @@
 //! * An idle guardian sends its heartbeat to the warden every second interval, and to its peers once per *round*. Otherwise both
 //!   get one every interval. A changed verdict is always sent at once.
 //! * A round grows with the roster, so that a guardian's idle work does not.
-//! * If a peer has made statements that no heartbeat has named yet, beyond its newest, the round ends early (L3).
+//! * L3 holds while idle. A pulse names the newest statement that its writer holds of each peer, and readers compare those as they
+//!   would a heartbeat's. Any other statement that no heartbeat has named yet ends the round early.
 //! * A peer's pulse is a sign of life only if this run of the peer has sent a signed heartbeat within two rounds. A pulse is never
 //!   evidence of a fault, and never reaches the warden.
 
 use super::super::codec::StatementCodec;
 use super::super::signing::Domain;
+use super::super::statement::Head;
 use super::super::types::{PersonaId, SubjectName, Timestamp};
-use super::{Guardian, GuardianInput};
+use super::peers::Peer;
+use super::{Guardian, GuardianEffect, GuardianInput};
 use std::time::Duration;
 
 /// Intervals at the full rate after anything happens.
 const BUSY_INTERVALS: u32 = 8;
 /// Intervals between idle heartbeats to the warden, which counts a verdict for four.
 const WARDEN_INTERVALS: u32 = 2;
+const ROUND_INTERVALS_PER_PEER: u32 = 4;
 
 /// When an idle guardian sends next. It never changes while pulses are not in use.
 #[derive(Clone, Copy, Debug, Default, Hash)]
@@ -63,15 +67,27 @@ impl<C: StatementCodec> Guardian<C> {
         counts
     }
 
+    /// The newest statement of each peer, for this guardian's pulse. It can change with every [`GuardianInput::FromPeer`].
+    pub fn newest_heads(&self) -> Vec<Head> {
+        self.peers.values().filter_map(Peer::newest_head).collect()
+    }
+
+    /// Compares the heads in `peer`'s pulse with the statements held here, and asks to fetch those that differ.
+    pub fn compare_heads(&self, peer: &PersonaId, heads: &[Head]) -> Vec<GuardianEffect> {
+        let mut fetches = Vec::new();
+        self.compare(peer, heads, &mut fetches);
+        fetches
+    }
+
     /// Whether the guardian is idle. If so, a wrapper with a current pulse needs only one ping per [`Self::idle_round`].
     pub fn is_idle(&self, now: Timestamp) -> bool {
         self.pace.pulse_is_read && now >= self.pace.busy_until
     }
 
-    /// Time between an idle guardian's heartbeats to its peers: 2 s for three members and 4 s for seven, by default.
+    /// Time between an idle guardian's heartbeats to its peers: by default 1 s per peer, and at least 2 s.
     pub fn idle_round(&self) -> Duration {
-        let members = u32::try_from(self.peers.len() + 1).unwrap_or(u32::MAX / 4);
-        self.config.policy.timing.heartbeat * WARDEN_INTERVALS * (members + 1)
+        let peers = u32::try_from(self.peers.len().max(2)).unwrap_or(u32::MAX);
+        self.config.policy.timing.heartbeat * ROUND_INTERVALS_PER_PEER * peers
     }
 
     pub(super) fn stay_busy(&mut self, now: Timestamp) {
@@ -92,7 +108,7 @@ impl<C: StatementCodec> Guardian<C> {
         if !self.pace.pulse_is_read {
             return Some(Receivers::WardenAndPeers);
         }
-        let to_compare = self.peers.values().any(|peer| peer.unnamed.len() > 1 || !peer.again.is_empty());
+        let to_compare = self.peers.values().any(Peer::has_older_to_name);
         let receivers = if !self.is_idle(now) || to_compare || now >= self.pace.peers_due {
             self.pace.peers_due = now.next_multiple_of(self.idle_round());
             Receivers::WardenAndPeers

@@ -164,7 +164,7 @@ impl<C: StatementCodec> Guardian<C> {
         Ok(())
     }
 
-    fn compare(&self, from: &PersonaId, heads: &[Head], out: &mut Vec<GuardianEffect>) {
+    pub(super) fn compare(&self, from: &PersonaId, heads: &[Head], out: &mut Vec<GuardianEffect>) {
         // Made-up ones contradict too: one question a persona.
         let mut asked = BTreeSet::new();
         for head in heads.iter().take(Heartbeat::MAX_HEADS).filter(|head| head.persona != *from) {
@@ -274,7 +274,7 @@ impl<C: StatementCodec> Guardian<C> {
     pub(super) fn take_heads(&mut self) -> Vec<Head> {
         let mut heads: Vec<Head> = Vec::new();
         for peer in self.peers.values_mut() {
-            let Some(head) = peer.window.as_ref().and_then(StatementWindow::head) else { continue };
+            let Some(head) = peer.newest_head() else { continue };
             peer.unnamed.retain(|place| *place != (head.session_key, head.seq));
             heads.push(head);
         }
@@ -300,6 +300,16 @@ impl Peer {
     /// When its last heartbeat arrived, or a pulse last confirmed it.
     pub(super) fn alive_at(&self) -> Option<Timestamp> {
         self.heartbeat_at.max(self.pulse_at)
+    }
+
+    pub(super) fn newest_head(&self) -> Option<Head> {
+        self.window.as_ref()?.head()
+    }
+
+    /// Whether a statement other than its newest is waiting to be named in a heartbeat.
+    pub(super) fn has_older_to_name(&self) -> bool {
+        let newest = self.window.as_ref().and_then(StatementWindow::newest_place);
+        !self.again.is_empty() || self.unnamed.iter().any(|place| Some(*place) != newest)
     }
 
     /// What was proven of sessions up to this one is over and done with, and must not be found again.

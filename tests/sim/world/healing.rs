@@ -104,9 +104,7 @@ impl World {
             for lie in held {
                 lies.entry(lie).or_insert(self.now);
             }
-            // An idle guardian compares statements once per round.
-            let round = if self.plan.pulses { 2 * (u32::try_from(self.plan.personas).expect("few") + 1) } else { 0 };
-            let soon = nanos(self.policy.timing.heartbeat * (5 + round));
+            let soon = nanos(self.policy.timing.heartbeat * 5);
             if let Some(((liar, number), _)) = lies.iter().find(|(_, since)| self.now - **since > soon) {
                 let what = format!("guardians hold two statements with number {number} of {liar}, and prove nothing");
                 self.checker.broken("L3", what);

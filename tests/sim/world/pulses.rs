@@ -25,19 +25,28 @@ impl World {
             }
         };
         let pulses: Vec<_> = (0..self.plan.personas).filter(connected).map(|peer| (peer, pulse_of(peer))).collect();
+        // The daemon rewrites its heads as soon as they change.
+        let heads_of = |peer: usize| match &self.agents[peer].as_ref()?.mind {
+            Mind::Correct(guardian) => Some(guardian.newest_heads()),
+            Mind::Liar(_) => None,
+        };
+        let heads: Vec<_> = pulses.iter().map(|(peer, _)| heads_of(*peer).unwrap_or_default()).collect();
 
         let Some(AgentProcess { mind: Mind::Correct(guardian), pulse, .. }) = &mut self.agents[index] else { return };
-        let mut reads = Vec::new();
-        for (peer, read) in &pulses {
-            reads.extend(
-                read.filter(|(_, at, _)| guardian.take_pulse(now, &schedule::persona(*peer), *at)).map(|read| read.0),
-            );
+        let (mut reads, mut fetches) = (Vec::new(), Vec::new());
+        for ((peer, read), heads) in pulses.iter().zip(&heads) {
+            let peer = schedule::persona(*peer);
+            if let Some((pid, ..)) = read.filter(|(_, at, _)| guardian.take_pulse(now, &peer, *at)) {
+                reads.push(pid);
+                fetches.extend(guardian.compare_heads(&peer, heads));
+            }
         }
         guardian.set_pulse_is_read(now, pulses.iter().all(|(_, read)| read.is_some_and(|(.., reads_me)| reads_me)));
         *pulse = Some((now, reads));
         if guardian.is_idle(now) {
             *self.states.entry("idle agent").or_default() += 1;
         }
+        self.guardian_effects(index, fetches);
     }
 
     /// Whether the agent leaves out this ping of a wrapper that is running normally.

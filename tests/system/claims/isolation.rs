@@ -233,9 +233,8 @@ fn a_room_is_neither_made_nor_taken_away_while_its_daemon_runs(stage: &'static S
     let before = node.unit("zeta-otto.service");
     node.ask(&["systemctl", "stop", "zeta-otto.service"]);
     node.ask(&["systemctl", "stop", "zeta-bft-room@wrap-otto.service"]);
-    node.sh(
-        "umount /run/zeta-bft/wrap-otto; rmdir /run/zeta-bft/wrap-otto; systemctl mask zeta-bft-room@wrap-otto.service",
-    );
+    node.await_until("no agent has a file open in it", || node.exec(&["umount", "/run/zeta-bft/wrap-otto"]).ok());
+    node.sh("rmdir /run/zeta-bft/wrap-otto; systemctl mask zeta-bft-room@wrap-otto.service");
     node.ask(&["systemctl", "start", "zeta-otto.service"]);
     let old = node.await_replaced("zeta-otto.service", &before);
     node.ask(&["systemctl", "unmask", "zeta-bft-room@wrap-otto.service"]);

@@ -111,3 +111,26 @@ fn a_peer_cannot_hide_a_statement_behind_later_ones_until_the_round_ends() {
     run_idle(&mut alone, 250, BOTH, BOTH);
     assert!(alone.named("otto").contains(&100), "{:?}", alone.named("otto"));
 }
+
+#[test]
+fn a_statement_that_arrives_after_a_later_one_is_named_within_an_interval() {
+    let mut alone = idle();
+    alone.peer("otto", heartbeat_of("otto", 101, 0, Vec::new()));
+    run_idle(&mut alone, 2_250, BOTH, &["vera"]);
+    alone.peer("otto", heartbeat_of("otto", 100, 0, Vec::new()));
+    run_idle(&mut alone, 250, BOTH, &["vera"]);
+    assert!(alone.named("otto").contains(&100), "{:?}", alone.named("otto"));
+}
+
+#[test]
+fn a_pulse_that_names_a_conflicting_statement_leads_to_a_fetch() {
+    let mut alone = idle();
+    alone.peer("otto", heartbeat_of("otto", 100, 0, Vec::new()));
+    let mut heads = alone.guardian.newest_heads();
+    assert_eq!(alone.guardian.compare_heads(&persona("vera"), &heads), []);
+    let otto = heads.iter_mut().find(|head| head.persona == persona("otto")).unwrap();
+    otto.digest.0[0] ^= 1;
+    let (from, author, session_key) = (persona("vera"), persona("otto"), otto.session_key);
+    let fetch = GuardianEffect::Fetch { from, author, session_key, seq: 100 };
+    assert_eq!(alone.guardian.compare_heads(&persona("vera"), &heads), [fetch]);
+}

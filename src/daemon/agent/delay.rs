@@ -1,0 +1,101 @@
+//! Statements that wait briefly after a verdict changes, so that verifying them does not compete with a repair for the CPU.
+//!
+//! Only the warden's copy of a vote leads to a repair, and it never waits. Statements for peers do. After a vote, so do heartbeats for
+//! the warden: the vote has the same verdict in it.
+
+use crate::protocol::signing::Domain;
+use crate::protocol::statement::Envelope;
+use crate::protocol::types::Timestamp;
+use std::time::Duration;
+
+/// Statements to send, each list in order.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Batch {
+    pub to_peers: Vec<Envelope>,
+    pub to_warden: Vec<Envelope>,
+}
+
+#[derive(Debug)]
+pub(super) struct Delayed {
+    delay: Duration,
+    paused_until: Option<Timestamp>,
+    /// Whether a vote was sent during this pause.
+    has_voted: bool,
+    waiting: Batch,
+}
+
+impl Delayed {
+    pub(super) fn new(heartbeat: Duration) -> Self {
+        let delay = (heartbeat / 5).min(Duration::from_millis(50));
+        Self { delay, paused_until: None, has_voted: false, waiting: Batch::default() }
+    }
+
+    /// Starts a pause. One that has begun is not extended.
+    pub(super) fn pause(&mut self, now: Timestamp) {
+        self.paused_until.get_or_insert(now + self.delay);
+    }
+
+    pub(super) fn due(&self) -> Option<Timestamp> {
+        self.paused_until
+    }
+
+    pub(super) fn push_for_peers(&mut self, statement: Envelope) {
+        self.waiting.to_peers.push(statement);
+    }
+
+    /// Returns the statement if it must be sent now.
+    pub(super) fn push_for_warden(&mut self, statement: Envelope) -> Option<Envelope> {
+        if statement.domain == Domain::Heartbeat && self.has_voted {
+            self.waiting.to_warden.push(statement);
+            return None;
+        }
+        self.has_voted |= statement.domain == Domain::Vote && self.paused_until.is_some();
+        Some(statement)
+    }
+
+    /// Drops the heartbeats of a session that has ended.
+    pub(super) fn warden_changed(&mut self) {
+        self.waiting.to_warden.clear();
+    }
+
+    /// The statements to send now.
+    pub(super) fn take(&mut self, now: Timestamp) -> Batch {
+        self.paused_until.take_if(|until| *until <= now);
+        if self.paused_until.is_some() {
+            return Batch::default();
+        }
+        self.has_voted = false;
+        std::mem::take(&mut self.waiting)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::types::PublicKey;
+
+    fn statement(domain: Domain, number: u8) -> Envelope {
+        Envelope { domain, payload: vec![number].into(), signature: [0; 64], key: PublicKey([0; 32]) }
+    }
+
+    fn at(ms: u64) -> Timestamp {
+        Timestamp::ZERO + Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn votes_never_wait_and_heartbeats_wait_only_after_a_vote_in_the_same_pause() {
+        let mut delayed = Delayed::new(Duration::from_millis(250));
+        let (vote, heartbeat) = (|n| statement(Domain::Vote, n), |n| statement(Domain::Heartbeat, n));
+        assert_eq!(delayed.push_for_warden(vote(1)), Some(vote(1)));
+        delayed.pause(at(0));
+        assert_eq!(delayed.push_for_warden(heartbeat(2)), Some(heartbeat(2)));
+        assert_eq!(delayed.push_for_warden(vote(3)), Some(vote(3)));
+        assert_eq!(delayed.push_for_warden(heartbeat(4)), None);
+        assert_eq!(delayed.push_for_warden(vote(5)), Some(vote(5)));
+        delayed.push_for_peers(vote(5));
+        delayed.pause(at(40));
+        assert_eq!(delayed.take(at(49)), Batch::default());
+        assert_eq!(delayed.take(at(50)), Batch { to_peers: vec![vote(5)], to_warden: vec![heartbeat(4)] });
+        assert_eq!(delayed.push_for_warden(heartbeat(6)), Some(heartbeat(6)));
+    }
+}
