@@ -45,6 +45,9 @@ const HEARING_TURNS: u32 = 5;
 const GAUGES: Duration = Duration::from_secs(1);
 /// Gauges and watchers are updated after this time even without news, because silence changes them too.
 const REFRESH: Duration = Duration::from_secs(3);
+/// Longest that episodes wait while a repair starts. An INTENT changes every subject's episode, and all agents verifying them
+/// would compete with the repair for the CPU. A vote on an outdated episode is void, so the wait cannot cause an action.
+const EPISODE_DELAY: Duration = Duration::from_millis(50);
 
 /// What an engine is made from, beside the core.
 pub(super) struct Parts<B> {
@@ -85,6 +88,8 @@ pub(super) struct Engine<B> {
     /// Whether something changed since watchers were last told.
     has_news: bool,
     news_at: Timestamp,
+    /// When the episodes that are held back are sent at the latest.
+    episodes_due: Option<Timestamp>,
 }
 
 impl<B: Backend> Engine<B> {
@@ -104,6 +109,7 @@ impl<B: Backend> Engine<B> {
             stepped_at: clock::now(),
             has_news: true,
             news_at: Timestamp::ZERO,
+            episodes_due: None,
         };
         let mut next = VecDeque::new();
         for effect in born {
@@ -161,6 +167,9 @@ impl<B: Backend> Engine<B> {
                 self.step(input);
             }
             self.step_when_due();
+            if self.episodes_due.take_if(|due| *due <= clock::now()).is_some() {
+                self.subscribers.release_episodes();
+            }
             if std::mem::take(&mut self.has_news) || self.stepped_at.saturating_since(self.news_at) >= REFRESH {
                 self.news_at = clock::now();
                 inbox.news.send_replace(());
@@ -183,8 +192,8 @@ impl<B: Backend> Engine<B> {
     }
 
     fn nap(&self) -> Duration {
-        let due = self.core.next_deadline().map_or(NAP, |at| at.saturating_since(clock::now()));
-        due.clamp(BLINK, NAP)
+        let due = self.core.next_deadline().into_iter().chain(self.episodes_due).min();
+        due.map_or(NAP, |at| at.saturating_since(clock::now())).clamp(BLINK, NAP)
     }
 
     /// A stream of inputs or looks must not keep a deadline waiting, nor the core from the time of day.
@@ -201,6 +210,9 @@ impl<B: Backend> Engine<B> {
         while let Some(input) = next.pop_front() {
             if let WardenInput::Synced(head) = &input {
                 self.on_synced(*head);
+            }
+            if matches!(input, WardenInput::Acted { .. }) && self.episodes_due.take().is_some() {
+                self.subscribers.release_episodes();
             }
             self.stepped_at = clock::now();
             if let WardenInput::CpuRead { nonce, .. } = &input {
@@ -350,6 +362,10 @@ impl<B: Backend> Engine<B> {
     fn on_event(&mut self, event: &WardenEvent) {
         self.parts.metrics.on_event(event);
         self.timelines.on_event(clock::unix_ms(), event);
+        if matches!(event, WardenEvent::StateChanged { to: StateName::Acting, .. }) {
+            self.episodes_due.get_or_insert(self.stepped_at + EPISODE_DELAY);
+            self.subscribers.hold_back_episodes();
+        }
         match event {
             WardenEvent::StateChanged { subject, from, to, episode, reason } => match (from, to) {
                 // A lone liar can have this said with every heartbeat.

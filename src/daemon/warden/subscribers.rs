@@ -2,13 +2,14 @@
 //!
 //! * A watcher gets every subject's current episode, then each change, and receipts once they are on disk. Its queue is
 //!   bounded; a slow watcher is disconnected and must reconnect.
+//! * Episodes can be held back while a repair starts. Receipts never are.
 //! * There is one watcher per configured unit and one challenge stream per main process. A new one replaces the old.
 
 pub use Subscribers as Audience; // released path
 
 use crate::protocol::statement::Envelope;
 use crate::protocol::types::{Nonce, SubjectName};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::mpsc;
 
 /// Statements that wait for one watcher, at most.
@@ -20,6 +21,8 @@ pub struct Subscribers {
     episodes: BTreeMap<SubjectName, Envelope>,
     watchers: BTreeMap<SubjectName, mpsc::Sender<Envelope>>,
     lines: BTreeMap<u32, mpsc::Sender<Nonce>>,
+    /// While episodes are held back: the subjects whose episode has changed.
+    held_back: Option<BTreeSet<SubjectName>>,
 }
 
 impl Subscribers {
@@ -32,8 +35,23 @@ impl Subscribers {
 
     /// A subject's episode changed.
     pub fn publish(&mut self, subject: SubjectName, episode: Envelope) {
-        self.tell(&episode);
+        match &mut self.held_back {
+            Some(changed) => drop(changed.insert(subject.clone())),
+            None => self.tell(&episode),
+        }
         self.episodes.insert(subject, episode);
+    }
+
+    /// Sends no episodes until [`Self::release_episodes`].
+    pub(super) fn hold_back_episodes(&mut self) {
+        self.held_back.get_or_insert_default();
+    }
+
+    /// Sends the current episode of each subject that changed while they were held back.
+    pub(super) fn release_episodes(&mut self) {
+        for subject in self.held_back.take().unwrap_or_default() {
+            self.tell(&self.episodes[&subject].clone());
+        }
     }
 
     /// A receipt is on the disk.
@@ -98,6 +116,20 @@ mod tests {
         for n in [2, 3, 4, 5] {
             assert_eq!(heard.try_recv().unwrap(), statement(n));
         }
+    }
+
+    #[test]
+    fn receipts_overtake_held_back_episodes_of_which_only_the_newest_is_sent() {
+        let mut subscribers = Subscribers::default();
+        let (watcher, mut heard) = mpsc::channel(WATCHER_QUEUE);
+        subscribers.watch(subject("vera/agent"), watcher);
+        subscribers.hold_back_episodes();
+        subscribers.publish(subject("otto"), statement(1));
+        subscribers.publish(subject("otto"), statement(2));
+        subscribers.publish_receipt(&statement(3));
+        subscribers.release_episodes();
+        subscribers.publish(subject("lior"), statement(4));
+        assert_eq!(std::iter::from_fn(|| heard.try_recv().ok()).collect::<Vec<_>>(), [3, 2, 4].map(statement));
     }
 
     #[test]
