@@ -13,6 +13,7 @@ use crate::net::metrics::WrapperMetrics;
 use crate::protocol::evidence::{FaultClass, TickEnd};
 use crate::protocol::policy::Timing;
 use crate::protocol::types::PersonaId;
+use jiff::tz::TimeZone;
 use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,7 +122,12 @@ impl TickLoop {
         let total = job.limit;
         let limits = Limits { total, after_success: classifier.runs_cli().then(|| EXIT_GRACE.min(total / 10)) };
         let mut run = runner.run(job.argv, limits, classifier.capture(), Some(job.relay)).await?;
-        let mut report = classifier.classify(&run.capture, run.ended, run.duration, &wall_clock());
+        let classify = |zone| classifier.classify(&run.capture, run.ended, run.duration, &wall_clock(zone));
+        // Finding the local zone lists the whole zone database, and only a blocked tick can name a time of day.
+        let mut report = classify(TimeZone::UTC);
+        if report.reading.fault == Some(FaultClass::Environment) {
+            report = classify(TimeZone::system());
+        }
         report.error_line = run.spawn_error.take().or(report.error_line);
         if harness::wants_probe(run.outcome(), report.reading)
             && let Some(argv) = job.probe
@@ -181,8 +187,7 @@ fn tick_end(number: u64, run: &Run, reading: Reading) -> TickEnd {
     }
 }
 
-/// The wall clock, in the zone of this machine.
-fn wall_clock() -> jiff::Zoned {
+fn wall_clock(zone: TimeZone) -> jiff::Zoned {
     let seconds = i64::try_from(crate::sys::clock::unix().as_secs()).unwrap_or(0);
-    jiff::Timestamp::from_second(seconds).unwrap_or_default().to_zoned(jiff::tz::TimeZone::system())
+    jiff::Timestamp::from_second(seconds).unwrap_or_default().to_zoned(zone)
 }
