@@ -7,7 +7,7 @@ pub use crate::k3s::options::{FAILED_LOOKS, GRACE, K3sConfig};
 use crate::k3s::schedule::DAY;
 pub use crate::k3s::schedule::{Turn, Window};
 use crate::k3s::table::parse::RoleWord;
-use crate::k3s::table::{Row, Table, parse};
+use crate::k3s::table::{Row, parse};
 use crate::k3s::{Credential, K3sSettings, Role};
 use crate::protocol::policy::{Action, Consent, RungPolicy};
 use crate::sys::duration::Length;
@@ -112,22 +112,22 @@ pub(super) fn config(inputs: &Inputs, name: &str, header: &Place) -> Result<K3sC
 fn rows(inputs: &Inputs, name: &str) -> Result<Vec<Row>, ConfigError> {
     let written = inputs.last_list(|file| file.subjects.get(name)?.faults.as_ref());
     let Some(list) = written else { return Ok(Vec::new()) };
-    let built_in = Table::built_in();
-    let taken: BTreeSet<&str> = built_in.rows().iter().map(|row| row.name.as_str()).collect();
+    let built_in = parse::built_in_names();
+    let taken: BTreeSet<&str> = built_in.iter().map(|(name, _)| name.as_str()).collect();
     Ok(parse::rows(list.source, list.items, &taken)?)
 }
 
 fn ignored(inputs: &Inputs, name: &str) -> Result<Vec<String>, ConfigError> {
     let written = inputs.last_list(|file| file.subjects.get(name)?.ignored_faults.as_ref());
     let Some(list) = written else { return Ok(Vec::new()) };
-    let built_in = Table::built_in();
+    let built_in = parse::built_in_names();
     let named = |name: &toml::Spanned<String>| {
         let At { value, place } = list.at(name);
-        match built_in.row(value) {
-            Some(row) if row.ignorable => Ok(value.clone()),
+        match built_in.iter().find(|(name, _)| name == value) {
+            Some((_, true)) => Ok(value.clone()),
             Some(_) => Err(place.complain(format!("rule `{value}` cannot be ignored: it prevents a harmful repair"))),
             None => {
-                let known: Vec<_> = built_in.rows().iter().map(|row| row.name.as_str()).collect();
+                let known: Vec<_> = built_in.iter().map(|(name, _)| name.as_str()).collect();
                 let remark =
                     crate::sys::toml_source::nearest(value, known.iter().copied()).map(|name| remark_on(name, &[name]));
                 let message = format!("no built-in rule is named `{value}`");

@@ -220,6 +220,14 @@ pub(super) fn read_built_in(text: &str, name: &str) -> Result<Vec<(Row, Option<D
     file.faults.iter().map(|fault| Ok((row(&source, fault, &mut taken)?, detected(fault)))).collect()
 }
 
+/// The name of each built-in rule, and whether it may be ignored. Every daemon needs these to load the configuration, so no
+/// pattern is compiled.
+pub(crate) fn built_in_names() -> Vec<(String, bool)> {
+    let file: File = toml::from_str(super::BUILT_IN).expect("a test reads the built-in rules");
+    let is_set = |flag: Written<bool>| flag.is_some_and(Spanned::into_inner);
+    file.faults.into_iter().map(|fault| (fault.name.into_inner(), is_set(fault.ignorable))).collect()
+}
+
 /// An operator's rows. `built_in` are the names that are taken already.
 pub(crate) fn rows(
     source: &Arc<Source>,
