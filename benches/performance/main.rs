@@ -1,8 +1,8 @@
 //! Repair time and idle cost, each beside a peer in the same run.
 //!
 //! ```text
-//! sudo -E cargo bench --bench performance                  # everything, about 15 minutes
-//! cargo bench --bench performance -- idle scale            # only these parts
+//! sudo -E cargo bench --profile dist --bench performance   # everything, for the packaged build
+//! cargo bench --bench performance -- idle scale            # only these parts, for the `release` build
 //! ```
 //!
 //! | Part | Measures | Needs |

@@ -103,3 +103,15 @@ fn the_package_is_the_same_twice_belongs_to_root_and_ships_what_is_here() {
         );
     }
 }
+
+#[test]
+fn the_program_is_position_independent_and_has_full_relro() {
+    if !are_installed(&["readelf"]) {
+        return;
+    }
+    let headers = run(Command::new("readelf").args(["-dlW", env!("CARGO_BIN_EXE_zeta-bft")])).stdout;
+    let headers = String::from_utf8_lossy(&headers);
+    for needed in ["GNU_RELRO", "BIND_NOW", " PIE"] {
+        assert!(headers.contains(needed), "no {needed} in {headers}");
+    }
+}

@@ -137,7 +137,8 @@ impl K3s {
                 _ = looks.tick() => again = 0,
             }
             self.note_unit(&units);
-            let Ok(whole) = self.look(&sender, &mut units, &mut wanted, challenge).await else { return };
+            // This future is 40 KiB, which would stay on the stack of every agent, with or without a k3s.
+            let Ok(whole) = Box::pin(self.look(&sender, &mut units, &mut wanted, challenge)).await else { return };
             again = if whole { 0 } else { again + 1 };
         }
     }

@@ -149,7 +149,7 @@ impl Gossip {
     async fn client(&self, peer: &PersonaId) -> Result<PeerServiceClient<tonic::transport::Channel>, PeerError> {
         let tcp = self.tcp.as_ref().and_then(|tcp| Some((tcp, tcp.address(peer)?)));
         let channel = if let Some((tcp, address)) = tcp {
-            tcp.identity.connect(address, Wanted::Agent(peer.clone())).await?.0
+            Box::pin(tcp.identity.connect(address, Wanted::Agent(peer.clone()))).await?.0
         } else {
             let Connection { channel, peer: process } = connect_quietly(&self.paths.agent_socket(peer)).await?;
             self.check(peer, process)?;

@@ -66,7 +66,7 @@ impl Client {
         let attempt = async {
             let channel = match &self.channel {
                 Some(channel) => channel.clone(),
-                None => self.channel.insert(connect(endpoint, &self.credential).await?).clone(),
+                None => self.channel.insert(Box::pin(connect(endpoint, &self.credential)).await?).clone(),
             };
             let mut request = Request::new(message.clone());
             // A member that is cut off from the leader then fails at once.

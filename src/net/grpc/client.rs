@@ -91,7 +91,7 @@ pub(crate) async fn connect_with(path: &Path, keep_alive: Duration) -> Result<Co
     if len > MAX_SOCKET_PATH {
         return Err(ConnectError::PathTooLong { path: path.to_owned(), len });
     }
-    tokio::time::timeout(CONNECT_LIMIT, dial(path, keep_alive))
+    tokio::time::timeout(CONNECT_LIMIT, Box::pin(dial(path, keep_alive)))
         .await
         .unwrap_or_else(|_| Err(ConnectError::TimedOut { path: path.to_owned() }))
 }
