@@ -21,6 +21,7 @@ use crate::posts::state::{Claim, State};
 use crate::posts::status::{self, Board, PostRow};
 use crate::posts::store::unique_id;
 use crate::protocol::types::Timestamp;
+use crate::sys::alarm::Alarm;
 use crate::sys::clock;
 use crate::sys::paths::Paths;
 use crate::sys::service_manager::{Watchdog, notify, set_status};
@@ -88,7 +89,7 @@ pub(crate) async fn run<B: Backend>(
 impl<B: Backend> Post<B> {
     async fn keep_staffed(&mut self) {
         let mut watchdog = Watchdog::begin();
-        let mut last_error = None;
+        let (mut last_error, mut alarm) = (None, Alarm::new());
         loop {
             watchdog.feed();
             let round = self.round().await;
@@ -102,10 +103,13 @@ impl<B: Backend> Post<B> {
                 self.publish(Board::unstaffed(self.config.posts.plan.count, "unstaffed", error));
             }
             last_error = error;
+            // In step with the other posts, so that the warden wakes once for all of them.
+            let now = clock::now();
+            let next_round = (now + round.unwrap_or(POLL)).min(now.next_multiple_of(POLL));
             tokio::select! {
                 Some(end) = self.call.join_next() => self.call_ended(end.unwrap_or(CallEnd::Closed)).await,
                 () = self.observer.unit_changed() => {}
-                () = tokio::time::sleep(round.unwrap_or(POLL)) => {}
+                () = alarm.until(next_round) => {}
             }
         }
     }
