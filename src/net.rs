@@ -3,6 +3,7 @@
 pub(crate) mod etcd;
 pub mod grpc;
 pub mod http;
+pub(crate) mod http_status;
 pub mod inspect;
 pub mod metrics;
 pub(crate) mod notify;

@@ -1,25 +1,22 @@
 //! One HTTP/1.1 POST, with or without TLS. Redirects are not followed, so a token goes to the configured host only.
 
 use crate::config::page::Url;
+use crate::net::http_status;
 use crate::sys::files;
-use hyper::client::conn::http1;
+use hyper::Request;
 use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
-use hyper::{Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use rustls::CertificateError;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 /// Debian and NixOS, Fedora, then Alpine and Arch.
 const SYSTEM_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 const MAX_BUNDLE: u64 = 4 * 1024 * 1024;
-const MAX_HEAD: usize = 64 * 1024;
 
 /// Succeeds on a 2xx status. The error contains no part of `url`.
 pub(super) async fn post(
@@ -41,10 +38,11 @@ pub(super) async fn post(
     let tcp =
         TcpStream::connect((url.host.as_str(), url.port)).await.map_err(|error| format!("cannot connect: {error}"))?;
     let status = match tls {
-        None => exchange(tcp, request).await,
+        None => http_status::request(tcp, request).await,
         Some(tls) => {
             let name = ServerName::try_from(url.host.clone()).map_err(|error| error.to_string())?;
-            exchange(tls.connect(name, tcp).await.map_err(|error| handshake_failure(&error))?, request).await
+            http_status::request(tls.connect(name, tcp).await.map_err(|error| handshake_failure(&error))?, request)
+                .await
         }
     };
     let status = status.map_err(|error| format!("no valid HTTP response: {error}"))?;
@@ -56,20 +54,6 @@ pub(super) async fn post(
         _ => "",
     };
     Err(format!("HTTP {status}{advice}"))
-}
-
-async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin, request: Request<String>) -> hyper::Result<StatusCode> {
-    let mut builder = http1::Builder::new();
-    let (mut sender, connection) =
-        builder.max_buf_size(MAX_HEAD).title_case_headers(true).handshake(TokioIo::new(stream)).await?;
-    let mut response = std::pin::pin!(sender.send_request(request));
-    let response = tokio::select! {
-        biased;
-        response = &mut response => response,
-        // The connection can deliver the response and end in one step.
-        _ = connection => response.await,
-    };
-    Ok(response?.status())
 }
 
 fn connector(ca: Option<&Path>) -> Result<tokio_rustls::TlsConnector, String> {

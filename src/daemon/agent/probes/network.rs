@@ -1,18 +1,15 @@
 //! HTTP and TCP probes. Each uses a new connection and reads a bounded amount.
 
 use super::outcome::Outcome;
-use hyper::client::conn::http1;
+use crate::net::http_status;
 use hyper::header::{CONNECTION, HOST, USER_AGENT};
 use hyper::{Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// Most bytes of an HTTP response head.
-const MAX_HEAD: usize = 64 * 1024;
 /// Most bytes of a TCP reply that are searched.
 const MAX_REPLY: u64 = 4096;
 
@@ -24,7 +21,7 @@ pub(super) async fn http(address: SocketAddr, host: &str, path: &str, limit: Dur
         Err(error) => return Outcome::Unable(format!("invalid request: {error}")),
     };
     within(limit, async {
-        Ok(match status(TcpStream::connect(address).await?, request).await {
+        Ok(match http_status::request(TcpStream::connect(address).await?, request).await {
             Ok(status) if status.is_success() || status.is_redirection() => Outcome::Passed,
             Ok(status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS)) => {
                 Outcome::Unable(format!("the service rejects the probe with status {status}"))
@@ -34,18 +31,6 @@ pub(super) async fn http(address: SocketAddr, host: &str, path: &str, limit: Dur
         })
     })
     .await
-}
-
-async fn status(stream: TcpStream, request: Request<String>) -> hyper::Result<StatusCode> {
-    let (mut sender, connection) = http1::Builder::new().max_buf_size(MAX_HEAD).handshake(TokioIo::new(stream)).await?;
-    let mut response = std::pin::pin!(sender.send_request(request));
-    let response = tokio::select! {
-        biased;
-        response = &mut response => response,
-        // The connection can deliver the response and end in one step.
-        _ = connection => response.await,
-    };
-    Ok(response?.status())
 }
 
 /// Passes once connected, or with `expect` once the reply contains it.
