@@ -21,7 +21,7 @@ mod wait;
 
 pub(crate) use draft::{NewMember, Request};
 pub(crate) use roster::KeyOwner;
-pub(crate) use transaction::lock;
+pub(crate) use transaction::{lock, unfinished};
 
 use crate::sys::paths::Paths;
 use committee::Committee;

@@ -125,6 +125,7 @@ fn set_up(
         Ok(settings) => set_up::check(node, settings),
         Err(error) => set_up::unreadable(error),
     };
+    set_up::check_unfinished_change(paths, &mut section);
     if let Some(accounts) = accounts.filter(|_| paths.dir().is_none()) {
         set_up::check_owners(node, paths, cast, accounts, &mut section);
     }

@@ -192,7 +192,10 @@ fn an_old_interrupted_rotation_does_not_answer_a_new_one() {
 
     let [second, third] = ["operator-2.pem", "operator-3.pem"].map(|name| node.file(name));
     interrupt(&node, &["rotate-key", "operator", "--new-key", &second]);
+    let doctor = || String::from_utf8(node.run(&["doctor"]).stdout).unwrap();
+    assert!(doctor().contains("`zeta-bft rotate-key operator"), "{}", doctor());
     node.ask(&["rotate-key", "operator", "--new-key", &third]);
+    assert!(!doctor().contains("has not finished"), "{}", doctor());
     assert!(refused(&node, &["rotate-key", "otto", "--operator-key", &second]).contains("is not the operator key"));
     node.ask(&["rotate-key", "otto", "--operator-key", &third, "--dry-run"]);
     // This second `up` took its mode from `--config`.

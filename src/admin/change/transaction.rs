@@ -83,6 +83,11 @@ pub(crate) fn lock(paths: &Paths) -> Result<File, ChangeError> {
     }
 }
 
+/// The command of a change that is running or was interrupted, such as `rotate-key vera`.
+pub(crate) fn unfinished(paths: &Paths) -> Result<Option<String>, ChangeError> {
+    Ok(Transaction::interrupted(paths)?.map(|change| change.command))
+}
+
 impl Transaction {
     /// The change that an earlier run left unfinished, unless the operator has replaced the roster since.
     pub(super) fn interrupted(paths: &Paths) -> Result<Option<Self>, ChangeError> {

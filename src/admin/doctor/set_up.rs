@@ -3,6 +3,7 @@
 use super::accounts::{Accounts, Cast, Role};
 use super::finding::{Group, Section};
 use super::tcp;
+use crate::admin::change;
 use crate::config::{self, ConfigError, Settings, roster};
 use crate::journal;
 use crate::protocol::roster::Roster;
@@ -10,7 +11,7 @@ use crate::protocol::types::PublicKey;
 use crate::sys::keys::{self, KeyFileError};
 use crate::sys::ownership::{Kind, Node, Unread};
 use crate::sys::paths::Paths;
-use crate::sys::{clock, files};
+use crate::sys::{clock, files, untrusted};
 use crate::wire::Proto;
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -116,6 +117,16 @@ pub fn check(node: &Node, settings: &Settings) -> Section {
     let epoch = roster.map_or_else(String::new, |roster| format!("roster {}, ", roster.epoch()));
     let personas = settings.personas.len();
     section.summed_up(format!("node {}: {epoch}{} keys and the journal are valid", settings.node, personas + 1))
+}
+
+/// Reports a `mode`, `apply`, `member` or `rotate-key` that has begun and not ended.
+pub(super) fn check_unfinished_change(paths: &Paths, section: &mut Section) {
+    // Only the owner of the keys can read the record; `check_keys` tells other users so.
+    if let Ok(Some(command)) = change::unfinished(paths) {
+        let command = untrusted::line(&command);
+        let text = format!("`zeta-bft {command}` has not finished");
+        section.warning("change-unfinished", "node", text, "unless it is still running, run it again");
+    }
 }
 
 /// Checks what each daemon reads as a user of its own. Root reads it all the same, and what it wrote under a strict umask looks well.
