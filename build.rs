@@ -45,6 +45,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     if target_glibc().is_some_and(|version| version >= (2, 36)) {
         println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
     }
+    // Only the `dist` profile has this level. Other builds must also work with gold and mold, which cannot read the script.
+    if std::env::var("OPT_LEVEL")? == "z" {
+        println!("cargo:rerun-if-changed=deploy/code-layout.ld");
+        println!("cargo:rustc-link-arg-bins=-T{}/deploy/code-layout.ld", std::env::var("CARGO_MANIFEST_DIR")?);
+    }
     Ok(())
 }
 
