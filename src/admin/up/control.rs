@@ -86,6 +86,8 @@ async fn carry_out(
     match request {
         Request::List => {}
         Request::Restart(name) => {
+            // Agents exit on purpose to load a change. Several changes in a row must not look like a crash loop.
+            pid1.reset_restart_delays();
             if let Some((unit, state)) = find(name).filter(|(_, state)| state.main_pid.is_some() && !state.job_pending)
             {
                 tracing::info!("{unit}: restarting to load the changed configuration");

@@ -203,6 +203,11 @@ impl Pid1 {
         self.table().units.iter().map(|(name, unit)| (name.clone(), unit.state)).collect()
     }
 
+    /// Forgets earlier quick exits, so that each unit's next restart has a short delay again.
+    pub(super) fn reset_restart_delays(&self) {
+        self.table().units.values_mut().for_each(|unit| unit.wait = RESTART_WAIT);
+    }
+
     /// Removes a stopped unit.
     pub(super) fn forget(&self, unit: &UnitName) {
         self.table().units.remove(unit);
