@@ -3,6 +3,7 @@
 use crate::lab::Unfit;
 use crate::node::{Config, Node};
 use crate::stage::Stage;
+use zeta_bft::protocol::statement::ReceiptKind;
 
 super::claims! {
     sixty_four_subjects_with_sixteen_steps_each_are_watched_and_repaired,
@@ -25,7 +26,10 @@ fn sixty_four_subjects_with_sixteen_steps_each_are_watched_and_repaired(stage: &
     node.sh("touch /run/u0.broken").expect_ok();
     node.signal("u0.service", "KILL");
     node.await_state("u0", "held");
-    assert_eq!((node.intents("u57"), node.intents("u0")), (1, 16));
+    // The executor may still be reading its 64 units when the quorum is healthy. A request then is aborted and made again.
+    let aborts =
+        |subject| node.receipts_of(subject).iter().filter(|receipt| receipt.kind == ReceiptKind::Abort).count();
+    assert_eq!(["u57", "u0"].map(|subject| node.intents(subject) - aborts(subject)), [1, 16]);
     node.verify();
 
     for (more, error) in [
