@@ -1,6 +1,7 @@
 //! `zeta-bft hold`
 
 use super::ask::{Target, order};
+use super::posts::hold::HeldTicks;
 use crate::commands::error::Failure;
 use crate::sys::paths::Paths;
 use crate::wire::v1::HoldRequest;
@@ -36,14 +37,19 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
     let subject = super::names::hold_target(paths, args.target.into_wire())?;
     let request = HoldRequest { subject, for_seconds, reason: args.reason };
-    if let Some(result) = super::posts::elsewhere::hold(paths, request.subject.as_deref(), for_seconds, &request.reason)
-    {
-        return result;
-    }
-    let note = super::posts::elsewhere::hold_note(paths, request.subject.as_deref());
-    let code = order(paths, async |mut operator| operator.hold(request).await)?;
-    if let Some(note) = note {
-        say!("{note}");
+    let ticks = HeldTicks::of(paths, request.subject.as_deref());
+    let code = match super::posts::elsewhere::hold(paths, request.subject.as_deref(), for_seconds, &request.reason) {
+        Some(result) => result?,
+        None => {
+            let code = order(paths, async |mut operator| operator.hold(request).await)?;
+            if let Some(ticks) = &ticks {
+                say!("{}", ticks.note());
+            }
+            code
+        }
+    };
+    if let Some(ticks) = ticks {
+        ticks.wait_until_stopped(paths, args.duration);
     }
     Ok(code)
 }

@@ -1,6 +1,7 @@
 //! `zeta-bft posts`
 
 pub(super) mod elsewhere;
+pub(super) mod hold;
 mod memory;
 
 use super::ask::{json_line, plain, print};

@@ -10,6 +10,7 @@ use crate::sys::paths::Paths;
 use crate::sys::{clock, files};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::Duration;
@@ -28,6 +29,9 @@ pub(crate) struct Board {
     pub summary: Summary,
     pub posts: Vec<PostRow>,
     pub reserves: Vec<String>,
+    /// Held personas and posts whose last tick has ended.
+    #[serde(default)]
+    pub on_hold: Vec<String>,
     pub next_rotation: Option<String>,
     pub cooldowns: Vec<CooldownRow>,
     pub incidents: Vec<IncidentRow>,
@@ -138,14 +142,25 @@ pub(crate) fn withdraw(paths: &Paths, post: u32) -> io::Result<()> {
 
 /// The posts with a fresh heartbeat and what each reports, newest first.
 pub(crate) fn live_posts(paths: &Paths, count: u32) -> Vec<(u32, Summary)> {
-    let fresh = |post| {
+    let mut live: Vec<_> = fresh_heartbeats(paths, count).collect();
+    live.sort_by_key(|(_, beat)| Reverse(beat.at_ns));
+    live.into_iter().map(|(post, beat)| (post, beat.summary)).collect()
+}
+
+/// Whether every live post has finished a round after `since` and lists all of `names` in [`Board::on_hold`].
+pub(crate) fn all_posts_hold(paths: &Paths, count: u32, names: &[String], since: Timestamp) -> bool {
+    fresh_heartbeats(paths, count).all(|(post, beat)| {
+        beat.at_ns > since.as_nanos()
+            && board_of(paths, post).is_some_and(|board| names.iter().all(|name| board.on_hold.contains(name)))
+    })
+}
+
+fn fresh_heartbeats(paths: &Paths, count: u32) -> impl Iterator<Item = (u32, Heartbeat)> {
+    (1..=count).filter_map(|post| {
         let beat: Heartbeat = read(&layout::run_dir(paths, post).join(HEARTBEAT_FILE), MAX_HEARTBEAT)?;
-        let age = Timestamp::from_nanos(beat.at_ns).age_at(clock::now()).filter(|age| *age < STALE)?;
-        Some((age, post, beat.summary))
-    };
-    let mut live: Vec<_> = (1..=count).filter_map(fresh).collect();
-    live.sort_by_key(|(age, ..)| *age);
-    live.into_iter().map(|(_, post, summary)| (post, summary)).collect()
+        let age = Timestamp::from_nanos(beat.at_ns).age_at(clock::now())?;
+        (age < STALE).then_some((post, beat))
+    })
 }
 
 pub(crate) fn summary(paths: &Paths, count: u32) -> Summary {
@@ -154,9 +169,11 @@ pub(crate) fn summary(paths: &Paths, count: u32) -> Summary {
 
 /// `None` if no post is running.
 pub(crate) fn board(paths: &Paths, count: u32) -> Option<Board> {
-    live_posts(paths, count)
-        .iter()
-        .find_map(|(post, _)| read(&layout::run_dir(paths, *post).join(BOARD_FILE), MAX_BOARD))
+    live_posts(paths, count).iter().find_map(|(post, _)| board_of(paths, *post))
+}
+
+fn board_of(paths: &Paths, post: u32) -> Option<Board> {
+    read(&layout::run_dir(paths, post).join(BOARD_FILE), MAX_BOARD)
 }
 
 /// Atomic but not synced: these files mean nothing after a reboot.

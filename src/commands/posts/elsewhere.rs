@@ -12,7 +12,7 @@ use crate::sys::paths::Paths;
 use crate::wire::v1::QuorumView;
 use std::process::ExitCode;
 
-fn config(paths: &Paths) -> Option<PostsConfig> {
+pub(super) fn config(paths: &Paths) -> Option<PostsConfig> {
     crate::config::load_extended(paths).ok()?.1.posts
 }
 
@@ -63,20 +63,6 @@ pub(in crate::commands) fn hold(
     let until = for_seconds.map(|seconds| clock::unix_ms().saturating_add(seconds.saturating_mul(1000)));
     let message = format!("{persona} is held until {}", until.map_or_else(|| "released".to_owned(), status::time));
     Some(confirm(paths, holds::place(paths, persona, until, reason), &message))
-}
-
-/// For `hold`: which ticks a hold at the warden stops. No `subject` means all subjects.
-pub(in crate::commands) fn hold_note(paths: &Paths, subject: Option<&str>) -> Option<String> {
-    let plan = config(paths)?.plan;
-    let ticks = match subject {
-        None => "all ticks on this node".to_owned(),
-        Some(name) if plan.persona(name).is_some() => format!("the ticks of {name} on every vendor"),
-        Some(name) if (1..=plan.count).any(|post| layout::subject(post).as_str() == name) => {
-            format!("the ticks at {name}")
-        }
-        Some(_) => return None,
-    };
-    Some(format!("guard posts: the hold also stops {ticks}"))
 }
 
 /// For `release`. `None` if the warden is responsible for `subject`.

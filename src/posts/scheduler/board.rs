@@ -36,12 +36,25 @@ impl Scheduler<'_> {
         Board {
             summary,
             reserves: reserves.cloned().collect(),
+            on_hold: self.on_hold(state),
             posts,
             next_rotation: self.next_rotation(state).map(time),
             cooldowns: cooldowns(state),
             incidents: incidents(state),
             warning: state.rebuild.as_ref().map(|_| "the shared state was lost; using home assignments".to_owned()),
         }
+    }
+
+    fn on_hold(&self, state: &State) -> Vec<String> {
+        if state.rebuild.is_some() {
+            return Vec::new(); // It is not known yet which ticks are running.
+        }
+        let personas = self.plan.personas.iter().map(|persona| persona.name.clone());
+        let posts = (1..=self.plan.count).map(|post| layout::subject(post).to_string());
+        let has_tick = |name: &str| {
+            state.claims().any(|claim| claim.persona == name || layout::subject(claim.post).as_str() == name)
+        };
+        personas.chain(posts).filter(|name| self.pause(state, name) == Some(Pause::Held) && !has_tick(name)).collect()
     }
 
     fn row(&self, state: &State, seat: &Seat<'_>) -> PostRow {

@@ -36,6 +36,34 @@ fn a_hold_or_a_stop_ends_a_personas_tick_on_another_vendor_and_a_stopped_post_st
 }
 
 #[test]
+fn hold_returns_once_the_ticks_that_it_stops_have_ended() {
+    let node = start("");
+    for (target, personas) in [("otto", &["otto"][..]), ("post-3", &["vera"]), ("--all", &["otto", "lior", "vera"])] {
+        personas.iter().for_each(|persona| drop(await_long_tick(&node, persona)));
+        let output = node.run(&["hold", target, "--reason", "test"]);
+        let running: Vec<_> = personas.iter().filter(|persona| is_running(&node, persona)).collect();
+        assert!(running.is_empty(), "{running:?} still running after `hold {target}`");
+        assert_eq!((output.status.code(), String::from_utf8_lossy(&output.stderr).as_ref()), (Some(0), ""));
+        node.ask(&["release", target]);
+    }
+}
+
+#[test]
+fn hold_warns_if_a_tick_cannot_be_ended() {
+    let folder = Folder::new();
+    let config = config(&folder, "").observing();
+    let node = folder.up(&config, &["--drill"]);
+    await_tick(&node, "otto", "anthropic");
+    await_long_tick(&node, "otto");
+    let frozen = crate::node::Frozen::new(&[node.pid("otto")]);
+    let output = node.run(&["hold", "otto", "--reason", "test"]);
+    let warning = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && warning.contains("a tick may still be running"), "{warning}");
+    drop(frozen);
+    node.wait_until(PATIENCE, "the tick has ended", || board(&node)["on_hold"][0] == "otto");
+}
+
+#[test]
 fn a_stop_causes_no_failover_and_a_reserve_without_a_member_can_be_held() {
     let node = start("[personas.nova]\ntick_interval = '700ms'\npreferences.model_lines = ['openai']\n");
     assert_eq!(board(&node)["reserves"][0], "nova");
@@ -44,6 +72,7 @@ fn a_stop_causes_no_failover_and_a_reserve_without_a_member_can_be_held() {
     assert_eq!(await_tick(&node, "nova", "openai").post, "2");
     await_long_tick(&node, "nova");
     node.ask(&["hold", "nova", "--reason", "test"]);
+    assert!(!is_running(&node, "nova"));
     assert_stops(&node, "nova");
     node.ask(&["release", "nova"]);
     await_tick(&node, "nova", "openai");
