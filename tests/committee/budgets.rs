@@ -21,19 +21,23 @@ fn without_drill_the_budget_stops_a_series_of_kills_visibly_and_refills() {
         node.wait_replaced("lior", &old);
         assert_eq!(node.intents("lior").len(), kills);
     }
-    // What was earned back meanwhile is spent as well.
-    while node.quorum().subject("lior")["budget"] != 0 {
-        let old = node.unit("lior");
+    // A repair may be earned back at any moment, and is then spent as well.
+    let (repairs, old) = loop {
+        let (repairs, old) = (node.intents("lior").len(), node.unit("lior"));
+        assert!(repairs < 8, "the budget does not run out");
         kill(node.pid("lior"), Signal::KILL);
+        let mut is_held = false;
+        node.wait_until(PATIENCE, "the spent budget holds lior, or lior is repaired", || {
+            let quorum = node.quorum();
+            let lior = quorum.subject("lior");
+            is_held = lior["state"] == "held" && lior["held_by"] == "budget" && quorum.code == 1;
+            is_held || node.unit("lior").incarnation != old.incarnation
+        });
+        if is_held {
+            break (repairs, old);
+        }
         node.wait_replaced("lior", &old);
-    }
-    let (repairs, old) = (node.intents("lior").len(), node.unit("lior"));
-    kill(node.pid("lior"), Signal::KILL);
-    node.wait_until(PATIENCE, "the spent budget holds lior", || {
-        let quorum = node.quorum();
-        let lior = quorum.subject("lior");
-        lior["state"] == "held" && lior["held_by"] == "budget" && quorum.code == 1
-    });
+    };
     node.wait_until(PATIENCE, "a human is called", || super::node::lines_in(&paged) > 0);
     assert!(node.metric("zeta_bft_pages_total", &["budget"]) >= 1.0);
     node.wait_until(PATIENCE, "the scrape shows it", || node.metric("zeta_bft_held", &["subject=\"lior\""]) == 1.0);

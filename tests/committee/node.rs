@@ -129,7 +129,9 @@ impl Folder {
     /// Starts the committee with exactly these flags and waits until it is ready.
     pub fn up_with(self, config: &Config, args: &[&str]) -> Node {
         let node = self.up_unchecked(config, args);
-        assert_eq!(node.quorum().code, 0, "{}", node.quorum());
+        assert!(node.banner().contains(" vendors, quorum of "), "not healthy at the start:\n{}", node.banner());
+        // On a busy machine a verdict can be stale for a moment.
+        node.wait_healthy();
         node
     }
 
