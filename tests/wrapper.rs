@@ -41,6 +41,8 @@ fn alive(pid: &str) -> bool {
 /// One node's folder, with otto configured.
 struct Node {
     dir: tempfile::TempDir,
+    /// The wrapper's `TZ`.
+    zone: Option<&'static str>,
 }
 
 impl Node {
@@ -56,7 +58,7 @@ impl Node {
             toml += "\n";
         }
         std::fs::write(paths.node_toml(), toml).unwrap();
-        Self { dir }
+        Self { dir, zone: None }
     }
 
     fn paths(&self) -> Paths {
@@ -90,6 +92,7 @@ impl Node {
             .arg("--")
             .args(tick)
             .env("D", self.dir.path())
+            .envs(self.zone.map(|zone| ("TZ", zone)))
             .env("NOTIFY_SOCKET", self.dir.path().join("nobody-listens"))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -224,6 +227,14 @@ async fn a_quota_is_environment_with_its_resume_time() {
     let now = zeta_bft::clock::unix().as_secs();
     let resume_at = last.resume_at.expect("the text names it");
     assert!(resume_at.abs_diff(now + 3 * 3600) <= PATIENCE.as_secs(), "{resume_at}");
+}
+
+#[tokio::test]
+async fn a_resume_time_without_a_zone_is_local_time() {
+    let node = Node { zone: Some("IST-5:30"), ..Node::new("tick_interval = \"1h\"\n") };
+    let wrapper = node.wrap("echo 'quota exceeded, try again at 3pm' >&2; exit 1");
+    let resume_at = wrapper.ended(1).await.last.unwrap().resume_at.expect("the text names it");
+    assert_eq!(resume_at % (24 * 3600), 9 * 3600 + 30 * 60, "15:00 IST is 09:30 UTC");
 }
 
 #[tokio::test]
