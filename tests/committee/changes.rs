@@ -119,6 +119,7 @@ fn a_tick_is_interrupted_only_on_request() {
 fn members_join_and_leave_and_a_stopped_persona_stays_stopped() {
     let node = start(|_| Config::default());
     assert!(refused(&node, &["member", "remove", "vera"]).contains("f = 1 needs at least 3 distinct vendors"));
+    assert!(refused(&node, &["member", "remove", "Vrea"]).contains("did you mean `vera`?"));
     assert!(refused(&node, &["member", "add", "riven", "--vendor", "xai"]).contains("unknown vendor `xai`"));
     kill(node.pid("lior"), Signal::TERM);
     node.wait_until(PATIENCE, "lior is stopped", || node.quorum().state("lior") == "operator");

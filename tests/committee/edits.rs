@@ -133,7 +133,8 @@ fn a_rotation_asks_for_offline_keys_before_it_changes_anything() {
     let before = state();
     assert!(files.run(&["rotate-key", "otto"], 1).contains("--operator-key FILE"));
     assert!(files.run(&["rotate-key", "otto", "--operator-key", &operator], 1).contains("--ca-key FILE"));
-    assert!(files.run(&["rotate-key", "oto"], 1).contains("the members are lior, otto, vera"));
+    assert!(files.run(&["rotate-key", "oto"], 1).contains("did you mean `otto`?"));
+    assert!(files.run(&["rotate-key", "riven"], 1).contains("the members are lior, otto, vera"));
     assert_eq!(state(), before);
     files.ok(&["rotate-key", "otto", "--operator-key", &operator, "--ca-key", &ca]);
     assert!(state().iter().zip(&before).all(|(new, old)| new != old));

@@ -56,7 +56,11 @@ pub(super) struct Next {
 
 pub(super) fn unknown(persona: &PersonaId, roster: &Roster) -> ChangeError {
     let members: Vec<_> = roster.members().map(|member| member.persona.as_str()).collect();
-    ChangeError::new(format!("`{persona}` is not a member"), format!("the members are {}", members.join(", ")))
+    let hint = match crate::sys::toml_source::nearest(persona.as_str(), members.iter().copied()) {
+        Some(name) => format!("did you mean `{name}`?"),
+        None => format!("the members are {}", members.join(", ")),
+    };
+    ChangeError::new(format!("`{persona}` is not a member"), hint)
 }
 
 /// The personas that are only in earlier rosters.
