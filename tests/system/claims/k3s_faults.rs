@@ -5,6 +5,7 @@ use crate::kube::{DATASTORE, KUBELET_KEY, Kube, SERVING_KEY, Who, prepare_kubele
 use crate::lab::Unfit;
 use crate::node::{Config, Node, WATCH};
 use crate::stage::Stage;
+use std::time::Duration;
 
 super::claims! {
     a_k3s_that_died_or_is_silent_is_started_again_and_who_cannot_be_believed_is_left_alone,
@@ -201,7 +202,8 @@ fn a_full_disk_and_the_same_last_words_of_k3s_again_are_for_a_human(stage: &'sta
     kube.await_row("disk-full", "ENVIRONMENT");
     assert_eq!(kube.done(), Vec::<String>::new());
     // Were it not stopped, it would be broken with room enough while etcd starts: that is repaired.
-    kube.ask(&["systemctl", "stop", K3S]);
+    // If the full disk has crashed etcd, the API server drains slowly. systemd kills it after 90 s at the latest.
+    kube.exec_within(Duration::from_secs(120), &["systemctl", "stop", K3S]).expect_ok();
     kube.await_state("k3s", "operator");
     kube.ask(&["rm", &format!("{place}/filler")]);
     kube.ask(&["systemctl", "restart", "etcd.service"]);
