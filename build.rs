@@ -27,8 +27,8 @@ fn commit() -> Option<String> {
     if std::env::var("PROFILE").ok()? != "release" || !Path::new(".git").exists() {
         return None;
     }
-    // `.cargo-ok` marks a checkout made by `cargo install --git`, where git may not be installed. Cargo names that
-    // directory after the commit.
+    // `.cargo-ok` marks a checkout made by `cargo install --git`. Cargo names its directory after the commit, so use
+    // that name, because git may not be installed.
     if Path::new(".cargo-ok").exists() {
         return Some(std::env::current_dir().ok()?.file_name()?.to_str()?.to_owned());
     }

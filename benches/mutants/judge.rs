@@ -16,7 +16,8 @@ pub struct Judge {
     target: &'static str,
     /// Extra Cargo arguments for building this suite.
     settings: &'static [&'static str],
-    /// The arguments for each successive run of the suite, quickest selection first. The last run includes every test.
+    /// The arguments for each successive run of the suite, quickest selection first. The last run includes all tests of
+    /// the earlier ones.
     turns: &'static [&'static [&'static str]],
 }
 
@@ -41,7 +42,7 @@ const FIRST_CLAIMS: &[&str] = &[
     "--skip=a_subject_in_cool_down",
 ];
 
-/// All unit tests except a dozen slow ones. This set catches nine mutants in ten.
+/// The `protocol` unit tests, except a dozen slow ones. This set catches nine mutants in ten.
 const QUICK_CLAIMS: &[&str] = &[
     "protocol::",
     "--skip=a_persona_asleep_between_ticks",
@@ -91,7 +92,8 @@ pub enum How {
     Failed(String),
     /// The test program died, most likely from lack of memory.
     Crashed,
-    /// The tests used more CPU time than [`SLOWER`] allows, which indicates an endless loop.
+    /// The tests exceeded their CPU time limit ([`SLOWER`]) or wall-clock limit ([`IDLE`]), which suggests an endless
+    /// loop. Holds the CPU time limit.
     Endless(Duration),
 }
 

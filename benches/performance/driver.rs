@@ -1,4 +1,5 @@
-//! Runs inside the test node: kills or stops each compared service in turn, and records when systemd restarted it.
+//! Runs inside the test node: sends SIGKILL or SIGSTOP to each benchmarked service in turn, and records when systemd
+//! restarted it.
 
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::time::{ClockId, clock_gettime};

@@ -51,7 +51,7 @@ pub fn beside_serf(table: &mut Table) -> Result<(), Unavailable> {
     Ok(())
 }
 
-/// Measures two committees over the same time, so that other load on the machine affects both alike.
+/// Measures two committees simultaneously, so that other load on the machine affects both alike.
 fn side_by_side(committees: [&Committee; 2]) -> [Usage; 2] {
     std::thread::sleep(SETTLE);
     let [first, second] = committees.map(Committee::daemons);

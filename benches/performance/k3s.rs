@@ -77,7 +77,8 @@ pub fn measure(stage: &'static Stage, table: &mut Table) -> Result<(), Unavailab
     Ok(())
 }
 
-/// Measures the agents and the API server with and without `pod_namespaces`, while one pod's status changes each second.
+/// Measures the resource use of the agents and the API server with and without `pod_namespaces`, while one pod's status
+/// changes each second.
 pub fn pods(stage: &'static Stage, table: &mut Table) -> Result<(), Unavailable> {
     let kube = Kube::with(stage, &Config::acting().ticking_every("1h").with(&subject("")))?;
     kube.set_ready(true);
@@ -107,7 +108,7 @@ pub fn pods(stage: &'static Stage, table: &mut Table) -> Result<(), Unavailable>
 /// Restarts the agents. Returns a summary of the resources used during their start-up, and then while `pod` changes
 /// once a second.
 fn pod_costs(kube: &Kube, pod: &mut Value) -> String {
-    // The CPU time of one agent and of the API server in ms, and the agent's memory in MiB.
+    // Returns the mean CPU time per agent (ms), the API server's CPU time (ms) and the mean memory per agent (MiB).
     let usage = || {
         let server = kube.ask(&["sh", "-c", "awk '{print ($14 + $15) * 10}' /proc/$(pgrep kube-apiserver)/stat"]);
         let agents = read(kube)["agent"];

@@ -8,8 +8,8 @@
 //!
 //! | Part | Measures | Needs |
 //! |---|---|---|
-//! | `systemd` | kill and hang to the new process, and the stages of that | root on Debian |
-//! | `idle` | CPU and memory of 3 and 7 members under `up`, beside serf | serf |
+//! | `systemd` | time from a kill or hang to the new process, by stage | root on Debian |
+//! | `idle` | CPU and memory of 3 and 7 members under `up`, compared with serf | serf |
 //! | `fault` | CPU while a wrapper stays dead in observe mode | |
 //! | `scale` | repair time and memory of 3 and 7 members, and 16 members left alone | |
 //! | `extras` | the added idle cost of guard posts and the fleet layer | etcd |

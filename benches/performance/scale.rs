@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use std::time::Duration;
 use zeta_bft::clock;
 
-/// The pause before the first query after a kill, so that measuring does not slow the repair.
+/// The pause before each kill, and between the kill and the first query, so that measuring does not slow the repair.
 const HANDS_OFF: Duration = Duration::from_millis(150);
 
 pub fn measure(table: &mut Table) -> Result<(), Unavailable> {
@@ -27,7 +27,8 @@ pub fn measure(table: &mut Table) -> Result<(), Unavailable> {
     Ok(())
 }
 
-/// The median time from killing a wrapper until `up` has started the next one. Adds a row for the growth of memory.
+/// Returns the median time from killing a wrapper until `up` has restarted it. Also adds a row to `table` that compares
+/// memory use before and after the kills.
 fn repair_ms(table: &mut Table, members: usize, kills: usize) -> Result<f64, Unavailable> {
     let committee = Committee::start(members, "")?;
     let trial = |n: usize| {

@@ -1,11 +1,12 @@
 //! Measures how long a restart takes on a node booted with systemd.
 //!
-//! All contestants take turns on one node. A repair is timed from just before the signal to `ExecMainStartTimestampMonotonic`.
+//! The compared services (contestants) are sent SIGKILL or SIGSTOP in turn, on one node. A repair is timed from just
+//! before the signal to `ExecMainStartTimestampMonotonic`.
 //!
 //! | Contestant | Restarted by |
 //! |---|---|
 //! | `restart-0` | systemd, with `RestartSec=0` |
-//! | `floor` | a root process that calls `RestartUnit` on systemd's signal, without quorum, journal or recheck |
+//! | `floor` | a root process that calls `RestartUnit` as soon as systemd reports the failure, without quorum, journal or recheck |
 //! | `floor, wrapper's settings` | the same, for a copy of the wrapper's unit file |
 //! | `unit` | zeta-bft; the unit is the same as `floor`'s |
 //! | `wrapper` | zeta-bft; a persona's unit as shipped |

@@ -18,7 +18,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 const RECOVERY: Duration = Duration::from_secs(240);
 /// A suspicion this soon after recovery is not counted as false, since reports take time to spread.
 const GRACE: Duration = Duration::from_secs(1);
-/// Like [`GRACE`], for serf, whose gossip is slower.
+/// A serf suspicion this soon after recovery is not counted as false. Longer than [`GRACE`], because serf's gossip is
+/// slower.
 const RING_GRACE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +49,8 @@ impl Event {
     }
 }
 
-/// The period during which a subject had an injected fault, in Unix time.
+/// The period in which suspecting a subject is justified: from an injected fault until shortly after recovery, in Unix
+/// time.
 #[derive(Clone, Debug)]
 struct Harm {
     subject: String,

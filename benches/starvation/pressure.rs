@@ -12,8 +12,8 @@ use std::time::Duration;
 /// The open-file limit of every committee and serf process. An idle warden uses 24.
 pub const FILES: u8 = 40;
 /// How long the flooding connections stay open, and then how long they stay closed. The warden reads an unresponsive
-/// process's CPU time twice, one challenge timeout apart. This value makes one of those reads fall within a flood,
-/// where it fails for lack of file descriptors.
+/// process's CPU time twice, one challenge timeout apart. With this period, one of the two reads happens while the
+/// connections have used up the warden's file descriptors.
 const CROWDED: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -86,7 +86,7 @@ impl Record {
         Self { seed, ..Self::default() }
     }
 
-    /// Sorted detection times in milliseconds, under one kind of pressure or all.
+    /// Sorted detection times in milliseconds. If `under` is given, only those measured under that pressure.
     pub fn millis(&self, who: Who, fault: Fault, under: Option<Pressure>) -> Vec<f64> {
         let these = self.samples.iter().filter(|sample| {
             sample.who == who && sample.fault == fault && under.is_none_or(|pressure| sample.pressure == pressure)

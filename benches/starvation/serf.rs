@@ -76,8 +76,8 @@ impl Ring {
         others(index).try_fold(Duration::ZERO, |latest, by| first(by).map(|at| latest.max(at)))
     }
 
-    /// Whether both other members see member `index` as alive, judged by each one's last log entry. Waiting for two
-    /// rejoin entries would not work: a member logs a rejoin only if it had reported the failure.
+    /// Whether both other members see member `index` as alive: the last join or failure that each logged for it is a
+    /// join. Waiting for new joins would not work, because a member logs a rejoin only if it had reported the failure.
     pub fn is_known(&self, index: usize) -> bool {
         let said = self.said();
         let last =

@@ -1,8 +1,8 @@
 //! Fuzzes receipts, certificates and equivocation proofs from an attacker that holds every key. Even so, a certificate
 //! may pass only with votes from q vendors, and a proof only with two statements that share a sequence number.
 //!
-//! The input is a statement's payload. Each envelope in it is re-signed with its author's key, so that the fuzzer gets
-//! past the signature checks.
+//! The input is an encoded receipt or proof. Each envelope in it is re-signed with its author's key, so that the fuzzer
+//! gets past the signature checks.
 
 use super::world::{PERSONAS, key, roster, sealed, session_key};
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ fn signer(persona: &PersonaId) -> Option<&'static SigningKey> {
     PERSONAS.iter().any(|(name, _)| *name == persona.as_str()).then(|| session_key(persona.as_str()))
 }
 
-/// Signs an envelope again with the key of the author that it names.
+/// Signs an envelope again with its author's key. Returns it unchanged if the author cannot be determined.
 fn resigned(envelope: &Envelope) -> Envelope {
     let payload = &envelope.payload;
     match envelope.domain {
@@ -79,7 +79,8 @@ pub(crate) fn certificate(data: &[u8]) {
     authorised(&receipt, found.vendors());
 }
 
-/// Checks independently that a quorum authorised the repair (rule S1).
+/// Asserts that a quorum authorised the repair (rule S1 in docs/protocol.md), without using the code under test to
+/// count the votes.
 fn authorised(receipt: &Receipt, counted: &BTreeSet<VendorId>) {
     let certificate = receipt.certificate.as_ref().expect("one was checked");
     let episode: EpisodeStatement = Proto.decode(&certificate.episode.payload).expect("it was checked");

@@ -57,7 +57,7 @@ fn usable(settings: &Settings, again: &Settings) {
     assert_eq!(drill.policy.digest, settings.policy.digest);
 }
 
-/// Asserts that an error names its file and a position in it.
+/// Asserts that an error names its file and, for `ConfigError::Written`, a valid position in that file.
 fn complains(error: &ConfigError, files: &[(&str, &str)]) {
     let said = error.to_string();
     assert!(files.iter().any(|(name, _)| said.starts_with(name)), "{said}");

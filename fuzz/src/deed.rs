@@ -16,7 +16,8 @@ fn order(mut bytes: &[u8]) -> Option<Deed> {
     block_on(deed::take(&mut bytes)).ok()
 }
 
-/// Parses a request as the executor does.
+/// Parses a request as the executor does. Asserts that it round-trips, and that a missing field, an extra field or a
+/// missing newline makes it invalid.
 fn asked(data: &[u8]) {
     let Some(deed) = order(data) else { return };
     let line = deed.to_line();
@@ -47,7 +48,7 @@ fn answer(mut bytes: &[u8]) -> Result<ActReport, BackendError> {
     block_on(deed::answer(&mut bytes))
 }
 
-/// Parses a reply as the warden does.
+/// Parses a reply as the warden does. Asserts that it round-trips, and that a truncated reply is an error.
 fn answered(data: &[u8]) {
     let went = answer(data);
     let mut written = Vec::new();

@@ -183,7 +183,8 @@ pub(crate) fn look(data: &[u8]) {
     }
 }
 
-/// Gives the sample one log line: as the fatal line, as an error line that the collector counted, or both.
+/// Reads a log line from the input. Flags in the input decide whether it becomes the sample's fatal line, and how often
+/// it is counted in the sample's log summary.
 fn add_log_line(sample: &mut Sample, data: &mut Reader<'_>) {
     let flags = data.byte();
     let line = String::from_utf8_lossy(data.frame()).into_owned();

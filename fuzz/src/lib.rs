@@ -1,8 +1,8 @@
 //! The bodies of the fuzz targets. `fuzz_targets/` feeds them from libFuzzer, and `tests/core/recordings/corpus.rs`
 //! from the committed corpus.
 //!
-//! * A target asserts more than the absence of panics: parsed input round-trips, rejected input changes nothing, and
-//!   accepted input was signed.
+//! * A target asserts more than the absence of panics. For example, parsed input round-trips, rejected input changes
+//!   nothing, and accepted input was signed.
 //! * [`run`] limits the CPU time per input, so superlinear cost counts as a failure.
 //! * A target is deterministic and uses no clock, network or file.
 #![forbid(unsafe_code)]
@@ -25,7 +25,7 @@ use std::time::Duration;
 
 pub type Body = fn(&[u8]);
 
-/// Every target, by the name of its corpus and of its file in `fuzz_targets`.
+/// Every fuzz target's name and body. The name is also that of its corpus directory and its binary.
 pub const TARGETS: &[(&str, Body)] = &[
     ("certificate", certificates::certificate),
     ("config", config::config),

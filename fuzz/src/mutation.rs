@@ -1,8 +1,9 @@
 //! Structure-aware mutations.
 //!
-//! One extra byte in a vote invalidates the lengths of the vote, its envelope, the certificate and the record, so the
-//! decoder rejects the input before any rule runs. Half of libFuzzer's mutations are therefore made here: one field is
-//! changed, removed or repeated, and the enclosing lengths are recomputed. In text, a number or a line is changed.
+//! Random byte mutations rarely get past the decoder. One extra byte in a vote invalidates the length prefixes of the
+//! vote, its envelope, the certificate and the record, so the decoder rejects the input before any rule runs. Half of
+//! libFuzzer's mutations are therefore made here: one field is changed, removed or repeated, and the enclosing lengths
+//! are recomputed. In text, a number or a line is changed.
 
 use super::{Reader, framed};
 use prost::encoding::{decode_varint, encode_varint};
@@ -46,7 +47,8 @@ pub fn in_form(target: &str, input: &[u8], dice: &mut Dice, blind: Blind) -> Opt
     Some([&input[..head], &changed].concat())
 }
 
-/// Removes or repeats one part, swaps two, or changes one with `within`.
+/// Makes one random change to `parts`: removes an element, duplicates one, swaps two, or mutates one with `within`.
+/// `None` if `parts` is empty.
 fn one_of<T: Clone>(parts: &mut Vec<T>, dice: &mut Dice, within: impl FnOnce(&mut T, &mut Dice)) -> Option<()> {
     let (at, other) = (dice.below(parts.len()), dice.below(parts.len()));
     let part = parts.get_mut(at)?;
@@ -147,7 +149,7 @@ fn records(bytes: &[u8], kind: usize, dice: &mut Dice, blind: Blind) -> Option<V
     Some(records.iter().map(|(kind, record)| [kind, &framed(record)[..]].concat()).collect::<Vec<_>>().concat())
 }
 
-/// Mutates a line of TOML: uncomments it, or changes a quoted string.
+/// Mutates one line of TOML: removes, duplicates, moves or uncomments it, or changes one of its quoted strings.
 fn line(text: &str, dice: &mut Dice, blind: Blind) -> Option<Vec<u8>> {
     let mut lines: Vec<String> = text.split_inclusive('\n').map(str::to_owned).collect();
     one_of(&mut lines, dice, |line, dice| {

@@ -321,7 +321,7 @@ fn k3s(root: &Path) -> Vec<Seed> {
         let quiet = entry(2, &"I0102 03:04:05 all is well".into());
         let journal = [&[1], quiet.as_bytes(), entry(2, &text.as_str().into()).as_bytes()].concat();
         seeds.push(seed("k3s_journal", &format!("line-{number}"), &journal));
-        // A sample of a failed k3s unit: the ports refuse connections, and only the last error line is known.
+        // Encode three samples of a failed k3s unit whose ports refuse connections, with `text` as its fatal line.
         let mut look = vec![0];
         for _ in 0..3 {
             look.extend_from_slice(&[5 + 12, 0, 0x20, 200, 0]);
@@ -339,7 +339,7 @@ fn k3s(root: &Path) -> Vec<Seed> {
     seeds.push(seed("k3s_journal", "secret", &[&[0], entry(2, &secret.as_str().into()).as_bytes()].concat()));
     let bytes: serde_json::Value = b"panic: \x1b[31mred\x08\xff".as_slice().into();
     seeds.push(seed("k3s_journal", "bytes", &[&[0], entry(3, &bytes).as_bytes()].concat()));
-    // A k3s that has run for an hour and fails its datastore readiness check.
+    // Encode four samples of a k3s that has run for an hour and fails its datastore readiness check.
     let mut look = vec![0];
     for _ in 0..4 {
         look.extend_from_slice(&[0, 0, 0x20, 0x10, 0x0e, 5, 5, 6, 0x90, 0x01]);

@@ -43,7 +43,8 @@ where
     Some(statement)
 }
 
-/// Like [`decoded`], and asserts that the signature is checked first and the signed bytes are preserved.
+/// Checks the round trip with [`decoded`], then signs the bytes. Asserts that opening the envelope preserves them, and
+/// that a bad signature is reported before any decoding error.
 fn signed<T: Statement + Clone + PartialEq + Debug>(bytes: &[u8])
 where
     Proto: Codec<T>,

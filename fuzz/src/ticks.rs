@@ -1,4 +1,5 @@
-//! Fuzzes the classification of a tick from its CLI's output and exit, with an adapter and with the default patterns.
+//! Fuzzes the classification of a tick from its CLI's output and exit status, both by the CLI's own output parser and
+//! by the default fault patterns.
 
 use super::{Reader, is_plain};
 use std::sync::OnceLock;
@@ -12,7 +13,7 @@ use zeta_bft::protocol::evidence::{FaultClass, Reason};
 use zeta_bft::protocol::types::VendorId;
 
 const VENDORS: [&str; 4] = ["anthropic", "google-gemini", "openai", "xai-grok"];
-/// The wall clock of the targets: 2026-01-05, a Monday.
+/// The fixed current time for this target, in Unix seconds: 2026-01-05, a Monday.
 const NOW: i64 = 1_767_600_000;
 /// The longest accepted wait for a quota reset, in seconds: 35 days.
 const FURTHEST: u64 = 35 * 24 * 3600;
@@ -101,7 +102,7 @@ fn soon(resume_at: Option<u64>) {
     assert!(wait.is_some_and(|wait| wait <= FURTHEST), "{wait:?}");
 }
 
-/// Captures a stream's tail, and asserts that chunking does not change it.
+/// Captures `bytes` in a `Tail`, and asserts that the result is the same whether they arrive at once or in pieces.
 fn tail(bytes: &[u8]) -> Tail {
     let (mut whole, mut pieces) = (Tail::new(), Tail::new());
     whole.push(bytes);

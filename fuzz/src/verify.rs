@@ -50,7 +50,8 @@ pub(crate) fn verify(data: &[u8]) {
     file(&disk.bytes());
 }
 
-/// Verifies arbitrary bytes as a file.
+/// Runs `verify` on arbitrary bytes. Asserts that only known signed data is reported as ok, and that the exit code
+/// matches the report.
 fn file(data: &[u8]) {
     let report = inspect(roster().clone(), &[("F", data)]);
     assert_eq!(report, inspect(roster().clone(), &[("F", data)]), "verification is deterministic");

@@ -33,7 +33,8 @@ pub(crate) fn shared_families(settings: &Settings) -> Vec<(String, String)> {
     warnings
 }
 
-/// The model families that a member can run, each with the CLI or model that indicates it.
+/// The model families that a persona can run, each with a description of the CLI or model that it was inferred from.
+/// The description is `None` if only the persona's vendor is known.
 fn families_of<'a>(persona: &'a PersonaSettings, settings: &Settings) -> Vec<(&'a str, Option<String>)> {
     let vendor = persona.vendor.as_str();
     let Some(cli) = persona.cli() else { return vec![(vendor, None)] };

@@ -217,7 +217,7 @@ async fn check_bus(node: &Node, settings: Option<&Settings>, polkit_unit: Option
 /// Each user's rights according to `sudo -l`. Users whose rights could not be listed are absent.
 pub(crate) async fn sudo_rights(cast: &Cast, accounts: &Accounts) -> BTreeMap<String, sudoers::SudoRights> {
     let mut reported = BTreeMap::new();
-    // List other users' rights only as root. sudo would ask any other caller for a password.
+    // Skip the query unless running as root, because sudo would ask any other user for a password.
     if !rustix::process::geteuid().is_root() {
         return reported;
     }

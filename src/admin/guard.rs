@@ -60,8 +60,8 @@ impl Found {
         !self.setup.server && listens(self.setup.kubelet) == Some(true) && listens(self.setup.kube_proxy) == Some(false)
     }
 
-    /// The text of the `conf.d` file. Ports and the node name are omitted: the collector discovers them at each k3s
-    /// start.
+    /// The text of the `conf.d` file that makes this k3s a subject. Ports and the node name are omitted, because the
+    /// collector discovers them at each k3s start.
     pub(crate) fn subject(&self, credentials: &Path, has_certificate: bool, lacks_kube_proxy: bool) -> String {
         let quoted = |path: &Path| toml::Value::from(path.to_string_lossy().into_owned());
         let role = if self.setup.server { "server" } else { "agent" };

@@ -108,7 +108,8 @@ impl Report {
         if let Some(remedy) = report.error_line.as_deref().and_then(zeta_bft_harness::login_remedy) {
             report.next_step = progress::next_step(&site.runbooks, view, subject).or_else(|| Some(remedy.to_owned()));
         }
-        // For a unit that crashes, keep its own error line, which is more useful than the result of the agents' probes.
+        // Do not apply the agents' finding to a unit that crashes, because it would replace the unit's own, more useful
+        // error line.
         let crashes = subject.kind == "unit" && !matches!(found.reason, Some(Reason::ProbeFailed | Reason::WantsHuman));
         if is_k3s_finding(found) && !crashes {
             report.add_agreed_finding(view.threshold as usize);
@@ -132,8 +133,8 @@ impl Report {
         }
     }
 
-    /// Uses a k3s rule's advice only if `threshold` agents matched that rule, so that one agent cannot dictate the next
-    /// step.
+    /// Adds the advice and error line from the agents' k3s finding or probe result. At least `threshold` agents must
+    /// give the same advice, so that one agent cannot dictate the next step.
     fn add_agreed_finding(&mut self, threshold: usize) {
         let same = |look: &LookView| self.looks.iter().filter(|other| other.says == look.says).count();
         let seen = |look: &&LookView| self.looks.iter().filter(|other| other.seen == look.seen).count();
@@ -175,8 +176,8 @@ impl Report {
             let text = match (label, &self.error_line) {
                 ("Error", Some(line)) => zeta_bft_untrusted::quoted(line),
                 ("Check", _) => zeta_bft_untrusted::quoted(&text),
-                // Leave these two fields unchanged, because they hold commands for the operator to copy. That is safe
-                // because their text comes from a quorum or from this program.
+                // Do not sanitise these two fields, because they hold commands for the operator to copy. Their text is
+                // safe: it comes from a quorum of agents or from this program.
                 ("Way back" | "Next step", _) => text,
                 _ => zeta_bft_untrusted::field(&text),
             };
@@ -185,7 +186,8 @@ impl Report {
         [self.headline.clone()].into_iter().chain(details).collect()
     }
 
-    /// Names the catalogue's runbooks for the k3s rule that `threshold` agents matched.
+    /// A hint that names the shipped runbooks for the current k3s fault. `None` unless at least `threshold` agents
+    /// matched the same k3s rule.
     fn runbook_hint(&self, threshold: usize, runbooks: &[RunbookSettings]) -> Option<String> {
         let is_agreed = |look: &&LookView| self.looks.iter().filter(|other| other.row == look.row).count() >= threshold;
         let binary_changed = self.changes.as_ref().is_some_and(Changes::has_new_binary);

@@ -1,11 +1,12 @@
 //! `zeta-bft up`: runs the whole committee as child processes, with this process as their service manager.
 //!
 //! * [`folder`] locks and initialises the state directory, [`pid1`] supervises the units, and [`act`] runs the repairs
-//!   that the warden authorises. [`server`] is the socket through which the warden and agents reach them.
+//!   that the warden authorises. [`server`] is the socket through which the warden and agents query units and request
+//!   repairs.
 //! * [`parent`] and [`parent_guard`] make sure that no child outlives `up`.
 //! * `banner` and `events` print the output for the operator.
-//! * A unit that fails before the committee is ready stops everything, so that a port in use does not cause a restart
-//!   loop.
+//! * If a unit fails before the committee is ready, `up` stops all units and exits, so that a port in use does not
+//!   cause a restart loop.
 //! * SIGTERM, SIGINT or SIGHUP stops the wrappers, then the agents, then the warden.
 
 pub mod act;
@@ -174,7 +175,8 @@ fn units(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbosity) 
     units
 }
 
-/// Waits until the committee is healthy or [`READY_LIMIT`] has passed. Returns the warden's last view.
+/// Waits until the committee is healthy and any guard posts are staffed, for at most [`READY_LIMIT`]. Returns the
+/// warden's last view.
 async fn readiness(folder: &Folder) -> Option<QuorumView> {
     let mut last = None;
     let watch = async {

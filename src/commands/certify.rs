@@ -63,7 +63,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 }
 
 /// Issues the agents' certificates during `init`. If the CA exists but its key is offline, only checks the existing
-/// ones.
+/// certificates.
 pub(super) fn first(paths: &Paths, roster: &Roster) -> Result<(), Failure> {
     if paths.tls_ca().exists() && !paths.ca_key().exists() {
         return check_agents(paths, roster).map_err(|error| {

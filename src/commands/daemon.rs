@@ -38,7 +38,8 @@ impl LogFormat {
     }
 }
 
-/// Starts the log on standard error, from `info` up unless `RUST_LOG` says otherwise.
+/// Starts the log on standard error. Unless the brief log is selected, `RUST_LOG` sets the filter, which defaults to
+/// `info`.
 pub fn start_log() {
     start_log_to(|| log::Stderr, Terminal::stderr().has_colour());
 }

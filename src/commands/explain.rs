@@ -36,7 +36,8 @@ pub struct Args {
     json: bool,
 }
 
-/// Fails with exit code 3 if the warden does not answer or does not know the subject.
+/// Runs `zeta-bft explain`. Fails with exit code 3 if the warden does not answer, or if the subject or episode is
+/// unknown.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let is_episode = args.about.parse::<EpisodeId>().is_ok();
     let about = if is_episode { args.about } else { names::subject(paths, &args.about, 3).map_err(|e| e.code(3))? };
@@ -82,7 +83,8 @@ fn no_such_episode(paths: &Paths, episode: &str, recorded: std::io::Result<past:
     failure.code(3)
 }
 
-/// Prints the warden's explanation, plus the subject's details and older repairs from the journal.
+/// Prints the warden's explanation and the subject's details. For a past episode, adds its repairs and approvals from
+/// the journal.
 async fn explain(
     paths: &Paths,
     about: &str,

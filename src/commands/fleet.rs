@@ -266,7 +266,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
 }
 
-/// The fleet's problems, for `status`. Empty if the node is not in a fleet.
+/// The fleet's problems, for `status`. Empty if the node is not in a fleet or its configuration cannot be loaded.
 pub(super) async fn troubles(paths: &Paths) -> Result<Vec<Trouble>, String> {
     let paths = FleetPaths(paths.clone());
     let Ok(settings) = settings(&paths) else { return Ok(Vec::new()) };

@@ -125,7 +125,8 @@ fn list_runbooks(settings: &config::Settings) {
     }
 }
 
-/// Issues the agents' client certificate and authorises it in the cluster. If this fails, k3s is still guarded.
+/// Issues the agents' client certificate, unless it `exists`, and installs its RBAC manifest. If issuing fails, only
+/// warns, because k3s can be guarded without the certificate.
 fn issue_credential(found: &Found, exists: bool) -> Result<(), Failure> {
     let server = found.setup.data_dir.join("server");
     if !exists {

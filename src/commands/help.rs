@@ -66,7 +66,8 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
 /// The commands whose own help shows `--log-format`.
 const LOGGING: [&str; 5] = ["up", "warden", "agent", "wrap", "post"];
 
-/// Adds the grouped list and the examples to the derived command line.
+/// Adds the grouped command list and the examples to `cli`'s help, and shows `--log-format` for the [`LOGGING`]
+/// commands.
 pub(super) fn arrange(mut cli: Command) -> Command {
     let header = *Styles::default().get_header();
     let template = format!(

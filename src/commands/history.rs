@@ -68,7 +68,8 @@ impl Args {
     }
 }
 
-/// Fails if the warden is unreachable, or if the options need the journal and it cannot be opened.
+/// Runs `zeta-bft history`. Fails if the warden is unreachable (unless `--offline`), or if `--offline` or `--operator`
+/// is given and the journal cannot be opened.
 pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
     args.subject = args.subject().map(|typed| resolve(paths, typed, args.offline)).transpose()?;
     let journal = paths.journal();

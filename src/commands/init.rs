@@ -109,8 +109,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     Ok(if certified.is_ok() { done } else { ExitCode::FAILURE })
 }
 
-/// Waits until the agents have reported to the warden, and prints the node's status. Does nothing if the warden is not
-/// running.
+/// Waits up to `START_LIMIT` for the agents to report to the warden, then prints the node's status. Does nothing if the
+/// warden does not answer.
 fn await_start(paths: &Paths) -> Result<(), Failure> {
     let deadline = clock::deadline(tracker::START_LIMIT);
     block_on(async {
@@ -144,7 +144,8 @@ fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
     Ok(done)
 }
 
-/// Writes the polkit rule and activates the units. A failed step is reported and the others still run.
+/// Updates the polkit rule and the agents' sandbox and, unless `no_start`, activates the units. With `take_back`, also
+/// stops the units of removed personas. A failed step is reported and the others still run.
 fn follow(settings: &Settings, no_start: bool, take_back: bool) -> ExitCode {
     let mut failed = false;
     match outside::write_rule(Path::new(outside::POLKIT_RULES)) {
@@ -206,7 +207,7 @@ fn activate(settings: &Settings, retire: bool) -> Result<(), Failure> {
         .hint("find the cause with `journalctl -u UNIT`; `zeta-bft init --refresh` then shows what is left to do"))
 }
 
-/// Prints and runs one command for `units`, if there are any. Returns whether it succeeded.
+/// Prints and runs `systemctl VERB UNITS`, unless `units` is empty. Returns false if the command failed.
 fn run_systemctl(verb: &[&str], units: &[String]) -> bool {
     if units.is_empty() {
         return true;

@@ -1,4 +1,4 @@
-//! The commands, one per file. All argument parsing and terminal output is here.
+//! The command line: argument parsing, and the modules that run the commands and print their output.
 
 mod adopt;
 pub mod agent;

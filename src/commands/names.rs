@@ -90,7 +90,8 @@ impl Names {
         self
     }
 
-    /// Resolves `typed` to its configured name. `code` is the exit code if that fails.
+    /// Resolves `typed` to its configured name. If that fails, the exit code is `code`, or [`BAD_USAGE`] if `typed` is
+    /// not a valid name.
     pub(super) fn resolve(&self, typed: &str, code: u8) -> Result<String, Failure> {
         self.find(typed).map_err(|failure| failure.code(if SubjectName::new(typed).is_ok() { code } else { BAD_USAGE }))
     }
@@ -160,7 +161,8 @@ impl Names {
             return Ok(typed.to_owned());
         }
         let view = block_on(async { Ok(ask_quorum(&paths.inspect_socket(), QuorumRequest::default()).await.ok()) })?;
-        // If the warden does not answer, keep the name. The command itself reports the unreachable warden.
+        // If the warden does not answer, accept an unknown name unchanged. The command itself will report the
+        // unreachable warden.
         let Some(view) = view else { return self.resolve_or_keep(typed, code) };
         for name in running(&view) {
             self.add(name, None);
@@ -197,7 +199,8 @@ pub(super) fn persona(paths: &Paths, typed: &str) -> Result<PersonaId, Failure> 
     PersonaId::new(&name).map_err(|error| Failure::new(error).code(BAD_USAGE))
 }
 
-/// Resolves a persona. An unknown name is accepted, because an interrupted command may already have removed it.
+/// Resolves a persona. Accepts an unknown name, because an interrupted command may already have removed that persona
+/// from the configuration.
 pub(super) fn persona_or_former(paths: &Paths, typed: &PersonaId) -> Result<PersonaId, Failure> {
     let names = config::load(paths).map_or_else(|_| Names::new("persona"), |settings| Names::personas(&settings));
     PersonaId::new(&names.resolve_or_keep(typed.as_str(), 1)?).map_err(|error| Failure::new(error).code(BAD_USAGE))

@@ -11,7 +11,7 @@ use zeta_bft_config::settings::CommandSettings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, files};
 
-/// The maximum size of a notice, in bytes.
+/// The maximum size of a queued page's file.
 const MAX_BYTES: u64 = 16 * 1024;
 
 /// Deliver one page as configured in `[page]` (started by `zeta-bft-page@.service`).

@@ -57,7 +57,7 @@ pub(super) fn staffing(paths: &Paths) -> Option<Summary> {
     Some(status::summary(paths, plan(paths)?.count))
 }
 
-/// The configuration, which must have `[posts]`.
+/// Loads the configuration and splits off its `[posts]` section. Fails if there is no such section.
 pub(super) fn load(paths: &Paths) -> Result<(Settings, PostsConfig), Failure> {
     let mut settings = zeta_bft_config::load(paths).map_err(super::misconfigured)?;
     let posts = settings.posts.take().ok_or_else(|| {

@@ -55,7 +55,7 @@ enum Whom<'a> {
     There(Remote),
 }
 
-/// Fails with exit code 3 if neither the warden nor an agent answers.
+/// Runs `zeta-bft quorum`. The exit code is 3 if the subject is unknown or the warden's own view is unavailable.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let local = args.subject.as_deref().filter(|_| args.connect.is_none());
     let mut request = QuorumRequest { subject: local.map(|typed| names::subject(paths, typed, 3)).transpose()? };

@@ -62,7 +62,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints a line. A closed pipe must not stop the committee.
+/// Prints a line and ignores write errors, so that a closed pipe does not stop the committee.
 fn say(line: &str) {
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());

@@ -35,7 +35,7 @@ pub struct Args {
     roster: Option<PathBuf>,
 }
 
-/// Prints each failed check, and sets the exit code accordingly.
+/// Verifies the files, prints the results, and returns the exit code described in [`Args`].
 ///
 /// # Errors
 /// [`Failure`] if the roster is unusable or the output cannot be written.

@@ -52,8 +52,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
     let mut keeper = Keeper::default();
     if args.command.is_empty() {
-        // Keep a last-known-good copy only when running the configured command. Ticks of another command say nothing
-        // about the configured CLI.
+        // Keep a last-known-good copy of the CLI only when running the configured command, because ticks of another
+        // command do not show whether the configured CLI works.
         keeper = Keeper::new(members(&settings), &args.persona);
     } else {
         // Keep a probe that the operator configured, but derive the default one from the new command.

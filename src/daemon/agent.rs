@@ -6,7 +6,7 @@
 //! * The agent makes its own observations: unit states from the service manager, and pings and tick states from each
 //!   wrapper, whose process is identified by the kernel.
 //! * Peer messages are rate-limited per peer before verification and wait in bounded queues, votes first. Challenges,
-//!   own observations and the warden's messages have priority over them.
+//!   the agent's own observations and the warden's messages have priority over peer messages.
 //! * Every connection reconnects with backoff. The agent never contacts a vendor.
 
 mod configuration;

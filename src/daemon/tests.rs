@@ -13,7 +13,7 @@ use zeta_bft_net::v1::{HoldView, PersonaView, QuorumView, SubjectView, VerdictVi
 use zeta_bft_warden::metrics::{PAGES, REFUSED, WardenMetrics};
 use zeta_bft_wrapper::WrapperMetrics;
 
-/// A parser for text format 0.0.4 that is slightly stricter than `promtool check metrics`.
+/// A parser for Prometheus text format 0.0.4 that is slightly stricter than `promtool check metrics`.
 struct Scrape {
     kinds: BTreeMap<String, String>,
     samples: BTreeMap<String, f64>,

@@ -166,7 +166,7 @@ impl Node {
         view["nodes"].as_array().into_iter().flatten().find(|node| node["node"] == name).cloned().unwrap_or_default()
     }
 
-    /// The names of the nodes that hold a fleet repair slot.
+    /// The names of the nodes that hold a fleet repair slot. `None` if this node has no view of the fleet.
     pub fn holders(&self) -> Option<Vec<String>> {
         let name = |slot: &Value| slot["node"].as_str().unwrap_or("?").to_owned();
         Some(self.view()["slots"].as_array()?.iter().map(name).collect())

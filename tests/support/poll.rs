@@ -8,7 +8,8 @@ const MAX_PAUSE: Duration = Duration::from_millis(300);
 /// Polls until a condition is true. Returns false on timeout.
 ///
 /// A check that starts a process is expensive, so during a long wait the pause grows to four times the duration of a
-/// check. The pause stays below a quarter of the time waited so far, so that short waits end promptly.
+/// check. So that short waits end promptly, the pause is limited to a quarter of the time waited so far. The result is
+/// then clamped between `min_pause` and `MAX_PAUSE`.
 pub fn until(limit: Duration, min_pause: Duration, mut holds: impl FnMut() -> bool) -> bool {
     let start = clock::now();
     loop {

@@ -26,8 +26,8 @@ impl From<std::io::Error> for Unavailable {
 }
 
 impl Unavailable {
-    /// Turns this reason into a skipped or failed test. A failed download normally skips the test; with `CI=true` the
-    /// test fails instead.
+    /// Turns this reason into a test result. `Unsupported` skips the test and `Broken` fails it. `FetchFailed` skips
+    /// it, or fails it with `CI=true`.
     pub fn outcome(&self) -> Result<Completion, Failed> {
         let ci = std::env::var_os("CI").is_some_and(|ci| ci == "true");
         match self {
@@ -38,7 +38,7 @@ impl Unavailable {
     }
 }
 
-/// Installs whichever of these `(program, package)` pairs is missing.
+/// For each `(program, package)` pair, installs the package if the program is missing. Installing needs root on Debian.
 pub fn install(programs: &[(&str, &str)]) -> Result<(), Unavailable> {
     let mut missing: Vec<_> =
         programs.iter().filter(|(name, _)| !is_installed(name)).map(|(_, package)| *package).collect();

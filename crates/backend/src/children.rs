@@ -1,4 +1,4 @@
-//! Lists the children of a process. `procfs-core` has no parser for these files.
+//! Lists the children of a process from `/proc/PID/task/*/children`, for which `procfs-core` has no parser.
 
 /// The children of all threads of `parent`, including zombies. Fails on a kernel without `CONFIG_PROC_CHILDREN`.
 pub fn listed_children(parent: u32) -> std::io::Result<Vec<u32>> {

@@ -7,7 +7,8 @@ use procfs_core::process::{Schedstat, Stat};
 use std::time::Duration;
 use zeta_bft_core::protocol::cpu::{CpuReading, Standing};
 
-/// Reads the scheduler statistics of process `pid`. Returns `None` if the process is gone or its state is unknown.
+/// Reads the scheduler statistics of process `pid`. Returns `None` if its `/proc` files are unreadable or its state is
+/// unknown.
 pub fn read(pid: u32) -> Option<CpuReading> {
     // The state must be read before the times: see [`CpuReading::standing`].
     let standing = standing(&Stat::from_file(format!("/proc/{pid}/stat")).ok()?)?;

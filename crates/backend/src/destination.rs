@@ -5,7 +5,8 @@ use std::fmt;
 /// Maximum number of `alertmanager` URLs.
 pub const MAX_ALERTMANAGERS: u8 = 8;
 
-/// A page destination, stored and shown by its config key. The second Alertmanager is `alertmanager-2`, and so on.
+/// A page destination, serialised and displayed as its key in `[page]`. Alertmanagers after the first are numbered:
+/// `alertmanager-2`, and so on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub enum Destination {

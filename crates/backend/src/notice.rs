@@ -17,8 +17,8 @@ use zeta_bft_untrusted as untrusted;
 
 /// The `cause` value of a page sent by `zeta-bft test-page`.
 pub const TEST: &str = "test";
-/// Number of failure files to keep, which must stay below the directory's limit of 64 files. Deleting older files is
-/// safe, because the warden reads each file as soon as the unit that wrote it exits.
+/// Number of files with delivery errors to keep. Must stay below their directory's limit of 64 files. Deleting older
+/// files is safe, because the warden reads each file as soon as the unit that wrote it exits.
 const KEPT_FAILURES: usize = 32;
 
 /// Identifies the problem that a page reports. Pages with the same topic are repeats of each other.
@@ -49,7 +49,7 @@ pub struct Notice {
     pub text: String,
     /// When the first page on this topic was raised, in Unix milliseconds.
     pub started_ms: u64,
-    /// When the cause ended. Set only in a resolved notice.
+    /// When the cause ended, in Unix milliseconds. Set only in a resolved notice.
     pub ended_ms: Option<u64>,
 }
 
@@ -95,7 +95,7 @@ pub struct Undelivered {
 }
 
 impl Undelivered {
-    /// Longest pause that a destination can ask for, in seconds.
+    /// Upper limit on the retry delay that a destination requests, in seconds.
     const MAX_PAUSE: u64 = 3600;
 
     /// Encodes the failure for the warden: the reason, prefixed with `[rejected]` or `[retry-after SECONDS]` if either

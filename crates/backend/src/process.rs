@@ -26,8 +26,8 @@ const QUEUE: usize = 256;
 /// Timeout for requests that only read state.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A check that returns true to forbid repairs. It does so when the configuration files say `mode = "observe"` but
-/// cannot be loaded because they are invalid.
+/// A check that returns true to forbid repairs, for example when an otherwise invalid configuration says `mode =
+/// "observe"`.
 type Veto = fn(&Paths) -> bool;
 
 /// The backend for units that `zeta-bft up` runs as its children.

@@ -1,4 +1,5 @@
-//! Formats a command's failure for the terminal: the error, its causes and a hint. Lower layers have typed errors.
+//! Formats a command's failure for the terminal: the error, its causes and a hint. Typed errors from lower layers are
+//! wrapped in [`Failure`].
 
 use super::terminal::{Terminal, Tone};
 use std::fmt;

@@ -65,7 +65,8 @@ impl Terminal {
         self.colour
     }
 
-    /// The escape sequence that `--watch` prints before each view.
+    /// The text that `--watch` prints before each view: a clear-screen sequence, a newline on a dumb terminal, or
+    /// nothing for a pipe or file.
     pub fn clear_screen(self) -> &'static str {
         match self.width {
             None => "",

@@ -2,7 +2,8 @@
 //! differs from the warden's.
 //!
 //! The hashed fields are listed here in a fixed order, so that adding a field to a policy type does not change the
-//! digest. It does not cover the mode, f and q (which are in the roster), timeouts, drill settings or addresses.
+//! digest. The digest does not cover the mode, f and q (which are in the roster), protocol timeouts, drill settings or
+//! addresses.
 
 use super::probe::Probe;
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! The last valid configuration, which stands in for the configuration files while they are invalid.
 //!
-//! * The files are valid if they load, match the roster and, under systemd, are world-readable. A copy is saved only of
-//!   valid files, so the copy exposes nothing private.
+//! * The files are valid if they load, match the roster and, under systemd, are world-readable. Only valid files are
+//!   copied, so the copy exposes nothing private.
 //! * The copy stands in for all the files, never for just the invalid one. It is used only through
 //!   [`Paths::with_fallback`], and only if it is valid itself.
 //! * Under systemd, only root can write the copy. It is kept outside `/var/lib/zeta-bft`, which most units cannot see.
@@ -30,7 +30,7 @@ const MAX_BYTES: u64 = 16 * 1024 * 1024;
 #[derive(Serialize, Deserialize)]
 struct Saved {
     version: u32,
-    /// Each file's path below the configuration directory, and its text, in the order of reading.
+    /// Each file's path, relative to the configuration directory, and its text, in merge order.
     files: Vec<(PathBuf, String)>,
 }
 
@@ -99,7 +99,8 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Reads the files and returns why they are invalid. `None` if they are valid or the node is not set up.
+/// Reads the configuration files and returns why they are invalid, and what is used instead. `None` if they are valid
+/// or the node is not set up.
 pub fn fault(paths: &Paths) -> Option<Fault> {
     if !paths.roster().exists() {
         return None;
@@ -150,7 +151,8 @@ pub fn save(paths: &Paths) -> io::Result<()> {
     unsaved(paths).map_or(Ok(()), |written| save_sources(paths, written))
 }
 
-/// As [`save`], but only if the files stay the same for a moment, because a half-written file can be valid.
+/// As [`save`], but only if the files are unchanged after [`SETTLE`]. This avoids saving a half-written file that
+/// happens to be valid.
 pub fn save_when_settled(paths: &Paths) -> io::Result<()> {
     let Some(written) = unsaved(paths) else { return Ok(()) };
     std::thread::sleep(SETTLE);
@@ -214,7 +216,8 @@ fn validate(paths: &Paths, sources: &[Source]) -> Result<(), Invalid> {
     }
 }
 
-/// Rejects files that are not world-readable: root and the daemons would otherwise use different configurations.
+/// Under systemd, rejects files that are not world-readable. Otherwise root would use those files while the
+/// unprivileged daemons used the saved copy.
 fn check_public(paths: &Paths, sources: &[Source]) -> Result<(), Invalid> {
     if paths.manager() == Manager::Up {
         return Ok(());
@@ -254,7 +257,8 @@ fn says_observe(paths: &Paths, copy: &[Source]) -> bool {
     fragments.into_iter().rev().chain([paths.node_toml()]).find_map(observes).unwrap_or(false)
 }
 
-/// Whether a `mode = ...` line says observe, in any table and with any quoting. `None` for other lines.
+/// Parses a `mode = ...` line leniently, because its file may be invalid TOML. Returns true if the value contains
+/// `obs`, false if it is `act`, and `None` for any other value or line.
 fn line_observes(line: &str) -> Option<bool> {
     let bare = |text: &str| text.trim().trim_matches(['"', '\'']).to_ascii_lowercase();
     let (key, value) = line.split('#').next()?.split_once('=')?;

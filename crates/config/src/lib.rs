@@ -43,7 +43,8 @@ use zeta_bft_settings::toml_source::Source;
 /// All files, in merge order.
 type Inputs = zeta_bft_settings::merged::Merged<fragments::Fragment>;
 
-/// Loads `node.toml` and `conf.d/*.toml`. Without `--dir`, it refuses files that a user other than root can write.
+/// Loads `node.toml` and `conf.d/*.toml`, or their last valid copy if they are invalid and `paths` allows a
+/// [`fallback`]. Under systemd, a file that a user other than root can write is invalid.
 pub fn load(paths: &Paths) -> Result<Settings, ConfigError> {
     check_sources(&fallback::sources_in_force(paths)?, paths, &Users::OfThisMachine)
 }
@@ -53,7 +54,7 @@ pub fn load_written(paths: &Paths) -> Result<Settings, ConfigError> {
     check_sources(&sources(paths)?, paths, &Users::OfThisMachine)
 }
 
-/// Checks edited [`sources`] before they are written.
+/// Merges and validates the texts of configuration files (see [`sources`]), which need not be on disk yet.
 pub fn check_sources(sources: &[Source], paths: &Paths, users: &Users) -> Result<Settings, ConfigError> {
     checks::settings(&Inputs::new(sources.to_vec())?, paths, users)
 }

@@ -88,8 +88,8 @@ impl Snapshot {
     }
 }
 
-/// The keys of `file` that `daemon` reads, so that a change to any other key does not restart it. Restarting a wrapper
-/// or guard post is slow, because it must wait for the running tick to end.
+/// Returns the part of `file` that `daemon` reads, so that changes to other keys do not restart the daemon. This
+/// matters most for wrappers and guard posts, whose restart must wait for the running tick to end.
 fn part_read_by(daemon: &Daemon, file: &Table, has_posts: bool) -> Table {
     let mut part = file.clone();
     match daemon {

@@ -1,10 +1,10 @@
 //! The node's polkit rule, for polkit 0.106 or newer.
 //!
-//! * The warden's user may start page units and nothing else. Repairs go through the executor, which avoids polkit
-//!   because any D-Bus client can keep polkit busy. That would delay a repair after its final check. A late page is
-//!   acceptable.
+//! * The warden's user may start page units and nothing else. Repairs go through the executor instead, because any
+//!   D-Bus client can keep polkit busy. Such a delay is acceptable for a page, but not between a repair's final check
+//!   and its start.
 //! * For any other request the rule returns nothing, so other rules and polkit's defaults decide.
-//! * Transient units are excluded. For those, systemd 252 passes no unit name; newer versions pass one, and mention
+//! * Excluding transient units takes two checks: systemd 252 passes no unit name; newer versions pass one, and mention
 //!   "transient" only in the human-readable message.
 
 use zeta_bft_host::users::WARDEN;

@@ -23,7 +23,7 @@ pub fn check_place(roster: &Roster, settings: &Settings) -> Result<(), RosterFil
     Ok(())
 }
 
-/// Checks that a roster matches the configuration, and reports the first difference.
+/// Checks that a roster has the configured cluster, node, personas and vendors, and reports the first difference.
 pub fn check_fits(roster: &Roster, settings: &Settings) -> Result<(), RosterFileError> {
     check_place(roster, settings)?;
     for (persona, configured) in &settings.personas {

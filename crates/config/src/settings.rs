@@ -59,8 +59,8 @@ impl Settings {
         Grounds { state: self.paths.state(), k3s: data }
     }
 
-    /// Relaxes the policy for a drill (`up --drill`, `[policy.drill]`). A repair's result is checked after one second,
-    /// and budgets and cool-downs can be lifted. The policy digest does not change.
+    /// Relaxes the policy for a drill (`up --drill`, `[policy.drill]`). The result of repairing a crash or hang is
+    /// judged within one second, and budgets and cool-downs can be lifted. The policy digest does not change.
     #[must_use]
     pub fn into_drill(mut self, lift_budgets: bool, lift_cool_downs: bool) -> Self {
         let policy = Arc::make_mut(&mut self.policy);

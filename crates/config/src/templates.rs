@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId};
 
-/// The example that is shipped, with every option explained.
+/// The shipped example configuration, which explains every option.
 const EXAMPLE: &str = include_str!("../../../deploy/node.toml");
 
 /// Each example persona with its vendor and its preset. The preset's name is also the name of the CLI program.

@@ -20,7 +20,7 @@ pub struct TimingError {
     /// The key or limit that `left` is compared with.
     pub right: String,
     pub right_is: Duration,
-    /// The failure that the relation prevents.
+    /// Why the relation is required.
     pub why: &'static str,
 }
 

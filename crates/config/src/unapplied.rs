@@ -15,7 +15,8 @@ use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
 /// How long the operator has to run `apply` before the edit is reported.
 const GRACE: Duration = Duration::from_secs(60);
 
-/// The problem to report at Unix time `now`, if the policy on disk differs from the warden's.
+/// The problem to report at Unix time `now`, if the policy on disk differs from the warden's and the edit is at least
+/// [`GRACE`] old.
 pub(crate) fn problem(node: &Node, now: Duration) -> Option<Problem> {
     // Use the modification time of the last valid copy as the time of the edit, because each valid edit rewrites that
     // copy.

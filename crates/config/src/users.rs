@@ -1,7 +1,7 @@
 //! Resolves the users that wrappers and agents run as, and checks that each has its own.
 //!
-//! * On a node the defaults are `zeta-NAME` for a wrapper and `zeta-bft-NAME` for its agent. Other units' users are
-//!   checked only if configured.
+//! * On a node the defaults are `zeta-NAME` for a wrapper and `zeta-bft-NAME` for its agent. Any other unit may run as
+//!   any user, unless its subject sets `user` or `uid`.
 //! * Names are resolved to uids once, when the configuration is loaded.
 //! * A process with the same uid as a wrapper or an agent could kill it, read its key or impersonate it. So neither may
 //!   share its uid with root, the warden, the page unit or another subject. `allow_shared_uid` lifts this rule, and

@@ -17,7 +17,7 @@ const SECOND: u64 = 1_000_000_000;
 pub struct Admission {
     /// Nanoseconds needed to earn one token.
     cost: u64,
-    /// The bucket's capacity, in nanoseconds.
+    /// The maximum `credit`, in nanoseconds: `cost` times the burst size.
     capacity: u64,
     credit: u64,
     last: Option<Timestamp>,

@@ -36,7 +36,8 @@ fn read(path: &Path) -> Result<String, SetupError> {
     files::read_text(path, files::SMALL_FILE).map_err(at(path))
 }
 
-/// Locks the directory against other commands until the returned file is dropped.
+/// Locks the fleet directory against other commands until the returned file is dropped, if its file system supports
+/// locks. Fails if another command holds the lock.
 pub fn lock(directory: &Path) -> Result<std::fs::File, SetupError> {
     let home = plan::authority(directory);
     let file = std::fs::File::open(&home)

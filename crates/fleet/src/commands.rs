@@ -16,9 +16,9 @@ use zeta_bft_cli::error::Failure;
 use zeta_bft_cli::output::{json_line, print, print_to_reader};
 use zeta_bft_cli::terminal::Terminal;
 
-/// Time between two reads of `--watch`.
+/// How often `--watch` rereads the fleet's state.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
-/// Time between two reads while nodes confirm a hold or a change.
+/// How often to poll etcd while waiting for the nodes to confirm a hold or a change.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(500);
 
 pub async fn show(paths: &FleetPaths, settings: FleetSettings, json: bool, watch: bool) -> Result<ExitCode, Failure> {

@@ -82,14 +82,15 @@ fn installed_serial(paths: &FleetPaths) -> u64 {
     files::read_text(&paths.enrolment(), files::SMALL_FILE).map_or(0, |text| serial_of_file(&text))
 }
 
-/// The signed node list that the fleet process saved from etcd. `None` if `fleet join` has installed a newer one since.
+/// The signed node list that the fleet process saved from etcd. `None` if it is missing, fails verification, or is
+/// older than the list that `fleet join` installed.
 pub fn signed_list(paths: &FleetPaths, settings: &FleetSettings) -> Option<NodeList> {
     let value = read_state(paths, SIGNED_LIST)?;
     anchor(paths, settings)?.list(&value).filter(|list| list.serial >= installed_serial(paths))
 }
 
-/// Reads a state file with a size limit and without following links. The caller may be root, and the unprivileged fleet
-/// process can write these files.
+/// Reads a state file with a size limit and without following links, because the caller may be root and the
+/// unprivileged fleet process can write these files.
 fn read_state(paths: &FleetPaths, name: &str) -> Option<Vec<u8>> {
     files::open_plain(&paths.state().join(name)).and_then(|file| files::read_limited(file, files::SMALL_FILE)).ok()
 }

@@ -9,8 +9,8 @@ use super::enrolment::{Enrolment, EnrolmentError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The signature domain. The signed bytes start with the domain's length, which is not 0x30 (the first byte of a
-/// certificate). A signed list therefore cannot pass as a certificate.
+/// The domain separator for node-list signatures. The CA's key also signs certificates, but a signed list cannot pass
+/// as a certificate: it starts with this domain's length, whereas a certificate starts with 0x30.
 pub(crate) const DOMAIN: &[u8] = b"zeta-bft/v1/fleet-list";
 /// The prefix of the comment line in which the enrolment file records its node list's serial.
 const SERIAL_COMMENT: &str = "# node list ";

@@ -32,7 +32,7 @@ closed_set!(
     Alarm {
         NoSpace = "NOSPACE",
         Corrupt = "CORRUPT",
-        /// An alarm type newer than etcd 3.5.
+        /// An alarm type that etcd 3.5 does not define.
         Other = "OTHER",
     }
 );

@@ -21,12 +21,13 @@ impl FleetPaths {
         self.public().join("nodes")
     }
 
-    /// The private keys of the fleet process.
+    /// The directory for the fleet process's private keys.
     pub fn secrets(&self) -> PathBuf {
         self.0.keys().join("fleet")
     }
 
-    /// The path of one key in [`Self::secrets`]. The fleet process reads a copy that systemd provides.
+    /// The path of a private key. For the unprivileged systemd service, this is the copy in `$CREDENTIALS_DIRECTORY`;
+    /// otherwise it is in [`Self::secrets`].
     pub fn secret(&self, name: &str) -> PathBuf {
         let is_service = self.0.manager() == Manager::Systemd && !rustix::process::geteuid().is_root();
         match std::env::var_os("CREDENTIALS_DIRECTORY").filter(|_| is_service) {

@@ -32,7 +32,8 @@ pub struct FleetSettings {
     pub posts: u32,
     /// Time between two status updates.
     pub interval: Duration,
-    /// A page is sent when a repair has waited for a slot, or a node has held a slot, for this long.
+    /// How long a problem may last before it pages: a repair waiting for a slot, a slot that stays held, or an outage
+    /// of etcd or one of its members.
     pub page_after: Duration,
     pub metrics: SocketAddr,
 }

@@ -8,7 +8,7 @@
 //!    That gives the key a new revision, so a release that is still in flight can no longer match it.
 //! 2. A slot is in use from the start of the restart (its INTENT record) until the repair is aborted or a quorum sees
 //!    k3s healthy. Only the operator can free it earlier.
-//! 3. A slot is released only if it is not in use and the warden has answered after every grant expired.
+//! 3. A slot is released only if the warden reports, after every grant has expired, that the slot is not in use.
 //! 4. A node that is restarting without a slot (after an etcd restore or `fleet override`) takes one as soon as it can.
 
 #[cfg(test)]
@@ -101,7 +101,7 @@ pub struct Unlock {
 /// The state that a node must save before it carries out a [`Step`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {
-    /// The newest restart that the warden has reported; `None` before the first round.
+    /// Identifies the newest k3s restart that the warden has reported; `None` before the first [`SlotKeeper::step`].
     last_restart: Option<u64>,
     /// True if k3s has not been seen healthy since `last_restart`.
     unconfirmed: bool,

@@ -66,7 +66,8 @@ pub struct K3s {
     pub running: bool,
     /// k3s is healthy, or only due for a certificate renewal.
     pub serving: bool,
-    /// When the current failure began. Unchanged until k3s serves again.
+    /// When the current failure began; `None` while k3s is not failing. A failure keeps its start time until k3s serves
+    /// again.
     pub failing_since_ms: Option<u64>,
     /// Whether a k3s restart is under way, or k3s has not been seen healthy since the last one.
     pub restarting: bool,
@@ -114,7 +115,7 @@ impl Status {
         if status.cluster == cluster && status.node == node { Ok(status) } else { Err(Unverified::Misplaced) }
     }
 
-    /// Parses a status without verifying it, for display only.
+    /// Parses a status without verifying its signature, so the result may be forged.
     pub fn peek(value: &[u8]) -> Option<Self> {
         serde_json::from_slice(split(value)?.1).ok()
     }
@@ -126,8 +127,8 @@ impl Status {
         Applied::deserialize(payload.get(APPLIED)?).ok()
     }
 
-    /// Whether the status is dated too far in the past or the future. A future date counts because a wrong clock could
-    /// otherwise make a dead node look alive.
+    /// Whether the status is dated too far in the past or the future. A future date is stale too, because a wrong clock
+    /// could otherwise make a dead node look alive.
     pub fn is_stale(&self, now_ms: u64) -> bool {
         now_ms.abs_diff(self.at_ms) > self.interval_ms.min(MAX_INTERVAL_MS) * u64::from(STALE_INTERVALS)
     }

@@ -39,8 +39,8 @@ impl Switch {
 
     /// Whether this record must be written back to etcd, because etcd has lost it and holds the older record `stored`.
     pub fn supersedes(&self, stored: &Self) -> bool {
-        // An unreadable record has no serial and may be the newer one. Replace it only with a record that is on and
-        // never expires, so that a hold is not lifted by mistake.
+        // If `stored` was unreadable, its serial is unknown and it may be newer than this record. Overwrite it only
+        // with a record that is on and never expires, so that a hold is not lifted by mistake.
         let is_unreadable = stored.on && stored.serial == 0;
         let may_replace = if is_unreadable { self.on && self.until_ms.is_none() } else { self.on || stored.on };
         self.serial > stored.serial && may_replace

@@ -137,7 +137,7 @@ impl FleetView {
         }
     }
 
-    /// A copy without the fields that change with time alone.
+    /// A copy without the ages and the nodes' notes, which can change just because time passes.
     pub fn without_ages(&self) -> Self {
         let mut view = self.clone();
         view.nodes.iter_mut().for_each(|node| (node.age_ms, node.note) = (None, None));

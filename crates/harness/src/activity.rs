@@ -9,7 +9,7 @@ use serde_json::Value;
 const PLANNING_TOOLS: &[&str] = &["TodoWrite", "TaskCreate", "TaskUpdate", "ToolSearch", "todo_write", "write_todos"];
 
 pub(super) enum Activity<'a> {
-    /// A whole message, which replaces the earlier ones.
+    /// A complete message from the model. It replaces any earlier message as the tick's answer.
     Message(&'a str),
     /// The next piece of a streamed message.
     Piece(&'a str),
@@ -110,7 +110,8 @@ fn codex(event: &Value) -> Vec<Activity<'_>> {
         _ if event["type"] != "item.completed" => Vec::new(),
         "agent_message" => vec![Activity::Message(text(&item["text"]))],
         "error" | "reasoning" | "todo_list" => Vec::new(),
-        // A failed edit is reported without a cause. The sandbox may have denied it, so it does not prove access.
+        // Codex gives no cause for a failed edit. The sandbox may have denied the edit, so the call is no evidence that
+        // the model can access files.
         "file_change" if failed => vec![Activity::ToolCall { shows_access: false }],
         _ => vec![Activity::ToolCall { shows_access: true }, end],
     }

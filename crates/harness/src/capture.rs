@@ -100,8 +100,8 @@ impl Capture {
     }
 
     fn record(&mut self, adapter: &Adapter, object: &Value) {
-        // Ignore JSON if only plain text came before it, because it is then part of the model's answer. JSON with a
-        // session id is a real event, though: the earlier text was only a start-up notice.
+        // If plain text was printed before any event, treat this JSON as part of the model's answer and ignore it. The
+        // exception is JSON with a session id: that is a real event, and the text was only a start-up notice.
         let session_keys = ["session_id", "sessionId", "thread_id", "conversation_id"];
         let names_session = session_keys.iter().any(|key| result_fields(object)[key].is_string());
         if self.saw_text && self.last_event.is_none() && !names_session {

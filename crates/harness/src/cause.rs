@@ -22,8 +22,8 @@ pub(super) fn named(adapter: &Adapter, error: &CliError) -> Option<Reason> {
     };
     let status = error.status.filter(|status| (400..600).contains(status));
     if let Some(status) = status.or_else(|| HTTP_STATUS.capture(text)?.parse().ok()) {
-        // Classify by HTTP status first. Vendors use some 4xx statuses for several causes, so the error text then picks
-        // among the causes that fit the status.
+        // Classify by HTTP status first. Where vendors use one 4xx status for several causes, use the error's type or
+        // text to choose among them.
         return Some(match status {
             401 | 407 => Reason::Auth,
             429 if CAPACITY.is_match(text) => Reason::VendorDown,

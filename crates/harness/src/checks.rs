@@ -68,7 +68,8 @@ pub struct PersonaKeys<'a> {
     pub progress: &'a Written<ProgressFragment>,
 }
 
-/// `[[personas.NAME.patterns]]`
+/// One `[[personas.NAME.patterns]]` entry: a regular expression for a tick's output, and the cause that a match
+/// indicates.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PatternFragment {
@@ -76,7 +77,7 @@ pub struct PatternFragment {
     reason: ReasonWord,
 }
 
-/// The reasons that a configured pattern may give.
+/// The values allowed for `reason` in a configured pattern.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum ReasonWord {

@@ -28,7 +28,7 @@ use zeta_bft_core::protocol::evidence::Reason;
 
 /// If a command exits 0, fault patterns are matched only if it printed at most this many bytes.
 const SHORT_OUTPUT: u64 = 300;
-/// After a timeout, patterns apply only to this many final lines.
+/// If a tick times out, fault patterns are matched only against this many final lines of stdout and of stderr.
 const LAST_LINES: usize = 20;
 /// A quota's reset time is searched for within this many lines of the line that matched a pattern.
 const NEARBY: usize = 5;
@@ -121,7 +121,7 @@ impl<'a> Classifier<'a> {
         })
     }
 
-    /// Checks whether a run that ended without an error did any work.
+    /// Classifies a run that ended without reporting an error. If it did no work, looks for the reason.
     fn claimed_success(&self, adapter: &Adapter, capture: &Capture, tick: Outcome<'_>, now: &Zoned) -> Report {
         let Some(shortfall) = adapter.format.and_then(|format| capture.work.shortfall(format)) else {
             // If this CLI hides API errors, check stderr too, because the CLI reports success even when an error cut
@@ -216,7 +216,8 @@ fn is_cli_output(adapter: &Adapter, capture: &Capture) -> bool {
         Some(Event::Succeeded) => false,
         Some(_) => true,
         None => {
-            // Search for plain text first, so that no regular expression is compiled for a healthy script.
+            // Check for the substring "API Error" before calling `in_answer`, to avoid compiling a regular expression
+            // for a healthy script.
             let stdout = capture.stdout().text();
             error_text::has_transcript(adapter, capture.stderr())
                 || (stdout.contains("API Error") && error_text::in_answer(adapter, &stdout).is_some())
@@ -249,8 +250,8 @@ fn error_despite_answer(adapter: &Adapter, tick: Outcome<'_>) -> Option<CliError
     error_text::on_stderr(adapter, tick).filter(|error| adapter.error_output.is_match(&error.text))
 }
 
-/// Returns `error`, unless it names no cause and another message from the same run does. In that case, returns the
-/// other message.
+/// If `error` is an error event or an API refusal that names no cause, returns another message from the run that does
+/// name a cause. Returns `error` itself in all other cases, and for a crash.
 fn with_cause(adapter: &Adapter, error: CliError, capture: &Capture, tick: Outcome<'_>) -> CliError {
     let is_refusal = cause::is_refusal(adapter, &error);
     let is_event = matches!(capture.last_event, Some(Event::Failed(_) | Event::Error(_)));
@@ -280,7 +281,7 @@ fn unless_account(reason: Option<Reason>, other: impl FnOnce() -> Option<Reason>
     reason.filter(|reason| *reason == Reason::Setup).and_then(|_| other().filter(|r| cause::is_account(*r))).or(reason)
 }
 
-/// The report for an error that has an outside cause.
+/// Builds an ENVIRONMENT report for `error`. `None` if the error has no external cause.
 fn blocked(adapter: &Adapter, error: &CliError, now: &Zoned) -> Option<Report> {
     cause::of(adapter, error).map(|reason| environment(adapter, reason, error, now))
 }
@@ -321,8 +322,8 @@ fn error_before_events(adapter: &Adapter, tick: Outcome<'_>) -> Option<CliError>
 /// Classifies a tick whose CLI was asked for JSON events, but exited 0 without printing an event or an error.
 fn without_events(adapter: &Adapter, tick: Outcome<'_>) -> Report {
     if error_text::has_json(tick.stdout) {
-        // Report unrecognised JSON as a setup problem. BROKEN would be wrong because the CLI may be working, yet
-        // nothing shows that the tick succeeded.
+        // Report unrecognised JSON as a setup problem. It is not BROKEN, because the CLI may be working, and not a
+        // success, because no result confirms one.
         let hint =
             format!("{} printed JSON with no known result; check that its version is supported", adapter.program);
         return Report::new(Reading::environment(Reason::Setup), Some(hint));

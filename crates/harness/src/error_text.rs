@@ -6,7 +6,7 @@ use super::pattern::Pattern;
 use super::tail::Tail;
 use zeta_bft_core::protocol::evidence::Reason;
 
-/// An error printed in place of the answer has at most this many lines.
+/// Stdout is read as an error message, printed in place of the answer, only if it has at most this many lines.
 const MAX_STDOUT_ERROR_LINES: usize = 4;
 /// How many final lines are read when no line is marked as an error.
 const UNMARKED_LINES: usize = 8;
@@ -31,7 +31,7 @@ static JSON_MESSAGE: Pattern = Pattern::new(r#""message": ?"((?u:[^"\\]|\\[^n])+
 /// An error reported by the CLI itself.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CliError {
-    /// One or more lines.
+    /// The error message, which may span several lines.
     pub text: String,
     /// The HTTP status from a structured field.
     pub status: Option<u64>,
@@ -103,7 +103,7 @@ pub(super) fn on_stdout(tick: Outcome<'_>) -> Option<CliError> {
     last_error(&significant_lines(&text), |line| ERROR_START.is_match(line)).filter(|_| !has_json(tick.stdout))
 }
 
-/// Whether a line starts or ends a JSON object.
+/// Whether the stream seems to contain JSON: any line starts with `{` or ends with `}`.
 pub(super) fn has_json(stream: &Tail) -> bool {
     stream.text().lines().any(|line| line.starts_with('{') || line.ends_with('}'))
 }
@@ -158,7 +158,8 @@ fn significant_lines(text: &str) -> Vec<&str> {
     text.split(['\n', '\r']).map(str::trim_end).filter(|line| !line.is_empty() && !NOISE.is_match(line)).collect()
 }
 
-/// The lines from the last error marker onwards, without usage text. With no marker, the last lines.
+/// Extracts the final error: the lines from the last one that matches `is_start`, up to any usage text. If no line
+/// matches, takes the last [`UNMARKED_LINES`] lines before any usage text.
 fn last_error(lines: &[&str], is_start: impl Fn(&str) -> bool) -> Option<CliError> {
     let start = lines.iter().rposition(|line| is_start(line));
     let is_usage = |line: &&str| line.starts_with("Usage: ") || line.starts_with("Usage of ");

@@ -36,8 +36,8 @@ impl Harness {
     /// The vendor whose models the CLI runs if none is selected.
     #[doc(hidden)]
     pub fn default_family(self) -> &'static str {
-        // Kiro is Amazon's CLI but serves none of Amazon's Nova models. Its default, Auto, picks from a list of mostly
-        // Claude models.
+        // Count Kiro as Anthropic. It is Amazon's CLI, but serves none of Amazon's Nova models, and its default, Auto,
+        // picks from a list of mostly Claude models.
         if self == Self::Kiro { Self::Claude.vendor() } else { self.vendor() }
     }
 }

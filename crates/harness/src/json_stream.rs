@@ -1,7 +1,8 @@
 //! Extracts JSON objects from a stream of any length in bounded memory.
 //!
-//! An object starts a line, or is inside an array that starts a line, and may span lines. Long strings are cut and
-//! large members become `null` before `serde_json` parses the object, so the fields after a huge answer are still read.
+//! An object is recognised only at the start of a line, or inside an array that starts a line. It may span lines. Long
+//! strings are cut and large members become `null` before `serde_json` parses the object, so the fields after a huge
+//! answer are still read.
 
 use serde_json::Value;
 
@@ -71,7 +72,7 @@ struct PartialObject {
     kept: Vec<u8>,
     depth: usize,
     string: Option<PartialString>,
-    /// Offset in `kept` of the open array or object at depth 2.
+    /// The offset in `kept` at which the top-level object's current member value (an array or object) starts.
     member_start: usize,
     dropping_member: bool,
 }
@@ -118,8 +119,8 @@ impl PartialObject {
         }
     }
 
-    /// Moves surrogates (`\uD8xx`-`\uDFxx`) into the private use area: JavaScript prints unpaired ones, which
-    /// `serde_json` rejects.
+    /// Rewrites a surrogate escape (`\uD8xx`-`\uDFxx`) as a private-use character (`\uE8xx`-`\uEFxx`), because
+    /// JavaScript can print unpaired surrogates and `serde_json` rejects them.
     fn replace_surrogate(&mut self) {
         if let [.., first @ (b'd' | b'D'), b'8'..=b'f'] = self.kept.as_mut_slice() {
             *first = b'e';

@@ -49,7 +49,8 @@ impl Rule {
     }
 }
 
-/// A static table of [`Rule`]s, written as `Quota: "regex",`. The first match wins.
+/// Builds a static table of [`Rule`]s, written as `Quota: "regex",`. Order matters, because callers use the first rule
+/// that matches.
 macro_rules! rules {
     ($($reason:ident: $source:literal,)*) => {{
         use $crate::pattern::{Pattern, Rule};

@@ -145,7 +145,8 @@ impl Harness {
         self.adapter().default_prompt
     }
 
-    /// The default prompt. The prompt forbids shell commands if the CLI would exit after a denied command.
+    /// The default prompt for this invocation. If it grants no shell access and the CLI exits when a command is denied,
+    /// the prompt tells the model not to run commands.
     #[doc(hidden)]
     pub fn default_prompt_for(self, invocation: &Invocation<'_>) -> &'static str {
         let extra_argv = [&[String::new()], invocation.extra_args].concat();

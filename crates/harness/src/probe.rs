@@ -1,6 +1,5 @@
-//! The version probe, which separates a damaged CLI from an unreachable vendor.
-//!
-//! The vendors' CLIs retry silently for minutes when their API is down. A timeout is therefore ENVIRONMENT if the CLI
+//! The version probe, which tells a damaged CLI from an unreachable vendor. The vendors' CLIs retry silently for
+//! minutes when their API is down, so a tick that timed out is an ENVIRONMENT fault if the probe shows that the CLI
 //! still starts.
 
 use super::outcome::{Ended, Outcome, Reading};
@@ -38,7 +37,7 @@ impl Probe {
 pub fn wants_probe(tick: Outcome<'_>, reading: Reading) -> bool {
     let silent = tick.printed() == 0;
     match reading.fault {
-        // A program that failed to start needs no probe.
+        // Probe after every BROKEN tick, unless the program could not even be started.
         Some(FaultClass::Broken) => tick.ended != Ended::NotStarted,
         // Probe after a silent exit 0, to tell a hidden API error from an empty executable.
         Some(_) => silent && tick.ended == Ended::Exited(0),

@@ -1,4 +1,4 @@
-//! Forwards output without blocking: if the reader stalls, lines are dropped and the process keeps running.
+//! Forwards output through a bounded queue. If the reader stalls, lines are dropped so that the process keeps running.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub enum Sink {
     Stderr,
 }
 
-/// The sending side. Cheap to clone.
+/// A handle for queueing lines of output. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Relay {
     lines: mpsc::Sender<Message>,

@@ -27,7 +27,8 @@ pub(super) fn explain(error_line: String) -> String {
     remedy.map_or(error_line, |remedy| format!("{} {}", remedy.explanation, remedy.next_step))
 }
 
-/// Advice for a tick's error line, if the usual advice to log in again would not help.
+/// The advice for an error line that [`explain`] rewrote, to show instead of the usual advice to log in again. `None`
+/// for any other line.
 pub fn login_remedy(error_line: &str) -> Option<&'static str> {
     REMEDIES.iter().find(|remedy| error_line.starts_with(remedy.explanation)).map(|remedy| remedy.next_step)
 }

@@ -48,7 +48,8 @@ pub fn resume_at(line: &str, now: &Zoned) -> Option<u64> {
     })
 }
 
-/// Rejects a reset time (Unix seconds) that is past or too far ahead. A time within the last minute becomes `now`.
+/// Validates a reset time in Unix seconds. Returns `now` for a time within the last minute, and `None` for an earlier
+/// time or one more than [`FURTHEST`] ahead.
 pub(super) fn plausible(at: i64, now: &Zoned) -> Option<u64> {
     let now = now.timestamp().as_second();
     let wait = at.checked_sub(now)?;
@@ -181,7 +182,7 @@ fn weekday(found: &Captures<'_>) -> Option<Weekday> {
     })
 }
 
-/// An IANA name, or one of the abbreviations that vendors use.
+/// Parses a time zone: an IANA name, or one of the abbreviations that vendors use.
 fn zone(name: &str) -> Option<TimeZone> {
     let hours = match name {
         "UTC" | "GMT" | "Z" => 0,

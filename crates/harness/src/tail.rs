@@ -32,8 +32,8 @@ impl Tail {
         self.total
     }
 
-    /// Returns what was pushed after the first `seen` bytes: how many of those newer bytes were dropped, and the ones
-    /// still buffered.
+    /// For the stream from offset `seen` onwards, returns the number of bytes already dropped and the bytes still
+    /// buffered.
     pub fn after(&self, seen: u64) -> (u64, Vec<u8>) {
         let unseen = self.total.saturating_sub(seen);
         let kept = usize::try_from(unseen).map_or(self.kept.len(), |unseen| unseen.min(self.kept.len()));

@@ -19,8 +19,8 @@ pub(super) static API_MARKER: Pattern =
 pub(super) static CAPACITY: Pattern =
     Pattern::new(r"\b(no|at) capacity\b|capacity_exhausted\b|overloaded|\bnot your usage limit\b");
 
-/// Matches an error that shows a bug or a damaged installation. The other patterns are then skipped, because they could
-/// match a path or identifier in the stack trace.
+/// Matches an error that shows a bug or a damaged installation. Wording rules other than [`RESOURCES`] are then
+/// skipped, because they could match a path or identifier in the stack trace.
 pub(super) static CRASH: Pattern = Pattern::new(concat!(
     r"^(syntax|reference)error\b|\bcannot find (module|package)\b|\bpanicked\b|\bcannot read propert",
     r"|\bis not (a function|a constructor|an object|defined|iterable)\b|\bmaximum call stack\b",

@@ -1,7 +1,8 @@
 //! Decides whether a tick that reported success did any work.
 //!
-//! A failed tool call counts as work, and so does an answer without tool calls. Even good ticks often contain failed
-//! calls, so the patterns for those calls are often compiled. They are ASCII-only to save memory.
+//! A failed tool call counts as work, and so does an answer without tool calls. The patterns for failed calls are
+//! ASCII-only to keep their compiled form small, because even good ticks often contain a failed call and so compile
+//! them.
 
 use super::activity::{Activity, Summary};
 use super::adapter::Format;
@@ -120,8 +121,8 @@ impl Work {
 
     pub fn record_success(&mut self, format: Format, summary: &Summary<'_>) {
         if let Some(text) = summary.answer.filter(|text| !is_blank(text)) {
-            // Ignore a result that only repeats the model's last message. That message may precede a tool call that
-            // ended the turn, in which case it is not a final answer.
+            // Take the result's text as the final answer, unless it only repeats the model's last message. That message
+            // is not a final answer if a tool call came after it and ended the turn.
             let is_repeat = !self.answer.is_empty() && text.trim_end().ends_with(self.answer.trim_end());
             if !is_repeat {
                 self.set_answer(text);

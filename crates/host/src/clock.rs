@@ -19,7 +19,7 @@ fn read(clock: rustix::time::ClockId) -> Timestamp {
     Timestamp::from_nanos(nanos)
 }
 
-/// Unix time, for display. No safety rule depends on it.
+/// The wall-clock time since the Unix epoch. It can jump, so use [`now`] to measure elapsed time.
 #[allow(clippy::disallowed_methods)]
 pub fn unix() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()

@@ -2,7 +2,7 @@
 //!
 //! Repair steps and `doctor` both use [`weaknesses`], so they agree on which programs are safe to run as root.
 //!
-//! * Access is read-only, below a root directory that tests replace.
+//! * Files are only read, through a [`Node`], whose root directory tests can replace with a fake one.
 //! * Symbolic links are resolved one component at a time, because every directory and link on the path matters.
 //! * "Permission denied" ([`Unread::Denied`]) is never reported as "not found" ([`Unread::Absent`]).
 
@@ -169,7 +169,7 @@ impl Node {
         self.root.join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    /// Resolves a path. Returns every directory and symlink on the way, and finally the target.
+    /// Resolves a path. Returns the metadata of every directory and symlink on the way, and finally of the target.
     pub fn steps(&self, path: &Path) -> Result<Vec<Look>, Unread> {
         let parts = |path: &Path| path.components().map(|part| part.as_os_str().to_owned()).collect::<Vec<OsString>>();
         let mut todo: VecDeque<_> = parts(path).into();

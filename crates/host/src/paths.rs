@@ -1,7 +1,7 @@
 //! File locations: under `/etc`, `/var/lib` and `/run`, or under one directory with `--dir`.
 //!
-//! Each daemon has its own subdirectory of `run` and `state` (`warden`, `agent-otto`, `wrap-otto`). On a node it is
-//! owned by the daemon's user, so no daemon can replace another's socket.
+//! Each daemon has its own subdirectory of `run` and `state` (`warden`, `agent-otto`, `wrap-otto`). On an installed
+//! node, that subdirectory is owned by the daemon's user, so no daemon can replace another's socket.
 
 use std::path::{Path, PathBuf};
 use zeta_bft_policy::types::{PersonaId, SubjectName};
@@ -98,7 +98,8 @@ impl Paths {
         self.last_valid_config().with_file_name("root-policy.json")
     }
 
-    /// The directory given with `--dir`, if one was.
+    /// The one directory that holds all files: the `--dir` argument or `zeta-bft up`'s default. `None` for an installed
+    /// node.
     pub fn dir(&self) -> Option<&Path> {
         self.dir.as_deref()
     }

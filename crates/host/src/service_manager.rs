@@ -79,7 +79,7 @@ pub fn awaits_us() -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some() && !READY.load(Ordering::Relaxed)
 }
 
-/// Feeds systemd's watchdog twice per interval for as long as the runtime runs. Does nothing if no watchdog is set.
+/// Sends systemd's watchdog a keep-alive twice per watchdog interval, if a watchdog is set. Never returns.
 pub async fn feed_watchdog() -> Infallible {
     let Some(interval) = sd_notify::watchdog_enabled() else { return std::future::pending().await };
     let mut timer = tokio::time::interval(interval / 2);

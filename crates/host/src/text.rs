@@ -5,7 +5,8 @@ pub fn is_invisible(c: char) -> bool {
     matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
 }
 
-/// Removes terminal escape sequences (ECMA-48: CSI, OSC and the like) and all control characters except line ends.
+/// Removes terminal escape sequences (ECMA-48: CSI, OSC and the like) and control characters. Line ends are kept, and
+/// tabs become spaces.
 pub fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();

@@ -28,7 +28,7 @@ pub struct Login {
 }
 
 impl Login {
-    /// Looks up `uid`. Returns `None` unless the user exists and has a home directory.
+    /// Looks up `uid`. Returns `None` unless the user exists and its home directory is an absolute path.
     pub fn of(uid: u32) -> Option<Self> {
         let user = uzers::get_user_by_uid(uid).filter(|user| user.home_dir().is_absolute())?;
         Some(Self { uid, gid: user.primary_group_id(), name: user.name().into(), home: user.home_dir().into() })

@@ -30,7 +30,8 @@ pub trait Disk {
 }
 
 /// A journal on a real disk, locked through a separate `.lock` file that survives compaction. Symlinks are not
-/// followed: the warden's user owns the directory and could plant one for `init`, which runs as root.
+/// followed: the warden's user owns the directory and could plant a symlink to redirect the writes of `init`, which
+/// runs as root.
 #[derive(Debug)]
 pub struct FileDisk {
     path: PathBuf,

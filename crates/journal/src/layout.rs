@@ -98,8 +98,9 @@ pub(super) enum Witness {
     TooMany,
 }
 
-/// Searches for a record that was written after record number `lost` was synced. The record must start at an offset in
-/// `places`, but may end beyond that range if its checksum ends in zeros.
+/// Searches for proof that record number `lost` had been synced: a later record whose `durable` field is at least
+/// `lost`. The record must start at an offset in `places`, but may end beyond that range, because its checksum can end
+/// in zeros that look like unused space.
 ///
 /// Gives up once the total length of the candidate records exceeds the file's size. The candidates then overlap, which
 /// real records never do, so some are forged.

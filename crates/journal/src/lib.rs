@@ -18,9 +18,9 @@
 //! * Space for further records is preallocated ([`RESERVE`]), so that a full disk does not stop a repair.
 //! * Each file has its own [`Salt`], readable only by the warden and root. Without the salt, an agent cannot put bytes
 //!   in a vote that pass as a record. A file of another version is treated as damaged and is not written to.
-//! * `durable` is the last record that was synced when this record was written. An invalid record that was once synced
-//!   is damage, and the journal opens read-only. An invalid record that may never have been synced is a torn write. The
-//!   torn record and all later ones are erased, since no action depended on them.
+//! * `durable` is the `seq` of the last record that had been synced when this record was written. An invalid record
+//!   that was once synced is damage, and the journal opens read-only. An invalid record that may never have been synced
+//!   is a torn write. The torn record and all later ones are erased, since no action depended on them.
 
 pub mod archive;
 mod disk;
@@ -168,8 +168,8 @@ impl Journal<FileDisk> {
         Self::create_on(disk, salt)
     }
 
-    /// Whether the disk has space for a copy of the journal plus [`RESERVE`]. This allocates a test file, because the
-    /// reported free space ignores some quotas.
+    /// Whether the disk has space for a copy of the journal plus [`RESERVE`]. Also false if the journal is locked. This
+    /// allocates a test file, because the reported free space ignores some quotas.
     pub fn has_room(path: &Path) -> bool {
         // Include the current size: opening rewrites the file, which takes new blocks on a copy-on-write file system.
         let len = std::fs::metadata(path).map_or(0, |file| file.len());
@@ -343,8 +343,8 @@ impl<D: Disk> Journal<D> {
         JournalError::Io { doing, source }
     }
 
-    /// Keeps [`RESERVE`] bytes allocated beyond the next `wanted` bytes. A full disk is not an error while the reserve
-    /// lasts.
+    /// Keeps [`RESERVE`] bytes allocated beyond the next `wanted` bytes. A full disk is not an error here: it only sets
+    /// `low_on_space`, and writes then use up the reserve.
     fn preallocate(&mut self, wanted: u64) -> Result<(), JournalError> {
         if self.damage.is_some() || self.end + wanted + RESERVE <= self.len {
             return Ok(());

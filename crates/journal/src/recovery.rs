@@ -57,8 +57,8 @@ pub fn recover<C: StatementCodec + Codec<CompactedHead>>(
     }
 }
 
-/// The encoded records that compaction must keep for [`recover`] to give the same result. `None` if the journal is
-/// damaged and must not be changed.
+/// The encoded records that compaction must keep so that [`recover`] gives the same result afterwards. Returns `None`
+/// if the journal is damaged, because a damaged journal must not be compacted.
 pub fn compaction_set<C: StatementCodec + Codec<CompactedHead>>(
     records: &[StoredRecord],
     warden: &VerifyingKey,

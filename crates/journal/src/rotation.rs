@@ -9,7 +9,8 @@ use zeta_bft_core::wire::Proto;
 /// A journal above this size in bytes is compacted even if archiving fails, because it would soon be too large to open.
 const MUST_COMPACT: u64 = MAX_FILE / 2;
 
-/// Archives and compacts a journal that was just opened. A full disk or an unusable archive postpones both.
+/// Archives and compacts a journal that was just opened. Compaction is postponed if the disk is full, or if archiving
+/// fails and the journal is no larger than `MUST_COMPACT`.
 pub fn rotate(
     journal: &mut Journal,
     archive: &Archive,

@@ -1,8 +1,8 @@
 //! A per-file secret that distinguishes real records from look-alike bytes inside a record.
 //!
 //! Records contain votes and heartbeats, and a faulty agent can hide a forged record in their unknown fields. If a
-//! power loss tears the outer record, the forged record would make the torn write look like damage. All repairs would
-//! then stop.
+//! power loss tears the outer record, the reader could mistake the forgery for a later, intact record and report the
+//! torn write as damage. All repairs would then stop.
 //!
 //! * Each record starts with a *mark*, 64 bits of the salt. The search for later records examines only offsets that
 //!   have the mark. If the mark were public, an agent could fill a record with fake headers and make the search give

@@ -103,7 +103,8 @@ fn a_flipped_byte_is_never_silently_accepted() {
 
 #[test]
 fn damage_is_detected_even_if_the_next_record_ends_in_zero_bytes() {
-    // Find a record that ends in a zero byte, as one in 256 does. That byte looks like the padding after the record.
+    // Find a third record that ends in a zero byte, as one in 256 does. A scan could mistake that byte for the zero
+    // padding at the end of the file.
     let (mut bytes, places) = (0u32..)
         .map(|salt| synced(&[b"first", b"second", &salt.to_be_bytes()]))
         .find(|(bytes, _)| bytes.last() == Some(&0))

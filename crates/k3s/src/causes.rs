@@ -52,7 +52,7 @@ const BLOCKED_BY: [&str; 10] = [
     "Unable to register node",
 ];
 
-/// A fatal line with these words reports only the effect of an earlier error.
+/// Phrases that mark a fatal log line as the effect of an earlier error, so the cause must be sought in other lines.
 const AFTER_EFFECTS: [&str; 7] = [
     "election lost",
     "lost lease",

@@ -4,7 +4,8 @@
 //! directory ([`record`]) and compares the two. For a saved log, the k3s runs within that log are compared instead
 //! (`log::changes`).
 //!
-//! Changes only explain a fault: no rule reads them. A value that is unknown on either side is not a change.
+//! Changes are only shown to the operator: no diagnosis rule reads them. A value that is unknown on either side is not
+//! a change.
 
 pub mod fingerprint;
 pub mod record;
@@ -15,8 +16,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-/// How long k3s must stay healthy to count as stable. The time is long because k3s can be briefly healthy in a crash
-/// loop.
+/// How long k3s must stay healthy to count as stable. A shorter time could mistake the brief healthy phases of a crash
+/// loop for stability.
 pub(crate) const STABLE: Duration = Duration::from_secs(10 * 60);
 /// Maximum number of changed files that a message names. Further files are only counted.
 const FILES_NAMED: usize = 3;

@@ -13,8 +13,8 @@
 //!
 //!    A withheld finding is UNKNOWN and does not page.
 //! 5. The fatal line of an earlier run never causes a vote, because its cause may have been fixed.
-//! 6. If a fault returns after its step was tried, the class stays, but the finding pages instead of acting. If k3s
-//!    merely repeats its fatal line, restarts stop, but other steps are still requested.
+//! 6. If a fault returns after its repair step was tried, the fault class is unchanged, but the finding pages instead
+//!    of acting. A repeated fatal line alone stops only restarts; other steps are still requested.
 //! 7. If a restart did not renew a certificate but k3s has no other fault, k3s counts as healthy. The finding pages,
 //!    and other faults are still repaired.
 //! 8. An error line that is not a fatal line may select a rule that pages or vetoes, but never causes an action.
@@ -109,7 +109,7 @@ pub struct Finding {
     /// The requested repair. With [`Act::None`] the agent does not vote, even if the fault class allows a vote.
     pub act: Act,
     pub page: bool,
-    /// Whether the host itself is unreliable (for example, its clock is unsynchronised), so failed probes must not
+    /// Whether the host itself is unreliable (for example, its clock is unsynchronised). If so, failed probes must not
     /// cause a repair.
     pub frozen: bool,
     /// The rule's explanation for the operator.
@@ -219,8 +219,8 @@ struct Matched<'a> {
     row: &'a Row,
     /// Whether the rule applies only after the grace period and several consecutive failed samples.
     soft: bool,
-    /// The finding, with its class not yet set. `act` is the rule's action, or `Act::None` if only a non-fatal error
-    /// line matched.
+    /// The finding so far, with its class still `Unknown`. Its `act` is the rule's action, or `Act::None` if the rule
+    /// matched only a non-fatal error line.
     finding: Finding,
 }
 
@@ -294,9 +294,9 @@ impl Judge {
         }
         // Until enough consecutive samples agree, a finding without a repair is shown but does not page.
         let confirmed = counts.is_none() || samples >= self.required_samples;
-        // Stop requesting a restart once the fatal line repeats, but keep requesting other steps. An empty key or a
-        // damaged datastore causes the same line on every start, and only the warden knows whether the step that moves
-        // or copies the file has run.
+        // Stop requesting a restart once the fatal line repeats, but keep requesting other repair steps. An empty key
+        // or a damaged datastore causes the same fatal line on every start, so a repeat does not show that the step
+        // that fixes the file has failed. Only the warden knows whether that step has run.
         let restarts = matches!(row.act, Act::Restart | Act::PlannedRestart);
         let again = facts.fatal().filter(|_| facts.same_fatal >= 2 && restarts).map(signature);
         let came_back = tried.map(Cause::to_string).or(again).filter(|_| row.moves());
@@ -452,7 +452,7 @@ const fn verdict(class: Option<FaultClass>) -> Verdict {
     }
 }
 
-/// The reason according to the unit's state alone.
+/// The reason code that systemd's unit state implies, without any probe results. `None` if the unit is running.
 const fn hard_reason(reading: UnitReading) -> Option<Reason> {
     match reading {
         UnitReading::Running => None,
@@ -487,8 +487,8 @@ fn held_back(matched: Finding, reading: UnitReading, withheld: Withheld, counts:
     };
     // Incomplete samples and those within the grace period do not count towards consecutive failures.
     let counts = counts.filter(|_| matches!(withheld, Withheld::FewLooks { .. }));
-    // Keep a certificate-expiry cause although the finding is withheld. Other agents may approve the renewal restart
-    // one sample earlier, and this agent must still record that restart as tried.
+    // If the cause is an expiring certificate, keep it in the withheld finding. Other agents may approve the renewal
+    // restart one sample earlier, and this agent needs the cause to record that restart as tried.
     let lasting = matched.lasting.filter(|cause| counts.is_some() && matches!(cause, Cause::Ends { .. }));
     Finding { reason, act: Act::None, withheld: Some(withheld), lasting, counts, ..matched }
 }

@@ -4,7 +4,8 @@
 //! blocks it. `timedate1` works with timesyncd, chrony and ntpd. timesyncd's marker file under `/run` is not used
 //! either, because it covers only timesyncd and remains when the clock drifts.
 //!
-//! A query starts a service that exits 30 seconds later, so queries are rare and use their own connection.
+//! Queries are kept rare, because each one starts the `timedate1` service, which runs for another 30 seconds. Each
+//! query opens its own D-Bus connection.
 
 use std::time::Duration;
 use tokio::task::JoinSet;

@@ -69,8 +69,8 @@ pub(crate) struct RootDetails {
     pub(crate) runtime: Option<Runtime>,
     /// The file systems that have an eviction threshold; `None` if unknown.
     pub(crate) disks: Option<Vec<Usage>>,
-    /// Usage of memory and process IDs. Kept out of `disks`, because older agents reject resources there that they do
-    /// not know.
+    /// Usage of memory and process IDs. This is a separate field because older agents reject unknown resource kinds in
+    /// `disks`.
     pub(crate) memory_and_pids: Vec<Usage>,
     /// The servers that a worker's load balancer knows.
     pub(crate) servers: Vec<SocketAddr>,
@@ -159,7 +159,7 @@ pub fn publish(
             .map(|fatal| PublishedFatal { line: fatal.line.clone(), run: fatal.run.to_string() }),
     };
     let listed = &mut published.files;
-    // JSON cannot hold a path that is not UTF-8, and k3s creates no such files.
+    // Report paths that are not UTF-8 as unreadable, because JSON cannot hold them. k3s itself creates no such files.
     let not_utf8 = listed.empty_files.extract_if(.., |path| path.to_str().is_none());
     listed.unseen.extend(not_utf8.map(|path| format!("{}: the file name is not UTF-8", path.display())));
     let mut text = serde_json::to_vec(&published)?;
@@ -256,7 +256,8 @@ impl CollectedFile {
         Ok(RootFacts { files: published.files, fatal, run, journal: published.journal })
     }
 
-    /// Reads the details file. Returns `None` unless root wrote it within [`FRESH`].
+    /// Reads the details file. Returns `None` if it is missing, malformed, older than [`FRESH`] or writable by a user
+    /// other than root.
     pub(crate) fn details(&self, now: Timestamp) -> Option<RootDetails> {
         let published: PublishedDetails = serde_json::from_slice(&self.text(&details_path(&self.path)).ok()?).ok()?;
         (now.as_nanos().abs_diff(published.taken_at) <= u64::try_from(FRESH.as_nanos()).ok()?)

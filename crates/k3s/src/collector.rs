@@ -4,7 +4,8 @@
 //! capabilities, and publishes a world-readable report ([`crate::collected`]).
 //!
 //! * It classifies nothing, takes no requests, and writes only its report.
-//! * Files are checked every [`LOOK_EVERY`]. If a disk hangs, they are reported as unknown and the collector continues.
+//! * k3s's files are checked every [`LOOK_EVERY`]. If a disk hangs, their state is reported as unknown and the
+//!   collector continues.
 //! * The journal is searched for a fatal line whenever k3s starts or exits. The first search runs at once, because
 //!   agents are about to classify the exit. Two more follow, because journald can lag. A failed query is retried with
 //!   backoff.
@@ -44,8 +45,8 @@ pub const LOOK_EVERY: Duration = Duration::from_secs(5);
 const RUN_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The time limit for a file check, and for a journal query.
 const LIMIT: Duration = Duration::from_secs(2);
-/// While a unit runs, systemd keeps a symbolic link `invocation:UNIT` in this directory for journald. The link's target
-/// is the invocation id.
+/// While a unit runs, systemd keeps a symbolic link `invocation:UNIT` in this directory. The link's target is the
+/// unit's invocation id.
 const RUNS: &str = "/run/systemd/units";
 
 #[derive(Debug, thiserror::Error)]

@@ -22,7 +22,7 @@ use zeta_bft_settings::toml_source::Complaint;
 
 macro_rules! look {
     ($($field:ident: $type:ty,)*) => {
-        /// A [`Sample`] without its log, API query and configuration checks.
+        /// A [`Sample`] reduced to the fields of the released Rust API.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct Look { $(pub $field: $type,)* }
 
@@ -159,7 +159,8 @@ impl<'a> Facts<'a> {
         })
     }
 
-    /// Whether the unit is active, a probe responds and none fails.
+    /// Whether the unit is active, at least one probe gets a response, and no probe fails or finds an unverified
+    /// listener.
     pub fn is_well(&self) -> bool {
         self.convert(|facts| facts.is_well())
     }

@@ -17,8 +17,8 @@ use zeta_bft_settings::duration::Length;
 use zeta_bft_settings::merged::{self, At, ConfigError, List, Merged};
 use zeta_bft_settings::toml_source::{Place, Written, nearest, remark_on};
 
-/// The most namespaces in `pod_namespaces`. The number is limited because each agent opens one API server connection
-/// per namespace.
+/// The maximum number of namespaces in `pod_namespaces`. It is limited because each agent opens one API server
+/// connection per namespace.
 const MAX_NAMESPACES: usize = 32;
 
 /// The k3s-only keys from one configuration file. They share a TOML table with the keys common to all subjects.
@@ -78,7 +78,8 @@ pub fn role(keys: &Merged<Keys<'_>>) -> Role {
 }
 
 /// Builds the k3s configuration. `node` is zeta-bft's name for this node. The caller must have validated `data_dir`,
-/// because repair steps use it as root. An error that concerns no single key is reported at `header`.
+/// because repair steps move and copy files in it with root privileges. An error that concerns no single key is
+/// reported at `header`.
 pub fn read(
     keys: &Merged<Keys<'_>>,
     node: Option<&str>,

@@ -1,7 +1,7 @@
 //! The state of the containerd that k3s starts, and a scanner that finds failures in its log.
 //!
-//! A damaged database shows in one of two ways. With a damaged header, containerd runs without its CRI service, and k3s
-//! waits for ever. With damaged pages, containerd panics, and k3s exits with it.
+//! Damage to containerd's database shows in one of two ways. With a damaged header, containerd runs without its CRI
+//! service, and k3s waits for ever. With damaged pages, containerd panics, and k3s exits with it.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -23,7 +23,7 @@ pub enum State {
 }
 
 impl State {
-    /// `None` if the probe could not run.
+    /// Whether containerd passed the probe; `None` if the probe could not run.
     pub const fn passes(&self) -> Option<bool> {
         match self {
             Self::Ready => Some(true),
@@ -68,11 +68,11 @@ pub struct Failure {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Runtime {
     pub state: State,
-    /// Whether containerd has been ready during this run.
+    /// Whether containerd has been ready at any time since k3s started.
     pub was_ready: bool,
     /// How long probes have been failing without interruption.
     pub failing_for: Duration,
-    /// The failure that containerd logged during this run. `None` while it is ready.
+    /// The failure that containerd logged since k3s started. `None` while containerd is ready.
     pub failure: Option<Failure>,
     /// Whether any container or shim runs. Checked only while containerd is not ready.
     pub containers_run: Option<bool>,
@@ -118,8 +118,8 @@ fn is_exit(line: &str) -> bool {
 }
 
 impl Scanner {
-    /// Whether `line` can be the first line that containerd logs. An exit error can be, because with an invalid
-    /// configuration containerd logs nothing else.
+    /// Whether `line` can be the first line that containerd logs. This includes its exit error, because that is all it
+    /// logs if its configuration is invalid.
     pub(crate) fn begins_log(line: &str) -> bool {
         is_start(line) || is_exit(line)
     }

@@ -1,4 +1,5 @@
-//! The `detected` condition of built-in rules: faults that code recognises, because no single probe or log line shows them.
+//! Evaluates the `detected` condition of built-in rules. These faults need dedicated code, because no single probe or
+//! log line shows them.
 
 use super::collected::NODE_PASSWORD;
 use super::history::{CRASH_LOOP, History};
@@ -11,8 +12,8 @@ use zeta_bft_core::protocol::evidence::LastExit;
 /// A crash loop is over once k3s has run this long without exiting.
 const STABLE: Duration = Duration::from_secs(10 * 60);
 
-/// Time after which a compaction counts as stuck. kine compacts every five minutes, so at least two attempts were
-/// missed.
+/// How long datastore compaction must have been failing to count as stuck. kine compacts every five minutes, so this
+/// covers at least two retries.
 const COMPACTION_OVERDUE: Duration = Duration::from_secs(15 * 60);
 
 impl Detected {

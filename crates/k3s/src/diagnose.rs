@@ -53,8 +53,8 @@ pub fn diagnose(config: &K3sConfig, state: State, runs: &[Run]) -> Finding {
     let has_ended = |run: &&Run| run.exited || run.log.last_error.is_some();
     let replayed: Vec<&Run> = match state {
         State::Starting | State::Unready | State::CutOff => vec![last],
-        // The log of a crash loop usually ends before the newest invocation has crashed, so also consider the previous
-        // one.
+        // Look for the crash in the last two invocations, because a saved log of a crash loop usually ends before the
+        // newest invocation has crashed.
         State::CrashLoop => {
             let exited = runs.iter().rev().take(2).find(|run| run.exited || run.fatal.is_some());
             vec![exited.or_else(|| runs.iter().rev().take(2).find(has_ended)).unwrap_or(last); CRASH_LOOP]

@@ -1,8 +1,8 @@
 //! Finds out how k3s is configured: role, ports, data directory, node name, disabled components and log file.
 //!
 //! k3s overwrites its arguments in `/proc/PID/cmdline`, so the command line comes from the unit's files. Those files
-//! and `config.yaml` contain tokens and are readable by root only. A [`Setup`] holds only the settings listed above,
-//! and errors never quote file contents.
+//! and `config.yaml` contain tokens and are readable by root only. A [`Setup`] holds only selected settings that are
+//! not secret, and errors never quote file contents.
 
 pub(crate) mod eviction;
 mod flags;
@@ -110,7 +110,7 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
     let (server, arguments) = service.k3s_arguments().ok_or_else(|| DiscoveryError::NotK3s(unit.to_owned()))?;
     let flags = Flags::load(root, &arguments, &service.environment)?;
 
-    // Servers and agents can share a config.yaml; an agent skips the flags that only servers have.
+    // Ignore server-only flags on a worker, as k3s does, because servers and workers can share a config.yaml.
     let disabled = |flag| server && flags.is_set(flag);
     let (api_server, has_kubelet) = (server && !disabled("disable-apiserver"), !disabled("disable-agent"));
     let first_ip = flags.all("node-ip").first().and_then(|list| list.split(',').next()?.trim().parse::<IpAddr>().ok());
@@ -122,7 +122,8 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
     let api = match flags.last("bind-address").and_then(|address| address.parse::<IpAddr>().ok()) {
         _ if !api_server => SocketAddr::new(loopback, flags.port("lb-server-port")?.unwrap_or(6444)),
         Some(address) if address.is_loopback() => SocketAddr::new(address, https),
-        // With this bind address the supervisor is unreachable on loopback, so use the API server's own port.
+        // k3s's supervisor is bound to one non-loopback address, so reach the API server on its internal loopback port
+        // instead.
         Some(address) if !address.is_unspecified() => SocketAddr::new(loopback, internal),
         _ => SocketAddr::new(loopback, https),
     };
@@ -185,7 +186,8 @@ impl Setup {
         if self.server { Role::Server } else { Role::Agent }
     }
 
-    /// The probe targets: those set in `node.toml`, otherwise those from k3s's configuration.
+    /// The probe targets: those set in `node.toml`, otherwise those from k3s's configuration. If the combination is
+    /// invalid, only `node.toml` is used.
     pub fn settings(&self, config: &K3sConfig) -> K3sSettings {
         let configured = config.observer();
         let settings = K3sSettings {
@@ -199,8 +201,8 @@ impl Setup {
         if settings.check().is_ok() { settings } else { configured }
     }
 
-    /// Returns `address` on `::1` if `node.toml` gives an IPv6 `api` address. That implies that the node's primary
-    /// address is IPv6, even if k3s's own files do not say so.
+    /// Moves the health port `address` to `::1` if `node.toml` gives an IPv6 `api` address but k3s's own files imply
+    /// IPv4. An IPv6 `api` shows that the node's primary address is IPv6.
     fn health_port(&self, address: Option<SocketAddr>, config: &K3sConfig) -> Option<SocketAddr> {
         let to_ipv6 = config.api.is_some_and(|api| api.is_ipv6()) && self.api.is_ipv4();
         address
@@ -220,7 +222,8 @@ impl Setup {
         {
             found.push(format!("api is https://{api} but k3s listens on {}: remove `api`", self.api));
         }
-        // Repair steps take their paths only from node.toml, so a different data directory must be reported.
+        // Report a different data directory instead of adopting it, because repair steps take their paths only from
+        // node.toml.
         if config.data() != self.data_dir {
             let actual = self.data_dir.display();
             found.push(format!(

@@ -1,14 +1,13 @@
-//! Sends the probes of one port, with one reused connection and limits on each response's time and size.
+//! Sends HTTP probes to one port. Reuses one connection, and limits each response's time and size.
 //!
 //! * Requests share one connection. If it stays busy, a temporary second one is opened, so one hanging path does not
 //!   hide the others.
-//! * The time limit runs from getting a connection to the last byte. A timely status counts, even if the body is
-//!   incomplete.
+//! * The time limit runs from getting a connection to the last byte. An HTTP status that arrives in time is used even
+//!   if the body is incomplete.
 //! * A connection closed by the server is replaced at once and is not a fault. A connection is not reused after
 //!   [`HOLD_MAX`], after the CA or credential changed, or after the server's certificate expired.
-//! * A port without TLS is probed only if the kernel says that k3s owns the listener. The same ownership check
-//!   identifies a TLS server that stalls during the handshake. The check runs while connecting, under the same time
-//!   limit.
+//! * A port without TLS is probed only if the kernel says that k3s owns the listener. If a TLS handshake stalls, the
+//!   same check tells whether the server is k3s. The check runs while connecting, under the same time limit.
 
 use super::listener::{Listeners, Owner};
 use super::tls::{Identity, Refusal};

@@ -5,8 +5,9 @@
 //! and secrets are masked before it is truncated.
 //!
 //! A line is fatal only if nothing follows it but stack traces and up to [`AFTERWORDS`] log records. If more follows,
-//! k3s was only quoting: it logs some HTTP responses line by line, and a response can start with `panic: `. The last
-//! line of a killed process may also be a quotation, so it is ignored if systemd reports a kill ([`super::Observer`]).
+//! k3s was only quoting: it logs some HTTP responses line by line, and a response can start with `panic: `. A process
+//! can also be killed just after such a quotation, so the fatal line is ignored if systemd reports a kill
+//! ([`super::Observer`]).
 //!
 //! Since late 2025, k3s shuts down cleanly when a component fails. It logs the cause once, as an error, and more output
 //! follows. That error line also counts as fatal ([`ENDS_IN_ORDER`]). If one process logs it twice, it is treated as a
@@ -168,10 +169,11 @@ pub(crate) fn next_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Re
     }
 }
 
-/// Whether a line has a fatal level in logrus (k3s), klog or cobra (Kubernetes), zap (etcd) or the Go runtime.
+/// Whether a line reports a fatal error in the format of logrus (k3s), klog or cobra (Kubernetes), zap (etcd) or the Go
+/// runtime.
 pub fn is_fatal(line: &str) -> bool {
     let logrus = || {
-        // logrus's format for a terminal.
+        // logrus uses these prefixes for its fatal and panic levels when it logs to a terminal.
         if line.starts_with("FATA[") || line.starts_with("PANI[") {
             return true;
         }

@@ -138,8 +138,8 @@ impl Files {
 
 /// The ids of the mounts whose file system is read-only.
 ///
-/// This reads the superblock options (the last field), because the unit's sandbox makes every mount read-only for this
-/// process. Since Linux 6.15, ext4 shows `emergency_ro` after an error.
+/// This reads the superblock options (the last field), not the per-mount options, because the unit's sandbox makes
+/// every mount read-only for this process. Since Linux 6.15, ext4 shows `emergency_ro` after an error.
 fn read_only(mounts: &str) -> BTreeSet<u64> {
     let is = |line: &&str| {
         let options = line.rsplit(' ').next().unwrap_or_default();
@@ -175,7 +175,8 @@ fn keys_and_certificates(folder: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
             Err(error) => return Err(error),
         }
     }
-    // Also check the embedded registry's key (k3s `pkg/spegel/spegel.go`). The rest of `containerd/` is container data.
+    // Also check the embedded registry's key (k3s `pkg/spegel/spegel.go`). The rest of `containerd/` is skipped,
+    // because it holds container data.
     let peer_key = folder.join("containerd/peer.key");
     if let Some(metadata) = std::fs::symlink_metadata(&peer_key).ok().filter(std::fs::Metadata::is_file) {
         found.push((peer_key, metadata.len()));

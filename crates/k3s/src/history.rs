@@ -3,16 +3,16 @@
 //! * A run is one invocation of k3s, from start to exit.
 //! * Samples are consecutive only if they show the same fault class in the same run. A healthy or unknown sample ends
 //!   the series.
-//! * A fatal line counts for its own run. It also counts for a later run that is active or starting, but only until k3s
-//!   is healthy and for at most [`FORGET`]. It never counts for a later run that has exited
-//!   ([`History::applicable_fatal`]).
-//! * A fatal line is recognised by its [`signature`]. It is repeated if another run logged it.
+//! * A fatal line is used to classify the run that logged it. It is also used for a later run that is active or
+//!   starting, but only until k3s is healthy and for at most [`FORGET`]. It is never used for a later run that has
+//!   exited ([`History::applicable_fatal`]).
+//! * A fatal line is recognised by its [`signature`]. It counts as repeated if another run logged the same signature.
 //! * A repair step counts as tried only when its effect is seen, because a hold, another repair or a missing vote may
 //!   have prevented a requested step. Empty files count as moved once they are gone. A planned restart counts once k3s
 //!   starts a new run without having failed. The agent cannot tell whether the first run that it sees began with a
 //!   planned restart ([`History::has_found`]).
-//! * Fatal lines and tried steps are forgotten once k3s has been healthy for [`FORGET`]. A certificate's expiry is
-//!   remembered, so one certificate never causes two restarts.
+//! * Fatal lines and tried steps are forgotten once k3s has been healthy for [`FORGET`]. A restart for an expiring
+//!   certificate is not forgotten, so one certificate never causes two restarts.
 
 mod crashes;
 
@@ -119,7 +119,7 @@ struct Asked {
 pub struct History {
     at: Option<Timestamp>,
     streak: Streak,
-    /// The streak before the last sample, so that the sample can be classified again.
+    /// The streak before the last sample. It is kept so that classifying that sample again does not count it twice.
     before: Streak,
     run: Option<Incarnation>,
     /// The first invocation of k3s that this agent saw.
@@ -192,7 +192,8 @@ impl History {
         sample.run.map_or(0, |run| self.crashes.same_line(run, line, sample.at))
     }
 
-    /// Whether `run` is the first invocation of k3s that this agent saw. If so, the agent did not see it start.
+    /// Whether `run` is the first invocation of k3s that this agent has seen, or the agent has seen none yet. If so,
+    /// the agent cannot know why k3s was started.
     pub fn has_found(&self, run: Incarnation) -> bool {
         self.found.is_none_or(|found| found == run)
     }
@@ -227,8 +228,8 @@ impl History {
         self.at.is_none_or(|last| last < at)
     }
 
-    /// Records a sample, its classification and, after a crash, the last error line. If the sample is old or was
-    /// already recorded, only a crash is recorded.
+    /// Records a sample, its classification and, after a crash, the last error line. If the sample is no newer than the
+    /// last recorded one, only its crash, if any, is recorded.
     pub(crate) fn record(&mut self, sample: &Sample, noted: Noted<'_>, exit_line: Option<&str>) {
         if let Some(run) = sample.run.filter(|_| noted.ended) {
             self.crashes.record(run, sample.at, exit_line);

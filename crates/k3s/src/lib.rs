@@ -2,7 +2,8 @@
 //!
 //! Facts that only root can read (files and the log) come from the collector's report ([`collected`]).
 //!
-//! * The HTTP status decides; the body only explains. A 401 shows that the server responds, but not whether it is healthy.
+//! * A probe passes or fails by its HTTP status; the body only says which checks failed. A 401 shows that the server
+//!   responds, but not whether it is healthy.
 //! * A response counts only if the pinned CA verifies the server. Any other listener is [`Probe::Stranger`], which is
 //!   unknown and never a fault.
 //! * Anything that could not be checked is `None` or [`Probe::Off`], and is not a fault either.

@@ -24,7 +24,7 @@ pub(super) enum Owner {
     Expected,
     /// Another user, with this uid.
     Stranger(u32),
-    /// There are too many listeners to search, which could hide the real owner.
+    /// The owner is unknown, because the socket table has too many listeners to search.
     Crowded,
     /// The tables could not be read, or list no such socket.
     Unknown(String),
@@ -32,8 +32,8 @@ pub(super) enum Owner {
 
 /// Looks up the owners of listening sockets. Cheap to clone.
 ///
-/// With very many listeners, reading the table takes seconds. So it is read on a blocking thread, and only one read
-/// runs at a time, even after its caller has timed out.
+/// With very many listeners, reading the table takes seconds. So it is read on a blocking thread, and a new read waits
+/// for the previous one to finish, even if that read's caller has timed out.
 #[derive(Clone, Debug)]
 pub(super) struct Listeners {
     uid: u32,

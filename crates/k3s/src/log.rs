@@ -29,7 +29,8 @@ const RECURRING: u32 = 3;
 const RECENT: Duration = Duration::from_secs(60);
 /// How long a recurring error stays current after its last occurrence.
 const WINDOW: Duration = Duration::from_secs(300);
-/// An error explains an exit if at most this many records follow it, within [`EXIT_DELAY`].
+/// An error line is taken as the reason for an exit only if at most this many log records follow it, all within
+/// [`EXIT_DELAY`].
 const EXIT_RECORDS: usize = 10;
 const EXIT_DELAY: Duration = Duration::from_secs(10);
 /// A shutdown request explains an exit only if the process logged its last record within this time of the request.
@@ -181,7 +182,7 @@ impl Tally {
         }
     }
 
-    /// Whether no line has been read.
+    /// Whether no log record has been counted.
     pub const fn is_empty(&self) -> bool {
         self.lines == 0
     }

@@ -96,7 +96,8 @@ pub(crate) fn is_ready(conditions: &[Condition]) -> Option<bool> {
 pub(crate) fn unknown(conditions: &[Condition], is_starting: bool) -> Vec<String> {
     let is_unknown = |condition: &&Condition| match condition.status {
         None => true,
-        // The CNI plugin starts after the kubelet, so this condition is normal at first.
+        // Treat `NetworkUnavailable` as inconclusive while k3s is starting, because the CNI plugin starts after the
+        // kubelet.
         Some(is_true) => is_true && is_starting && condition.kind == NETWORK_UNAVAILABLE,
     };
     let listed = PROBLEMS.into_iter().filter_map(|(kind, _)| find(conditions, kind));

@@ -1,8 +1,8 @@
 //! Takes one sample ([`Sample`]): files first, then all ports at once, within [`K3sSettings::longest_look`].
 //!
 //! * The unit's invocation id is read before and after the sample. If k3s restarted in between, the sample is unusable.
-//! * Files are read on a separate thread, because a disk can hang. On a timeout the sample continues without them, with
-//!   the CA that was read last, and no second thread is started.
+//! * Files are read on a separate thread, because a disk can hang. On a timeout the sample omits the files and uses the
+//!   CA that was read last. No second thread is started while the first is stuck.
 //! * Facts that only root can read come from the collector's report, if there is a collector. If the report lags behind
 //!   a start or exit of k3s, it is read again. If it still lags, [`Observer::is_behind`] is true.
 //! * If k3s was killed, the observer does not wait for a fatal line, because the last log line may only quote a pod's
@@ -34,11 +34,11 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 use zeta_bft_host::clock;
 
-/// The API server's liveness without the etcd check, which `/readyz` covers. That check takes two seconds to fail,
-/// which would look like a hang.
+/// The path of the API server's liveness probe. It excludes the etcd check, which takes two seconds to fail and would
+/// look like a hang. `/readyz` covers etcd.
 const LIVEZ: &str = "/livez?exclude=etcd";
-/// The API server's readiness without the `etcd-readiness` check. That check and `etcd` each wait two seconds for a
-/// dead datastore. With both, the response that names the datastore would arrive after the probe's timeout.
+/// The path of the API server's readiness probe. It excludes `etcd-readiness`, because that check and `etcd` each wait
+/// two seconds for a dead datastore. With both, the probe would time out before the response could name the datastore.
 const READYZ: &str = "/readyz?exclude=etcd-readiness";
 
 /// How long before a certificate expires a planned restart can become due, in seconds. Matches `faults.toml`.
@@ -88,8 +88,9 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// With a `collector`, files and log lines come from its report; the observer reads files itself only while the
-    /// report is rejected. Probe targets that `config` does not set follow k3s's own configuration.
+    /// Creates an observer. With a `collector`, files and log lines come from the collector's report; the observer
+    /// reads files itself only while the report is rejected. Probe targets that `config` does not set follow k3s's own
+    /// configuration.
     pub(crate) fn start(
         settings: K3sSettings,
         collector: Option<CollectedFile>,
@@ -174,7 +175,8 @@ impl Observer {
     /// Looks for evidence that a worker's k3s has lost contact with its servers. `server` is one that has just answered
     /// a direct query, if any did.
     fn cut_off(&mut self, sample: &Sample, server: Option<SocketAddr>) -> Option<CutOff> {
-        // Exclude a k3s server that runs no API server. It is probed like a worker, but it may be an etcd member.
+        // Do not count a k3s server without an API server as a worker. It is probed like one, but it may be an etcd
+        // member.
         let is_worker = self.settings.role == Role::Agent && self.setup.as_ref().is_none_or(|setup| !setup.server);
         self.needs_servers = is_worker && sample.failed_query().is_some();
         let server = server.filter(|_| self.needs_servers);
@@ -283,7 +285,8 @@ impl Observer {
         Sample { cut_off: self.cut_off(&sample, server.and_then(Result::ok)), ..sample }
     }
 
-    /// A message if the API query failed because this agent lacks access.
+    /// A message for the operator if the API query could not be made, or if the request for the Node object got a 4xx
+    /// status.
     fn query_problem(&self, query: &Probe) -> Option<String> {
         match query {
             Probe::Unable(why) => Some(format!("the node's API access: {why}")),
@@ -294,7 +297,8 @@ impl Observer {
         }
     }
 
-    /// How many other API servers gave a result, and how many of those fail. Unverified ones are not counted.
+    /// Probes the other API servers. Returns how many gave a result and how many of those fail, not counting unverified
+    /// servers. Returns `(0, 0)` without probing unless `needs_others` is set.
     async fn others(&self) -> (u32, u32) {
         if !self.needs_others {
             return (0, 0);
@@ -318,7 +322,8 @@ impl Observer {
         }
     }
 
-    /// Reads the files. On a timeout, `details` is left unchanged.
+    /// Returns the collector's facts or, failing that, those that this process can read. Also refreshes `details`, the
+    /// CA and the credential, unless the read times out.
     async fn root_facts(&mut self, details: &mut RootDetails) -> RootFacts {
         // Tests wait longer, so that a slow disk does not fail them.
         let wait = if cfg!(test) { Duration::from_secs(10) } else { K3sSettings::FILES_WAIT };

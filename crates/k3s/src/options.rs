@@ -7,7 +7,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The default grace period after k3s starts, and again after it becomes ready.
+/// The default time for which failing probes are ignored after k3s starts, and again after it becomes ready.
 pub const GRACE: Duration = Duration::from_secs(120);
 
 /// The default number of consecutive samples that must show a fault.
@@ -77,7 +77,8 @@ impl K3sConfig {
     pub fn observer(&self) -> K3sSettings {
         let default = K3sSettings::with_data(self.role, self.data());
         let address = self.api.unwrap_or(default.address);
-        // k3s binds its health ports to `127.0.0.1` or `::1`, matching the IP family of the node's first address.
+        // Probe the health ports on `::1` if the API address is IPv6, because k3s binds them to the loopback address of
+        // the node's primary IP family.
         let same_family = |port: SocketAddr| {
             if address.is_ipv6() { SocketAddr::new(Ipv6Addr::LOCALHOST.into(), port.port()) } else { port }
         };

@@ -31,7 +31,7 @@ impl LinePattern {
 
 #[derive(Clone, Debug)]
 pub(super) enum Pattern {
-    /// An operator's pattern, which had to be compiled to validate it.
+    /// A pattern from an operator's rule. It is compiled when it is loaded, to validate it.
     Compiled(Regex),
     Lazy(Arc<Lazy>),
 }
@@ -50,7 +50,7 @@ impl Pattern {
         build(text).map(Self::Compiled)
     }
 
-    /// `text` must be a valid pattern in ASCII.
+    /// Creates a pattern that is compiled on first use. `text` must be a valid regular expression in ASCII.
     pub(super) fn lazy(text: &str) -> Self {
         Self::Lazy(Arc::new(Lazy { text: text.to_owned(), ..Lazy::default() }))
     }

@@ -1,9 +1,9 @@
 //! Watches this node's pods, and reports the failing ones by the workload that owns them.
 //!
-//! * The result goes to the warnings board. It is not part of a [`crate::Sample`], so it cannot cause a vote or a repair.
+//! * The result is reported as warnings. It is not part of a [`crate::Sample`], so it cannot cause a vote or a repair.
 //! * Each namespace is listed once and then watched, so a quiet node costs the API server almost nothing.
-//! * A pod that the scheduler has not placed belongs to no node. Only servers watch those, so that one such pod does not
-//!   make every worker page.
+//! * Unscheduled pods belong to no node. Only k3s servers watch them, so that one such pod does not make every worker
+//!   page.
 //! * A pod's specification can hold secrets. It is skipped while parsing, and only one pod is in memory as JSON at a time.
 //! * A namespace that cannot be read is reported as such, and its last known failures stay listed.
 
@@ -130,13 +130,13 @@ impl Report {
         is_current.then(|| pods.filter(|pod| pod.fault == Fault::CrashLoop && !pod.is_ready).collect())
     }
 
-    /// The number of workloads with this fault. Returns `None` instead of 0 if some pods cannot be read.
+    /// The number of workloads with this fault. `None` if none was found but some pods cannot be read.
     pub fn count(&self, fault: Fault) -> Option<usize> {
         let count = self.failing.iter().filter(|failing| failing.pods.iter().any(|pod| pod.fault == fault)).count();
         (count > 0 || self.is_complete).then_some(count)
     }
 
-    /// `now` is Unix time in seconds.
+    /// Builds a report from the known pods of `namespaces`. `now` is Unix time in seconds.
     fn of(namespaces: &[Namespace], now: u64) -> Self {
         let mut report = Self::default();
         let mut failing = BTreeMap::new();

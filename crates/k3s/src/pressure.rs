@@ -7,8 +7,9 @@
 //! * The file system has filled during three periods in a row, and at the slowest of their rates the headroom will not
 //!   last long ([`FORECASTS`]). A single burst, such as an image pull, does not count.
 //!
-//! Memory and process ids rise and fall with the pods, so they get no forecast. They are low once their headroom has
-//! stayed under [`Usage::margin`] for [`SPIKE`]. By default k3s sets no threshold for them; the threshold is then zero.
+//! The use of memory and process ids rises and falls as pods come and go, so it is not forecast. They count as low once
+//! their headroom has stayed under [`Usage::margin`] for [`SPIKE`]. By default k3s sets no threshold for them; the
+//! threshold is then zero.
 
 pub(crate) mod host;
 
@@ -127,7 +128,7 @@ pub struct Level {
     pub usage: Usage,
     /// The fill rate. `None` in the first seconds after the agent starts, when there are too few readings.
     pub rate: Option<Rate>,
-    /// Whether eviction is near or has begun.
+    /// Whether a warning is due, because the resource is near or past its eviction threshold.
     pub near: bool,
 }
 
@@ -201,7 +202,7 @@ pub(crate) fn warnings(levels: &[Level], sees_conditions: bool) -> Option<Vec<Wa
             warnings.push(Warning { text, ..level.warning("evicting") });
         }
     }
-    // Remove duplicate keys, so that the several measurements of memory cause only one page.
+    // Keep one warning per key. Memory is measured in several ways, but a shortage must page only once.
     let mut keys = BTreeSet::new();
     warnings.retain(|warning| keys.insert(warning.key.clone()));
     Some(warnings)

@@ -19,7 +19,7 @@ pub(crate) const CONNECTION_RESET: &str = "the connection was reset, possibly be
 pub enum Probe {
     /// Not probed: the role has no such port, or the probe is disabled.
     Off,
-    /// The server responded. The body is only for display.
+    /// The server responded. `code` decides whether the probe passed; the body can name the failed checks.
     Status {
         code: u16,
         /// The response body, cut to [`Sample::SAID_MAX`] bytes.
@@ -89,8 +89,8 @@ pub struct Certificate {
 /// Evidence that a worker has lost contact with the control plane, although a server can be reached from its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CutOff {
-    /// The server that answers directly while the same request fails through the worker's load balancer. `None` if the
-    /// load balancer works, but the API server says that the running kubelet has stopped reporting.
+    /// A server that answered a direct request while the same request failed through the worker's load balancer. `None`
+    /// if the evidence is instead that the node's Ready condition is `Unknown` although its kubelet runs.
     pub server: Option<SocketAddr>,
     /// How long this evidence has been present without interruption.
     pub lasted: Duration,
@@ -101,7 +101,8 @@ pub struct CutOff {
 pub struct Sample {
     /// When the sample was completed.
     pub at: Timestamp,
-    /// The unit's invocation. `None` if k3s restarted during the sample, which makes the sample unusable.
+    /// The sampled invocation of k3s. `None` if it is unknown or k3s restarted during the sample, which makes the
+    /// sample unusable.
     pub run: Option<Incarnation>,
     /// How long the unit had been starting or running.
     pub age: Option<Duration>,
@@ -130,8 +131,8 @@ pub struct Sample {
     /// The last fatal line in the unit's journal, from the current or an earlier invocation of k3s. Invocations that
     /// were killed are left out. [`crate::history::History`] decides whether the line still applies.
     pub fatal: Option<Fatal>,
-    /// Other nodes' API servers: how many gave a result, and how many of those failed. They are probed only after a
-    /// local probe has failed; otherwise this is `(0, 0)`.
+    /// Other nodes' API servers: how many gave a result, and how many of those failed. They are probed only if the
+    /// previous sample had a failed probe or a certificate near expiry; otherwise this is `(0, 0)`.
     pub others: (u32, u32),
     /// The error lines that the collector reported, and the invocation of k3s that logged them.
     pub log: Option<(InvocationId, RunLog)>,
@@ -145,7 +146,8 @@ pub struct Sample {
     pub conditions: Option<Vec<Condition>>,
     /// Free disk space, memory and process ids, if the collector could measure them. No rule reads them.
     pub levels: Option<Vec<Level>>,
-    /// `None` if k3s uses another container runtime, or if the collector has not reported on this invocation of k3s.
+    /// The state of containerd. `None` if k3s uses another container runtime, or if the collector has not reported on
+    /// this invocation of k3s.
     pub runtime: Option<Runtime>,
     pub cut_off: Option<CutOff>,
 }

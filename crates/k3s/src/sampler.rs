@@ -44,8 +44,8 @@ pub trait Agent: Clone {
     fn unit_changed(&mut self) -> impl Future<Output = ()> + Send;
     /// Passes a classified sample to the protocol core.
     fn report(&self, reading: ServiceReading, challenge: Option<Nonce>) -> impl Future<Output = ()> + Send;
-    /// Stores the entries that `zeta-bft explain` shows for the sample taken `at`: the [`changes`], if any, then the
-    /// finding. The finding must be last, because older clients read only the last entry.
+    /// Stores the entries that `zeta-bft explain` shows for the sample taken `at`: any [`changes`], then facts about
+    /// the node, then the finding. The finding must be last, because older clients read only the last entry.
     fn show(&self, at: Timestamp, entries: Vec<LookView>);
     /// Updates the metrics from a new sample.
     fn measure(&self, sample: &Sample);
@@ -149,9 +149,9 @@ impl Sampler {
     /// Takes one sample. Returns whether it is complete: k3s did not restart meanwhile, and the collector's report was
     /// current. Returns `None` if `challenges` was closed.
     ///
-    /// A challenge abandons the current sample and starts another, because the answer needs a fresh sample and there is
-    /// no time for both. So does a change of the unit's state, because a sample that spans two states is unusable.
-    /// Otherwise a crash-looping k3s whose probes time out would never be classified.
+    /// Sampling starts again if a challenge arrives, because the answer needs a fresh sample and there is no time to
+    /// finish two. It also starts again if the unit's state changes, because a sample that spans two states is
+    /// unusable. Without that, a crash-looping k3s whose probes time out would never be classified.
     async fn sample(
         &mut self,
         agent: &mut impl Agent,
@@ -262,8 +262,8 @@ impl Sampler {
         Some(LookView { row: changes::ROW.to_owned(), says: what, seen: way_back, ..LookView::default() })
     }
 
-    /// Logs the finding if it differs from the last one. When k3s becomes healthy, also frees the compiled error
-    /// patterns.
+    /// Logs the finding if its rule, its class or whether it is withheld has changed. When k3s becomes healthy, also
+    /// frees the compiled error patterns.
     fn note_change(&mut self, finding: &Finding) {
         let (subject, row) = (&self.subject, &finding.row);
         if self.logged.replace((row.clone(), finding.class, finding.withheld.is_some())) != self.logged {
@@ -279,7 +279,8 @@ impl Sampler {
     }
 }
 
-/// The Node's conditions, the state of containerd and the free resources, whether or not they show a problem.
+/// Builds `explain` entries for the Node's conditions, the state of containerd and the free resources, whether or not
+/// they show a problem.
 fn facts(sample: &Sample) -> Vec<LookView> {
     let conditions = sample.conditions.as_ref().map(|conditions| {
         format!("conditions: {}", conditions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))

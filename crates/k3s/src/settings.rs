@@ -13,7 +13,8 @@ pub enum Role {
     Agent,
 }
 
-/// The credential for API requests. It only needs to read `/ping`, `/livez`, `/readyz` and this node's object.
+/// The credential for API requests. It needs to read only `/ping`, `/livez`, `/readyz`, this node's Node object and, if
+/// `pod_namespaces` is set, pods.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Credential {
     /// No credential. Most responses are then 401, which shows only that the server responds.
@@ -62,11 +63,12 @@ pub struct K3sSettings {
     /// Extra PEM files to check for expiry. The CA, the files in `agent_folder` and the API port's certificate are
     /// always checked.
     ///
-    /// Default: a server's component certificates, which k3s renews only if it starts shortly before they expire. They
+    /// Default: a server's component certificates, which k3s renews only at a start shortly before their expiry. They
     /// need their own check because they can expire before all the others: k3s reissues those in `agent_folder` at
     /// every start, and the API port renews its own.
     pub certificates: Vec<PathBuf>,
-    /// Other nodes' API servers, verified by the same CA. They are probed only while this node is unhealthy.
+    /// Other nodes' API servers, verified by the same CA. They are probed only while a local probe fails or a
+    /// certificate is near expiry.
     pub others: Vec<SocketAddr>,
     /// Whether to ask `timedate1` on the system bus whether the clock is synchronised. Default: yes.
     pub clock: bool,
@@ -184,7 +186,8 @@ impl K3sSettings {
     }
 }
 
-/// Whether Kubernetes accepts this name, which also makes it safe in a URL path.
+/// Whether `name` is 1 to 253 of the characters that Kubernetes allows in a node name. Such a name needs no escaping in
+/// a URL path.
 pub(super) fn is_node_name(name: &str) -> bool {
     (1..=253).contains(&name.len())
         && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'.'))

@@ -4,8 +4,8 @@
 //!
 //! * The first rule whose conditions all hold wins. The operator's rules come first.
 //! * Built-in rules that recognise a cause in the log precede the `general` ones, which recognise only a symptom.
-//! * A `veto` rule overrides any rule that would act, so no custom rule can restart k3s on a full disk. A `frozen` rule does
-//!   not apply once systemd reports that k3s exited.
+//! * A `veto` rule overrides any rule that would act, so no custom rule can restart k3s on a full disk. A `frozen`
+//!   rule, which marks the host as unreliable, does not apply once systemd reports that k3s exited.
 //! * A match is not yet a verdict: [`super::classify`] withholds it if the evidence is incomplete.
 
 pub mod parse;
@@ -55,7 +55,7 @@ pub struct Row {
     pub ignorable: bool,
     /// The reason that the agent signs; `None` for the class's default.
     pub reason: Option<Reason>,
-    /// A one-sentence explanation for the operator.
+    /// A short explanation for the operator.
     pub says: String,
 }
 
@@ -126,8 +126,8 @@ impl Table {
             .find(|row| self.is_specific(row) && row.when.fatal.iter().any(|pattern| pattern.is_match(line)))
     }
 
-    /// Finds a specific rule for a log line that the `general` rule matched. Only the specific rule's line pattern is
-    /// checked, not its other conditions.
+    /// Finds a rule for a specific cause that matches `quote`, or another current error that the `general` rule
+    /// matches. Only the specific rule's log patterns are checked, not its other conditions.
     pub(super) fn cause_behind<'a>(
         &self,
         general: &Row,

@@ -3,7 +3,7 @@
 //! * [`Identity::connect`] is the only way to reach a server. Its certificate must chain to the pinned CA, name the address
 //!   (or `localhost` on loopback) and be unexpired, and the server must hold the key.
 //! * An expired but otherwise valid certificate gets its own error, to distinguish it from an unknown server. The
-//!   handshake continues until the server has proved its key, but no request is sent.
+//!   handshake continues until the server has proved that it holds the private key, but no request is sent.
 //! * Changes are detected with `stat`. An unreadable or invalid file stops the probes; an older CA or credential is never
 //!   used in its place.
 
@@ -88,7 +88,7 @@ impl Identity {
             if self.has_certificate && io.is_some_and(|io| reset.contains(&io.kind())) {
                 return Some(CONNECTION_RESET.to_owned());
             }
-            // `io::Error::source` skips the wrapped error; only `get_ref` returns it.
+            // Use `get_ref` to reach the error inside an `io::Error`, because `io::Error::source` skips it.
             let inner = io.and_then(io::Error::get_ref).map(|inner| inner as &(dyn std::error::Error + 'static));
             source = inner.or_else(|| error.source());
         }
@@ -96,7 +96,7 @@ impl Identity {
     }
 }
 
-/// Whether a TLS alert concerns the receiver's certificate.
+/// Whether a TLS alert from the server concerns our client certificate.
 fn concerns_our_certificate(alert: AlertDescription) -> bool {
     use AlertDescription as Alert;
     matches!(

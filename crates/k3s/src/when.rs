@@ -1,7 +1,7 @@
 //! The conditions of a rule, and their evaluation against a sample.
 //!
-//! A rule matches only if all its conditions hold. A missing fact satisfies no condition: an unreadable mount is not
-//! full, and an unreadable certificate does not expire.
+//! A rule matches only if all its conditions hold. Missing data is not taken as a fault: an unreadable mount does not
+//! count as full, nor an unreadable certificate as expiring.
 
 use super::fatal::Fatal;
 use super::history::Cause;
@@ -65,7 +65,7 @@ pub struct When {
     pub free_inodes_below: Option<u64>,
     /// Whether a file system is read-only.
     pub disk_read_only: Option<bool>,
-    /// A leaf certificate has expired or expires within this time. If `in_window` is set, the time is shortened by a
+    /// A leaf certificate has expired or expires within this time. If `in_window` is true, the time is shortened by a
     /// per-node offset ([`Turn`]), so that nodes do not restart together.
     pub certificate_within: Option<Duration>,
     /// A CA certificate has expired or expires within this time.
@@ -109,7 +109,8 @@ pub(crate) struct Facts<'a> {
 }
 
 impl<'a> Facts<'a> {
-    /// Whether k3s is healthy: the unit is active, at least one probe gets a response and no probe fails.
+    /// Whether k3s is healthy: the unit is active, at least one probe gets a response, and no probe fails or finds an
+    /// unverified listener.
     pub fn is_well(&self) -> bool {
         let any = |is: fn(&Probe) -> bool| Port::probes(self.sample).any(|(_, probe)| is(probe));
         let bad = any(|probe| probe.fails() || matches!(probe, Probe::Stranger));
@@ -151,8 +152,8 @@ impl<'a> Facts<'a> {
         self.sample.run.is_some_and(|run| self.answered.get(&port) == Some(&run))
     }
 
-    /// Whether there is evidence that the datastore works: `readyz` passes, or names failed checks other than etcd, or
-    /// other API servers were probed and none fails. A timeout is no evidence.
+    /// Whether there is evidence that the datastore works: `readyz` passes or names only checks other than etcd, or
+    /// other API servers were probed and are healthy. Always false if an etcd check or another API server fails.
     pub fn is_datastore_well(&self) -> bool {
         let (asked, failing) = self.sample.others;
         let named: Vec<_> = named_by(&self.sample.readyz).collect();
@@ -413,8 +414,8 @@ pub(super) fn shown(probe: &Probe) -> String {
     }
 }
 
-/// The free-space threshold for a mount that has `all` bytes or inodes in total. It is capped for small file systems,
-/// such as an in-memory `/var/log`, which may never have as much free as a disk.
+/// The free-space threshold for a mount with `all` bytes or inodes in total. This is `asked`, capped at 5% of `all` if
+/// the file system is under 1 GiB. Otherwise a small one, such as an in-memory `/var/log`, could always count as full.
 fn least_of(mount: &Mount, asked: u64, all: u64) -> u64 {
     if mount.bytes < 1 << 30 { asked.min(all / 20) } else { asked }
 }

@@ -144,7 +144,7 @@ closed_set!(
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Detected {
-    /// Several crashes within the history's window, whether or not k3s was healthy between them.
+    /// k3s crashed at least five times in the last 30 minutes, whether or not it was healthy between the crashes.
     CrashLoop,
     /// `node.toml` contradicts k3s's own configuration.
     ConfigMismatch,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// State that is lent to a blocking thread for each job. While one job hangs, no second one is started.
+/// Runs jobs on a blocking thread, and lends each job the state `W`. While one job hangs, no second one is started.
 pub(crate) enum Worker<W, R> {
     Idle(Box<W>),
     /// A job is running.

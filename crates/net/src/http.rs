@@ -37,7 +37,7 @@ use zeta_bft_host::paths::Manager;
 const CONNECTIONS: usize = 32;
 /// Maximum lifetime of a connection, even with keep-alive. A scraper simply reconnects.
 const CONNECTION_LIFE: Duration = Duration::from_secs(60);
-/// The start of the HTTP/2 preface (RFC 9113, 3.4). No supported method starts this way.
+/// The start of the HTTP/2 connection preface (RFC 9113, 3.4). No supported HTTP/1.1 request starts with these bytes.
 const HTTP_2: &[u8] = b"PRI";
 /// Retry interval for an address that is in use.
 const BIND_RETRY: Duration = Duration::from_secs(5);
@@ -226,8 +226,8 @@ pub fn serve_on(
     Ok(Bound { addr: bound, task })
 }
 
-/// Writes the address atomically. A failure is only logged: any user can fill a shared tmpfs, and that must not stop
-/// the daemon.
+/// Writes the listening address to `path` atomically. A failure is only logged, because any user can fill a shared
+/// tmpfs, and that must not stop the daemon.
 fn write_address(path: &Path, addr: SocketAddr) {
     let folder = path.parent().map_or(Ok(()), std::fs::create_dir_all);
     let written = folder.and_then(|()| files::replace(path, format!("{addr}\n").as_bytes(), 0o644));

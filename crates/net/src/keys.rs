@@ -1,9 +1,9 @@
 //! Key files: one Ed25519 private key each, as PKCS#8 version 1 PEM (OpenSSL 3.0 cannot read version 2), mode 0600.
 //!
 //! * A key file is never overwritten, and is at most 4096 bytes.
-//! * A file that its group or other users can access is refused. The exception is `$CREDENTIALS_DIRECTORY`: systemd
-//!   after 252 creates credentials as root with mode 0440, where the group bits are the mask of an ACL that names only
-//!   the service's user.
+//! * A file that its group or other users can access is refused. A root-owned file in `$CREDENTIALS_DIRECTORY` may be
+//!   group-readable, because systemd after version 252 creates credentials with mode 0440. Those group bits are only
+//!   the mask of an ACL that grants access to the service's user alone.
 //! * Every copy of the private key is zeroed when dropped.
 
 use ed25519_dalek::pkcs8::{DecodePrivateKey as _, EncodePrivateKey as _, KeypairBytes, spki::der::pem::LineEnding};
@@ -60,7 +60,8 @@ pub fn place(paths: &Paths, file: PathBuf) -> PathBuf {
 }
 
 fn place_among(paths: &Paths, file: PathBuf, credentials: Option<PathBuf>) -> PathBuf {
-    // With `--dir`, keys are always in that directory, even if `up` runs as a service with credentials.
+    // Use systemd credentials only on an installed node. With `--dir`, keys are always in that directory, even if
+    // `zeta-bft up` runs as a service with credentials.
     let credentials = credentials.filter(|folder| paths.manager() == Manager::Systemd && folder.is_absolute());
     credentials.map_or(file, |folder| folder.join("key"))
 }

@@ -1,7 +1,7 @@
 //! Building blocks for the metrics of every daemon.
 //!
-//! * Label values come from closed sets: configured subjects, roster personas and constants. Text from a peer never
-//!   becomes a label; an unknown value is counted as `other`.
+//! * Label values come from sets that are fixed at startup: configured subjects, roster personas and constants. Text
+//!   from a peer never becomes a label; an unknown value is ignored or counted as `other`.
 //! * Every series exists from the start, with the value 0.
 //! * Timestamps are Unix time in seconds; 0 means never.
 //! * The registry writes OpenMetrics 1.0.0, from which text format 0.0.4 is derived.

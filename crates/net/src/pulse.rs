@@ -2,15 +2,16 @@
 //! without waking the process.
 //!
 //! Pulses are only an optimisation: a fresh pulse lets an agent skip a ping or a heartbeat. If a pulse is missing, late
-//! or malformed, pings and heartbeats resume at the full rate. So a committee can include processes that write no
-//! pulses.
+//! or malformed, pings and heartbeats resume at the full rate. A process that writes no pulses is therefore still
+//! checked.
 //!
 //! The file is `pulse`, beside the process's socket. It is always in memory, because a write to a busy disk would stall
 //! the event loop. Where the directory is on a disk, as under `up`, `pulse` is a link to a memfd.
 //!
-//! Format 1 consists of little-endian 64-bit words: 1, the writer's pid, `CLOCK_BOOTTIME` in ns, a change counter, then
-//! [`MAX_READS`] words with the pids whose pulses the writer reads (0 if unused). An agent appends a length-delimited
-//! `Heartbeat` message with only `heads`, which identify the newest statement received from each peer.
+//! Format 1 consists of little-endian 64-bit words: the format number, the writer's pid, `CLOCK_BOOTTIME` in ns, a
+//! change counter, then [`MAX_READS`] words with the pids whose pulses the writer reads (0 if unused). An agent appends
+//! a length-delimited `Heartbeat` message with only `heads`, which identify the newest statement received from each
+//! peer.
 
 use crate::v1;
 use prost::Message as _;
@@ -53,7 +54,7 @@ fn beside(socket: &Path) -> PathBuf {
     socket.with_file_name("pulse")
 }
 
-/// Whether `file` is in memory instead of on a disk. The test uses file seals, which only files in memory support.
+/// Whether `file` is in memory instead of on a disk. This queries the file's seals, which only files in memory support.
 fn is_in_memory(file: &File) -> bool {
     rustix::fs::fcntl_get_seals(file).is_ok()
 }
@@ -90,8 +91,8 @@ impl PulseWriter {
         let _ = self.file.write_all_at(bytes.as_flattened(), 0);
     }
 
-    /// Writes the [`Head`]s, which name this agent's newest statement from each peer. Readers load them when the
-    /// pulse's change counter changes.
+    /// Writes the [`Head`]s, which identify the newest statement that this agent has received from each peer. Readers
+    /// reload them when [`Pulse::changes`] changes.
     pub fn write_heads(&self, heads: &[Head]) {
         let message = v1::Heartbeat { heads: heads.iter().map(Into::into).collect(), ..Default::default() };
         // Ignore a write error, because readers will see a stale pulse: the heads and the pulse share one memory page,
@@ -135,8 +136,8 @@ impl PulseReader {
         Self { path: beside(socket), file: None }
     }
 
-    /// Reads the latest pulse, if process `pid` wrote one. The read cannot block, because the file is in memory. The
-    /// path lookup can, but no more than when connecting to the socket in the same directory.
+    /// Reads the latest pulse, if process `pid` wrote one. Reading cannot block, because the file is in memory. Opening
+    /// it can block on the path lookup, but so can connecting to the socket in the same directory.
     pub fn read(&mut self, pid: u32) -> Option<Pulse> {
         // Keep the file open only while it holds a pulse from `pid`.
         let file = self.file.take().and_then(|file| Some((parse(&file, pid)?, file)));

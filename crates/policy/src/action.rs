@@ -19,9 +19,10 @@ pub enum Action {
     },
     /// Stop the unit.
     Stop,
-    /// Move a file aside, then restart.
+    /// Move the file at `path` aside, then restart. If `path` is k3s's agent directory, only its empty key and
+    /// certificate files are moved.
     MoveAside { path: String },
-    /// Make a backup copy of a file.
+    /// Make a backup copy of a file or of k3s's datastore directory.
     CopyAside { path: String },
     /// Only page the operator.
     Page,
@@ -40,8 +41,8 @@ impl Action {
         }
     }
 
-    /// The extra time that this action may take, on top of the general repair time limit `act_timeout`. A plain restart
-    /// gets none.
+    /// The extra time that this action may take, on top of the general repair time limit `act_timeout`. Zero for a
+    /// restart, a stop or a page.
     pub const fn longest(&self) -> Duration {
         match self {
             Self::Run { limit, .. } => *limit,
@@ -112,8 +113,8 @@ impl ActionKind {
 
     /// Whether the action starts a new process for this fault.
     ///
-    /// A `run` step starts the unit only after a crash. After other faults the process still runs: it benefits from the
-    /// command's fix without a restart, and if it was hung, it may have recovered.
+    /// A `run` step starts the unit only after a crash. After any other fault the process is left running, because the
+    /// command's fix may work without a restart, and a hung process may have recovered.
     pub const fn starts_anew(self, class: FaultClass) -> bool {
         match self {
             Self::Restart | Self::ResetFailed | Self::MoveAside => true,

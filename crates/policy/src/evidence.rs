@@ -1,7 +1,7 @@
 //! Fault classes, and the reasons for a verdict on a subject.
 //!
-//! Only `CRASH`, `HANG` and `BROKEN` can be voted on. `ENVIRONMENT`, `OPERATOR` and `UNKNOWN` never lead to an action.
-//! The `unit` module derives verdicts from systemd's unit state.
+//! Only `CRASH`, `HANG` and `BROKEN` can be voted on. `ENVIRONMENT`, `OPERATOR` and `UNKNOWN` never lead to a repair
+//! step. The `unit` module derives verdicts from systemd's unit state.
 
 mod unit;
 

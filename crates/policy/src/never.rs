@@ -1,5 +1,5 @@
 //! Commands and paths that a repair step must not use. They are refused when the configuration is loaded, and again
-//! just before root acts.
+//! just before the step runs as root.
 //!
 //! A `run` step is an arbitrary root command, so no denylist can be complete. This list catches k3s's own destructive
 //! commands when they are written plainly, and paths whose loss cannot be undone.
@@ -33,7 +33,8 @@ pub enum Never {
 const LOST_DATA: &str = "it can destroy data permanently";
 const TRUST: &str = "it can invalidate the credentials of every node in the cluster";
 
-/// Substrings that no step's command or path may contain, each with the reason.
+/// Substrings that no step's command or path may contain, each with the reason. The one exception is the path of a step
+/// that copies the datastore.
 const ALWAYS: &[(&str, &str)] = &[
     ("cluster-reset", "it removes all other members from the etcd cluster"),
     ("rotate-ca", TRUST),
@@ -76,8 +77,8 @@ const WITH_OPERATOR: &[(&str, &str)] = &[
     ("kexec", "it takes the whole node down"),
 ];
 
-/// Checks that a step uses no forbidden command or path. Root repeats this check before acting, because the operator
-/// may never have run `check-config`.
+/// Checks that a step uses no forbidden command or path. The check is repeated just before the step runs as root,
+/// because the operator may never have run `check-config`.
 pub fn check(rung: &RungPolicy, grounds: Grounds<'_>) -> Result<(), Never> {
     match &rung.action {
         Action::Run { argv, .. } => check_command(argv, rung.consent == Consent::QuorumAndOperator),

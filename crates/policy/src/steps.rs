@@ -59,7 +59,8 @@ impl Action {
     }
 }
 
-/// A runbook's command or its undo. Action requests and receipts give it a step number beyond those of any ladder.
+/// Identifies a runbook's command or its undo. Action requests and receipts encode it as a step number of 1000 or more,
+/// so that it cannot be confused with a ladder step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunbookStep {
     /// The runbook's position in the node's list.
@@ -91,8 +92,8 @@ pub enum FollowUp {
 }
 
 impl FollowUp {
-    /// Decides what the unit needs after a runbook's command ended at `ended_at`. `restart` is the runbook's setting of
-    /// that name, and is ignored if the unit has already started again since then.
+    /// Decides what the unit needs after a runbook's command ended at `ended_at`. `restart` says whether the runbook
+    /// asks for a restart. It is ignored if the unit started after `ended_at`.
     pub fn of(state: &UnitState, exit_zero: ExitZero, restart: bool, ended_at: Timestamp) -> Self {
         let is_outdated = restart && state.began_at.is_none_or(|began| began <= ended_at);
         match state.activity {
@@ -118,8 +119,8 @@ pub fn instance(subject: &SubjectName, rung: usize) -> String {
     format!("{}-{rung}", subject.as_str().replace('-', "\\x2d").replace('/', "-"))
 }
 
-/// The name of the systemd unit that runs `action`. Steps that run as a persona have a separate unit template, so that
-/// the template for root's steps needs no access to home directories.
+/// The name of the systemd unit that runs `action`. Steps that run as a persona's user have their own unit template, so
+/// that steps that run as root need no access to home directories.
 pub fn unit_for(subject: &SubjectName, rung: usize, action: &Action) -> String {
     match PersonaStep::of(action) {
         Some(_) => format!("zeta-bft-user-rung@{}.service", instance(subject, rung)),

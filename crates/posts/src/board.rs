@@ -13,7 +13,7 @@ pub struct Board {
     pub summary: Summary,
     pub posts: Vec<PostRow>,
     pub reserves: Vec<String>,
-    /// The personas and posts that are on hold and have no tick running any more.
+    /// The held personas and posts whose ticks have all ended.
     #[serde(default)]
     pub on_hold: Vec<String>,
     pub next_rotation: Option<String>,

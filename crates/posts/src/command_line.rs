@@ -88,7 +88,8 @@ impl CommandLine {
     }
 }
 
-/// The permissions that the value of a CLI's mode option stands for.
+/// Converts the value of a CLI option such as `--permission-mode` or `--sandbox`. Returns `None` for an unsupported
+/// value.
 fn mode(value: &str) -> Option<Permissions> {
     match value {
         "acceptEdits" | "accept-edits" | "auto_edit" | "auto-edit" | "workspace-write" | "fs_read,fs_write" => {

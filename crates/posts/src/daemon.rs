@@ -35,7 +35,8 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::service_manager::{notify, set_status};
 
-/// The longest pause between two rounds of the loop, while no tick runs and nothing has changed for [`QUIET_AFTER`].
+/// The longest pause between two rounds of the loop once the node has been quiet for [`QUIET_AFTER`]: no tick has run
+/// and no status has changed.
 const POLL_WHEN_QUIET: Duration = Duration::from_secs(2);
 const QUIET_AFTER: Duration = Duration::from_secs(6);
 /// The longest pause between two rounds of the loop, unless [`POLL_WHEN_QUIET`] applies.
@@ -49,8 +50,8 @@ pub struct PostConfig {
     pub paths: Paths,
     pub posts: Arc<PostsConfig>,
     pub evidence: Evidence,
-    /// Loads the current policy, which is needed to name the next repair step in the brief. The brief is a status
-    /// report that the model reads at the start of a tick.
+    /// Loads the current policy, so that the brief (the status report in a tick's prompt) can name the next repair
+    /// step.
     pub policy: fn(&Paths) -> Option<Arc<Policy>>,
     pub relay: Relay,
 }
@@ -63,7 +64,8 @@ struct Post<B> {
     active: Option<Claim>,
     call: JoinSet<CallEnd>,
     published: Option<(Timestamp, Board)>,
-    /// When a tick last ran on any post, or a unit or the warden's view last changed.
+    /// The last time that a tick was running on any post, the shared state was being rebuilt, or a unit's state or the
+    /// warden's status changed.
     busy_at: Timestamp,
 }
 

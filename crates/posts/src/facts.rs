@@ -53,7 +53,7 @@ pub struct SpentLadder {
     pub vendor: Option<String>,
 }
 
-/// Why a persona must not run ticks in any wrapper.
+/// Why a persona is paused. A paused persona runs no ticks, even in another persona's wrapper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pause {
     Held,

@@ -50,8 +50,8 @@ pub struct Change {
 pub struct Author<'a> {
     pub model_line: &'a str,
     pub instance: &'a str,
-    /// True if the changes were collected late because the wrapper was down. Later ticks may have filled the persona's
-    /// memory meanwhile.
+    /// True if the changes were collected late because the wrapper was down. Later ticks may have filled the memory
+    /// since, so a change that no longer fits is kept as a conflict copy.
     pub is_late: bool,
 }
 
@@ -102,7 +102,8 @@ pub fn check_path(path: &str) -> Result<(), Refusal> {
     if is_sensitive { Err(Refusal::Sensitive) } else { Ok(()) }
 }
 
-/// The text as it is stored, with anything that looks like a token or password masked.
+/// Masks anything in `text` that looks like a token or password. Refuses text that is too large, or contains a private
+/// key or control characters other than tabs and line breaks.
 fn clean(text: &str) -> Result<String, Refusal> {
     if text.len() > MAX_FILE_BYTES {
         return Err(Refusal::TooLarge);
@@ -137,8 +138,8 @@ pub fn hand_over(files: &Files) -> Files {
     handed
 }
 
-/// Applies a tick's changes to the memory files. Returns a message for each write that was refused and each conflict
-/// copy that was evicted. A refused file keeps its old text.
+/// Applies a tick's changes to the memory files. A file whose change is refused keeps its old text. Returns up to
+/// [`MAX_NOTES`] messages about refused changes and evicted conflict copies.
 pub fn apply(files: &mut Files, changes: &[Change], author: Author<'_>) -> Vec<String> {
     let mut changes: Vec<_> = changes.iter().take(3 * MAX_FILES).collect();
     // Apply deletions and shrinking edits first, to free space.

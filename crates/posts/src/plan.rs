@@ -51,7 +51,7 @@ pub struct PersonaPlan {
 /// Where and how a tick runs: the vendor, the wrapper (`member`), the model tier and the CLI (`harness`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// The vendor's name, as in `[model_lines.NAME]`.
+    /// The vendor's name: the `NAME` in the configuration table `[model_lines.NAME]`.
     pub model_line: String,
     pub member: String,
     /// The model tier. `None` selects the model that is configured for the wrapper.

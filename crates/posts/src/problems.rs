@@ -48,7 +48,7 @@ fn of_unsaved(row: &UnsavedRow) -> Option<Problem> {
 
 fn of_refused(refused: &RefusedPlacement) -> Option<Problem> {
     let name = PersonaId::new(&refused.persona).ok()?;
-    // Validate the persona's name, because the advice to the operator quotes the name.
+    // Validate `culprit` as a persona name, because `fix()` puts it into the advice without sanitising it.
     PersonaId::new(&refused.culprit).ok()?;
     let next_step = format!("To allow it, {}.", refused.fix());
     Some(

@@ -22,7 +22,7 @@ use super::plan::{PersonaPlan, Plan};
 use super::state::{Away, Claim, Deadline, PersonaState, State};
 use placing::{Blocker, Choice, Step};
 
-/// How many ticks are asked to diagnose one incident.
+/// The maximum number of ticks that try to diagnose one incident.
 const DIAGNOSIS_ATTEMPTS: u32 = 3;
 
 #[derive(Clone, Copy, Debug)]
@@ -46,14 +46,15 @@ impl<'a> Scheduler<'a> {
         held.then_some(Pause::Held).or_else(|| self.facts.paused.get(name).copied())
     }
 
-    /// Whether the operator has paused this running tick, so that it must be stopped.
+    /// Whether the operator has held or stopped this tick's persona or post, so that the tick must end.
     pub fn must_end(&self, state: &State, claim: &Claim) -> bool {
         [claim.persona.as_str(), layout::subject(claim.post).as_str()]
             .iter()
             .any(|name| matches!(self.pause(state, name), Some(Pause::Held | Pause::Stopped)))
     }
 
-    /// When the next tick of `post` is due. `None` if the post's persona cannot run in any wrapper.
+    /// When the next tick of `post` is due, in Unix milliseconds. `None` if the post is down or paused, or its persona
+    /// cannot run in any wrapper.
     pub fn due(&self, state: &State, post: u32) -> Option<u64> {
         let seat = self.seats(state).into_iter().find(|seat| seat.post == post && seat.choice.is_ok())?;
         Some(of(state, seat.persona).due)
@@ -142,7 +143,8 @@ fn of<'s>(state: &'s State, persona: &PersonaPlan) -> &'s PersonaState {
 }
 
 /// Picks an open incident (a subject whose repair steps all failed) for `persona` to diagnose on vendor `line`. The
-/// persona must be healthy, and must use another vendor than the failing subject.
+/// persona's last tick must have succeeded. The subject's vendor must differ from both `line` and the persona's own
+/// vendor.
 fn incident_for(state: &State, persona: &PersonaPlan, line: &str) -> Option<String> {
     if of(state, persona).last_ok != Some(true) {
         return None;

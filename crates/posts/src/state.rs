@@ -39,8 +39,8 @@ pub struct PersonaState {
     pub away: Option<Away>,
     pub due: u64,
     pub running: Option<Claim>,
-    /// One entry for each combination of wrapper, model tier and CLI whose latest tick failed. An entry stays after its
-    /// `until` time, and is removed by a successful tick.
+    /// One entry for each failing wrapper, or for each failing model and CLI if the cause is `TickFailed`. An entry is
+    /// kept past its `until` time so that the back-off can grow, and is removed by a successful tick.
     pub cooldowns: Vec<Cooldown>,
     /// The number of consecutive short rate limits.
     pub short_waits: u32,
@@ -55,7 +55,7 @@ pub struct PersonaState {
     /// When rotation last chose each vendor, model tier and CLI. Keys have the form `/VENDOR`, `/VENDOR/TIER` or
     /// `/VENDOR/TIER/CLI`.
     pub chosen_at: BTreeMap<String, u64>,
-    /// Messages about the changes to memory files that could not be saved after the latest tick.
+    /// Messages about memory changes that could not be saved. Cleared when a successful tick saves all its changes.
     pub memory_notes: Vec<String>,
     /// When `memory_notes` became non-empty.
     #[serde(default)]
@@ -185,7 +185,7 @@ pub struct Used {
 }
 
 impl Used {
-    /// Whether the usage has reached one of the daily `limits`, each divided by `parts`.
+    /// Whether the tick count or the cost has reached 1/`parts` of its daily limit.
     pub fn exhausts(self, limits: Limits, parts: u32) -> bool {
         limits.ticks.is_some_and(|limit| self.ticks >= limit / parts)
             || limits.cost_usd.is_some_and(|limit| self.cost_micros as f64 >= limit * 1e6 / f64::from(parts))

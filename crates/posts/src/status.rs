@@ -50,7 +50,7 @@ pub fn live_posts(paths: &Paths, count: u32) -> Vec<(u32, Summary)> {
     live.into_iter().map(|(post, beat)| (post, beat.summary)).collect()
 }
 
-/// Whether every live post has finished a round after `since` and lists all of `names` in [`Board::on_hold`].
+/// Whether every live post has sent a heartbeat after `since` and lists all of `names` in [`Board::on_hold`].
 pub fn all_posts_hold(paths: &Paths, count: u32, names: &[String], since: Timestamp) -> bool {
     fresh_heartbeats(paths, count).all(|(post, beat)| {
         beat.at_ns > since.as_nanos()

@@ -22,7 +22,8 @@ use zeta_bft_host::{backoff, clock, files};
 
 const FORMAT: u32 = 1;
 const DRAFT_PREFIX: &str = "draft-";
-/// How long a writer waits before deleting another writer's draft. Doubles with each retry, for slow disks.
+/// How long a writer waits before deleting another writer's draft file. To allow for slow disks, the wait doubles with
+/// each retry, up to 16 times this value.
 const PATIENCE: Duration = Duration::from_millis(200);
 const ATTEMPTS: u32 = 12;
 const MAX_BYTES: u64 = 4 * 1024 * 1024;
@@ -55,7 +56,8 @@ impl Store {
         self.dir.join("state.json")
     }
 
-    /// A marker file that distinguishes a deleted state from first use.
+    /// The path of a marker file that the first update creates. If it exists, a missing `state.json` means that the
+    /// state was lost.
     fn marker(&self) -> PathBuf {
         self.dir.join("initialised")
     }

@@ -57,7 +57,7 @@ fn cells(row: &PostRow) -> [String; 7] {
     ]
     .map(|cell| plain(&cell))
 }
-/// For `explain`: a persona's diagnosis of this episode.
+/// The diagnosis that a persona wrote for this episode of `subject`, if any. Shown by `zeta-bft explain`.
 pub fn diagnosis(paths: &Paths, subject: &str, episode: &str) -> Option<Diagnosis> {
     let incidents = status::board(paths, layout::MAX_POSTS)?.incidents;
     incidents.into_iter().find(|incident| incident.subject == subject && incident.episode == episode)?.diagnosis

@@ -69,7 +69,8 @@ pub struct Executor {
     pub(super) policy: RootPolicy,
     pub(super) store: Store,
     systemd: Client,
-    /// Held from the final check of a runbook's step or undo until the subject's unit has been started.
+    /// Serialises runbooks. Held from the last check before a runbook's command or undo until any follow-up start of
+    /// the subject's unit.
     runbook_lock: Mutex<()>,
 }
 
@@ -157,8 +158,8 @@ impl Executor {
         if self.ask_store(Store::current).await?.forbids_repairs {
             return Err(BackendError::Untouched(request::OBSERVING.into()));
         }
-        // Wait for the connection to systemd, because after a D-Bus restart the warden may reconnect and send a request
-        // before this process has reconnected.
+        // Wait for the connection to systemd. After D-Bus restarts, a request from the warden can arrive before the
+        // executor has reconnected.
         let live = self.systemd.wait_until_live(RECONNECT).await;
         let live = live.map_err(|error| BackendError::Untouched(error.to_string()))?;
         if !request.is_timely(clock::now()) {

@@ -70,7 +70,8 @@ pub struct Runbook {
 }
 
 impl Runbook {
-    /// The systemd instance name of the step or the undo. It never equals a ladder step's, which ends in a number.
+    /// The systemd instance name, `NAME.run` or `NAME.undo`. It cannot collide with a ladder step's instance name,
+    /// which ends in a number.
     pub(crate) fn instance(&self, undo: bool) -> String {
         format!("{}.{}", self.name, if undo { "undo" } else { "run" })
     }

@@ -204,7 +204,8 @@ fn save_output(file: &Path, output: &str) -> io::Result<()> {
     std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o644))
 }
 
-/// Logs an error as a warning. A step must run and succeed even if its output cannot be saved, as on a full `/run`.
+/// Prints any error in `result` as a warning, because a step must not fail just because its output cannot be saved, for
+/// example when `/run` is full.
 fn warn_of(what: &str, file: &Path, result: io::Result<()>) {
     if let Err(error) = result {
         let _ = writeln!(io::stderr(), "warning: {what}: {}: {error}", file.display());

@@ -185,7 +185,8 @@ async fn run(command: Command, limit: Duration) -> Result<String, RungError> {
     }
 }
 
-/// Checks that only root can change the program, or any file named in its arguments, such as a script or a package.
+/// Checks that only root can change the program and each file whose absolute path is an argument, such as a script or a
+/// package.
 pub fn check_argv(node: &Node, argv: &[String]) -> Result<(), RungError> {
     let (program, arguments) = argv.split_first().ok_or(RungError::NoCommand)?;
     check_program(node, program.as_ref())?;

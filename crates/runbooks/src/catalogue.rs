@@ -4,11 +4,11 @@ use zeta_bft_policy::evidence::Reason;
 
 /// The program that every entry's commands call.
 pub const SCRIPT: &str = "/usr/share/zeta-bft/k3s/runbook";
-/// The entry that becomes one runbook for each of its `workloads`.
+/// The name of the built-in runbook that expands into one runbook per item of its `workloads` setting.
 pub(crate) const RESTART_WORKLOAD: &str = "restart-workload";
 pub(crate) const ROLL_BACK: &str = "roll-back-k3s";
-/// The cause and key prefix of a warning about a filling disk. Memory warnings have the same cause, but only a disk's
-/// key starts with `/`, from its mount point.
+/// The cause and key prefix that identify a low-disk-space warning. Memory warnings have the same cause, but only a
+/// disk warning's key starts with `/`, because that key begins with the mount point.
 pub(crate) const DISK_WARNING: (&str, &str) = ("eviction_near", "/");
 
 #[derive(Debug)]
@@ -126,8 +126,8 @@ pub const ENTRIES: &[Entry] = &[
     },
 ];
 
-/// Splits `NAMESPACE/KIND/NAME`. `None` if a name is invalid, or if `KIND` is not a Deployment, DaemonSet or
-/// StatefulSet, which replace deleted pods.
+/// Splits `NAMESPACE/KIND/NAME`. Returns `None` if a name is invalid, or if `KIND` is not one of the controllers that
+/// replace deleted pods: Deployment, DaemonSet or StatefulSet.
 pub(crate) fn split_workload(text: &str) -> Option<[&str; 3]> {
     let is_name = |name: &str| {
         name.len() <= 253
@@ -139,7 +139,8 @@ pub(crate) fn split_workload(text: &str) -> Option<[&str; 3]> {
         .then_some([namespace, kind, name])
 }
 
-/// False for a rollback of k3s if the agent blames the disk, the network or the host, which an older binary cannot fix.
+/// Whether `runbook` might fix a fault with this `reason`. False only for a k3s rollback when the cause is the disk,
+/// the network or the host, because an older binary cannot fix those.
 pub(crate) fn can_fix(runbook: &str, reason: Reason) -> bool {
     runbook != ROLL_BACK || !matches!(reason, Reason::DiskFull | Reason::NetworkDown | Reason::HostInDoubt)
 }

@@ -1,8 +1,8 @@
 //! Runs the preconditions of one subject's runbooks, for an agent or for the collector.
 //!
-//! While the warden's call (its request for ballots on the subject) is open, all preconditions are checked, at growing
-//! intervals. Otherwise only those of preventive runbooks are. A result counts only for the call under which its check
-//! started.
+//! A *call* is the warden's request for votes on a subject's runbooks. While the call is open, all preconditions are
+//! checked, at growing intervals. Otherwise only preventive runbooks are checked. A result counts only for the call
+//! under which its check started.
 
 use crate::command::{self, Error};
 use crate::settings::{CHECK_LIMIT, RunbookSettings};
@@ -28,7 +28,7 @@ const ROUNDS_PER_INTERVAL: u32 = 4;
 const PREVENTIVE_INTERVAL: Duration = Duration::from_secs(45);
 /// Check results older than this are ignored.
 const MAX_AGE: Duration = Duration::from_secs(90);
-/// The agents have their own, empty copies of these directories (`PrivateTmp=`).
+/// Directories whose files an agent's check cannot see, because `PrivateTmp=` gives each agent its own copies.
 const PRIVATE_DIRECTORIES: [&str; 2] = ["/tmp", "/var/tmp"];
 
 /// Limits the checks that run at once, so that they stay within the unit's `TasksMax=`.

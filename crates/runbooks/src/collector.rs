@@ -85,8 +85,9 @@ fn log_unit(node: &Node, call: &Call) -> Option<String> {
     node.policy.subject(&call.subject).filter(|_| asks).map(|subject| subject.unit.clone())
 }
 
-/// When each `remember` command is due, by the runbook's index. A subject must first have been healthy for the
-/// runbook's `verify` time, and no runbook may be running.
+/// When each `remember` command, which saves healthy state for a later restore, is next due. Keyed by the runbook's
+/// index. A command first becomes due after its subject has been healthy, with no runbook running, for the runbook's
+/// `verify` time.
 #[derive(Default)]
 pub(crate) struct Schedule(BTreeMap<usize, Timestamp>);
 

@@ -14,7 +14,7 @@ impl Entry {
     }
 }
 
-/// Names the entries that may fix the fault that `rule` reports.
+/// Suggests the built-in runbooks that list `rule`. If none does and the k3s binary has changed, suggests a rollback.
 pub fn hint_for_fault(rule: &str, binary_changed: bool, configured: &[RunbookSettings]) -> Option<String> {
     let mut fitting: Vec<_> = ENTRIES.iter().filter(|entry| entry.rules.contains(&rule)).collect();
     if fitting.is_empty() && binary_changed {
@@ -25,8 +25,8 @@ pub fn hint_for_fault(rule: &str, binary_changed: bool, configured: &[RunbookSet
 
 /// Suggests the built-in runbooks that may resolve a warning, given the warning's cause and the text of its page.
 pub fn hint_for_warning(cause: &str, text: &str, configured: &[RunbookSettings]) -> Option<String> {
-    // A page lacks the key that tells disk warnings from memory warnings, so recognise a disk warning by its advice to
-    // run `du -x`.
+    // Disk and memory warnings have the same cause, and a page does not carry the warning's key. Recognise a disk
+    // warning by its advice to run `du -x`.
     if cause == DISK_WARNING.0 && text.contains("`du -x") {
         return hint(ENTRIES.iter().filter(|entry| entry.warning == Some(DISK_WARNING)), configured);
     }

@@ -1,4 +1,5 @@
-//! The parts of runbooks that lie outside the warden and root. The rules are in the core's `warden/runbooks`.
+//! Runbook configuration, the built-in catalogue, precondition checks and the agents' voting. The warden's decision
+//! rules are in the core crate's `warden/runbooks`.
 
 pub mod catalogue;
 mod checks;

@@ -37,8 +37,8 @@ pub struct RunbookSettings {
     /// about once a minute after a quorum has seen the subject healthy for the `verify` time. It may write to
     /// `/var/lib/zeta-bft-runbooks`.
     pub remember: Vec<String>,
-    /// If set, an agent reports the precondition as true only while it also has a warning with this cause and key
-    /// prefix.
+    /// A warning's cause and key prefix. If set, an agent reports the precondition as true only while that agent also
+    /// sees a matching warning.
     pub warning: Option<(String, String)>,
 }
 

@@ -168,7 +168,7 @@ impl<O: Observer> Voter<O> {
         Some(round)
     }
 
-    /// Whether the agent has the warning that the runbook requires, if it requires one. `None` if unknown.
+    /// Whether the agent sees the warning that the runbook requires. True if it requires none, and `None` if unknown.
     fn has_warning(&self, runbook: &RunbookSettings) -> Option<bool> {
         let Some((cause, prefix)) = &runbook.warning else { return Some(true) };
         self.boards.get(&runbook.runbook.subject)?.has(Cause::from_word(cause)?, prefix)

@@ -1,7 +1,7 @@
 //! Positions in TOML files, and errors that show the offending line with a caret.
 //!
 //! The caret is drawn here because `toml` renders only its own errors, not those of later checks, and prints a line of
-//! any length. A diagnostics crate would add far more code to the root executor, which loads the configuration.
+//! any length. A diagnostics crate would add far more code to the configuration loader, which also runs as root.
 
 use std::fmt;
 use std::ops::Range;
@@ -175,7 +175,8 @@ pub fn from_toml(source: &Source, error: &toml::de::Error) -> Complaint {
     Complaint::new(source, span, first, remark)
 }
 
-/// Finds a character that only resembles TOML syntax, as pasted from a web page, on the line at byte `at`.
+/// Returns a hint if the line containing byte `at` has a character that was probably pasted from a web page, such as a
+/// typographic quote or a no-break space.
 fn lookalike(text: &str, at: usize) -> Option<String> {
     let start = text.get(..at)?.rfind('\n').map_or(0, |newline| newline + 1);
     text[start..].chars().take_while(|c| !matches!(c, '\n' | '#')).find_map(|c| {

@@ -22,7 +22,7 @@ closed_set!(
         Blocked = "blocked",
         /// Stopped, masked, frozen or removed by the operator.
         Stopped = "stopped",
-        /// Too few vendors agree to form a quorum.
+        /// Too few vendors agree to form a quorum, or the persona has had no successful tick yet.
         Unknown = "unknown",
     }
 );
@@ -67,8 +67,8 @@ pub fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
 }
 
 impl Assessment {
-    /// Turns `Failing` into `Stopped` for a unit that was just read as frozen. systemd before 256 sends no D-Bus signal
-    /// when a unit is frozen, so agents see only a failure.
+    /// Corrects the assessment of a unit known to be frozen: `Failing` becomes `Stopped`. Agents can mistake a frozen
+    /// unit for a failing one, because systemd before version 256 sends no D-Bus signal for a freeze.
     pub fn of_frozen_unit(self) -> Self {
         if self.health != Health::Failing {
             return self;

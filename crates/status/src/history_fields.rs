@@ -9,7 +9,7 @@ pub fn decode_base64(text: &str) -> Option<Envelope> {
     decode_envelope(&BASE64.decode(text.as_bytes()).ok()?).ok()
 }
 
-/// The display text for a repair step's outcome. "ok" means only that the step ran, not that it helped.
+/// The display text for a repair step's outcome. `ok` is shown as "ran", because it does not mean that the step helped.
 pub fn outcome(outcome: &str) -> &str {
     match outcome {
         "would_act" => "not run (observe mode)",

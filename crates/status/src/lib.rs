@@ -1,8 +1,8 @@
 //! A node's status: health, wording, the list of problems, and the views of `inspect.proto`. No repair rule reads them.
 //!
-//! `status` and `notes` derive from the list of problems: `lost` when fewer than a quorum (q) of vendors are live,
-//! `degraded` when there is a warning or an error, and otherwise `healthy`.
-//! Times are RFC 3339; ages are milliseconds on the node's own clock.
+//! A view's `status` and `notes` fields derive from the list of problems. The status is `lost` when fewer than a quorum
+//! (q) of vendors are live, `degraded` when there is a warning or an error, and otherwise `healthy`. Times are RFC
+//! 3339; ages are milliseconds on the node's own clock.
 
 pub mod advice;
 pub mod health;
@@ -118,13 +118,13 @@ pub fn without_status(
     }
 }
 
-/// The agents' verdicts on the current invocation of the subject's unit.
+/// The agents' verdicts on the current invocation of the subject's unit, plus those of agents that cannot see the unit.
 fn current(status: &SubjectStatus) -> impl Iterator<Item = &(PersonaId, Attestation)> {
     let unseen = |said: &Attestation| said.reason == Reason::CannotSee && said.verdict == Verdict::Unknown;
     status.verdicts.iter().filter(move |(_, said)| said.incarnation == status.incarnation || unseen(said))
 }
 
-/// The quota reset time that most agents report.
+/// The most commonly reported quota reset time, in Unix seconds, among the agents that report an ENVIRONMENT fault.
 fn resume_at(status: &SubjectStatus) -> Option<u64> {
     let blocked = current(status).filter(|(_, said)| said.class == Some(FaultClass::Environment));
     let times: Vec<_> = blocked.map(|(_, said)| said.resume_at).collect();
@@ -212,7 +212,8 @@ fn hold_view(hold: &HoldStatus) -> v1::HoldView {
 pub fn summary(status: &SubjectStatus, background: Background<'_>) -> String {
     let Background { roster, policy, .. } = background;
     let subject = subject_view(status, background, None);
-    // This function cannot tell which agents are live, so it ignores UP verdicts that are older than a vote's lifetime.
+    // Ignore UP verdicts older than a vote's lifetime, because this function has no other way to exclude agents that
+    // are no longer live.
     let probed = [SubjectKind::K3s, SubjectKind::Unit].iter().any(|kind| subject.kind == kind.as_str());
     let ttl = if probed { policy.timing.broken_k3s.vote_ttl } else { policy.timing.broken.vote_ttl };
     let found = health::tally(&subject, roster.q(), |verdict| verdict.verdict != "UP" || verdict.age_ms <= millis(ttl));
@@ -233,8 +234,8 @@ pub fn without_ages(view: &v1::QuorumView) -> v1::QuorumView {
         subject.verdicts.iter_mut().for_each(|verdict| verdict.age_ms = 0);
         subject.votes.iter_mut().for_each(|vote| vote.age_ms = 0);
     }
-    // Drop the notes, because they contain the ever-growing time for which an agent has been silent. A silent agent
-    // still shows in `personas`.
+    // Drop the notes, because a note about a silent agent includes a duration that keeps growing. `personas` still
+    // shows that the agent is silent.
     view.notes.clear();
     view
 }

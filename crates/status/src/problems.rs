@@ -67,7 +67,7 @@ closed_set!(
         Configuration = "config_invalid",
         NoQuorum = "no_quorum",
         ExecutorDown = "executor_down",
-        /// The agents keep running late.
+        /// The node is so slow that the agents' timers keep firing late.
         TooSlow = "too_slow",
         Failing = "failing",
         NoGoodTick = "no_good_tick",
@@ -79,7 +79,8 @@ closed_set!(
         Pressure = "pressure",
         /// Pods on the k3s node fail.
         Workload = "workload",
-        /// A persona's `when` command (checks for work) or `progress` command (detects stalls) fails.
+        /// A persona's `when` command, which checks for work, or its `progress` command, which detects stalls, is
+        /// failing.
         CheckFails = "check_fails",
         Agent = "agent",
         Stopped = "stopped",

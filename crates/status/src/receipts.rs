@@ -69,8 +69,8 @@ impl Receipts {
         newest
     }
 
-    /// A subject's last finished action. For a runbook, `action` contains its name, and `outcome` becomes `kept` or
-    /// `left` once the warden has decided so.
+    /// A subject's last finished action. For a runbook, `action` contains the runbook's name, and `outcome` later
+    /// becomes `kept` if the subject recovered, or `left` if the change stayed in place without a recovery.
     pub fn last_action(&self, durable: u64, subject: &SubjectName) -> Option<v1::ActionView> {
         let mut own = self.ends(0, durable).rev().filter(|(receipt, _)| receipt.subject == *subject);
         let (receipt, sealed) = own.find(|(receipt, _)| self.runbooks.get(&receipt.seq) != Some(&None))?;

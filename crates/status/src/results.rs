@@ -57,8 +57,8 @@ impl Results {
         }
     }
 
-    /// Adds results from before the warden's last start. If a subject has no repair step left, its last step is
-    /// recorded as not having helped.
+    /// Records that the last step did not help, for each subject that is held with no repair step left. This recovers
+    /// results that were lost when the warden restarted.
     pub fn with_spent_ladders(mut self, view: &QuorumView) -> Self {
         let spent = view.subjects.iter().filter(|subject| subject.held_by.as_deref() == Some("ladder"));
         for last in spent.filter_map(|subject| subject.last_action.as_ref()) {
@@ -113,7 +113,8 @@ impl Followed {
         let (mut followed, mut last) = (BTreeSet::new(), BTreeMap::new());
         for entry in entries {
             let HistoryEntry { subject, episode, seq, outcome, rung, voters, .. } = entry.borrow();
-            // An `Unconfirmed` record is not a new step. It only closes a step whose result no quorum confirmed.
+            // Skip an `Unconfirmed` record, because it is not a new step. It only says that no quorum confirmed the
+            // previous step's result.
             if outcome.as_deref() == Some(Outcome::Unconfirmed.as_str()) {
                 continue;
             }

@@ -61,7 +61,7 @@ impl Site {
     }
 }
 
-/// The operator's next step if the executor is unreachable.
+/// The operator's next step if the executor's units are masked or its socket file is missing. `None` otherwise.
 ///
 /// systemd removes the socket file when the socket unit stops. While the file exists, a request starts the executor,
 /// unless the executor's unit is masked.

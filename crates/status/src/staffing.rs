@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::types::SubjectName;
 
-/// Minimum number of posts on a node. The warden pages if fewer posts are staffed or fewer vendors work.
+/// Minimum number of guard posts on a node. The warden pages if the number of staffed posts, or of vendors that they
+/// use, falls below this.
 pub const MIN_POSTS: u32 = 3;
 /// Maximum number of posts on a node. The Debian package ships this many units.
 pub const MAX_POSTS: u32 = 8;

@@ -119,8 +119,8 @@ fn spent_budget(subject: &SubjectView, at: Background<'_>) -> Option<BudgetSpent
 }
 
 impl State {
-    /// During startup, replaces the problems that are normal then with one "starting" problem. Startup ends as soon as
-    /// none of them is left.
+    /// During startup, replaces all expected problems (`is_normal_at_start`) with one "starting" problem. Startup ends
+    /// once no expected warning or error remains, or after [`START_LIMIT`].
     fn fold_start(&mut self, problems: &mut Vec<Problem>, view: &QuorumView, now: Timestamp) {
         let is_pending = |problem: &Problem| problem.is_normal_at_start && problem.severity > Severity::Notice;
         let waits = self.surveyed.is_none() || problems.iter().any(is_pending);

@@ -1,6 +1,7 @@
 //! Warnings about problems on a node where k3s itself is healthy, such as a disk that fills up or a failing workload.
 //!
-//! Warnings page and appear in the problem list. They never reach a verdict, a vote or a repair.
+//! Warnings page and appear in the problem list. They never affect a verdict or a ladder step, but a runbook's
+//! precondition can require a warning.
 //!
 //! * Each agent collects its warnings on a [`Board`], and publishes them in its runtime directory.
 //! * The warden reads all agents' files ([`Reports`]). A warning counts once a quorum of vendors gives the same cause,
@@ -41,7 +42,7 @@ closed_set!(
         NodeCondition = "node_condition",
         /// Pods on this node fail.
         Workload = "workload",
-        /// The agents may not list the pods that they should watch.
+        /// The agents cannot list the pods that they should watch, for example because they lack permission.
         PodsUnreadable = "pods_unreadable",
     }
 );
@@ -231,7 +232,8 @@ impl Reports {
         agreeing.map(|(vendor, _)| vendor).collect::<BTreeSet<_>>().len() >= self.quorum
     }
 
-    /// The warnings that a quorum agrees on. Only their `error` can come from a single agent.
+    /// The warnings that a quorum agrees on. A warning's `error` field needs no quorum, and may come from a single
+    /// agent.
     pub fn agreed(&self) -> Vec<(Cause, Warning)> {
         let mut agreed = Vec::new();
         for &cause in Cause::ALL {
@@ -313,7 +315,7 @@ mod tests {
         assert_eq!(all.agreed(), [(CAUSE, warning("free space"))]);
     }
 
-    /// The text of the page that results when each vendor reports one `(text, error)` pair of `said`.
+    /// The page text that results when each `(text, error)` pair in `said` is reported by a different vendor.
     fn page(said: &[(&str, Option<&str>)]) -> String {
         let lists = ["a", "b", "c"].into_iter().zip(said).map(|(vendor, &(text, error))| {
             (

@@ -49,7 +49,7 @@ pub fn counts(view: &QuorumView) -> String {
     format!("{ok} of {} subjects ok, {} of {vendors} vendors live", view.subjects.len(), view.vendors_live)
 }
 
-/// The warden's line in `systemctl status`. It does not change merely because time passes.
+/// The warden's line in `systemctl status`. It contains no ages or countdowns, so it changes only when the state does.
 pub fn status_line(status: &str, view: &QuorumView, journal_trouble: bool) -> String {
     let mut parts = vec![format!("{status}: {}", counts(view))];
     parts.extend(journal_trouble.then(|| "repairs paused: the journal cannot be written".to_owned()));
@@ -117,7 +117,8 @@ pub fn repair_at(view: &QuorumView, subject: &SubjectView, site: &Site) -> Optio
         .or_else(|| repair(subject, view.threshold as usize, observing, is_rollback))
 }
 
-/// Like [`repair_at`], but needs no whole view. Set `is_rollback` if the subject's current step is a rollback.
+/// Describes a subject's repair state without the runbook details that [`repair_at`] adds. `None` if there is nothing
+/// to report. Set `is_rollback` if the subject's current step is a rollback.
 pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, is_rollback: bool) -> Option<String> {
     let name = &subject.name;
     let step = if is_rollback { "the rollback".to_owned() } else { format!("step {}", subject.rung.saturating_add(1)) };

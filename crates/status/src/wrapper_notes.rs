@@ -21,10 +21,11 @@ pub struct Notes {
     pub stall: Option<Stall>,
     /// Why ticks are being skipped.
     pub idle: Option<Idle>,
-    /// The error of the persona's `when` command (checks for work) or `progress` command (detects stalls).
+    /// The error message if the persona's `when` command, which checks for work, or its `progress` command, which
+    /// detects stalls, has failed.
     pub failed_check: Option<String>,
-    /// The number of consecutive successful ticks with the same answer and no tool call. `None` while the number is
-    /// small.
+    /// The number of consecutive successful ticks that gave the same answer and called no tool. `None` if there are too
+    /// few to report.
     pub same_answers: Option<u32>,
 }
 
@@ -75,7 +76,7 @@ fn file(paths: &Paths, persona: &PersonaId) -> PathBuf {
 }
 
 impl Notes {
-    /// Reads a persona's notes. `None` if its wrapper is not running or wrote no valid file.
+    /// Reads and sanitises a persona's notes. `None` if the file is missing or invalid.
     pub fn read(paths: &Paths, persona: &PersonaId) -> Option<Self> {
         let bytes = files::read_limited(files::open_plain(&file(paths, persona)).ok()?, MAX_BYTES).ok()?;
         let mut notes: Self = serde_json::from_slice(&bytes).ok()?;

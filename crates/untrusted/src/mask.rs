@@ -20,8 +20,8 @@ const SECRETS: [&str; 15] = [
     r#"::(?:server|node|agent):[^\s"'`\\,;()<>]+"#,
     // Credentials in a URL: `postgres://user:password@host`.
     r#"(://)[^\s"'`\\<>]*@"#,
-    // Go's URL parse errors can leak a password that contains a reserved character. They quote it as an invalid port,
-    // or as part of a URL that was cut off at a `#`.
+    // A password quoted in a Go URL parse error. If the password contains a reserved character, Go reports part of it
+    // as an invalid port, or shows it in a URL that was cut off at a `#`.
     r#"://[^"\\]+(\\*": (?:invalid (?:port|URL escape)|net/url: ))"#,
     r#"(\binvalid (?:port|URL escape) \\*")[^"\\]+"#,
     // A DSN of Go's MySQL driver: `user:password@tcp(host:3306)/`.

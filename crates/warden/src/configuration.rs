@@ -1,4 +1,5 @@
-//! Pages once while the configuration files are invalid. This check never affects votes or repairs.
+//! Sends a single page if the configuration files stay invalid, and resolves it once they are valid again. This check
+//! never affects votes or repairs.
 
 use super::pager::{Event, Pager};
 use super::settings::{ConfigFault, Settings};

@@ -42,16 +42,17 @@ use zeta_bft_status::tracker::Tracker;
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 /// Minimum sleep, to avoid a busy loop on a missed deadline.
 const MIN_SLEEP: Duration = Duration::from_millis(1);
-/// How many scheduler turns a message needs to get from a socket to the engine. Each turn lasts at least [`MIN_SLEEP`].
+/// How many times to sleep for [`MIN_SLEEP`], so that the socket tasks can pass an already received message to the
+/// engine.
 const DELIVERY_TURNS: u32 = 5;
 /// Minimum time between two updates of the gauges.
 const GAUGE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often gauges and `Watch` streams are refreshed when no input arrives. They can change without input, as when a
 /// heartbeat becomes overdue.
 const REFRESH: Duration = Duration::from_secs(3);
-/// Maximum time that episode updates are held back while a repair starts. Starting a repair changes every subject's
-/// episode, and the agents' verification of those updates would compete with the repair for the CPU. The delay is safe,
-/// because a vote on an outdated episode is ignored.
+/// Maximum delay of episode updates to the agents while a repair starts. Starting a repair updates every subject's
+/// episode, and agents verifying those updates would take CPU time from the repair. The delay is safe, because votes on
+/// an outdated episode are ignored.
 const EPISODE_DELAY: Duration = Duration::from_millis(50);
 
 /// The engine's dependencies other than the core.
@@ -294,8 +295,8 @@ impl<B: Backend> Engine<B> {
                 return Some(WardenInput::CpuRead { nonce, reading: cpu::read(pid) });
             }
             WardenEffect::ReadCpu { pid, nonce, hear_out: true } => self.spawn(async move {
-                // After CPU starvation, timers and sockets become ready together. A challenge answer that was sent in
-                // time may then still be in a socket task. Each sleep gives those tasks one more turn to deliver it.
+                // Let the socket tasks run first, one turn per sleep. After CPU starvation, timers and sockets become
+                // ready together, so a challenge answer that was sent in time may not have reached the engine yet.
                 for _ in 0..DELIVERY_TURNS {
                     tokio::time::sleep(MIN_SLEEP).await;
                 }

@@ -72,14 +72,15 @@ fn in_force(hold: &v1::FleetHold) -> Option<(String, Option<u64>)> {
     hold.on.then(|| (format!("fleet hold: {}", untrusted::line(&hold.reason)), hold.until))
 }
 
-/// Whether the `reported` hold is older than the `saved` one, and would end or shorten it. This happens when the fleet
-/// process has lost its state and etcd was restored from a backup.
+/// Whether the `reported` hold is older than the active `saved` one, and could end or shorten it. This happens when the
+/// fleet process has lost its state and etcd was restored from a backup.
 fn is_outdated(reported: &v1::FleetHold, saved: &v1::FleetHold) -> bool {
     saved.on && reported.serial < saved.serial && (!reported.on || reported.until.is_some())
 }
 
 impl FleetSocket {
-    /// Applies a hold or release, then saves it. Returns the saved record's serial number.
+    /// Applies and saves a fleet hold or release, unless it is outdated. Returns the serial number of the record that
+    /// is now saved.
     async fn apply_hold(&self, hold: Option<v1::FleetHold>) -> Result<u64, Stopping> {
         let mut saved = self.saved.lock().await;
         let Some(hold) = hold.filter(|hold| !is_outdated(hold, &saved)) else { return Ok(saved.serial) };

@@ -151,7 +151,8 @@ pub async fn run<B: Backend>(
     let agents = AgentsSocket::new(Arc::clone(&backend), Arc::clone(policy), mailbox.clone(), metrics.clone());
     let [agents, operator, inspect] = listen(&settings, agents, committee.clone(), &mailbox, &pager)?;
 
-    // Write to the journal only now, when no external failure can abort the startup.
+    // Write to the journal only after all sockets are open, so that a failure to open one leaves the journal's roster
+    // unchanged.
     open.take_over(&roster, paths)?;
     if let Some(damage) = &open.recovered.damage {
         health.not_ready(damage.clone());

@@ -1,4 +1,4 @@
-//! Limits concurrent service manager queries that identify a caller.
+//! Limits how many queries to systemd for a caller's identity run at once.
 //!
 //! Any process can connect to the warden's socket, and each call needs such queries before its caller is known. D-Bus
 //! allows 128 pending replies per connection, and closes a connection that exceeds the limit. The warden needs the same

@@ -53,7 +53,7 @@ pub(super) enum Call {
     Ask { to: ReplyTo, input: WardenInput, answer: oneshot::Sender<Answer> },
     /// A read-only query.
     Query(Query),
-    /// Direct access to the protocol core, for the fleet socket and the pager.
+    /// Runs a closure with mutable access to the protocol core.
     Core(CoreCall),
     /// An agent subscribes to updates of the repair episodes.
     Watch { of: SubjectName, watcher: mpsc::Sender<Envelope> },

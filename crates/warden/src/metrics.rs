@@ -139,7 +139,7 @@ impl WardenMetrics {
         }
     }
 
-    /// Registers the series for the steps of a subject's runbooks, which count as `run` repairs.
+    /// Registers the subject's repair counters for action `run`, under which runbook steps are counted.
     pub(crate) fn add_runbook_series(&self, subject: &SubjectName) {
         Outcome::ALL.iter().for_each(|outcome| self.repairs.add([subject.as_str(), "run", outcome.as_str()]));
     }

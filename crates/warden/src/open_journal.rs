@@ -46,8 +46,8 @@ pub struct OpenJournal {
 }
 
 impl OpenJournal {
-    /// Opens and reads the journal, and compacts it if it is large. After a disk error, now or under the previous
-    /// warden, the journal is not touched until an operator clears the failure marker.
+    /// Opens and reads the journal, and compacts it if it is large. The journal is left unused if a disk error occurs
+    /// now, or if an earlier warden left a failure marker during this boot.
     ///
     /// # Errors
     /// [`JournalError`] if it is missing, too large, or in use by another warden. Damage and disk errors are reported
@@ -141,8 +141,8 @@ pub(crate) fn fail_closed(error: &Failed<JournalError>, marker: &Path, boot: Boo
     std::process::exit(1);
 }
 
-/// Reads this boot's journal-failure marker. A partly written marker counts, because the same disk may have failed that
-/// write too.
+/// Returns the error recorded in this boot's journal-failure marker, if any. An unreadable or partly written marker
+/// also counts as a failure, because the failing disk may have damaged the marker too.
 fn read_failure_marker(marker: &Path, boot: BootId) -> Option<String> {
     match files::read_text(marker, files::SMALL_FILE) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,

@@ -1,7 +1,7 @@
 //! `OperatorService`: hold, release, approve and readmit, authorised by peer credentials.
 //!
-//! Only root is accepted, and with `--dir` also the user that runs the committee. The socket's mode (0600) enforces the
-//! same, but is not relied on.
+//! Only root is accepted, and with `--dir` also the user that runs the committee. The socket's mode (0600) also keeps
+//! other users out, as a second line of defence.
 
 use super::agents_socket::refusal;
 use super::mailbox::Mailbox;

@@ -1,5 +1,5 @@
-//! Exports how many guard posts (units that run a persona's ticks and fail over between vendors) are staffed, and pages
-//! when too few are.
+//! Exports metrics on how many guard posts have a working persona (are *staffed*), and pages when too few do. A guard
+//! post schedules a persona's ticks and fails it over between vendors.
 //!
 //! This module reads the posts' heartbeat files. It runs in the warden, which keeps working when every post is down.
 //! The results never affect votes or repairs.

@@ -53,7 +53,8 @@ pub(super) async fn watch(settings: Arc<Settings>, pager: Pager) {
         tokio::time::sleep(POLL).await;
         for subject in policy.subjects.values() {
             let SubjectKind::Wrapper(persona) = &subject.kind else { continue };
-            // A missing status file means that the wrapper is not running. That neither starts nor ends a stall.
+            // If there is no valid status file, for example because the wrapper is not running, neither raise nor
+            // resolve a page.
             let Some(Notes { stall, .. }) = Notes::read(paths, persona) else { continue };
             let alarm = alarms.entry(persona).or_default();
             if alarm.step(clock::now(), stall.is_some(), policy.timing.page_interval).is_none() {

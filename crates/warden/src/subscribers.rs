@@ -23,7 +23,7 @@ pub struct Subscribers {
 }
 
 impl Subscribers {
-    /// Subscribes a unit's agent, and sends it every current episode.
+    /// Subscribes the agent unit `of`, and sends it every subject's current episode.
     pub fn watch(&mut self, of: SubjectName, watcher: mpsc::Sender<Envelope>) {
         if self.episodes.values().all(|episode| watcher.try_send(episode.clone()).is_ok()) {
             self.watchers.insert(of, watcher);

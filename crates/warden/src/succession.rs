@@ -56,7 +56,8 @@ pub enum SuccessionError {
 
 /// Records `given` in the journal, unless it is already the last roster there. Returns the new journal head.
 ///
-/// Fails if `given` is not a successor of `known`, the journal's last roster.
+/// Fails if `given` is not a successor of `known`, the journal's last roster, or if it changes the warden's key while a
+/// repair is `unfinished`.
 pub fn take_over(
     journal: &mut Journal,
     known: Option<&Roster>,

@@ -65,8 +65,8 @@ impl Timelines {
         match event {
             WardenEvent::StateChanged { subject, from, to, episode, reason } => {
                 if *reason == "rollback_first" {
-                    // In observe mode no repair step runs, so this reason is the only sign that the step would be a
-                    // rollback. Record that here.
+                    // Mark the step as a rollback here, because in observe mode no step runs, so the engine never calls
+                    // `on_step`.
                     self.on_step(subject, true);
                 }
                 if (*from, *to) == (StateName::Suspect, StateName::Healthy) && self.forget_suspicion(subject) {
@@ -168,7 +168,8 @@ impl Timelines {
     }
 }
 
-/// The display text for a repair state. `Healthy` means only that no repair is in progress.
+/// The display text for a repair state. `Healthy` is shown as "idle", because it means only that no repair is in
+/// progress.
 fn state_text(state: StateName) -> &'static str {
     if state == StateName::Healthy { "idle" } else { state.as_str() }
 }

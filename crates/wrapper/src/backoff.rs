@@ -18,7 +18,7 @@ pub(super) struct TickWait {
 }
 
 impl TickWait {
-    /// Waits range from `interval` to `cap`. If `cap` is smaller, `interval` wins.
+    /// Waits range from `interval` to `cap`. If `cap` is less than `interval`, every wait is `interval`.
     pub fn new(interval: Duration, cap: Duration) -> Self {
         Self { interval, cap, doubling: Backoff::new(interval, cap) }
     }

@@ -172,8 +172,8 @@ impl TickLoop {
         }
         let inspect = self.config.paths.inspect_socket();
         let under_repair = repair::subject_under_repair(&inspect, self.config.persona.as_str()).await;
-        // After a rollback, the CLI's self-update is turned off. Turn it off for another persona's tick too, because
-        // that tick runs the same installation.
+        // If a rollback has turned off the CLI's self-update, keep it off for every persona's tick, because all ticks
+        // in this wrapper share the CLI's installation.
         let env: Vec<_> = command.env.iter().cloned().chain(self.keeper.update_hold().await).collect();
         if *cancelled.borrow() {
             return None;

@@ -55,7 +55,8 @@ use zeta_bft_posts::settings::PostsConfig;
 
 /// The socket is open to all users, because agents run as other users. The socket's directory controls access.
 const SOCKET_MODE: u32 = 0o666;
-/// Time limit of a shutdown. It is shorter than the stop timeout of systemd and of `up`.
+/// How long a shutdown waits for the running tick and the metrics server. It is shorter than the stop timeout of
+/// systemd and of `zeta-bft up`.
 const DRAIN: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Debug)]
@@ -67,7 +68,7 @@ pub struct WrapperConfig {
     pub users: Vec<u32>,
     /// The uid of this persona's agent. `None` under `up`.
     pub agent_uid: Option<u32>,
-    /// With guard posts, the wrapper runs ticks only when a post asks.
+    /// The guard posts' configuration. If set, the wrapper runs ticks only when a post asks.
     pub posts: Option<Arc<PostsConfig>>,
     /// The agents' ping interval.
     pub ping: Duration,

@@ -8,8 +8,8 @@ pub fn killed() -> Option<u64> {
     killed_in(&own_group()?)
 }
 
-/// Whether unreclaimable memory exceeds half of the control group's limit. Between ticks, such memory is files left in
-/// a tmpfs `/tmp`. The files count against the limit until a restart removes them.
+/// Whether unreclaimable memory exceeds half of the control group's limit. Between ticks, this indicates files left in
+/// a tmpfs `/tmp`, which count against the limit until a restart removes them.
 pub fn is_taken() -> bool {
     own_group().and_then(|group| is_taken_in(&group)).unwrap_or(false)
 }

@@ -32,8 +32,8 @@ impl WrapperMetrics {
     /// Registers every series with the value 0.
     pub fn new(persona: &PersonaId) -> Self {
         let mut r = registry();
-        // Export the persona's name. The metrics port does not identify the persona, because ports depend on the other
-        // personas' names.
+        // Export the persona's name, because the metrics port does not identify it: a persona's port depends on which
+        // other personas exist.
         info(&mut r, "zeta_bft_wrapper_info", "persona", persona.as_str());
         let help = "Finished ticks, by outcome";
         let ticks = Closed::of(&mut r, "zeta_bft_ticks", help, "result", &[GOOD, BROKEN, ENVIRONMENT]);

@@ -7,8 +7,8 @@ use zeta_bft_harness::{Capture, plain};
 
 /// The longest line that is logged in one piece, in bytes. Longer lines are split.
 const LINE: usize = 8 * 1024;
-/// The most bytes logged from the start of each stream. journald limits lines, not bytes, so a flood would evict other
-/// units' logs.
+/// The maximum bytes logged from the start of each stream. The limit is needed because journald rate-limits lines, not
+/// bytes, so a flood could evict other units' logs.
 const FORWARDED: u64 = 512 * 1024;
 
 /// Reads a stream into `capture`. With a `relay`, also forwards the stream's first [`FORWARDED`] bytes and its last

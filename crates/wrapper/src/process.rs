@@ -44,11 +44,12 @@ impl Run {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub total: Duration,
-    /// How long the command may stay silent after reporting success. A silent command is killed within twice this time.
+    /// How long the command may keep running without output after it has reported success. It is checked at this
+    /// interval, so the kill can take up to twice as long.
     pub after_success: Option<Duration>,
 }
 
-/// The processes that belong to a command, and end with it.
+/// Which processes are killed when a command ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
     /// All of the wrapper's descendants, including orphans.
@@ -74,7 +75,8 @@ impl Runner<'_> {
         self.run_in(Scope::Tick, argv, limits, capture, relay).await
     }
 
-    /// Like [`Self::run`], for a command that may overlap a tick. Its output is not logged.
+    /// Like [`Self::run`], but safe during a tick, because it kills only the command's own processes afterwards. The
+    /// output is not logged.
     pub async fn run_beside_tick(&self, argv: &[String], limits: Limits, capture: Capture) -> Option<Run> {
         self.run_in(Scope::BesideTick, argv, limits, capture, None).await
     }

@@ -35,7 +35,7 @@ impl Drop for Spared {
         for pid in with_descendants(children_of(self.0).unwrap_or_default()) {
             let _ = kill_process(pid, Signal::KILL);
         }
-        // Killing the group misses any orphan that has left it. The clean-up after the next tick kills those.
+        // This misses orphans that have left the process group. The clean-up after the next tick kills them.
         let _ = kill_process_group(self.0, Signal::KILL);
         spared().retain(|pid| *pid != self.0);
     }
@@ -57,7 +57,8 @@ pub fn adopt_orphans() -> std::io::Result<()> {
     children_of(getpid()).map(drop)
 }
 
-/// Kills and reaps all descendants: SIGTERM first, then SIGKILL after [`GRACE`]. Returns the number of survivors.
+/// Kills and reaps all descendants except [`Spared`] ones: SIGTERM first, then SIGKILL after [`GRACE`]. Returns the
+/// number of survivors.
 ///
 /// `leader` is the tick's first process, unless it was already reaped.
 pub async fn end(mut leader: Option<&mut Child>) -> usize {

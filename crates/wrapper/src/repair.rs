@@ -12,7 +12,7 @@ use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
 
 /// Maximum time that a tick waits for the warden's answer.
 const LIMIT: Duration = Duration::from_millis(200);
-/// The value when no repair is running or the warden does not answer.
+/// The value of `ZETA_BFT_REPAIR` when no other subject is under repair, or the warden does not answer.
 const NONE: &str = "none";
 
 /// Asks the warden which subject is under repair. `own` is the caller's subject, which is never reported.

@@ -74,8 +74,8 @@ impl Progress {
         self.reported().state.last.is_some()
     }
 
-    /// Reports the wrapper as healthy when all its ticks so far were skipped. Metrics and `explain` do not count this
-    /// as a good tick.
+    /// Records a placeholder success, so that a wrapper whose ticks have all been skipped is reported as healthy.
+    /// Metrics and `explain` do not count it as a good tick.
     pub(super) fn end_idle(&self, at: Timestamp) {
         self.change(|state| {
             state.last = Some(TickEnd {

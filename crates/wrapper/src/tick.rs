@@ -125,7 +125,8 @@ impl TickLoop {
         }
     }
 
-    /// Runs a command, and its probe if needed. `None` if the job is stopped first.
+    /// Runs the job's command and classifies the result, running the job's probe too if the result needs it. `None` if
+    /// the job is stopped first.
     pub async fn tick(&self, job: &Job<'_>, number: u64, under_repair: &str) -> Option<Finished> {
         let settings = &self.config.settings;
         let runner = job.runner(settings.working_dir.as_deref(), under_repair);

@@ -19,7 +19,7 @@ use zeta_bft_status::wrapper_notes::{Idle, Notes, Stall};
 use zeta_bft_untrusted as untrusted;
 
 const CHECK_LIMIT: Limits = Limits { total: Duration::from_secs(60), after_success: None };
-/// While a persona makes no progress, the wait between its ticks doubles after each tick, at most this many times.
+/// Once a persona counts as stalled, the wait between its ticks doubles after each tick, at most this many times.
 const MAX_DOUBLINGS: u32 = 4;
 /// Repeated answers are reported once this many in a row are identical.
 const SAME_ANSWERS: u32 = 3;
@@ -28,7 +28,7 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct State {
-    /// Days since 1970, in UTC.
+    /// The day that `used` counts, as days since 1970 in UTC.
     day: u64,
     used: Used,
     last_tick_failed: bool,
@@ -41,7 +41,7 @@ struct State {
 #[derive(Debug)]
 pub(super) struct Work {
     settings: WorkSettings,
-    /// The file that stores the counts. `None` if no setting needs them stored.
+    /// The file that stores `state`. `None` unless `when`, `progress` or a daily limit is configured.
     file: Option<PathBuf>,
     state: State,
     saved: State,
@@ -51,7 +51,7 @@ pub(super) struct Work {
     must_retry: bool,
     when_error: Option<String>,
     progress_error: Option<String>,
-    /// The last answer that came with no tool call, and its number of consecutive repeats.
+    /// The last tick's answer, if the tick called no tool, and how many ticks in a row gave that answer.
     answer: (String, u32),
 }
 
@@ -65,7 +65,8 @@ impl Work {
         Self { settings, file, state, saved, idle: None, must_retry, when_error: None, progress_error: None, answer }
     }
 
-    /// Decides whether the model runs, and if so counts the tick. `None` if the wrapper is stopped first.
+    /// Returns whether this tick should run the model, and if so counts it towards the daily limit. `None` if the
+    /// wrapper is stopped first.
     pub async fn begin(&mut self, runner: &Runner<'_>) -> Option<bool> {
         let today = clock::unix_ms() / DAY_MS;
         if self.state.day != today {
@@ -157,7 +158,7 @@ impl Work {
             .map(|_| Stall { ticks: self.state.ticks_without_progress, since_ms: self.state.progress_at_ms })
     }
 
-    /// The multiplier for `tick_interval` before the next tick.
+    /// The factor by which to lengthen the wait before the next tick. It is 1 unless the persona is stalled.
     pub fn slow_down(&self) -> u32 {
         let doublings = self.ticks_stalled().filter(|_| !self.state.last_tick_failed && self.idle.is_none());
         1 << doublings.map_or(0, |ticks| ticks.saturating_add(1).min(MAX_DOUBLINGS))

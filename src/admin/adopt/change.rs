@@ -40,7 +40,7 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     path.into()
 }
 
-/// Exclusive access to the node's adoptions.
+/// Applies and undoes adoptions. It holds a lock, so that only one `zeta-bft adopt` changes the node at a time.
 pub(crate) struct Changer<'a> {
     paths: &'a Paths,
     /// Prints a line about each step.
@@ -97,8 +97,8 @@ impl<'a> Changer<'a> {
     fn switch(&self, persona: &PersonaId, unit: &str) -> Result<(), AdoptError> {
         let status = UnitStatus::read(unit)?;
         let (why, was_restarted) = if status.starts_wrapper(persona.as_str()) {
-            // The restart does not start dependencies, so mount the wrapper's tmpfs here. If that fails, the wrapper
-            // still runs and `doctor` warns.
+            // Mount the wrapper's tmpfs now, because the restart below does not start the unit's dependencies. If
+            // mounting fails, the wrapper still runs and `doctor` warns.
             if status.is_started() && status.runs_wrapper() == Some(false) {
                 // Remove the wrapper's runtime directory, which `adopt --undo` leaves behind. The mount unit would not
                 // mount the tmpfs over an existing directory.
@@ -113,7 +113,8 @@ impl<'a> Changer<'a> {
             ("a later drop-in overrides ExecStart=".to_owned(), false)
         };
         self.undo(std::slice::from_ref(persona))?;
-        // If the unit is inactive, the operator has stopped it meanwhile, so leave it stopped.
+        // After a failed restart, restart the unit again so that it runs its original loop. Leave an inactive unit
+        // alone, because the operator must have stopped it meanwhile.
         let status = UnitStatus::read(unit)?;
         if was_restarted && (status.is_failed() || status.is_started()) {
             (self.say)(&format!("restarting {unit}"));
@@ -143,8 +144,8 @@ impl<'a> Changer<'a> {
         failure.map_or(Ok(records.len()), Err)
     }
 
-    /// Restarts a running unit if its current process matches `runs_wrapper`: true means the wrapper, false the
-    /// original loop.
+    /// Restarts `unit` if it is now running the wrapper (when `runs_wrapper` is true) or its original loop (when
+    /// false). Skips a frozen or masked unit.
     fn restart_if(&self, unit: &str, runs_wrapper: bool) -> Result<(), AdoptError> {
         let status = UnitStatus::read(unit)?;
         if !status.is_started() || status.runs_wrapper() != Some(runs_wrapper) {
@@ -177,7 +178,8 @@ impl<'a> Changer<'a> {
         files::remove(&marker).map_err(AdoptError::io(&marker))
     }
 
-    /// Restarts only these units. A plain restart would also start their stopped dependencies.
+    /// Restarts those of `units` that are running. Unlike a plain restart, this does not start their stopped
+    /// dependencies.
     fn try_restart(&self, units: &[&str]) -> Result<(), AdoptError> {
         (self.say)(&format!("restarting {}", units.join(" ")));
         systemctl::run(&[&["try-restart", "--job-mode=ignore-requirements"], units].concat())?;

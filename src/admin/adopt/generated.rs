@@ -75,8 +75,8 @@ fn fragment(paths: &Paths, persona: &str, login: &Login, shared: bool, tick: &Ti
     format!("{}\n[personas.{persona}]\n{keys}", if shared { "allow_shared_uid = true\n" } else { "" })
 }
 
-/// The drop-in text. It avoids the shipped units' `KillMode=mixed`, because the drop-in already applies when the old
-/// loop is stopped, and `mixed` would not send SIGTERM to that loop's CLI.
+/// The systemd drop-in that makes the unit run the wrapper. Unlike the shipped units, it does not use `KillMode=mixed`:
+/// systemd also applies the drop-in when it stops the old loop, and `mixed` would not send SIGTERM to that loop's CLI.
 fn drop_in(persona: &str) -> String {
     format!(
         "[Unit]

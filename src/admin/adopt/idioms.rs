@@ -66,7 +66,8 @@ pub(super) fn is_logging(command: &Command) -> bool {
     LOGGING.contains(&name(command)) && !writes_file && command.argv().get(1).is_none_or(|word| word.source != "-v")
 }
 
-/// The positions of the `while` and the `done` of the script's only loop. The statement after `while` starts with `do`.
+/// The indexes of the statements that start and end the script's only loop (`while` or `until`, and `done`). Fails
+/// unless there is exactly one loop, with a single statement as its condition.
 pub(super) fn find_loop(statements: &[Statement]) -> Result<(usize, usize), Refusal> {
     let with = |wanted: &[&str]| -> Vec<usize> {
         let has = |command: &Command| command.keywords.iter().any(|keyword| wanted.contains(keyword));

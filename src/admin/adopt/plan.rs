@@ -35,7 +35,7 @@ pub(crate) struct Plan {
     pub(crate) personas: Vec<PersonaPlan>,
     /// The text of node.toml, if the node has none yet.
     pub(crate) new_node_toml: Option<String>,
-    /// The users that are root or run several personas, each with the personas that it runs.
+    /// Maps a user to the personas that run as that user. Lists only root and users that run more than one persona.
     pub(crate) shared_users: BTreeMap<String, Vec<String>>,
     /// The units to adopt, grouped by the user that they will keep running as.
     pub(crate) kept_users: BTreeMap<String, Vec<KeptUnit>>,

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 const MAX_BYTES: u64 = 64 * 1024;
-/// A script that only starts another script is followed to that script, at most this many times.
+/// The most steps to follow along a chain of scripts that each only start the next.
 const MAX_CHAIN: usize = 4;
 
 /// A script and how it is started. The text may hold secrets, so this type is not `Debug`.
@@ -15,16 +15,16 @@ const MAX_CHAIN: usize = 4;
 pub(super) struct Script {
     /// The shell and its options, without `-c`.
     pub(super) shell: Vec<String>,
-    /// The shell reads the user's profile first.
+    /// Whether the shell is a login shell (`-l`), which reads the user's profile first.
     pub(super) login: bool,
-    /// The shell is given `-c`.
+    /// Whether the script's text is passed on the command line with `-c`.
     inline: bool,
     pub(super) text: String,
     /// The script's arguments, from `$1` on.
     pub(super) args: Vec<String>,
     /// The script's path; `None` for an inline script.
     pub(super) file: Option<String>,
-    /// Whether the script is unreadable to other users.
+    /// Whether the script, or a script that starts it, is not world-readable.
     pub(super) private: bool,
 }
 
@@ -61,7 +61,8 @@ impl Script {
         self.file.as_deref().unwrap_or("the script in ExecStart=")
     }
 
-    /// If the script consists of a single command, returns that command's arguments.
+    /// If the script only runs one program, by absolute path, with constant arguments and no redirection, returns that
+    /// command line.
     fn delegate(&self) -> Option<Vec<String>> {
         let statements = shell::parse(&self.text).ok()?;
         let [statement] = &statements[..] else { return None };

@@ -1,6 +1,6 @@
 //! Decides whether a command may be printed and stored in the world-readable configuration.
 //!
-//! A false positive only moves the command into a private script, so doubtful cases count as secret.
+//! Doubtful cases count as secret, because a false positive only means that the command must go into a private script.
 
 use zeta_bft_untrusted::mask::mask;
 

@@ -59,7 +59,7 @@ impl Service {
         uid.and_then(Login::of).ok_or_else(|| Refusal(format!("its user {user} does not exist")))
     }
 
-    /// Refuses settings under which the wrapper cannot run, or agents cannot reach it.
+    /// Refuses a unit whose settings would keep the wrapper from running, or the agents from reaching the wrapper.
     pub(super) fn check(&self) -> Result<(), Refusal> {
         let kind = self.text("Type");
         let private_runtime = self.get("RuntimeDirectoryMode").as_u64().is_some_and(|mode| mode & 0o011 != 0o011);
@@ -114,8 +114,8 @@ fn items(array: &Value) -> impl Iterator<Item = &Value> {
     array.as_array().into_iter().flatten()
 }
 
-/// Parses one line of an environment file. Escapes are ignored, since the values are only used to find the interval and
-/// the CLI's name.
+/// Parses a `NAME=value` line of an environment file. Escapes are not decoded, because the values mainly serve to find
+/// the interval and the CLI's name.
 fn assignment(line: &str) -> Option<(String, String)> {
     let (name, value) = line.split_once('=').filter(|_| !line.trim_start().starts_with(['#', ';']))?;
     Some((name.trim().to_owned(), value.trim().trim_matches(['"', '\'']).to_owned()))

@@ -6,7 +6,7 @@
 use super::Refusal;
 
 const KEYWORDS: [&str; 10] = ["while", "until", "do", "done", "if", "then", "elif", "else", "fi", "!"];
-/// Deepest nesting of quotes and substitutions.
+/// The limit on how deeply quotes and substitutions may be nested.
 const MAX_DEPTH: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

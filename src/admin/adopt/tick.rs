@@ -1,8 +1,9 @@
 //! Turns a shell loop into one tick.
 //!
-//! The loop must be endless and run one CLI command and `sleep`. The wrapper takes over the sleeping, the time limit, logging and
-//! error handling, so those lines are dropped. A constant command becomes a plain `command`. If it needs the shell (`export`,
-//! `source`, `$(...)`) or may hold a secret, the lines up to the CLI become a private script. Anything else is refused.
+//! The loop must be endless and run one CLI command and `sleep`. The wrapper takes over the sleeping, the time limit,
+//! logging and error handling, so those lines are dropped. A CLI command with constant arguments becomes the persona's
+//! `command` setting. If the command needs the shell (`export`, `source`, `$(...)`) or may hold a secret, the lines up
+//! to the CLI become a private script. Anything else is refused.
 
 use super::Refusal;
 use super::idioms::{
@@ -139,8 +140,8 @@ impl Reader<'_> {
         })
     }
 
-    /// The position of the CLI in `statement`. An unknown program counts as the CLI if the `later` statements contain
-    /// only helper commands, such as logging, tests or `sleep`.
+    /// The index of the command in `statement` that runs the CLI, if any. An unknown program counts as the CLI if the
+    /// `later` statements contain only helper commands, such as logging, tests or `sleep`.
     fn find_cli(&self, statement: &Statement, later: &[Statement]) -> Option<usize> {
         let is_real = |command: &Command| {
             let minor = [&LOGGING[..], &TESTS, &SETUP, &CONTROL, &["sleep", "set", "shift", "exit", "cat"]];
@@ -157,7 +158,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Processes a statement that comes before the CLI.
+    /// Handles a statement that comes before the CLI command: adds it to the tick script, drops it (logging, `sleep`,
+    /// `trap`), or refuses it.
     fn prepare(&mut self, statement: &Statement, in_loop: bool) -> Result<(), Refusal> {
         let (first, line) = (&statement.commands[0], statement.line);
         let conditional = self.depth > 0 || !first.keywords.is_empty() && first.keywords != ["!"];
@@ -248,7 +250,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Drops the output redirections of command `at`, and the logging and error handling after it.
+    /// Checks that only logging or `|| exit` follows command `at`, because the tick omits whatever follows. Adds a note
+    /// for the operator if an output redirection or a pipe is lost.
     fn drop_output(&mut self, statement: &Statement, at: usize) -> Result<(), Refusal> {
         let after = &statement.commands[at + 1..];
         let is_handler = |command: &&Command| is_logging(command) || (command.link == "||" && name(command) == "exit");

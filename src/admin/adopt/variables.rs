@@ -14,8 +14,9 @@ const IMPLICIT: [&str; 10] =
 #[derive(Clone)]
 pub(super) struct Value {
     pub(super) text: String,
-    /// False if the value comes from the unit's environment, or from a variable whose name suggests a secret. Such a
-    /// value is left for the shell to expand.
+    /// Whether the value may be written into the world-readable configuration. False if it depends on the unit's
+    /// environment (except [`PUBLIC`]) or on a variable whose name suggests a secret. Such a value is left for the
+    /// shell to expand.
     pub(super) public: bool,
 }
 

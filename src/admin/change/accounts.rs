@@ -1,4 +1,4 @@
-//! Creates the users, home and unit of a new member whose name the package does not ship.
+//! Creates the users, home directory and unit for a new persona, if the package does not already provide them.
 
 use super::{Failure, cannot, refusal};
 use crate::admin::setup::systemctl::{self, UnitStatus};

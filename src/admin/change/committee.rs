@@ -58,8 +58,8 @@ impl Committee<'_> {
         resumed: bool,
         new_units: &[&str],
     ) -> Result<(), Failure> {
-        // Skip the check for `--force` and for observe mode. Observing needs no quorum, and turning repairs off must
-        // always be possible.
+        // Skip the check with `--force`, and when switching to observe mode, because observing needs no quorum and
+        // turning repairs off must always be possible.
         if self.options.force || matches!(request, Request::Mode(Mode::Observe)) {
             return Ok(());
         }
@@ -76,7 +76,8 @@ impl Committee<'_> {
         })
     }
 
-    /// Describes the first missing daemon. The flag is `true` if that daemon may recover without help.
+    /// Describes the first missing or quarantined daemon that blocks the change. The returned flag is `true` if that
+    /// daemon may recover without help.
     fn shortage(
         &self,
         draft: &Draft,
@@ -136,8 +137,8 @@ impl Committee<'_> {
         let is_open = |state: &str| {
             match state {
                 "acting" => true,
-                // Wait while the warden is judging whether a repair step helped ("settling"). The journal does not
-                // record that state, so a restarted warden could repeat the step.
+                // In act mode, or if the warden's key changes, also wait while the warden judges whether a step helped
+                // ("settling"). The journal does not record that state, so a restarted warden could repeat the step.
                 "settling" => acts || has_new_key,
                 "unconfirmed" | "reconciling" => has_new_key,
                 _ => false,

@@ -92,15 +92,16 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// Builds the draft. `is_written` means that the request's edits are already on disk.
+    /// Builds the draft. `is_written` means that the request's files are already on disk, so a key rotation is not
+    /// repeated.
     pub(super) fn new(paths: &Paths, request: &Request, is_written: bool, options: &Options) -> Result<Self, Failure> {
         let current = config::roster::load(&paths.roster(), &Proto)?;
         let before = config::sources(paths)?;
         check_readable(paths, &before)?;
         config::check_syntax(&before)?;
         let (mut sources, mut notes) = (before.clone(), Vec::new());
-        // Apply the request's configuration edits even when resuming. Unlike a key rotation they are safe to repeat,
-        // and the flags may differ this time.
+        // Apply the request's configuration edits even when resuming an interrupted run, because the operator may have
+        // passed different flags this time. Unlike a key rotation, these edits are safe to repeat.
         let edited = edit_for(request, &mut sources, &current, paths, &mut notes)?;
         let accounts = Accounts::missing(paths, &sources, &current)?;
         let hint = if before.iter().zip(&sources).all(|(old, new)| old.text == new.text) {
@@ -179,8 +180,8 @@ impl Draft {
     }
 }
 
-/// Checks that the configuration is world-readable. This command can load a root-only file because it runs as root, but
-/// the unprivileged daemons would fail to start.
+/// Checks that an installed node's configuration is world-readable. Otherwise this command, which runs as root, would
+/// accept files that the unprivileged daemons cannot load.
 fn check_readable(paths: &Paths, sources: &[Source]) -> Result<(), Failure> {
     let files = sources.iter().map(|source| (PathBuf::from(&source.name), 0o004, "644"));
     for (path, needed, mode) in files.chain([(paths.conf_d(), 0o005, "755")]) {

@@ -1,7 +1,7 @@
 //! Edits configuration files in place, keeping comments, layout and line ends.
 //!
-//! Each edit changes only the bytes that the parser points to. The result is parsed again and compared with the expected
-//! values, so a layout that an edit cannot handle is refused, never damaged.
+//! Each edit changes only the byte range that the TOML parser reports for the setting. The result is parsed again and
+//! compared with the expected values, so an edit that would damage an unusually formatted file is refused.
 
 use super::{Failure, refusal};
 use std::ops::Range;

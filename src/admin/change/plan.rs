@@ -1,6 +1,7 @@
 //! Decides which units to stop, start and restart, and in which order.
 //!
-//! * If the roster is unchanged, one agent restarts before the warden, so bad settings break only that agent.
+//! * If the roster is unchanged, one agent restarts before the warden, so bad settings break only that agent. A switch
+//!   to observe mode skips this precaution.
 //! * With a new roster the warden restarts first. The old agents then restart by themselves, so the committee recovers even
 //!   if this command is killed.
 //! * The order never leaves the executor in observe mode while the warden is in act mode, because the executor would
@@ -86,7 +87,7 @@ impl Plan {
             view.as_ref().and_then(|view| committee::persona(view, persona)).is_some_and(|seen| seen.live)
         };
         let mut agents: Vec<_> = personas().collect();
-        // Restart the agents that are not live first, because restarting them costs no votes.
+        // Sort the agents so that those that are already down restart first, because restarting them costs no votes.
         agents.sort_by_key(is_live);
         let agents = plan.restarts(agents.into_iter().map(Daemon::Agent), draft, committee, request)?;
         let mut core = plan.restarts([Daemon::Warden], draft, committee, request)?;
@@ -139,7 +140,8 @@ impl Plan {
         units.collect()
     }
 
-    /// A restart step for each of `daemons` that is running with outdated settings.
+    /// A restart step for each of `daemons` that runs with outdated settings, or for every running one with
+    /// `restart_all`. A warden or agent that is already restarting also gets a step, so that the rollout waits for it.
     fn restarts(
         &mut self,
         daemons: impl IntoIterator<Item = Daemon>,

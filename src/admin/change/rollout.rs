@@ -20,7 +20,8 @@ const COME_BACK: Duration = Duration::from_secs(60);
 struct Rollout<'a> {
     draft: &'a Draft,
     committee: &'a Committee<'a>,
-    /// The agents that have reported to the warden during this rollout, and must report again after each step.
+    /// The agents that reported to the warden before or during this rollout, and so are expected to report again after
+    /// the restarts.
     reporting: BTreeSet<PersonaId>,
 }
 
@@ -30,8 +31,8 @@ pub(super) fn run(plan: &Plan, draft: &Draft, committee: &Committee<'_>) -> Resu
     let reporting = members().filter(|name| view.as_ref().is_some_and(|view| reports(view, name))).cloned().collect();
     let mut rollout = Rollout { draft, committee, reporting };
     let (ticking, others): (Vec<_>, Vec<_>) = plan.steps.iter().partition(|step| step.ticking().is_some());
-    // An agent that restarts with a new policy has no vote until the warden restarts too. Wait first, because a running
-    // repair may need that agent's verdict.
+    // If an agent will restart before the warden, first wait for running repairs, which may need that agent's verdict.
+    // An agent with a new policy has no vote until the warden has restarted too.
     let mut from_first_agent =
         others.iter().skip_while(|step| !matches!(step, Step::Restart { daemon: Daemon::Agent(_), .. }));
     if from_first_agent.any(|step| matches!(step, Step::Restart { daemon: Daemon::Warden, .. }))
@@ -119,8 +120,8 @@ impl Rollout<'_> {
                     _ => true,
                 })
         })?;
-        // Accept a stopped daemon if this command did not restart it. Also accept a stopped fleet process, which exits
-        // when `[fleet]` is removed.
+        // A stopped daemon is not an error if this command has not restarted it, or if it is the fleet process, which
+        // exits when `[fleet]` is removed.
         if stopped && (replaced.is_none() || *daemon == Daemon::Fleet) {
             say(&format!("{daemon} is no longer running and stays so"));
             self.reporting.retain(|name| *daemon != Daemon::Agent(name.clone()));
@@ -140,8 +141,8 @@ impl Rollout<'_> {
         Ok(())
     }
 
-    /// Waits until all agents in `reporting` report to the warden again. If `voting` is set, each agent's policy digest
-    /// must also match the warden's.
+    /// Waits until all agents in `reporting`, except stopped or protected ones, report to the warden again. If `voting`
+    /// is set, each agent's policy digest must also match the warden's.
     fn await_agents(&self, voting: bool) -> Result<(), Failure> {
         let mut missing = None;
         wait_until(COME_BACK, || {

@@ -157,7 +157,8 @@ impl Services {
         Ok(())
     }
 
-    /// Restarts a daemon if it is running. No other unit is started, not even a dependency of the daemon's unit.
+    /// Restarts a daemon if it is running, without starting its unit's dependencies. Under systemd, restarting the
+    /// warden also restarts the k3s and runbook collectors.
     pub(super) fn restart(&self, daemon: &Daemon) -> Result<(), Failure> {
         let unit = self.unit(daemon);
         if self.manager == Manager::Up {
@@ -186,8 +187,8 @@ impl Services {
         Ok(())
     }
 
-    /// The units that zeta-bft has enabled before. zeta-bft never enables them again, because the operator may have
-    /// disabled them on purpose.
+    /// The units that zeta-bft has already enabled once, or deliberately left disabled. It does not enable these again,
+    /// because the operator may want them disabled.
     pub(super) fn known_units(&self) -> Result<BTreeSet<String>, Failure> {
         activation::known(&self.paths, &self.policy, &outside::enabled_units())
             .map_err(cannot("read", &activation::known_file(&self.paths)))
@@ -200,8 +201,8 @@ impl Services {
         activation::save_known(&self.paths, &known).map_err(cannot("write", &activation::known_file(&self.paths)))
     }
 
-    /// Starts a new unit, then enables it. In the reverse order, an interruption would leave the unit enabled but
-    /// stopped, which looks as if the operator had stopped it.
+    /// Starts a new unit (if `start` is set), then enables it. In the reverse order, an interruption would leave the
+    /// unit enabled but stopped, which looks as if the operator had stopped it.
     pub(super) fn add(&self, unit: &str, start: bool) -> Result<(), Failure> {
         if self.manager == Manager::Up {
             return self.tell_up(&Request::Add(unit.to_owned())).map(drop);

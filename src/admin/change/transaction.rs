@@ -1,7 +1,8 @@
 //! Writes several files so that an interrupted change can be completed, and locks out a second change.
 //!
-//! The new contents are first saved in `keys/pending-change.json`, which is private because it may hold a new key. Each file is
-//! then replaced atomically. The record stays, without the contents, until the daemons have been restarted.
+//! The new contents are first saved in `keys/pending-change.json`, which is private because it may hold a new key. Each
+//! file is then replaced atomically. After that, `pending-change.json` is stripped of the contents but kept until the
+//! daemons have been restarted.
 
 use super::{Failure, cannot, refusal};
 use data_encoding::BASE64;
@@ -29,8 +30,8 @@ pub(super) struct FileWrite {
 }
 
 impl FileWrite {
-    /// Plans a write. For a symbolic link, the target is replaced. If `mode` is world-readable, an existing file keeps
-    /// its current mode instead.
+    /// Plans a write of `bytes` to `path`, following symbolic links. A private `mode` is always applied; a
+    /// world-readable `mode` applies only if the file is new.
     pub(super) fn new(path: &Path, bytes: &[u8], mode: u32, description: String) -> Result<Self, Failure> {
         let path = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(cannot("find", path))?;
         let kept = path.metadata().ok().filter(|_| mode & 0o004 != 0).map(|meta| meta.mode() & 0o777);
@@ -68,8 +69,8 @@ pub(super) fn previous_warden_key(paths: &Paths) -> PathBuf {
     paths.keys().join("warden.pem.previous")
 }
 
-/// Locks the keys directory until the returned file is dropped. Other users cannot open the directory, so they cannot
-/// block a change.
+/// Takes the lock that allows only one change at a time, until the returned file is dropped. The lock is on the keys
+/// directory, because other users cannot open it and so cannot block a change.
 pub(crate) fn lock(paths: &Paths) -> Result<File, Failure> {
     let path = paths.keys();
     let flags = rustix::fs::OFlags::DIRECTORY | rustix::fs::OFlags::CLOEXEC;

@@ -152,7 +152,8 @@ impl Accounts {
         (look.mode >> shift) & rights == rights
     }
 
-    /// Whether the user has `rights` on the last path component in `steps`, and may enter all its parent directories.
+    /// Whether the user can access a path: it needs `rights` on the path itself, and must be able to enter every parent
+    /// directory. `steps` describes the path's components in order.
     pub fn reaches(&self, account: &Account, steps: &[Look], rights: u32) -> bool {
         let Some((end, way)) = steps.split_last() else { return false };
         let through = way.iter().filter(|step| step.kind == Kind::Folder).all(|folder| self.may(account, folder, 1));

@@ -7,9 +7,9 @@ use std::path::Path;
 use zeta_bft_host::ownership::{Kind, Node, Unread};
 
 pub const SOCKET: &str = "/run/dbus/system_bus_socket";
-/// The first systemd version with `LoadCredential=`.
+/// The oldest supported systemd: the first version with `LoadCredential=`.
 const MIN_SYSTEMD: u32 = 247;
-/// The first polkit version with JavaScript rules.
+/// The oldest supported polkit: 0.106, the first version with JavaScript rules.
 const MIN_POLKIT: u32 = 106;
 /// Where the rule may be installed: by `zeta-bft init`, by a package or by the NixOS module.
 const RULE_DIRECTORIES: &[&str] =

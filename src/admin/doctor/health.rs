@@ -1,4 +1,5 @@
-//! Reports the warden's list of problems. Subjects get the details that `explain` shows.
+//! Turns the warden's list of problems into findings. A finding about a subject's health includes the details that
+//! `zeta-bft explain` shows.
 
 use super::finding::{Level, Section};
 use super::runtime::PATIENCE;
@@ -9,7 +10,8 @@ use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_status::health::{Assessment, FirstTick, Health, assess};
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 
-/// Adds a finding for each of `problems`, and for each subject of `view` whose last tick failed.
+/// Adds findings for the warden's `problems`, and for each subject in `view` that is unhealthy, failed its last tick or
+/// has exhausted its ladder or budget.
 pub(super) async fn check(paths: &Paths, view: &QuorumView, problems: &[Problem], section: &mut Section) {
     problems.iter().for_each(|problem| listed(problem, section));
     for subject in &view.subjects {

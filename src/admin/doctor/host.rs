@@ -18,7 +18,8 @@ const NEEDED_KERNEL: (u32, u32) = (5, 3);
 pub struct Clocks {
     /// `CLOCK_BOOTTIME`.
     pub boottime: Duration,
-    /// `CLOCK_MONOTONIC`. It is read before `boottime`, so it must not be greater.
+    /// `CLOCK_MONOTONIC`, read just before `boottime`. On a correct system it is therefore never greater than
+    /// `boottime`.
     pub monotonic: Duration,
     /// The time since the Unix epoch.
     pub unix: Duration,

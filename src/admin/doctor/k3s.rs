@@ -36,7 +36,8 @@ pub struct Agent<'a> {
     pub said: Option<&'a UnitFacts>,
 }
 
-/// The configured agents. `said` holds the properties of their units.
+/// Lists the configured agents, each with its user and unit. `said` maps unit names to the properties that systemd
+/// reported.
 pub fn agents<'a>(
     policy: &'a Policy,
     cast: &'a Cast,
@@ -152,7 +153,7 @@ impl Check<'_> {
             let text = "contains no certificate, so agents cannot verify the API server";
             return self.section.error("k3s-ca-bad", &place, text, format!("run {MINT} to copy k3s's current CA"));
         }
-        // Skip the comparison if k3s's own CA file is missing or only root can read it.
+        // Compare the pinned CA with k3s's own CA file, unless they are the same file or k3s's file cannot be read.
         if own != path
             && let Ok(theirs) = self.facts.node.read(own)
             && blocks(&pinned).is_disjoint(&blocks(&theirs))
@@ -191,7 +192,8 @@ impl Check<'_> {
         }
     }
 
-    /// Checks that all agents, and no other users, can read a key or token.
+    /// Checks that all agents can read a key or token file, and that it is neither world-readable nor readable by
+    /// another daemon's user.
     fn secret(&mut self, path: &Path) {
         let Some(steps) = self.readable(path, SECRET) else { return };
         let Facts { cast, accounts, .. } = self.facts;
@@ -296,7 +298,7 @@ impl Check<'_> {
         }
     }
 
-    /// Checks that a worker's agents may reach the servers that its load balancer knows.
+    /// On a k3s worker, checks that the agents' IP filters allow the API servers that the worker's load balancer lists.
     fn servers(&mut self, data: &Path) {
         const ID: &str = "k3s-servers-blocked";
         const FOLDER: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";

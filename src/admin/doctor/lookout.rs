@@ -13,7 +13,8 @@ pub fn of(settings: &Settings) -> Vec<(SubjectName, CollectedFile)> {
     k3s.map(|name| (name.clone(), CollectedFile::new(settings.paths.lookout(name), name.clone()))).collect()
 }
 
-/// Reads each sample file as an agent would.
+/// Reads each sample file as an agent would, and adds a finding if an agent would reject the sample or it is
+/// incomplete.
 pub fn check(lookouts: &[(SubjectName, CollectedFile)], now: Timestamp, section: &mut Section) {
     // If no daemon is running, that has already been reported, so add no finding for the collector.
     if section.findings.iter().any(|finding| finding.id == "not-running") {

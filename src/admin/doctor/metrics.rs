@@ -52,14 +52,15 @@ fn is_from(role: &Role, response: &str, is_bound: bool) -> bool {
     }
 }
 
-/// Checks that the port of a stopped daemon is free. It does not connect, which would socket-activate the warden.
+/// Checks that a stopped daemon's metrics port is free, or in the warden's case held by systemd. Reads `/proc` instead
+/// of connecting, because a connection would socket-activate the warden.
 pub(super) fn is_free(role: &Role, address: SocketAddr, paths: &Paths) -> Result<(), String> {
     let systemd_holds_it = *role == Role::Warden && paths.manager() == Manager::Systemd;
     let uids = holders(Path::new("/proc/self/net"), address).unwrap_or_default();
     if uids.iter().any(|uid| !systemd_holds_it || *uid != 0) { Err(TAKEN.to_owned()) } else { Ok(()) }
 }
 
-/// Adds the finding for a daemon's metrics port, if there is one.
+/// Adds a finding if the check of a daemon's metrics port failed.
 pub(super) fn report(role: &Role, unit: &str, scraped: &(SocketAddr, Result<(), String>), section: &mut Section) {
     let (address, Err(why)) = scraped else { return };
     let who = role.to_string();

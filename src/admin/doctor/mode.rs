@@ -29,7 +29,8 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
             "remove [policy.drill] from node.toml, then run `zeta-bft apply`",
         );
     }
-    // `up` is for trials in a terminal, so it needs no page destination.
+    // Warn about a missing page destination only on an installed node, because `zeta-bft up` is just for trials in a
+    // terminal.
     if settings.page.destinations().is_empty() && settings.paths.manager() == Manager::Systemd {
         let text = "no page destination is configured; pages appear only in the log and metrics";
         let file = settings.paths.node_toml();
@@ -67,7 +68,7 @@ fn report_would_act(history: &Result<Vec<HistoryEntry>, String>, section: &mut S
             1 => "once".to_owned(),
             n => format!("{n} times"),
         };
-        // RFC 3339 timestamps in one time zone sort as text.
+        // The greatest string is the latest time, because the timestamps are RFC 3339 in one time zone.
         let last = entries.iter().map(|entry| entry.at.as_str()).max().unwrap_or_default();
         let text = format!("WOULD_ACT: {action} after {class}, {times}, last at {last}");
         section.note("would-act", subject, text, None);

@@ -87,7 +87,7 @@ async fn of_process(node: &Node, socket: &Path) -> Option<(String, PathBuf)> {
 
 /// `PATH` and working directory that a unit would start with. `EnvironmentFile=` overrides `Environment=`.
 fn of_unit(node: &Node, unit: &UnitFacts) -> Result<(String, PathBuf), Unread> {
-    // systemctl quotes an assignment that contains a space.
+    // Look for `PATH=` both unquoted and quoted, because systemctl quotes an assignment that contains a space.
     let variables = format!(" {}", property(unit, "Environment"));
     let value = |start: &str, end: char| variables.split_once(start)?.1.split(end).next();
     let mut search_path = value(" PATH=", ' ').or_else(|| value(" \"PATH=", '"')).unwrap_or(SYSTEMD_PATH).to_owned();

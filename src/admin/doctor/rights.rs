@@ -2,7 +2,7 @@
 //! trusted users, and writable files that root runs.
 //!
 //! Any one persona may be hostile. With root it would control the other personas, the warden and the journal, so these
-//! findings are errors even when the committee is healthy.
+//! problems are reported even when the committee is healthy.
 
 pub(crate) mod kubeconfig;
 mod nix;
@@ -71,9 +71,9 @@ const POLKIT_RULES: &[&str] = &[
     "/usr/local/share/polkit-1/rules.d",
     "/usr/share/polkit-1/rules.d",
 ];
-/// The rule that `zeta-bft init` writes. The bus check verifies its contents.
+/// The file name of the polkit rule that `zeta-bft init` writes. `bus::check` verifies its contents.
 pub(super) const OUR_RULE: &str = "49-zeta-bft.rules";
-/// systemd's unit directories. Write access to one gives root at the next reload.
+/// systemd's unit directories. A user who can write to one can add a unit that runs as root.
 const UNIT_DIRECTORIES: &[&str] = &["/etc/systemd/system", "/run/systemd/system", "/usr/lib/systemd/system"];
 
 /// Checks the privileges of each daemon's user. `said_by_sudo` has the rights that `sudo -l` listed, by user name.
@@ -86,7 +86,7 @@ pub fn check_users(
 ) {
     let (mut seen, mut readers) = (Vec::new(), Vec::new());
     for (role, account) in cast.accounts(accounts) {
-        // Check each user once. A daemon that runs as root is reported by the `users` check.
+        // Skip the page unit's user, users that were already checked, and root, which the `users` check reports.
         if *role == Role::Page || account.uid == 0 || seen.contains(&account.uid) {
             continue;
         }
@@ -113,7 +113,7 @@ pub fn check_users(
     }
 }
 
-/// Whether a finding of [`check_users`] is a known way to root, rather than a possible one.
+/// Whether a finding of [`check_users`] shows that the user can become root, rather than only that it might.
 pub(crate) fn gives_root(finding: &Finding) -> bool {
     finding.level == Level::Error || (finding.id, finding.level) == ("kubeconfig-readable", Level::Warning)
 }
@@ -210,8 +210,8 @@ fn polkit(node: &Node, account: &Account, accounts: &Accounts, section: &mut Sec
     }
 }
 
-/// Checks that only root can change the files that root runs or reads: the zeta-bft binary (`program`), the unit files,
-/// and the commands of repair steps and pages.
+/// Checks that only root can change the zeta-bft binaries (`program` and `zeta-bft-root`), the unit files, and the
+/// commands of repair steps, runbooks and pages.
 pub fn check_files(
     node: &Node,
     settings: Option<&Settings>,
@@ -248,8 +248,9 @@ pub fn check_files(
         }
     };
     trust("the zeta-bft binary", &program.display().to_string(), "program-writable", false);
-    // Check only the owner and mode of `zeta-bft-root` itself. The check above already covers its parent directories,
-    // and its target if it is a link to `zeta-bft`.
+    // Report `zeta-bft-root` only if its own owner or mode is unsafe, to avoid duplicate findings. The check of
+    // `program` above already covers their shared parent directories, and the case where `zeta-bft-root` is a link to
+    // `program`.
     let root_program = program.with_file_name("zeta-bft-root");
     if node.look(&root_program).is_ok_and(|file| file.path != program && (file.uid != 0 || file.mode & 0o022 != 0)) {
         trust("the zeta-bft-root binary", &root_program.display().to_string(), "program-writable", false);
@@ -272,7 +273,7 @@ pub fn check_files(
     for entry in &settings.runbooks {
         let name = &entry.runbook.name;
         for (key, argv) in [("check", &entry.check), ("run", &entry.run), ("undo", &entry.runbook.undo)] {
-            // Commands that run as the persona need no protection from it. A runbook's `check` command always does:
+            // Skip commands that run as the persona, because it gains nothing by replacing them. Never skip `check`:
             // agents run it, so a persona that could replace it would gain the agents' keys.
             if !entry.as_persona || key == "check" {
                 commands.push((format!("runbook {name} (`{key}`)"), trusted_part(argv)));
@@ -281,7 +282,8 @@ pub fn check_files(
     }
     for (step, argv) in commands {
         for (at, word) in argv.iter().enumerate().filter(|(_, word)| word.starts_with('/')) {
-            // Files in the arguments count too, such as a script or a package to install.
+            // Besides the program, check each argument that names an existing file, such as a script or a package to
+            // install.
             let is_file = || node.look(Path::new(word)).is_ok_and(|look| look.kind == Kind::File);
             if at == 0 || is_file() {
                 let what = if at == 0 { "the command" } else { "a file" };

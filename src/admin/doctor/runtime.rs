@@ -23,7 +23,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 /// Size limit for the file with a daemon's metrics address, in bytes.
 const LONGEST_ADDRESS: u64 = 128;
 
-/// One daemon's expected location, and the results of probing it.
+/// A daemon's unit and runtime paths, and the results of probing its socket and ports.
 #[derive(Clone, Debug)]
 pub struct Daemon {
     pub role: Role,
@@ -32,7 +32,8 @@ pub struct Daemon {
     pub folder: PathBuf,
     pub socket: PathBuf,
     pub connected: Result<(), Unread>,
-    /// The daemon's metrics address, and the result of scraping that address.
+    /// The daemon's metrics address, and the result of scraping it or, for a stopped daemon, of checking that the port
+    /// is free.
     pub scrape: (SocketAddr, Result<(), String>),
     /// An agent's TCP port, if one is configured.
     pub port: Option<Port>,

@@ -115,8 +115,8 @@ pub(super) fn check_unfinished_change(paths: &Paths, section: &mut Section) {
     }
 }
 
-/// Checks that the unprivileged daemons can read the configuration. A file that root wrote under a strict umask is
-/// readable only by root.
+/// Checks that the configuration and roster are world-readable, as the unprivileged daemons require. They may not be if
+/// root wrote them under a strict umask.
 fn check_readable(node: &Node, paths: &Paths, section: &mut Section) {
     let conf_d = paths.conf_d();
     let fragments = node.names(&conf_d).unwrap_or_default().into_iter().map(|name| conf_d.join(name));

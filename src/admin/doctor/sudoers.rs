@@ -1,7 +1,6 @@
 //! A user's sudo rights, as `sudo -l -U USER` lists them.
 //!
-//! Parsing the sudoers files would gain nothing, because only root can read them. Root can instead ask sudo, which also
-//! resolves aliases, netgroups and LDAP.
+//! This query needs root, but so would reading the sudoers files, and sudo also resolves aliases, netgroups and LDAP.
 
 /// One command that a user may run through sudo.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +36,7 @@ fn is_root(user: &str) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SudoRights {
     pub rights: Vec<SudoRight>,
-    /// The reason for each part that could not be checked.
+    /// One message for each part of the sudo configuration that could not be checked.
     pub unread: Vec<String>,
 }
 
@@ -55,7 +54,7 @@ pub fn of_sudo(output: &str) -> Option<SudoRights> {
     Some(found)
 }
 
-/// Splits a list of commands with tags (`NOPASSWD: /bin/a, PASSWD: /bin/b`).
+/// Parses a sudo command list such as `NOPASSWD: /bin/a, PASSWD: /bin/b`, and appends each allowed command to `rights`.
 pub(crate) fn push_commands(rights: &mut Vec<SudoRight>, place: &str, runas: &str, commands: &str) {
     let (mut nopasswd, mut runas) = (false, runas.trim().to_owned());
     for command in split_unescaped(commands, ',') {

@@ -37,10 +37,10 @@ pub enum Part {
     Hand,
     /// The executor's socket for action requests.
     HandSocket,
-    /// The k3s collector's service.
+    /// The service of the k3s collector or the runbook collector.
     Lookout,
     Target,
-    /// A persona's sidecar or wrapper.
+    /// The unit of a persona's agent or wrapper.
     Of(Role),
     /// An instance of a template unit that runs a repair step or sends a page.
     Instance,
@@ -55,7 +55,7 @@ impl Part {
     }
 }
 
-/// The units of a configuration, by name.
+/// The systemd units that the configuration needs, by name, each with its role.
 pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
     let mut units = BTreeMap::from([
         ("zeta-bft-hand.service".to_owned(), Part::Hand),
@@ -153,7 +153,8 @@ fn is_unadopted(part: &Part, facts: &UnitFacts) -> bool {
     !command.is_empty() && !Definition::of(command).names_wrapper(persona.as_str())
 }
 
-/// Checks the units' properties. A unit that systemd did not report is skipped.
+/// Checks the properties (`said`) of each unit in `wanted`. A unit that systemd did not report is listed as not
+/// checked.
 pub fn check(
     wanted: &BTreeMap<String, Part>,
     said: &BTreeMap<String, UnitFacts>,
@@ -206,8 +207,8 @@ impl<'a> Unit<'a> {
         if self.get("NeedDaemonReload") == "yes" {
             self.warning("unit-stale", "the unit file changed after systemd loaded it", "systemctl daemon-reload");
         }
-        // Skip the wrapper checks for a unit that runs another program. Their advice, such as Type=notify, would make
-        // systemd kill that program.
+        // Skip the remaining checks for a persona's unit that does not run the wrapper. Following their advice, such as
+        // setting Type=notify, would make systemd kill the unit's current program.
         if is_unadopted(self.part, self.facts) {
             let text = "the unit does not run `zeta-bft wrap`, so its persona is not checked or restarted";
             return self.error(
@@ -273,8 +274,8 @@ impl<'a> Unit<'a> {
         false
     }
 
-    /// Checks that the unit does not depend on k3s or `network-online.target`. With such a dependency, the daemon could
-    /// not start during the outage that it should repair.
+    /// Checks that the unit does not depend on k3s or `network-online.target`, because it then could not start during
+    /// the outage that it should repair. Also checks that `k3s-killall.sh` would not match its name.
     fn ordering(&mut self, k3s: &[&str]) {
         let foreign = |name: &str| {
             k3s.contains(&name)

@@ -38,7 +38,8 @@ pub(super) enum Body {
     Json(Value),
 }
 
-/// Succeeds on a 2xx status. The error contains no part of the URL.
+/// Sends the request. Succeeds on a 2xx status, unless a heartbeat's response body reports an error. An error message
+/// contains no part of the URL.
 pub(super) async fn send(Request { url, headers, body }: Request, ca: Option<&Path>) -> Result<(), Undelivered> {
     let (method, content_type, body) = match body {
         Body::None => (Method::GET, None, String::new()),
@@ -77,7 +78,7 @@ pub(super) async fn send(Request { url, headers, body }: Request, ca: Option<&Pa
 
 pub(super) fn outcome(status: StatusCode, retry_after: Option<&str>, body: &[u8]) -> Result<(), Undelivered> {
     let advice = match status.as_u16() {
-        // Healthchecks returns these two errors with status 200.
+        // The Healthchecks.io monitor returns these two errors with status 200.
         200 if body.trim_ascii() == b"OK (not found)" => "; but the monitor does not know this check",
         200 if body.trim_ascii() == b"OK (rate limited)" => "; but the monitor ignored it. Raise `heartbeat_interval`",
         200..=299 => return Ok(()),
@@ -95,7 +96,8 @@ pub(super) fn outcome(status: StatusCode, retry_after: Option<&str>, body: &[u8]
     Err(Undelivered { why: format!("HTTP {status}{advice}"), retry })
 }
 
-/// The longest retry delay given in `Retry-After` (RFC 9110) or a Discord or Telegram body, in whole seconds.
+/// The retry delay that the server asks for, rounded up to whole seconds. It comes from the `Retry-After` header
+/// (RFC 9110) or from a Discord or Telegram body; if both give one, the longer wins.
 fn pause(header: Option<&str>, body: &[u8]) -> Option<Duration> {
     let seconds = |seconds: f64| Duration::try_from_secs_f64(seconds.ceil()).ok();
     let until = |date: &str| {

@@ -14,18 +14,19 @@ const ALERTS_PATH: &str = "/api/v2/alerts";
 /// An alert's lifetime, sent as `endsAt`. Without `endsAt`, Alertmanager resolves an alert that is not repeated within
 /// `resolve_timeout`, so a dead node would look recovered.
 const ALERT_LIFE_MS: u64 = 24 * 3600 * 1000;
-/// A test alert's lifetime; longer than Alertmanager's default `group_wait`.
+/// A test alert's lifetime. It exceeds Alertmanager's default `group_wait`, so that the notification is sent before the
+/// alert ends.
 const TEST_LIFE_MS: u64 = 5 * 60 * 1000;
 
-/// From 4,096 bytes on, ntfy treats a message as an attachment.
+/// The longest ntfy message, in bytes. ntfy turns a longer one into an attachment.
 const NTFY_TEXT: usize = 4095;
-/// Slack recommends at most 4,000 characters. Even after escaping, such a text stays below Slack's hard limit of
-/// 40,000.
+/// The longest Slack message before escaping. Slack recommends at most 4,000 characters, and escaping cannot push that
+/// over its hard limit of 40,000.
 const SLACK_TEXT: usize = 4000;
 /// Discord's limit of 2,000 characters, minus the code fence.
 const DISCORD_TEXT: usize = 2000 - 8;
 const DISCORD_SUPPRESS_EMBEDS: u32 = 1 << 2;
-/// Telegram's limit, which applies after the markup is parsed.
+/// Telegram's limit on a message's length. The markup and escapes that we add do not count towards it.
 const TELEGRAM_TEXT: usize = 4096;
 const PAGERDUTY_SUMMARY: usize = 1024;
 
@@ -36,8 +37,8 @@ pub(super) struct Origin<'a> {
     pub(super) node: &'a str,
 }
 
-/// Builds the HTTP request that delivers `notice` to its destination. An error is the rest of a sentence that the
-/// caller starts with "the URL". The error never quotes the URL, which may be secret.
+/// Builds the HTTP request that delivers `notice` to its destination. An error is a sentence fragment such as "must end
+/// with a topic", which the caller puts after a description of the URL. It never quotes the URL, which may be secret.
 pub(super) fn request(
     origin: Origin<'_>,
     notice: &Notice,

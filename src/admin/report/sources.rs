@@ -34,8 +34,8 @@ pub(super) async fn ticks(
     Some((response.into_inner().try_into().ok()?, line, since))
 }
 
-/// Each agent's latest k3s finding or unit probe result, the changes that each reports, and one agent's facts about the
-/// node.
+/// Asks the agents about a k3s or unit subject. Returns each agent's latest finding or probe result, each agent's
+/// report of changes to k3s, and the first agent's facts about the node.
 pub(super) async fn looks(
     paths: &Paths,
     subject: &SubjectView,
@@ -98,7 +98,8 @@ async fn unit(paths: &Paths, policy: &Arc<Policy>, name: &SubjectName) -> Option
 /// The last lines that one run of a unit logged.
 async fn log(invocation: &str) -> Option<String> {
     let mut command = tokio::process::Command::new("journalctl");
-    // When called from a guard post, `journalctl` must not send notifications to the post's unit.
+    // Remove `NOTIFY_SOCKET`, or `journalctl` could send systemd notifications to the unit of the guard post that calls
+    // this.
     command.env_remove("NOTIFY_SOCKET");
     command.args(["--quiet", "--output=cat", "--lines=40", &format!("_SYSTEMD_INVOCATION_ID={invocation}")]);
     let mut child =

@@ -121,7 +121,8 @@ pub(crate) fn plan(
     Ok(plan)
 }
 
-/// Whether `unit` is the shipped persona unit or a copy of it.
+/// Whether `unit` is the persona unit that the package ships, or a copy of it, rather than the operator's own or an
+/// adopted unit.
 pub(crate) fn is_our_wrapper(unit: &str, persona: &str, found: &UnitStatus) -> bool {
     let adopted = found.lists("DropInPaths", &adoption_drop_in(unit).to_string_lossy());
     found.starts_wrapper(persona) && found.lists("PartOf", TARGET) && !adopted

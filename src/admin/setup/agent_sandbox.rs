@@ -11,7 +11,8 @@ use zeta_bft_host::paths::Manager;
 
 const DIRECTORY: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
 
-/// Writes or removes the agents' drop-in. It takes effect after a `daemon-reload`, when an agent restarts.
+/// Writes the systemd drop-in that lets the agents execute the runbooks' checks, or removes it if no check needs it.
+/// The change takes effect after a `daemon-reload`, when an agent restarts.
 pub(crate) fn update(settings: &Settings) -> Result<(), Failure> {
     // Write no drop-in without systemd, or on NixOS, where the agents may already execute everything in the Nix store.
     if settings.paths.manager() != Manager::Systemd || Path::new("/etc/NIXOS").exists() {

@@ -1,6 +1,6 @@
 //! Sets up the parts of a node that are outside /etc/zeta-bft: the polkit rule, and the units that systemd starts.
 //!
-//! * The rule file is rewritten whenever it differs. Without polkit, none is written.
+//! * The polkit rule file is rewritten whenever it differs from the expected text. Without polkit, none is written.
 //! * The units of the committee and of the configured personas are enabled. When a persona is removed from the
 //!   configuration, only its agent and wrapper units are disabled.
 
@@ -16,7 +16,7 @@ use zeta_bft_posts::layout;
 /// polkit's directory for local rules.
 pub const POLKIT_RULES: &str = "/etc/polkit-1/rules.d";
 const RULE: &str = "49-zeta-bft.rules";
-/// Exists if systemd is the service manager (`sd_booted(3)`).
+/// A directory that exists only if systemd is the service manager (`sd_booted(3)`).
 pub const SYSTEMD: &str = "/run/systemd/system";
 
 /// The directory in which `systemctl enable` creates a link for each unit that `zeta-bft.target` wants.
@@ -44,7 +44,7 @@ pub fn write_rule(folder: &Path) -> Result<RuleFile, (PathBuf, io::Error)> {
     }
 }
 
-/// The units in the target's `wants` directory.
+/// The units that are enabled for `zeta-bft.target`, read from its `.wants` directory.
 pub(crate) fn enabled_units() -> Vec<String> {
     let links = std::fs::read_dir(ENABLED).into_iter().flatten().flatten();
     links.filter_map(|link| link.file_name().into_string().ok()).collect()

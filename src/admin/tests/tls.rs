@@ -196,7 +196,7 @@ async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"));
 }
 
-/// Accepts any server, because these tests check only the server's verification.
+/// A certificate verifier that accepts any server, for tests of how the server verifies its clients.
 #[derive(Debug)]
 struct AcceptAnyServer;
 

@@ -1,8 +1,8 @@
 //! Logs one line per event while `up` runs: process exits, changes of health, repairs, holds and loss of quorum.
 //!
-//! The supervisor reports process exits. All other events are found by comparing successive status views from the
-//! warden. Views arrive at most every 100 ms, so a shorter-lived state can be missed; `zeta-bft history` lists every
-//! repair. Runbook events come from the history. The warden logs pages itself.
+//! Process exits come from the supervisor, and runbook events from the warden's history. All other events are found by
+//! comparing successive status views from the warden. Views arrive at most every 100 ms, so a shorter-lived state can
+//! be missed; `zeta-bft history` lists every repair. The warden logs pages itself.
 
 use super::pid1::{Change, Pid1, UnitName};
 use crate::admin::client::inspector;
@@ -101,7 +101,7 @@ enum Topic {
 struct Reported {
     /// Repairs before this time belong to a previous run of `up`.
     since_ms: u64,
-    /// The journal position up to which runbook events are logged.
+    /// The journal position up to which runbook events have already been logged.
     runbooks_until: u64,
     had_quorum: bool,
     /// The last reported state of each topic that is not in its normal state.
@@ -145,7 +145,8 @@ impl Reported {
         std::mem::take(&mut self.lines)
     }
 
-    /// Adds the runbook events up to journal position `newest`. After a failure, the next view tries again.
+    /// Fetches the warden's history and queues a log line for each new runbook event. `newest` is the journal position
+    /// of the latest such event. `None` if the query fails; it is retried when the next view arrives.
     async fn update_runbooks(&mut self, paths: &Paths, newest: u64) -> Option<()> {
         let mut warden = inspector(&paths.inspect_socket()).await?;
         let mut entries = warden.history(HistoryRequest::default()).await.ok()?.into_inner();

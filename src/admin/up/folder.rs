@@ -40,8 +40,8 @@ pub struct Folder {
     _lock: File,
 }
 
-/// The file in `conf.d` that holds the `--config` or `--vendor-clis` settings of any run after the first. Each run
-/// rewrites or removes it.
+/// The file in `conf.d` that holds this run's `--config` or `--vendor-clis` settings. Each run rewrites or removes it.
+/// The first run stores those settings in node.toml instead.
 pub(in crate::admin) const RUN_OVERRIDE: &str = "80-up.toml";
 const DRILL_OVERRIDE: &str = "90-drill.toml";
 const DRILL: &str = "# Written by `zeta-bft up --drill`, and removed by the next `zeta-bft up` without it.\n\

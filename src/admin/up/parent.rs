@@ -35,7 +35,8 @@ pub async fn watch_parent(pid: Option<u32>) -> std::io::Result<()> {
         Err(rustix::io::Errno::SRCH) => return Ok(()),
         Err(error) => return Err(error.into()),
     };
-    // Check the parent after opening the pidfd. If `pid` is still the parent, the pid cannot have been reused.
+    // Check that `pid` is still our parent only after opening the pidfd. That proves that the pidfd refers to the
+    // parent, not to a new process that reused its pid.
     if getppid() != Some(pid) {
         return Ok(());
     }

@@ -5,7 +5,7 @@
 //! * Each start of a unit gets a random [`InvocationId`]. A repair names the invocation that was voted on, and is
 //!   refused if the unit has restarted since (safety rule S3).
 //! * The warden and agents restart automatically after [`RESTART_WAIT`]. The delay grows to [`RESTART_WAIT_MAX`] while
-//!   they exit within [`SHORT_LIFE`]. Wrappers restart only when the warden requests it.
+//!   they exit within [`SHORT_LIFE`]. Wrappers and guard posts restart only on request.
 //! * This process is a subreaper, so orphans become its children. Before a unit restarts, all orphans are killed,
 //!   except those whose [`tree::INVOCATION_ENV`] names a live invocation.
 
@@ -47,7 +47,7 @@ const EXIT_EXEC: i32 = 203;
 pub enum UnitName {
     /// The warden is not a subject: agents do not vote on it.
     Warden,
-    /// A wrapper or an agent.
+    /// A wrapper, an agent, a guard post or the fleet process.
     Subject(SubjectName),
 }
 
@@ -64,7 +64,7 @@ impl fmt::Display for UnitName {
 pub enum Restart {
     /// Restart automatically after every exit.
     Always,
-    /// Restart only at the warden's request.
+    /// Restart only on request, from the warden or a command such as `zeta-bft apply`.
     OnWord,
 }
 
@@ -102,7 +102,7 @@ struct Shared {
 #[derive(Default)]
 struct Table {
     units: BTreeMap<UnitName, Unit>,
-    /// The running `run` steps and page commands, by pid.
+    /// The running one-off commands (`run` steps, runbook commands and pages), by pid.
     commands: BTreeMap<u32, RunningCommand>,
     /// The children that this process already had when it was started with `exec`. They are reaped but never killed.
     inherited: BTreeSet<u32>,
@@ -112,7 +112,7 @@ struct Table {
 struct Unit {
     spec: UnitSpec,
     state: UnitState,
-    /// The delay before the next automatic restart.
+    /// The delay of the last scheduled automatic restart. It doubles if the unit exits quickly again.
     wait: Duration,
     /// Incremented by every start, exit and stop, which invalidates any pending restart timer.
     generation: u64,
@@ -239,8 +239,9 @@ impl Pid1 {
         self.state(&UnitName::Warden).is_some_and(|state| state.main_pid == Some(pid))
     }
 
-    /// Locks a unit for a repair action, unless the unit has restarted since the vote. Until the [`Claim`] is dropped,
-    /// the unit's state shows a pending job, so that a restarted warden can see that the action has begun.
+    /// Locks a unit for an action. Fails if it is already locked, or its incarnation is no longer `wanted`. Until the
+    /// [`Claim`] is dropped, the unit's state shows a pending job, so that a restarted warden can see that the action
+    /// has begun.
     pub(super) fn claim(&self, unit: UnitName, wanted: Incarnation) -> Result<Claim, Pid1Error> {
         let mut table = self.table_unless_stopping()?;
         let entry = table.units.get_mut(&unit).ok_or_else(|| Pid1Error::NoSuchUnit(unit.to_string()))?;
@@ -268,8 +269,8 @@ impl Pid1 {
         let invocation = fresh_invocation()?;
         let mut command = Command::new(&unit.spec.program);
         command.args(&unit.spec.args).env(tree::INVOCATION_ENV, invocation.to_string());
-        // Hide systemd's notify socket. If `up` itself runs in a unit, its children must not send that unit's
-        // notifications.
+        // Remove `NOTIFY_SOCKET`, so that if `up` itself runs as a systemd service, its children cannot send
+        // notifications on its behalf.
         command.env_remove("NOTIFY_SOCKET");
         let spawned = command.stdin(Stdio::null()).process_group(0).spawn();
         let restarts = if generation.is_some() { unit.state.restarts + 1 } else { 0 };

@@ -17,7 +17,7 @@ pub fn children_of(parent: u32) -> std::io::Result<Vec<u32>> {
     children_except(parent, |_| false)
 }
 
-/// Like [`children_of`], but skips the `known` pids without reading their state.
+/// Like [`children_of`], but omits the pids for which `known` is true, without reading their state.
 pub(super) fn children_except(parent: u32, known: impl Fn(&u32) -> bool) -> std::io::Result<Vec<u32>> {
     let is_alive = |pid: &u32| stat(*pid).is_some_and(|stat| !matches!(stat.state, 'Z' | 'X'));
     let unknown = || Ok::<_, std::io::Error>(listed_children(parent)?.into_iter().filter(|pid| !known(pid)));

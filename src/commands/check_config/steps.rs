@@ -14,7 +14,7 @@ use zeta_bft_wrapper::rollback::{self, Target};
 
 const PERSONA_HINT: &str = "; for a persona's own files, set user = \"persona\"";
 
-/// A step that cannot work.
+/// Why a step will not, or may not, work.
 pub(super) enum Problem {
     /// The step will be refused until the operator fixes it.
     Error(String),
@@ -43,8 +43,8 @@ fn check_runbook(settings: &Settings, entry: &RunbookSettings) -> Vec<Problem> {
     let RunbookSettings { runbook, check, run, as_persona, .. } = entry;
     let problems = [("check", check), ("run", run), ("undo", &runbook.undo)].into_iter().filter_map(|(key, argv)| {
         let (program, args) = argv.split_first()?;
-        // Validate `check` as a root command even if the runbook runs as the persona. Agents run every `check`, so only
-        // root may be able to change that program.
+        // Validate `check` as a root command even if the runbook runs as the persona. The agents rely on every `check`,
+        // so its program must be writable only by root.
         let action = if *as_persona && key != "check" {
             PersonaStep::Run { program, args }.into_action(runbook.limit)
         } else {
@@ -69,8 +69,8 @@ fn is_hidden_from_agents(path: &Path) -> bool {
     path.is_absolute() && (sandboxed.iter().any(|dir| path.starts_with(dir)) || path.ancestors().skip(1).any(is_closed))
 }
 
-/// Checks that one step could run. If a persona's step names a program that is unsafe to run as root, `hint` is
-/// appended to the error.
+/// Checks that one step could run. If the subject belongs to a persona and the step's command is unsafe to run as root,
+/// appends `hint` to the error.
 fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hint: &str) -> Result<(), Problem> {
     let dir = settings.paths.dir();
     if let Some((step, id)) = PersonaStep::of(action).zip(subject.kind.persona()) {

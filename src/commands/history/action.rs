@@ -22,8 +22,8 @@ impl ActionNames {
         Self(zeta_bft_config::load(paths).ok().map(|settings| settings.policy))
     }
 
-    /// Renames the action in `entry` to `rollback` if it was one. If the policy is unchanged since the repair, the step
-    /// is looked up in the current ladder. Otherwise a rollback is recognised by its output.
+    /// Renames a `run` action in `entry` to `rollback` if the step was a rollback. If the policy is unchanged since the
+    /// repair, the step is looked up in the current ladder. Otherwise a rollback is recognised by its output.
     pub(crate) fn for_text(&self, mut entry: HistoryEntry) -> HistoryEntry {
         if entry.action != ActionKind::Run.as_str() {
             return entry;
@@ -44,8 +44,8 @@ impl ActionNames {
         entry
     }
 
-    /// Renames each subject's last repair to `rollback` if it was one. Repairs from before the warden's last start are
-    /// left alone, because the ladders may have changed since.
+    /// Shows `rollback` instead of `run` for each subject whose last repair was a rollback. Repairs from before the
+    /// warden's last start are left alone, because the ladders may have changed since.
     pub(crate) fn rename_last_repairs(&self, view: &mut QuorumView) {
         let own_episodes = format!("{}.", view.warden_instance);
         for subject in &mut view.subjects {

@@ -43,7 +43,8 @@ pub(crate) fn describe_gap(first: u64, last: u64) -> String {
 
 pub(crate) struct Trail {
     journal_path: PathBuf,
-    /// The live journal. It is opened first, so that a concurrent compaction does not affect the read.
+    /// The live journal. It is read last, but opened before the archive is listed, so that a concurrent compaction does
+    /// not affect the read.
     journal: Option<File>,
     /// The sequence number of the last record that is synced to disk. Later records are not shown, because a crash
     /// could still lose them (safety rule S9).

@@ -99,7 +99,7 @@ pub(super) fn print(node: &Node<'_>, json: bool) -> Result<(), Failure> {
     })
 }
 
-/// A runbook's state, and the reason for it. `as_root` is its `check_as_root`.
+/// Returns a runbook's state and the reason for that state. `as_root` is the runbook's `check_as_root` setting.
 fn assess(node: &Node<'_>, it: &RunbookStatus, as_root: bool) -> (State, String) {
     let (Node { view, status, .. }, Runbook { name, subject, .. }) = (node, &it.runbook);
     match &status.transaction {

@@ -20,8 +20,8 @@ use zeta_bft_settings::duration::span;
 use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
 
 const POLL: Duration = Duration::from_millis(300);
-/// The extra time to wait for an order's receipt, beyond the runbook's own time limit. It covers the wait for a repair
-/// slot, the precondition check and a restart.
+/// The extra time to wait for an order's receipt, beyond twice the runbook's own time limit. It covers the wait for a
+/// repair slot, the precondition check and a restart.
 const WARDEN_TIME: Duration = Duration::from_secs(300);
 /// While waiting for the receipt, give up if the warden is unreachable for this long.
 const MAX_SILENCE: Duration = Duration::from_secs(15);
@@ -92,7 +92,7 @@ async fn dry_run(paths: &Paths, own: &RunbookSettings, request: OrderRequest) ->
 }
 
 /// Runs the runbook's precondition in this process. A dry run cannot rely on the agents' result, because they run the
-/// precondition only during a fault.
+/// precondition only during a fault, unless the runbook is preventive.
 async fn check(paths: &Paths, own: &RunbookSettings) -> Result<bool, String> {
     let on_node = paths.manager() == Manager::Systemd;
     if on_node && !rustix::process::geteuid().is_root() {

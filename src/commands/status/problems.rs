@@ -62,8 +62,8 @@ async fn add_details(paths: Paths, policy: Option<Arc<Policy>>, view: Arc<Quorum
 
 /// The subjects that are not working according to one agent's view.
 pub(super) fn of_agent_view(view: &QuorumView) -> Vec<Problem> {
-    // Count the last verdict of every agent. Without the warden, this agent's peers are not marked live, but their
-    // verdicts are still the best guess.
+    // Count every agent's last verdict, live or not. While the warden is down, the view does not mark the other agents
+    // as live, but their verdicts are still the best evidence.
     let problem = |subject: &SubjectView| {
         let found = health::tally(subject, 1, |_| true);
         let kind = match found.health {
@@ -138,7 +138,7 @@ pub(super) fn of_held_guests(paths: &Paths, settings: Option<&Settings>) -> Vec<
     held.map(problem).collect()
 }
 
-/// The fleet problems from etcd that are not already in the warden's list, `listed`.
+/// Converts the fleet's `troubles` to problems, omitting those that `listed` already reports.
 pub(super) fn of_fleet(troubles: Vec<Trouble>, listed: &[Problem]) -> Vec<Problem> {
     let is_listed = |kind| listed.iter().any(|problem| problem.kind == kind && problem.subject.is_none());
     let news = troubles.into_iter().filter(|trouble| !trouble.listed_as.is_some_and(is_listed));

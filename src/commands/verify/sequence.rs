@@ -27,7 +27,7 @@ impl SlidingSequence {
 
     pub(super) fn take(&mut self, receipt: &CheckedReceipt) -> Result<(), SequenceError> {
         self.older.take(receipt, &Proto)?;
-        // Ignore the newer sequence's result, because that sequence has seen fewer receipts than the older one.
+        // Ignore `newer`'s result: `older`, which has seen more of the history, has already accepted the receipt.
         let _ = self.newer.take(receipt, &Proto);
         self.taken += 1;
         if self.taken.is_multiple_of(self.window) {

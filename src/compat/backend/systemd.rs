@@ -24,8 +24,8 @@ impl SystemdBackend {
         Self { current: zeta_bft_backend::systemd::SystemdBackend::new(policy, paths), pages }
     }
 
-    /// Performs a repair request with this process's privileges. The future `begin` must yield whether the warden is
-    /// still connected.
+    /// Performs a repair request with this process's privileges. `begin` must resolve to true if the warden is still
+    /// connected, and to false otherwise.
     pub async fn perform(
         &self,
         request: &ActionRequest,
@@ -34,7 +34,8 @@ impl SystemdBackend {
         self.executor().perform(&request.current(), begin).await
     }
 
-    /// Whether this backend's configuration is outdated: the request was made under a newer one, which is now on disk.
+    /// Whether this backend's configuration is outdated, meaning that `request` was made under a different
+    /// configuration that is now on disk.
     pub async fn is_outdated(&self, request: &ActionRequest) -> bool {
         self.executor().is_outdated(&request.current()).await
     }

@@ -67,7 +67,7 @@ fn join_tags(mut specs: Vec<String>, part: &&str) -> Vec<String> {
     specs
 }
 
-/// A logical line with the file it is from.
+/// A file name, and one logical line from that file.
 type Line = (String, String);
 
 fn read_all(node: &Node, found: &mut SudoRights) -> Result<Vec<Line>, Unread> {

@@ -160,8 +160,8 @@ impl<C: StatementCodec> EventLoop<C> {
         }
     }
 
-    /// Handles the protocol core's deadline if it is due. Called after every input, so that a stream of inputs cannot
-    /// delay it.
+    /// Runs the protocol core's timer if it is due. Called after every input, so that a stream of inputs cannot starve
+    /// the timer.
     fn keep_deadline(&mut self) {
         if self.due <= clock::now() {
             self.step(GuardianInput::Timer);

@@ -1,4 +1,4 @@
-//! Publishes how late this agent's timers are while it is slow, for `zeta-bft status`.
+//! While this agent keeps running late, writes the delay of its timers to a file that `zeta-bft status` reads.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::failure_detector::SelfHealth;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_status::problems::slowness;
 
-/// When a timer fires late, recorded delays older than this are dropped. The longest remaining delay is published.
+/// How long a timer delay is remembered. Older delays are dropped when the next timer fires late.
 const WINDOW: Duration = Duration::from_secs(10);
 
 pub(super) struct Lateness {
@@ -24,7 +24,7 @@ impl Lateness {
         Self { file, delays: Vec::new(), published_at: None, writing: None }
     }
 
-    /// Records the delay of one timer.
+    /// Records how late a timer fired, if the delay exceeds `SelfHealth::LATE`.
     pub(super) fn note(&mut self, now: Timestamp, delay: Duration) {
         if delay > SelfHealth::LATE {
             self.delays.retain(|(at, _)| now.saturating_since(*at) < WINDOW);
@@ -32,7 +32,7 @@ impl Lateness {
         }
     }
 
-    /// Writes, renews or removes the report, on a thread.
+    /// Writes or renews the lateness file while `is_slow`, and removes it afterwards. The I/O runs on another thread.
     pub(super) fn publish(&mut self, now: Timestamp, is_slow: bool) {
         if self.writing.as_ref().is_some_and(|writing| !writing.is_finished()) {
             return;

@@ -45,9 +45,8 @@ pub(super) enum Message {
     View(Reply<GuardianView>),
 }
 
-/// The reply channel of a queued request. It keeps the request counted against the limit on pending requests until the
-/// request is dequeued, even if the client disconnects. Otherwise a client could fill the queue by disconnecting and
-/// asking again.
+/// The reply channel of a queued request. It holds one of the limited slots for pending requests, even after the client
+/// disconnects. Otherwise a client could fill the queue by disconnecting and asking again.
 #[derive(Debug)]
 pub(super) struct Reply<T> {
     answer: oneshot::Sender<T>,

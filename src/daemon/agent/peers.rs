@@ -1,11 +1,11 @@
 //! Connections between agents: one bidirectional stream per pair, opened by the agent whose name sorts first.
 //!
-//! * The remote process must be the main process of the agent unit that it claims, according to the service manager,
-//!   and run as the configured user. No other process can displace a peer. Statements are authenticated by their
-//!   signatures.
-//! * A peer's new connection replaces its old one. Connecting is charged to the peer's rate limit and refused beyond
-//!   it, so reconnecting in a loop cannot starve other peers.
-//! * A slow peer loses statements; it never blocks the event loop.
+//! * On a Unix socket, the remote process must be the main process of the agent unit that it claims, according to the
+//!   service manager, and run as the configured user. Over TCP, it must hold that agent's TLS key. No other process can
+//!   displace a peer. Statements are authenticated by their signatures.
+//! * A peer's new connection replaces its old one. Each connection counts against the peer's rate limit and is refused
+//!   if the limit is exceeded, so reconnecting in a loop cannot starve other peers.
+//! * Statements for a slow peer are dropped, so that it never blocks the event loop.
 
 use super::mailbox::{self, EventSender, Message};
 use super::outbox::{PeerConnection, PeerConnectionEnds};

@@ -15,7 +15,7 @@ use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_net::pulse::PulseReader;
 
-/// An agent that keeps running late pings once per this many intervals.
+/// The factor by which the ping interval grows while this agent keeps running late.
 const SLOW_INTERVALS: u32 = 8;
 
 /// The data from a wrapper's last ping response.
@@ -55,7 +55,8 @@ impl Pings {
     /// Whether a ping can be skipped: the wrapper's pulse (its liveness file) has advanced since the previous check, and
     /// shows the same pid and change counter as its last ping response.
     ///
-    /// A late pulse still counts, because on a slow node it is always late, and extra pings would add to the load.
+    /// The pulse's age is not checked, because on a slow node the pulse is always late, and extra pings would add to
+    /// the load.
     fn check_pulse(&self) -> bool {
         let mut known = self.known();
         let Some(Answered { pid, changes }) = known.answered else { return false };

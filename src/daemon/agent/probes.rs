@@ -81,7 +81,8 @@ struct Run {
 }
 
 impl Prober {
-    /// Probes until the event loop exits. Each challenge requests an immediate probe.
+    /// Probes until the event loop exits. A challenge triggers an immediate probe if the service is already considered
+    /// broken.
     pub(super) async fn watch(self, sender: EventSender, mut units: KnownUnits, mut challenges: mpsc::Receiver<Nonce>) {
         let (mut streak, mut suspend) = (Streak::default(), SuspendWatch::begin());
         let (mut due, mut resumed_at, mut challenge) = (Timestamp::ZERO, Timestamp::ZERO, None);

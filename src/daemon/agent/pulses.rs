@@ -11,8 +11,8 @@ use zeta_bft_net::pulse::{PulseReader, PulseWriter};
 struct PeerPulse {
     unit: SubjectName,
     reader: PulseReader,
-    /// The pid and change counter in this peer's pulse file when the statements that it lists last matched this agent's
-    /// copies. The statements are compared again only after either value changes.
+    /// The pid and change counter of this peer's pulse at the last comparison, if that found no conflicting statements.
+    /// The comparison is skipped until either value changes.
     compared: Option<(u32, u64)>,
 }
 
@@ -26,8 +26,8 @@ pub(super) struct Pulses {
 }
 
 impl Pulses {
-    /// Creates this agent's pulse (its liveness file). Returns `None` if agents use TCP, because a local file would
-    /// make a peer look reachable during a network partition.
+    /// Creates this agent's pulse (its liveness file). Returns `None` if that fails or if agents use TCP. With TCP, a
+    /// local file would make a peer look reachable during a network partition.
     pub(super) fn create(gossip: &Gossip) -> Option<Self> {
         if gossip.tcp.is_some() {
             return None;

@@ -63,7 +63,7 @@ pub(super) async fn keep_connected(socket: PathBuf, sender: EventSender, is_outd
         if clock::now().saturating_since(began) >= STABLE_CONNECTION {
             backoff.reset();
         }
-        // Log each cause once, not on every retry.
+        // Do not log the same cause again on every failed retry.
         let cause = broken.to_string();
         if was_connected || logged.as_ref() != Some(&cause) {
             warn!(%cause, "not connected to the warden");
@@ -157,8 +157,8 @@ enum Answer {
 }
 
 /// Requests a session with the warden. Never returns if `request` is `None`. After a refusal, such as a roster
-/// mismatch, waits for the given time and fetches a new nonce. The connection stays open, so the agent can still answer
-/// challenges.
+/// mismatch, waits for the duration in `request` and fetches a new nonce. The connection stays open, so the agent can
+/// still answer challenges.
 async fn open_session(
     mut client: WardenServiceClient<tonic::transport::Channel>,
     request: Option<(Envelope, Duration)>,

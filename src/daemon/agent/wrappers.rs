@@ -1,7 +1,7 @@
 //! Pings one wrapper and reads its tick state, over this agent's own connection. Unlike systemd's reports, the results
 //! are only indirect evidence of a fault.
 //!
-//! * A ping counts as sent before the agent connects, so the ping is unanswered if the wrapper is unreachable.
+//! * A ping is recorded as sent even if the agent cannot connect, so an unreachable wrapper counts as not answering.
 //! * Peer credentials identify the process that answered.
 //! * Pings show liveness and tick states show progress. They are separate calls, and neither refreshes the other's
 //!   result. A ping response carries no tick state, only a counter that shows whether the state has changed.
@@ -162,7 +162,8 @@ impl Wrapper {
         if self.pace.is_slow() { SLOW_ANSWER_LIMIT } else { ANSWER_LIMIT }
     }
 
-    /// Handles an event of the current connection, which may close it.
+    /// Handles one event from the current connection. Closes the connection if it is broken or a response is
+    /// unexpected.
     async fn handle(&self, current: &mut Option<WrapperConnection>, event: Event) -> Result<(), Gone> {
         let Some(link) = current else { return Ok(()) };
         match event {

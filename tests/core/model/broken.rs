@@ -16,8 +16,8 @@ use zeta_bft::protocol::types::{PersonaId, SubjectName};
 pub enum Broken {
     /// Votes cannot be withdrawn: the warden gets neither WITHDRAW nor heartbeats.
     HearsNoWithdraw,
-    /// The warden's final check before an action has no effect: it always finds that the voted-on invocation has
-    /// failed, whatever the unit's real state.
+    /// The warden's final check before an action has no effect: it always reports the unit invocation named in the
+    /// votes as failed, whatever the unit's real state.
     LooksNoMore,
     /// A restarted agent reuses the key and sequence numbers of its previous run.
     ChoosesIncarnation,

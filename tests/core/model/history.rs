@@ -87,7 +87,8 @@ impl History {
         self.harmed.insert((subject.clone(), run, class));
     }
 
-    /// Records a statement as it reached the warden, before any deliberate defect alters the statement.
+    /// Records a statement that is delivered to the warden, in its original form, before any deliberate defect alters
+    /// it.
     pub fn delivered(&mut self, scope: &Scope, envelope: &Envelope) {
         match envelope.domain {
             Domain::Vote => {

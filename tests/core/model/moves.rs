@@ -3,7 +3,7 @@
 use zeta_bft::protocol::evidence::FaultClass;
 use zeta_bft::protocol::types::{PersonaId, SubjectName};
 
-/// One step by a unit, the network, the operator or a faulty agent.
+/// One atomic event in the model, such as a fault, a message delivery, a disk sync or a second passing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Move {
     /// A healthy unit gets a fault, or a faulty running unit crashes.

@@ -90,7 +90,8 @@ pub struct Scope {
     /// Whether faulty agents also send votes with one wrong field.
     pub forges: bool,
     pub broken: Option<Broken>,
-    /// Whether the warden and agents were given a different roster or policy than the checker, which uses `truth`.
+    /// Whether the scope is deliberately unsafe: it has more than f faulty agents, or the warden and agents use a
+    /// different roster or policy than the checker (`truth`).
     pub is_misled: bool,
     pub left: MovesLeft,
     /// Whether to explore from the healthy initial state too, in addition to the scripts in `starts`.

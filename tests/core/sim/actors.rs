@@ -61,7 +61,7 @@ pub enum Lie {
 pub struct Context<'a> {
     pub now: Timestamp,
     pub personas: usize,
-    /// A subject's actual fault.
+    /// Returns a subject's actual fault, if it has one.
     pub truth: &'a dyn Fn(&SubjectName) -> Option<FaultClass>,
 }
 
@@ -178,7 +178,8 @@ impl Liar {
         }
     }
 
-    /// Whether this agent ever signs two statements with the same sequence number.
+    /// Whether this agent's attack is to sign two statements with the same sequence number. Always false for a
+    /// `Chameleon`, although it may switch to such an attack.
     pub fn equivocates(&self) -> bool {
         matches!(self.guise, ActorChoice::Always(kind) if kind.is_proven)
     }
@@ -227,8 +228,8 @@ impl Fates {
         }
     }
 
-    /// Lists the expected outcomes that never occurred. Each attacker must have run, delivered a statement (unless it
-    /// is the silent one) and caused every outcome in its `aims`.
+    /// Lists the expected outcomes that never occurred. Each attacker must have run, delivered a statement and caused
+    /// every outcome in its `aims`. The `silent` attacker must instead have delivered nothing.
     pub fn missing(&self) -> Vec<String> {
         let mut missing = Vec::new();
         for Kind { name, aims, .. } in &ALL {

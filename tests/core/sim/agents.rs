@@ -31,7 +31,8 @@ pub struct AgentProcess {
     /// When this agent last wrote its liveness file (its pulse), and the pids of the peers whose files it read at that
     /// time.
     pub pulse: Option<(Timestamp, Vec<u32>)>,
-    /// The last ping of each wrapper: the end of that ping's polling round, the wrapper's pid and its tick state.
+    /// For each wrapper, the state at its last ping: when that polling round ends, the wrapper's pid, and its tick
+    /// state.
     pub pinged: BTreeMap<SubjectName, (Timestamp, u32, TickState)>,
 }
 

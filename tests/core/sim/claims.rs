@@ -130,8 +130,8 @@ fn a_process_starved_or_blocked_during_its_challenge_is_not_repaired() {
     }
 }
 
-/// With five vendors and q = 2, one quorum can report DOWN while another, of two hung agents, still reports UP. The
-/// stale UP reports must not end the wait for the operator's approval.
+/// With five vendors and q = 2, one quorum can report DOWN while the last reports of two hung agents still form a
+/// quorum for UP. Those stale reports must not end the wait for the operator's approval.
 #[test]
 fn stale_up_reports_do_not_cancel_a_wait_for_approval() {
     for seed in 0..5 {

@@ -79,7 +79,7 @@ impl Plan {
 /// The maximum number of simulations used to shrink one seed.
 const TRIES: u32 = 200;
 
-/// Finds the smallest part of a seed's plan that still breaks the same rule.
+/// Shrinks a seed's plan as far as [`TRIES`] simulations allow, so that it still breaks `rule`.
 pub fn shrink(seed: u64, rule: &str) -> (Cut, Run) {
     shrink_with(Plan::hostile(seed), |cut| run_catching_panics(seed, cut), rule)
 }

@@ -139,7 +139,7 @@ impl Checker {
         }
     }
 
-    /// Records a violation. Only the first is kept.
+    /// Records a violation of `rule`, unless an earlier violation is already recorded.
     pub fn broken(&mut self, rule: &str, what: impl std::fmt::Display) {
         if self.violation.is_none() {
             self.violation = Some(format!("{rule}: {what}"));
@@ -224,7 +224,8 @@ impl Checker {
         }
     }
 
-    /// Records that an agent or the warden accused a persona of equivocation.
+    /// Records that an agent or the warden accused a persona of equivocation. Accusing a correct persona violates rule
+    /// S8.
     pub fn accused(&mut self, persona: &PersonaId) {
         self.proven.insert(persona.clone());
         if !self.is_liar(persona) {

@@ -90,7 +90,7 @@ fn hostile_schedules_break_no_safety_rule() {
         for why in ["other_incarnation", "unit_unseen", "nobody acts"] {
             assert!(totals.aborts.contains_key(why), "no repair was aborted for {why}: {:?}", totals.aborts);
         }
-        // Check the count only when starting from seed 0, because later seeds use Ed25519 less often.
+        // Check the number of Ed25519 seeds only when starting from seed 0, because later seeds use Ed25519 less often.
         let enough = first > 0 || totals.ed25519 >= 500;
         assert!(enough, "{} seeds signed by Ed25519, fewer than 500", totals.ed25519);
     }

@@ -14,7 +14,7 @@ pub enum End {
     Warden,
 }
 
-/// Network error rates, in percent.
+/// The network's error rates, in percent, and its maximum delay.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Weather {
     pub loss: u64,

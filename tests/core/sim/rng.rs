@@ -32,7 +32,7 @@ impl Rng {
         &items[self.index(items.len())]
     }
 
-    /// True in `percent` of 100 draws.
+    /// Returns true with a probability of `percent`%.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }

@@ -245,8 +245,8 @@ impl Plan {
         }
         let mut policy = policy(personas, budget, node_per_day, mode, rng.chance(50));
         if rng.chance(10) {
-            // Give each persona's subjects only one repair step, a restart, so that a subject is held as soon as that
-            // repair fails.
+            // Give each wrapper and agent only one repair step, a restart, so that it is held as soon as that repair
+            // fails.
             policy.subjects.values_mut().filter(|s| s.vendor.is_some()).for_each(|s| s.ladder.truncate(1));
         }
         let keep_holds = rng.chance(30);

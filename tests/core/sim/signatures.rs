@@ -20,8 +20,7 @@ pub enum Scheme {
     Symbolic([u8; 32]),
 }
 
-/// Adds a value to a hash. For a given value this is a bijection, so two hashes that differ before the call still
-/// differ after it.
+/// Mixes `value` into `hash`. Two different hashes stay different when the same value is mixed into both.
 pub const fn mix(hash: u64, value: u64) -> u64 {
     (hash ^ value).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(23)
 }

@@ -73,7 +73,8 @@ fn a_one_way_cut_restarts_nobody_and_heals(committee: &Committee) {
 fn an_agent_that_is_cut_off_still_votes_and_is_still_repaired(committee: &Committee) {
     committee.net.unplug("lior");
     committee.until("lior is alone", || committee.apart("lior", "otto") && committee.apart("lior", "vera"));
-    // Both repairs must work while lior's agent is cut off from its peers. Repairing vera's wrapper needs lior's vote.
+    // Both repairs must work while lior's agent is cut off from its peers, although repairing vera needs that agent's
+    // vote.
     committee.kill("vera");
     committee.kill("lior");
     // Repairs still work when all agents are cut off from each other.

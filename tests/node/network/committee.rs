@@ -17,7 +17,7 @@ use zeta_bft::protocol::types::PersonaId;
 use zeta_bft::wire::v1;
 use zeta_bft::wire::v1::inspect_service_client::InspectServiceClient;
 
-/// The timeout for any wait.
+/// How long `Committee::until` waits for a condition.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 const VENDORS: [&str; 3] = ["google-gemini", "anthropic", "openai"];
@@ -104,7 +104,7 @@ impl Committee {
         view.subjects.into_iter().map(|subject| (subject.name, subject.incarnation)).collect()
     }
 
-    /// Kills a subject's process, and returns the time until the next one runs.
+    /// Kills a subject's process, waits for its replacement to run, and returns the time that this took.
     pub fn kill(&self, subject: &str) -> Duration {
         let of = |view: v1::QuorumView| {
             view.subjects.into_iter().find(|shown| shown.name == subject).expect("it is configured")

@@ -4,8 +4,8 @@
 //! The tests check safety (a network fault restarts nothing) and liveness (repairs still work, and the agents reconnect
 //! afterwards). The warden and the wrappers use Unix sockets, which network faults do not affect.
 //!
-//! The tests need root and `ip`, which they install on Debian if it is missing. Without these they are skipped, with a
-//! reason. The namespaces are named `zbftPID-…` and removed at the end.
+//! The tests need root and `ip`, which they install on Debian if it is missing. Without root or `ip`, the tests are
+//! skipped, with a reason. The namespaces are named `zbftPID-…` and removed at the end.
 
 mod caller;
 mod claims;

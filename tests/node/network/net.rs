@@ -57,7 +57,7 @@ pub fn persona_at(address: SocketAddr) -> &'static str {
 
 const ROUTER: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 
-/// Checks that this host can create the test network.
+/// Checks that this host can create the test network. Installs `ip` if it is missing.
 pub fn fit() -> Result<(), Unavailable> {
     let not_here = |what, why: &str| Unavailable::Unsupported(format!("needs {what}{why}"));
     if !rustix::process::geteuid().is_root() {

@@ -29,7 +29,7 @@ pub struct Rules {
 }
 
 const PIECE: usize = 4096;
-/// Chunks in flight per connection and direction.
+/// The most chunks that the proxy queues per connection and direction.
 const UNDER_WAY: usize = 64;
 
 pub struct Proxy {

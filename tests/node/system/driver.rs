@@ -1,4 +1,4 @@
-//! Client tools that a plain Debian lacks. The test binary is copied into a node to provide them.
+//! Client tools that the tests need and a plain Debian lacks. The test binary is copied into a node to provide them.
 //!
 //! ```text
 //! PROGRAM say SOCKET LINE     sends one line to a Unix socket and prints the reply
@@ -29,7 +29,8 @@ pub fn put(node: &Node) -> Result<(), Unavailable> {
     Ok(fs::set_permissions(&place, fs::Permissions::from_mode(0o755))?)
 }
 
-/// Runs the subcommand if this process was started as [`PROGRAM`].
+/// Runs the subcommand and returns its exit code. Returns `None` unless this process was started as [`PROGRAM`] with a
+/// known subcommand.
 pub fn run() -> Option<ExitCode> {
     let words: Vec<_> = std::env::args().collect();
     let done = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {

@@ -1,7 +1,8 @@
 //! Tests the Debian package on booted Debian nodes with systemd.
 //!
-//! Every test runs on Debian 12 (systemd 252). Tests that depend on systemd's behaviour run again on Debian 13 (systemd
-//! 257), as `debian13::NAME`. `ZETA_BFT_DEBIAN=12` or `13` runs the whole suite on that release alone.
+//! The tests run on Debian 12 (systemd 252), except those that need systemd 254. Tests that depend on systemd's
+//! behaviour are also run on Debian 13 (systemd 257), as `debian13::NAME`. `ZETA_BFT_DEBIAN=12` or `13` runs the whole
+//! suite on that release alone.
 //!
 //! Needs root on Debian. Missing tools are installed with `apt-get`, and the image is built once with `debootstrap` and
 //! cached ([`lab`]). Elsewhere, or with `ZETA_BFT_SYSTEM=0`, every test is skipped with a reason. With `CI=true` a
@@ -9,7 +10,7 @@
 //!
 //! The k3s tests also need `micromamba`, which fetches kube-apiserver once ([`kube`]).
 //!
-//! Each test gets its own node, with no network besides `lo`. At most three tests run at once.
+//! Each test gets its own nodes, with no route out. At most three tests run at once.
 
 mod cases;
 mod driver;

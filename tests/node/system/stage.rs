@@ -43,13 +43,13 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// Builds the base image of the release that `ZETA_BFT_DEBIAN` selects, by default Debian 12.
+    /// Like [`Stage::on`], for the release that `ZETA_BFT_DEBIAN` selects, by default Debian 12.
     #[allow(dead_code, reason = "for the benchmarks")]
     pub fn set(lab: Lab) -> Result<Self, Unavailable> {
         Self::on(lab, Release::selected()?.unwrap_or(Release::Debian12))
     }
 
-    /// Builds the base image of `release`. On failure, removes this test run's machines and files.
+    /// Builds the base image of `release`, unless it is cached. On failure, removes this test run's machines and files.
     pub fn on(lab: Lab, release: Release) -> Result<Self, Unavailable> {
         match lab.debian(release, &PACKAGES) {
             Ok(debian) => Ok(Self {

@@ -53,7 +53,7 @@ enum News {
     Ordered(Order, oneshot::Sender<Report>),
 }
 
-/// Runs until `up` exits or the connection to the warden breaks.
+/// Runs the compromised agent until `up` exits, SIGTERM arrives or the connection to the warden breaks.
 pub fn run(dir: &Path, parent: u32) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -279,7 +279,7 @@ impl Actor {
         true
     }
 
-    /// Stores the votes of other agents, for replay.
+    /// If the envelope holds another agent's vote, stores it for [`Order::Replay`].
     fn hear(&mut self, envelope: Envelope) {
         if envelope.domain != Domain::Vote {
             return;

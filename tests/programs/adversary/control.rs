@@ -25,7 +25,8 @@ pub enum Order {
     Withhold(bool),
     /// Sign one vote.
     Vote { on: String, class: String, twist: Twist },
-    /// Resend every signed or received vote to the warden, byte for byte.
+    /// Resend to the warden, byte for byte, every uncorrupted vote that this agent signed and every vote that it
+    /// received.
     Replay,
     /// Sign two heartbeats with the same sequence number. Both go to the warden, or with `apart` one goes to otto
     /// instead.
@@ -67,7 +68,7 @@ pub struct Report {
     /// The session number.
     pub session: String,
     pub peers: usize,
-    /// The number of votes signed.
+    /// The number of votes signed, not counting those corrupted by a [`Twist`].
     pub signed: usize,
     /// The number of votes received, by voter.
     pub heard: BTreeMap<String, usize>,

@@ -1,4 +1,4 @@
-//! A minimal test runner with the filters, `--exact`, `--skip`, `--list` and output of `cargo test`.
+//! A minimal test runner that imitates `cargo test`: name filters, `--exact`, `--skip`, `--list` and the output format.
 
 use std::collections::VecDeque;
 use std::panic::AssertUnwindSafe;

@@ -119,7 +119,7 @@ impl Stage {
         connect(&self.paths.inspect_socket()).await.unwrap().peer.pid
     }
 
-    /// Kills a subject's process, and returns the time until the next one runs.
+    /// Kills a subject's process, waits for its replacement to run, and returns the time that this took.
     pub async fn repair_of(&self, subject: &str) -> Duration {
         let name = SubjectName::new(subject).unwrap();
         let mut changes = ProcessBackend::new(self.paths.pid1_socket(), [name]).watch();
@@ -242,7 +242,8 @@ pub async fn all_along(seconds: u64, what: &str, mut holds: impl AsyncFnMut() ->
 fn node_toml(flag: &str, tick_interval: &str) -> String {
     let mut text = "cluster = \"test\"\nnode = \"test\"\nmode = \"act\"\nf = 1\nq = 2\n".to_owned();
     for (persona, vendor) in [("otto", "anthropic"), ("lior", "google-gemini"), ("vera", "openai")] {
-        // lior's ticks never fail, so that only otto and vera can accuse each other.
+        // Exempt lior's ticks from the failure flag, so that a dispute involves only otto and vera, whose agents then
+        // accuse each other's persona.
         let tick = if persona == ACTOR { "echo done".into() } else { format!("test ! -e {flag} && echo done") };
         text += &format!(
             "[personas.{persona}]\nvendor = \"{vendor}\"\ncommand = [\"/bin/sh\", \"-c\", \"{tick}\"]\n\

@@ -1,5 +1,5 @@
-//! Tests bad configurations, keys, rosters and journals, and ports and sockets that are in use. Each case must give a
-//! clear error and change no file.
+//! Tests bad configurations, keys, rosters and journals, as well as ports and sockets that are in use. A refused
+//! command must give a clear error and change no persistent file.
 
 use crate::process::kill;
 use crate::slots::{Permit, Slots};

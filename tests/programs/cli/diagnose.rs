@@ -68,7 +68,8 @@ fn every_log_gets_the_expected_diagnosis_in_any_format() {
         let expected = json!([log.rule, log.action, log.page]);
         assert_eq!(json!([bare["rule"], bare["action"], bare["page"]]), expected, "{}: {bare}", log.name);
         assert!(bare["cause"].as_str().unwrap().contains(&log.cause), "{}: {bare}", log.name);
-        // Test one more format per log, in rotation. The diagnosis must match that of the plain log.
+        // Also test the log in one of the other formats, chosen in rotation. The diagnosis must match that of the plain
+        // log.
         let format = &FORMATS[1 + number % (FORMATS.len() - 1)];
         assert_eq!(in_format(format), bare, "{}", format(&log.lines[0]));
     }

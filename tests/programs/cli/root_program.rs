@@ -49,8 +49,9 @@ impl Node {
 #[test]
 fn after_a_config_edit_the_root_program_runs_no_step_if_it_cannot_recompile_the_policy() {
     let node = Node::new();
-    // Copy the root program away from `zeta-bft`, without which it cannot compile the policy. Copy with `cp`, because a
-    // file descriptor opened by this process could leak into another test's child process.
+    // Copy the root program to a directory without `zeta-bft`, which it needs to compile the policy. Use `cp`, because
+    // a write descriptor opened here could leak into another test's child process, and running the copy would then fail
+    // with ETXTBSY.
     let alone = node.at("zeta-bft-root").display().to_string();
     assert!(node.run("cp", &[ROOT, &alone]).status.success());
     node.configure("second");

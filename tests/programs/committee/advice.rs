@@ -52,7 +52,7 @@ fn following_the_advice_resolves_each_kind_of_problem() {
     let vera = tick("date", "1s") + "[[personas.vera.ladder]]\naction = 'restart'\nconsent = 'quorum+operator'\n";
     let page = format!("[page]\ncommand = ['/bin/sh', '-c', 'test -e {pager}']\n");
     // Lengthen the heartbeat interval, because an approval is dropped if no agent reports the fault for four
-    // heartbeats. By default that is only 1 s in total, which is too short under load.
+    // heartbeats. Four default heartbeats last only 1 s, which is too short under load.
     let timing = "[policy]\nheartbeat = '1s'\ncrash.vote_ttl = '4s'\nhang.vote_ttl = '4s'\nbroken.vote_ttl = '4s'\n";
     let config = Config::default().persona("lior", lior).persona("vera", vera).with(&page).with(timing);
     let node = with_otto_stopped(folder.up(&config, &[]));

@@ -43,7 +43,7 @@ fn an_empty_budget_stops_repairs_and_pages_and_later_refills() {
     node.wait_until(PATIENCE, "the scrape shows it", || node.metric("zeta_bft_held", &["subject=\"lior\""]) == 1.0);
     node.holds_for(Duration::from_secs(2), "lior stays down", || node.unit("lior").main_pid.is_none());
     assert_eq!(node.intents("lior").len(), repairs);
-    // The budget refills only while the process runs, so the operator must release lior.
+    // Release lior, because its budget does not refill while it is down.
     node.ask(&["release", "lior", "--reason", "seen"]);
     node.wait_replaced("lior", &old);
     node.wait_until(PATIENCE, "active time earns repairs back", || {

@@ -5,7 +5,8 @@ use super::snapshots::{assert_snapshot, run};
 use serde_json::Value;
 use std::path::Path;
 
-/// Errors and warnings, as `LEVEL ID SUBJECT: TEXT`. The host's clock and disk are left out.
+/// The errors and warnings of `doctor`, as `LEVEL ID SUBJECT: TEXT`. Those about the host's clock, disk and scheduler
+/// statistics are left out.
 fn problems(node: &Node) -> Vec<String> {
     let report: Value = serde_json::from_slice(&node.run(&["doctor", "--json"]).stdout).unwrap();
     let lines = report["findings"].as_array().unwrap().iter().filter_map(|finding| {

@@ -10,8 +10,8 @@ use zeta_bft::clock;
 const KILLS: usize = 30;
 const SERIES: usize = 6;
 const LIMIT: Duration = Duration::from_millis(50);
-/// On a loaded machine a repair may exceed `LIMIT`, up to this many times the duration of `zeta-bft --version`. That
-/// duration is measured between the kills.
+/// Allows for a loaded machine: the median repair may exceed `LIMIT` if it takes no longer than this many runs of
+/// `zeta-bft --version`. That command is timed between the kills.
 const STARTS: u32 = 8;
 
 #[test]

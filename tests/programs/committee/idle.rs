@@ -12,7 +12,7 @@ use zeta_bft::wire::v1;
 /// An agent counts as idle if its last heartbeat is older than this. An agent that is not idle sends one every 250 ms.
 const IDLE_AGE_MS: u64 = 300;
 
-/// Waits until every agent has been seen to skip a heartbeat.
+/// Waits until the committee is healthy and each agent has looked idle (see [`IDLE_AGE_MS`]) in at least ten polls.
 fn wait_idle(node: &Node) {
     node.wait_healthy();
     let mut skipped = [0; 3];

@@ -6,8 +6,8 @@ use rustix::process::Signal;
 use std::collections::BTreeSet;
 use zeta_bft::protocol::statement::{ActionKind, ReceiptKind};
 
-/// A tick script that spawns a tree of processes in separate sessions and groups. The script first writes to `found`
-/// any process that survived from the previous tick.
+/// A tick script that spawns a tree of processes in separate sessions and groups, and lists them in the file `pids`. It
+/// first copies to the file `found` the pids from the previous tick that are still alive.
 fn process_tree_tick(pids: &str, found: &str) -> String {
     format!(
         r#"for p in $(cat {pids} 2>/dev/null); do kill -0 $p 2>/dev/null && echo $p >> {found}; done; : > {pids}

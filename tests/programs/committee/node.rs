@@ -74,7 +74,7 @@ impl Config {
         self
     }
 
-    /// A page command that writes a line to a file.
+    /// Adds a page command that appends each page to `file`.
     pub fn paging(self, file: &str) -> Self {
         self.with(&format!("[page]\ncommand = [\"/bin/sh\", \"-c\", 'echo \"$*\" >> {file}', \"page\"]\n"))
     }
@@ -448,7 +448,7 @@ pub fn command(dir: &Path) -> Command {
     command
 }
 
-/// Polls at a fixed rate until a condition is true. Returns false on timeout.
+/// Polls until a condition is true, sleeping for `PAUSE` between polls. Returns false on timeout.
 pub fn comes_true(limit: Duration, holds: &mut dyn FnMut() -> bool) -> bool {
     let deadline = clock::now() + limit;
     loop {

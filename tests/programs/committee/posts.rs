@@ -14,9 +14,9 @@ const POSTS: &str = "[posts]\n[posts.failover]\nretry = '1s'\nretry_max = '2s'\n
 /// The tick script. Each tick takes a lock per persona to detect overlapping ticks, writes a log line, and appends its
 /// instance ID to the persona's memory.
 ///
-/// Files in the test's directory change the behaviour:
+/// Files in the test's directory change the behaviour (`LINE` is a vendor, such as `openai`):
 /// * `down-LINE`, `quota-LINE` or `bad-PERSONA-LINE`: the tick fails.
-/// * `big-PERSONA`: the tick writes too much.
+/// * `big-PERSONA`: the tick writes too much to the memory.
 /// * `slow-PERSONA`: the tick waits after writing the memory.
 const SCRIPT: &str = r#"
 me=$ZETA_BFT_PERSONA line=$ZETA_BFT_MODEL_LINE

@@ -46,7 +46,7 @@ fn events(node: &Node, event: &str) -> Vec<Value> {
     node.history().into_iter().filter(|entry| entry["runbook"]["event"] == event).collect()
 }
 
-/// Waits until the history has `count` runbook events of one kind, and returns the last of them.
+/// Waits until the history has at least `count` runbook events of one kind, and returns the `count`th.
 fn await_event(node: &Node, event: &str, count: usize) -> Value {
     node.wait_until(PATIENCE * 2, &format!("`{event}` number {count}"), || events(node, event).len() >= count);
     events(node, event).swap_remove(count - 1)

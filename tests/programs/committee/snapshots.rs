@@ -56,7 +56,8 @@ pub fn run(dir: &Path, lines: &[&str]) -> String {
     masked(dir, &lines.iter().map(run).collect::<Vec<_>>().join("\n"))
 }
 
-/// Snapshots a read-only command. On a busy machine a verdict can be stale for a moment, so a mismatch is retried.
+/// Compares a read-only command's output with its snapshot. Retries on a mismatch, because on a busy machine a verdict
+/// can be stale for a moment.
 fn assert_settles(node: &Node, name: &str, line: &str) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/programs/committee/snapshots/{name}.snap"));
     let recorded = std::fs::read_to_string(file).unwrap_or_default();
@@ -79,7 +80,8 @@ fn await_event(node: &Node, text: &str) {
     node.wait_until(PATIENCE, text, || node.log().contains(text));
 }
 
-/// Returns a committee and a file path. Once that file exists, lior's ticks print `error` and fail.
+/// Starts a committee, and returns it with a file path. Once that file exists and lior has had one good tick, lior's
+/// ticks print `error` and fail.
 fn with_failing_ticks(error: &str, options: &str) -> (Node, String) {
     let folder = TestDir::new();
     let (ticked, broken) = (folder.file("ticked"), folder.file("broken"));

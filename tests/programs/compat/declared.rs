@@ -1,4 +1,5 @@
-//! Interfaces read from their declarations: the command line, gRPC, unit names and Nix options.
+//! Compatibility tests for the interfaces that can be read from their declarations: the command line, gRPC, unit names
+//! and Nix options.
 
 use crate::listing::Listing;
 use crate::repository;

@@ -54,8 +54,8 @@ impl Listing {
         Self(self.0.iter().filter_map(added).collect())
     }
 
-    /// Fails unless this listing includes the recorded ones. With `ZETA_BFT_RECORD`, a missing recording is written
-    /// first.
+    /// Fails unless this listing has every item and fact recorded for earlier releases. If `ZETA_BFT_RECORD` is set and
+    /// the latest release has no recording, writes that recording first.
     pub fn assert_keeps(&self, name: &str) {
         let latest = RELEASES[RELEASES.len() - 1].path(&file(name));
         if std::env::var_os("ZETA_BFT_RECORD").is_some() && !latest.exists() {

@@ -1,4 +1,4 @@
-//! Interfaces observed on a running committee: exit codes, JSON fields and metrics.
+//! Compatibility tests for the interfaces that show only when the program runs: exit codes, JSON fields and metrics.
 
 use crate::listing::Listing;
 use crate::node::{Node, json_lines};
@@ -33,8 +33,8 @@ fn exit_codes_are_kept() {
         &["check-config garbage", "check-config missing", "keygen new.pem", "keygen etc/keys/otto.pem"],
     );
     run(&node, "stopped", &["quorum", "explain otto", "history", "hold otto --reason test"]);
-    // Hide a key, so that `doctor` finds an error on any host. The expected exit code was recorded on a host where it
-    // found one.
+    // Hide a key, so that `doctor` finds an error on any host. This is needed because the expected exit code was
+    // recorded from a `doctor` run that found an error.
     let (key, aside) = (node.path("etc/keys/otto.pem"), node.path("otto.pem"));
     std::fs::rename(&key, &aside).unwrap();
     run(&node, "stopped", &["doctor"]);
@@ -143,8 +143,8 @@ fn scrape(node: &Node, daemon: &str) -> String {
     response.split_once("\r\n\r\n").unwrap().1.to_owned()
 }
 
-/// Adds the metrics of a scrape to the listing. A metric may gain label values but not labels, because a new label
-/// breaks PromQL joins.
+/// Adds the metrics of a scrape to the listing. A metric's label names are recorded as one fact, so that a new label
+/// fails the test: it would break PromQL joins. New label values are allowed.
 fn add_metrics(listing: &mut Listing, role: &str, scrape: &str) {
     let label = regex::Regex::new(r#"(\w+)="([^"]*)""#).unwrap();
     for line in scrape.lines() {

@@ -7,7 +7,7 @@ use std::fs;
 
 const VERIFY: &str = "verify state/warden/warden.journal history.jsonl state/agent-vera/last.receipt";
 
-/// Compares JSON values, allowing extra object fields in `today`.
+/// Whether `today` equals `released`, apart from any extra object fields in `today`.
 pub fn contains(today: &Value, released: &Value) -> bool {
     match (today, released) {
         (Value::Object(today), Value::Object(released)) => {

@@ -1,4 +1,4 @@
-//! The service manager inside `up`, with real processes: exits, process trees, restarts and the warden's requests.
+//! Tests the service manager inside `up` with real processes: exits, process trees, restarts and the warden's requests.
 //!
 //! The service manager reaps every child of this process, so the tests run one at a time. The service manager
 //! recognises the warden by pid, so one test starts this binary as the warden ([`socket::ASK`]). That extra role needs

@@ -65,8 +65,8 @@ async fn invocation_ids_never_repeat() {
     stage.pid1.drain().await.unwrap();
 }
 
-/// A script whose children escape its session and environment. The script first writes to `found` any process that
-/// survived from the previous invocation.
+/// A script that spawns children that leave its session or drop `INVOCATION_ID`, and lists them in the file `pids`. It
+/// first copies to the file `found` the pids from the previous invocation that are still alive.
 fn process_tree_script(pids: &str, found: &str) -> String {
     format!(
         "for p in $(cat {pids} 2>/dev/null); do kill -0 $p 2>/dev/null && echo $p >> {found}; done; : > {pids}

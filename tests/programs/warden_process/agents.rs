@@ -167,8 +167,8 @@ async fn an_agent_gets_a_session_and_every_subjects_episode() {
     .await;
 }
 
-/// Asserts that a caller that is not an agent gets no nonce. The warden stores only a few nonces, so such a caller
-/// could otherwise evict an agent's nonce.
+/// Asserts that a caller that is not an agent cannot get a nonce, submit statements or watch episodes. Nonces are
+/// restricted because the warden stores only a few, so such a caller could evict an agent's.
 async fn assert_denied(mut stranger: WardenServiceClient<Channel>) {
     let number = stranger.nonce(v1::NonceRequest {}).await.unwrap_err();
     assert_eq!(number.code(), Code::PermissionDenied, "{number}");

@@ -1,5 +1,5 @@
-//! The warden as a real process, queried over its sockets. There is no service manager, so no agent has a session and
-//! nothing is repaired. In [`agents`] the warden runs in-process with a stub service manager.
+//! Tests the warden as a real process, queried over its sockets. There is no service manager, so no agent has a session
+//! and nothing is repaired. The exception is [`agents`], where the warden runs in-process with a stub service manager.
 
 mod agents;
 mod history;

@@ -18,7 +18,8 @@ const GROWTH: u64 = 20 * 1024;
 const LOADS: [(usize, usize); 2] = [(4 * 1024 * 1024, 32), (8 * 1024, 16)];
 const REFLECTION: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
 
-/// A message of `len` bytes without its last byte. Increments `done` once the message is sent or dropped.
+/// A stream that yields all but the last byte of a `len`-byte gRPC message, and then stalls. Increments `done` once
+/// those bytes are sent or the stream is dropped.
 fn unfinished(len: usize, done: Arc<AtomicUsize>) -> impl Stream<Item = Result<Bytes, std::io::Error>> {
     struct Done(Option<Arc<AtomicUsize>>);
     impl Done {
@@ -63,7 +64,7 @@ fn call(channel: &Channel, method: &str, body: Body) -> impl Future<Output = Opt
     }
 }
 
-/// Sends unfinished messages to a socket, and returns the peak growth of the process in KiB.
+/// Sends unfinished messages to a socket, and returns the peak growth of the process's resident memory, in KiB.
 async fn growth(process: &Process, socket: &Path, method: &'static str, len: usize, calls: usize) -> u64 {
     let (done, before) = (Arc::new(AtomicUsize::new(0)), process.resident());
     let mut held = tokio::task::JoinSet::new();

@@ -177,7 +177,8 @@ impl Node {
         self.answers_readyz(|code, _| code == 200).await;
     }
 
-    /// Waits until the warden is ready except for unit states. Those need a service manager, which these tests lack.
+    /// Waits until missing unit states are the only reason that the warden is not ready. The warden gets no further,
+    /// because these tests have no service manager.
     pub async fn booted(&self) {
         self.answers_readyz(|code, why| code == 503 && why.contains("no unit state from the service manager")).await;
     }

@@ -1,4 +1,4 @@
-//! The Markdown files refer only to files, headings and tests that exist.
+//! Checks that the Markdown files refer only to files, headings and tests that exist.
 
 use std::path::{Path, PathBuf};
 

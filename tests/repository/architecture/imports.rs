@@ -29,7 +29,7 @@ fn without_tests(code: &str) -> &str {
     code.split("mod tests {").next().unwrap_or_default()
 }
 
-/// Every path into the workspace, with `{a, b}` groups expanded.
+/// The paths in `code` that start with `crate::`, `super::` or `zeta_bft_`, with `{a, b}` groups expanded.
 pub fn paths(code: &str) -> Vec<String> {
     let mut found = Vec::new();
     for (at, _) in ["crate::", "super::", "zeta_bft_"].into_iter().flat_map(|start| code.match_indices(start)) {

@@ -1,4 +1,4 @@
-//! Limits on `zeta-bft-root`, the code that acts as root.
+//! Limits the size and dependencies of `zeta-bft-root`, the program that acts as root.
 
 use crate::sources;
 use crate::supply_chain::cargo;
@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 const OWN_CRATES: [&str; 3] = ["host", "policy", "root"];
 
-/// The crates that the root program may link. Never add a crate for TLS, HTTP, gRPC, YAML, TOML or regular expressions.
+/// The third-party crates that the root program may link. Never add a crate for TLS, HTTP, gRPC, YAML, TOML or regular
+/// expressions.
 const ALLOWED: &str = "
     bitflags block-buffer bytes cfg-if const-oid cpufeatures crypto-common data-encoding digest endi errno
     futures-core futures-io futures-sink hex hybrid-array itoa jiff jiff-core lazy_static libc linux-raw-sys

@@ -1,7 +1,7 @@
-//! The RBAC rules and the credential script in `deploy/k3s`. `tests/node/system/cases/k3s_credential.rs` tests them on
-//! a real API server.
+//! Tests the RBAC rules and the credential script in `deploy/k3s`. `tests/node/system/cases/k3s_credential.rs` tests
+//! them on a real API server.
 //!
-//! The script's tests need root and openssl, and are skipped otherwise.
+//! The script's tests need root and openssl, and without those are skipped (or fail, with `CI=true`).
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};

@@ -15,7 +15,8 @@ fn between<'a>(text: &'a str, before: &str, after: char) -> BTreeSet<&'a str> {
 fn the_manual_explains_every_page_cause_and_names_only_commands_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let page = std::fs::read_to_string(root.join("docs/operations.md")).unwrap();
-    // Every page cause must have a row in the manual. A separate metrics test checks that `PAGES` is complete.
+    // Every page cause except `other` must have a row in the manual. A separate metrics test checks that `PAGES` is
+    // complete.
     for cause in PAGES.iter().filter(|cause| **cause != "other") {
         assert!(page.lines().any(|line| line.starts_with(&format!("| `{cause}` | "))), "{cause} is not explained");
     }

@@ -41,13 +41,13 @@ impl Unit {
         (!values.is_empty()).then(|| values.join(" "))
     }
 
-    /// Asserts that the OOM killer picks this unit last.
+    /// Asserts that `OOMScoreAdjust=` is -900 or lower, so that the OOM killer prefers other processes.
     pub fn assert_oom_protected(&self) {
         let adjust = self.value("OOMScoreAdjust").and_then(|adjust| adjust.parse::<i32>().ok());
         assert!(adjust.is_some_and(|adjust| adjust <= -900), "{}: {adjust:?}", self.name);
     }
 
-    /// Asserts the joined values of a key.
+    /// Asserts that the key's values, joined by spaces, equal `value`.
     pub fn is(&self, key: &str, value: &str) {
         assert_eq!(self.value(key).as_deref(), Some(value), "{}: {key}=", self.name);
     }

@@ -37,7 +37,7 @@ pub fn an_etcd_member_that_lost_its_data_causes_a_page_and_can_be_replaced() {
     assert!(ran.code == 1 && ran.text.contains("run `zeta-bft fleet replace DIR c`"), "{ran:?}");
     assert!(!reinstalled.file("etc/fleet").exists());
 
-    // Replace node c. Its old etcd data stays on disk and must not be used.
+    // Replace node c, but leave its old etcd data on disk. The new etcd member must ignore that data.
     fleet.change("replace", &["c"]);
     let ran = fleet.join(&c.node, "old");
     assert!(ran.code == 1 && ran.text.contains("this bundle is outdated"), "{ran:?}");
@@ -46,8 +46,8 @@ pub fn an_etcd_member_that_lost_its_data_causes_a_page_and_can_be_replaced() {
     fleet.await_healthy(3);
     wait_until("the pages resolve", || [a, c].iter().all(|node| node.has_cleared("fleet_etcd_member")));
 
-    // Stop b, so that etcd has a quorum only with the new member c. That member must also have etcd's users and access
-    // rules.
+    // Stop b's etcd member, so that the quorum depends on the new member c. Check that c has also received etcd's
+    // users.
     fleet.members.remove("b");
     wait_until("a and c are a quorum", || a.node.run(&["fleet"]).text.contains("(a up, b down, c up)"));
     assert!(fleet.etcdctl(THREE[2], &["user", "list"]).unwrap().contains("zeta-bft-node-a"));

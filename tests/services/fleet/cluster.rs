@@ -1,5 +1,5 @@
-//! A test fleet from `fleet init`: three k3s servers with stub wardens. Each is an etcd member on its own loopback
-//! address.
+//! A test fleet from `fleet init`: three k3s servers with stub wardens. Up to three of them run an etcd member, each on
+//! its own loopback address.
 
 use crate::etcd::{command, free_ports};
 use crate::node::{Node, PROGRAM, Process, Ran, wait_until};
@@ -30,7 +30,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes a, b and c at `addresses`.
+    /// Starts the nodes a, b and c, and waits until the fleet is healthy. Each of `addresses` makes the next node an
+    /// etcd member at that address.
     pub fn start(addresses: &[&str]) -> Self {
         Self::start_with(PROGRAM.as_ref(), addresses)
     }
@@ -79,7 +80,8 @@ impl Cluster {
         assert_eq!(self.admin.read("fleet/authority/fleet.json"), plan);
     }
 
-    /// Runs `fleet join` with a copy of the bundle in `directory`.
+    /// Runs `fleet join` on `node`, with a copy of its bundle (the files that `fleet init` made for it) from the
+    /// administrator's `directory`.
     pub fn join(&self, node: &Node, directory: &str) -> Ran {
         let bundle = node.file("bundle");
         copy(&self.admin.file(&format!("{directory}/nodes/{}", node.name)), &bundle);

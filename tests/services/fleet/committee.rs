@@ -1,4 +1,4 @@
-//! The fleet view and fleet holds, with whole committees under `up`.
+//! Tests the output of `zeta-bft fleet` and fleet-wide holds, with whole committees under `up`.
 
 use crate::etcd::Etcd;
 use crate::node::{Node, Process, http_get, signal, stays_true, wait_until};

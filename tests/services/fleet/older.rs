@@ -1,5 +1,5 @@
-//! A fleet set up by commit 33b396c, with some nodes still on that version. Needs `ZETA_BFT_OLDER` set to the old
-//! binary.
+//! Tests a fleet set up by commit 33b396c, with some nodes still on that version. `ZETA_BFT_OLDER` must name that
+//! commit's binary.
 
 use crate::cluster::Cluster;
 use crate::node::{PROGRAM, stays_true, wait_until};

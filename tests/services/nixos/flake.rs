@@ -13,9 +13,9 @@ tests! {
 /// The Rust version in nixos-25.11, which is too old to build zeta-bft.
 const OLD_RUST: &str = "1.91.1";
 
-/// A Nix module that imports the node configuration from the flake's VM test. Of the two stub inputs, only
-/// `nixpkgs-rust` can build the package. It gives the package the store path `/nix/store/from-flake`, so that the test
-/// can recognise it.
+/// A Nix module that imports the node configuration from the flake's VM test. Both flake inputs are stubs, and only
+/// `nixpkgs-rust` can build the package. That stub sets the package's store path to `/nix/store/from-flake`, which the
+/// test looks for.
 const VM_NODE: &str = r#"{ lib, pkgs, ... }:
 let
   input = packages: { inherit lib; legacyPackages.x86_64-linux = packages; };

@@ -1,4 +1,5 @@
-//! What the module takes from the rest of the host's configuration: its name, its CLIs and its users' rights.
+//! Tests how the NixOS module uses the rest of the host's configuration: the host name, the installed CLIs and the
+//! users' privileges.
 
 use crate::configuration::settings;
 use crate::nix::{Node, evaluate, node, root, strings};
@@ -29,7 +30,7 @@ fn named(name: &str) -> String {
 }
 
 /// Checks the node name that the real `init` writes on a host called `host_name`. `None` means that `init` must refuse
-/// the host name.
+/// the host name. Skips the check if no host name can be set in a UTS namespace.
 fn assert_init_names(host_name: &str, expected: Option<&str>) {
     let in_namespace = || {
         let mut command = Command::new("unshare");

@@ -21,7 +21,7 @@ tests! {
 
 const LINK: &str = "L+ /var/lib/rancher/k3s/server/manifests/zeta-bft.yaml - - - - ";
 const RIGHTS: &str = "/share/zeta-bft/k3s/rbac.yaml";
-/// The `manifests` option of NixOS 24.11 and later.
+/// A stub declaration of `services.k3s.manifests`, an option that NixOS has had since 24.11.
 const NEWER: &str = r#"options.services.k3s.manifests = lib.mkOption {
     type = lib.types.attrsOf (lib.types.submodule { options.source = lib.mkOption { type = lib.types.path; }; });
     default = { };

@@ -1,4 +1,4 @@
-//! The NixOS module, evaluated by a real nix against a small stub of nixpkgs (`stub.nix`, `lib.nix`).
+//! Tests the NixOS module by evaluating it with a real Nix against a small stub of nixpkgs (`stub.nix`, `lib.nix`).
 //!
 //! Needs `nix-instantiate`, but no nixpkgs, store or network. As root on Debian, `nix-bin` is installed if it is
 //! missing. Elsewhere the tests that need it are skipped with a reason. With `CI=true` a failed download fails the test

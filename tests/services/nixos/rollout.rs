@@ -1,4 +1,5 @@
-//! The rollout script, with stand-ins for systemd, the committee and /proc. It needs only bash.
+//! Tests the NixOS rollout script (`deploy/nixos/rollout.sh`), with stand-ins for systemd, the committee and /proc.
+//! These tests need bash but not Nix.
 
 use crate::nix::root;
 use std::os::unix::fs::PermissionsExt as _;
@@ -83,8 +84,8 @@ done
 exit "$(cat "$NODE/$1")"
 "#;
 
-/// A stub `curl` that logs its arguments, prints the file named after the address, and then replaces that file with
-/// `ADDRESS.then`.
+/// A stub `curl` that logs its arguments and prints the file named after the requested address. If `ADDRESS.then`
+/// exists, it becomes the next response.
 const CURL: &str = r#"#!/usr/bin/env bash
 printf '%s\n' "$*" >>"$NODE/curl-log"
 address=${@: -1}
@@ -255,8 +256,8 @@ fn a_committee_that_gets_worse_ends_the_rollout() {
         let silence = format!("mkdir \"$NODE/unheard\"; touch \"$NODE/unheard/{unheard}\"\n");
         node.write(&format!("{}/on-restart", AGENTS[0]), &silence);
         ended(&node.roll_out(), "an agent stopped reporting");
-        // Run the rollout again. It must stop again, and must not restart further agents while the restarted agent is
-        // silent.
+        // Run the rollout again, which must fail too. It may restart otto's agent only if lior's agent, already
+        // restarted, still reports.
         ended(
             &node.roll_out(),
             if unheard == "lior" { "does not report to the warden" } else { "an agent stopped reporting" },

@@ -55,7 +55,7 @@ fn read(file: &str) -> Unit {
     unit
 }
 
-/// The evaluated values of one key: a string, number or Boolean, or a list of them.
+/// Converts an evaluated Nix setting (a string, number or Boolean, or a list of them) to a list of strings.
 fn values(value: &Value) -> Vec<String> {
     match value {
         Value::Array(items) => items.iter().flat_map(values).collect(),

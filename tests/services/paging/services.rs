@@ -1,5 +1,5 @@
 //! Tests paging through Debian 13's ntfy, and through mocks of Slack, Discord, Telegram and PagerDuty. The mocks'
-//! responses are constructed from each service's documentation.
+//! responses are based on each service's documentation.
 
 use crate::node::{http_get, stays_true, wait_until};
 use crate::servers::{self, Server};

@@ -91,7 +91,7 @@ impl Browser {
     }
 
     /// The text of the first element that matches `selector`, with white space collapsed. Empty if the element is
-    /// hidden.
+    /// missing or hidden.
     pub fn text(&mut self, selector: &str) -> String {
         let text =
             self.eval(&format!("(e => e?.checkVisibility() ? e.innerText : '')(document.querySelector({selector:?}))"));

@@ -1,4 +1,4 @@
-//! The status page in headless Chromium, and the files for Prometheus and Grafana against Debian's Prometheus.
+//! Tests the status page in headless Chromium, and the files for Prometheus and Grafana against Debian's Prometheus.
 //!
 //! Screenshots of the page are left in `target/tmp/status-page/`.
 

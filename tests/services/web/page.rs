@@ -124,7 +124,7 @@ pub fn the_page_shows_the_posts_and_the_fleet() {
     browser.await_text("#posts-summary", "3 of 3 guard posts staffed");
     browser.await_text("#posts", "otto anthropic");
     browser.await_text("#fleet", "node-1 healthy");
-    // Ignore the exit code, which only says whether the node confirmed in time.
+    // Ignore the exit code, because the command fails if the node confirms the hold too late.
     node.run(&["fleet", "hold", "--reason", &format!("{MARKUP} {SECRET}")]);
     browser.await_text("#fleet-notes", &format!("{MARKUP} [masked]"));
     browser.await_text("#summary", "Degraded");

@@ -1,4 +1,4 @@
-//! Test committees, and a plain HTTP client.
+//! Starts committees for these tests, and provides a plain HTTP client.
 
 use crate::etcd::Etcd;
 use crate::node::Node;
@@ -25,7 +25,7 @@ pub fn full_committee(etcd: &Etcd) -> Node {
     committee(&format!("[posts]\n[fleet]\nendpoints = ['{}']\ninterval = '2s'\n", etcd.url))
 }
 
-/// The address of a daemon's metrics port, such as `agent-otto`'s.
+/// The metrics address of `daemon`, which is a name such as `agent-otto`.
 pub fn address(node: &Node, daemon: &str) -> String {
     std::fs::read_to_string(node.paths.metrics_address(daemon)).unwrap().trim().to_owned()
 }

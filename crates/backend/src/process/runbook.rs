@@ -20,7 +20,8 @@ pub struct Commands {
     pub exit_zero_is_fault: bool,
 }
 
-/// Only the warden may send this request. The reply is a `Result<String, NotDone>` with the command's output.
+/// Asks `up` to run or undo a runbook. Only the warden may send it. The reply is a `Result<String, NotDone>` with the
+/// command's output.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RunbookRequest {
@@ -34,6 +35,6 @@ pub struct RunbookRequest {
 pub enum NotDone {
     /// The command did not start.
     Untouched(String),
-    /// The command may have changed something.
+    /// The runbook failed, and its command may already have changed something.
     Failed(String),
 }

@@ -1,7 +1,7 @@
 //! Sends pages through `zeta-bft-page@NUMBER.service`, because the warden has no network access.
 //!
-//! The warden writes the page to a file and passes only its number. The command comes from root's configuration. At
-//! most [`WAITING`] files may exist, so undeliverable pages cannot fill `/run`.
+//! The warden writes the page to a file and passes only its number. The unit takes its delivery settings from the
+//! root-owned configuration. At most [`WAITING`] files may exist, so undeliverable pages cannot fill `/run`.
 
 use crate::BackendError;
 use crate::notice::read_failure;
@@ -55,7 +55,7 @@ async fn run(live: &Live, unit: &str) -> Result<Option<String>, BackendError> {
     let ended = async {
         let job = manager(&live.connection).await?.start_unit(unit, FAIL).await?;
         let (answer, ended) = oneshot::channel();
-        // If the observer task has exited, `answer` is dropped, so waiting on `ended` returns an error.
+        // Ignore a send error: it drops `answer`, so `ended` fails and the result is `None`.
         let _ = live.asks.send(Ask::Job(job.to_string(), answer)).await;
         Ok(ended.await.ok())
     };
@@ -64,7 +64,7 @@ async fn run(live: &Live, unit: &str) -> Result<Option<String>, BackendError> {
     ended
 }
 
-/// Removes page files left by an earlier warden. Keeps files younger than two hours, which may still be in delivery.
+/// Removes leftover page files older than two hours. Younger ones may still be in delivery.
 fn clear_old(directory: &std::path::Path) -> std::io::Result<()> {
     const OLD: std::time::Duration = std::time::Duration::from_secs(2 * 3600);
     for entry in std::fs::read_dir(directory)? {

@@ -17,7 +17,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) fn from_inputs(inputs: &Inputs) -> Result<PageSettings, ConfigError> {
     let Some(header) = inputs.get(|file| &file.page) else { return Ok(PageSettings::default()) };
     let table = inputs.table(|file| Some(file.page.as_ref()?.get_ref()));
-    // For backward compatibility, ignore a `limit` from an earlier file than the one that sets `command`.
+    // For backward compatibility, ignore `limit` if a later file sets `command`.
     let command_file = table.get(|p| &p.command).and_then(|argv| inputs.file_index(&argv.place));
     let written = table.get(|p| &p.limit).filter(|limit| inputs.file_index(&limit.place) >= command_file);
     let (has_limit, limit) = (written.is_some(), command_limit(written, COMMAND_LIMIT)?);
@@ -98,7 +98,8 @@ fn public(destination: Destination, text: &str, place: &Place) -> Result<Address
     Err(unquoted(place, format!("the `{destination}` URL {problem}")))
 }
 
-/// An error that does not quote the line, because errors are logged and a URL can be a secret.
+/// Builds an error with the file and line number but no excerpt, because errors are logged and the line may contain a
+/// secret URL.
 fn unquoted(place: &Place, message: String) -> ConfigError {
     let Complaint { file, line, .. } = place.complain("");
     ConfigError::Whole { file: format!("{file}:{line}"), message }

@@ -37,7 +37,8 @@ pub(super) fn from_inputs(
     Ok(probes)
 }
 
-/// Checks the probe table of the subject `name`, whose own table starts at `header`.
+/// Validates `[subjects.NAME.probe]` for subject `name`. Errors that concern no single key point to `header`, the
+/// subject's table header.
 fn probe(keys: &Merged<&ProbeFragment>, name: &str, header: &Place, timing: &Timing) -> Result<Probe, ConfigError> {
     let seconds = Duration::from_secs;
     let shortest = Duration::from_millis(100);

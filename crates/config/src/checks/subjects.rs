@@ -248,8 +248,8 @@ impl Builder<'_> {
     }
 }
 
-/// Returns whether a `run` step's `user` is the persona rather than root. Rejects any persona but the ladder's owner,
-/// so that votes about one subject never run a command as another persona.
+/// Returns whether a `run` step's `user` is the persona rather than root. Only the persona that owns the ladder is
+/// allowed, so that votes about one subject never run a command as another persona.
 fn runs_as_persona(user: Option<At<'_, String>>, persona: Option<&PersonaId>) -> Result<bool, ConfigError> {
     let Some(At { value, place }) = user else { return Ok(false) };
     let remark = match persona {

@@ -40,7 +40,7 @@ fn a_file_that_other_users_can_write_is_refused() {
     assert!(error.contains("refusing to use "), "{error}");
 }
 
-/// The full error message, including causes, for a node.toml that contains `bytes`.
+/// The error message, without the directory path, for a node.toml that contains `bytes`.
 fn error_of(bytes: &[u8]) -> String {
     let dir = tempfile::tempdir().unwrap();
     let paths = Paths::below(dir.path());

@@ -33,7 +33,7 @@ use super::types::{Digest, PersonaId, SubjectName, VendorId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The maximum age of a vote's observation. It equals the longest `vote_ttl` of any fault class.
+/// The maximum age of a vote's observation. No fault class may have a longer `vote_ttl`.
 pub const MAX_AGE: Duration = Duration::from_secs(12);
 
 /// Why a certificate is invalid.
@@ -276,7 +276,8 @@ pub struct CheckedReceipt {
 }
 
 impl CheckedReceipt {
-    /// The certificate. Only INTENT and WOULD_ACT receipts have one.
+    /// The verified certificate. Only INTENT and WOULD_ACT receipts have one, and not those for a runbook's undo or for
+    /// a runbook that the operator ordered.
     pub fn certificate(&self) -> Option<&CheckedCertificate> {
         self.certificate.as_ref()
     }

@@ -23,7 +23,7 @@ pub struct CpuReading {
 /// A thread's scheduler state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Standing {
-    /// The thread is sleeping, stopped by a signal, or has exited. It is not waiting for a resource.
+    /// The thread is sleeping, stopped by a signal, or has exited. It is not waiting for a CPU, disk or memory.
     Still,
     /// The thread is running or waiting for a CPU. Only `ran` and `waited` can tell these cases apart.
     Runnable,
@@ -35,7 +35,8 @@ pub enum Standing {
 /// Why a process could not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kept {
-    /// The process waited for a CPU for half the time or more.
+    /// The process waited for a CPU for at least half the time between the samples, or is runnable but ran for less
+    /// than half of it.
     Starved,
     /// The process is waiting for disk or memory.
     Blocked,

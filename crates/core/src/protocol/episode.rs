@@ -12,10 +12,10 @@
 //! | Certified | INTENT, losing the votes, or `act_timeout` + cool-down |
 //! | AwaitingApproval | the operator, the fault clearing, or `approval` |
 //! | Acting | the new process, or `act_timeout` |
-//! | Settling | hard evidence, or the class's `settle` |
-//! | Unconfirmed | q verdicts, or `unconfirmed_max` |
-//! | Reconciling | systemd's job ending (a start job: also `act_timeout`, which always frees the repair slot) |
-//! | Held | the operator or, if the budget ran out, a refill or a new day |
+//! | Settling | a crash, an early quorum of verdicts (BROKEN only), or the class's `settle` |
+//! | Unconfirmed | a crash, q verdicts, or `unconfirmed_max` |
+//! | Reconciling | systemd's job ending or, for a start job, `act_timeout` (other repairs never wait longer than that) |
+//! | Held | the operator; a refill or a new day (budget spent); a long healthy period (ladder spent) |
 //! | Operator | a new incarnation, or the unit running again |
 
 use super::cpu::CpuReading;
@@ -92,8 +92,8 @@ pub struct Certified {
     pub at: Timestamp,
     /// Increases with each confirmed fault on this node, so that the faults can be ordered.
     pub order: u64,
-    /// Position in the queue of repairs that wait because the limit on concurrent repairs is reached. Each vendor has
-    /// at most one subject in the queue.
+    /// Position in the queue for a repair slot (the slots limit concurrent repairs), or `None` if not queued. Each
+    /// vendor has at most one subject in the queue.
     pub place: Option<u64>,
     /// For BROKEN, the nonce of the challenge (the warden's request to check again) that the voters answered. Only
     /// votes with this nonce count.
@@ -158,8 +158,8 @@ pub enum State {
         before: Incarnation,
         class: FaultClass,
         action: ActionKind,
-        /// Until this time the warden waits for systemd's job, and the repair counts against the limit on concurrent
-        /// repairs.
+        /// Until this time the repair counts against the limit on concurrent repairs, and the warden waits for a
+        /// pending start job. The wait for a stop job has no deadline.
         until: Timestamp,
         /// Set once the outcome is known: the journal position of the pending OUTCOME record, and the outcome.
         closing: Option<(u64, Outcome)>,
@@ -260,7 +260,7 @@ pub struct Asked {
     pub episode: EpisodeId,
     pub class: FaultClass,
     pub rung: Rung,
-    /// When the wait for approval ended.
+    /// When the wait for approval ended. During the wait, when it began.
     pub until: Timestamp,
 }
 
@@ -293,8 +293,8 @@ pub struct Accused {
     pub fruitless: Option<(Fruitless, Timestamp, u32)>,
     /// The total time reported down.
     pub lasted: Duration,
-    /// `lasted`, minus the time during which the reported fault was failing ticks. Failing ticks are allowed longer
-    /// before the operator is paged, because their repair must wait for the running tick to end.
+    /// The part of `lasted` in which the reported fault was something other than failing ticks. Counted separately
+    /// because failing ticks page later: their repair must wait for the running tick to end.
     pub at_once: Duration,
     /// When the subject was last reported down.
     pub until: Timestamp,
@@ -392,7 +392,7 @@ impl Subject {
     ) -> BTreeSet<&VendorId> {
         self.words
             .values()
-            // This filter goes first because it rejects the most: nearly all verdicts are UP.
+            // For speed, apply `test` first. It usually rejects the most, because nearly all verdicts are UP.
             .filter(|verdict| verdict.attestation.incarnation == self.episode.incarnation && test(&verdict.attestation))
             .filter(|verdict| verdict.heard_at.age_at(now).is_some_and(|age| age <= fresh))
             .filter(|verdict| self.policy.vendor.as_ref() != Some(&verdict.vendor))

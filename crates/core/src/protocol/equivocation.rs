@@ -122,7 +122,7 @@ pub struct StatementWindow {
     kept: BTreeMap<(SessionIncarnation, u64), Arc<Stored>>,
     packer: Packer,
     bytes: usize,
-    /// Statements below this position have been dropped.
+    /// Statements with a key in `kept` below this one have been dropped.
     floor: (SessionIncarnation, u64),
 }
 
@@ -157,7 +157,7 @@ impl StatementWindow {
     }
 
     /// The processes of this agent that signed with `session_key`, newest first. A correct agent generates a new key at
-    /// each start, so only a faulty agent has several.
+    /// each start, so only a faulty agent yields more than one.
     fn runs(&self, session_key: &PublicKey) -> impl Iterator<Item = (SessionIncarnation, &VerifiedSession)> {
         let ended = self.ended.iter().rev().map(|(run, session)| (*run, session));
         let runs = std::iter::once((self.run, &self.session)).chain(ended);

@@ -1,4 +1,5 @@
-//! Observations of a subject, and the agents' verdicts on it. The types that root also needs are in the policy crate.
+//! Observations of a subject, and the agents' verdicts on it. Re-exports the policy crate's evidence types, which the
+//! root services also use.
 
 pub use zeta_bft_policy::evidence::*;
 

@@ -2,20 +2,21 @@
 //!
 //! A *response* is a ping reply or a heartbeat. The *observer* is the agent that waits for the responses.
 //!
-//! * A pinged process counts as silent since its last reply. The silence starts at most one interval before the first
-//!   unanswered ping, because a late ping is the observer's fault.
+//! * A pinged process counts as silent since its last reply. If the observer sent the next ping late, that delay is not
+//!   counted.
 //! * A process that sends heartbeats counts as silent from the time its next heartbeat was due.
 //! * A process is reported silent only if all three hold: it missed [`MISSED`] responses in a row, the configured
 //!   timeout has passed, and the first missed response is later than usual for this process. The usual delay is
-//!   estimated like TCP's retransmission timeout (RFC 6298). An overloaded observer lengthens both times, up to
-//!   [`LONGEST`] times the configured timeout.
-//! * No process is reported silent during a grace period. One begins at the process's start (and ends early after
-//!   [`PROVEN`] responses), after a resume from suspend, and after the observer stalled. Time during which the observer
-//!   ran late is not counted.
+//!   estimated like TCP's retransmission timeout (RFC 6298). An overloaded observer lengthens both the timeout and the
+//!   usual delay, up to [`LONGEST`] times the configured timeout.
+//! * No process is reported silent during a grace period. A grace period begins at the process's start (and ends early
+//!   after [`PROVEN`] responses), after a resume from suspend, and after the observer stalled. Time during which the
+//!   observer ran late is not counted.
 //! * A process that has never responded gets the longest timeout, because the observer may not have reached it yet.
 //! * The observer's health score follows Lifeguard (Dadgar et al., 2018): late timers raise it and punctual ones lower
 //!   it. At [`SelfHealth::LIMIT`] the observer stops reporting faults that depend on timing.
-//! * An observer whose timers are late again and again is *slow*. Its timeouts then stay long between the late timers.
+//! * An observer whose timers are late again and again is *slow*. Its timeouts then stay long even while some timers
+//!   are punctual.
 
 use super::types::Timestamp;
 use std::time::Duration;
@@ -30,11 +31,11 @@ pub const PROVEN: u32 = 4;
 /// Whether a process is responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
-    /// The process has responded, and no response is overdue.
+    /// The process has responded since its start or grace period began, and does not count as silent.
     Answering,
-    /// The process has not responded since its start or grace period began, but its deadline has not passed.
+    /// The process has not responded since its start or grace period began, but does not count as silent yet.
     Unheard,
-    /// The process missed its deadline.
+    /// The process has missed at least [`MISSED`] responses in a row, and its deadline has passed.
     Silent,
 }
 
@@ -52,7 +53,7 @@ pub struct HangDetector {
     /// Whether a response arrived since the last grace period began.
     fresh: bool,
     heard_at: Option<Timestamp>,
-    /// When the first missing response was due.
+    /// When the next expected response is or was due. For pings, when the first unanswered ping was sent.
     due: Option<Timestamp>,
     unanswered_pings: u32,
     lateness: Lateness,
@@ -150,7 +151,7 @@ impl HangDetector {
         self.heard_at
     }
 
-    /// When the process counts as silent unless a response arrives first.
+    /// The earliest time at which the process can count as silent. `None` if no response is expected.
     pub fn deadline(&self, health: &SelfHealth) -> Option<Timestamp> {
         let due = self.due?;
         let longest = self.patience * LONGEST;
@@ -215,7 +216,7 @@ impl Lateness {
 pub struct SelfHealth {
     score: u32,
     lowered_at: Timestamp,
-    /// How often timers were late recently, as of `lowered_at`. A late timer adds `STRAIN`, and elapsed time is
+    /// A leaky bucket of recent late timers, as of `lowered_at`. Each late timer adds `STRAIN`, and elapsed time is
     /// subtracted.
     strain: Duration,
 }

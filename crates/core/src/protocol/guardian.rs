@@ -56,7 +56,7 @@ pub struct GuardianConfig<C: StatementCodec> {
     pub roster: Arc<Roster>,
     pub policy: Arc<Policy>,
     pub boot: BootId,
-    /// Encodes and signs statements.
+    /// Encodes and decodes statements.
     pub codec: C,
     /// The latest receipt that the agent saved before it restarted. Used to detect a rolled-back journal.
     pub last_receipt: Option<Envelope>,
@@ -71,7 +71,7 @@ pub enum GuardianInput {
     WardenLost,
     /// The warden's answer to the session request.
     SessionOpened(Envelope),
-    /// The warden published an episode, or a receipt.
+    /// The warden sent an episode, a receipt, or its copy of an agent's heartbeat or vote to check for equivocation.
     FromWarden(Envelope),
     /// A session, heartbeat or vote received directly from a peer.
     FromPeer {
@@ -147,8 +147,8 @@ pub enum GuardianEffect {
         session_key: PublicKey,
         seq: u64,
     },
-    /// The warden is re-checking a fault. Read the wrapper's tick state again, and report it with
-    /// [`GuardianInput::TicksRead`].
+    /// The warden is re-checking a fault. Observe the subject again, and report the result with
+    /// [`GuardianInput::TicksRead`] for a wrapper or [`GuardianInput::ServiceRead`] for a service.
     Observe {
         subject: SubjectName,
         /// The nonce of the warden's challenge. Pass it back with the reading.
@@ -190,7 +190,7 @@ pub enum GuardianEvent {
     },
     /// The warden published a new episode or episode state.
     EpisodeChanged { subject: SubjectName, state: StateName },
-    /// This agent currently cannot vote.
+    /// This agent currently cannot vote. With `self_unwell`, it can still vote on crashes.
     Abstains {
         /// One of `policy_mismatch`, `roster_mismatch`, `no_session` or `self_unwell` (the agent is overloaded).
         reason: &'static str,
@@ -243,7 +243,7 @@ pub struct Guardian<C: StatementCodec> {
     due: Option<Timestamp>,
 }
 
-/// The agent resends its session to its peers once per this many heartbeats.
+/// Unless it is idle, the agent resends its session to its peers once per this many heartbeat intervals.
 const SESSION_REPEAT: u64 = 16;
 
 /// How many of its own statements the agent keeps.
@@ -395,7 +395,7 @@ impl<C: StatementCodec> Guardian<C> {
         self.observations.values_mut().for_each(|seen| seen.excuse(now, grace));
     }
 
-    /// Returns whether a verdict changed in a way that must be reported at once.
+    /// Recomputes every verdict. Returns whether any changed in a way that must be reported at once.
     fn update_verdicts(&mut self, now: Timestamp, out: &mut Vec<GuardianEffect>) -> bool {
         let mut any = false;
         for seen in self.observations.values_mut() {

@@ -97,7 +97,7 @@ impl Ledger {
         }
     }
 
-    /// Restores a ledger from the journal, capped at the currently configured budget.
+    /// Restores a ledger from the journal. The repairs left are capped at the currently configured capacity.
     pub fn from_entry(entry: &LedgerEntry, budget: &BudgetPolicy) -> Self {
         Self {
             tokens: entry.tokens.min(budget.capacity),
@@ -206,7 +206,7 @@ impl Ledger {
         self.steady_from = None;
     }
 
-    /// Records that the subject is running and healthy. Returns true if that refilled the budget or reset the ladder.
+    /// Records that the subject is running and healthy. Returns true if that earned a repair back or reset the ladder.
     /// The caller must then write the ledger to the journal.
     pub fn active(&mut self, budget: &BudgetPolicy, timing: &Timing, accumulated: Duration) -> bool {
         let from = *self.active_from.get_or_insert(accumulated);
@@ -268,8 +268,8 @@ impl Ledger {
         self.begin_day(accumulated);
     }
 
-    /// Like [`Self::release`], but keeps the position in the ladder. Otherwise a subject whose budget allows only one
-    /// repair per release would get the first step every time.
+    /// Like [`Self::release`], but keeps the position in the ladder. A release grants an empty budget only one repair,
+    /// so resetting the ladder would repeat the first step after every release.
     pub(crate) fn release_budget(&mut self, accumulated: Duration) {
         let position = (self.rung, self.tried);
         self.release(accumulated);

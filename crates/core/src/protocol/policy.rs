@@ -95,8 +95,8 @@ impl SubjectPolicy {
         (0..).zip(&self.ladder).find(|(_, step)| step.action.is_rollback()).map(|(number, _)| Rung(number))
     }
 
-    /// Time allowed for a step in addition to `act_timeout`. A step that stops or restarts k3s gets another 120 s,
-    /// because k3s can take systemd's full 90 s to stop and is slow to start.
+    /// Time allowed for a step in addition to `act_timeout`. For k3s, every step except `page` and `copy-aside` gets
+    /// another 120 s, because k3s can take systemd's full 90 s to stop and is slow to start.
     pub fn longest(&self, action: &Action) -> Duration {
         let anew = match (&self.kind, action) {
             (_, Action::Page | Action::CopyAside { .. })
@@ -113,7 +113,7 @@ impl SubjectPolicy {
         if self.kind == SubjectKind::Unit && class == FaultClass::Broken { S(120) } else { Duration::ZERO }
     }
 
-    /// Whether the verdict is about a plain unit that is running but has not passed its probe yet.
+    /// Whether the verdict is about a plain unit that is running, but whose probe fails or has not passed yet.
     #[doc(hidden)]
     pub fn runs_without_pass(&self, word: &Attestation) -> bool {
         self.kind == SubjectKind::Unit
@@ -175,11 +175,13 @@ pub struct Timing {
     pub pair_freeze: Duration,
     /// Minimum time between two pages for the same cause and subject.
     pub page_interval: Duration,
-    /// A wrapper or agent that started less than this long ago is not reported as hung.
+    /// Grace period after a wrapper or agent starts, in which it is not reported as hung. It ends early once the
+    /// process has responded four times.
     pub start_grace: Duration,
-    /// Grace period after a resume from suspend. It also gives agents time to connect after the warden starts.
+    /// Grace period for hang detection after a resume from suspend or a stall of the observing agent. It also gives
+    /// agents time to connect after the warden starts.
     pub resume_grace: Duration,
-    /// Consecutive failed ticks before an agent reports DOWN.
+    /// Consecutive BROKEN ticks before an agent reports the persona as BROKEN.
     pub broken_ticks: u32,
     /// Time limit for a tick. It bounds how long a BROKEN repair waits for the running tick.
     pub tick_limit: Duration,
@@ -249,15 +251,16 @@ impl Timing {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// Digest of the configured subjects, ladders and budgets. An agent whose digest differs from the warden's
-    /// abstains.
+    /// Digest of the configured subjects, ladders, budgets, probes and runbooks. An agent whose digest differs from the
+    /// warden's abstains.
     pub digest: Digest,
     pub mode: Mode,
     /// Every subject, by name.
     pub subjects: BTreeMap<SubjectName, SubjectPolicy>,
     /// The maximum number of repairs on the whole node per 24 h of uptime, summed over all boots.
     pub node_per_day: u32,
-    /// Drill mode: budgets and cool-downs are disabled. Every status output shows this.
+    /// Whether drill mode (for rehearsing failures) is on, which can lift budgets and cool-downs. Every status output
+    /// shows this.
     pub drill: bool,
     pub timing: Timing,
 }

@@ -75,7 +75,7 @@ pub enum OperatorOrder {
     },
     /// Ends a hold. Also resumes repairs that were paused because all steps failed or the budget ran out.
     Release {
-        /// `None` ends the hold on all subjects, but not the holds on single subjects.
+        /// The subject to release. `None` ends the node-wide hold, but not the holds on individual subjects.
         subject: Option<SubjectName>,
     },
     /// Approves the repair step that this episode waits for.

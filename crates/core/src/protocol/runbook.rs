@@ -46,9 +46,9 @@ pub struct Runbook {
     /// The undo command, of at most [`Self::MAX_UNDO`] bytes as JSON; empty if there is none. This copy is only for the
     /// journal: the command that runs comes from the root-owned configuration (rule S7).
     pub undo: Vec<String>,
-    /// The time limit of the step, and of its undo.
+    /// The time limit of the runbook's `run` command, and of its `undo` command.
     pub limit: Duration,
-    /// How long a quorum must see the subject healthy before the step is kept.
+    /// How long a quorum must see the subject healthy before the runbook's change is kept.
     pub verify: Duration,
     pub chosen_by: ChosenBy,
     /// Whether the precondition detects a problem that has not caused a fault yet, such as a filling disk. Such a

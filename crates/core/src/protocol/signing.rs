@@ -3,8 +3,8 @@
 //! The signed bytes are `varint(len(tag)) ‖ tag ‖ payload`. The tag names the statement type, so a signature for one
 //! type is invalid for any other. Verification always uses `verify_strict`, and [`VerifyingKey`] rejects weak keys.
 //!
-//! Envelopes are signed and verified through [`Signatures`]. The program's only implementation uses the default
-//! methods; the architecture tests enforce that.
+//! Envelopes are signed and verified through [`Signatures`]. The architecture tests check that production code never
+//! overrides that trait's Ed25519 methods.
 
 use super::types::PublicKey;
 use ed25519_dalek::Signer as _;

@@ -24,7 +24,7 @@ pub struct Header {
     pub roster_epoch: u64,
     /// Digest of the author's roster.
     pub roster: Digest,
-    /// Digest of subjects, ladders and budgets as the author has them configured.
+    /// Digest of the author's policy.
     pub policy: Digest,
     /// The author.
     pub persona: PersonaId,
@@ -110,7 +110,7 @@ pub struct Heartbeat {
     /// One verdict per subject, ordered by name.
     pub attestations: Vec<Attestation>,
     /// The agent's own health score; 0 is healthy. Each point lengthens the agent's timeouts, and at the limit the
-    /// agent abstains.
+    /// agent stops reporting HANG and BROKEN.
     pub health: u32,
     /// The digests of statements that the agent recently received from its peers. Receivers compare them to detect
     /// equivocation.
@@ -153,7 +153,7 @@ closed_set!(
         Reconciling = "reconciling",
         /// The host itself may be at fault, so HANG and BROKEN faults are not repaired for now.
         Frozen = "frozen",
-        /// Repairs are paused until the operator releases the subject or its budget refills.
+        /// Repairs are paused by the operator's hold, an unusable journal, or a spent ladder or budget.
         Held = "held",
         /// The operator stopped, disabled, masked or froze the unit.
         Operator = "operator",
@@ -175,7 +175,7 @@ pub struct EpisodeStatement {
     pub round: Round,
     /// A new random value for each round, so that old votes cannot be replayed.
     pub nonce: Nonce,
-    /// A counter that increases with every repair of a persona, to invalidate earlier votes; see [`SetEpoch`].
+    /// A counter whose increase invalidates earlier HANG and BROKEN votes on personas; see [`SetEpoch`].
     pub set_epoch: SetEpoch,
     /// The invocation of the subject's unit that votes must name.
     pub incarnation: Incarnation,
@@ -269,17 +269,19 @@ closed_set!(
 closed_set!(
     /// How an action ended.
     Outcome {
-        /// The repair succeeded.
+        /// The action was carried out. Whether it helped is judged later.
         Ok = "ok",
-        /// The repair did not help, or not in time.
+        /// The action failed or timed out, or the unit was down again right after its restart.
         Failed = "failed",
-        /// There was not enough evidence to tell whether the repair helped.
+        /// There was not enough evidence to tell whether the repair ran or helped.
         Unconfirmed = "unconfirmed",
-        /// The warden crashed during the repair, but the unit has restarted since, so the action ran.
+        /// The warden restarted during the repair. The unit has a new invocation, so the action is assumed to have run.
         Inferred = "inferred",
-        /// The warden crashed during the repair, and the unit has not restarted since, so the action did not run.
+        /// The warden restarted during the repair. The unit still has the same invocation, so the action is assumed not
+        /// to have run.
         Abandoned = "abandoned",
-        /// The final check before the action found that conditions had changed.
+        /// The action was cancelled before it changed anything, for example because the final check found a different
+        /// unit state.
         Aborted = "aborted",
         /// The action was skipped because the warden is in observe mode.
         WouldAct = "would_act",

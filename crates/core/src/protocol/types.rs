@@ -1,4 +1,5 @@
-//! Basic protocol types. This module has the warden's counters; the types that root also needs are in the policy crate.
+//! Basic protocol types. This module defines the warden's counters, and re-exports the policy crate's types, which the
+//! root services also use.
 
 pub use zeta_bft_policy::types::*;
 

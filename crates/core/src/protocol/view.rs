@@ -139,14 +139,14 @@ pub struct GuardianPeer {
     pub persona: PersonaId,
     /// The peer's latest valid session, if any.
     pub session: Option<SessionIncarnation>,
-    /// When the peer's last heartbeat arrived.
+    /// When the peer last showed that it is alive, by a heartbeat or a pulse.
     pub heartbeat_at: Option<Timestamp>,
     /// The verdicts in the peer's last heartbeat.
     pub attestations: Vec<Attestation>,
     /// The health score in the peer's last heartbeat.
     pub health: u32,
-    /// Whether the peer was proven to equivocate.
+    /// Whether this agent currently quarantines the peer for equivocation.
     pub guilty: bool,
-    /// Whether the peer's roster and policy match ours; `None` before its first statement.
+    /// Whether the peer's roster and policy match ours; `None` before its first heartbeat.
     pub policy_matches: Option<bool>,
 }

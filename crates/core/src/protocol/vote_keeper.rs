@@ -2,8 +2,8 @@
 //!
 //! Rules implemented here:
 //! * **S1** votes count by distinct eligible vendor, for one fault class; a subject's own vendor never counts;
-//! * **S4** a vote counts only while it is its voter's latest statement, is not withdrawn, and its observation is
-//!   within the fault class's time limit;
+//! * **S4** a vote counts only while it is its voter's latest vote, is not withdrawn, and its observation is within the
+//!   fault class's time limit;
 //! * only votes for the current episode, round, nonce, unit invocation and step are kept. HANG and BROKEN votes on
 //!   personas must also name the current voter-set epoch.
 //!

@@ -239,7 +239,7 @@ impl<C: StatementCodec> Warden<C> {
         self.detect_disputes();
         self.extend_wait_for_slot();
         let names: Vec<_> = self.subjects.keys().cloned().collect();
-        // One subject's transition may unblock another subject, so repeat until no state changes. That always happens,
+        // One subject's transition may unblock another subject, so repeat until no state changes. The loop ends,
         // because a subject cannot return to an earlier state without waiting. The limit of 32 only stops a bug from
         // hanging the warden.
         for _ in 0..32 {
@@ -307,7 +307,7 @@ impl<C: StatementCodec> Warden<C> {
         for name in names {
             let subject = self.subjects.get_mut(&name).expect("the name was just listed");
             subject.words.clear();
-            // Time spent suspended does not count as active time.
+            // Restart the healthy period, so that time spent suspended does not refill the budget or reset the ladder.
             subject.ledger.inactive();
             if subject.state.is_open() {
                 self.new_round(&name);

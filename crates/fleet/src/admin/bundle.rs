@@ -40,8 +40,8 @@ pub(super) fn authority(directory: &Path, plan: &Plan) -> Result<Authority, Setu
     Ok(authority)
 }
 
-/// Builds the list of enrolled nodes from the status keys in the bundles. A missing key is an error, except for the
-/// node named by `leaving`.
+/// Builds the list of enrolled nodes from the status-signing keys in the bundles. A missing key is an error, except for
+/// the node named by `leaving`.
 pub(super) fn enrolment(directory: &Path, plan: &Plan, leaving: Option<&str>) -> Result<Enrolment, SetupError> {
     let mut enrolment = Enrolment::default();
     for (node, group) in &plan.nodes {
@@ -95,8 +95,8 @@ pub fn write_all(directory: &Path, plan: &mut Plan) -> Result<Enrolment, SetupEr
         put("nodes", &nodes)?;
         put(CONFIG, &config)?;
         if let Some(host) = plan.members.get(node) {
-            // Add 127.0.0.1 to the certificate of a member on any loopback address. Its connections come from
-            // 127.0.0.1, and etcd checks a peer's source address against the peer's certificate.
+            // If the member has a loopback address, also put 127.0.0.1 in its certificate, because its connections come
+            // from 127.0.0.1 and etcd checks a peer's source address against the peer's certificate.
             let source = host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()).then(|| "127.0.0.1".to_owned());
             authority.issue(&bundle.join("member"), MEMBER, [host.clone()].into_iter().chain(source).collect())?;
             put(ETCD_ENV, &etcd_environment(plan, node, host))?;
@@ -116,8 +116,8 @@ fn etcd_environment(plan: &Plan, node: &str, host: &str) -> String {
     let listen = if host.parse::<IpAddr>().is_ok() { host } else { "0.0.0.0" };
     let peers: Vec<String> =
         plan.members.iter().map(|(name, host)| format!("{name}={}", plan.peer_url(host))).collect();
-    // Only members that were added later get the cluster state "existing". The original members keep "new", so that
-    // etcd refuses to start one that has lost its data.
+    // Set `INITIAL_CLUSTER_STATE` to "existing" only for a member that was added to the running etcd. The original
+    // members keep "new", so that etcd refuses to start such a member if it has lost its data.
     let id = plan.added.get(node);
     let settings = [
         ("NAME", node.to_owned()),

@@ -26,7 +26,8 @@ pub struct Membership {
     /// The suffix of etcd's data directory: `/ID` for a member that was added to a running etcd, otherwise empty.
     subdirectory: String,
     data: PathBuf,
-    /// A newer bundle for this member is already installed.
+    /// Whether the installed bundle is newer than this one: this bundle is for an original member, and the installed
+    /// one is for a member added later.
     is_superseded: bool,
     store: Store,
 }

@@ -32,7 +32,7 @@ pub struct Changes {
 pub struct Plan {
     pub cluster: String,
     pub port: u16,
-    /// The host of each etcd member, by node name.
+    /// The DNS name or IP address of each etcd member, by node name.
     pub members: BTreeMap<String, String>,
     pub nodes: BTreeMap<String, Group>,
     /// The serial number of the signed node list; 0 if an older zeta-bft version wrote this file.

@@ -19,7 +19,7 @@ use zeta_bft_host::clock;
 use zeta_bft_net::grpc::tls::issue::LEAF_LIFE;
 use zeta_bft_untrusted as untrusted;
 
-/// The command waits for a node to confirm a change for two status intervals plus this time.
+/// How long to wait for a node to confirm a change, on top of two of its status intervals.
 const CONFIRM_SLACK: Duration = Duration::from_secs(10);
 
 pub async fn run(directory: &Path, change: &Change, unlock: bool) -> Result<ExitCode, Failure> {
@@ -89,8 +89,8 @@ enum Progress {
     OldCertificate,
 }
 
-/// Waits for the live nodes to apply the change, and prints the nodes that have not. Returns true if all have applied
-/// it.
+/// Waits a limited time for the live nodes to apply the change, and prints the nodes that have not. Returns true if
+/// every node has applied it, not counting a node that has yet to join.
 async fn confirm(done: &mut Done, directory: &Path, renewed_until: Option<u64>) -> Result<bool, EtcdError> {
     let (Done { steps, enrolment, store, .. }, started) = (done, clock::now());
     let nodes = loop {

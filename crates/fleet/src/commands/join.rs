@@ -14,7 +14,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_untrusted as untrusted;
 
-/// An etcd member that runs this long counts as started. One that cannot start exits much sooner.
+/// An etcd member that runs this long counts as started, because a member that cannot start exits much sooner.
 const STAYS_UP_FOR: Duration = Duration::from_secs(5);
 /// How long a new etcd member may take to join the others, if they have a quorum.
 const JOINS_WITHIN: Duration = Duration::from_secs(60);
@@ -97,7 +97,8 @@ async fn start(member: Option<Membership>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns true once the member is in a quorum, or false if it keeps running but etcd has no quorum yet.
+/// Waits for this node's etcd member. Returns true once it is in a quorum, or false if it keeps running but etcd has no
+/// quorum yet. Fails if it exits, or does not join an existing quorum within [`JOINS_WITHIN`].
 async fn await_member(mut member: Membership) -> Result<bool, Failure> {
     let see_log = format!("see `journalctl -u {ETCD_UNIT}`");
     let process = async || {

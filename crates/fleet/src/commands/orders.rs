@@ -63,8 +63,8 @@ pub async fn resume(mut fleet: Fleet, reason: &str) -> Result<ExitCode, Failure>
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes a new record for the hold or the breaker. The record is "off" unless `change` turns it on. Returns the
-/// previous record and the new serial.
+/// Writes a new state of the fleet hold or the circuit breaker to etcd. The state is "off" unless `change` turns it on.
+/// Returns the previous state and the new serial number.
 async fn set(
     fleet: &mut Fleet,
     name: SwitchName,

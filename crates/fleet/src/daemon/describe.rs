@@ -11,7 +11,8 @@ use zeta_bft_net::v1::QuorumView;
 use zeta_bft_status::health::{Health, assess};
 use zeta_bft_untrusted as untrusted;
 
-/// Builds the node's unsigned status. The caller keeps `failing_since_ms` between calls.
+/// Builds the node's unsigned status. Updates `failing_since_ms`, the start of the current k3s failure, which the
+/// caller must keep between calls.
 pub(super) fn status(
     paths: &FleetPaths,
     settings: &FleetSettings,

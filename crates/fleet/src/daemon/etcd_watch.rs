@@ -1,6 +1,6 @@
-//! Probes etcd's members and alarms. Only etcd members and monitors (nodes that page for the whole fleet) probe.
-//!
-//! The probes run concurrently with the main loop, so an unresponsive etcd member never delays taking a repair slot.
+//! Checks the health of etcd's members and reads its alarms. This runs only on nodes that host an etcd member and on
+//! monitors (nodes that page for the whole fleet). The probes run concurrently with the main loop, so an unresponsive
+//! etcd member never delays taking a repair slot.
 
 use super::alerts;
 use crate::etcd::PROBE_LIMIT;

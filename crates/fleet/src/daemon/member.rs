@@ -57,7 +57,7 @@ pub(super) struct Member {
     /// The etcd revision of the last node-list or certificate update that this node processed, even if it rejected the
     /// update.
     updated: i64,
-    /// Why a newer node list could not be saved.
+    /// Why a newer node list or certificate could not be saved.
     update_error: Option<String>,
 }
 
@@ -184,7 +184,8 @@ impl Member {
         (self.outage, self.survey) = (Some((since, error.to_string())), None);
     }
 
-    /// Applies a new node list or certificate before any decision that depends on it.
+    /// Applies a new node list or certificate from etcd, if there is one. Call this before making any decision that
+    /// depends on them.
     async fn follow_updates(&mut self) -> Result<(), EtcdError> {
         if self.shared.updated == self.updated {
             self.update_error = None;
@@ -205,7 +206,8 @@ impl Member {
         Ok(())
     }
 
-    /// Reads the hold or the breaker from etcd. If etcd has lost the newest record, writes that record back.
+    /// Updates this node's copy of the fleet hold or the circuit breaker from etcd's last answer. If this node's copy
+    /// is newer, writes it back to etcd instead.
     async fn follow(&mut self, name: SwitchName) -> Result<(), EtcdError> {
         let (known, stored) = match name {
             SwitchName::Hold => (&mut self.saved.hold, &self.shared.hold),
@@ -315,8 +317,8 @@ impl Member {
         Ok(())
     }
 
-    /// Reads every node's status and trips the circuit breaker if too many nodes are failing. Returns the survey, the
-    /// acknowledged failures and the reason to trip, if any.
+    /// Reads every node's status, and trips the circuit breaker if too many nodes are failing and the fleet is not on
+    /// hold. Returns the survey, the acknowledged failures and the reason to trip, if any.
     async fn survey_and_trip(
         &mut self,
         enrolment: &Enrolment,
@@ -357,8 +359,8 @@ impl Member {
         self.saved.hold.as_ref().is_some_and(|hold| hold.is_on(clock::unix_ms()))
     }
 
-    /// The pages to request. Monitor nodes page for the whole fleet, other nodes only for their own problems. A fleet
-    /// hold silences all alerts.
+    /// The pages to request. Monitor nodes page for the whole fleet, other nodes only for their own problems. Empty
+    /// during a fleet hold.
     fn alerts(&self, local: &Local) -> Vec<v1::FleetAlert> {
         if self.is_on_hold() {
             return Vec::new();

@@ -24,8 +24,8 @@ pub(super) struct StateFile {
 }
 
 impl StateFile {
-    /// Loads the saved state. Losing the file is safe: the node then keeps any repair slot that it holds until k3s is
-    /// healthy.
+    /// Loads the saved state, or the default if the file is missing or unreadable. Losing the file is safe, because the
+    /// node then keeps any repair slot that it holds until k3s is healthy.
     pub(super) fn open(path: PathBuf) -> (Self, Saved) {
         let read = files::read_regular(&path, files::SMALL_FILE)
             .and_then(|bytes| Ok(serde_json::from_slice::<Saved>(&bytes)?));

@@ -1,4 +1,4 @@
-//! Runs a real fleet process against a simulated warden that is always healthy. Used by `benches/fleet`.
+//! Runs the fleet process's real etcd loop against a simulated warden that is always healthy. Used by `benches/fleet`.
 
 use super::TICK;
 use super::link::Local;

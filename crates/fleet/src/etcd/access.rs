@@ -1,7 +1,7 @@
 //! etcd's access control for a fleet. etcd takes the user from the common name of the client certificate.
 //!
-//! A node may read all keys of its cluster. It may write the shared keys and its own status, but no other node's
-//! status.
+//! A node may read all keys of its cluster. It may write the keys under `shared/` and `records/`, and its own status,
+//! but no other node's status.
 
 use super::api::auth_client::AuthClient;
 use super::api::permission::Access;

@@ -21,7 +21,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Starts at a random member, so that the nodes spread over all of them. `endpoints` must not be empty.
+    /// Creates a client that tries a random etcd member first, to spread the nodes' load over all members. `endpoints`
+    /// must not be empty.
     pub fn new(endpoints: Vec<Endpoint>, credential: Credential) -> Self {
         let current = getrandom::u32().unwrap_or(0) as usize % endpoints.len();
         Self { endpoints, credential, current, channel: None }
@@ -49,7 +50,8 @@ impl Client {
         Ok(self.once(&txn, &send_txn).await?.succeeded)
     }
 
-    /// Runs operations that are safe to retry. Reads are linearizable.
+    /// Runs operations in one transaction, retrying on other members if needed. The operations must be safe to repeat.
+    /// Reads are linearizable.
     pub(super) async fn run(&mut self, success: Vec<RequestOp>) -> Result<TxnResponse, EtcdError> {
         self.call(TxnRequest { compare: Vec::new(), success }, send_txn).await
     }

@@ -16,7 +16,7 @@ use zeta_bft_host::files;
 pub enum EtcdError {
     #[error("cannot use {}: {problem}", path.display())]
     Credential { path: PathBuf, problem: String },
-    /// No etcd member answered. Holds one error for each member that was tried.
+    /// No etcd member could serve the request. Holds one error for each member that was tried.
     #[error("{}", .0.join("; "))]
     Unavailable(Vec<String>),
     /// etcd received the request and rejected it.

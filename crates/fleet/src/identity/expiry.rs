@@ -26,7 +26,7 @@ pub struct Expiry {
 }
 
 impl Expiry {
-    /// Says when the certificate expires, if that is within `days`.
+    /// Returns a warning if the certificate has expired or expires within `days`.
     pub fn within(&self, days: u64, now: u64) -> Option<String> {
         let ends = *self.ends.as_ref().ok()?;
         match ends.checked_sub(now) {
@@ -37,7 +37,7 @@ impl Expiry {
     }
 }
 
-/// Reads the certificates that this node uses; none if every endpoint is plain HTTP.
+/// Reads the expiry times of this node's etcd certificates. Empty if every endpoint is plain HTTP.
 pub fn read(paths: &FleetPaths, settings: &FleetSettings) -> Vec<Expiry> {
     if !settings.endpoints.iter().any(|endpoint| endpoint.tls) {
         return Vec::new();
@@ -69,7 +69,8 @@ pub struct Reminder {
 }
 
 impl Reminder {
-    /// Raises or clears the alert in the next report. `warden_listens` is true if the warden accepted the last report.
+    /// Raises or clears the certificate-expiry alert in the next report. Raises it only if `warden_listens`, which
+    /// means that the warden accepted the last report.
     pub fn add_to(&mut self, report: &mut FleetReport, warden_listens: bool, read: impl FnOnce() -> Vec<Expiry>) {
         let now = clock::now();
         if now >= self.check_at {

@@ -15,8 +15,8 @@ pub fn authority_name(cluster: &str) -> String {
     format!("zeta-bft fleet {cluster}")
 }
 
-/// The CA that `fleet init` made, used to verify node lists and renewed certificates. The CA of a pre-existing etcd is
-/// never trusted for this, because its key may be on etcd's hosts.
+/// The CA that `fleet init` made, used to verify node lists and renewed certificates. If the fleet uses a pre-existing
+/// etcd instead, that etcd's CA is never trusted for this, because its private key may be on etcd's hosts.
 pub struct Anchor {
     cluster: String,
     der: CertificateDer<'static>,

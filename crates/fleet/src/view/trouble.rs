@@ -15,7 +15,7 @@ pub struct Trouble {
     pub text: String,
     pub since_ms: Option<u64>,
     pub next_step: &'static str,
-    /// The kind of problem under which the warden also reports this fleet problem. `None` if the warden does not report
+    /// The [`Kind`] that this problem has in the warden's own list of problems. `None` if the warden does not report
     /// it.
     pub listed_as: Option<Kind>,
 }

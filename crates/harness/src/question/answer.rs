@@ -14,7 +14,7 @@ pub struct Choice {
 }
 
 /// Parses the model's choice. With structured output, reads the model's last message; otherwise tries all of stdout,
-/// then its last line. An error may quote the untrusted output.
+/// then its last line. The returned error may quote the untrusted output.
 pub fn read_answer(capture: &Capture, question: &Question) -> Result<Choice, String> {
     if capture.last_event.is_some() {
         let text = capture.structured_answer.as_deref().unwrap_or(capture.answer());

@@ -1,7 +1,8 @@
 //! Writes log entries without blocking on a slow reader.
 //!
-//! An entry is written at once if that cannot block. Otherwise it joins a bounded queue, which a thread empties. That thread
-//! starts on first use, so a daemon whose journal keeps up has none. When the queue is full, entries are dropped and counted.
+//! An entry is written at once if that cannot block. Otherwise it joins a bounded queue, which a thread empties. That
+//! thread starts only when an entry is first queued, so it never starts if journald keeps up. When the queue is full,
+//! entries are dropped and counted.
 
 use rustix::fs::FileType;
 use rustix::io::Errno;
@@ -44,7 +45,8 @@ impl Pending {
         self.line.len() + self.datagram.as_ref().map_or(0, String::len)
     }
 
-    /// Returns `true` once the entry is written or dropped, and `false` if writing would block and `wait` is off.
+    /// Writes the rest of the entry. Returns `true` once it is written or dropped, and `false` if writing would block
+    /// and `wait` is false.
     fn write(&mut self, wait: bool) -> bool {
         let flags = if wait { SendFlags::NOSIGNAL } else { SendFlags::NOSIGNAL | SendFlags::DONTWAIT };
         if let Some(datagram) = &self.datagram {
@@ -65,7 +67,7 @@ impl Pending {
                 Ok(count @ 1..) => drop(self.line.drain(..count)),
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) if !wait => return false,
-                // The reader is gone or the disk is full, and there is nowhere to report the error.
+                // Drop the entry. The reader is gone or the disk is full, and there is nowhere to report the error.
                 Ok(0) | Err(_) => break,
             }
         }

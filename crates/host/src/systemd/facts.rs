@@ -2,11 +2,12 @@
 //!
 //! * A run is one start of the unit, identified by the boot ID and `InvocationID`. A unit that never ran has no
 //!   invocation ID.
-//! * A stop was requested if the unit left `active` *before* its main process exited. In a crash the order is reversed.
-//!   After a kill by systemd's watchdog or the OOM killer, the unit also leaves `active` first, but that counts as a
-//!   crash. systemd keeps both timestamps, so a warden that starts later reaches the same result.
+//! * A unit counts as stopped on request if it left `active` *before* its main process exited. In a crash the order is
+//!   reversed. After a kill by systemd's watchdog or the OOM killer, the unit also leaves `active` first, but that
+//!   counts as a crash. systemd keeps both timestamps, so a warden that starts later reaches the same result.
 //! * A stop that timed out leaves the unit failed with result `timeout`. It still counts as a stop.
-//! * An inactive unit with a failure result was stopped while it waited for its automatic restart.
+//! * An inactive unit with a failure result also counts as stopped: the stop came while it waited for its automatic
+//!   restart.
 //! * While a job is pending, `inactive` or `failed` does not count as an exit, because every restart passes through one
 //!   of them.
 //! * A unit with `Restart=` can be `failed` briefly before its automatic restart, so `failed` is trusted only after
@@ -68,8 +69,8 @@ pub(super) struct Facts {
     restart_mode: String,
     /// The ID of the unit's pending job, if the job is known to be a start job.
     start_job: Option<u32>,
-    /// Whether the unit's state or job changed after the last full read. If so, properties for which systemd sends no
-    /// D-Bus signal may be stale.
+    /// Whether the unit's `SubState` or job changed after the last full read. If so, properties for which systemd sends
+    /// no D-Bus signal may be stale.
     changed_since_read: bool,
 }
 
@@ -109,7 +110,8 @@ pub(super) struct Memory {
     /// The invocation that was stopped after it had already failed. It is remembered because stopping a failed unit
     /// changes none of the unit's properties.
     pub(super) stopped: Option<InvocationId>,
-    /// The unit's last invocation at the time when a dependency made a start job fail.
+    /// Set when a start job fails because of a dependency. Holds the unit's last invocation ID at that time, so that
+    /// the failure stops counting once the unit runs again.
     pub(super) dependency: Option<InvocationId>,
     /// Whether one of the unit's repair steps is running.
     pub(super) rung_runs: bool,
@@ -266,8 +268,8 @@ impl Facts {
         self.sub_state == "auto-restart-queued" && self.job == 0
     }
 
-    /// When the unit's current or last invocation began: the start of its main process, or of a preceding step such as
-    /// `ExecStartPre=`.
+    /// When the unit's current or last invocation began, in monotonic microseconds: the start of its main process or,
+    /// until that exists, of the current step such as `ExecStartPre=`.
     fn run_began_at(&self) -> u64 {
         let before_main = self.active_state == "activating" && self.main_pid == 0;
         self.inactive_exit_at.max(if before_main { self.state_changed_at } else { self.main_start_at })

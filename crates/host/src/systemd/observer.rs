@@ -240,8 +240,8 @@ impl Observer {
         Ok(())
     }
 
-    /// Among the units that have just gone down and may restart automatically, finds the one whose waiting period ends
-    /// first. Returns the time left and the unit's object path.
+    /// Finds the next unit whose state must be recomputed because its wait for systemd's automatic restart ends.
+    /// Returns the time left and the unit's object path.
     fn settles(&self) -> Option<(Duration, String)> {
         let clocks = Clocks { boot: clock::now(), monotonic: clock::monotonic() };
         let open = self.units.iter().filter_map(|(path, watched)| Some((watched.settles_in(clocks)?, path)));

@@ -36,7 +36,7 @@ pub const OBSERVING: &str = "the configuration is invalid and says mode = \"obse
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActionRequest {
     pub subject: SubjectName,
-    /// The index in the subject's list of repair steps, from 0, or the number of a [`RunbookStep`].
+    /// The step's index in the subject's ladder, from 0, or a number that encodes a [`RunbookStep`].
     pub rung: usize,
     /// The unit invocation that the agents voted to repair.
     pub run: Incarnation,

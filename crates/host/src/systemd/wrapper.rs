@@ -1,8 +1,9 @@
 //! Tells whether a persona's unit runs `zeta-bft wrap` or something else, such as a shell loop.
 //!
-//! A program other than the wrapper answers no pings, but it is not hung and a restart would not help. Such a unit is
-//! reported as [`Enablement::NotFound`], so agents, the warden and the executor all leave it alone. The decision
-//! ignores earlier ping replies, so a wrapper that hangs at startup is still repaired.
+//! Only the wrapper answers pings, so any other program would look hung. It is not, and a restart would not help. Such
+//! a unit is reported as [`Enablement::NotFound`], so agents, the warden and the executor all leave it alone. The
+//! decision does not depend on whether the process ever answered a ping, so a wrapper that hangs at startup is still
+//! repaired.
 //!
 //! * While the unit runs, the name of its main process decides. `ExecStart=` is unreliable then: it may name a launcher
 //!   script, or may have changed since the start.
@@ -106,7 +107,8 @@ impl WrapperCheck {
         self.last_process_was_wrapper == Some(false)
     }
 
-    /// Returns `state`, with [`Enablement::NotFound`] if the unit does not run the wrapper.
+    /// Returns `state`, with [`Enablement::NotFound`] if the unit does not run the wrapper. A unit that the operator
+    /// has masked or stopped is returned unchanged.
     pub(super) fn apply(&mut self, state: UnitState, definition: &Definition, now: Timestamp) -> UnitState {
         let process = state.main_pid.filter(|_| state.is_running()).and_then(|pid| definition.is_wrapper_process(pid));
         self.judge(state, definition, process, now)

@@ -65,7 +65,8 @@ impl Rng {
     }
 }
 
-/// The fault to inject. `call` selects which of the calls that modify the disk fails, counted from 0.
+/// The fault to inject. `call` is the zero-based index of the call that fails. Only calls that modify the disk are
+/// counted.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum DiskFault {
     None,

@@ -4,7 +4,7 @@
 //! * The first healthy invocation is recorded at once. A later one replaces it after being healthy for [`STABLE`].
 //! * A marker file holds the boot id while the agent runs. A marker left from another boot shows an unclean shutdown.
 //!   Removing the marker needs no free space, so a full disk is not mistaken for an unclean shutdown.
-//! * An unreadable record counts as none, and a failed write is only logged.
+//! * An unreadable record is treated as missing, and a failed write is only logged.
 
 use super::{Changes, Fingerprint, STABLE};
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub struct Record {
     path: PathBuf,
     stored: Stored,
     current: Fingerprint,
-    /// Since when k3s has been healthy with `current`.
+    /// When k3s became healthy with the fingerprint in `current`; `None` while it is unhealthy.
     healthy_since: Option<Timestamp>,
 }
 

@@ -43,7 +43,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Publishes [`facts`] with the current time.
+    /// Writes [`facts`] to a temporary directory as a collector report with the current time.
     fn new() -> Self {
         let fixture = Self { dir: tempfile::tempdir().unwrap(), at: clock::now() };
         fixture.tell(clock::boot_id().unwrap(), &facts());

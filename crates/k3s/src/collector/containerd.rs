@@ -39,7 +39,7 @@ pub(super) struct ContainerdWatch {
 }
 
 impl ContainerdWatch {
-    /// `root` is `/`, except in tests.
+    /// Watches the containerd of the k3s in `unit`. `root` is the root of the file system: `/`, except in tests.
     pub(super) fn new(root: &Path, unit: &str, data_dir: &Path) -> Self {
         let run_link = root.join(format!("run/systemd/units/invocation:{unit}"));
         let host = Host { root: root.into(), log: data_dir.join(LOG), run_link, run_began: None, read: None };
@@ -127,7 +127,8 @@ struct Evidence {
 struct Host {
     root: PathBuf,
     log: PathBuf,
-    /// systemd creates this link when k3s starts, and removes it when k3s exits.
+    /// The path of the link that systemd creates when k3s starts and removes when it exits. The link's modification
+    /// time gives k3s's start time.
     run_link: PathBuf,
     run_began: Option<SystemTime>,
     /// A cache of the last log scan: the log's inode and size, and the failure found, if any.

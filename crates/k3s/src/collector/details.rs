@@ -32,7 +32,7 @@ const QUIET_POLL_EVERY: Duration = Duration::from_secs(60);
 struct Disk {
     root: PathBuf,
     unit: String,
-    /// The data directory in `node.toml`.
+    /// k3s's data directory, as configured in `node.toml`.
     data_dir: PathBuf,
     /// k3s's configuration, cached per invocation because k3s reads it only at startup.
     setup: Option<(Option<InvocationId>, Setup)>,
@@ -46,7 +46,7 @@ struct Disk {
 #[derive(Default)]
 struct DiskFacts {
     setup: Option<Setup>,
-    /// The errors in the file given by `k3s --log FILE`.
+    /// The errors in k3s's log file, if k3s runs with `--log FILE`.
     log: Option<RunLog>,
     empty_password: bool,
     fingerprint: Option<Fingerprint>,
@@ -157,7 +157,7 @@ pub(super) struct DetailsWatch {
 }
 
 impl DetailsWatch {
-    /// `root` is `/`, except in tests.
+    /// Watches the k3s in `unit`. `root` is the root of the file system: `/`, except in tests.
     pub(super) fn new(root: PathBuf, unit: &str, data_dir: PathBuf) -> Self {
         let disk = Disk {
             root: root.clone(),

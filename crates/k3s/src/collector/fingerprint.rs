@@ -1,8 +1,8 @@
 //! Reads the [`Fingerprint`] of k3s from the node's files.
 //!
-//! Every local user can read a fingerprint, and a plain hash of `config.yaml` would let them guess a weak token offline. So
-//! contents are hashed with the node password, which k3s generates and only root can read. Without one, only the files'
-//! metadata is hashed.
+//! Every local user can read a fingerprint, and a plain hash of `config.yaml` would let them guess a weak token
+//! offline. Content hashes are therefore keyed with the node password, which k3s generates and only root can read. If
+//! there is no usable password, only the files' metadata is hashed.
 
 use crate::changes::fingerprint::{FileHashes, Fingerprint, Generation, PROFILES};
 use crate::collected::NODE_PASSWORD;
@@ -15,7 +15,8 @@ use zeta_bft_host::files;
 
 /// Maximum size of a configuration file whose content is hashed, in bytes.
 const MAX_FILE: u64 = 1024 * 1024;
-/// How much of the binary is hashed, in bytes. Go puts its build id at the start.
+/// How many bytes at the start of the k3s binary are hashed. This is enough to identify it, because Go puts the build
+/// id there.
 const BINARY_HEAD: u64 = 64 * 1024;
 /// The minimum length of a node password that is used as the hash key. k3s generates passwords of this length; a
 /// shorter one could be guessed.

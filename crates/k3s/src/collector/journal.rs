@@ -23,7 +23,7 @@ const DIRECTORIES: [&str; 3] = ["/usr/bin", "/bin", "/run/current-system/sw/bin"
 /// The time limit for `journalctl --sync`.
 const SYNC_LIMIT: Duration = Duration::from_secs(1);
 
-/// Runs `journalctl` queries, one at a time even if one hangs.
+/// Runs `journalctl` queries one at a time. If a query hangs, further queries fail until its process has exited.
 pub(super) struct Journal {
     program: PathBuf,
     /// A query that timed out, kept until its process and its reader have exited.
@@ -125,7 +125,7 @@ impl Journal {
         let mut reading = tokio::task::spawn_blocking(move || parse(BufReader::new(File::from(output))));
         let answered = tokio::time::timeout(limit, async {
             let read = (&mut reading).await;
-            // After a match, the remaining output is not needed. journalctl is ended by SIGPIPE or by the kill below.
+            // Kill journalctl if the parser found a result or failed, because the remaining output is not needed.
             let whole = matches!(&read, Ok(Ok(found)) if found_nothing(found));
             if !whole {
                 let _ = child.start_kill();

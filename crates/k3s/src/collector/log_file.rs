@@ -1,4 +1,4 @@
-//! Follows the file that `k3s --log FILE` writes in place of the journal.
+//! Follows k3s's log file. With `--log FILE`, k3s logs there instead of to the journal.
 
 use crate::fatal::next_line;
 use crate::log::{RunLog, Tally};

@@ -7,7 +7,7 @@ use zeta_bft_host::backoff::doubled;
 
 /// After k3s starts or exits, the journal is queried again at these delays, because journald can lag.
 const REPEAT_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
-/// Minimum time between journal queries, which limits the load from a fast crash loop.
+/// Minimum time between journal queries. This limits the load when k3s is in a fast crash loop.
 const MIN_QUERY_GAP: Duration = Duration::from_millis(500);
 /// Maximum delay before a failed query is retried. The delay starts at [`LOOK_EVERY`] and doubles.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);

@@ -226,7 +226,7 @@ async fn an_endless_journal_is_read_only_up_to_its_fatal_line() {
     assert!(journal.last_fatal("k3s.service", None, PATIENT).await.unwrap().is_some());
 }
 
-/// A node on which `k3s server` runs with these arguments.
+/// Writes a unit file that runs `k3s server` with these arguments, and returns a watch on that unit.
 fn node_with(fixture: &Fixture, arguments: &str) -> DetailsWatch {
     let units = fixture.dir.path().join("etc/systemd/system");
     std::fs::create_dir_all(&units).unwrap();

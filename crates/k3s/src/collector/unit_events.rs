@@ -11,7 +11,7 @@ use tokio::io::unix::AsyncFd;
 pub(super) struct UnitEvents(AsyncFd<OwnedFd>);
 
 impl UnitEvents {
-    /// Fails if the host has run out of inotify instances or watches.
+    /// Starts watching `directory`. Fails if it is missing, or if the host has run out of inotify instances or watches.
     #[expect(deprecated, reason = "the replacement is unsafe, and an OwnedFd cannot be closed behind tokio")]
     pub(super) fn watch(directory: &Path) -> io::Result<Self> {
         let events = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;

@@ -1,10 +1,10 @@
 //! Finds the kubelet's eviction thresholds, and measures the resources that they apply to.
 //!
 //! From lowest to highest priority:
-//! 1. k3s's defaults: 5 % of the kubelet's and of containerd's file system, and nothing for memory or process ids.
-//! 2. The kubelet's configuration files, merged signal by signal. Since 1.32, k3s keeps them all in `kubelet.conf.d`,
-//!    where it also copies `--config` and `--config-dir`. Before that, it passed its defaults as a flag, which overrode
-//!    the files' hard thresholds.
+//! 1. k3s's defaults: 5 % of the kubelet's and of containerd's file system, and no threshold for memory or process ids.
+//! 2. The kubelet's configuration files, merged per eviction signal, such as `nodefs.available`. Since 1.32, k3s keeps
+//!    them all in `kubelet.conf.d`, where it also copies `--config` and `--config-dir`. Before that, it passed its
+//!    defaults as a flag, which overrode the files' hard thresholds.
 //! 3. `--kubelet-arg eviction-hard=…` and `eviction-soft=…`, each of which replaces all thresholds of its kind.
 
 use super::{DiscoveryError, Root};
@@ -143,7 +143,7 @@ pub(crate) fn thresholds(
             Some((_, "inodesFree")) => Resource::Inodes,
             _ => continue,
         };
-        // The kubelet treats these two values as off.
+        // Skip 0% and 100%, because the kubelet treats both as a disabled threshold.
         if value != "0%" && value != "100%" {
             let amount = Amount::parse(&value).ok_or(DiscoveryError::Value("eviction threshold"))?;
             found.push(Threshold {

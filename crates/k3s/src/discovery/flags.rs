@@ -1,5 +1,5 @@
 //! Merges k3s's settings as k3s does (`pkg/configfilearg/parser.go`): the command line wins over `config.yaml` and its
-//! drop-ins, which win over the environment. Only the flags listed here are kept.
+//! drop-ins, which win over the environment. Only the flags in `SWITCHES` and `OPTIONS` are kept.
 
 use super::{DiscoveryError, Root};
 use std::collections::BTreeMap;
@@ -64,7 +64,8 @@ impl Flags {
         flags
     }
 
-    /// Merges the files. A later file replaces a key, or appends to it if the key ends in `+`.
+    /// Merges the file `config` and its drop-ins. A later file replaces a key's values, or appends to them if the key
+    /// ends in `+`.
     fn of_files(root: Root<'_>, config: &str) -> Result<Self, DiscoveryError> {
         let mut flags = Self::default();
         for path in config_files(root, config)? {

@@ -20,7 +20,8 @@ struct LoadBalancer {
     addresses: Option<Vec<String>>,
 }
 
-/// The servers that the worker with this data directory knows. Host names are left out, because agents use no DNS.
+/// The server addresses known to the k3s worker with this data directory. Host names are left out, because zeta-bft's
+/// agents use no DNS.
 pub fn servers(data_dir: &Path) -> Vec<SocketAddr> {
     servers_read_by(data_dir, |path| files::read_regular(path, files::SMALL_FILE).ok())
 }

@@ -1,6 +1,7 @@
 //! Reads `ExecStart=` and the environment of a service from its unit file and drop-ins (systemd.unit(5), systemd.exec(5)).
 //!
-//! The collector cannot ask systemd: its sandbox hides D-Bus, because root could control the host through it.
+//! The collector cannot ask systemd for these, because its sandbox hides D-Bus. With D-Bus access, a root process could
+//! control the host.
 
 use super::{DiscoveryError, Root};
 use std::collections::BTreeMap;

@@ -36,8 +36,8 @@ impl Crashes {
         self.list.push_back(Crash { run, at, line: line.map(str::to_owned) });
     }
 
-    /// Records a crash if systemd's restart counter has risen, because with a short `RestartSec` no sample sees k3s
-    /// down. A manual restart resets the counter, so it does not count.
+    /// Records a crash if systemd's restart counter has risen. This catches crashes that no sample sees because
+    /// `RestartSec` is short. A manual restart resets the counter and is not counted.
     pub(super) fn note_counter(&mut self, run: Incarnation, restarts: u32, at: Timestamp) {
         match self.counter {
             Some((before, _)) if before == run => return,
@@ -52,9 +52,9 @@ impl Crashes {
         self.list.iter().filter(move |crash| now.saturating_since(crash.at) < FORGET)
     }
 
-    /// How many consecutive invocations of k3s, up to and including `run`, ended with the error `line`. Crashes are
-    /// counted back from the time when `run` crashed, not from `now`, so that a rule that blocks a restart keeps
-    /// matching however long k3s stays down.
+    /// How many consecutive invocations of k3s, up to and including `run`, ended with the error `line`. The time window
+    /// ends when `run` crashed, not at `now`. Otherwise the count would drop while k3s stays down, and a rule that
+    /// blocks its restart would stop matching.
     pub(super) fn same_line(&self, run: Incarnation, line: &str, now: Timestamp) -> u32 {
         let ended = self.list.iter().find(|crash| crash.run == run).map_or(now, |crash| crash.at);
         let wanted = signature(line);

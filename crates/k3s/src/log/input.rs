@@ -24,7 +24,7 @@ const MAX_PRETTY: usize = 256 * 1024;
 /// The time assumed to pass per line that has no journal timestamp, so that old errors still expire.
 const UNTIMED_LINE: Duration = Duration::from_millis(50);
 
-/// `TIME [HOST] IDENTIFIER[PID]: ` of journalctl's short formats and syslog.
+/// Matches the `TIME [HOST] IDENTIFIER[PID]: ` prefix of a line in syslog or in journalctl's short formats.
 static PREFIX: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = concat!(
         r"^(?:.{0,40}?(?:(?<clock>[0-9]{2}:[0-9]{2}:[0-9]{2})[^ ]*(?: [A-Z]{3,5}| [+-][0-9]{2,4})?|(?<seconds>[0-9]+)\.[0-9]{6}\]?)",
@@ -78,7 +78,7 @@ pub struct Runs {
     pub recognised: bool,
     /// systemd's report of the latest exit, such as `code=killed, status=9/KILL`.
     pub last_exit: Option<String>,
-    /// The shell's trace of an `ExecStartPre` command whose failure kept k3s from starting the last time.
+    /// The `ExecStartPre` command, as traced by `sh -x`, that made the last start of k3s fail.
     pub failed_command: Option<String>,
     pub changes: Option<Changes>,
 }
@@ -92,7 +92,7 @@ struct Reader {
     now: Duration,
     /// The timestamp of the last plain-text line that had one, in seconds since midnight.
     time_of_day: Option<u64>,
-    /// Indentation of the first line: a pasted log may be indented as a whole.
+    /// Indentation of the first line. It is stripped from every line, because a pasted log may be indented as a whole.
     indent: Option<usize>,
     /// The `json-pretty` entry that is being read.
     pretty: Option<String>,
@@ -297,7 +297,7 @@ impl Reader {
         if killed {
             (run.fatal, run.log.last_error) = (None, None);
         }
-        // Drop the previous entry if it has no exit and no errors. Such an entry usually holds only the lines before
+        // Drop the previous run if it has no exit and no errors. Such a run usually holds only the lines before
         // `Starting k3s`, such as those about unpacking the data directory.
         self.finished.pop_back_if(|(last, _)| !last.exited && last.log.errors.is_empty());
         if self.finished.len() == MAX_RUNS {

@@ -28,7 +28,7 @@ impl Entry {
     /// Parses an entry. `None` unless the input is a JSON object with a `MESSAGE`.
     pub(crate) fn parse(json: &[u8]) -> Option<Self> {
         let entry: Value = serde_json::from_slice(json).ok()?;
-        // journalctl prints null in place of a long message.
+        // Treat a null message as empty, because journalctl prints null in place of a long message.
         let message = plain(&text(entry.get("MESSAGE")?).unwrap_or_default());
         let line = message.split(['\n', '\r']).next().unwrap_or_default();
         let string = |field: &str| entry[field].as_str().map(str::to_owned);

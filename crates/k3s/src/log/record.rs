@@ -122,7 +122,7 @@ impl<'a> Record<'a> {
         Some(Self { severity, structured: format != Format::Plain, body, format })
     }
 
-    /// Whether this is the first line of a k3s process.
+    /// Whether this is the `Starting k3s VERSION` line, which marks a new invocation of k3s.
     pub(crate) fn starts_run(&self) -> bool {
         self.version_word().is_some()
     }
@@ -134,7 +134,7 @@ impl<'a> Record<'a> {
         word.starts_with(|first: char| first == 'v' || first.is_ascii_digit()).then_some(word)
     }
 
-    /// The version in the first line of a k3s process.
+    /// The k3s version, if this is the `Starting k3s VERSION` line.
     pub(crate) fn version(&self) -> Option<&'a str> {
         let is_version =
             |word: &&str| word.len() <= 40 && word.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b));
@@ -161,7 +161,8 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Cuts the statement off kine's report of a slow query, because its arguments can hold a Secret.
+/// Removes the SQL statement from kine's `Slow SQL` line, because the statement's arguments can contain a Kubernetes
+/// Secret.
 pub(crate) fn without_query(line: &str) -> &str {
     const START: &str = "Slow SQL";
     let Some(start) = line.find(START) else { return line };
@@ -210,7 +211,7 @@ fn header(line: &str) -> Option<(Format, u8, &str)> {
     (is_time && level.len() == 1).then_some((Format::Component, initial(level)?, body))
 }
 
-/// A line without timestamp, level and quoting, for a page.
+/// Strips the timestamp, level and quotes from a log line, so that it is readable in a page.
 pub(crate) fn message(line: &str) -> String {
     let Some((_, _, body)) = header(line) else { return line.to_owned() };
     let body = if line.starts_with('{') {

@@ -53,7 +53,8 @@ pub(super) async fn follow(namespace: &Namespace, targets: &watch::Receiver<Opti
     }
 }
 
-/// Returns `Ok` when a new list is needed: the server has dropped the watch's position, or the node's name changed.
+/// Lists the pods, then watches them. Returns `Ok` when a new list is needed, because the watch's resource version has
+/// expired or the node's name changed.
 async fn list_and_watch(
     namespace: &Namespace,
     targets: &watch::Receiver<Option<Target>>,
@@ -210,7 +211,7 @@ fn refused(code: u16) -> ReadError {
     match code {
         401 => ReadError::Credential("the API server rejects the agents' credential (HTTP 401)".to_owned()),
         403 => ReadError::Forbidden,
-        // k3s answers with this status until its API server is ready.
+        // Treat 503 as unreachable, because k3s returns it until its API server is ready.
         503 => ReadError::Unreachable,
         _ => ReadError::Response(format!("the API server returns HTTP {code}")),
     }

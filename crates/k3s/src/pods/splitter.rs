@@ -14,7 +14,8 @@ pub(super) struct Splitter {
     in_string: bool,
     escaped: bool,
     object: Vec<u8>,
-    /// The text around the objects, with a `0` in place of each.
+    /// The JSON outside the extracted objects. A `0` replaces each object, so that a list's remaining fields can still
+    /// be parsed.
     rest: Vec<u8>,
 }
 

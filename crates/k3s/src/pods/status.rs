@@ -1,7 +1,7 @@
 //! Reads a pod's owner and status, and decides whether and when the pod counts as failing.
 //!
-//! The types here name every field that is read. A container's termination message is not among them, because it can be
-//! the end of the container's log. The kubelet's other messages are kept only where they cannot hold a Secret's value
+//! Only the fields declared in this module are parsed. A container's termination message is left out, because it can
+//! quote the container's log. The kubelet's other messages are kept only where they cannot hold a Secret's value
 //! ([`Waiting::safe_message`]). All times are Unix time in seconds.
 
 use super::{FailingPod, Fault, Workload};
@@ -21,7 +21,7 @@ pub(super) const PENDING_GRACE: u64 = 15 * 60;
 /// How long an eviction is reported. The time is fixed because the evicted pod itself may stay for months, or be
 /// deleted at once.
 pub(super) const EVICTION_SHOWN: u64 = 30 * 60;
-/// Maximum containers that are read of one pod.
+/// Maximum number of containers that are examined per pod.
 const MAX_CONTAINERS: usize = 64;
 /// The waiting reasons that indicate an image pull failure, from the kubelet's `pkg/kubelet/images/types.go`.
 const PULL_ERRORS: [&str; 7] = [
@@ -180,7 +180,7 @@ struct Restarts {
 }
 
 impl Pod {
-    /// `before` is the previous state of the same pod, if it is known.
+    /// Summarises a pod's API object. `before` is the previous state of the same pod, if it is known.
     pub(super) fn new(object: &Object, before: Option<&Self>, times: Times) -> Self {
         let restarts: Vec<_> = object.containers().map(|(container, _)| container.restarts(before, times)).collect();
         let faults = match object.status.phase.as_str() {
@@ -297,8 +297,8 @@ impl Container {
         self.state.terminated.as_ref().or(self.last_state.terminated.as_ref())
     }
 
-    /// Whether the container has finished successfully. A regular container that exited 0 twice in a row has not: it is
-    /// being restarted in a loop.
+    /// Whether the container has finished successfully. False for a non-init container that exited with status 0 twice
+    /// in a row, because it is being restarted in a loop.
     fn has_completed(&self, is_init: bool) -> bool {
         let succeeded = |state: &State| state.terminated.as_ref().is_some_and(|run| run.exit_code == 0);
         succeeded(&self.state) && (is_init || !succeeded(&self.last_state))

@@ -1,4 +1,5 @@
-//! Tests the rules and the grouping on pods that a real kubelet reported, and on constructed variants of them.
+//! Tests pod fault detection and grouping by workload. Uses pods recorded from a real kubelet, and modified copies of
+//! them.
 
 use super::client::apply;
 use super::namespace::{MAX_PODS, Pods};

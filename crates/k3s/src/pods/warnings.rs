@@ -1,7 +1,7 @@
-//! Turns a report into warnings, and decides which of them page.
+//! Turns a report of failing pods into warnings, and decides which of them page.
 //!
-//! Each failing workload normally gets its own page. All evictions share one page, and so do the workloads that fail in
-//! a burst.
+//! Each failing workload normally gets its own page. All evictions share one page, and workloads that begin to fail at
+//! about the same time share another.
 
 use super::status::{EVICTION_SHOWN, PENDING_GRACE};
 use super::{ALL_NAMESPACES, Failing, FailingPod, Fault, ReadError, Report, Unreadable, Workload};
@@ -151,7 +151,7 @@ fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// Joins the first few names, and counts the others.
+/// Joins the first `MAX_NAMED` names, and appends "and N more" for the rest.
 fn some_of(mut names: impl Iterator<Item = String>) -> String {
     let first = names.by_ref().take(MAX_NAMED).collect::<Vec<_>>().join(", ");
     match names.count() {

@@ -62,10 +62,10 @@ pub(crate) fn pod_memory(root: &Path) -> Option<Usage> {
     ["kubepods.slice", "kubepods"].into_iter().find_map(|group| measure(V2, group).or_else(|| measure(V1, group)))
 }
 
-/// The kubelet's `pid.available`: the lower of the kernel's two limits, less the number of threads.
+/// Computes the kubelet's `pid.available`: the lower of `pid_max` and `threads-max`, minus the number of threads.
 pub(crate) fn pids(root: &Path) -> Option<Usage> {
     let limits = ["pid_max", "threads-max"].map(|name| number(root.join("proc/sys/kernel").join(name)));
-    // The fourth field is `RUNNING/TOTAL`.
+    // Read the thread count from the fourth field of `/proc/loadavg`, which has the form `RUNNING/TOTAL`.
     let threads = read(root.join("proc/loadavg"))?.split([' ', '/']).nth(4)?.parse().ok()?;
     Some(usage("the process table", Resource::Pids, threads, limits.into_iter().flatten().min()?))
 }

@@ -20,7 +20,7 @@ fn watch(seconds: u64, free: impl Fn(u64) -> u64) -> Vec<(u64, Level)> {
     (0..=seconds).step_by(5).map(sample).collect()
 }
 
-/// The seconds at which the warning comes or goes.
+/// The times, in seconds, at which the warning is raised or cleared.
 fn changes(samples: &[(u64, Level)]) -> Vec<u64> {
     samples.windows(2).filter(|pair| pair[0].1.near != pair[1].1.near).map(|pair| pair[1].0).collect()
 }

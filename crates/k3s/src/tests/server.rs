@@ -101,7 +101,8 @@ impl Server {
         Self::start(None, None, Arc::new(script)).await
     }
 
-    /// Sends `words` to each client before any request, or with `None` closes the connection at once.
+    /// Starts a server that sends `words` to each client without waiting for a request. If `words` is `None`, it closes
+    /// each connection at once.
     pub async fn shouting(words: Option<&'static [u8]>) -> Self {
         Self::start(None, Some(words), Arc::new(|_: &str| Reply::Silence)).await
     }

@@ -4,10 +4,10 @@
 //! * One client (a user or a certificate holder) can have [`CALLS_PER_CLIENT`] calls in progress per socket, and all
 //!   clients together [`CALLS_IN_TOTAL`], plus a few per configured unit. Further calls are refused. A call counts
 //!   until its request and response are both dropped.
-//! * Messages are limited to [`SMALL_MESSAGE`]. The methods in [`LARGE`] accept up to [`super::MAX_MESSAGE`]; they
-//!   identify the caller before they read.
-//! * Messages of other calls are read at once and buffered here. The call ends if more than [`UNREAD`] bytes are
-//!   buffered because the client reads no responses. It also ends if a started message is not complete within
+//! * Messages are limited to [`SMALL_MESSAGE`]. The methods in [`LARGE`] accept up to [`super::MAX_MESSAGE`], and
+//!   identify the caller before reading any message.
+//! * For all other methods, messages are read at once and buffered here. The call ends if more than [`UNREAD`] bytes
+//!   are buffered because the client reads no responses. It also ends if a started message is not complete within
 //!   [`TIMEOUT`], even after the response began.
 //! * A connection buffers at most [`STREAM_WINDOW`] bytes per call, [`CONNECTION_WINDOW`] in total, and [`HEADERS`]
 //!   bytes of headers.
@@ -17,7 +17,8 @@
 //! * One client's requests use 10 MiB. That is 64 calls of 96 KiB (16 KiB buffered, 48 KiB for a partial message with
 //!   its newest frame, tonic's buffer, headers) and 24 connections of 128 KiB (64 KiB unread, plus connection state).
 //! * One client's unread responses add 16 MiB (64 of 256 KiB).
-//! * All clients together can use five times as much as one client, and users outside the committee twice as much.
+//! * All clients together can use five times as much as one client, and all users outside the committee together twice
+//!   as much.
 //! * Unread frames also keep their read buffers, so a connection can hold up to 3 MiB while the caller of a [`LARGE`]
 //!   method is being identified.
 
@@ -106,7 +107,8 @@ fn counted<K: Ord + Send + Sync + 'static>(body: Body, call: Arc<Call<K>>) -> Bo
     }))
 }
 
-/// Reads a request body eagerly into a bounded buffer, so that it does not occupy the connection's window.
+/// Reads a request body eagerly into a bounded buffer, so that unread data does not use up the connection's HTTP/2
+/// flow-control window.
 fn buffered(body: Body) -> Body {
     // The channel is unbounded, but `waiting` limits the bytes in it.
     let (messages, taken) = mpsc::unbounded_channel();

@@ -45,10 +45,11 @@ impl<K: Ord> Default for Guests<K> {
 }
 
 impl<K: Ord> Guests<K> {
-    /// Maximum connections per user. Each persona has an agent and a wrapper, so a few per user are normal.
+    /// Maximum connections per user. A user that runs several units gets `CONNECTIONS_PER_UNIT` more for each
+    /// additional unit.
     pub const OF_ONE_USER: usize = 24;
-    /// Maximum connections in total. It is high enough that the agents and wrappers of f faulty personas (the most that
-    /// the node tolerates) cannot use up all connections.
+    /// Maximum connections in total, before the allowance per unit is added. It is high enough that the agents and
+    /// wrappers of f faulty personas (the most that the node tolerates) cannot use up all connections.
     pub const ALL: usize = 128;
 
     fn at_most(connections: usize, calls: usize) -> Self {
@@ -134,8 +135,8 @@ const CALLS_PER_UNIT: usize = 8;
 const RESERVED_FDS: u64 = 8;
 
 /// Whether at least `RESERVED_FDS` file descriptors remain after accepting a connection. Repairs need them for /proc,
-/// systemd and the executor. The descriptor number of `accepted` serves as the count in use, because the kernel assigns
-/// the lowest free number.
+/// systemd and the executor. The descriptor number of `accepted` is taken as the number of open descriptors, because
+/// the kernel assigns the lowest free number.
 pub fn leaves_files(accepted: &impl AsRawFd) -> bool {
     let number = u64::try_from(accepted.as_raw_fd()).unwrap_or(0);
     getrlimit(Resource::Nofile).current.is_none_or(|limit| number + RESERVED_FDS < limit)
@@ -285,12 +286,12 @@ impl<T> Inbox<T> {
     }
 }
 
-/// Maximum concurrent calls per client. For comparison, seven personas that share one user keep 28 calls open to the
-/// warden.
+/// Maximum concurrent calls per client, before the allowance for additional units is added. For comparison, seven
+/// personas that share one user keep 28 calls open to the warden.
 pub(super) const CALLS_PER_CLIENT: usize = 64;
 
-/// Maximum concurrent calls in total. It is high enough that the agents and wrappers of f faulty personas (the most
-/// that the node tolerates) cannot use up all calls.
+/// Maximum concurrent calls in total, before the allowance per unit is added. It is high enough that the agents and
+/// wrappers of f faulty personas (the most that the node tolerates) cannot use up all calls.
 pub(super) const CALLS_IN_TOTAL: usize = 320;
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! TCP with mutual TLS 1.3, for agents that are configured for it and for remote inspectors.
+//! gRPC over TCP with mutual TLS 1.3, for agents that are configured for it and for inspectors (remote users with
+//! read-only access).
 //!
 //! * A certificate is accepted only if the node's CA signed it and its key is pinned. An agent's pinned key is its
 //!   persona's key in the roster. An inspector's key is pinned when root places its certificate in `tls/inspectors`.
-//!   Neither the CA nor a key alone grants access.
+//!   Neither the CA's signature nor a pinned key is enough alone.
 //! * Reusing the persona's key for TLS is safe, because a TLS signature cannot pass for a protocol signature: signed
 //!   TLS data starts with 64 spaces, and protocol data starts with a length and a tag.
 //! * Both certificates are verified during the handshake, before any gRPC data is read. Older TLS versions, session

@@ -22,7 +22,7 @@ pub enum Activity {
         wait: Duration,
     },
     Deactivating,
-    /// Not running; the last run succeeded.
+    /// The unit is not running, and systemd has not marked it as failed.
     Inactive,
     /// The last run failed, and systemd will not restart the unit.
     Failed,
@@ -109,7 +109,7 @@ pub enum UnitReading {
     Running,
     /// systemd reports that the unit is down.
     Crashed(Reason),
-    /// The operator stopped, disabled, masked or froze the unit, or a dependency failed.
+    /// The unit must be left alone: it is stopped, disabled, masked, frozen or missing, or a dependency failed.
     Operator(Reason),
     /// The unit is changing state, so the agent abstains.
     Unknown(Reason),

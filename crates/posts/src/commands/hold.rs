@@ -12,7 +12,7 @@ use zeta_bft_host::paths::Paths;
 const LIMIT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(20);
 
-/// The ticks that a hold stops.
+/// The personas or posts whose ticks a hold stops.
 pub struct HeldTicks {
     post_count: u32,
     /// The names of the held personas and posts.
@@ -21,8 +21,8 @@ pub struct HeldTicks {
 }
 
 impl HeldTicks {
-    /// Finds the ticks that a hold on `subject` stops; `None` if it stops none. No `subject` means a hold on all
-    /// subjects.
+    /// Finds the ticks that a hold on `subject` stops, or all ticks if `subject` is `None`. Returns `None` if `subject`
+    /// is neither a post nor a persona in `plan`.
     pub fn of(plan: &Plan, subject: Option<&str>) -> Option<Self> {
         let posts: Vec<_> = (1..=plan.count).map(|post| layout::subject(post).to_string()).collect();
         let (names, description) = match subject.map(str::to_owned) {
@@ -37,8 +37,8 @@ impl HeldTicks {
         format!("guard posts: the hold also stops {}", self.description)
     }
 
-    /// Waits until the held ticks have ended and no post can start another. Prints a warning on timeout. Call this
-    /// after placing the hold.
+    /// Waits until the held ticks have ended and no post can start another, or until the hold expires. Gives up with a
+    /// warning after [`LIMIT`]. Call this after placing the hold.
     pub fn wait_until_stopped(&self, paths: &Paths, hold_lasts: Option<Duration>) {
         let placed = clock::now();
         while !status::all_posts_hold(paths, self.post_count, &self.names, placed) {

@@ -22,7 +22,7 @@ use zeta_bft_untrusted as untrusted;
 
 /// How long collecting evidence may delay a routine tick. Late evidence is left out.
 const DETAILS_LIMIT: Duration = Duration::from_millis(250);
-/// [`DETAILS_LIMIT`] for a tick that diagnoses an incident.
+/// How long collecting evidence may delay a tick that diagnoses an incident.
 const INCIDENT_DETAILS_LIMIT: Duration = Duration::from_secs(2);
 const MAX_SUBJECTS: usize = 12;
 const MAX_RECEIPTS: usize = 6;
@@ -137,7 +137,8 @@ async fn problems(config: &PostConfig, claim: &Claim, view: &Arc<QuorumView>) ->
     lines
 }
 
-/// The warnings about this node's pods and resources. They are no fault of k3s, so [`problems`] does not list them.
+/// Lists the warnings about this node's pods and resources. [`problems`] omits them, because they are not faults of k3s
+/// itself.
 async fn cluster(paths: &Paths, view: &QuorumView) -> Vec<String> {
     if !view.subjects.iter().any(|subject| subject.kind == SubjectKind::K3s.as_str()) {
         return Vec::new();
@@ -156,7 +157,7 @@ fn warning_lines(problems: &[Problem]) -> Vec<String> {
     let warnings = problems.iter().filter(|problem| matches!(problem.kind, Kind::Pressure | Kind::Workload));
     let mut lines: Vec<_> = warnings
         .map(|problem| {
-            // Debug formatting escapes quotation marks, so the text cannot end its own quotation.
+            // Use `{:?}` to escape quotation marks, so that the untrusted error text cannot break out of its quotes.
             let error = problem.error.as_ref().map(|error| format!(" Error: {:?}", untrusted::line(error)));
             format!("- {}.{}", untrusted::line(&problem.text), error.unwrap_or_default())
         })

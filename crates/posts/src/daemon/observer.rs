@@ -91,8 +91,8 @@ impl<B: Backend> Observer<B> {
 
     /// Whether asking the warden again would give the same facts.
     fn is_report_current(&self) -> bool {
-        // Keep asking while a failing wrapper does not yet count as broken. It will once `LASTING_FAILURE` has passed,
-        // and the warden announces no change for that.
+        // The report is not current while a wrapper is failing but not yet marked as broken. That wrapper must be
+        // marked after `LASTING_FAILURE`, and no announcement from the warden will trigger it.
         let is_settled =
             |(_, committee): &(_, Committee)| self.failing_since.keys().all(|name| committee.broken.contains(name));
         !self.is_outdated
@@ -227,7 +227,8 @@ impl<B: Backend> Observer<B> {
         committee
     }
 
-    /// Whether a quorum of agents reports the wrapper `member` as broken. The report of a single agent is not enough.
+    /// Whether personas should fail over from the wrapper `member`. A quorum of agents must report it as failing, and
+    /// it must not be frozen. Tick and CLI faults count at once, other faults after [`LASTING_FAILURE`].
     fn is_broken(&mut self, view: &QuorumView, member: &SubjectView) -> bool {
         use Reason::{CliBroken, TickFailed, TickHollow, TickNotStarted, TickTimeout};
         let (found, now) = (assess(view, member), clock::now());
@@ -252,8 +253,8 @@ fn is_held_by(subject: &SubjectView, by: HeldBy) -> bool {
 
 /// Sends `true` whenever the warden's view changes, and `false` when the connection ends.
 ///
-/// The streamed views are discarded because they have no request time, which posts need to tell whose list of holds is
-/// newest.
+/// The streamed views themselves are discarded. Posts find the newest list of holds by comparing when each list was
+/// requested, and a streamed view has no such time.
 async fn follow_warden(paths: Paths, announcements: watch::Sender<bool>) {
     let mut backoff = Backoff::new();
     loop {

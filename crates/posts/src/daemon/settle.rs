@@ -178,8 +178,8 @@ impl<B: Backend> Post<B> {
         let Ok(Ok(unit)) = tokio::time::timeout(ANSWER_LIMIT, self.observer.backend.read(&subject)).await else {
             return false;
         };
-        // Under systemd, these states mean that all of the unit's processes are gone. `zeta-bft up` reports them before
-        // it kills the processes, so under `up` also check that no process of the tick remains.
+        // Under systemd, these states mean that all of the unit's processes are gone. `zeta-bft up` reports these
+        // states before it kills the processes, so under `up` also check that no process of the tick remains.
         let has_exited = matches!(unit.activity, Activity::Inactive | Activity::Failed | Activity::AutoRestart { .. });
         has_exited && !(self.config.paths.manager() == Manager::Up && instance.is_some_and(has_process))
     }
@@ -210,7 +210,7 @@ fn checked(result: &HostedResult, pace: Pace, wants_diagnosis: bool) -> TickResu
     }
 }
 
-/// Breaks a paragraph into lines that [`untrusted::line`] does not shorten.
+/// Wraps a paragraph at about 110 bytes, because [`untrusted::line`] truncates long lines. Also masks secrets.
 fn wrap(paragraph: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     // Mask secrets before wrapping, because a line break could separate a secret from the keyword that marks it.

@@ -69,8 +69,8 @@ impl History {
             return Ok(notes);
         }
         self.append(|latest| {
-            // Skip a tick that is already stored, recognising it by its id. Comparing file digests would not work,
-            // because a revert makes an old tick's changes applicable again.
+            // Use the tick's id to detect that its changes are already stored. File digests cannot show this, because a
+            // revert can restore the files that the tick started from.
             if self.has(author.instance) {
                 return None;
             }

@@ -17,7 +17,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use zeta_bft_host::{clock, files};
 
-/// How many directory entries are examined after a tick.
+/// The maximum number of entries scanned in the memory directory after a tick.
 const MAX_ENTRIES: usize = 1024;
 /// A power cut truncates an unsynced file to a multiple of this size, usually to zero.
 const PAGE_BYTES: usize = 4096;

@@ -1,8 +1,8 @@
 //! Chooses the wrapper, model tier and CLI of a persona's next tick, including failover and fail-back.
 //!
-//! A persona fails over from a wrapper for three reasons only: its own ticks fail there, the ticks of that wrapper's
-//! own persona fail, or the warden reports a problem. If a visiting persona's tick fails, only the visitor fails over,
-//! so it cannot drive other personas off a working vendor.
+//! A persona fails over from a wrapper if its ticks fail there, the ticks of that wrapper's own persona fail, the
+//! warden reports a problem, the operator pauses the wrapper, or the vendor's daily limit is reached. If a visiting
+//! persona's tick fails, only the visitor fails over, so it cannot drive other personas off a working vendor.
 
 use super::{Scheduler, of};
 use crate::facts::Pause;
@@ -27,7 +27,7 @@ pub(super) enum Step {
     /// Run one test tick on a wrapper, model or CLI that the persona prefers. The persona fails back only if the tick
     /// succeeds.
     Trial,
-    /// Return to the persona's first choice without a test, because the failover target is unusable too.
+    /// Fail back to the persona's first choice without a test tick, because the failover target has become unusable.
     Return,
 }
 
@@ -140,8 +140,8 @@ impl<'a> Scheduler<'a> {
         entry.away.as_ref().is_none_or(|away| self.facts.now >= away.since.saturating_add(min_stay))
     }
 
-    /// Whether the persona's own wrapper was repaired and has not run a tick since. The warden judges a repair by the
-    /// next tick, so that tick does not wait for a cool-down or `min_stay`.
+    /// Whether the persona's own wrapper was repaired and the persona has not run a tick there since. The warden needs
+    /// such a tick to judge the repair, so the tick skips the `Broken` cool-down and `min_stay`.
     fn has_untested_repair(&self, persona: &PersonaPlan, entry: &PersonaState) -> bool {
         let repair = self.facts.committee.as_ref().and_then(|committee| committee.repairs.get(&persona.name));
         repair.is_some() && repair != entry.tested_repair.as_ref()

@@ -13,7 +13,7 @@ use zeta_bft_host::backoff::doubled;
 pub(super) const AFTER_MISS_MS: u64 = 1000;
 /// A persona waits out this many short rate limits in a row. The next one starts a cool-down, which lets it fail over.
 const MAX_SHORT_WAITS: u32 = 3;
-/// A persona tries another wrapper after this many ticks in a row did not start or were interrupted.
+/// After this many consecutive ticks did not start or were interrupted, a persona may fail over to another wrapper.
 const MAX_MISSES: u32 = 3;
 const MAX_STRANDED: usize = 32;
 
@@ -90,8 +90,9 @@ impl Scheduler<'_> {
     fn missed(&self, persona: &PersonaPlan, entry: &mut PersonaState, claim: &Claim) -> u64 {
         entry.misses = entry.misses.saturating_add(1);
         let is_broken = self.is_broken(&claim.placement.member);
-        // Missed ticks alone do not make a persona fail over from its own wrapper, because they can be harmless there:
-        // the operator may be stopping the wrapper, or it may still run its own tick loop under an older configuration.
+        // Missed ticks alone do not make a persona fail over from its own wrapper, because the cause may be harmless:
+        // the operator may be stopping the wrapper, or the wrapper may have started without `[posts]` and be scheduling
+        // ticks itself.
         let may_leave = claim.placement.member != claim.persona || claim.trial || is_broken;
         if entry.misses >= MAX_MISSES && may_leave {
             entry.misses = 0;

@@ -94,7 +94,7 @@ fn value_of(placement: &Placement, dimension: Dimension) -> &str {
     }
 }
 
-/// A random sort key.
+/// A pseudo-random sort key derived from `seed` and `name`.
 fn lot(seed: u64, name: &str) -> Digest {
     Digest::of(format!("{seed} {name}").as_bytes())
 }

@@ -76,8 +76,8 @@ impl Scheduler<'_> {
         }
     }
 
-    /// Lets personas retry at once after `zeta-bft release PERSONA` or a restart of that persona's wrapper. Ends the
-    /// earlier cool-downs of that persona, and those of other personas that use its wrapper.
+    /// Ends the cool-downs that began before the operator released a persona or its wrapper restarted, so that ticks
+    /// are retried at once. This covers that persona's cool-downs, and other personas' cool-downs on its wrapper.
     fn follow_retries(&self, state: &mut State) {
         let Facts { now, started, released, .. } = self.facts;
         // Ignore future times, which would end every new cool-down at once.
@@ -110,7 +110,8 @@ impl Scheduler<'_> {
             known.clone_from(seen);
         }
         for persona in committee.broken.iter().filter_map(|member| self.plan.persona(member)) {
-            // Start no cool-down while the wrapper is held or frozen, because the operator may be working on it.
+            // Start no cool-down while the wrapper is held, stopped or frozen, because the operator may be working on
+            // it.
             if matches!(self.pause(state, &persona.name), Some(Pause::Held | Pause::Stopped)) {
                 continue;
             }

@@ -44,7 +44,8 @@ fn outages(dice: &mut Dice) -> Vec<Outage> {
     outages
 }
 
-/// Milliseconds summed over the three posts, counted only while at least one vendor was available.
+/// The simulation's results. Times are milliseconds summed over the three posts, and count only while at least one
+/// vendor was available.
 #[derive(Debug, Default)]
 struct Totals {
     available: u64,

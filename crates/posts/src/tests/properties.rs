@@ -214,8 +214,8 @@ fn failures_of_other_personas_never_move_or_starve_a_persona_whose_vendor_works(
                 waiting_since = tick.ends + millis(world.plan.personas[1].interval);
             }
             waiting_since = if paused { waiting_since.max(now) } else { waiting_since };
-            // otto waits for at most three other ticks: one run by its substitute at its post, and two run by other
-            // personas in otto's wrapper.
+            // otto waits for at most three other ticks: one by the reserve persona that took over otto's post, and two
+            // by personas that share otto's wrapper.
             assert!(now <= waiting_since + 3 * (longest_tick + 4 * SECOND), "otto is starved");
             world.facts.now += 2 * SECOND;
         }

@@ -5,11 +5,12 @@
 //! * The unit is read again just before each action (rule S3), once all pending D-Bus signals are handled. The action
 //!   is cancelled if the unit has restarted, has a pending job, or was stopped by the operator.
 //! * A hung process is killed first, because a normal stop would use the whole stop timeout. The executor then waits
-//!   for systemd to notice the exit, so that the two do not both restart the unit. It restarts the unit only if
-//!   [`classify_unit`] now reports a crash.
+//!   for systemd to notice the exit, to avoid restarting a unit that systemd also restarts. The executor restarts the
+//!   unit only if [`classify_unit`] now reports a crash.
 //! * If another job cancels our restart before a new process starts, the repair does not count as failed.
 //! * An expired request is not started. A request that has started is finished, even if it expires midway.
-//! * For k3s only the main process is killed, and only if it is stuck starting: its containers share its cgroup.
+//! * A k3s that is stuck starting is killed before its restart. Only the main process is killed, because the containers
+//!   share its cgroup.
 //! * `run`, `move-aside` and `copy-aside` steps run in a separate systemd unit. That unit gets only the step's name,
 //!   and looks the action up in root's configuration.
 
@@ -61,7 +62,8 @@ fn allowed<'a>(policy: &'a RootPolicy, request: &ActionRequest) -> Result<(&'a S
     let Some((subject, Step(rung))) = found else {
         return Err(BackendError::Untouched(format!("the configuration has no rung {number} of {name}")));
     };
-    // Check only commands here. The step's own systemd unit checks paths, against the k3s data directory.
+    // Check only commands here. The paths of `move-aside` and `copy-aside` are checked against the k3s data directory
+    // later, in the step's own systemd unit.
     if let Action::Run { argv, .. } = &rung.action {
         never::check_command(argv, rung.consent == Consent::QuorumAndOperator)
             .map_err(|why| BackendError::Untouched(format!("rung {number} of {name}: {why}")))?;
@@ -69,7 +71,8 @@ fn allowed<'a>(policy: &'a RootPolicy, request: &ActionRequest) -> Result<(&'a S
     Ok((subject, rung))
 }
 
-/// Checks that `source` exists and has no symbolic links, so that k3s is not stopped for a copy that must fail.
+/// Avoids stopping k3s for a copy that would fail: `source` must exist, and neither its path nor its direct entries
+/// (except `snapshots`) may contain a symbolic link.
 ///
 /// A permission error or a timeout does not fail the check, because the step's unit has more access than the executor,
 /// and a hung disk must not block the executor.
@@ -236,7 +239,8 @@ impl Execution<'_> {
         self.done(job, JOB_LIMIT, || format!("stop of {unit}")).await
     }
 
-    /// Kills a hung process and waits for systemd's reaction. Returns false if systemd restarted the unit itself.
+    /// Kills a hung process and waits for systemd to notice. Returns true if the caller must restart the unit, or false
+    /// if systemd has already done so.
     async fn kill(&mut self) -> Result<bool, BackendError> {
         let unit = self.subject.unit.as_str();
         let manager = manager(&self.live.connection).await.map_err(refused)?;
@@ -354,7 +358,8 @@ fn untouched_if_unreachable(error: BackendError) -> BackendError {
     }
 }
 
-/// The check just before acting: the request has not expired, and the unit is still in the state that was voted on.
+/// Builds the check that runs just before acting. The unit must still be in the state that was voted on. Unless the
+/// action has `begun`, the request must also not have expired.
 fn final_check(
     request: &ActionRequest,
     subject: &Subject,

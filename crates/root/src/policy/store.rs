@@ -103,8 +103,8 @@ fn read(paths: &Paths, inputs: &str) -> Option<Compiled> {
     saved.is_for(inputs).then_some(saved)
 }
 
-/// Whether the saved policy matches the configuration files. If so, the copy of the last valid configuration is current
-/// too, because the copy is saved first.
+/// Whether the saved policy matches the configuration files. If so, the fallback copy of the configuration
+/// (`last_valid_config`) is also up to date, because it is saved before the policy.
 pub fn is_saved(paths: &Paths) -> bool {
     read(paths, &fingerprint(paths)).is_some()
 }

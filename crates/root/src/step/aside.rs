@@ -24,7 +24,8 @@ const READING: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NON
 const WRITING: OFlags =
     OFlags::WRONLY.union(OFlags::CREATE).union(OFlags::EXCL).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// Moves or copies the first name to the second, within an open directory.
+/// A function that moves or copies a file within one directory. Its arguments are the directory, the old name and the
+/// new name.
 pub type Put = fn(BorrowedFd<'_>, &OsStr, &OsStr) -> io::Result<()>;
 
 /// Renames a file or directory. Refuses a symbolic link.
@@ -71,15 +72,16 @@ pub struct Place {
 }
 
 impl Place {
-    /// Opens the parent directory of `path`, which must resolve to a location below one of `folders`.
+    /// Opens the parent directory of `path`. `path` must resolve to a location below one of `folders`.
     ///
     /// # Errors
-    /// [`RungError::Aside`] if the path cannot be opened or contains a link, otherwise [`RungError::Outside`].
+    /// [`RungError::Aside`] if the path cannot be opened or contains a link, or [`RungError::Outside`] if it is not
+    /// below one of `folders`.
     pub fn open(folders: &[PathBuf], path: &Path) -> Result<Self, RungError> {
         Self::open_or_whole(folders, None, path)
     }
 
-    /// As [`Self::open`], but `path` may also be the directory `whole` itself.
+    /// Opens the parent directory of `path`. `path` must either be below one of `folders` or equal `whole`.
     fn open_or_whole(folders: &[PathBuf], whole: Option<&Path>, path: &Path) -> Result<Self, RungError> {
         let failed = |source| RungError::Aside { path: path.to_owned(), source };
         let outside = || {

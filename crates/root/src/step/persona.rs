@@ -26,7 +26,7 @@ pub fn command(step: PersonaStep<'_>, persona: &str, own_program: &Path, dir: Op
     command
 }
 
-/// The account that a persona's steps run as on a node.
+/// Looks up the account that a persona's steps run as. Refuses root and a missing `uid`.
 pub fn login(uid: Option<u32>) -> io::Result<Login> {
     let uid = uid.filter(|uid| *uid != 0).ok_or_else(|| {
         io::Error::other("the persona's user is root, and root does not run persona-owned files; give it its own user")

@@ -21,8 +21,8 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::users::Login;
 use zeta_bft_policy::never;
 
-/// The output of a failed unit starts with this text if its command never started. A command cannot imitate that,
-/// because the message for a failed command starts with the program's name.
+/// The prefix of a failed step's output if the runbook's command never started. A command that did run cannot forge
+/// this prefix, because its failure message starts with the program's name.
 pub(crate) const NOT_RUN: &str = "nothing ran: ";
 
 /// Programs that only inspect, move or remove the files in their arguments. Those files may belong to any user.
@@ -44,7 +44,7 @@ impl<'a> Task<'a> {
         Some(Self { runbook, subject: policy.subject(&runbook.subject)?, undo })
     }
 
-    /// Returns the command's output, or an error message.
+    /// Runs the step or the undo, then syncs its changes to disk. Returns the command's output, or an error message.
     pub(crate) async fn carry_out(&self, paths: &Paths) -> Result<String, String> {
         let (_lock, command) = self.prepare(paths).await.map_err(|why| format!("{NOT_RUN}{why}"))?;
         let home = command.get_current_dir().unwrap_or(Path::new("/")).to_owned();
@@ -92,8 +92,8 @@ pub fn unmet(error: impl std::fmt::Display) -> String {
     format!("the precondition does not hold: {}", error.to_string().trim_end_matches([':', ' ', '\n']))
 }
 
-/// The part of a runbook's command in which every file named must be writable only by root. For one of the `FILE_TOOLS`
-/// this is just the program, and otherwise the whole command.
+/// The prefix of `argv` that must name only files that root alone can change: just the program if it is one of the
+/// `FILE_TOOLS`, otherwise all of `argv`.
 pub fn trusted_part(argv: &[String]) -> &[String] {
     let name = argv.first().and_then(|program| program.rsplit('/').next());
     if name.is_some_and(|name| FILE_TOOLS.contains(&name)) { &argv[..1] } else { argv }

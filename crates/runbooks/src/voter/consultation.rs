@@ -61,7 +61,7 @@ async fn ask(wrapper: &Path, digest: &str) -> Result<Option<Answer>, String> {
     Ok(response.map_err(|status| format!("{:?} {}", status.code(), status.message()))?.into_inner().answer)
 }
 
-/// Bounds an answer, so that a persona cannot make its agent's ballot too large to count.
+/// Sanitises and truncates a model's answer, so that the model cannot push its agent's ballot over the size limit.
 pub(super) fn sanitise(question: String, answer: Answer) -> ModelAnswer {
     // Replace quotes and backslashes, because each would take four bytes in a signed ballot, which is JSON inside JSON.
     let mut why = zeta_bft_untrusted::line(&answer.why).replace('"', "'").replace('\\', "/");

@@ -125,8 +125,8 @@ fn of_subject(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<P
         (Health::Stopped, _) => (Kind::Stopped, Severity::Warning),
         (Health::Unknown, _) => (Kind::Unknown, Severity::Warning),
     };
-    // If repairs are paused, use the last repair as the problem's start time, because the pause may have begun before
-    // this warden started.
+    // If repairs are paused, date the problem from the last repair. The default, the time at which this warden first
+    // saw the problem, would be too late after a warden restart.
     let last_repair = subject.last_action.as_ref().filter(|_| is_paused).and_then(|last| unix_ms(&last.at));
     let problem = Problem::new(kind, severity, wording::headline(subject, found), "").about(&subject.name);
     Some(Problem {

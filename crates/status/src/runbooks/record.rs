@@ -99,7 +99,7 @@ impl RunbookRecord {
         Self::new(&decode_base64(&entry.receipt)?, entry.intent.as_deref().and_then(decode_base64).as_ref())
     }
 
-    /// Whether a command ran or would have run.
+    /// Whether the event is a runbook's step or undo, including a step that observe mode only recorded.
     pub fn is_action(&self) -> bool {
         matches!(self.event, Kind::Step | Kind::Undo)
     }

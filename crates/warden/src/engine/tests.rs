@@ -103,7 +103,8 @@ fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
     (Engine::new(core, initial_effects, parts), inbox, ends)
 }
 
-/// A query that requeues itself until all holds have expired, so that the engine always has one waiting.
+/// A query that keeps requeueing itself, so that the engine always has one waiting. It stops when no hold is left or at
+/// `until`, and sends on `released` whether the holds expired.
 fn repeating_query(calls: mpsc::Sender<Call>, released: oneshot::Sender<bool>, until: Timestamp) -> Call {
     Call::Query(Box::new(move |facts| {
         let over = facts.view.holds.is_empty();

@@ -24,7 +24,7 @@ pub const REFUSED: &[&str] = &[
     "too_late",
     "untouched",
     "not_asked",
-    // The last check before the repair found that the operator had intervened.
+    // Reasons for which the last check before a repair finds the unit under operator control.
     "stopped",
     "disabled",
     "masked",

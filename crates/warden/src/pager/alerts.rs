@@ -1,4 +1,5 @@
-//! Tracks the topics that have paged recently, and decides when each topic is resolved.
+//! Tracks the topics (a page's cause, subject and reason) that have paged recently, and decides when each topic is
+//! resolved.
 //!
 //! A topic is resolved once its cause has been absent for [`CALM`]. Each recurrence within `page_interval` multiplies
 //! that wait by six, up to `page_interval`. A flapping cause thus pages at most five times in its first hour, then
@@ -117,8 +118,9 @@ impl Alerts {
         Some(alert.message.clone())
     }
 
-    /// Whether the topic's cause now has a different reason (such as `auth` after `quota`) that has not paged within
-    /// `page_interval`. Paging again cannot flood the operator: each reason needs a quorum, and there are few reasons.
+    /// Whether the topic's cause now has a reason (such as `auth` after `quota`) that has not paged within
+    /// `page_interval`. Such a reason may bypass the hourly limit. That cannot flood the operator, because each reason
+    /// needs a quorum and there are few reasons.
     pub(super) fn is_new_reason(&self, now: Timestamp, topic: &Topic, state: CauseState) -> bool {
         let CauseState::Lasts(Some(reason)) = state else { return false };
         let current = Topic { reason: Some(reason.to_string()), ..topic.clone() };

@@ -63,7 +63,7 @@ impl Heartbeat {
         Some(self.started_at + wait)
     }
 
-    /// Whether to start an attempt now.
+    /// If an attempt is due, marks it as started and returns true.
     pub(super) fn take_due(&mut self, now: Timestamp, interval: Option<Duration>) -> bool {
         let is_due = self.due(interval).is_some_and(|due| due <= now);
         if is_due {

@@ -17,8 +17,9 @@ use zeta_bft_net::v1::{PageBacklog, UndeliveredPages};
 const HTTP_WAITS: &[u64] = &[1, 2, 5, 10, 15, 30, 60, 60, 120, 300];
 /// Retry waits for the page command. A failed command may still have delivered the page, so it is retried less often.
 const COMMAND_WAITS: &[u64] = &[1, 10, 60, 300, 1800];
-/// Seconds before each retry after a permanent 4xx. The page is still retried, because a proxy can answer 404 while its
-/// backend restarts. The last wait keeps the page visible in `zeta-bft status` for a day.
+/// Seconds before each retry of a page that the destination rejected with a 4xx status. Such errors are usually
+/// permanent, but a proxy can answer 404 while its backend restarts. The long last wait keeps the page visible in
+/// `zeta-bft status` for a day.
 const REJECTED_WAITS: &[u64] = &[10, 60, 600, 3600, 23 * 3600];
 const GIVE_UP_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Maximum queued notices per destination.
@@ -125,7 +126,8 @@ impl Queue {
         self.all.iter().filter(move |delivery| delivery.notice.destination == destination)
     }
 
-    /// The indices of the deliveries that can be sent as soon as they are due.
+    /// The indices of the deliveries that can be sent once due: not already being sent, first in line for their topic
+    /// and destination, and within [`MAX_SENDING`].
     fn ready(&self) -> impl Iterator<Item = usize> {
         (0..self.all.len()).filter(|at| {
             let Delivery { notice, sending, .. } = &self.all[*at];

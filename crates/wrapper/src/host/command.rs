@@ -21,8 +21,8 @@ pub(super) struct TickCommand {
     pub harness: Option<Harness>,
     pub limit: Duration,
     pub env: Vec<(String, OsString)>,
-    /// Text with the persona's name, rules and memory directory. It is appended to the prompt, and starts the brief (a
-    /// file that the model reads first).
+    /// Text with the persona's name, rules and memory directory. It goes at the end of the prompt and at the top of the
+    /// brief (a file that the model reads first).
     pub introduction: String,
 }
 
@@ -106,8 +106,8 @@ impl TickCommand {
     }
 }
 
-/// The lower of two permission levels. A persona that runs in another persona's wrapper must not exceed the permissions
-/// of either.
+/// The lower of two permission levels. A visiting persona gets no more than its own permissions, and no more than those
+/// of the wrapper's persona.
 fn lesser(a: Permissions, b: Permissions) -> Permissions {
     [Permissions::Default, Permissions::Edit].into_iter().find(|level| [a, b].contains(level)).unwrap_or(a)
 }

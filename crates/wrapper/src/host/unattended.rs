@@ -10,7 +10,8 @@ use zeta_bft_posts::status;
 const CHECK: Duration = Duration::from_secs(10);
 const MESSAGE: &str = "no guard post is running, so no tick starts; see `systemctl status zeta-bft.target`";
 
-/// While no guard post is running, logs a warning and shows it in `systemctl status`. Never returns.
+/// Logs one warning when no guard post is running, and shows the warning in `systemctl status` until a post is back.
+/// Never returns.
 pub(super) async fn report(paths: Paths, count: u32) {
     let mut was_unattended = false;
     loop {

@@ -28,7 +28,8 @@ const GEMINI_LOGIN: [&str; 6] = [
     ".gemini/gemini-credentials.json",
 ];
 
-/// The model's choice, or why there is none. Both hold untrusted text.
+/// Asks the persona's model the question and returns its choice. Both the choice and the error message contain
+/// untrusted text.
 pub(super) async fn ask(
     wrapper: &WrapperConfig,
     question: &Question,

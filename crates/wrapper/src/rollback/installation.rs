@@ -147,7 +147,8 @@ fn companions(executable: &Path, links: &[PathBuf]) -> Vec<Resolved> {
     names.flat_map(|name| places().flat_map(move |place| program::resolve(&place.with_file_name(name)))).collect()
 }
 
-/// The persona must own `root` and its parent, because replacing `root` is a rename in the parent.
+/// Checks that the persona owns `root` and its parent directory. The parent matters because a restore replaces `root`
+/// by renaming.
 fn check_owner(target: &Target, root: &Path) -> Result<(), RollbackError> {
     let parent = root.parent().unwrap_or(root);
     if root.symlink_metadata().at(root)?.uid() != target.uid {

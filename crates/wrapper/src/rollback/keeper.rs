@@ -88,7 +88,8 @@ impl Keeper {
         !self.needs_approval && self.trial.wants_update_back()
     }
 
-    /// Records which installation the next tick runs. Cancel-safe.
+    /// Records which installation the next tick runs. If `may_undo_rollback`, this may first reinstall an update that
+    /// was rolled back. Cancel-safe.
     pub(crate) async fn before_tick(&mut self, may_undo_rollback: bool) {
         self.before = None;
         let scan = self.spawn(move |worker| worker.scan(may_undo_rollback));
@@ -106,8 +107,8 @@ impl Keeper {
         }
     }
 
-    /// Whether the installation is new and needs a version probe. The probe must run before the tick, which may update
-    /// the CLI.
+    /// Whether the installation is new and needs a version probe. Run the probe before the tick, because the CLI may
+    /// update itself during the tick.
     pub(crate) fn wants_version(&self) -> bool {
         self.before.as_ref().is_some_and(|scan| scan.record.release(&scan.installed.id).is_none())
     }

@@ -91,7 +91,7 @@ fn dependencies(package: &Path) -> Result<Vec<String>, RollbackError> {
     Ok(tables.into_iter().flatten().flat_map(|table| table.keys()).filter(|name| is_name(name)).cloned().collect())
 }
 
-/// Whether this is `name` or `@scope/name`, and so stays inside `node_modules`.
+/// Whether a dependency's name has the form `name` or `@scope/name`, so that its path cannot escape `node_modules`.
 fn is_name(name: &str) -> bool {
     let parts = || Path::new(name).components();
     parts().all(|part| matches!(part, Component::Normal(_)))

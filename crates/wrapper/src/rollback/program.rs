@@ -25,8 +25,8 @@ pub(super) fn find(program: &Path, search_path: &[PathBuf]) -> Result<Resolved, 
     resolve(&found.ok_or_else(|| RollbackError::NotFound(program.to_owned()))?)
 }
 
-/// Resolves a path. Links among its parent directories, such as a relocated home, do not belong to the CLI and are not
-/// listed.
+/// Follows the symbolic links in `path`. Links in its parent directories, such as a relocated home, are left out of
+/// `Resolved::links`, because they do not belong to the CLI.
 pub(super) fn resolve(path: &Path) -> Result<Resolved, RollbackError> {
     let path = std::path::absolute(path).at(path)?;
     let (mut whole, mut parent) = (Resolved::root(), Resolved::root());

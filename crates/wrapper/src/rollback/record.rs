@@ -20,8 +20,8 @@ pub(super) struct Record {
     /// The recent installations, oldest first.
     releases: Vec<Release>,
     pub rollback: Option<Rollback>,
-    /// The id of the updated CLI installation that failed in the latest tick. A `rollback` step acts only if this
-    /// installation is still in place.
+    /// The id of the CLI update that failed in the latest tick. If it is set and a different installation is now in
+    /// place, a `rollback` step changes nothing.
     pub failing: Option<String>,
 }
 
@@ -91,7 +91,8 @@ impl Record {
         (new_name, version(old).unwrap_or_else(|| build(old)))
     }
 
-    /// The Unix time, in milliseconds, until which the CLI must not update itself.
+    /// The Unix time, in milliseconds, until which the CLI must not update itself. `None` if there was no recent
+    /// rollback, or if the restored version keeps failing.
     pub fn updates_held_until(&self) -> Option<u64> {
         let rollback = self.rollback.as_ref().filter(|rollback| rollback.failures < FAILS_TOO)?;
         Some(rollback.at_ms.saturating_add(HOLD_MS))

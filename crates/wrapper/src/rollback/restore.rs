@@ -22,7 +22,8 @@ pub enum Requester {
     Operator,
 }
 
-/// Restores the installation, and returns a line for the receipt.
+/// Restores the last-known-good copy, and returns a line for the receipt. Leaves the CLI as it is if it already matches
+/// the copy or, for a ladder step, if it has changed again since its failed tick.
 pub fn restore(target: &Target, requester: Requester) -> Result<String, RollbackError> {
     let store = Store::lock(&target.store)?;
     let (target, manifest) = &open(target)?;
@@ -39,7 +40,8 @@ pub fn restore(target: &Target, requester: Requester) -> Result<String, Rollback
         return Ok("the installation already matches the last-known-good copy; nothing was changed".into());
     }
     let mut releases = vec![saved.clone()];
-    // Keep the replaced installation if possible. A failure, such as a full disk, must not stop the restore.
+    // For a ladder step, save the installation that is being replaced, so that the rollback can be undone. Ignore
+    // errors, such as a full disk, because they must not stop the restore.
     let _ = tree::remove(&target.for_replaced().store);
     if let Some(installation) = installation {
         releases.push(Release { id: replaced.clone(), version: installation.version(), starts: true });

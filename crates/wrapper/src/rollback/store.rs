@@ -25,7 +25,8 @@ pub(super) struct Manifest {
     version: u32,
     second_slot: bool,
     pub cli: Cli,
-    /// The wrapper's `PATH`, which the restoring process does not inherit.
+    /// The wrapper's `PATH` when the copy was saved. It is stored because the process that restores the copy has its
+    /// own `PATH`.
     pub search_path: Vec<PathBuf>,
     pub executable: PathBuf,
     pub fingerprint: Vec<(PathBuf, String)>,
@@ -46,7 +47,7 @@ impl Manifest {
         manifest.filter(|manifest| manifest.version == VERSION).ok_or_else(|| RollbackError::Damaged(store.into()))
     }
 
-    /// The copied installation, with the version that its files declare.
+    /// The id and version of the saved copy. The version comes from its `package.json` or the executable's name.
     pub fn release(&self, store: &Path) -> Release {
         let version = version_at(&slot(store, self.second_slot).join("0"), &self.executable);
         Release { id: id_of(&self.parts), version, starts: true }
@@ -73,7 +74,8 @@ impl<'a> Store<'a> {
         Ok(Self { dir, _lock: lock })
     }
 
-    /// Lists each saved file or directory in the manifest. Fails if one does not match its checksum.
+    /// Returns the saved `Tree` for each of `manifest.parts`. Fails if a tree is unreadable or does not match its
+    /// checksum.
     pub fn verified(&self, manifest: &Manifest) -> Result<Vec<Tree>, RollbackError> {
         let part = |(index, (_, checksum)): (usize, &(PathBuf, String))| {
             let tree = Tree::of_copy(&slot(self.dir, manifest.second_slot).join(index.to_string())).ok()?;

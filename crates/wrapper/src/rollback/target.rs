@@ -65,7 +65,7 @@ impl Target {
             (None, None) => return Err(RollbackError::NoHome(uid)),
         };
         let others = members.personas.keys().filter(|id| *id != persona);
-        // Skip another user's CLI unless its path is absolute. That user has a different PATH, so the same name is a
+        // Skip another user's CLI unless its path is absolute, because that user's PATH may resolve the same name to a
         // different file.
         let peers = others.filter(|id| uid_of(id) == uid_of(persona) || cli_of(id).program.is_absolute());
         let working_dirs = members.personas.values().filter_map(|persona| persona.working_dir.clone());

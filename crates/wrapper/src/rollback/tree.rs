@@ -44,7 +44,8 @@ enum Entry {
     },
 }
 
-/// Entries by relative path, parents first. The empty path is the root, which may be a single file or link.
+/// A listing of a file tree, keyed by relative path, parents first. The root has the empty path, and may be a single
+/// file or link.
 #[derive(Debug, Default)]
 pub(super) struct Tree {
     entries: BTreeMap<PathBuf, Entry>,

@@ -1,7 +1,8 @@
 //! Decides whether an updated CLI, one that differs from the saved copy, is good or should be rolled back. No I/O.
 //!
-//! * The installation is on trial until it completes [`GOOD_TICKS`] good ticks with no suspect failure between them.
-//! * A suspect failure is one that a release can cause. During a trial it counts as BROKEN and asks for a rollback.
+//! * An updated CLI is on trial until it completes [`GOOD_TICKS`] good ticks with no suspect failure between them.
+//! * A suspect failure is one that a bad CLI release can cause. During a trial it counts as BROKEN and asks for a
+//!   rollback.
 //! * If the restored version also has suspect failures before any good tick, the update was probably not the cause. The
 //!   update is then not blamed again while that rollback is remembered, unless it cannot even start.
 
@@ -36,7 +37,7 @@ impl Evidence {
     }
 }
 
-/// The installed CLI and its results so far.
+/// Tracks the installed CLI's tick results, to decide whether an update is kept or rolled back.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Trial {
     pub installed: String,

@@ -12,9 +12,9 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 
-/// Time until a failed save of an unchanged installation is tried again.
+/// How long to wait before retrying a failed save, unless the installation changes first.
 const RETRY: Duration = Duration::from_mins(10);
-/// Time until the copy of an unchanged installation is verified again.
+/// How long to wait before verifying the saved copy's checksums again, while the installation is unchanged.
 const VERIFY: Duration = Duration::from_hours(24);
 
 type Fingerprint = Vec<(PathBuf, String)>;
@@ -46,7 +46,8 @@ impl Worker {
         Self { target, identified, handled, due: Timestamp::ZERO, last_error }
     }
 
-    /// Scans the installation. `None` if the installation can be neither copied nor restored.
+    /// Scans the installation, or returns `None` if it can be neither copied nor restored. With `undo_rollback`, first
+    /// reinstalls the rolled-back update if the restored version fails too.
     pub fn scan(&mut self, undo_rollback: bool) -> Option<Scan> {
         let mut scan = self.read()?;
         // Undo the rollback only if the restored version is still installed. The operator may have installed another

@@ -11,7 +11,7 @@ const CA: &str = "/etc/zeta-bft/k3s/ca.crt";
 const CERTIFICATE: &str = "/etc/zeta-bft/k3s/client.crt";
 const KEY: &str = "/etc/zeta-bft/k3s/client.key";
 const OWN_CA: &str = "/var/lib/rancher/k3s/server/tls/server-ca.crt";
-/// 2030-01-01, ten years before the test certificates expire.
+/// The tests' current time: 2030-01-01, in Unix seconds.
 const NOW: u64 = 1_893_456_000;
 const UNIT: &str = "zeta-bft-agent@otto.service";
 
@@ -160,7 +160,7 @@ fn a_mismatched_key_and_a_ca_that_differs_from_that_of_k3s_are_errors() {
     assert_eq!(found(&tree), error("k3s-key-other", CERTIFICATE));
     assert_eq!(found(&minted(2040).file(CA, &certificate(2040).0)), error("k3s-ca-other", CA));
     assert_eq!(found(&minted(2040).file(CA, "no certificate")), error("k3s-ca-bad", CA));
-    // During a CA rotation the file holds both certificates.
+    // A pinned file with k3s's CA plus a second certificate, as during a CA rotation, is accepted.
     let tree = minted(2040);
     let both = tree.node().read(CA).unwrap() + &certificate(2040).0;
     assert_eq!(found(&tree.file(CA, &both)), []);

@@ -1,5 +1,5 @@
-//! Checks that personas can commit to their git checkouts. Two cases are checked: a persona that runs as another
-//! member's user, and a checkout shared by several users.
+//! Checks that personas can commit to their git checkouts. Two cases are checked: a persona whose ticks a guard post
+//! may move to another member's wrapper, and a checkout shared by several users.
 //!
 //! git is never run, because a persona controls the checkout's configuration and `doctor` runs as root.
 
@@ -76,8 +76,8 @@ fn check_guests(posts: &PostsConfig, places: &BTreeMap<&str, Workplace>, section
     }
 }
 
-/// Lists the problems that would stop the user of `place` from committing to `checkout`, or stop other users from
-/// committing after that user. `None` if that cannot be checked.
+/// Lists the problems with sharing `checkout`: those that keep the user of `place` from committing, and those that make
+/// this user's files unwritable for the others. `None` if the check cannot run.
 fn sharing_problems(node: &Node, checkout: &Path, place: &Workplace) -> Option<Vec<String>> {
     let (uid, mut accounts) = (place.uid?, Accounts::of(node).ok()?);
     accounts.ask_for_uid(uid);

@@ -67,7 +67,8 @@ pub(super) fn build(facts: Facts) -> Value {
     document
 }
 
-/// Converts a problem to JSON. Adds the error line of the subject's last tick, if the subject's process still runs.
+/// Converts a problem to JSON, with any recent k3s changes. If a running persona is failing or blocked, adds its last
+/// tick's error line and, for a login error, the remedy.
 fn problem(facts: &Facts, problem: &Problem) -> Value {
     let is_about_ticks = matches!(problem.kind, Kind::Failing | Kind::NoGoodTick | Kind::Blocked);
     let mut running = facts.overview.view.subjects.iter().filter(|subject| is_about_ticks && subject.pid.is_some());

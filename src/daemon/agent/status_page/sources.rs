@@ -66,8 +66,8 @@ impl Sources {
     /// Collects the facts for the status page. Fails if neither the warden nor this agent gives a view.
     pub(super) async fn collect(&mut self) -> Result<Facts, String> {
         let (in_fleet, paths) = (self.in_fleet, self.paths.clone());
-        // Ask the fleet process even if this agent's configuration has no `[fleet]`. The node may have joined a fleet
-        // since, because `fleet join` does not restart the agents.
+        // Ask the fleet process even if this agent's configuration has no `[fleet]`. That configuration may be
+        // outdated, because `fleet join` does not restart the agents.
         let fleet = async { Some(within(fleet_view(&paths)).await).filter(|view| in_fleet || view.is_ok()) };
         let (warden, fleet) = tokio::join!(self.ask_warden(), fleet);
         let (overview, repairs, warden_problem) = match warden {

@@ -112,7 +112,7 @@ impl Actor for Starver {
     }
 }
 
-/// Approves every repair that a correct voter would approve, and so looks honest.
+/// Votes to repair every real fault, as a correct agent would, although its heartbeats report every subject UP.
 pub struct Accomplice;
 
 impl Actor for Accomplice {

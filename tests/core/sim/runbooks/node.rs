@@ -319,8 +319,8 @@ impl Node {
         inputs.into_iter().for_each(|input| self.step(input));
     }
 
-    /// Syncs the first `count` records to disk. Returns the last record's position, or `None` if all were already
-    /// synced.
+    /// Syncs the first `count` records to disk. Returns the position of the last of them, or `None` if they were all
+    /// synced already.
     fn flush(&mut self, count: usize) -> Option<JournalHead> {
         let new = self.records[std::mem::replace(&mut self.synced, count)..count].to_vec();
         new.iter().for_each(|stored| self.check_stored(&CODEC.decode(&stored.encoded).unwrap()));

@@ -78,7 +78,8 @@ pub enum Fault {
     FreezeWarden {
         lasts: Duration,
     },
-    /// Cuts the connection between two processes for a while. `usize::MAX` is the warden.
+    /// Cuts the connection between processes `a` and `b` for a while. Each is an agent's index, or `usize::MAX` for the
+    /// warden.
     Partition {
         a: usize,
         b: usize,
@@ -112,7 +113,8 @@ pub enum Fault {
     DeafPid1 {
         lasts: Duration,
     },
-    /// One process loses its connection to systemd for a while. `usize::MAX` is the warden.
+    /// One process loses its connection to systemd for a while. `who` is an agent's index, or `usize::MAX` for the
+    /// warden.
     Blind {
         who: usize,
         lasts: Duration,

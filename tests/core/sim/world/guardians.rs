@@ -96,8 +96,8 @@ impl World {
         match &mut agent.role {
             Role::Correct(guardian) => {
                 let effects = guardian.step(now, input);
-                // Detect an opened session from the agent's effects. Receiving a session is not enough, because the
-                // agent rejects one that belongs to a closed connection.
+                // Detect an opened session from the agent's effects, not its inputs, because the agent rejects a
+                // session that belongs to a closed connection.
                 let opened = GuardianEffect::Event(GuardianEvent::SessionOpened);
                 agent.has_session |= effects.contains(&opened);
                 self.guardian_effects(index, effects);

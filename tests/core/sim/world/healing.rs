@@ -61,7 +61,8 @@ impl World {
         }
     }
 
-    /// Runs past the fault phase until every subject has been in a valid final state for a while.
+    /// Runs past the fault phase until every subject has been in a valid final state for a while. Then, unless a repair
+    /// is still running, checks that the journal holds no unfinished repair.
     pub fn settle(&mut self) {
         self.come_to_rest();
         let Some(process) = &self.warden else { return };
@@ -101,7 +102,7 @@ impl World {
                 self.show();
                 self.checker.broken("L1/L2", format_args!("after {:?}: {}", self.plan.recovery, left.join("; ")));
             }
-            // Track how long each equivocation has gone undetected. Keep resetting that time until every subject has
+            // Track how long each equivocation has gone undetected, counting only from when every subject has
             // recovered.
             let held = self.unproven_lies();
             lies.retain(|lie, _| left.is_empty() && held.contains(lie));

@@ -43,7 +43,7 @@ impl World {
         })
     }
 
-    /// Applies the rate limit to an agent's message. A correct agent must never exceed the limit.
+    /// Returns whether the rate limit lets a message through. Records a violation if a correct agent exceeds the limit.
     pub(super) fn admits(&mut self, via: Option<Via>) -> bool {
         let Some(Via { from: from @ End::Agent(_), to, .. }) = via else { return true };
         let admitted = self.network.admits(from, to, self.now);

@@ -264,7 +264,8 @@ impl World {
             }
             WardenEffect::Reply { to, answer } => self.answered(to, answer),
             WardenEffect::Challenge { pid, nonce } => {
-                // Delay the challenge: either by a normal network delay, or by up to the whole challenge timeout.
+                // Delay the challenge: either by a normal network delay, or by up to slightly more than the challenge
+                // timeout.
                 let latest = self.policy.timing.hang.challenge + Duration::from_millis(4);
                 let most = if self.rng.chance(50) { latest } else { self.network.weather.delay.min(latest) };
                 let delay = self.rng.between(Duration::from_micros(20), most);

@@ -1,6 +1,7 @@
-//! Nodes that already run personas as shell loops, and units that the operator has stopped, disabled or masked.
+//! Tests `adopt` and `init` on nodes that already run personas as shell loops, or that have units that the operator has
+//! stopped, disabled or masked.
 //!
-//! The units and scripts are constructed. The CLIs are scripts that log how they were called.
+//! The units and loops were written for these tests. The CLIs are fakes that log how they were called.
 
 use crate::lab::{Done, Unavailable};
 use crate::node::{Node, PATIENCE, PERSONAS, WATCH};

@@ -28,7 +28,8 @@ const SLOW: &str =
     "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStartPre=/bin/sleep 2\nExecStart=/bin/sleep infinity\n";
 const PHASES: [&str; 5] = ["suspect", "challenged", "certified", "acting", "settling"];
 
-/// Asserts that the journal has at most one start record (INTENT) and one definite outcome for each repair attempt.
+/// Asserts that each repair attempt has at most one start record (INTENT) and at most one definite outcome in the
+/// journal.
 fn nothing_was_executed_twice(node: &Node) {
     let mut intents = BTreeSet::new();
     let mut ends: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -54,8 +55,8 @@ fn a_warden_killed_in_any_phase_executes_nothing_twice(stage: &'static Stage) ->
     let node = Node::healthy_with(stage, &Config::drilling().service("worker", SLOW, ""))?;
     let mut seen = BTreeSet::new();
     for phase in PHASES {
-        // Make up to three attempts per phase, because a phase can end before the test sees it. Reaching the phase
-        // `challenged` takes a hang, because the warden never challenges a crashed process.
+        // Make up to three attempts per phase, because a phase can end before the test sees it. For the phase
+        // `challenged`, inject a hang instead of a crash, because the warden never challenges a crashed process.
         for attempt in 0..3 {
             let is_hang = phase == "challenged";
             let (subject, unit, signal) =
@@ -186,7 +187,7 @@ fn a_reboot_in_the_middle_of_an_episode_ends_in_a_healthy_node(stage: &'static S
     nothing_was_executed_twice(&node);
     assert_eq!(node.intents("worker"), 1);
     assert!(budget(&node) < full, "the reboot gave the repair back: {:?} of {full:?}", budget(&node));
-    // The shutdown stopped the personas. That counts as an operator's stop, so no persona may have been repaired.
+    // The shutdown stopped the personas. That counts as an operator's stop, so it must not have caused a repair.
     for persona in PERSONAS {
         assert_eq!(node.intents(persona), 0, "{persona}");
     }

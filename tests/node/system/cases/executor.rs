@@ -1,4 +1,4 @@
-//! The root executor: which requests it accepts, and that floods and crashes do not stop repairs.
+//! Tests which requests the root executor accepts, and that floods and crashes do not stop repairs.
 
 use super::operator::race;
 use crate::driver::{self, PROGRAM};

@@ -1,5 +1,5 @@
-//! Three k3s servers with real committees, linked by a bridge. The same fault is injected first without `[fleet]` in
-//! the configuration, then with it.
+//! Tests the fleet layer on three k3s servers with real committees, linked by a bridge. The same fault is injected
+//! first without `[fleet]` in the configuration, then with it.
 //!
 //! `openssl s_server` stands in for k3s, because three API servers would overload a small machine. The stand-in answers
 //! every probe and takes 4 s to start. The injected fault is SIGSTOP. etcd is Debian's, set up by `fleet init`.
@@ -120,8 +120,8 @@ impl Servers {
         newer().unwrap()
     }
 
-    /// The start and end time of each k3s restart on any node. The times are comparable, because all nodes share the
-    /// host's boot clock.
+    /// The start and end time of each k3s restart on any node from `since` on, earliest first. The times are
+    /// comparable, because all nodes share the host's boot clock.
     fn restarts_since(&self, since: Timestamp) -> Vec<Range<Timestamp>> {
         let mut restarts = Vec::new();
         for node in &self.0 {
@@ -217,7 +217,8 @@ fn k3s_server_restarts_overlap_without_fleet_slots_but_not_with_them(stage: &'st
     Ok(())
 }
 
-/// Starts the etcd member `$1` from its bundle, next to the node's own member.
+/// A script that starts the etcd member of node `$1` on this machine, from the files that `fleet init` made for that
+/// node.
 const OTHER_MEMBER: &str = r#"cd /root/fleet/nodes/$1
 systemd-run --quiet --unit "member-$1" --same-dir -p EnvironmentFile="$PWD/etcd.env" etcd --data-dir "/root/$1" \
     --trusted-ca-file ca.crt --peer-trusted-ca-file ca.crt --cert-file member.crt --peer-cert-file member.crt \

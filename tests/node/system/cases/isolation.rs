@@ -33,7 +33,8 @@ fn an_agent_cannot_read_keys_or_trace_or_signal_other_processes(stage: &'static 
         for signal in ["KILL", "STOP", "0"] {
             assert!(!node.exec_as(user, &["kill", "-s", signal, pid]).ok(), "{user} signals {unit}");
         }
-        // Opening these files needs the same permission as ptrace(2).
+        // Check that the user cannot trace the process, by trying /proc files that need the same permission as
+        // ptrace(2).
         for file in ["mem", "environ", "root/etc/hostname", "fd/0"] {
             assert!(
                 !node.exec_as(user, &["head", "-c1", &format!("/proc/{pid}/{file}")]).ok(),
@@ -196,7 +197,8 @@ fn a_persona_that_fills_its_runtime_directory_blocks_no_repair(stage: &'static S
     let node = Node::healthy_with(stage, &Config::acting())?;
     // Shrink /run, so that the test can fill it quickly.
     node.ask(&["mount", "-o", "remount,size=64M,nr_inodes=20000", "/run"]);
-    // On tmpfs each hard link uses an inode. The script keeps taking all free inodes, then all free bytes.
+    // A Perl script that keeps taking all free inodes, then all free bytes. It takes inodes by making hard links, each
+    // of which counts as an inode on tmpfs.
     let greedy = "chdir shift; $| = 1; open F, q(>), q(x); while (1) { $n++ while link q(x), qq(y$n); \
                   1 while syswrite F, q(.) x 65536; print qq($n\\n); select undef, undef, undef, 0.001 }";
     for (user, folder) in [("zeta-lior", "wrap-lior"), ("zeta-bft-lior", "agent-lior")] {

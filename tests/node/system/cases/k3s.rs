@@ -61,8 +61,8 @@ fn a_dead_etcd_shows_in_readyz(stage: &'static Stage) -> Result<(), Unavailable>
     }
     // The API server must have survived the etcd outage without a restart.
     assert_eq!(kube.unit("k3s.service").run(), run);
-    // Start the API server without etcd, which fails after 20 s. Stop the API server before etcd, because it needs etcd
-    // to shut down.
+    // Start the API server without etcd; that start fails after 20 s. To get there, stop the API server before etcd,
+    // because the API server cannot shut down without etcd.
     kube.ask(&["systemctl", "stop", "k3s.service"]);
     kube.ask(&["systemctl", "stop", "etcd.service"]);
     let cursor = kube.cursor();

@@ -1,5 +1,5 @@
-//! The credential from the package's `mint-credential` script, against a real API server with RBAC: what it allows, and
-//! which users can read its key.
+//! Tests the credential from the package's `mint-credential` script against a real API server with RBAC: what it
+//! allows, and which users can read its key. Also tests the personas' kubeconfig.
 
 use crate::kube::{CREDENTIAL, Client, Kube, TLS, subject};
 use crate::lab::{Done, Unavailable};
@@ -131,7 +131,7 @@ fn only_agents_can_read_the_minted_key_and_doctor_checks_its_mode(stage: &'stati
     );
     let group = kube.ask(&["sh", "-c", "getent group zeta-bft-agents | cut -d: -f3"]);
 
-    // Reads a file with the user's own supplementary groups.
+    // Whether `user`, with its own supplementary groups, can read `file`.
     let reads = |user: &str, file: &str| {
         let who = [&format!("--reuid={user}"), &format!("--regid={user}"), "--init-groups", "--inh-caps=-all"];
         kube.exec(&[&["setpriv"], &who[..], &["cat", file]].concat()).ok()
@@ -178,7 +178,8 @@ const DENIED: [(&str, &str); 16] = [
     ("get configmaps -A", "configmaps"),
     ("get --raw /apis/helm.cattle.io/v1/helmcharts", "helmcharts"),
     ("logs web", "pods/log"),
-    // Test the next paths with GET too, because a client opens them with a WebSocket upgrade, which is a GET request.
+    // Although the next paths give more than read access, test them with GET: a client opens them with a WebSocket
+    // upgrade, which is a GET request.
     ("get --raw /api/v1/namespaces/default/pods/web/exec", "pods/exec"),
     ("get --raw /api/v1/namespaces/default/pods/web/attach", "pods/attach"),
     ("get --raw /api/v1/namespaces/default/pods/web/portforward", "pods/portforward"),

@@ -74,7 +74,8 @@ fn a_k3s_runbook_rolls_back_a_bad_patch_release_but_leaves_an_unknown_one_to_the
     kube.ask(&["chmod", "+x", "/usr/local/bin/k3s"]);
     kube.await_until("the rollback", || binary() == healthy);
 
-    // A preventive runbook waits until the rollback is kept, and then runs on the healthy k3s.
+    // Plant a stale CNI cache entry. The preventive runbook that clears it must wait until the rollback has been judged
+    // and kept, and then run although k3s is healthy.
     kube.sh("mkdir -p /var/lib/cni/results && touch -d '1 hour ago' /var/lib/cni/results/stale");
     let kept = || kube.sh("zeta-bft history k3s").out.matches("was kept").count();
     kube.await_until("the rollback is kept", || kept() >= 1);

@@ -37,7 +37,7 @@ fn worker(stage: &'static Stage) -> Result<Kube, Unavailable> {
     })
 }
 
-/// The delivered notices that start with `start`, such as `firing eviction_near`.
+/// The delivered pages and resolution notices whose text begins with `start`, such as `firing eviction_near`.
 fn notices(kube: &Kube, start: &str) -> Vec<String> {
     let log = kube.exec(&["journalctl", "-q", "-t", "paged", "-o", "cat"]).out;
     log.lines().filter(|line| line.starts_with(start)).map(str::to_owned).collect()

@@ -1,4 +1,5 @@
-//! Journal priorities and fields, the `Status:` line of each daemon, and `status` and `explain` across a reboot.
+//! Tests log priorities and fields in systemd's journal, the `Status:` line of each daemon, and `status` and `explain`
+//! across a reboot.
 
 use crate::lab::Unavailable;
 use crate::node::{Config, Node};

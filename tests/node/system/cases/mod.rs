@@ -36,7 +36,7 @@ use super::TestFn;
 
 type Test = (&'static str, TestFn);
 
-/// All tests. The long ones come first, so that no thread is idle at the end.
+/// All tests except those in `since_systemd_254`. The long ones come first, so that no thread is idle at the end.
 pub fn all() -> impl Iterator<Item = Test> {
     let light = [
         crashes::TESTS,

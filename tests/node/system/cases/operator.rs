@@ -1,4 +1,5 @@
-//! The operator's stops, disables, masks, freezes and holds override repairs.
+//! Tests that the committee does not repair a unit that the operator has stopped, disabled, masked, frozen or put on
+//! hold.
 
 use crate::lab::{Unavailable, await_true};
 use crate::node::{Config, Node, PATIENCE, WATCH};
@@ -156,7 +157,7 @@ fn a_stop_during_an_episode_ends_it(stage: &'static Stage) -> Result<(), Unavail
     Ok(())
 }
 
-/// How often the test races a stop against a repair. The stops are spread over the first 60 ms of the repair.
+/// How many times the test races a stop against a repair. The stops are spread over the first 60 ms after the kill.
 const RACES: u64 = 100;
 
 /// The results of racing `systemctl stop` against repairs.

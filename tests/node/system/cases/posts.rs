@@ -44,8 +44,8 @@ tick_interval = '2s'
 high = { model = 'gpt-5' }
 ";
 
-/// A replacement for `date` that comes first in the personas' PATH. The mock API makes each CLI run `sh -c date` with
-/// its shell tool, and so run this script.
+/// A script that is installed as `date`, first in the personas' PATH. The mock API tells each CLI to run `date`, so the
+/// script runs as a model's command would. It logs its user and what it can read to the persona's memory.
 const MODELS_COMMAND: &str = r#"#!/bin/sh
 [ -n "$ZETA_BFT_MEMORY" ] || exec /usr/bin/date "$@"
 login=hidden
@@ -129,7 +129,7 @@ fn await_why(node: &Node, why: &str) {
     poll(node, why, || json(node, &[])["posts"][1]["why"] == why);
 }
 
-/// Polls slowly, to leave the CPU to the CLIs.
+/// Waits up to 3 minutes for a condition. Polls only once a second, to leave the CPU to the vendor CLIs.
 #[track_caller]
 fn poll(node: &Node, what: &str, mut holds: impl FnMut() -> bool) {
     let held = await_true(Duration::from_secs(180), || {

@@ -1,4 +1,4 @@
-//! Real claude and codex choose runbooks, against the mock API.
+//! Tests how the real claude and codex CLIs choose runbooks. Both call the mock API.
 
 use crate::lab::Unavailable;
 use crate::node::{Config, Node, WATCH};
@@ -33,8 +33,8 @@ command = ["/bin/sh", "-c", '''
     test "$ZETA_BFT_QUESTION" || exec date
     sleep 3 && grep -q MARK-log "$ZETA_BFT_QUESTION" && echo '{"runbook": "none", "why": "read the file"}' ''']
 "#;
-/// A runbook that must never run. Its check tests that a file is absent, and would wrongly pass because the agents
-/// cannot enter the file's directory.
+/// A runbook that must never run. Its check tests that a file is absent, in a directory that the agents cannot enter.
+/// If the agents ran the check, it would pass even when the file exists.
 const BLIND: &str = r#"
 [runbooks.blind]
 subject = "vault"

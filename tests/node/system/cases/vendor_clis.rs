@@ -111,7 +111,7 @@ fn a_cli_without_login_or_network_is_not_restarted(stage: &'static Stage) -> Res
     await_seen(&node, "otto", "ENVIRONMENT", &["vendor_silent", "network_down"]);
     await_seen(&node, "lior", "ENVIRONMENT", &["vendor_silent", "network_down"]);
     await_seen(&node, "vera", "ENVIRONMENT", &["vendor_silent", "network_down"]);
-    // Let the mock API answer again. The ticks must recover.
+    // Start the mock API. The ticks must then succeed.
     mock::serve(&node, "ok");
     await_good_ticks(&node);
     assert_eq!(PERSONAS.map(|persona| node.intents(persona)), [0; 3], "{:?}", node.history());

@@ -84,7 +84,8 @@ impl Kube {
         self.sh(lines).expect_ok();
     }
 
-    /// Starts four busy loops and two memory hogs (400 MB each, restarted when they die) in the cgroup of k3s.
+    /// Runs four busy loops and two memory hogs (400 MB each, restarted when they die) in the cgroup of k3s for
+    /// `seconds`. Returns at once.
     #[track_caller]
     pub fn exhaust_resources(&self, seconds: u32) {
         let lines = format!(
@@ -103,7 +104,7 @@ impl Kube {
         self.sh("systemctl kill -s KILL squatter.service; systemctl stop squatter.service");
     }
 
-    /// Truncates a file to zero bytes, as a full disk can.
+    /// Truncates a file to zero bytes, as a write to a full disk can. Keeps a copy for [`Kube::refill`].
     #[track_caller]
     pub fn empty(&self, file: &str) {
         self.sh(&format!("cp -p {file} {file}.whole && truncate -s 0 {file}")).expect_ok();

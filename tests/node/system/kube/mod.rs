@@ -137,7 +137,8 @@ impl Kube {
         Ok(std::fs::set_permissions(self.file("/usr/local/bin/k3s"), std::fs::Permissions::from_mode(0o755))?)
     }
 
-    /// Starts etcd and the API server, waits until it is ready, and issues the agents' credential.
+    /// Starts etcd, the kubelet stand-in and the API server. Once the API server is ready, applies the shipped RBAC
+    /// rules and issues the agents' credential.
     #[track_caller]
     pub fn start(&self) {
         self.ask(&["systemctl", "enable", "--now", "etcd.service"]);
@@ -154,7 +155,8 @@ impl Kube {
         self.await_until("the API server is ready", || self.get(Client::Admin, "/readyz").status == 200);
     }
 
-    /// Issues the agents' client certificate from the CA `ca`, and pins the server's CA.
+    /// Issues the agents' client certificate, and pins the server's CA. `ca` is the path of the signing CA's files,
+    /// without `.crt` or `.key`.
     #[track_caller]
     pub fn issue_credential(&self, ca: &str) {
         let lines = format!(
@@ -175,7 +177,7 @@ impl Kube {
         self.call(who, &["--max-time", "8", &format!("https://127.0.0.1:6443{path}")])
     }
 
-    /// Creates every object in a YAML document, as the administrator.
+    /// Creates every object in `yaml`, as the administrator. Supports only ClusterRoles and ClusterRoleBindings.
     #[track_caller]
     pub fn apply(&self, yaml: &str) {
         for object in yaml.split("\n---\n") {
@@ -213,7 +215,7 @@ impl Kube {
         assert!([200, 201].contains(&answer.status), "{method} {path}: {answer:?}");
     }
 
-    /// Runs curl with these arguments, for at most 3 s.
+    /// Runs curl as `who` with these arguments. The timeout is 3 s, unless the arguments set another `--max-time`.
     pub fn call(&self, who: Client, words: &[&str]) -> Answer {
         let (cert, key) = match who {
             Client::Admin => (format!("{TLS}/client-admin.crt"), format!("{TLS}/client-admin.key")),

@@ -4,8 +4,9 @@ use super::CREDENTIAL;
 use crate::node::{Node, PERSONAS};
 use serde_json::Value;
 
-/// Configures a k3s subject with short deadlines. Start-up grace is 10 s, which is enough on a busy machine. Two failed
-/// samples trigger a rule, a repair is judged within 20 s, and 1 s of health resets the repair steps.
+/// Configures a k3s subject with short deadlines. Start-up grace is 10 s, which is enough on a busy machine. Budgets
+/// and cool-downs are off. Two failed samples trigger a rule, a repair is judged within 20 s, and 1 s of health resets
+/// the repair steps.
 ///
 /// The clock rules are ignored because the host's clock may be unsynchronised. `more` is appended to the subject's
 /// table.

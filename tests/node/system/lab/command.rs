@@ -29,7 +29,7 @@ impl Done {
         self.out.trim_end()
     }
 
-    /// The last line of output, for a one-line report.
+    /// The last non-blank line of stderr, or else of stdout, for a one-line report.
     fn last_line(&self) -> &str {
         let mut lines = self.err.lines().rev().chain(self.out.lines().rev());
         lines.find(|line| !line.trim().is_empty()).unwrap_or("no output")
@@ -62,13 +62,13 @@ pub(super) fn run_command(command: &mut Command, words: &[impl AsRef<OsStr>]) ->
     }
 }
 
-/// Runs a program that must succeed.
+/// Runs a program for at most a minute and returns its stdout. A failure becomes `Unavailable::Broken`.
 pub(super) fn must(words: &[&str]) -> Result<String, Unavailable> {
     let done = run(Duration::from_secs(60), words);
     if done.ok() { Ok(done.out) } else { Err(Unavailable::Broken(done.to_string())) }
 }
 
-/// Runs a program that downloads something.
+/// Runs a program that downloads something. A failure becomes `Unavailable::FetchFailed`.
 pub(super) fn fetch(limit: Duration, words: &[&str]) -> Result<(), Unavailable> {
     let done = run(limit, words);
     if done.ok() {
@@ -80,7 +80,7 @@ pub(super) fn fetch(limit: Duration, words: &[&str]) -> Result<(), Unavailable> 
 /// The pause between polls. Most polls start a process on a node, so polling without a pause would occupy a CPU.
 pub const PAUSE: Duration = Duration::from_millis(50);
 
-/// Polls at a fixed rate until a condition is true. Returns false on timeout.
+/// Polls until a condition is true, sleeping for [`PAUSE`] between polls. Returns false on timeout.
 pub fn await_true(limit: Duration, mut holds: impl FnMut() -> bool) -> bool {
     let deadline = clock::now() + limit;
     loop {

@@ -14,8 +14,8 @@ use std::time::Duration;
 /// The default time limit of a command in a machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Runs `systemd-nspawn` in a private mount namespace. The machine gets a pure cgroup v2 tree even if the host has
-/// none.
+/// A script that mounts the machine's disk and runs `systemd-nspawn`. It must run in a private mount namespace, because
+/// it replaces a cgroup v1 or hybrid tree with a pure cgroup v2 tree.
 const BOOT: &str = r#"
 set -eu
 echo $$ >"$1/cgroup.procs"

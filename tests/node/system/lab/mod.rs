@@ -7,8 +7,8 @@
 //! * Each test run keeps its files in one locked directory, which [`Lab::close`] removes. If a run dies, the next
 //!   [`Lab::open`] removes its processes, network namespaces and files.
 //!
-//! Where the host has cgroup v1 or both, a machine still gets a cgroup v2 tree, but without controllers: `MemoryMax=` and
-//! `CPUQuota=` are accepted there and do nothing.
+//! Where the host has both cgroup v1 and v2 (hybrid mode), a machine still gets a cgroup v2 tree, but without
+//! controllers: `MemoryMax=` and `CPUQuota=` are accepted there and do nothing.
 
 mod command;
 mod host;

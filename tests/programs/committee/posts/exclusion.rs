@@ -5,8 +5,9 @@ use crate::node::Frozen;
 use crate::process::kill;
 use rustix::process::Signal;
 
-/// Moves personas between guard posts (the services that schedule ticks) every 900 ms. This provokes overlapping ticks,
-/// because a post often gets a persona whose previous tick is still running.
+/// A config fragment that moves personas between guard posts (the services that schedule ticks) every 900 ms. It
+/// stresses the protection against overlapping ticks, because a post often gets a persona whose previous tick is still
+/// running.
 const ROTATION: &str = "[posts.rotation]\ninterval = '900ms'\n";
 
 #[test]

@@ -1,4 +1,4 @@
-//! Failover when a vendor or a member fails.
+//! Tests that a persona's ticks move to another vendor when its own vendor or wrapper fails.
 
 use super::*;
 use crate::node::lines_in;

@@ -1,4 +1,4 @@
-//! The operator's holds and stops apply wherever a persona runs.
+//! Tests that the operator's holds and stops apply to a persona even after it has failed over to another vendor.
 
 use super::*;
 use crate::process::kill;

@@ -11,8 +11,8 @@ fn set_answer(node: &Node, persona: &str, script: &str) {
     std::fs::write(node.file(&format!("answer-{persona}")), script).unwrap();
 }
 
-/// Starts a committee with three runbooks: `clear-lock`, which otto chooses, `another`, and `unfit`, whose precondition
-/// is always false.
+/// Starts a committee with three runbooks for the models to choose from: `clear-lock` (otto's choice), `another`, and
+/// `unfit` (whose precondition is always false).
 fn start_with_models(tables: &str) -> Node {
     let folder = TestDir::new();
     let mut config = config(&folder)

@@ -1,7 +1,8 @@
 //! Checks offline that a runbook was authorised.
 //!
-//! A step needs the ballots of q eligible vendors or the operator's order. An undo needs neither, but must belong to a
-//! transaction. The operator does not sign an order, so, as with holds, the warden's signature is the only proof of it.
+//! Starting a runbook needs either the ballots (signed votes) of q eligible vendors or the operator's order. An undo
+//! needs neither, but must belong to a started runbook (a transaction). The operator does not sign an order, so, as
+//! with holds, the warden's signature is the only proof of it.
 
 use super::{CertificateError, CheckedCertificate, CheckedVote, ReceiptError, count_vendors};
 use crate::protocol::roster::Roster;

@@ -91,7 +91,7 @@ impl Packer {
     }
 
     /// Finds the first [`MIN_COPY`] bytes of `bytes` in the base, and returns their offset. Tries the offset `expected`
-    /// first, which is right unless a field's length has changed.
+    /// first, because the payload lines up with the base unless a field's length has changed.
     fn find(&self, bytes: &[u8], expected: usize) -> Option<usize> {
         let wanted = bytes.get(..MIN_COPY)?;
         let matches = |offset: &usize| self.base.get(*offset..offset + MIN_COPY) == Some(wanted);

@@ -9,8 +9,8 @@
 //!    BROKEN.
 //! 5. Otherwise UP. Waiting between ticks and a long tick are both healthy.
 //!
-//! After a vote or repair for BROKEN, a single tick decides the verdict. After a repair, the verdict is UNKNOWN until
-//! the next tick ends.
+//! After a vote or repair for BROKEN, a single tick decides the verdict. After such a repair, the verdict is UNKNOWN
+//! until the next tick ends.
 //!
 //! [`super::service`] decides the verdict on k3s, unless the operator stopped k3s. [`super::probe`] decides the verdict
 //! on a running unit that has a probe. Liveness (pings, heartbeats) and progress (ticks) are tracked independently.
@@ -34,7 +34,7 @@ pub(super) struct Reading {
     pub(super) at: Timestamp,
 }
 
-/// Marks a persona whose failing ticks have led to a vote or a repair. While the marker is set, one failed tick is
+/// Marks a persona whose failing ticks have led to a vote or a repair. If `watched` is true, one more failed tick is
 /// enough for a DOWN verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct KnownBroken {
@@ -216,7 +216,8 @@ impl Observation {
             let before = self.reading.as_ref().map(|reading| &reading.ticks);
             let changed = before != Some(&ticks);
             let ended = before.is_none_or(|before| before.last != ticks.last);
-            // A success or an ENVIRONMENT failure ends the series of BROKEN ticks, as it does in the wrapper.
+            // Clear `broken` after a successful tick or an ENVIRONMENT failure, just as the wrapper then resets its
+            // count of BROKEN ticks.
             if ended && ticks.last.as_ref().is_some_and(|last| last.fault != Some(FaultClass::Broken)) {
                 self.broken = None;
             }
@@ -262,7 +263,8 @@ impl Observation {
         }
     }
 
-    /// The next time at which the verdict can change without new input.
+    /// When the subject will count as hung unless it responds. `None` if it already does, is not running, or has no
+    /// response pending.
     pub(super) fn deadline(&self, health: &SelfHealth) -> Option<Timestamp> {
         let silent = self.attestation.class == Some(FaultClass::Hang);
         if silent || !self.unit.is_some_and(|unit| unit.is_running()) {

@@ -7,15 +7,15 @@
 //!   continues counts as quiet.
 //! * A *slow* agent, whose timers are late repeatedly, counts as idle even without a quiet period, because more
 //!   messages would slow it further.
-//! * An idle agent sends its heartbeat to the warden every second interval, and to its peers once per *round*. A busy
-//!   agent sends to both every interval. A changed verdict is sent at once, but a slow agent does so only for a change
-//!   to or from DOWN.
-//! * A round gets longer with more peers, so that an idle agent's CPU use does not grow with the roster.
+//! * An idle agent sends its heartbeat to the warden every second interval, and to its peers once per *idle round* (2 s
+//!   or more by default; unrelated to voting rounds). A busy agent sends to both every interval. A changed verdict is
+//!   sent at once, but a slow agent does so only for a change to or from DOWN.
+//! * An idle round gets longer with more peers, so that an idle agent's CPU use does not grow with the roster.
 //! * Equivocation is still detected while idle (rule L3). A pulse lists the digest of each peer's newest statement, and
-//!   readers compare these with their own copies. If an older statement has not been listed yet, the agent sends a
-//!   heartbeat at once.
-//! * A pulse counts as a sign of life only if the same peer process has sent a signed heartbeat within two rounds. A
-//!   pulse is never evidence of a fault, and never reaches the warden.
+//!   readers compare these with their own copies. Only heartbeats list the digests of older statements, so the agent
+//!   skips no heartbeat while any is waiting to be listed.
+//! * A pulse counts as a sign of life only if the same peer process has sent a signed heartbeat within two idle rounds.
+//!   A pulse is never evidence of a fault, and never reaches the warden.
 
 use super::super::codec::StatementCodec;
 use super::super::statement::Head;
@@ -26,8 +26,8 @@ use std::time::Duration;
 
 /// How many heartbeat intervals the agent stays at the full rate after an event.
 const BUSY_INTERVALS: u32 = 8;
-/// An idle agent sends the warden one heartbeat per this many intervals. This must stay below four, after which the
-/// warden discards the agent's verdicts.
+/// An idle agent sends the warden one heartbeat per this many intervals. It must be less than four, because the warden
+/// discards verdicts after four intervals.
 const WARDEN_INTERVALS: u32 = 2;
 /// Replaces `WARDEN_INTERVALS` while the agent is too overloaded to judge hangs. At this rate the warden may discard
 /// the agent's verdicts as stale, but still counts its votes.

@@ -12,8 +12,8 @@
 //! * A proof is fully verified and then broadcast once. The equivocating agent is ignored until the warden issues it a
 //!   newer session. Until then, every peer that connects is sent the proof.
 //! * After the equivocating agent restarts, we accept its statements again, and the warden decides whether it may vote.
-//!   We send the warden the proof in each new session, because only the warden knows which personas the operator
-//!   readmitted.
+//!   We still resend the proof whenever we open a session with the warden, because only the warden knows which personas
+//!   the operator readmitted.
 //! * Memory per peer is bounded: one window, one heartbeat, one proof.
 
 use super::super::codec::StatementCodec;
@@ -40,8 +40,8 @@ pub(super) struct Peer {
     /// The latest proof that the peer equivocated. It is kept after a newer session ends the quarantine, because the
     /// warden may have issued that session without having received the proof.
     pub(super) proof: Option<EquivocationProof>,
-    /// Equivocation proofs are ignored if they concern this session of the peer or an earlier one, because they were
-    /// already handled.
+    /// The latest session of this peer whose equivocation was already handled. Proofs for that session or an earlier
+    /// one are ignored, unless they concern the peer's current key.
     pub(super) forgiven: Option<SessionIncarnation>,
     /// The peer's statements whose digests our heartbeats have not listed yet, by session key and sequence number.
     pub(super) unlisted: VecDeque<(PublicKey, u64)>,

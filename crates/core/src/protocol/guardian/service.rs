@@ -7,7 +7,7 @@
 //! 3. While k3s runs or starts, the sample decides the verdict. A k3s that is still starting is never UP.
 //! 4. After an exit, the verdict is CRASH once a sample confirms the exit. If the sample shows a cause that a restart
 //!    cannot fix, that cause is reported instead. A sample from before the exit is ignored.
-//! 5. An overloaded agent does not report DOWN unless systemd confirms the fault.
+//! 5. An overloaded agent reports DOWN only for a crash that systemd confirms.
 
 use super::super::evidence::{Activity, Evidence, FaultClass, Reason, ServiceReading, UnitReading, UnitState, Verdict};
 use super::super::failure_detector::SelfHealth;

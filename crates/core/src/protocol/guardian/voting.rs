@@ -4,7 +4,8 @@
 //!   needs an open session, a subject of another vendor, and the same roster and policy as the warden.
 //! * The agent votes again when the episode changes, and every quarter of `vote_ttl` if there is a newer observation.
 //!   Crashes and hangs are observed continuously, while failing ticks need a new reading of the tick state.
-//! * An idle agent sends renewals to the warden only, and renews CRASH and HANG votes half as often.
+//! * An idle agent sends renewals to the warden only. Unless it is also slow, it renews CRASH and HANG votes half as
+//!   often.
 //! * The agent neither casts nor renews a BROKEN vote while a tick runs. When the warden challenges a BROKEN vote, the
 //!   agent must read the tick state again before it answers.
 //! * The agent sends one WITHDRAW as soon as its verdict differs from its vote.

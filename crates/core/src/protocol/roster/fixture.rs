@@ -4,7 +4,7 @@ use super::{Member, Roster, RosterStatement};
 use crate::protocol::signing::SigningKey;
 use crate::protocol::types::{ClusterId, Digest, NodeId, PersonaId, SubjectName, VendorId};
 
-/// Personas with their vendors, in the order of a roster.
+/// Each persona with its vendor, in name order, as a roster lists them.
 pub const PERSONAS: [(&str, &str); 3] = [("lior", "google-gemini"), ("otto", "anthropic"), ("vera", "openai")];
 /// Digest of [`roster`].
 pub const DIGEST: Digest = Digest([42; 32]);

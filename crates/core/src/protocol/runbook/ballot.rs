@@ -48,7 +48,7 @@ pub struct Ballot {
     pub incarnation: String,
     /// The fault class that the agent sees, if any.
     pub fault: Option<String>,
-    /// `CLOCK_BOOTTIME`, in nanoseconds.
+    /// When the ballot was signed, in nanoseconds of `CLOCK_BOOTTIME`.
     pub signed_at: u64,
     /// Whether each precondition holds, by the runbook's index. A check that could not run is left out.
     pub checks: BTreeMap<usize, bool>,
@@ -82,8 +82,8 @@ impl Ballot {
         Timestamp::from_nanos(self.signed_at).age_at(now).is_some_and(|age| age <= BALLOT_TTL)
     }
 
-    /// The first field that keeps this ballot from counting for `motion`. The warden and the offline check share this
-    /// rule.
+    /// The name of the first field that stops this ballot from counting for `motion`, or `None` if the ballot counts.
+    /// Both the warden and the offline receipt check call this.
     pub fn mismatch(&self, motion: &Motion<'_>) -> Option<&'static str> {
         let Motion { runbook, terms, .. } = motion;
         let chose = |answer: &ModelAnswer| {

@@ -3,7 +3,8 @@
 //! An [`Entry`] is JSON in protobuf field 100, at the start of the receipt's signed payload. Earlier releases skip that
 //! field. Every entry holds the warden's whole [`Saved`] state, so the newest one is enough to recover.
 //!
-//! A step and an undo each have an INTENT, and an OUTCOME or ABORT. Other events are an OUTCOME without an INTENT.
+//! Running a runbook (its *step*) and undoing it each write an INTENT, then an OUTCOME or ABORT. Other events are an
+//! OUTCOME without an INTENT.
 
 use super::ballot::{SignedBallot, Terms};
 use super::question::{ModelAnswer, Question};
@@ -12,7 +13,7 @@ use crate::protocol::statement::Envelope;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The protobuf tag of field 100 with a length prefix.
+/// The protobuf tag of field 100, with the length-delimited wire type.
 const TAG: [u8; 2] = [0xa2, 0x06];
 pub const VERSION: u32 = 1;
 
@@ -36,21 +37,21 @@ pub enum Event {
         answers: BTreeMap<String, Option<ModelAnswer>>,
         agreed: Option<String>,
     },
-    /// The step is about to run or, in a WOULD_ACT receipt, would have run.
+    /// The runbook is about to run or, in a WOULD_ACT receipt, would have run.
     Started {
         runbook: Box<Runbook>,
         authority: Authority,
     },
-    /// The step ended with the receipt's outcome.
+    /// The attempt to run the runbook has ended. The receipt's `outcome` says how.
     Ran,
-    /// The subject has recovered, so the step stays in place.
+    /// The subject has recovered, so the runbook's change is kept.
     Kept,
-    /// The step stays in place although it is not known to have helped.
+    /// The runbook's change is left in place, although it is not known to have helped.
     Left,
-    /// The undo is about to run. Holds the operator's order, or `None` for an automatic undo, which the votes for the
-    /// step authorise.
+    /// The undo is about to run. Holds the operator's order, or `None` for an automatic undo, which needs no new
+    /// authorisation.
     UndoStarted(Option<Order>),
-    /// The undo ended with the receipt's outcome.
+    /// The attempt to undo the runbook has ended. The receipt's `outcome` says how.
     UndoRan,
     /// The operator's order could not start in time.
     Expired(Order),
@@ -79,7 +80,7 @@ pub struct Order {
 pub struct Saved {
     /// The runbooks that must not start automatically, by name, each with the reason.
     pub marks: BTreeMap<String, Mark>,
-    /// The runbooks whose step is in place and has an undo.
+    /// The names of the runbooks whose change is still in effect and can be undone.
     pub applied: Vec<String>,
     pub transaction: Option<Transaction>,
 }
@@ -102,11 +103,11 @@ pub enum Mark {
 pub struct Transaction {
     pub runbook: Runbook,
     pub phase: Phase,
-    /// The subjects that were healthy before the step. If one of them fails, the step made things worse.
+    /// The subjects that were healthy before the runbook ran. If one of them now fails, the runbook counts as harmful.
     pub healthy_before: Vec<String>,
-    /// Whether the step was charged to the budgets. The operator's orders are not.
+    /// Whether this run was charged to the repair budgets. A run that the operator ordered is not charged.
     pub charged: bool,
-    /// Why the step is undone, once that is decided.
+    /// Why the runbook must be undone, once that is decided.
     pub failure: Option<String>,
 }
 

@@ -71,7 +71,7 @@ pub enum NoteKind {
 impl Note {
     pub const MAX_PER_AGENT: usize = 4096;
 
-    /// The first distinct notes that fit into `limit` bytes of JSON.
+    /// Keeps `notes` in order, skipping duplicates and any note that would take the total above `limit` bytes of JSON.
     pub fn fitting(notes: impl IntoIterator<Item = Self>, mut limit: usize) -> Vec<Self> {
         let mut kept = Vec::new();
         for note in notes {

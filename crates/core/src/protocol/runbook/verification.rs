@@ -1,4 +1,4 @@
-//! Decides whether a runbook's step is kept or undone.
+//! Decides whether the change that a runbook made (its *step*) is kept or undone.
 //!
 //! * The step is kept once a quorum has seen the subject healthy for `verify`. A fault resets the healthy time to zero.
 //!   Missing evidence only pauses the count.
@@ -9,9 +9,10 @@
 use crate::protocol::types::Timestamp;
 use std::time::Duration;
 
-/// A fault counts against the step only after this long, because the agents' verdicts lag behind the unit.
+/// The minimum time that a fault must last before the runbook is undone, because the agents' verdicts lag behind the
+/// unit's state.
 const MIN_FAULT: Duration = Duration::from_secs(5);
-/// The step is undone at the latest when a subject that was healthy before it has been failing for this long.
+/// The maximum time that a previously healthy subject may fail before the runbook is undone.
 const MAX_WORSE: Duration = Duration::from_secs(30);
 /// Verification is abandoned once the operator has held, stopped, disabled or masked the subject for this long, so that
 /// other runbooks can start.
@@ -36,7 +37,7 @@ pub struct Sample {
     pub health: Health,
     /// systemd's count of automatic restarts, which reveals a crash between two verdicts.
     pub restarts: Option<u32>,
-    /// A subject that was healthy before the step is failing.
+    /// A subject that was healthy before the runbook ran is now failing.
     pub is_worse: bool,
     /// The subject is held, or its unit is stopped, disabled or masked.
     pub is_paused: bool,
@@ -50,7 +51,7 @@ pub enum Decision {
     Unconfirmed,
 }
 
-/// How long each condition has lasted since the step.
+/// Tracks how long the subject has been healthy, failing, dead or paused since the runbook ran.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Verification {
     previous: Option<(Timestamp, Sample)>,

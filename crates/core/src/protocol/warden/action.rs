@@ -1,4 +1,5 @@
-//! Executes the repair of a confirmed fault, from the INTENT record to the final receipt. Every repair takes this path.
+//! Executes the repair of a confirmed fault, from the INTENT record to the final receipt. Every ladder step takes this
+//! path.
 //!
 //! Rules implemented here:
 //! * **S1, S4** the certificate is built from the votes that are valid at the moment INTENT is appended;
@@ -190,8 +191,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Ends an action once its result is complete. A restart is complete when the new process appears. A command or
-    /// file move also needs the executor's output.
+    /// Writes the action's OUTCOME if its result is known. A plain restart succeeds as soon as the unit's new
+    /// invocation is active. Any other result also needs the executor's reply.
     pub(super) fn close_if_complete(&mut self, name: &SubjectName) {
         let subject = &self.subjects[name];
         let State::Acting(Acting { attempt, incarnation, class, phase: Phase::Executing, output, .. }) = &subject.state

@@ -7,7 +7,8 @@
 //! * a statement counts only in its author's newest session. An agent that signs two conflicting statements loses its
 //!   vote until the operator readmits it;
 //! * a faulty agent may send the warden and its peers different versions of a statement. The digests in the peers'
-//!   heartbeats reveal the conflict, whichever arrives first. The warden then broadcasts its version;
+//!   heartbeats reveal the conflict, whether they arrive before or after the warden's version. The warden then
+//!   broadcasts its version;
 //! * an agent with a different roster or policy is displayed but not counted;
 //! * a receipt that this warden signed but the journal lacks proves a rollback of the journal, and all repairs pause
 //!   (S9).
@@ -39,8 +40,8 @@ pub(super) struct Agent {
     heartbeat_seq: u64,
     pub(super) health: u32,
     pub(super) policy_matches: Option<bool>,
-    /// When the agent last sent a valid heartbeat, or was last stopped or quarantined. The delay before a `no_vote`
-    /// page is measured from this time.
+    /// The last time that the agent sent a valid heartbeat, or had an excuse such as being stopped or quarantined. The
+    /// delay before a `no_vote` page is measured from this time.
     pub(super) counted_at: Timestamp,
     /// Digests that this agent listed for statements that the warden has not received yet. They are kept to compare
     /// when the statements arrive.
@@ -99,8 +100,8 @@ impl Agent {
         self.burnt = forgiven.burnt.into_iter().collect();
     }
 
-    /// The equivocations that `zeta-bft readmit` would forgive now: those in sessions before number `next`. Nothing is
-    /// forgiven for an agent process that keeps its session.
+    /// The equivocations that `zeta-bft readmit` would forgive now: those in sessions before number `next`. The current
+    /// session's key is excluded unless it is banned, because that key can keep voting.
     pub(super) fn forgiven_from(&self, next: SessionIncarnation) -> Forgiveness {
         let open = self.session().map(|session| session.session_key);
         let is_burnt = |key: &PublicKey| self.burnt.contains(key);
@@ -159,8 +160,8 @@ pub(super) fn agents(roster: &Roster, recovered: &Recovered, now: Timestamp) -> 
 /// Maximum banned keys per persona. With more, the persona gets no session until it is readmitted.
 const MAX_BURNT_KEYS: usize = 64;
 
-/// How many recent session keys are remembered per agent. This is enough because an equivocation proof arrives in
-/// milliseconds, while this many agent restarts take minutes.
+/// How many recent session keys are remembered per agent. A key is not forgotten before a proof against it arrives:
+/// that takes milliseconds, while this many agent restarts take minutes.
 const MAX_VOTING_KEYS: usize = 64;
 
 /// How many processes may hold an unused nonce at once.

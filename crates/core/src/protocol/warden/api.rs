@@ -72,7 +72,7 @@ pub struct PlacedHold {
 }
 
 impl Recovered {
-    /// How many recent receipts are kept for `history` and `explain`.
+    /// How many recent receipts are recovered, for `history`, `explain` and detecting a journal rollback.
     pub const RECEIPTS: usize = 256;
 }
 
@@ -209,7 +209,8 @@ pub enum WardenEffect {
     Show(Envelope),
     /// Answer a caller.
     Reply { to: ReplyTo, answer: Answer },
-    /// Ask the process that is reported as hung to echo a nonce, over its connection to the warden, if it has one.
+    /// Ask the process that is reported as hung to echo a nonce. Send nothing if that process is not connected to the
+    /// warden.
     Challenge {
         pid: u32,
         /// The nonce that the answer must echo.
@@ -280,7 +281,7 @@ pub enum WardenEvent {
         subject: SubjectName,
         action: ActionKind,
         outcome: Outcome,
-        /// Time from the quorum to the new process.
+        /// Time from the quorum until the action ended, normally with a new process. Zero in observe mode.
         took: Duration,
         /// Time from the oldest observation in the quorum's votes until the quorum was reached.
         detection: Duration,

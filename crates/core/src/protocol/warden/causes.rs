@@ -35,9 +35,8 @@ impl<C: StatementCodec> Warden<C> {
                     self.is_live(agent, self.now) && self.now.saturating_since(agent.counted_at) <= self.verdict_ttl()
                 })
             }
-            // The warden cannot tell when a stall ends, because a stalled persona's ticks succeed without making
-            // progress. The daemon detects the recovery instead, so here the cause ends only if the subject was
-            // removed.
+            // Here a `stalled` page ends only if the subject was removed. The daemon detects real recovery, because
+            // this state machine cannot: a stalled persona's ticks succeed, just without progress.
             ("stalled", Some(name)) => !self.subjects.contains_key(name),
             ("runbook_undo_failed", Some(name)) if self.local_hold_on(name).is_some() => false,
             // Keep these pages open while the runbook's problem lasts, even if the subject works: a preventive runbook
@@ -75,9 +74,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Whether every dispute (two vendors reporting each other BROKEN) is over and no longer pauses repairs. `disputes`
-    /// need not be empty, because ended disputes stay there to stop the same vendors from causing another pause at
-    /// once.
+    /// Whether every dispute (two vendors reporting each other BROKEN) is over and no longer pauses repairs. Ended
+    /// disputes remain in `disputes`, so that the same vendors cannot cause another pause at once.
     fn disputes_have_ended(&self) -> bool {
         let accuses = |accuser: &VendorId, accused: &VendorId| {
             self.subjects.values().filter(|subject| subject.policy.vendor.as_ref() == Some(accused)).any(|subject| {

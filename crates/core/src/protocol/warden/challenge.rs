@@ -5,8 +5,8 @@
 //! * challenges run one at a time, starting with the subject that has been reported down the longest;
 //! * only the process reported as hung can answer. An answer discards the votes and doubles that process's hang
 //!   timeout, up to 8×;
-//! * the time limit starts when the challenge is sent. A process that has no connection, or does not read it, gets the
-//!   same time;
+//! * the time limit starts when the challenge is sent. The same limit applies to a process that is not connected or
+//!   does not read its socket;
 //! * a timeout counts only after all received input has been read, and not if the process could not run
 //!   ([`crate::protocol::cpu`]) or the warden itself was late. A process that repeatedly cannot run causes a page.
 
@@ -61,8 +61,8 @@ impl<C: StatementCodec> Warden<C> {
         self.enter(name, State::Challenged(challenged), "challenged");
     }
 
-    /// Restarts the challenge's time limit and CPU baseline once the challenge is actually sent. The warden may have
-    /// been starved of CPU since it decided to challenge, and that delay must not count against the process.
+    /// Restarts the challenge's time limit and takes a new CPU baseline once the challenge is actually sent. The warden
+    /// may have been starved of CPU since it decided to challenge, and that delay must not count against the process.
     pub(super) fn challenge_sent(&mut self, pid: u32, nonce: Nonce) {
         let deadline = self.now + self.policy.timing.hang.challenge;
         for subject in self.subjects.values_mut() {
@@ -92,8 +92,8 @@ impl<C: StatementCodec> Warden<C> {
         self.new_round(&name);
         let subject = self.subjects.get_mut(&name).expect("it was just found");
         subject.answered = (subject.answered + 1).min(3);
-        // The total wait doubles with each answer, up to 8×. Subtract one hang timeout (`patience`), because the agents
-        // already wait that long before they vote.
+        // The total wait before the next challenge doubles with each answer, up to eight hang timeouts (`patience`).
+        // Subtract one timeout, because the agents already wait that long before they vote.
         subject.soft_from = now + patience * ((1 << subject.answered) - 1);
         subject.words.clear();
         subject.came_to(Fruitless::Answer, now);

@@ -139,7 +139,8 @@ impl<C: StatementCodec> Warden<C> {
         });
     }
 
-    /// Sets the fleet-wide hold to a reason and an end time in Unix seconds. `None` ends the hold.
+    /// Sets the fleet-wide hold, given as its reason and optional end time in Unix seconds. Passing `None` for `hold`
+    /// ends it.
     #[doc(hidden)]
     pub fn set_fleet_hold(&mut self, hold: Option<(String, Option<u64>)>) {
         if let Some(gate) = &mut self.gate {
@@ -148,7 +149,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Stores a report from the fleet process. Returns `None` while the journal is starting up or unusable.
+    /// Stores a report from the fleet process, pages for its alerts, and returns the gate's status. Returns `None`
+    /// without a fleet, while the warden is starting, or if the journal is unusable.
     #[doc(hidden)]
     pub fn take_fleet_report(&mut self, now: Timestamp, report: FleetReport) -> Option<GateStatus> {
         self.now = self.now.max(now);
@@ -240,8 +242,8 @@ impl<C: StatementCodec> Warden<C> {
         (!self.awaits_slot(subject)).then(|| Move::To(subject.state.clone(), WAITS_FOR_SLOT))
     }
 
-    /// Extends the deadline of a confirmed fault that waits for a fleet slot. After a timeout the fault would have to
-    /// be challenged again, which would delay the challenges of other subjects.
+    /// Extends the deadline of a confirmed fault that waits for a fleet slot. If the deadline passed, the fault would
+    /// be challenged again. That would delay other subjects, because challenges run one at a time.
     pub(super) fn extend_wait_for_slot(&mut self) {
         let Some(name) = self.gated_subject().filter(|k3s| self.awaits_slot(k3s)).map(|k3s| k3s.name.clone()) else {
             return;
@@ -251,8 +253,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Runs at the end of each step. Drops a grant that is no longer needed, records finished k3s restarts, and sends
-    /// the fleet's pages.
+    /// Runs at the end of each [`Warden::step`]. Drops a grant that is no longer needed, records finished k3s restarts,
+    /// and sends the fleet's pages.
     pub(super) fn update_gate(&mut self) {
         let k3s = self.gated_subject().map(|k3s| (k3s.state.clone(), self.awaits_slot(k3s)));
         let Some(gate) = &mut self.gate else { return };

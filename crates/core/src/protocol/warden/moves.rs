@@ -26,7 +26,7 @@ pub(super) enum Move {
     To(State, &'static str),
     /// Enters a state in a new round, which discards the votes.
     NewRound(State, &'static str),
-    /// No DOWN verdict or vote remains.
+    /// Returns to Healthy, because no DOWN verdict or vote remains.
     ClearSuspicion,
     /// Re-checks the fault before a repair. For HANG the process itself must answer; for BROKEN the voters must observe
     /// the fault again.
@@ -110,9 +110,9 @@ impl<C: StatementCodec> Warden<C> {
                     return Some(Move::NextStep("crashed_while_settling"));
                 }
                 let due = now >= *until;
-                // Judge a BROKEN persona's repair as soon as a tick ends. Other subjects get the full recovery time
-                // (`settle`). The `not_helped` check below ignores the first verdicts after a step that started no new
-                // process, because agents keep reporting BROKEN until they learn that the step ended.
+                // Judge a BROKEN persona's repair as soon as a tick ends, and other repairs after the recovery time
+                // (`settle`). If the step started no new process, agents keep reporting BROKEN until they learn that it
+                // ended, so the `not_helped` check below ignores those first verdicts.
                 let can_judge =
                     due || (*class == FaultClass::Broken && matches!(subject.policy.kind, SubjectKind::Wrapper(_)));
                 // A passing probe confirms the repair at once. A unit whose probe fails gets the full recovery time.
@@ -216,9 +216,9 @@ impl<C: StatementCodec> Warden<C> {
             Some(challenge) => self.is_confirmed_by_voters(&tally, challenge),
             None => tally.is_quorum(&self.roster),
         };
-        // If the quorum is lost but systemd still reports the crash, stay Certified and wait for votes, unless the
-        // repair is already queued for a slot. Otherwise an agent that keeps voting and withdrawing could flip the
-        // state a hundred times a second during the cool-down.
+        // If the quorum is lost but systemd still reports the crash, stay Certified and wait for votes. Otherwise an
+        // agent that keeps voting and withdrawing could flip the state a hundred times a second during the cool-down. A
+        // repair that is already queued for a slot does not wait.
         let may_return = class == FaultClass::Crash && certified.place.is_none() && self.now < certified.deadline;
         if fault_persists && !agreed && may_return {
             return None;
@@ -355,7 +355,7 @@ impl<C: StatementCodec> Warden<C> {
         unit.is_some_and(|(unit, reading)| subject.policy.may_be_unwell(unit, reading))
     }
 
-    /// The repair step that suits the fault (rule S7).
+    /// The index of the repair step that suits the fault (rule S7). Except for k3s, this is the current step.
     ///
     /// For k3s, the reasons in the votes determine a remedy, and the first untried step with that remedy is chosen.
     /// Returns `None` until a quorum agrees on the remedy, so that no single vendor can choose or skip a step.

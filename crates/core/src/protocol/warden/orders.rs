@@ -22,9 +22,9 @@ pub(super) struct Hold {
     pub(super) until: Option<u64>,
     /// The end time on the boot clock, because the wall clock may be changed during the hold.
     pub(super) ends: Option<Timestamp>,
-    /// Whether the hold was restored from the journal. Such a hold also ends when the wall clock reaches `until`,
-    /// because only that clock shows how long the node was off. Reading the clock once at start-up is not enough:
-    /// without an RTC battery, it is corrected only some time after boot.
+    /// Whether the hold was restored from the journal or set by the fleet. Such a hold also ends when the wall clock
+    /// reaches `until`, because only that clock shows how long the node was off. Reading the clock once at start-up is
+    /// not enough: without an RTC battery, it is corrected only some time after boot.
     pub(super) recovered: bool,
 }
 
@@ -153,8 +153,8 @@ impl<C: StatementCodec> Warden<C> {
         text
     }
 
-    /// Ends the hold on the subject `which`, and resumes repairs that failed steps or an empty budget had paused.
-    /// `None` releases the node, but keeps the holds on single subjects.
+    /// Ends the hold on the subject `which`, and resumes its repairs if its ladder or budget was spent. `None` ends the
+    /// node-wide hold, resets the daily limits, and resumes every subject that has no hold of its own.
     fn release(&mut self, which: Option<&SubjectName>) -> String {
         self.holds.remove(&which.cloned());
         self.runbooks.release(which);
@@ -288,7 +288,7 @@ impl<C: StatementCodec> Warden<C> {
     /// Starts a new episode if the operator was already asked to approve a different fault or step under the current
     /// episode ID. A unit in a crash loop keeps its episode ID.
     ///
-    /// A new ID does not bypass the rate limit on pages, so the operator may have an outdated ID: see
+    /// The rate limit may suppress the page with the new ID, so the operator may try to approve an outdated one: see
     /// [`Self::not_waiting_error`].
     pub(super) fn assign_approval_id(&mut self, name: &SubjectName, class: FaultClass) {
         let now = self.now;

@@ -203,8 +203,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// `Some(false)` if the subject is reported down only for failing ticks, and `Some(true)` for any other fault.
-    /// `None` if it is not waiting for a repair, or if its HANG and BROKEN repairs are paused.
+    /// Whether the subject's reported fault is something other than failing ticks. `None` if the subject is not waiting
+    /// for a repair, or if its HANG and BROKEN repairs are paused.
     fn is_accused_now(&self, subject: &Subject) -> Option<bool> {
         let is_collecting_votes = matches!(subject.state, State::Suspect | State::Challenged(_) | State::Certified(_));
         let is_crash_or_hang =

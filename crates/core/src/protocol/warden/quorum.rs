@@ -47,7 +47,8 @@ impl<C: StatementCodec> Warden<C> {
         self.vendors_reporting(subject, test).len() >= self.roster.q()
     }
 
-    /// Whether any other vendor's agent reports the unit's current invocation DOWN, in a verdict or a vote.
+    /// Whether any other vendor's agent reports a repairable fault in the unit's current invocation, in a verdict or a
+    /// vote. Ignores faults that observe mode has already recorded.
     pub(super) fn is_accused(&self, subject: &Subject) -> bool {
         let fault = |verdict: &Attestation| {
             verdict.repairable_fault().is_some_and(|class| !self.is_already_recorded(subject, class))

@@ -11,7 +11,8 @@ use crate::protocol::statement::{Codec, Envelope, JournalHead, Receipt};
 use crate::protocol::types::{Rung, SubjectName};
 use std::time::Duration;
 
-/// How often the uptime summed over all boots is written to the journal. A restart loses at most this much uptime.
+/// How often the uptime summed over all boots is written to the journal, while any repair counts against today's limit.
+/// A restart then loses at most this much of the budget day.
 const CLOCK_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// An effect that waits until a record is on disk.
@@ -109,7 +110,7 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Returns a persona to its first repair step once a quorum sees a successful tick.
+    /// Returns a persona whose last fault was BROKEN to its first repair step once a quorum sees a successful tick.
     ///
     /// Otherwise a vendor error that was misclassified as BROKEN could use up the steps, and leave none for a later
     /// crash. The budget is not refunded (rule S6).

@@ -5,8 +5,8 @@
 //! * If votes blame an update again after a successful rollback, the CLI must have been updated again. The rollback may
 //!   then be repeated, within the budget. A rollback that a reboot interrupted may be repeated too, because votes that
 //!   still blame the update show that it had no effect.
-//! * **S7** A detour needs q vendors to start, and ends only when no vote blames the update. A single vendor can
-//!   neither start nor end a detour.
+//! * **S7** A detour needs q vendors to start, and is called off only when no vote blames the update or the rollback
+//!   may not be repeated. A single vendor can neither start nor end a detour.
 
 use super::moves::Move;
 use super::{State, Subject, Warden};

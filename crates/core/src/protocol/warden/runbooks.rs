@@ -42,7 +42,7 @@ pub(super) struct Runbooks {
     solved_since: BTreeMap<String, Timestamp>,
     /// The operator's order, and when it expires.
     order: Option<(Order, Timestamp)>,
-    /// The step or undo that is under way.
+    /// The run or undo of a runbook that is under way.
     action: Option<transaction::Action>,
     verification: Verification,
     /// The earliest time for the next attempt to undo.
@@ -64,7 +64,7 @@ struct Case {
     opened_at: Option<Timestamp>,
     /// When the problem was last seen.
     seen_at: Timestamp,
-    /// Since when a quorum has reported a hang without a break.
+    /// The start of the unbroken period in which a quorum has reported the subject as hung.
     hung_since: Option<Timestamp>,
     /// Each agent's latest ballot.
     ballots: BTreeMap<PersonaId, Cast>,

@@ -36,7 +36,8 @@ impl<C: StatementCodec> Warden<C> {
         taken < self.roster.f()
     }
 
-    /// Whether a repair slot is free and this subject is first in the queue.
+    /// Whether a repair slot is free and this subject is first in the queue, ignoring subjects that wait for a
+    /// cool-down or a fleet slot.
     pub(super) fn has_slot(&self, subject: &Subject, certified: &Certified) -> bool {
         let Some(place) = certified.place else { return false };
         let ready_before = self.subjects.values().any(|other| match &other.state {
@@ -184,13 +185,13 @@ impl<C: StatementCodec> Warden<C> {
             let since = self.mass_accusation.map_or(now, |mass| mass.since);
             self.mass_accusation = Some(MassAccusation { since, seen: now });
         }
-        // After most of the node was reported down, remember the event for `pair_freeze`. Otherwise reports that come
-        // and go would start a new pause of repairs each time.
+        // Remember a mass accusation until `pair_freeze` after it was last seen. Otherwise reports that come and go
+        // would start a new freeze each time.
         let freeze = self.policy.timing.pair_freeze;
         self.mass_accusation = self.mass_accusation.filter(|mass| now.saturating_since(mass.seen) < freeze);
 
-        // Remember for a long time that two vendors reported each other as BROKEN. One faulty vendor can cause such a
-        // dispute, and must not be able to pause repairs often.
+        // Remember a dispute (two vendors that report each other BROKEN) well after its freeze ends, so that it cannot
+        // start another. Otherwise one faulty vendor could pause repairs again and again.
         let forget = self.policy.timing.ladder_reset.max(freeze * 2);
         self.disputes.retain(|_, since| now.saturating_since(*since) < forget);
         for (accuser, accused) in &broken {

@@ -11,7 +11,8 @@ use crate::protocol::view::{HeldBy, HoldStatus, PersonaStatus, SubjectStatus, Wa
 use std::collections::{BTreeMap, BTreeSet};
 
 impl<C: StatementCodec> Warden<C> {
-    /// The state to display. While repairs are paused, Held or Frozen is shown instead of the underlying state.
+    /// The state to display. A hold, a damaged journal, a runbook in progress or a freeze can override the subject's
+    /// own state.
     pub(super) fn state_name(&self, subject: &Subject) -> StateName {
         let own = subject.state.name();
         if self.damage.is_some() {
@@ -145,7 +146,7 @@ impl<C: StatementCodec> Warden<C> {
         fresh && agent.session().is_some() && !agent.quarantined
     }
 
-    /// The fault class that most fresh verdicts report. Used only for display.
+    /// The most common fault class among the fresh verdicts. Used only for display.
     fn reported_class(&self, verdicts: &BTreeMap<PersonaId, Word>) -> Option<FaultClass> {
         let mut counts: BTreeMap<FaultClass, usize> = BTreeMap::new();
         let fresh = verdicts

@@ -138,8 +138,8 @@ impl Observer {
 
     /// Reads all of a unit's properties.
     pub(super) async fn read(&mut self, path: &str) -> Result<(), Lost> {
-        // A read takes two calls. A change between them would mix two states, so retry if a D-Bus signal for the unit
-        // arrived.
+        // A read takes at least two D-Bus calls. A change between them would mix two states, so retry if a D-Bus signal
+        // for the unit arrived meanwhile.
         for _ in 0..READINGS {
             let before = self.units.get(path).map(|watched| watched.signals);
             let facts = self.attend(bus::properties(self.connection.clone(), path.to_owned())).await??;

@@ -2,8 +2,8 @@
 //!
 //! * The sender must be the unique name that owns `org.freedesktop.systemd1`, because any bus client can send any
 //!   signal.
-//! * systemd sends a unit's Service properties before its Unit properties. The state is recomputed only after the
-//!   second signal, so that it never mixes old and new values.
+//! * systemd reports a change in two signals: first the unit's Service properties, then its Unit properties. The state
+//!   is recomputed only after the second signal, so that it never mixes old and new values.
 
 use super::super::bus;
 use super::super::facts::Facts;

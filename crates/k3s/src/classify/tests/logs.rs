@@ -123,7 +123,8 @@ fn a_nospace_alarm_pages_although_every_probe_passes_and_clears_when_the_errors_
     assert_eq!(found(61).row, "well");
 }
 
-/// Simulates `count` crashes of k3s, each after `seconds` of health. Returns the findings before and after each crash.
+/// Simulates `count` crashes of k3s, each after it has been healthy for `seconds`. Returns the findings before and
+/// after each crash.
 fn crashes(count: u8, seconds: u64, lines: &[String]) -> Vec<(Finding, Finding)> {
     let mut driver = Driver::new(judge());
     let cycle = |number: u8| {

@@ -392,8 +392,8 @@ fn an_unreachable_kms_causes_no_restart() {
         refusal(500, &format!("[+]ping ok\n{lines}livez check failed\n"))
     };
     for name in ["kms-provider-0", "kms-provider-11", "kms-providers"] {
-        // `kms-away` must match even if other checks fail too: those that read encrypted objects, or the datastore
-        // check.
+        // The `kms-away` rule must still match if the datastore check, or checks that read encrypted objects, fail
+        // along with the KMS check.
         for more in [vec![name], vec![name, "informer-sync", "poststarthook/x"], vec!["etcd", name]] {
             let sample = Sample { livez: failing(&[name]), readyz: failing(&more), others: (2, 0), ..well() };
             for (judge, word) in

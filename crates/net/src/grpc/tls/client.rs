@@ -59,8 +59,8 @@ impl Identity {
         let stream = TlsConnector::from(config).connect(name, tcp).await.map_err(not_trusted)?;
         let chain: Vec<_> = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
         let holder = loaded.holder(&chain).ok_or_else(|| not_trusted(io::ErrorKind::PermissionDenied.into()))?;
-        // In TLS 1.3 the client's handshake ends before the server has verified the client. A server that accepts the
-        // client sends its HTTP/2 preface first (RFC 9113, 3.4), so wait for the preface.
+        // Wait for the server's HTTP/2 preface (RFC 9113, 3.4), which shows that it accepted our certificate. The
+        // handshake does not show that, because in TLS 1.3 the client finishes before the server has verified it.
         let mut stream = BufReader::new(stream);
         if stream.fill_buf().await.map_err(not_trusted)?.is_empty() {
             return Err(not_trusted(io::ErrorKind::UnexpectedEof.into()));

@@ -19,7 +19,7 @@ use zeta_bft_host::paths::Paths;
 /// Maximum file size, in bytes.
 const MAX_BYTES: u64 = 128 * 1024;
 const MAX_INSPECTORS: usize = 64;
-/// The prefix of an Ed25519 key's 32 bytes in its SubjectPublicKeyInfo (RFC 8410).
+/// The DER bytes that precede a 32-byte Ed25519 public key in a SubjectPublicKeyInfo (RFC 8410).
 const ED25519_SPKI: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
 /// The paths of one endpoint's TLS files.
@@ -201,7 +201,7 @@ impl Material {
         self.ends.1
     }
 
-    /// The errors from invalid inspector files, which are ignored.
+    /// One error for each inspector file that was ignored because it is invalid.
     pub fn pins_nobody(&self) -> &[MaterialError] {
         &self.pins_nobody
     }
@@ -212,7 +212,8 @@ impl Material {
     }
 }
 
-/// Pins an inspector's key. A key that is already pinned keeps its first owner.
+/// Adds an inspector's public key to the accepted keys in `pins`. Fails if the file is invalid or the key already
+/// belongs to another holder.
 fn pin_inspector(pins: &mut Pins, path: &Path, found: &Found) -> Result<(), MaterialError> {
     let pem = found.as_ref().map_err(|(kind, said)| MaterialError::Unreadable {
         path: path.to_owned(),

@@ -54,7 +54,8 @@ impl Identity {
         Ok(identity)
     }
 
-    /// Reloads the files every second, forever, and passes the loaded certificates and keys to `seen`.
+    /// Reloads the files every second, forever. Passes the loaded certificates and keys to `seen`, or `None` while the
+    /// files are invalid.
     pub async fn follow(self, mut seen: impl FnMut(Option<&Material>)) {
         loop {
             seen(self.loaded().as_deref().map(|loaded| &loaded.material));

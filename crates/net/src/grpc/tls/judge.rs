@@ -27,7 +27,8 @@ pub(super) fn client_verifier(roots: &Arc<RootCertStore>) -> Result<Arc<dyn Clie
         .map_err(|error| Error::General(error.to_string()))
 }
 
-/// Verifies that a certificate chains to the CA and has a pinned key. Reloading either builds a new verifier.
+/// Verifies that a certificate chains to the CA and has a pinned key. A new verifier is built whenever the TLS files
+/// change.
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) roots: Arc<RootCertStore>,
@@ -90,7 +91,7 @@ macro_rules! proof_of_the_key {
     };
 }
 
-/// Accepts any client whose key is pinned.
+/// Accepts any client whose certificate chains to the CA and has a pinned key.
 #[derive(Debug)]
 pub(super) struct PinnedClients(pub(super) Arc<Verifier>);
 

@@ -211,8 +211,8 @@ impl Handshakes {
         self.by_task.insert(task.id(), Begun { number: self.begun, from: origin(from), task });
     }
 
-    /// If the limit is reached, aborts the oldest handshake of the busiest origin (source network) and returns the
-    /// origin.
+    /// If [`HANDSHAKES`] handshakes are in progress, aborts the oldest handshake of the busiest origin (source network)
+    /// and returns the origin.
     ///
     /// If no origin has more than [`USUAL_PER_ORIGIN`] handshakes, the oldest handshake overall is aborted. The oldest
     /// most likely belongs to a stalled client, because a normal handshake takes milliseconds.

@@ -77,8 +77,8 @@ pub(super) fn add(
         }
     }
 
-    // Ignore `prompt` and `permissions` if the persona has a `command`. They can only come from an earlier file, which
-    // the command overrides.
+    // Ignore `prompt` and `permissions` if the persona has a `command`. In that case they can only come from an earlier
+    // configuration file, which the `command` overrides.
     let has_prompt = preset.as_ref().map_or(member.is_none(), |preset| !preset.is_command);
     let line = member.filter(|_| !has_prompt).and_then(|member| CommandLine::parse(&member.command).ok());
     // Take the default prompt from the persona's own CLI, or else from the CLI that the persona prefers most. The

@@ -37,9 +37,9 @@ pub(super) fn refusal(
     Some(RefusedPlacement { persona: persona.to_owned(), member: host.to_owned(), why, culprit: culprit.to_owned() })
 }
 
-/// Whether `command` has a built-in prompt, and so would ignore another persona's. A direct call of a CLI always does.
-/// A script does if it was imported by `zeta-bft adopt` or its command line names a CLI, unless that line mentions a
-/// `ZETA_BFT_` variable. Other scripts are assumed to read the prompt from the environment.
+/// Whether `command` has a built-in prompt, and so would ignore another persona's prompt. True for a direct call of a
+/// CLI. Also true for a script that `zeta-bft adopt` imported or whose command line names a CLI, unless the command
+/// line mentions a `ZETA_BFT_` variable. Other scripts are assumed to read the prompt from the environment.
 fn has_fixed_prompt(inputs: &Inputs<'_>, member: &str, command: &[String]) -> bool {
     let written = inputs.last(|file| file.personas.get(member)?.tick.command.as_ref());
     let is_adopted = written.is_some_and(|at| at.place.source.name.ends_with(&format!("90-adopt-{member}.toml")));

@@ -58,20 +58,20 @@ pub(super) async fn act(
 impl Execution<'_> {
     async fn run_command(&mut self, runbook: &Runbook, undo: bool) -> Result<ActReport, BackendError> {
         let instance = runbook.instance(undo);
-        // Allow twice the runbook's time limit, because an undo may first wait for a step that a previous executor
-        // process started.
+        // Allow twice the runbook's time limit, because after an executor restart an undo may first have to wait for
+        // the runbook's command to finish.
         let result = self.start_unit(&runbook.unit(undo), &instance, runbook.limit * 2 + JOB_LIMIT).await;
         let Err(BackendError::Refused(why)) = &result else { return result };
         match output(&self.executor.store.paths.rung_output(&instance)).strip_prefix(NOT_RUN) {
             Some(why) if self.begun => Err(BackendError::Untouched(why.to_owned())),
-            // If systemd itself rejected the start, for example of a masked unit, no job was queued, so report that
+            // If systemd rejected the start, for example because the unit is masked, no job was queued. Report that
             // nothing changed.
             _ if !self.begun && why.contains("(org.freedesktop.systemd1.") => Err(BackendError::Untouched(why.clone())),
             _ => result,
         }
     }
 
-    /// Starts or restarts the unit if it needs that. After `Untouched`, the caller should try again.
+    /// Starts or restarts the subject's unit if needed. An `Untouched` error means that the caller should retry.
     async fn follow_up(&mut self, restart: bool, ended_at: Timestamp) -> Result<(), BackendError> {
         let (name, exit_zero, class) = (&self.request.subject, self.subject.exit_zero, self.request.class);
         let changing = || BackendError::Untouched("its state kept changing".into());

@@ -72,8 +72,8 @@ struct Content {
 /// skipped.
 ///
 /// # Errors
-/// [`RungError::NoRoom`] if the parent directory has less free space than twice the tree's size. If the tree is a mount
-/// point, its own free space does not count. After any error the partial copy is removed.
+/// [`RungError::NoRoom`] if the parent directory's file system, which receives the copy, has less free space than twice
+/// the tree's size. After any error the partial copy is removed.
 pub(super) fn copy(place: &Place) -> Result<String, RungError> {
     copy_with(place, free)
 }

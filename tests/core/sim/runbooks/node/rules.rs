@@ -59,7 +59,7 @@ impl Node {
         }
     }
 
-    /// Checks a record when the warden decides on it.
+    /// Checks a record when the warden creates it, before it reaches the disk.
     pub(super) fn check_decision(&mut self, record: &Record) {
         let (Record::Receipt(envelope), history) = (record, &mut self.history) else { return };
         match Entry::of(envelope).map(|entry| entry.event) {

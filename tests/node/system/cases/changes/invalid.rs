@@ -1,4 +1,4 @@
-//! A node still boots with a bad configuration, missing keys, no journal or a full disk.
+//! Tests that a node still boots with a bad configuration, missing keys, no journal or a full disk.
 
 use crate::lab::Unavailable;
 use crate::node::{Config, Node};

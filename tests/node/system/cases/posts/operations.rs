@@ -124,7 +124,7 @@ pub fn separate_users_can_share_a_checkout_and_a_frozen_persona_does_not_fail_ov
     node.ask(&["systemctl", "freeze", "zeta-otto.service"]);
     node.ask(&["zeta-bft", "release", "otto"]);
     await_why(&node, "otto is stopped or disabled by the operator");
-    // Check that otto does not move to another vendor. Watch for longer than a failover from a hung member takes.
+    // Check that otto does not move to another vendor. Watch for longer than the failover of a hung persona takes.
     node.holds_for(Duration::from_secs(12), "otto runs nowhere else", || !notes(&node).contains("openai"));
     let frozen = notes(&node);
     node.ask(&["systemctl", "thaw", "zeta-otto.service"]);

@@ -72,7 +72,7 @@ fn a_successful_tick_during_a_challenge_withdraws_the_vote() {
 }
 
 /// After a BROKEN vote, one failed tick is enough for another vote. A successful tick must restore the threshold of
-/// three. Waiting for a new episode to restore it could take days if no repair runs.
+/// three failed ticks at once, because without a repair the next episode may be days away.
 #[test]
 fn after_a_successful_tick_a_down_verdict_needs_three_failed_ticks_again() {
     let mut alone = Alone::healthy();

@@ -5,8 +5,9 @@
 //!   Preventive runbooks are counted separately, so that they cannot use up the attempts that a fault needs.
 //! * Budgets, cool-downs, freezes, holds, repair slots and fleet slots apply as they do to a ladder step (rules S5 and
 //!   S6). The operator's orders are exempt from budgets, cool-downs and freezes.
-//! * A runbook starts only if the subject's budget is not empty, but it counts only against the daily limits. If it
-//!   also spent the budget, the one repair left after a default ladder would allow only one runbook.
+//! * A runbook starts automatically only if the subject's budget has a repair left. It does not spend that repair, and
+//!   counts only against the daily limits. If it also spent the budget, the one repair left after a default ladder
+//!   would allow only one runbook.
 
 use super::super::{Subject, Warden};
 use super::Case;
@@ -29,7 +30,7 @@ const EPISODE_END: Duration = Duration::from_secs(60);
 const MIN_HANG: Duration = Duration::from_secs(30);
 /// How long the operator's order may wait for a slot.
 const ORDER_TTL: Duration = Duration::from_secs(60);
-/// The time that the executor is expected to need before a step starts.
+/// The expected delay between authorising a runbook step and the executor starting it.
 const START_TIME: Duration = Duration::from_secs(2);
 
 /// Why a runbook cannot start now.
@@ -83,7 +84,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Discards the ballots and any question, so that the agents check again.
+    /// Resets the voting on a subject's runbooks, and leaves it open if `is_open`. Discards the ballots and any
+    /// question to the models, so that the agents check again.
     pub(super) fn renew_case(&mut self, name: &SubjectName, is_open: bool) {
         let nonce = self.next_nonce();
         if let Some(case) = self.runbooks.cases.get_mut(name) {
@@ -97,7 +99,8 @@ impl<C: StatementCodec> Warden<C> {
             let alike = self.runbooks.of(&runbook.subject).filter(|(_, other)| other.preventive == runbook.preventive);
             alike.filter(|(_, other)| self.runbooks.mark(other) == Some(mark)).count()
         };
-        // A probe that has never passed may be misconfigured, so the unit may be healthy.
+        // Start no runbook automatically on a unit whose fault is UNKNOWN: a probe that has never passed may be
+        // misconfigured, so the unit may be healthy.
         let is_doubtful = |subject: &Subject| {
             subject.policy.kind == SubjectKind::Unit && self.agreed_fault(subject) == Some(FaultClass::Unknown)
         };
@@ -168,7 +171,8 @@ impl<C: StatementCodec> Warden<C> {
     /// Checks that the executor could start a step now.
     pub(super) fn check_slots(&self, subject: &Subject) -> Result<(), Blocker> {
         let is_running = Self::may_be_unwell(subject, self.reading(subject));
-        // Late in the wait for `Restart=`, systemd would restart the unit before the executor's final check.
+        // Do not start near the end of the `Restart=` delay, because systemd would restart the unit before the
+        // executor's final check.
         let restarts_soon = matches!(subject.unit.map(|unit| unit.activity),
             Some(Activity::AutoRestart { due, wait }) if due.saturating_since(self.now) < (wait / 2).min(START_TIME));
         if self.is_busy(subject) || restarts_soon || !(is_running || self.has_crashed(subject)) {

@@ -17,8 +17,8 @@ use crate::protocol::types::{PersonaId, Rung, SubjectName, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The time limit for two waits: for q vendors to have a healthy persona to ask, and for the remaining answers when q
-/// answers already match.
+/// How long to wait for the remaining answers once q answers match. Also how long to wait for q vendors to have a
+/// healthy persona to ask.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(30);
 /// The total number of bytes for the models' reasons in a page. The whole page is truncated at 1024 bytes.
 const PAGE_SPACE: usize = 450;

@@ -77,7 +77,8 @@ impl<C: StatementCodec> Warden<C> {
             && (!self.is_automatic(runbook) || lacks_budget())
     }
 
-    /// Whether a runbook may still fix the subject automatically. If so, pages about the subject's fault are delayed.
+    /// Whether a runbook is expected to fix the subject soon without the operator. If so, pages about the subject's
+    /// fault are delayed.
     pub(in super::super) fn expects_runbook(&self, name: &SubjectName) -> bool {
         if self.runbooks.is_working_on(name) {
             return self.fleet_hold().is_none();

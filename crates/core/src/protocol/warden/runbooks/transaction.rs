@@ -10,7 +10,7 @@
 //! | UndoDue | a repair slot is free | Undoing; if there is no undo, ended: left in place |
 //! | Verifying, UndoDue | the subject was held or stopped for an hour | ended: left in place |
 //! | UndoDue | the operator holds or stops the subject | Verifying |
-//! | Undoing | the undo did not start | UndoDue, a few times |
+//! | Undoing | the undo did not start | UndoDue; after `MAX_ABORTS` in a row, ended: the subject is held |
 //! | Undoing | the undo succeeded | ended: undone |
 //! | Undoing | it failed or timed out, or the warden restarted | ended: the subject is held |
 //!
@@ -131,7 +131,8 @@ impl<C: StatementCodec> Warden<C> {
     fn refund_runbook(&mut self, name: &SubjectName, charged_at: Duration) {
         let ledger = &mut self.subjects.get_mut(name).expect("callers pass a configured subject").ledger;
         ledger.tokens = ledger.tokens.saturating_sub(1);
-        // Retry soon, because in a crash loop a step often misses its incarnation. `refund` doubles this limit.
+        // Shorten the cool-down to retry soon, because a unit in a crash loop often restarts before the step can start.
+        // `refund` doubles this limit, to `RETRY_DELAY`.
         ledger.limit_cool_down(RETRY_DELAY / 2);
         self.refund(name, charged_at);
     }
@@ -197,8 +198,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Records a step or undo that a warden restart interrupted as unconfirmed. The action is never repeated, because
-    /// it may already have run.
+    /// Records the outcome "unconfirmed" for a step or undo that was interrupted by a warden restart. The action is
+    /// never repeated, because it may already have run.
     pub(in super::super) fn reconcile_runbook(&mut self, intent: &Receipt) {
         self.runbooks.action = Some(Action::new(intent, intent.seq, false, Saved::default()));
         self.runbooks.interrupted_until = self.now + self.policy.timing.act_timeout;
@@ -251,7 +252,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Restores the state from before an action that did not start.
+    /// Restores the state from before an action that did not start. Gives up on the step or undo after [`MAX_ABORTS`]
+    /// such aborts in a row.
     fn take_back(&mut self, action: &Action, open: &Transaction, why: &str) {
         self.runbooks.saved = action.saved_before.clone();
         self.runbooks.undo_from = self.now + RETRY_DELAY;
@@ -355,7 +357,8 @@ impl<C: StatementCodec> Warden<C> {
 
     /// A subject that was healthy before the step and fails now.
     fn worse_subject(&self, open: &Transaction) -> Option<String> {
-        // Personas run outside k3s, so their failures must not bring back a broken k3s.
+        // For a k3s runbook, ignore failing personas. They run outside k3s, so their failures must not undo a step that
+        // fixed k3s.
         let is_for_k3s = self.subjects[&open.runbook.subject].policy.kind == SubjectKind::K3s;
         let fails = |subject: &&Subject| {
             !(is_for_k3s && subject.policy.kind.persona().is_some())
@@ -392,8 +395,8 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Keeps a step that helped, and ends the transaction and its episode. Refunds the failed ladder steps to the
-    /// subject's budget, but not to the daily limits. Otherwise, if the fault returned, the ladder would use up the
-    /// budget before the runbook could run again.
+    /// subject's budget, but not to the daily limits. Without the refund, if the fault returned, the ladder would use
+    /// up the budget before the runbook could run again.
     fn keep(&mut self, open: &Transaction) {
         let name = &open.runbook.subject;
         let had_fault = !open.healthy_before.contains(&name.to_string());

@@ -38,7 +38,8 @@ pub(super) struct Bench {
     pub(super) cpu: Option<CpuReading>,
     /// Whether the bench answers the warden's requests for CPU readings at once.
     pub(super) cpu_returns: bool,
-    /// While set, the results of disk syncs and of the final check before a repair are held back in `waiting`.
+    /// While set, the warden's journal syncs and its pre-repair reads of a unit get no answer. The answers queue in
+    /// `waiting`.
     pub(super) stalled: bool,
     pub(super) waiting: Vec<WardenInput>,
     invocations: u8,

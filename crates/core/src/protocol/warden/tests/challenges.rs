@@ -83,8 +83,8 @@ fn an_answer_to_an_earlier_challenge_is_rejected() {
 #[test]
 fn a_process_unable_to_run_for_ten_challenges_in_a_row_causes_a_page() {
     let mut bench = Bench::new();
-    // Runs one challenge that times out while otto is blocked on disk. It starts with new votes, because each challenge
-    // discards them, and waits out the minimum delay between two challenges.
+    // Runs one challenge that times out while otto is blocked on disk. Casts new votes first, because each challenge
+    // discards the old votes. If needed, also waits out the minimum delay between two challenges.
     let starved_challenge = |bench: &mut Bench| {
         bench.accuse("otto", FaultClass::Hang);
         if bench.state("otto") != StateName::Challenged {

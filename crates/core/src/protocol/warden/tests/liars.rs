@@ -186,7 +186,7 @@ fn statements_of_an_ended_session_are_still_checked_for_equivocation() {
     let head = Head { persona: persona("lior"), session_key: held.key, seq, digest: Digest([7; 32]) };
     bench.heartbeat_with("vera", &[], vec![head]);
     assert_eq!(bench.shown, std::slice::from_ref(&held));
-    // Resubmit the vote from the ended session. The warden must reject it, and keeps its stored copy only to detect
+    // Resubmit the vote from the ended session. The warden must reject it, although it still keeps a copy to detect
     // equivocation.
     bench.step(WardenInput::Submitted(held));
     assert!(bench.rejected("unknown_session"));
@@ -273,8 +273,8 @@ fn equivocation_after_a_readmission_counts_across_agent_and_warden_restarts() {
     let proof = proof_against_lior(&mut bench);
     bench.step(WardenInput::ProofSubmitted(proof));
     assert!(is_quarantined(&bench));
-    // Open a new session for lior before the readmission. The readmission must not forgive equivocations with this
-    // session's key.
+    // Open a new session for lior before the readmission. Its key stays in use, so the readmission must not forgive
+    // equivocations signed with it.
     bench.open_session("lior", 61);
     assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
     let recovered = readmitted(&bench, "lior");
@@ -293,8 +293,8 @@ fn equivocation_after_a_readmission_counts_across_agent_and_warden_restarts() {
     assert!(is_quarantined(&bench), "its agent was restarted");
 }
 
-/// A faulty agent can show its peers only an earlier session of its current key. A proof that cites that session must
-/// still count.
+/// A faulty agent could open two sessions with one key, and show its peers only the earlier session. A proof that cites
+/// that session must still count.
 #[test]
 fn a_readmission_does_not_forgive_earlier_sessions_of_the_key_still_in_use() {
     let is_quarantined = |bench: &Bench| bench.warden.agents[&persona("lior")].quarantined;
@@ -370,7 +370,7 @@ fn too_many_banned_keys_block_sessions_until_a_readmission() {
 }
 
 /// Lior equivocates again, with a second key, while quarantined. The readmission forgives that too, but the second key
-/// stays banned. Once lior has a new key, resending the proof must not quarantine it.
+/// stays banned. Once lior has a new key, resending the proof must not quarantine lior again.
 #[test]
 fn a_key_that_equivocates_during_quarantine_stays_banned_after_readmission() {
     let burnt = |answer| matches!(answer, Answer::Refused { reason: "burnt_key", .. });

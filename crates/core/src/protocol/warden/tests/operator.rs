@@ -132,8 +132,8 @@ fn a_step_that_needs_approval_waits_for_it_and_then_for_fresh_votes() {
     assert_eq!(bench.acts.len(), 1);
 }
 
-/// An agent that has not yet seen the crash still reports UP. While systemd reports the crash, such verdicts must be
-/// ignored.
+/// An agent that has not yet seen the crash still reports UP. The warden must ignore such verdicts for as long as
+/// systemd reports the crash.
 #[test]
 fn stale_up_verdicts_do_not_cancel_a_pending_approval_request() {
     let mut bench = asking();
@@ -344,7 +344,8 @@ fn an_approval_expires_even_if_one_agent_keeps_reporting_down() {
     assert_eq!((bench.state("otto"), bench.acts.len()), (StateName::AwaitingApproval, 0));
 }
 
-/// One operator's release must not end another operator's hold, for example during a k3s upgrade.
+/// One operator's release of the node must not end a hold that another operator placed on a subject, for example to
+/// upgrade k3s.
 #[test]
 fn releasing_the_whole_node_keeps_holds_on_single_subjects() {
     let mut bench = Bench::new();

@@ -55,8 +55,8 @@ fn outdated_broken_verdicts_just_after_a_repair_do_not_fail_it() {
     assert_eq!((bench.state("otto"), bench.acts.len()), (StateName::Suspect, 1));
 }
 
-/// Agents report `Running` until the first tick ends, for example after a warden restart during a repair. That verdict
-/// must not confirm the repair.
+/// Until a wrapper's first tick ends, agents may report it with the reason `Running`, for example if the warden
+/// restarted during the repair. That verdict must not confirm the repair.
 #[test]
 fn a_repair_for_failing_ticks_is_not_confirmed_until_a_tick_ends() {
     for (class, reason, ends, begins_anew) in [
@@ -380,8 +380,8 @@ fn the_operator_is_paged_about_a_crash_loop_that_no_quorum_votes_on() {
     assert_eq!((bench.acts.len(), bench.pages.as_slice()), (0, ["no_quorum"].as_slice()));
 }
 
-/// The subject is an agent that answers the warden but not its peers, as one that is malicious or has a different
-/// roster may do.
+/// otto's agent answers the warden but not the other agents. An agent may do this if it is malicious or has a different
+/// roster.
 #[test]
 fn a_subject_that_answers_only_the_warden_pages_and_is_not_restarted() {
     let mut bench = Bench::new();
@@ -490,8 +490,8 @@ fn the_operator_is_paged_if_repairs_are_aborted_repeatedly() {
     assert_eq!(bench.pages, ["aborted"]);
 }
 
-/// Otto has crashed, but one vendor reports BROKEN instead. The warden waits much longer before it pages for BROKEN, so
-/// that one report must not delay the page for the crash.
+/// Otto has crashed, but one vendor reports BROKEN instead. A BROKEN fault pages much later than a crash does. That one
+/// report must not delay the page for the crash.
 #[test]
 fn one_vendor_cannot_suppress_the_no_quorum_page() {
     let mut bench = Bench::new();
