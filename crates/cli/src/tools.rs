@@ -7,8 +7,8 @@ use tokio::process::Command;
 use zeta_bft_untrusted as untrusted;
 
 /// Time limit for a system tool. Without it, `systemctl` could wait for ever on the start job of a daemon that keeps
-/// failing.
-const LIMIT: Duration = Duration::from_secs(60);
+/// failing. A slow machine needs over a minute to start the whole committee.
+const LIMIT: Duration = Duration::from_secs(180);
 
 #[derive(Debug, thiserror::Error)]
 #[error("`{command}` {problem}")]
