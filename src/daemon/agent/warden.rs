@@ -18,8 +18,9 @@ use zeta_bft_net::grpc::client::{Backoff, ConnectError, connect_with};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::warden_service_client::WardenServiceClient;
 
-/// Longest wait for the answer to a call.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+/// Longest wait for the answer to a call or a keep-alive ping. It exceeds the warden's own limit for a call, because
+/// reconnecting makes more work for a warden that is already late.
+const ANSWER_LIMIT: Duration = Duration::from_secs(12);
 /// The capacity of the queue of statements for the warden. Dropping the excess is safe, because the next heartbeat
 /// repeats the verdicts.
 const SUBMISSIONS: usize = 256;

@@ -12,8 +12,9 @@ use zbus::proxy::CacheProperties;
 use zbus::{Connection, MatchRule};
 use zeta_bft_policy::types::InvocationId;
 
-/// Timeout for one D-Bus call.
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for one D-Bus call, the same as `systemctl`'s. After a timeout every unit is read again, so a short one would
+/// add work for a systemd that is already late.
+const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 /// The unit that systemd starts when the system shuts down.
 pub(super) const SHUTDOWN: &str = "shutdown.target";
 

@@ -17,6 +17,7 @@ super::tests! {
     power_losses_during_50_repairs_never_run_an_action_twice,
     a_reboot_in_the_middle_of_an_episode_ends_in_a_healthy_node,
     repairs_work_after_dbus_polkit_and_systemd_restart,
+    daemons_stay_connected_to_a_slow_systemd,
     crashes_are_repaired_on_a_full_disk,
     a_unit_that_starts_instantly_is_recorded_as_repaired,
     stopping_and_killing_k3s_restarts_no_zeta_unit,
@@ -223,6 +224,18 @@ fn repairs_work_after_dbus_polkit_and_systemd_restart(stage: &'static Stage) -> 
         assert!(history.iter().all(|entry| entry["subject"] == "worker"), "something else was touched: {history:?}");
     }
     node.verify();
+    Ok(())
+}
+
+fn daemons_stay_connected_to_a_slow_systemd(stage: &'static Stage) -> Result<(), Unavailable> {
+    let node = Node::healthy_with(stage, &Config::acting())?;
+    // `disable` makes every daemon read its units again, and then reloads systemd. The generator makes that reload slow.
+    node.sh("mkdir -p /etc/systemd/system-generators && cd /etc/systemd/system-generators \
+             && printf '#!/bin/sh\nsleep 7\n' >slow && chmod +x slow && systemctl disable getty@tty1.service")
+        .expect_ok();
+    node.await_healthy();
+    assert_eq!(node.sh("journalctl | grep 'no connection to systemd'").out, "");
+    assert!(node.history().is_empty());
     Ok(())
 }
 
