@@ -57,6 +57,7 @@ pub(super) const HEADERS: u32 = 8 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The only method without a response timeout: it responds when its request stream ends.
 const UNTIMED: &str = "/zeta.bft.v1.WardenService/Submit";
+const CHALLENGE: &str = "/zeta.bft.v1.WardenService/Challenge";
 /// Methods that accept large messages. Each checks its caller before reading. The first two carry signed statements and
 /// accept only an agent's main process. `HostService.Run` carries a persona's memory and accepts only a guard post.
 const LARGE: [&str; 3] = [UNTIMED, "/zeta.bft.v1.PeerService/Exchange", "/zeta.bft.v1.HostService/Run"];
@@ -80,14 +81,20 @@ pub(super) async fn limit<K: Ord + Send + Sync + 'static>(request: Request, next
     let Some(client) = request.extensions().get::<Client<K>>() else {
         return Status::unauthenticated("cannot identify the caller").into_http();
     };
+    let listed = client.refusals.clone().zip(client.peer);
+    let record_refusal = || listed.iter().for_each(|(refusals, peer)| refusals.add(peer.pid, clock::now()));
     let Some(call) = client.place.begin_call().map(Arc::new) else {
-        if let (Some(refusals), Some(peer)) = (&client.refusals, client.peer) {
-            refusals.add(peer.pid, clock::now());
-        }
+        record_refusal();
         return Status::resource_exhausted("too many concurrent calls").into_http();
     };
     let path = request.uri().path();
     let (large, timed) = (LARGE.contains(&path), path != UNTIMED);
+    // The warden opens a challenge stream only after systemd has identified the caller, which can be slow or fail. Count
+    // the caller as refused meanwhile, so that it is not restarted for ignoring a challenge that it could not receive.
+    let wants_challenges = path == CHALLENGE;
+    if wants_challenges {
+        record_refusal();
+    }
     let request = request.map(|body| counted(if large { body } else { buffered(body) }, Arc::clone(&call)));
     let answer = if timed {
         tokio::time::timeout(TIMEOUT, next.run(request))
@@ -96,6 +103,9 @@ pub(super) async fn limit<K: Ord + Send + Sync + 'static>(request: Request, next
     } else {
         next.run(request).await
     };
+    if wants_challenges {
+        record_refusal();
+    }
     answer.map(|body| counted(body, call))
 }
 

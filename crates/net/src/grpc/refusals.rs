@@ -1,4 +1,5 @@
-//! The processes that a server refused recently because of its own limits.
+//! The processes that a server refused recently because of its own limits, or that recently asked for a challenge
+//! stream and may not have got one.
 //!
 //! A refused process cannot receive the warden's liveness challenges, so its silence is no evidence of a hang.
 

@@ -54,6 +54,19 @@ async fn both_ends_get_each_others_peer_credentials() {
 }
 
 #[tokio::test]
+async fn a_process_that_cannot_open_a_challenge_stream_counts_as_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("warden.sock");
+    let server = serve(&path, 0o600, [me().uid], &[SERVICE_NAME], echo(), KEEP_ALIVE).unwrap();
+    let is_refused = || server.refusals().includes(me().pid, zeta_bft_host::clock::now());
+    asked(&path).await;
+    assert!(!is_refused());
+    let mut client = v1::warden_service_client::WardenServiceClient::new(connect(&path).await.unwrap().channel);
+    client.challenge(tokio_stream::empty()).await.unwrap_err();
+    assert!(is_refused());
+}
+
+#[tokio::test]
 async fn a_socket_in_use_is_never_taken_over_and_a_stale_one_is_replaced() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("wrap.sock");
