@@ -15,7 +15,7 @@ use zeta_bft_harness::relay::Sink;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::MAX_MESSAGE;
-use zeta_bft_net::grpc::client::{ConnectError, connect};
+use zeta_bft_net::grpc::client::{ConnectError, connect_quietly};
 use zeta_bft_net::v1::host_service_client::HostServiceClient;
 use zeta_bft_net::v1::{LatestRequest, QuorumView, RunRequest, TickName};
 use zeta_bft_untrusted as untrusted;
@@ -43,7 +43,8 @@ pub(super) struct Call {
 }
 
 pub(super) async fn client(paths: &Paths, member: &PersonaId) -> Result<HostServiceClient<Channel>, ConnectError> {
-    let channel = connect(&paths.wrapper_socket(member)).await?.channel;
+    // Closing the connection kills the running tick, so a wrapper that is a few seconds late must not time out.
+    let channel = connect_quietly(&paths.wrapper_socket(member)).await?.channel;
     Ok(HostServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
 }
 

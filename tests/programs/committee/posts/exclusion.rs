@@ -43,6 +43,18 @@ fn other_guard_posts_keep_running_ticks_while_one_post_and_the_warden_are_frozen
 }
 
 #[test]
+fn a_tick_survives_a_wrapper_that_is_late_by_several_seconds() {
+    let node = start("");
+    let tick = await_long_tick(&node, "otto");
+    let same_tick_runs = || is_running(&node, "otto") && ticks(&node, "otto").pop().unwrap().instance == tick.instance;
+    // Stall the agents too, as an overloaded node would. Otherwise they would have the wrapper restarted.
+    let frozen = Frozen::new(&["otto/agent", "lior/agent", "vera/agent", "otto"].map(|subject| node.pid(subject)));
+    node.holds_for(Duration::from_secs(5), "the tick runs during the stall", same_tick_runs);
+    drop(frozen);
+    node.holds_for(Duration::from_secs(2), "the tick runs after the stall", same_tick_runs);
+}
+
+#[test]
 fn a_damaged_scheduler_state_file_ends_a_failover_without_running_a_persona_twice() {
     let node = start("");
     set(&node, "down-anthropic");
