@@ -20,9 +20,9 @@ use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 pub enum State {
     /// It has been activating for a long time.
     Starting,
-    /// It is active, but a server fails /readyz or an agent's node is not Ready.
+    /// It is active, but a server fails /readyz or a worker's node is not Ready.
     Unready,
-    /// It is an active agent whose node's Ready condition is Unknown, while a server answers from its host.
+    /// It is an active worker whose node's Ready condition is Unknown, while a server answers from its host.
     CutOff,
     /// It keeps exiting, and systemd keeps restarting it.
     CrashLoop,

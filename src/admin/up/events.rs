@@ -68,6 +68,10 @@ async fn report_views(paths: &Paths) -> Infallible {
                 if results.newest_runbook_receipt > reported.runbooks_until {
                     reported.update_runbooks(paths, results.newest_runbook_receipt).await;
                 }
+                if view.subjects.iter().any(|subject| subject.held_by.is_some()) {
+                    let all = runbooks::read(paths).into_iter().flat_map(|status| status.runbooks);
+                    reported.with_runbooks = all.map(|it| it.runbook.subject.to_string()).collect();
+                }
                 reported.update(&view).iter().for_each(|line| tracing::info!("{line}"));
             }
         }
@@ -103,6 +107,8 @@ struct Reported {
     since_ms: u64,
     /// The journal position up to which runbook events have already been logged.
     runbooks_until: u64,
+    /// The subjects that have a runbook.
+    with_runbooks: Vec<String>,
     had_quorum: bool,
     /// The last reported state of each topic that is not in its normal state.
     states: BTreeMap<Topic, String>,
@@ -209,6 +215,10 @@ impl Reported {
     fn update_pause(&mut self, view: &QuorumView, subject: &SubjectView) {
         let (name, topic) = (&subject.name, Topic::Pause(subject.name.clone()));
         match (subject.held_by.as_deref(), wording::repair(subject, view.threshold as usize, false, false)) {
+            (Some(cause @ "ladder"), _) if self.with_runbooks.contains(name) => {
+                let line = format!("{name}: no repair step is left, but a runbook may follow. See `zeta-bft runbooks`");
+                self.enter(topic, cause, line);
+            }
             (Some(cause @ ("ladder" | "budget")), Some(text)) => self.enter(topic, cause, format!("{name}: {text}")),
             (None, _) if progress::is_under_way(subject) => drop(self.states.remove(&topic)),
             (None, _) => self.leave(&topic, format!("{name}: repairs resumed")),
