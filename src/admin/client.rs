@@ -7,7 +7,7 @@ use tonic::transport::Channel;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::MAX_MESSAGE;
-use zeta_bft_net::grpc::client::connect;
+use zeta_bft_net::grpc::client::connect_quietly;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, TicksRequest, TicksResponse};
@@ -17,7 +17,7 @@ pub(super) async fn within<T>(limit: Duration, request: impl Future<Output = Opt
 }
 
 pub(super) async fn inspector(socket: &Path) -> Option<InspectServiceClient<Channel>> {
-    Some(InspectServiceClient::new(connect(socket).await.ok()?.channel).max_decoding_message_size(MAX_MESSAGE))
+    Some(InspectServiceClient::new(connect_quietly(socket).await.ok()?.channel).max_decoding_message_size(MAX_MESSAGE))
 }
 
 pub(super) async fn quorum(paths: &Paths) -> Option<QuorumView> {
@@ -25,6 +25,6 @@ pub(super) async fn quorum(paths: &Paths) -> Option<QuorumView> {
 }
 
 pub(super) async fn ticks(paths: &Paths, persona: &PersonaId) -> Option<Response<TicksResponse>> {
-    let channel = connect(&paths.wrapper_socket(persona)).await.ok()?.channel;
+    let channel = connect_quietly(&paths.wrapper_socket(persona)).await.ok()?.channel;
     WrapperServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE).ticks(TicksRequest {}).await.ok()
 }

@@ -7,6 +7,7 @@ use crate::commands::error::Failure;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 use tonic::transport::Channel;
@@ -14,17 +15,18 @@ use tonic::{Code, Response, Status, Streaming};
 use zeta_bft_core::protocol::types::{NameError, SubjectName};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::MAX_MESSAGE;
-use zeta_bft_net::grpc::client::{ConnectError, connect, connect_quietly};
+use zeta_bft_net::grpc::client::{ConnectError, connect_quietly, connect_with};
 use zeta_bft_net::grpc::tls::{self, Holder, Identity, Material, MaterialError, Place, Wanted};
 use zeta_bft_net::keys;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::operator_service_client::OperatorServiceClient;
 use zeta_bft_status::overview::Overview;
+use zeta_bft_status::problems::slowness;
 
 /// Timeout for a query to a daemon.
 pub const PATIENCE: Duration = Duration::from_secs(2);
-/// Timeout for `status` while the agents report that the node is too slow.
+/// How much longer a query waits for the warden while the agents report that the node is too slow.
 const SLOW_PATIENCE: Duration = Duration::from_secs(15);
 /// Timeout for an operator command, which is answered only after the journal is synced.
 pub(super) const ORDER_PATIENCE: Duration = Duration::from_secs(10);
@@ -112,7 +114,14 @@ pub async fn inspect<T, F>(socket: &Path, question: impl FnOnce(Inspect) -> F) -
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
-    within(PATIENCE, async { ask_over(connect(socket).await?.channel, question).await }).await
+    let is_slow =
+        || socket.ends_with("warden/inspect.sock") && socket.ancestors().nth(2).is_some_and(slowness::is_reported);
+    let keep_alive = if is_slow() { SLOW_PATIENCE } else { PATIENCE };
+    let mut query = pin!(async { ask_over(connect_with(socket, keep_alive).await?.channel, question).await });
+    match within(PATIENCE, &mut query).await {
+        Err(Silence::TimedOut(_)) if is_slow() => within(SLOW_PATIENCE, query).await,
+        answer => answer,
+    }
 }
 
 /// Asks the warden for the committee's status and its list of problems.
@@ -122,16 +131,6 @@ pub(super) async fn ask_overview(paths: &Paths, request: v1::QuorumRequest) -> R
         Ok(Response::new(Overview::of_response(response)))
     };
     inspect(&paths.inspect_socket(), question).await
-}
-
-/// Like [`ask_overview`] for the whole node, but waits as long as a warden on a slow node may need.
-pub(super) async fn ask_slow_warden(paths: &Paths) -> Result<Overview, Silence> {
-    let question = async |mut client: Inspect| {
-        let response = client.quorum(Overview::request(v1::QuorumRequest::default())).await?;
-        Ok(Response::new(Overview::of_response(response)))
-    };
-    within(SLOW_PATIENCE, async { ask_over(connect_quietly(&paths.inspect_socket()).await?.channel, question).await })
-        .await
 }
 
 /// Asks the warden or agent that listens on `socket` for the committee's status.
@@ -203,7 +202,7 @@ where
 {
     let done = block_on(async {
         let given = within(ORDER_PATIENCE, async {
-            let channel = connect(&paths.operator_socket()).await?.channel;
+            let channel = connect_quietly(&paths.operator_socket()).await?.channel;
             let client = OperatorServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
             answer(order(client).await)
         });

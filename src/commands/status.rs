@@ -3,7 +3,7 @@
 mod problems;
 mod since;
 
-use super::ask::{PATIENCE, ask_slow_warden, block_on, json_line, plain, print};
+use super::ask::{PATIENCE, block_on, json_line, plain, print};
 use super::error::Failure;
 use super::terminal::{Terminal, Tone};
 use super::{names, quorum};
@@ -69,15 +69,7 @@ async fn examine(paths: &Paths, subject: Option<&str>) -> (Answer, u8) {
     let (everything, loaded) = (QuorumRequest::default(), zeta_bft_config::load(paths));
     let settings = loaded.as_ref().ok();
     let too_slow = settings.and_then(|settings| slowness::problem(paths, &settings.policy));
-    let overview = async {
-        if too_slow.is_some()
-            && let Ok(overview) = ask_slow_warden(paths).await
-        {
-            return Ok(overview);
-        }
-        quorum::ask_here(paths, &everything).await
-    };
-    let (overview, fleet) = tokio::join!(overview, super::fleet::troubles(paths));
+    let (overview, fleet) = tokio::join!(quorum::ask_here(paths, &everything), super::fleet::troubles(paths));
     let (mut answer, code) = match overview {
         Ok(overview) if overview.view.verified => {
             (of_overview(paths, settings, &overview, subject).await, quorum::exit_code(&overview.view))

@@ -3,7 +3,7 @@
 
 use super::Background;
 use super::overview::Overview;
-use super::problems::{Kind, Problem, Severity, committee};
+use super::problems::{Kind, Problem, Severity, committee, slowness};
 use super::results::Results;
 use super::site::Site;
 use std::collections::BTreeMap;
@@ -103,6 +103,7 @@ impl Tracker {
             let spent = spent_budget(subject, at).or_else(|| state.daily_limits.get(&subject.name).copied());
             problems.extend(spent.and_then(|spent| committee::of_budget(&view, subject, spent)));
         }
+        slowness::explain_symptoms(&mut problems);
         state.fold_start(&mut problems, &view, at.now);
         let problems = state.date(problems, unix_ms);
         let results = state.results.clone().with_spent_ladders(&view);

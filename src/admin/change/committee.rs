@@ -3,7 +3,7 @@
 use super::draft::{Draft, Request};
 use super::roster::KeyOwner;
 use super::services::{Services, State};
-use super::wait::{block_on, wait_until};
+use super::wait::{block_on, patience, wait_until};
 use super::{Failure, Options, refusal};
 use crate::admin::client;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{PersonaView, QuorumView};
 use zeta_bft_posts::{layout, status};
+use zeta_bft_status::problems::slowness;
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// How long a daemon that has just restarted may take to report before it counts as missing.
@@ -24,7 +25,7 @@ const SETTLE: Duration = Duration::from_secs(10);
 const TICK_MARGIN: Duration = Duration::from_secs(2);
 
 pub(crate) fn view(paths: &Paths) -> Option<QuorumView> {
-    block_on(ANSWER_LIMIT, client::quorum(paths)).flatten()
+    block_on(patience(paths, ANSWER_LIMIT), client::quorum(paths)).flatten()
 }
 
 pub(super) fn persona<'a>(view: &'a QuorumView, name: &PersonaId) -> Option<&'a PersonaView> {
@@ -64,7 +65,7 @@ impl Committee<'_> {
             return Ok(());
         }
         let mut problem = None;
-        wait_until(SETTLE, || {
+        wait_until(patience(self.paths, SETTLE), || {
             problem = self.shortage(draft, request, resumed, new_units)?;
             Ok(problem.as_ref().is_none_or(|(_, may_pass)| !may_pass))
         })?;
@@ -124,7 +125,10 @@ impl Committee<'_> {
     /// Waits for running repairs to end. If the warden's key changes, also waits until every repair has an outcome.
     pub(super) fn await_repairs(&self, draft: &Draft) -> Result<(), Failure> {
         let (next, acts) = (&draft.roster, draft.settings.policy.mode == Mode::Act);
-        let Some(first) = view(self.paths) else { return Ok(()) };
+        // On a slow node, a warden that does not answer may still be running a repair. A change to observe mode is
+        // urgent, so it does not wait for such a warden.
+        let may_be_late = || acts && slowness::is_reported(self.paths.run());
+        let Some(first) = view(self.paths).or_else(|| may_be_late().then(QuorumView::default)) else { return Ok(()) };
         let files = [self.paths.roster_of(first.roster_epoch), self.paths.roster()];
         let running = files.iter().find_map(|file| zeta_bft_config::roster::load(file, &Proto).ok());
         let has_new_key = running.is_some_and(|running| running.statement().warden != next.statement().warden);
@@ -146,7 +150,10 @@ impl Committee<'_> {
         };
         let mut announced = false;
         let ended = wait_until(self.options.wait, || {
-            let subjects = view(self.paths).map(|view| view.subjects).unwrap_or_default();
+            let subjects = match view(self.paths) {
+                None if may_be_late() && self.services.state(&Daemon::Warden)? != State::Stopped => return Ok(false),
+                view => view.unwrap_or_default().subjects,
+            };
             let subject = subjects.into_iter().find(|subject| is_open(&subject.state)).map(|subject| subject.name);
             let repair = subject.map(|name| format!("the repair of {name}"));
             let repair = repair.or_else(|| self.services.runs_repair_step().then(|| "a repair step".to_owned()));
@@ -178,7 +185,8 @@ impl Committee<'_> {
             }
             _ => return true,
         };
-        let Some(ticks) = block_on(ANSWER_LIMIT, client::ticks(self.paths, persona)).flatten() else { return false };
+        let limit = patience(self.paths, ANSWER_LIMIT);
+        let Some(ticks) = block_on(limit, client::ticks(self.paths, persona)).flatten() else { return false };
         let ticks = ticks.into_inner();
         let interval = Duration::from_nanos(ticks.interval_ns);
         let is_due_soon = ticks.last.is_some_and(|last| {

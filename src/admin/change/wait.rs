@@ -3,8 +3,16 @@
 use super::Failure;
 use std::time::Duration;
 use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_status::problems::slowness;
 
 const POLL: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(3);
+
+/// Returns `limit`, or five times as much while the agents report that the node is too slow.
+pub(super) fn patience(paths: &Paths, limit: Duration) -> Duration {
+    if slowness::is_reported(paths.run()) { limit * 5 } else { limit }
+}
 
 /// Runs one request on a runtime of its own. `None` if it takes longer than `limit`.
 pub(super) fn block_on<T>(limit: Duration, request: impl Future<Output = T>) -> Option<T> {
@@ -15,12 +23,16 @@ pub(super) fn block_on<T>(limit: Duration, request: impl Future<Output = T>) -> 
 /// Polls until `done` returns true, or returns false after `limit`.
 pub(super) fn wait_until(limit: Duration, mut done: impl FnMut() -> Result<bool, Failure>) -> Result<bool, Failure> {
     let began = clock::now();
+    let mut polled = began;
     while !done()? {
         let waited = clock::now().saturating_since(began);
         if waited >= limit {
             return Ok(false);
         }
-        std::thread::sleep((waited / 50).clamp(POLL, 5 * POLL));
+        // Pause longer after a slow check, so that polling does not starve the daemons that it waits for.
+        let after_slow_check = (clock::now().saturating_since(polled) * 3).min(MAX_PAUSE);
+        std::thread::sleep((waited / 50).clamp(POLL, 5 * POLL).max(after_slow_check));
+        polled = clock::now();
     }
     Ok(true)
 }

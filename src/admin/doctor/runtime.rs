@@ -17,6 +17,7 @@ use zeta_bft_host::files;
 use zeta_bft_host::ownership::{Node, Unread};
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::v1::QuorumView;
+use zeta_bft_status::problems::slowness;
 
 /// How long a local daemon may take to answer.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
@@ -140,6 +141,9 @@ pub fn check(
     }
     match view {
         Ok(view) => sessions(view, paths, &mut section),
+        Err(why) if slowness::is_reported(paths.run()) => {
+            section.error("warden-silent", "warden", format!("{why}; this node is too slow"), slowness::NEXT_STEP);
+        }
         Err(why) if daemons.iter().any(|daemon| daemon.role == Role::Warden && daemon.connected.is_ok()) => section
             .error(
                 "warden-silent",

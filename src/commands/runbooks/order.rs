@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::runbook::{Runbook, to_json};
 use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_net::grpc::client::connect;
+use zeta_bft_net::grpc::client::connect_quietly;
 use zeta_bft_net::runbook_v1::OrderRequest;
 use zeta_bft_net::runbook_v1::runbook_service_client::RunbookServiceClient;
 use zeta_bft_root::step::runbook::trusted_part;
@@ -61,7 +61,7 @@ pub(super) async fn give(node: &Node<'_>, args: &Args, undo: bool) -> Result<(),
 /// Sends the order to the warden. Returns a journal position that precedes all of the order's receipts.
 async fn send(paths: &Paths, request: OrderRequest) -> Result<u64, Failure> {
     let sent = within(ORDER_PATIENCE, async {
-        let channel = connect(&paths.operator_socket()).await?.channel;
+        let channel = connect_quietly(&paths.operator_socket()).await?.channel;
         answer(RunbookServiceClient::new(channel).order(request).await)
     });
     sent.await.map(|response| response.after).map_err(|silence| silence.into_failure().code(1))

@@ -134,6 +134,18 @@ fn a_committee_that_keeps_stalling_says_so_repairs_only_a_crash_and_recovers() {
         stall();
         is_too_slow()
     });
+    std::thread::scope(|scope| {
+        let frozen = Frozen::new(&daemons);
+        let node = &node;
+        let commands = [&["history"][..], &["explain", "otto"], &["hold", "vera", "--reason", "test"]];
+        let waiting = commands.map(|command| scope.spawn(move || node.run(command)));
+        std::thread::sleep(Duration::from_secs(6));
+        drop(frozen);
+        for output in waiting.map(|command| command.join().unwrap()) {
+            assert!(output.status.success(), "a command did not wait for the slow warden: {output:?}");
+        }
+    });
+    assert!(node.run(&["release", "vera"]).status.success());
     let old = node.unit("lior");
     super::process::kill(node.pid("lior"), rustix::process::Signal::KILL);
     node.wait_until(PATIENCE, "lior is restarted", || {

@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_host::clock;
-use zeta_bft_net::grpc::client::connect;
+use zeta_bft_net::grpc::client::connect_quietly;
 use zeta_bft_net::v1::FleetOverrideRequest;
 use zeta_bft_net::v1::fleet_gate_service_client::FleetGateServiceClient;
 use zeta_bft_untrusted as untrusted;
@@ -118,7 +118,7 @@ pub async fn unlock(mut fleet: Fleet, which: Option<&str>, reason: String) -> Re
 }
 
 pub async fn override_slot(paths: &FleetPaths, reason: String) -> Result<ExitCode, Failure> {
-    let connection = connect(&paths.gate_socket()).await;
+    let connection = connect_quietly(&paths.gate_socket()).await;
     let connection = connection.map_err(|error| Failure::new(error).hint("check that the warden is running"))?;
     let mut warden = FleetGateServiceClient::new(connection.channel);
     let answer = tokio::time::timeout(OVERRIDE_LIMIT, warden.r#override(FleetOverrideRequest { reason })).await;

@@ -18,6 +18,9 @@ use zeta_bft_host::{clock, files};
 pub const REWRITE: Duration = Duration::from_secs(5);
 /// An agent's report of running late is ignored once it is older than this.
 const FRESH: Duration = Duration::from_secs(30);
+pub const NEXT_STEP: &str =
+    "Check CPU load, steal time and swapping with `vmstat 1`. The committee recovers by itself.";
+const FILE: &str = "late.json";
 const MAX_BYTES: u64 = 256;
 
 #[derive(Serialize, Deserialize)]
@@ -28,7 +31,7 @@ struct Report {
 }
 
 pub fn file(paths: &Paths, persona: &PersonaId) -> PathBuf {
-    paths.agent_socket(persona).with_file_name("late.json")
+    paths.agent_socket(persona).with_file_name(FILE)
 }
 
 /// Writes an agent's longest recent delay, or removes the file if the agent is on time. May block.
@@ -52,6 +55,24 @@ pub fn problem(paths: &Paths, policy: &Policy) -> Option<Problem> {
     of_delays(delays.collect())
 }
 
+/// Whether two or more agents report that they run late. `run` is the directory that holds their runtime directories.
+pub fn is_reported(run: &Path) -> bool {
+    let directories = run.read_dir().into_iter().flatten().flatten();
+    let of_agents = directories.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"agent-"));
+    of_delays(of_agents.filter_map(|entry| read(&entry.path().join(FILE))).collect()).is_some()
+}
+
+/// While the node is too slow, missing reports and votes are a symptom, so their advice first points to the slowness.
+pub(crate) fn explain_symptoms(problems: &mut [Problem]) {
+    if problems.iter().any(|problem| problem.kind == Kind::TooSlow) {
+        let symptoms = [Kind::Unknown, Kind::NoQuorum, Kind::TooFewVotes];
+        for problem in problems.iter_mut().filter(|problem| symptoms.contains(&problem.kind)) {
+            let advice = problem.next_step.get_or_insert_default();
+            advice.insert_str(0, "First reduce the load: the node is too slow, which can cause this. ");
+        }
+    }
+}
+
 fn of_delays(mut delays: Vec<Duration>) -> Option<Problem> {
     // Use the second longest delay, so that a single agent can neither trigger this problem nor inflate the reported
     // delay.
@@ -63,8 +84,7 @@ fn of_delays(mut delays: Vec<Duration>) -> Option<Problem> {
     };
     let (late, limit) = (delay.as_millis(), SelfHealth::LATE.as_millis());
     let text = format!("this node is too slow: the agents run up to {late} ms late (limit: {limit} ms). {effect}");
-    let next_step = "Check CPU load, steal time and swapping with `vmstat 1`. The committee recovers by itself.";
-    Some(Problem::new(Kind::TooSlow, severity, text, next_step))
+    Some(Problem::new(Kind::TooSlow, severity, text, NEXT_STEP))
 }
 
 #[cfg(test)]
