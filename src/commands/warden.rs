@@ -5,6 +5,7 @@ use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
+use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_config::loaded::{self, Daemon};
@@ -83,8 +84,9 @@ fn follow_mode(settings: &mut Settings) -> impl Future<Output = ()> + use<> {
         if !acts {
             return std::future::pending().await;
         }
+        let mut alarm = Alarm::new();
         loop {
-            tokio::time::sleep(MODE_POLL).await;
+            alarm.next(MODE_POLL).await;
             let paths = paths.clone();
             if tokio::task::spawn_blocking(move || has_changed(&paths)).await.unwrap_or(false) {
                 let mode = if is_suspended { Mode::Act } else { Mode::Observe };

@@ -41,6 +41,11 @@ impl Alarm {
         }
     }
 
+    /// Waits until the uptime is a multiple of `period`. Periodic tasks that wait this way share their wake-ups.
+    pub async fn next(&mut self, period: Duration) {
+        self.until(clock::now().next_multiple_of(period)).await;
+    }
+
     async fn wait(&mut self, at: Timestamp) -> io::Result<()> {
         let timer = self.timer.as_ref().ok_or(io::ErrorKind::Unsupported)?;
         if self.set_for != Some(at) {

@@ -97,9 +97,10 @@ fn open_nonblocking(path: &Path) -> io::Result<File> {
 /// Reads a whole file. Fails with [`ErrorKind::FileTooLarge`] above `limit` bytes, instead of truncating.
 pub fn read_limited(file: File, limit: u64) -> io::Result<Vec<u8>> {
     use std::io::Read as _;
-    let mut bytes = Vec::new();
+    let size = file.metadata()?.len();
+    let mut bytes = Vec::with_capacity(size.min(64 * 1024) as usize);
     // The size check rejects a huge file without reading it. The limited read covers pipes and growing files.
-    if file.metadata()?.len() > limit || file.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
+    if size > limit || file.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
         return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than the limit of {limit} bytes")));
     }
     Ok(bytes)

@@ -5,6 +5,7 @@ use super::pager::{Event, Pager};
 use super::settings::{ConfigFault, Settings};
 use std::sync::Arc;
 use std::time::Duration;
+use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_backend::notice::Topic;
 use zeta_bft_host::{clock, files};
 
@@ -22,6 +23,7 @@ const fn grace(fault: &ConfigFault) -> Duration {
 /// Polls the configuration files until the task is aborted.
 pub(super) async fn watch(settings: Arc<Settings>, pager: Pager) {
     let (mut paged, mut was_invalid, mut since) = (false, None, clock::now());
+    let mut alarm = Alarm::new();
     loop {
         let (settings, lasted) = (Arc::clone(&settings), clock::now().saturating_since(since));
         let poll = move || {
@@ -53,6 +55,6 @@ pub(super) async fn watch(settings: Arc<Settings>, pager: Pager) {
             None if clock::now().saturating_since(since) < RESOLVING => pager.send(Event::Ended(Topic::of_node(CAUSE))),
             _ => {}
         }
-        tokio::time::sleep(POLL).await;
+        alarm.next(POLL).await;
     }
 }

@@ -32,6 +32,7 @@ mod page_socket;
 pub mod pager;
 mod runbooks;
 pub mod settings;
+mod slowness;
 mod staffing;
 mod stalls;
 pub mod subscribers;

@@ -12,12 +12,16 @@ use std::time::Duration;
 use zeta_bft_backend::notice::Topic;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
+use zeta_bft_host::paths::Manager;
 use zeta_bft_status::staffing::{self, MIN_POSTS, Summary};
 
 const POLL: Duration = Duration::from_secs(2);
 /// How long a shortage of guard posts must last before the operator is paged. It is long enough for a crashed post to
 /// restart.
 const GRACE: Duration = Duration::from_secs(10);
+/// How long a new warden waits for the posts to be staffed for the first time. On a slow machine, systemd needs a
+/// minute to start all units.
+const START_GRACE: Duration = Duration::from_secs(120);
 /// After a page, the shortage of guard posts must be over for this long before a new one causes another page.
 const RECOVERY: Duration = Duration::from_secs(60);
 
@@ -54,6 +58,8 @@ struct Alarm {
     current: Option<Shortfall>,
     since: Timestamp,
     paged: Option<Shortfall>,
+    /// No page is sent before this time. It is cleared as soon as enough posts are staffed.
+    starting_until: Option<Timestamp>,
 }
 
 impl Alarm {
@@ -65,7 +71,8 @@ impl Alarm {
         if shortfall < self.paged && lasted >= RECOVERY {
             self.paged = shortfall;
         }
-        let page = shortfall.filter(|_| shortfall > self.paged && lasted >= GRACE);
+        self.starting_until.take_if(|until| now >= *until || shortfall != Some(Shortfall::Posts));
+        let page = shortfall.filter(|_| shortfall > self.paged && lasted >= GRACE && self.starting_until.is_none());
         self.paged = self.paged.max(page);
         page
     }
@@ -81,9 +88,11 @@ pub(super) async fn watch(settings: Arc<Settings>, pager: Pager, metrics: Warden
         }
         return;
     }
-    let mut alarm = Alarm { since: clock::now(), ..Alarm::default() };
+    let starting_until = (settings.paths.manager() == Manager::Systemd).then(|| clock::now() + START_GRACE);
+    let mut alarm = Alarm { since: clock::now(), starting_until, ..Alarm::default() };
     // Start with both pages marked as unresolved, because the previous warden may have left either one open.
     let mut unresolved = std::collections::BTreeSet::from([Shortfall::Vendors, Shortfall::Posts]);
+    let mut timer = zeta_bft_backend::alarm::Alarm::new();
     loop {
         let (paths, read) = (settings.paths.clone(), settings.sources.staffing);
         let summary = tokio::task::spawn_blocking(move || read(&paths, count)).await.unwrap_or_default();
@@ -100,7 +109,7 @@ pub(super) async fn watch(settings: Arc<Settings>, pager: Pager, metrics: Warden
                 pager.send(Event::Ended(Topic::of_node(ended.cause())));
             }
         }
-        tokio::time::sleep(POLL).await;
+        timer.next(POLL).await;
     }
 }
 
@@ -111,7 +120,7 @@ mod tests {
     /// Simulates `phases`, each given as (seconds, staffed, vendors, held, failed over). Returns when each page is
     /// sent.
     fn pages(phases: &[(u64, u32, u32, u32, u32)]) -> Vec<(u64, Shortfall)> {
-        let mut alarm = Alarm::default();
+        let mut alarm = Alarm { starting_until: Some(Timestamp::ZERO + START_GRACE), ..Alarm::default() };
         let seconds = phases.iter().flat_map(|&(length, staffed, vendors_working, held, failed_over)| {
             (0..length).map(move |_| Summary { count: 3, staffed, vendors_working, held, failed_over })
         });
@@ -123,9 +132,14 @@ mod tests {
     #[test]
     fn a_shortage_of_guard_posts_pages_again_only_if_it_worsens_or_recurs() {
         let (full, failover, none) = ((100, 3, 3, 0, 0), (100, 3, 2, 0, 1), (10_000, 0, 0, 0, 0));
-        assert_eq!(pages(&[none, (5, 3, 3, 0, 0), none]), [(10, Shortfall::Posts)]);
+        assert_eq!(pages(&[none, (5, 3, 3, 0, 0), none]), [(120, Shortfall::Posts)]);
         assert_eq!(pages(&[failover, none]), [(10, Shortfall::Vendors), (110, Shortfall::Posts)]);
         assert_eq!(pages(&[failover, full, failover]), [(10, Shortfall::Vendors), (210, Shortfall::Vendors)]);
+    }
+
+    #[test]
+    fn a_slow_start_does_not_page_but_an_outage_soon_after_it_does() {
+        assert_eq!(pages(&[(70, 0, 0, 0, 0), (5, 3, 3, 0, 0), (20, 0, 0, 0, 0)]), [(85, Shortfall::Posts)]);
     }
 
     #[test]

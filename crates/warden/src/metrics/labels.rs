@@ -39,6 +39,7 @@ pub const PAGES: &[&str] = &[
     "journal",
     "journal_waits",
     "config_invalid",
+    "too_slow",
     "stalled",
     "eviction_near",
     "node_condition",
