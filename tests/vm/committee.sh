@@ -6,7 +6,7 @@ configure() { put /etc/zeta-bft/conf.d/50-part.toml; }
 
 start_committee() {
     quietly guest zeta-bft init --refresh
-    quietly guest systemctl enable --now zeta-bft.target
+    quietly guest systemctl enable --no-reload --now zeta-bft.target
     await_healthy
     guest sync
 }

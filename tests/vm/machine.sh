@@ -39,9 +39,12 @@ boot() {
     mkfifo "$dir"/shell.{in,out}
     exec 3<>"$dir/shell.in" 4<>"$dir/shell.out"
     # Periodic writeback is off, so that a missing fsync loses data however late the power is cut.
+    local options='root=/dev/vda rw console=ttyS0 quiet sysctl.vm.dirty_writeback_centisecs=0'
+    # These only save time. With random addresses, QEMU would translate each program again for every process.
+    options+=' norandmaps mitigations=off no_timer_check cryptomgr.notests'
     qemu-system-x86_64 -accel tcg -m 1024 -smp 1 -nodefaults -nic none -display none -no-reboot \
         -kernel "$VM_IMAGE/kernel" -initrd "$VM_IMAGE/initrd" \
-        -append 'root=/dev/vda rw console=ttyS0 quiet no_timer_check cryptomgr.notests sysctl.vm.dirty_writeback_centisecs=0' \
+        -append "$options" \
         -drive "file=$dir/disk,if=virtio,format=qcow2" \
         -drive "file=$VM_RUN/files.tar,if=virtio,format=raw,readonly=on" \
         -chardev "file,id=console,path=$dir/console,append=on" -serial chardev:console \
@@ -58,16 +61,17 @@ cut_power() {
     qemu=''
 } 2>/dev/null
 
-# Prints the output of the guest's shell, and returns the command's exit status.
+# Prints the output of the guest's shell, and returns the command's exit status. It reads the whole reply first, because
+# a caller that closes its pipe early would otherwise leave the rest for the next command.
 read_reply() {
-    local line
+    local line reply=''
     while IFS= read -r -t "$limit" -u 4 line; do
         printf '%s\n' "$line" >>"$dir/commands"
         if [[ $line == *'@@exit '* ]]; then
-            printf %s "${line%@@exit *}"
+            printf %s "$reply${line%@@exit *}"
             return "${line##* }"
         fi
-        printf '%s\n' "$line"
+        reply+=$line$'\n'
     done
     say "FAILED: the guest did not answer within $limit s" >&2
     # This may be a subshell whose failure the caller expects, so end the whole part.
