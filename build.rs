@@ -43,7 +43,8 @@ fn commit() -> Option<String> {
     git(&["describe", "--always", "--dirty", "--exclude=*"])
 }
 
-/// Whether a program that is linked with `option` runs here. gold, and glibc before 2.36, do not support packed relocations.
+/// Whether a test program links with the linker option `option` and then runs on this machine. This detects support for
+/// packed relocations, which the gold linker and glibc before 2.36 lack.
 fn can_link_with(option: &str) -> Option<bool> {
     let variable = |name| std::env::var(name).ok();
     let (source, program) = (format!("{}/probe.rs", variable("OUT_DIR")?), format!("{}/probe", variable("OUT_DIR")?));

@@ -16,7 +16,8 @@ pub fn is_on(number: usize) -> bool {
 }
 "#;
 
-/// Creates or updates the copy. Unchanged files are not touched, so that Cargo does not rebuild them.
+/// Copies the sources to `at`, with all mutants inserted. Files that are already up to date are not touched, so that
+/// Cargo does not rebuild them.
 pub fn make(at: &Path) {
     let mut files = BTreeMap::new();
     for part in PARTS {

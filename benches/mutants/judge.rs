@@ -12,7 +12,8 @@ use zeta_bft::clock;
 /// A test suite that is run against each mutant.
 pub struct Judge {
     pub name: &'static str,
-    /// The Cargo test target. The library's unit tests are in `zeta_bft_core`.
+    /// The name of the Cargo test target that holds this suite. For the core library's unit tests, the name is
+    /// `zeta_bft_core`.
     target: &'static str,
     /// Extra Cargo arguments for building this suite.
     settings: &'static [&'static str],

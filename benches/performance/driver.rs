@@ -14,7 +14,8 @@ const REST: Duration = Duration::from_millis(200);
 /// The pause before the benchmark simulates a hang with SIGSTOP. It lets the committee become idle, as it would be
 /// before a real hang.
 const REST_BEFORE_STOP: Duration = Duration::from_millis(1200);
-/// The pause before each query of a signalled service's state, so that running `systemctl` does not slow the repair.
+/// After killing or stopping a service, wait this long before each check for its new process, so that running
+/// `systemctl` does not slow the repair.
 const HANDS_OFF: Duration = Duration::from_millis(150);
 /// A service that has not restarted within this time fails the trial.
 const PATIENCE: Duration = Duration::from_secs(60);

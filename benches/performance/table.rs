@@ -6,7 +6,8 @@ use std::fmt;
 pub struct Table(Vec<String>);
 
 impl Table {
-    /// Adds a result. `peer` is the baseline's name and value; `target` is the highest acceptable ratio.
+    /// Adds a row that compares our result with a baseline. `peer` is the baseline's name and value. `target` is the
+    /// highest acceptable ratio of our value to the baseline's.
     pub fn ratio(&mut self, what: &str, unit: &str, ours: f64, peer: (&str, f64), target: Option<f64>) {
         let (name, theirs) = peer;
         let ratio = ours / theirs;

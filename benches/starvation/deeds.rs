@@ -18,8 +18,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 const RECOVERY: Duration = Duration::from_secs(240);
 /// A suspicion this soon after recovery is not counted as false, since reports take time to spread.
 const GRACE: Duration = Duration::from_secs(1);
-/// A serf suspicion this soon after recovery is not counted as false. Longer than [`GRACE`], because serf's gossip is
-/// slower.
+/// Like [`GRACE`], but for serf: suspecting a process this soon after it recovered is not counted as a false alarm. It
+/// is longer because serf's gossip is slower.
 const RING_GRACE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]

@@ -9,11 +9,12 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-/// The open-file limit of every committee and serf process. An idle warden uses 24.
+/// The open-file limit that this benchmark sets for each zeta-bft and serf process. For comparison, an idle warden has
+/// 24 files open.
 pub const FILES: u8 = 40;
-/// How long the flooding connections stay open, and then how long they stay closed. The warden reads an unresponsive
-/// process's CPU time twice, one challenge timeout apart. With this period, one of the two reads happens while the
-/// connections have used up the warden's file descriptors.
+/// How long the flooding connections stay open, and then how long they stay closed. The aim is to disturb the warden's
+/// check of a hang, which reads the process's CPU time twice, one challenge timeout apart. With this period, the warden
+/// has no free file descriptor for one of the two reads.
 const CROWDED: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

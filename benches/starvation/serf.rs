@@ -65,7 +65,8 @@ impl Ring {
         super::process::kill(self.pid(index), signal);
     }
 
-    /// The time by which both other members had reported member `index` as failed, after `since`. `None` until then.
+    /// When the second of the two other serf members reported member `index` as failed. Reports before `since` are
+    /// ignored. `None` until both have reported it.
     pub fn failed(&self, index: usize, since: Duration) -> Option<Duration> {
         let said = self.said();
         let first = |by: usize| {
@@ -76,8 +77,8 @@ impl Ring {
         others(index).try_fold(Duration::ZERO, |latest, by| first(by).map(|at| latest.max(at)))
     }
 
-    /// Whether both other members see member `index` as alive: the last join or failure that each logged for it is a
-    /// join. Waiting for new joins would not work, because a member logs a rejoin only if it had reported the failure.
+    /// Whether both other serf members see member `index` as alive, meaning that neither has logged its failure since
+    /// its last join. The join need not be recent, because a member that never noticed a failure logs no rejoin.
     pub fn is_known(&self, index: usize) -> bool {
         let said = self.said();
         let last =
@@ -115,8 +116,8 @@ fn others(index: usize) -> impl Iterator<Item = usize> {
 
 fn member(index: usize, log: &Log) -> Child {
     let place = |base: u16, index: usize| format!("127.0.0.1:{}", usize::from(base) + index);
-    // Plain `ulimit -n` sets the hard limit as well as the soft one. Both are needed, because Go programs raise their
-    // soft limit.
+    // Limit serf's open files with plain `ulimit -n`, which sets the hard limit too. A soft limit alone would not hold,
+    // because Go programs raise it.
     let mut serf = Command::new("sh");
     serf.args(["-c", &format!("ulimit -n {FILES} && exec serf \"$@\""), "serf"]);
     serf.args(["agent", "-profile=local", "-log-level=info", "-node", MEMBERS[index], "-retry-interval=1s"]);
@@ -127,7 +128,7 @@ fn member(index: usize, log: &Log) -> Child {
     let mut child = serf.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("serf runs");
     let out = child.stdout.take().expect("a pipe");
     let log = Arc::clone(log);
-    // The thread ends when the member closes its output.
+    // The thread ends when the serf process closes its output.
     std::thread::spawn(move || {
         for line in BufReader::new(out).lines().map_while(Result::ok) {
             let Some((what, of)) = read(&line) else { continue };

@@ -19,7 +19,8 @@ const USERS: &[&str] = &[
     "zeta-bft-vera",
 ];
 
-/// Fuzzes the configuration loader. The first byte selects the system paths or a `--dir` directory.
+/// Fuzzes the configuration loader. The first input byte chooses between the system-wide paths and those of `--dir`.
+/// The rest is the text of the configuration files.
 pub(crate) fn config(data: &[u8]) {
     let Some((node, text)) = data.split_first() else { return };
     // Skip invalid UTF-8, which the program rejects before parsing.

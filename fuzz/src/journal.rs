@@ -155,11 +155,12 @@ fn carried_over(
     assert!(head.seq > before.head.seq || records.is_empty());
 }
 
-/// Writes a journal from a script, then truncates and corrupts it. The script has the cut offset, the corrupted offset
-/// and an XOR mask, followed by pairs of a record kind and a payload.
+/// Writes a journal as the fuzz input directs, then truncates it and corrupts it. The input holds the offset to
+/// truncate at, the offset to corrupt and an XOR mask, followed by (record kind, payload) pairs.
 fn written(mut data: Reader<'_>) {
     let (disk, mut journal) = empty();
-    // Track each record's offset, and which record had last been synced when that record was written.
+    // `places` holds each record's file offset and the last sequence number synced before it was written. It is used
+    // below to predict what a reader recovers from a truncated or corrupted file.
     let (mut places, mut durable) = (Vec::new(), 0);
     let (cut, flipped, mask) = (data.u16(), data.u16(), data.byte());
     while !data.0.is_empty() && places.len() < 32 {

@@ -21,10 +21,10 @@ fn known() -> &'static BTreeSet<String> {
     })
 }
 
-/// Strips record counts and positions from a report line, so that a truncated but valid journal still matches a line in
-/// `known`.
+/// Strips record counts and positions from a line of `verify`'s report. A truncated but valid journal then yields the
+/// same lines as the complete one in `known`.
 fn without_numbers(line: &str) -> String {
-    // A roster may be at any position in a journal; only its identity matters.
+    // Drop the roster's position in the journal from the line, and keep only the part that identifies the roster.
     if let Some((_, roster)) = line.split_once(": roster ") {
         return format!("roster {roster}");
     }
@@ -50,8 +50,8 @@ pub(crate) fn verify(data: &[u8]) {
     file(&disk.bytes());
 }
 
-/// Runs `verify` on arbitrary bytes. Asserts that only known signed data is reported as ok, and that the exit code
-/// matches the report.
+/// Runs `verify` on arbitrary bytes. The fuzzer has no signing key, so only data from the known good files may be
+/// reported as ok. The exit code must match the report.
 fn file(data: &[u8]) {
     let report = inspect(roster().clone(), &[("F", data)]);
     assert_eq!(report, inspect(roster().clone(), &[("F", data)]), "verification is deterministic");

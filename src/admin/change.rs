@@ -113,8 +113,8 @@ enum Outcome {
     OnlyCleanedUp,
 }
 
-/// Whether `request` may count as a rerun of the same, interrupted command. Always true, except that `rotate-key
-/// operator` needs the roster to list the key from `--operator-key` already.
+/// Whether `request` may resume an interrupted run of the same command instead of starting afresh. Only `rotate-key
+/// operator` has a condition: the roster must already list the key given with `--operator-key`.
 fn may_be_repeated(paths: &Paths, request: &Request, options: &Options) -> bool {
     let is_in_force = |file: &PathBuf| {
         let roster = zeta_bft_config::roster::load(&paths.roster(), &zeta_bft_core::wire::Proto);

@@ -18,8 +18,8 @@ pub(crate) fn shared_families(settings: &Settings) -> Vec<(String, String)> {
         }
     }
     let mut warnings = Vec::new();
-    // Warn about a shared family only if at least one of its members uses a known CLI, because a plain command may not
-    // run a model at all.
+    // Warn when several personas run models of the same family. At least one of them must use a known AI CLI, because
+    // any other command may not run a model at all.
     for (family, members) in families.iter().filter(|(_, all)| all.len() > 1 && all.values().any(Option::is_some)) {
         let describe = |(id, source): (&&PersonaId, &Option<String>)| {
             format!("{id} ({})", source.as_deref().unwrap_or("by its vendor"))

@@ -99,8 +99,8 @@ impl Found {
         })
     }
 
-    /// Unit drop-ins for a non-default k3s data directory. They let the two repair steps write to that directory, and
-    /// hide its secrets from the collector.
+    /// The systemd drop-ins needed for a non-default k3s data directory. They let the units of k3s's first two repair
+    /// steps write to that directory, and hide its secrets from the collector.
     fn data_drop_ins(&self) -> Vec<(PathBuf, String)> {
         if self.setup.data_dir == Path::new(K3sSettings::DATA) {
             return Vec::new();

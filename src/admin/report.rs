@@ -67,8 +67,8 @@ impl Report {
             let policy = policy.as_ref().filter(|_| matches!(found.health, Health::Failing | Health::Blocked))?;
             sources::crash(paths, policy, subject, limit).await
         };
-        // Ask systemd whether the unit is frozen. In observe mode or during a hold, the warden does not reread the
-        // unit, so its view does not show a freeze.
+        // Ask systemd whether the unit is frozen (`systemctl freeze`). The warden may not know, because it does not
+        // reread the unit's state in observe mode or during a hold.
         let is_frozen = async {
             let Some(policy) = policy.as_ref().filter(|_| found.health == Health::Failing) else { return false };
             sources::is_frozen(paths, policy, subject, limit).await
@@ -108,8 +108,8 @@ impl Report {
         if let Some(remedy) = report.error_line.as_deref().and_then(zeta_bft_harness::login_remedy) {
             report.next_step = progress::next_step(&site.runbooks, view, subject).or_else(|| Some(remedy.to_owned()));
         }
-        // Do not apply the agents' finding to a unit that crashes, because it would replace the unit's own, more useful
-        // error line.
+        // `add_agreed_finding` replaces the error line with what the agents observed. Skip that for an ordinary service
+        // that crashes, because its own error line is more useful.
         let crashes = subject.kind == "unit" && !matches!(found.reason, Some(Reason::ProbeFailed | Reason::WantsHuman));
         if is_k3s_finding(found) && !crashes {
             report.add_agreed_finding(view.threshold as usize);
@@ -133,8 +133,9 @@ impl Report {
         }
     }
 
-    /// Adds the advice and error line from the agents' k3s finding or probe result. At least `threshold` agents must
-    /// give the same advice, so that one agent cannot dictate the next step.
+    /// Adds to this report the advice and the error line that the agents got from checking k3s or probing a service.
+    /// Adds nothing unless at least `threshold` agents give the same advice, so that one agent cannot dictate what the
+    /// operator is told to do.
     fn add_agreed_finding(&mut self, threshold: usize) {
         let same = |look: &LookView| self.looks.iter().filter(|other| other.says == look.says).count();
         let seen = |look: &&LookView| self.looks.iter().filter(|other| other.seen == look.seen).count();
@@ -170,7 +171,8 @@ impl Report {
         lines.into_iter().filter_map(|(label, text)| Some((label, text?))).collect()
     }
 
-    /// The headline and the details, as fields of a page. Text from the subject or from a single agent is quoted.
+    /// The headline and the details, as fields of a page. Text from the subject or from a single agent is untrusted, so
+    /// it is put in quotes.
     fn page_fields(&self) -> Vec<String> {
         let details = self.lines().into_iter().map(|(label, text)| {
             let text = match (label, &self.error_line) {
@@ -207,8 +209,8 @@ impl Report {
     }
 }
 
-/// The k3s changes that a quorum of agents report identically. Requiring a quorum stops one agent from choosing the
-/// undo command that the operator is told to run as root.
+/// What changed in k3s since it was last stable, if a quorum of agents report it identically. The report includes an
+/// undo command for the operator to run as root, so a single agent must not be able to choose it.
 fn agreed_changes(entries: &[LookView], view: &QuorumView) -> Option<Changes> {
     let same = |entry: &LookView| {
         entries.iter().filter(|other| (&other.says, &other.seen) == (&entry.says, &entry.seen)).count()
@@ -217,7 +219,8 @@ fn agreed_changes(entries: &[LookView], view: &QuorumView) -> Option<Changes> {
     Some(Changes { what: zeta_bft_untrusted::line(&entry.says), way_back: zeta_bft_untrusted::line(&entry.seen) })
 }
 
-/// The changes since this node's k3s was last stable. The error says why they cannot be determined.
+/// Asks the agents what has changed on this node since k3s was last healthy for a sustained period. The error is a
+/// message that says why this cannot be determined.
 pub(crate) async fn k3s_changes(paths: &Paths, limit: Duration) -> Result<Option<Changes>, &'static str> {
     let view = client::within(limit, client::quorum(paths)).await.ok_or("the warden does not answer")?;
     let k3s = view.subjects.iter().find(|subject| subject.kind == "k3s").ok_or("it guards no k3s")?;

@@ -68,8 +68,9 @@ pub(crate) fn of_policy(policy: &Policy, k3s_data: impl Fn(&SubjectName) -> Path
 pub(crate) fn save(paths: &Paths) -> io::Result<()> {
     fallback::save_when_settled(paths)?;
     let compiled = store(paths).recompile()?;
-    // Do not save the policy until the node has a roster and the fallback copy of the configuration is up to date. The
-    // executor stops retrying this function once the policy is saved, so an outdated copy would stay outdated.
+    // Save the policy only once the node has a roster and the saved copy of the last valid configuration is up to date.
+    // The executor retries this function only until the policy is saved. Saving it sooner would leave that copy
+    // outdated.
     if !paths.roster().exists() || fallback::is_behind(paths) {
         return Ok(());
     }

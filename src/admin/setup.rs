@@ -71,7 +71,7 @@ pub fn is_initialised(paths: &Paths) -> bool {
     paths.roster().exists()
 }
 
-/// Sets up a node or a `--dir` directory. `node_toml` is written only if there is no `node.toml` yet.
+/// Sets up a node or a `--dir` directory. A missing `node.toml` is created with the text `node_toml`.
 ///
 /// # Errors
 /// Nothing is written if the configuration is invalid. After any other error the call can be repeated.
@@ -135,8 +135,8 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupEr
     roster::write(&paths.roster(), &envelope)?;
     written.push(paths.roster());
     if paths.manager() == Manager::Systemd {
-        // Save the last valid configuration before any daemon runs. If saving fails, the executor retries and reports
-        // the error.
+        // Save a fallback copy of this valid configuration before any daemon runs. An error can be ignored here,
+        // because the executor tries again and reports it.
         let _ = config::fallback::save(paths);
     }
     Ok(Initialised { settings, roster, written })

@@ -167,7 +167,8 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// `address` is a host and port. `folder` is a directory created by `certify --inspector`.
+    /// Prepares to query a remote node at `address`, a host and port. `folder` holds the client's key and certificate,
+    /// as created by `zeta-bft certify --inspector`.
     pub async fn new(address: &str, folder: &Path) -> Result<Self, Failure> {
         let mut found = tokio::net::lookup_host(address).await.map_err(|error| {
             Failure::new(format!("{address}: {error}")).hint("give a host and port, such as 10.0.0.1:9484").code(3)
@@ -206,7 +207,7 @@ where
             let client = OperatorServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
             answer(order(client).await)
         });
-        // After a timeout the command may still take effect; `quorum` shows whether it did.
+        // After a timeout, the warden may still carry out the command. `zeta-bft quorum` shows whether it did.
         given.await.map_err(|silence| silence.into_failure().code(1))
     })?;
     print(&Terminal::stdout().fit(&format!("{}\n", plain(&done.text))))?;

@@ -17,10 +17,10 @@ use zeta_bft_host::clock;
 const ERRORS_ONLY: [&str; 3] =
     ["zeta_bft::daemon::agent::event_loop", "zeta_bft::daemon::agent::warden", "zeta_bft_wrapper::tick"];
 
-/// This process's name in warnings and errors. Set only if the brief log is selected.
+/// This process's name, as shown in warnings and errors. Set only if this log format is in use.
 static PROCESS: OnceLock<String> = OnceLock::new();
 
-/// Selects the brief log for this process. Call it before the log is started.
+/// Makes this process log in the brief format, under the name `process`. Call this before logging is initialised.
 pub(super) fn select(process: &str) {
     PROCESS.get_or_init(|| process.to_owned());
 }

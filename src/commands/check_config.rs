@@ -81,8 +81,9 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Summarises the configuration, including how many unavailable voters (eligible vendors − q) and mistaken voters (q −
-/// f − 1) the quorum tolerates.
+/// Summarises the configuration, including the quorum's two margins. One is how many voters can be unavailable without
+/// blocking a repair. The other is how many can be mistaken, in addition to f faulty ones, without causing a wrong
+/// repair.
 fn summary(settings: &Settings) -> String {
     let policy = &settings.policy;
     let vendors: BTreeSet<_> = settings.personas.values().map(|persona| &persona.vendor).collect();

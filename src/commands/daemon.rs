@@ -38,8 +38,8 @@ impl LogFormat {
     }
 }
 
-/// Starts the log on standard error. Unless the brief log is selected, `RUST_LOG` sets the filter, which defaults to
-/// `info`.
+/// Starts logging to standard error. `RUST_LOG` sets the filter (default `info`), except in the short format that
+/// `zeta-bft up` uses.
 pub fn start_log() {
     start_log_to(|| log::Stderr, Terminal::stderr().has_colour());
 }
@@ -52,7 +52,7 @@ pub(super) fn start_log_to(writer: impl for<'a> MakeWriter<'a> + Send + Sync + '
     if log::is_structured() {
         return log::start_structured(filter, process, writer);
     }
-    // Ignore write errors, which would otherwise end the process.
+    // Set `log_internal_errors(false)`, because otherwise a failed write to the log would end the process.
     let text = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).log_internal_errors(false);
     let _ = match process {
         Some(process) => text.event_format(brief_log::Brief { process }).try_init(),
@@ -90,8 +90,8 @@ where
     })?
 }
 
-/// Returns a daemon's result. If the daemon failed while systemd was waiting for it to become ready, first reports the
-/// failure and pauses, so that a fast restart loop does not keep the boot from finishing.
+/// Delays a daemon's exit after a failed start under systemd: logs the failure, then pauses. A fast restart loop would
+/// otherwise keep the boot from finishing. Any other result is returned unchanged.
 pub fn patiently(ended: Result<ExitCode, Failure>) -> Result<ExitCode, Failure> {
     let failure = match ended {
         Err(failure) if service_manager::awaits_us() => failure,

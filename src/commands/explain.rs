@@ -52,7 +52,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             _ => return Err(silence.into_failure()),
         };
         explain_recorded(paths, &about, recorded, args.json)?;
-        // The history was printed from the journal. Still fail the command if the warden is unreachable.
+        // The history was printed from the journal instead. That is a success if the warden answered but refused the
+        // query, and a failure if the warden could not be reached.
         if silence.is_refusal() { Ok(()) } else { Err(silence.into_failure()) }
     })?;
     Ok(ExitCode::SUCCESS)

@@ -214,7 +214,8 @@ fn reason(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// Runs `zeta-bft fleet`. Without a subcommand, an error has exit code 3.
+/// Runs `zeta-bft fleet`. Without a subcommand it shows the fleet's health. An error then exits with 3, because codes 0
+/// to 2 report the health.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     use Command::{Authorize, Enroll, Init, Join, Key};
     let paths = &FleetPaths(paths.clone());

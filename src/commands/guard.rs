@@ -125,8 +125,8 @@ fn list_runbooks(settings: &config::Settings) {
     }
 }
 
-/// Issues the agents' client certificate, unless it `exists`, and installs its RBAC manifest. If issuing fails, only
-/// warns, because k3s can be guarded without the certificate.
+/// Issues the agents' client certificate for k3s if `exists` is false, and installs its RBAC manifest. A failure to
+/// issue it is only a warning, because k3s can be guarded without the certificate.
 fn issue_credential(found: &Found, exists: bool) -> Result<(), Failure> {
     let server = found.setup.data_dir.join("server");
     if !exists {

@@ -19,7 +19,7 @@ const GROUPS: &[(&str, &[&str])] = &[
 ];
 const UNGROUPED: &str = "Other commands";
 
-/// Each command's examples, as arguments and purpose. `""` is the top level.
+/// The examples in `--help`, as `(command, [(arguments, purpose)])`. The command `""` stands for `zeta-bft` itself.
 const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     (
         "",

@@ -108,8 +108,8 @@ fn resolve(paths: &Paths, typed: &str, offline: bool) -> Result<String, Failure>
         return names::subject(paths, typed, 3)
             .map_err(|failure| failure.or_hint("for a subject that is no longer configured, add --offline"));
     }
-    // Keep the typed name if the journal has repairs under it. A removed subject then stays reachable, even if a
-    // current subject's unit has the same name.
+    // If the journal has repairs under exactly this name, use it as typed. Otherwise a removed subject's name could be
+    // taken for the unit name of a current subject, and its history could not be shown.
     let has_repairs =
         |mut trail: Trail| trail.any(|event| matches!(event, Event::Action(entry) if entry.subject == typed));
     let names = Names::subjects(zeta_bft_config::load(paths).ok().as_ref());
@@ -172,7 +172,8 @@ fn list(
                     if args.json { json_line(&entry)? } else { terminal.wrap(&entry.line(), CONTINUED) + "\n" }
                 }
                 Event::Action(entry) if args.is_too_old(&entry.at) => {
-                    // This entry is older than `--since`, so do not warn about gaps that precede it.
+                    // This entry is older than `--since`. Records missing before it are outside the requested period
+                    // too, so do not warn about them.
                     gaps.retain(|(_, last)| *last > entry.seq);
                     continue;
                 }
@@ -183,8 +184,8 @@ fn list(
                 }
                 Event::Unreadable { path, why } => {
                     warn(&format!("history is incomplete: {}: {why}. Restore it from a backup.", path.display()));
-                    // A damaged live journal does not fail the command: the warden pages for it, and the readable part
-                    // is still valid.
+                    // Fail the command only for an archived journal file. If the current journal is damaged, the warden
+                    // already pages about it, and its readable part is still valid.
                     if path != paths.journal() {
                         code = ExitCode::FAILURE;
                     }

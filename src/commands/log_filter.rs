@@ -2,8 +2,8 @@
 
 use tracing_subscriber::EnvFilter;
 
-/// Maps each moved module's current path (without the prefix `zeta_bft`) to its paths in earlier releases (without the
-/// prefix `zeta_bft::`).
+/// Modules that have moved, so that old `RUST_LOG` filters keep working. Each entry is the current path without the
+/// prefix `zeta_bft`, then the former paths without the prefix `zeta_bft::`.
 const MOVED: &[(&str, &[&str])] = &[
     ("::admin::up", &["up"]),
     ("::daemon::agent", &["agent"]),
@@ -40,13 +40,14 @@ pub(super) fn from_env(default: &str) -> EnvFilter {
 fn with_present_paths(filter: &str) -> String {
     let own = filter.split(',').filter_map(|directive| directive.strip_prefix("zeta_bft::"));
     let mut own: Vec<_> = own.map(|rest| rest.split_at(rest.find(['=', '[']).unwrap_or(rest.len()))).collect();
-    // Sort the directives from general to specific, so that the most specific wins: if several map to the same current
-    // module, the last one applies.
+    // Several old module paths can map to the same current module, and then the last directive wins. Sort by length, so
+    // that the most specific directive comes last.
     own.sort_by_key(|(target, _)| target.len());
     let mut directives = Vec::new();
     for (target, level) in own {
         for (present, released) in MOVED.iter().flat_map(|(present, all)| all.iter().map(move |one| (present, one))) {
-            // Log targets match by prefix, so a directive may name the module, a child or a parent.
+            // Log targets match by prefix, so `target` may name the old module `released`, one of its children or one
+            // of its parents. `below` is the rest of a child's path, and is empty otherwise.
             let below = target.strip_prefix(released).or_else(|| released.starts_with(target).then_some(""));
             directives.extend(below.map(|below| format!("zeta_bft{present}{below}{level}")));
         }

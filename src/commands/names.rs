@@ -63,7 +63,8 @@ impl Names {
         names
     }
 
-    /// The personas that are committee members. A persona can also be named by its agent or by either of its units.
+    /// The names of the personas in the committee. A persona's aliases are its agent's name (`otto/agent`) and the unit
+    /// names of its wrapper and agent.
     pub(super) fn personas(settings: &Settings) -> Self {
         let mut names = Self::new("persona");
         for (name, subject) in &settings.policy.subjects {
@@ -148,8 +149,8 @@ impl Names {
         self.spellings.iter().find(|(_, spellings)| spellings.contains(near)).map(|(name, _)| name.as_str())
     }
 
-    /// Resolves `typed`. Also accepts the names that `running` extracts from the warden's view, because the warden may
-    /// still use an older configuration.
+    /// Resolves a name that the user typed. Also accepts names that only the running warden knows, because it may still
+    /// use an older configuration. The callback `running` extracts those names from the warden's status.
     fn resolve_running(
         mut self,
         paths: &Paths,
@@ -175,7 +176,8 @@ fn subjects_of(view: &QuorumView) -> Vec<&String> {
     view.subjects.iter().map(|subject| &subject.name).collect()
 }
 
-/// Resolves a subject of this node. `code` is the exit code if it is unknown. Call this outside a tokio runtime.
+/// Resolves the name that the user typed to a subject of this node. An unknown name fails with exit code `code`. This
+/// blocks, so do not call it inside a tokio runtime.
 pub(super) fn subject(paths: &Paths, typed: &str, code: u8) -> Result<String, Failure> {
     Names::subjects(config::load(paths).ok().as_ref()).resolve_running(paths, typed, code, subjects_of)
 }
@@ -192,15 +194,16 @@ pub(super) fn hold_target(paths: &Paths, typed: Option<String>) -> Result<(Optio
     Ok((typed.map(|typed| names.resolve_running(paths, &typed, 1, subjects_and_held)).transpose()?, plan))
 }
 
-/// Resolves a persona that is a committee member. Call this outside a tokio runtime.
+/// Resolves the name that the user typed to a persona on the committee. This blocks, so do not call it inside a tokio
+/// runtime.
 pub(super) fn persona(paths: &Paths, typed: &str) -> Result<PersonaId, Failure> {
     let names = config::load(paths).map_or_else(|_| Names::new("persona"), |settings| Names::personas(&settings));
     let name = names.resolve_running(paths, typed, 1, |view| view.personas.iter().map(|p| &p.persona).collect())?;
     PersonaId::new(&name).map_err(|error| Failure::new(error).code(BAD_USAGE))
 }
 
-/// Resolves a persona. Accepts an unknown name, because an interrupted command may already have removed that persona
-/// from the configuration.
+/// Resolves a persona name that the user typed. An unknown name is accepted, because an earlier, interrupted command
+/// may already have removed that persona from the configuration.
 pub(super) fn persona_or_former(paths: &Paths, typed: &PersonaId) -> Result<PersonaId, Failure> {
     let names = config::load(paths).map_or_else(|_| Names::new("persona"), |settings| Names::personas(&settings));
     PersonaId::new(&names.resolve_or_keep(typed.as_str(), 1)?).map_err(|error| Failure::new(error).code(BAD_USAGE))

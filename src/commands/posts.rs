@@ -47,7 +47,8 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     memory::run(paths, &persona, memory.show, memory.revert, args.json)
 }
 
-/// The guard posts' plan. `None` without `[posts]`, or if the configuration cannot be loaded.
+/// Loads the `[posts]` configuration, which schedules personas and their failover between vendors (docs/posts.md).
+/// `None` if there is no such table, or if the configuration cannot be loaded.
 pub(super) fn plan(paths: &Paths) -> Option<Plan> {
     Some(zeta_bft_config::load(paths).ok()?.posts?.plan)
 }

@@ -55,7 +55,8 @@ enum Whom<'a> {
     There(Remote),
 }
 
-/// Runs `zeta-bft quorum`. The exit code is 3 if the subject is unknown or the warden's own view is unavailable.
+/// Runs `zeta-bft quorum`. Exits with 3 if the subject is unknown or the warden could not be asked, even if an agent
+/// answered instead.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let local = args.subject.as_deref().filter(|_| args.connect.is_none());
     let mut request = QuorumRequest { subject: local.map(|typed| names::subject(paths, typed, 3)).transpose()? };
@@ -125,7 +126,8 @@ async fn ask(whom: &Whom<'_>, request: &QuorumRequest) -> Result<Overview, Failu
     }
 }
 
-/// Asks this node's warden for its view. Falls back to the unverified view of the first agent that answers.
+/// Asks this node's warden for the committee's status. If the warden does not answer, uses the first agent that does,
+/// and marks the result as unverified.
 pub(super) async fn ask_here(paths: &Paths, request: &QuorumRequest) -> Result<Overview, Failure> {
     let silence = match ask_overview(paths, request.clone()).await {
         Ok(overview) => return Ok(overview),
@@ -149,9 +151,9 @@ pub(super) async fn ask_here(paths: &Paths, request: &QuorumRequest) -> Result<O
     Err(silence.into_failure())
 }
 
-/// Marks an agent's view as unverified, and adds a note that names the agent. The name comes from the agent's TLS key
-/// or socket path, not from its reply, in which it could claim any name. The result has no problem list, because only
-/// the warden is trusted to report problems.
+/// Prepares a status that came from one agent instead of the warden: marks it as unverified, and adds a note that names
+/// the agent. The name comes from the agent's TLS key or socket path, because its reply could claim any name. The
+/// result has no problem list, because only the warden is trusted to report problems.
 fn unverified(agent: &Holder, mut view: QuorumView) -> Overview {
     view.verified = false;
     view.notes.insert(0, format!("unverified: this view comes from {agent} alone"));
@@ -306,7 +308,7 @@ fn row(view: &QuorumView, subject: &SubjectView, personas: &[&str]) -> Vec<Strin
     cells
 }
 
-/// The lines below a subject's row: its votes and its last repair.
+/// Formats the subject's votes and last repair, for printing below its row in the `quorum` table.
 pub fn subject_lines(subject: &SubjectView) -> Vec<String> {
     lines_with(subject, &Results::default())
 }

@@ -58,8 +58,8 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 
 fn target(paths: &Paths, daemon: &str, mut address: SocketAddr, host: Option<&str>) -> Result<String, Failure> {
     if address.port() == 0 {
-        // Take only the port from the address that the daemon announces, because a persona can write its wrapper's
-        // address file and must not choose which host is scraped.
+        // With port 0, the real port comes from the address file that the daemon writes. Ignore the host in that file:
+        // a persona can write its wrapper's file, and must not choose which host is scraped.
         let bound = announced(paths, daemon).ok_or_else(|| {
             Failure::new(format!("{daemon} has port 0 and is not running, so its port is unknown"))
                 .hint("start the committee first, or set fixed ports under [metrics]")

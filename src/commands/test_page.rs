@@ -11,8 +11,8 @@ use zeta_bft_net::v1::{PageResult, TestPageRequest};
 
 /// Extra time for the page unit to start, added to the longest configured limit.
 const START_LIMIT: Duration = Duration::from_secs(45);
-/// The keep-alive timeout. It is longer than usual, because starting all deliveries at once can delay a busy warden's
-/// ping reply.
+/// How long to wait for the warden to answer a keep-alive ping. It is longer than usual, because a busy warden may
+/// answer late while it starts sending the test page to every destination.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
 /// Send a test page to every destination in `[page]`, and show each result.

@@ -51,8 +51,9 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     super::ask::block_on(async {
         let mut folder = folder::take(&paths, &options).await.map_err(explained)?;
         folder.paths = paths.clone().with_fallback();
-        // Save the last valid configuration before any daemon starts, because the previous copy may have drill
-        // settings. Ignore an error here: `keep_saving` below retries and reports it.
+        // Daemons fall back to a saved copy of the last valid configuration. Refresh it before they start, because it
+        // may hold the settings of an earlier `up --drill`. Ignore an error here: `keep_saving` below retries and
+        // reports it.
         let _ = fallback::save(&paths);
         tokio::select! {
             ended = up::run(folder, &dir, verbosity, say) => ended.map_err(explained),

@@ -75,7 +75,8 @@ impl Report {
     }
 }
 
-/// Checks named files in memory, as [`run`] does. Earlier rosters are taken only from the journals among them.
+/// Like [`run`], but verifies in-memory `files`, each given as a name and its contents. Rosters older than `roster` are
+/// looked for only in the journals among these files.
 pub fn inspect(roster: Roster, files: &[(&str, &[u8])]) -> Report {
     let mut lines = Vec::new();
     let mut output = |line| lines.push(line);

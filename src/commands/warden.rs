@@ -65,9 +65,9 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Honours `mode = "observe"` even if the configuration files are otherwise invalid. In that case `settings` come from
-/// the last valid copy, and are switched to observe mode here. The returned future completes when a later edit means
-/// that repairs must be suspended or resumed. The warden must then restart.
+/// If the configuration files are invalid, `settings` come from the last valid copy. The operator must still be able to
+/// stop repairs, so this switches `settings` to observe mode if the invalid files say `mode = "observe"`. The returned
+/// future completes when a later edit suspends or resumes repairs. The warden must then restart.
 fn follow_mode(settings: &mut Settings) -> impl Future<Output = ()> + use<> {
     let (paths, acts) = (settings.paths.clone(), settings.policy.mode == Mode::Act);
     let is_suspended = acts && fallback::forbids_repairs(&paths);

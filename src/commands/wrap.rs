@@ -56,7 +56,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         // command do not show whether the configured CLI works.
         keeper = Keeper::new(members(&settings), &args.persona);
     } else {
-        // Keep a probe that the operator configured, but derive the default one from the new command.
+        // The command line overrides the configured command. The default probe is derived from the command, so
+        // recompute it. Keep a custom probe.
         if persona.probe == default_probe(&persona.command) {
             persona.probe = default_probe(&args.command);
         }

@@ -2,7 +2,8 @@
 
 pub use zeta_bft_root::step::{OUTPUT_MAX, Output, Place, Put, RungError, copy_file, how, move_file};
 
-/// Runs the step with this instance name. Returns the command's output, or a list of the files moved or copied.
+/// Runs the repair step identified by `instance`, the part of its systemd unit name after `@`. Returns the command's
+/// output, or a list of the files moved or copied.
 pub async fn carry_out(settings: &super::config::Settings, instance: &str) -> Result<String, RungError> {
     let (policy, program) =
         (crate::admin::root_policy::of_settings(&settings.current()), std::env::current_exe().unwrap_or_default());

@@ -34,7 +34,7 @@ pub struct Initialised {
     pub written: Vec<std::path::PathBuf>,
 }
 
-/// Sets up a node or a directory. `node_toml` is written if there is no `node.toml` yet.
+/// Sets up the node at `paths`. If it has no `node.toml` yet, creates one with the text `node_toml`.
 pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupError> {
     let setup::Initialised { settings, roster, written } = setup::initialise(paths, node_toml)?;
     Ok(Initialised { settings: Settings::of(settings), roster, written })

@@ -15,8 +15,8 @@ pub struct SimulatedNode {
 }
 
 impl SimulatedNode {
-    /// Creates one node per name. All use the configuration found at `like`, and each gets its own subdirectory of
-    /// `directory`.
+    /// Creates one node per name. All share the configuration loaded from the paths in `like`. Each gets its own
+    /// subdirectory of `directory`.
     pub fn many(like: &Paths, directory: &Path, names: &[String]) -> Result<Vec<Self>, Box<dyn Error>> {
         let settings = zeta_bft_config::load(like)?;
         let mut fleet = settings.fleet.ok_or("the configuration has no [fleet]")?;

@@ -72,7 +72,8 @@ use zeta_bft_status::warnings::Board;
 /// statements by their signatures.
 const SOCKET_MODE: u32 = 0o666;
 
-/// The task name in [`AgentError::Ended`] when the agent exits on purpose, to load a new roster or configuration.
+/// [`AgentError::Ended`] normally names the task that ended. It carries this value instead when the agent exits on
+/// purpose, to load a new roster or configuration.
 pub(crate) const OUTDATED: &str = "configuration";
 
 /// Why an agent failed to start, or exited without being asked to.
@@ -267,8 +268,8 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
     };
     info!(%persona, "agent stopping");
     if ended.is_ok() {
-        // Send STOPPING=1 only if the stop was requested. Otherwise an exit that the agent chose itself would look like
-        // a stop by the operator.
+        // Send STOPPING=1 only if the stop was requested. Sending it when the agent exits by itself would make that
+        // exit look like a stop by the operator.
         notify(&[sd_notify::NotifyState::Stopping]);
     }
     tasks.abort_all();

@@ -8,8 +8,8 @@ use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A script that unpacks the package `$2` into `$1`. If `$3` is set, the script downloads from that Debian suite with
-/// separate package lists.
+/// A script that downloads the Debian package `$2` and unpacks it into the directory `$1`. If `$3` names a Debian
+/// suite, the package comes from there, using temporary apt lists instead of the host's.
 const UNPACK: &str = r#"
 set -eu
 part=$(mktemp -d "$1.XXXXXX"); trap 'rm -rf "$part"' EXIT; cd "$part"
@@ -75,8 +75,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Runs `command` in a new directory that contains `config.yml`. A free loopback address is passed as the value of
-    /// the flag `listen`.
+    /// Runs `command` in a new directory that contains `config.yml`. `listen` is the name of the server's flag for its
+    /// listen address, and is passed with a free loopback address.
     pub fn start(command: &mut Command, config: &serde_json::Value, listen: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("config.yml"), config.to_string()).unwrap();

@@ -91,8 +91,8 @@ impl Webhook {
     }
 }
 
-/// Records and answers one request. Unless a one-time response is set, the body echoes the request line and headers, as
-/// some servers' error pages do.
+/// Records and answers one request. Unless the test has set a one-time response, the response echoes the request line
+/// and headers, as some servers' error pages do.
 fn serve(stream: impl Read + Write, state: &Mutex<State>) -> io::Result<()> {
     let (mut stream, mut head) = (BufReader::new(stream), String::new());
     while stream.read_line(&mut head)? > 2 {}

@@ -10,7 +10,8 @@ use zeta_bft_core::protocol::cpu::{CpuReading, Standing};
 /// Reads the scheduler statistics of process `pid`. Returns `None` if its `/proc` files are unreadable or its state is
 /// unknown.
 pub fn read(pid: u32) -> Option<CpuReading> {
-    // The state must be read before the times: see [`CpuReading::standing`].
+    // Read the state before the times. If the thread is found asleep, `waited` then already includes its last wait for
+    // a CPU.
     let standing = standing(&Stat::from_file(format!("/proc/{pid}/stat")).ok()?)?;
     let times = Schedstat::from_file(format!("/proc/{pid}/schedstat")).ok()?;
     let [ran, waited] = [times.sum_exec_runtime, times.run_delay].map(Duration::from_nanos);

@@ -17,8 +17,9 @@ use zeta_bft_untrusted as untrusted;
 
 /// The `cause` value of a page sent by `zeta-bft test-page`.
 pub const TEST: &str = "test";
-/// Number of files with delivery errors to keep. Must stay below their directory's limit of 64 files. Deleting older
-/// files is safe, because the warden reads each file as soon as the unit that wrote it exits.
+/// A failed page delivery leaves its error in a file for the warden. This many files are kept, which must stay below
+/// their tmpfs's limit of 64 inodes. Deleting older ones is safe, because the warden reads each as soon as the delivery
+/// unit exits.
 const KEPT_FAILURES: usize = 32;
 
 /// Identifies the problem that a page reports. Pages with the same topic are repeats of each other.
@@ -127,8 +128,8 @@ impl<T: Into<String>> From<T> for Undelivered {
     }
 }
 
-/// Asks `zeta-bft up` to deliver a notice. The request uses the same socket as other requests. The reply comes when
-/// delivery has ended.
+/// Asks `zeta-bft up` to deliver a notice. It is sent on the same socket as the other requests to `up`, which replies
+/// once the delivery has succeeded or failed.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct DeliveryRequest {
     pub deliver: Notice,
@@ -144,8 +145,8 @@ fn failures(paths: &Paths) -> PathBuf {
     paths.run().join("page")
 }
 
-/// Saves the reason for a failed delivery, for the warden to read. Runs in the page unit. Also removes old failure
-/// files, because the warden has no permission to delete them.
+/// Saves the reason for a failed page delivery in a file that the warden reads. This runs in the systemd unit that
+/// sends pages. It also removes old failure files, because the warden has no permission to delete them.
 pub fn write_failure(paths: &Paths, number: &str, why: &str) -> io::Result<()> {
     let mut earlier: Vec<_> = std::fs::read_dir(failures(paths))?.flatten().map(|entry| entry.path()).collect();
     earlier.sort();

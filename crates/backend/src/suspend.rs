@@ -33,8 +33,8 @@ impl SuspendWatch {
     }
 }
 
-/// The offset between the clocks. `CLOCK_BOOTTIME` is read first, so that a pause between the readings cannot look like
-/// a suspend.
+/// How far `CLOCK_BOOTTIME` is ahead of `CLOCK_MONOTONIC`, which is the time spent suspended. `CLOCK_BOOTTIME` is read
+/// first, so that a pause between the readings cannot look like a suspend.
 fn clock_offset() -> Duration {
     let boottime = clock::now();
     boottime.saturating_since(clock::monotonic())

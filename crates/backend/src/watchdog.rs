@@ -14,7 +14,7 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// Reads the watchdog interval. If none is set, [`Self::feed`] does nothing.
+    /// Reads systemd's watchdog timeout (`WatchdogSec=`). If none is set, [`Self::feed`] does nothing.
     pub fn begin() -> Self {
         Self { every: sd_notify::watchdog_enabled().map(|limit| limit / 3), fed_at: clock::now() }
     }

@@ -110,8 +110,8 @@ pub fn fault(paths: &Paths) -> Option<Fault> {
     let substitute = match copy.filter(|copy| validate(paths, copy).is_ok()) {
         Some(copy) if says_observe(paths, &copy) => Substitute::ObservingCopy,
         Some(_) => Substitute::Copy,
-        // With no valid saved copy, do not report a file that is not world-readable. The daemons may still be able to
-        // read it through a group.
+        // The only problem found is a file that is not world-readable, and there is no valid saved copy to use instead.
+        // Report no fault, because the daemons may still be able to read the file through a group.
         None if matches!(invalid, Invalid::Private { .. }) => return None,
         None => Substitute::None,
     };
@@ -216,8 +216,8 @@ fn validate(paths: &Paths, sources: &[Source]) -> Result<(), Invalid> {
     }
 }
 
-/// Under systemd, rejects files that are not world-readable. Otherwise root would use those files while the
-/// unprivileged daemons used the saved copy.
+/// Under systemd, rejects configuration files that are not world-readable. The unprivileged daemons could not read them
+/// and would fall back to the saved copy, so their configuration would differ from root's.
 fn check_public(paths: &Paths, sources: &[Source]) -> Result<(), Invalid> {
     if paths.manager() == Manager::Up {
         return Ok(());
@@ -241,7 +241,8 @@ fn first_private(path: &Path) -> Option<PathBuf> {
     directories.find(|directory| lacks(directory, 0o001)).map(Path::to_owned)
 }
 
-/// Whether the last file that sets a mode says `observe`. For an unreadable file, the saved copy's text is used.
+/// Whether the configuration files, which may be invalid, ask for `mode = "observe"`. The last file that sets a mode
+/// decides. An unreadable file is taken from `copy`, the last valid configuration.
 fn says_observe(paths: &Paths, copy: &[Source]) -> bool {
     let saved_names = || copy.iter().skip(1).map(|source| PathBuf::from(&source.name)).collect();
     let fragments = super::files::fragments_in(&paths.conf_d()).unwrap_or_else(|_| saved_names());
@@ -257,8 +258,8 @@ fn says_observe(paths: &Paths, copy: &[Source]) -> bool {
     fragments.into_iter().rev().chain([paths.node_toml()]).find_map(observes).unwrap_or(false)
 }
 
-/// Parses a `mode = ...` line leniently, because its file may be invalid TOML. Returns true if the value contains
-/// `obs`, false if it is `act`, and `None` for any other value or line.
+/// Whether a `mode = ...` line selects observe mode. Parsing is lenient, because the file may be invalid TOML: any
+/// value that contains `obs` counts. Returns `Some(false)` for `act`, and `None` for any other value or line.
 fn line_observes(line: &str) -> Option<bool> {
     let bare = |text: &str| text.trim().trim_matches(['"', '\'']).to_ascii_lowercase();
     let (key, value) = line.split('#').next()?.split_once('=')?;

@@ -43,8 +43,8 @@ use zeta_bft_settings::toml_source::Source;
 /// All files, in merge order.
 type Inputs = zeta_bft_settings::merged::Merged<fragments::Fragment>;
 
-/// Loads `node.toml` and `conf.d/*.toml`, or their last valid copy if they are invalid and `paths` allows a
-/// [`fallback`]. Under systemd, a file that a user other than root can write is invalid.
+/// Loads `node.toml` and `conf.d/*.toml`. If they are invalid and `paths` allows a [`fallback`], loads their last valid
+/// copy instead. Under systemd, a file also counts as invalid if a non-root user can write to it.
 pub fn load(paths: &Paths) -> Result<Settings, ConfigError> {
     check_sources(&fallback::sources_in_force(paths)?, paths, &Users::OfThisMachine)
 }

@@ -68,8 +68,8 @@ impl Snapshot {
 
     /// Whether the daemon that wrote `loaded` must restart to use this snapshot's configuration.
     pub fn outdates(&self, loaded: &Loaded, daemon: &Daemon, paths: &Paths) -> bool {
-        // Under systemd, a new persona requires a restart of every wrapper, because wrappers reserve connections for
-        // each agent's user. Under `zeta-bft up` there is only one user.
+        // Under systemd, each agent has its own user, and a wrapper reserves connections for each of those users.
+        // Adding a persona adds a user, so every wrapper must restart. Under `zeta-bft up` all agents share one user.
         let reserves = matches!(daemon, Daemon::Wrapper(_)) && paths.manager() == Manager::Systemd;
         loaded.digest != self.digest(daemon) || (reserves && !self.personas().is_subset(&loaded.personas))
     }
@@ -119,8 +119,8 @@ fn directory(paths: &Paths, daemon: &Daemon) -> PathBuf {
     })
 }
 
-/// Writes this process's `loaded.json`. Errors are ignored, because they cost only one needless restart at the next
-/// `apply`.
+/// Writes `loaded.json`, which tells `zeta-bft apply` which settings this daemon started with. Errors are ignored,
+/// because they cost only one needless restart at the next `apply`.
 pub fn publish(paths: &Paths, daemon: &Daemon) {
     let write = || -> io::Result<()> {
         let roster = roster::read(&paths.roster()).map_err(io::Error::other)?.digest();
@@ -133,8 +133,8 @@ pub fn publish(paths: &Paths, daemon: &Daemon) {
     let _ = write();
 }
 
-/// Reads the `loaded.json` from the daemon's latest start. A persona can forge its wrapper's file, but that only
-/// affects whether `apply` restarts that wrapper.
+/// Reads `loaded.json`, in which the daemon recorded the settings that it started with. A persona can forge its
+/// wrapper's file, but that only affects whether `apply` restarts that wrapper.
 pub fn read(paths: &Paths, daemon: &Daemon) -> Option<Loaded> {
     let file = files::open_plain(&directory(paths, daemon).join("loaded.json")).ok()?;
     serde_json::from_slice(&files::read_limited(file, MAX_BYTES).ok()?).ok()

@@ -17,7 +17,8 @@ pub const SECRET: &str = "secret";
 pub struct PageSettings {
     /// Every HTTP destination, and the heartbeat.
     pub addresses: BTreeMap<Destination, Address>,
-    /// The time between two heartbeats; `None` if no heartbeat is configured.
+    /// The time between requests to the heartbeat URL, which tell an external monitor that this node is alive. `None`
+    /// if no such URL is configured.
     pub heartbeat_interval: Option<Duration>,
     /// A file of CA certificates to trust in addition to the system's.
     pub ca: Option<PathBuf>,
@@ -107,7 +108,8 @@ impl fmt::Debug for Url {
 pub struct SecretFile {
     /// The path at which the operator stores the secret.
     pub source: PathBuf,
-    /// The path that this process reads: under systemd, the unit's credential copy.
+    /// The path that this process reads. Under systemd, it is the copy of `source` in `$CREDENTIALS_DIRECTORY`.
+    /// Otherwise it is `source` itself.
     pub readable: PathBuf,
 }
 

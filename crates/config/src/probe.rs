@@ -24,7 +24,8 @@ pub struct Probe {
 pub enum Target {
     /// `host` is the value of the `Host` header, and `path` includes the query.
     Http { address: SocketAddr, host: String, path: String },
-    /// Connects and writes `send`. With an empty `expect`, the probe passes without waiting for a reply.
+    /// Connects, writes the text in `send` and checks the reply against `expect`. If `expect` is empty, the probe
+    /// passes without waiting for a reply.
     Tcp { address: SocketAddr, send: String, expect: String },
     /// `argv[0]` is an absolute path.
     Exec { argv: Vec<String> },

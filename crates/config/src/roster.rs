@@ -47,7 +47,8 @@ pub struct RosterKeys<'a> {
     pub personas: BTreeMap<PersonaId, PublicKey>,
 }
 
-/// Signs a roster of the configured personas, f and q. The first roster has epoch 1 and an all-zero `previous`.
+/// Signs a roster of the configured personas, f and q. `epoch` is its version number, starting at 1. `previous` is the
+/// digest of the roster that it replaces, or all zeros for the first.
 pub fn sign(
     settings: &Settings,
     epoch: u64,

@@ -25,9 +25,11 @@ pub struct Settings {
     pub paths: Paths,
     pub cluster: ClusterId,
     pub node: NodeId,
-    /// Number of faulty vendors to tolerate. Used only to sign a new roster.
+    /// Number of faulty vendors to tolerate. It takes effect only when a new roster is signed, because the daemons read
+    /// `f` from the roster.
     pub f: u32,
-    /// Number of vendors that must agree on a repair. Used only to sign a new roster.
+    /// Number of vendors that must agree on a repair. Used only to sign a new roster; the daemons take q from the
+    /// roster.
     pub q: u32,
     pub personas: BTreeMap<PersonaId, PersonaSettings>,
     pub k3s: BTreeMap<SubjectName, K3sConfig>,
@@ -59,8 +61,9 @@ impl Settings {
         Grounds { state: self.paths.state(), k3s: data }
     }
 
-    /// Relaxes the policy for a drill (`up --drill`, `[policy.drill]`). The result of repairing a crash or hang is
-    /// judged within one second, and budgets and cool-downs can be lifted. The policy digest does not change.
+    /// Relaxes the policy for a drill, in which faults are caused on purpose (`up --drill`, `[policy.drill]`). The wait
+    /// before a crash or hang repair is judged shrinks to at most one second. Budgets and cool-downs are lifted if
+    /// requested. The policy digest does not change.
     #[must_use]
     pub fn into_drill(mut self, lift_budgets: bool, lift_cool_downs: bool) -> Self {
         let policy = Arc::make_mut(&mut self.policy);

@@ -15,11 +15,11 @@ use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
 /// How long the operator has to run `apply` before the edit is reported.
 const GRACE: Duration = Duration::from_secs(60);
 
-/// The problem to report at Unix time `now`, if the policy on disk differs from the warden's and the edit is at least
-/// [`GRACE`] old.
+/// Reports a configuration edit that has gone unapplied for at least [`GRACE`], that is, the policy on disk differs
+/// from the warden's. `now` is Unix time.
 pub(crate) fn problem(node: &Node, now: Duration) -> Option<Problem> {
-    // Use the modification time of the last valid copy as the time of the edit, because each valid edit rewrites that
-    // copy.
+    // Find when the configuration was last edited. Each valid edit rewrites the saved copy of the last valid
+    // configuration, so use that copy's modification time.
     let edited = node.paths.last_valid_config().metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
     if now.abs_diff(edited) < GRACE || digest_on_disk(&node.paths, edited)? == node.policy.digest {
         return None;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use zeta_bft_core::protocol::types::{NodeId, PublicKey};
 
-/// How many nodes watch the whole fleet. With a fixed number, etcd's load grows only linearly with the fleet's size.
+/// How many nodes watch every node's status and page for the whole fleet. The number is fixed, so that etcd's load
+/// grows only linearly with the fleet's size.
 const MONITORS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +50,8 @@ impl Enrolment {
         Ok(Self(nodes))
     }
 
-    /// Whether `node` pages for the whole fleet. The first [`MONITORS`] nodes do: servers before workers, then by name.
+    /// Whether `node` is a monitor, which pages for problems anywhere in the fleet. The monitors are the first
+    /// [`MONITORS`] nodes when sorted with servers before workers, then by name.
     pub fn is_monitor(&self, node: &str) -> bool {
         let with = |server| self.0.iter().filter(move |(_, enrolled)| enrolled.server == server);
         with(true).chain(with(false)).take(MONITORS).any(|(name, _)| name == node)

@@ -37,8 +37,8 @@ pub enum IdentityError {
     File { path: PathBuf, problem: String },
 }
 
-/// Loads the status key that `fleet join` installed, or else the key that the fleet process generated at its first
-/// start.
+/// Loads the key that signs this node's status reports. Prefers the key that `fleet join` installed to the one that the
+/// fleet process generated at its first start.
 pub fn load_key(paths: &FleetPaths) -> Result<Option<SigningKey>, IdentityError> {
     for file in [paths.secret(STATUS_KEY), paths.state().join(STATUS_KEY)] {
         match keys::load(&file) {

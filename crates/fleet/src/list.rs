@@ -9,13 +9,13 @@ use super::enrolment::{Enrolment, EnrolmentError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The domain separator for node-list signatures. The CA's key also signs certificates, but a signed list cannot pass
-/// as a certificate: it starts with this domain's length, whereas a certificate starts with 0x30.
+/// The domain separator for node-list signatures. The same CA key signs certificates, but one signature cannot pass for
+/// the other: a list's signed bytes start with this string's length, and a certificate's with the DER tag 0x30.
 pub(crate) const DOMAIN: &[u8] = b"zeta-bft/v1/fleet-list";
 /// The prefix of the comment line in which the enrolment file records its node list's serial.
 const SERIAL_COMMENT: &str = "# node list ";
 
-/// The signed payload. Later versions may add fields.
+/// The fleet's nodes and etcd endpoints, as signed by the fleet's CA. Later versions may add fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeList {
     pub cluster: String,
@@ -28,7 +28,8 @@ pub struct NodeList {
     pub removed_endpoints: BTreeSet<String>,
 }
 
-/// The node list and certificates that a node has applied. Published as part of its status.
+/// Shows which version of the fleet's node list a node uses, and when its certificates expire. Published as part of the
+/// node's status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
     pub list_serial: u64,
@@ -50,7 +51,8 @@ impl NodeList {
     }
 }
 
-/// The serial of the node list from which an enrolment file was written; 0 if the file states no serial.
+/// An enrolment file is generated from the fleet's node list, and a comment in it gives that list's serial number.
+/// Returns that number, or 0 if there is none.
 pub fn serial_of_file(text: &str) -> u64 {
     text.lines().find_map(|line| line.strip_prefix(SERIAL_COMMENT)?.trim().parse().ok()).unwrap_or(0)
 }

@@ -32,8 +32,8 @@ pub struct FleetSettings {
     pub posts: u32,
     /// Time between two status updates.
     pub interval: Duration,
-    /// How long a problem may last before it pages: a repair waiting for a slot, a slot that stays held, or an outage
-    /// of etcd or one of its members.
+    /// How long a fleet problem may last before the operator is paged. This covers a repair that waits for a slot
+    /// (permission to restart k3s), a slot that is not released, and an outage of etcd or one of its members.
     pub page_after: Duration,
     pub metrics: SocketAddr,
 }

@@ -67,7 +67,8 @@ pub struct Claim {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
     pub slot: SlotId,
-    /// The key's etcd revision. Writes compare both revision and value, because a restored etcd reuses revisions.
+    /// The key's etcd revision. A conditional write checks the value as well as the revision, because etcd reuses
+    /// revision numbers after a restore from backup.
     pub revision: i64,
     pub value: Vec<u8>,
 }
@@ -89,7 +90,8 @@ impl Held {
     }
 }
 
-/// The record that `fleet unlock` writes. It tells the former holder not to take the slot again.
+/// The record that `zeta-bft fleet unlock` writes when it frees a repair slot by force. It tells the node that held the
+/// slot not to take it back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unlock {
     pub claim: Claim,
@@ -144,7 +146,8 @@ pub struct SlotKeeper {
     group: Group,
     capacity: u32,
     memory: Memory,
-    /// The time by which every permission to restart has expired, including those granted by an earlier fleet process.
+    /// The time by which all permissions to restart k3s that the warden was given have expired. This includes those
+    /// granted before this fleet process started.
     grants_end: Timestamp,
 }
 
@@ -157,7 +160,8 @@ impl SlotKeeper {
         self.memory
     }
 
-    /// Records the k3s restarts and recoveries that the warden reports. Works without etcd.
+    /// Records whether k3s has been restarted and has recovered since, according to the warden's `gate` status. This
+    /// updates only local state, so it works while etcd is unreachable.
     pub fn observe(&mut self, gate: &GateStatus) {
         let Some(known) = self.memory.last_restart else { return };
         // Ignore the value 0. A restarted warden reports 0 if the last k3s restart is older than the journal entries
@@ -183,8 +187,8 @@ impl SlotKeeper {
     pub fn step(&mut self, gate: &GateStatus, round: Round<'_>) -> Step {
         let own: Vec<&Held> = round.slots.iter().filter(|held| self.owns(held)).collect();
         if self.memory.last_restart.is_none() {
-            // The saved state is missing. If this node holds a slot, assume that it restarted k3s and k3s has not
-            // recovered yet.
+            // No state was saved, so it is unknown whether this node has used its restart slot. If it holds one, assume
+            // that it restarted k3s and that k3s has not recovered yet.
             (self.memory.last_restart, self.memory.unconfirmed) = (Some(gate.last_restart), !own.is_empty());
         }
         self.observe(gate);

@@ -120,8 +120,8 @@ impl Status {
         serde_json::from_slice(split(value)?.1).ok()
     }
 
-    /// Reads [`Applied`] from a status without verifying it. `None` if the node's version does not support the node
-    /// list.
+    /// Reads which node list and certificates a node has applied, without verifying the signature of its status. `None`
+    /// if the node's zeta-bft version does not support the signed node list.
     pub fn peek_applied(value: &[u8]) -> Option<Applied> {
         let payload: serde_json::Value = serde_json::from_slice(split(value)?.1).ok()?;
         Applied::deserialize(payload.get(APPLIED)?).ok()

@@ -66,8 +66,8 @@ impl Survey {
         let others = self.servers.iter().filter(|(name, _)| *name != node);
         let (up, down): (Vec<_>, Vec<_>) = others.partition(|(name, k3s)| k3s.as_ref().is_some_and(|k| is_up(name, k)));
         let others = up.len() + down.len();
-        // A majority of all servers must stay up. That is impossible with one or two servers, so then require all other
-        // servers.
+        // A majority of all servers must stay up while this one restarts. With only one or two servers that is
+        // impossible, so require just that every other server is up.
         let servers = others + 1;
         let needed = (servers / 2 + 1).min(others);
         (up.len() < needed).then(|| {

@@ -17,7 +17,8 @@ pub struct Switch {
 }
 
 impl Switch {
-    /// Parses a stored record. An unreadable record counts as "on".
+    /// Parses a fleet hold or circuit breaker as stored in etcd. An unreadable record fails safe: it counts as switched
+    /// on.
     pub fn parse(bytes: &[u8]) -> Self {
         serde_json::from_slice(bytes).unwrap_or_else(|_| Self {
             on: true,
@@ -27,7 +28,8 @@ impl Switch {
         })
     }
 
-    /// Builds the next record. Serials are based on the clock, so they still rise after etcd is restored from a backup.
+    /// Builds the record that turns this switch on or off. Its serial number is at least `now_ms`, so serials keep
+    /// rising even after etcd is restored from a backup.
     pub fn next(&self, on: bool, by: &str, reason: &str, now_ms: u64) -> Self {
         let serial = self.serial.saturating_add(1).max(now_ms);
         Self { serial, on, by: by.to_owned(), reason: reason.to_owned(), at_ms: now_ms, until_ms: None }
@@ -37,10 +39,11 @@ impl Switch {
         self.on && self.until_ms.is_none_or(|until| now_ms < until)
     }
 
-    /// Whether this record must be written back to etcd, because etcd has lost it and holds the older record `stored`.
+    /// Whether this node's copy should overwrite `stored`, the record now in etcd. That is needed when etcd has lost a
+    /// newer record, for example after a restore from backup.
     pub fn supersedes(&self, stored: &Self) -> bool {
-        // If `stored` was unreadable, its serial is unknown and it may be newer than this record. Overwrite it only
-        // with a record that is on and never expires, so that a hold is not lifted by mistake.
+        // `parse` turns an unreadable record into one that is on and has serial 0. The real record may be a newer hold,
+        // which must not be lifted by mistake. So overwrite it only with a record that is on and never expires.
         let is_unreadable = stored.on && stored.serial == 0;
         let may_replace = if is_unreadable { self.on && self.until_ms.is_none() } else { self.on || stored.on };
         self.serial > stored.serial && may_replace

@@ -146,7 +146,8 @@ impl FleetView {
     }
 }
 
-/// A warning that names the nodes whose node list is outdated. Those nodes do not know about newly added servers.
+/// Each node keeps its own copy of the fleet's node list. Returns a warning that names the nodes whose copy is
+/// outdated, because they do not know about newly added servers.
 fn outdated_lists(nodes: &[NodeView]) -> Option<String> {
     let reporting = || nodes.iter().filter(|node| node.verified && !node.stale);
     let newest = reporting().filter_map(|node| node.list_serial).max().filter(|serial| *serial > 0)?;

@@ -15,8 +15,8 @@ pub(super) enum Activity<'a> {
     Piece(&'a str),
     /// A message that was too large to keep.
     Unread,
-    /// A tool call. `shows_access` is false if the call is no evidence that the model can run commands or read files,
-    /// as with a planning tool.
+    /// A tool call. `shows_access` is true if its result can show whether the model is able to run commands or read
+    /// files. It is false for a planning tool, for example.
     ToolCall {
         shows_access: bool,
     },
@@ -42,7 +42,8 @@ impl<'a> Activity<'a> {
     }
 }
 
-/// The fields of a result event. One parser reads all formats, because their field names never conflict.
+/// The fields of the JSON event in which a CLI reports its result. One parser serves all CLIs, because their field
+/// names never conflict.
 pub(super) struct Summary<'a> {
     pub answer: Option<&'a str>,
     pub turns: Option<u64>,
@@ -123,7 +124,8 @@ fn gemini(event: &Value) -> Option<Activity<'_>> {
         "message" if event["role"] == "assistant" => Activity::Piece(text(&event["content"])),
         "tool_use" => Activity::call(&event["tool_name"]),
         "tool_result" if event["status"] != "error" => Activity::ToolSucceeded,
-        // Treat an unregistered tool as denied: a headless run does not register tools that need approval.
+        // Treat `tool_not_registered` as a denial, because in headless mode the CLI leaves out the tools that need
+        // approval.
         "tool_result" if matches!(text(&error["type"]), "policy_violation" | "tool_not_registered") => {
             Activity::ToolDenied(text(&error["message"]))
         }

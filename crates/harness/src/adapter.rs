@@ -83,7 +83,8 @@ pub(super) enum Format {
     Agy,
 }
 
-/// Where a CLI prints its plain-text errors. Crashes go to stderr in every layout.
+/// Where a CLI prints the errors that it reports as plain text. If the CLI itself crashes, that output always goes to
+/// stderr.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Layout {
     /// Errors go to stderr, and stdout holds only the answer.

@@ -100,8 +100,9 @@ impl Capture {
     }
 
     fn record(&mut self, adapter: &Adapter, object: &Value) {
-        // If plain text was printed before any event, treat this JSON as part of the model's answer and ignore it. The
-        // exception is JSON with a session id: that is a real event, and the text was only a start-up notice.
+        // Decide whether this JSON is a CLI event. If the output began with plain text, the JSON is taken as part of
+        // the model's answer and ignored. JSON with a session ID is always an event: the text was then only a start-up
+        // notice.
         let session_keys = ["session_id", "sessionId", "thread_id", "conversation_id"];
         let names_session = session_keys.iter().any(|key| result_fields(object)[key].is_string());
         if self.saw_text && self.last_event.is_none() && !names_session {

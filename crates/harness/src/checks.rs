@@ -21,7 +21,8 @@ use zeta_bft_settings::duration::Length;
 use zeta_bft_settings::merged::{At, ConfigError, Merged, duration};
 use zeta_bft_settings::toml_source::{Place, Written};
 
-/// The known vendors. The list is closed because a misspelt name would let one vendor's votes count as two.
+/// The only vendor names that the configuration accepts. Otherwise a misspelt name would count as another vendor, and
+/// give one vendor two votes.
 pub const VENDORS: &[&str] = &[
     "alibaba-qwen",
     "amazon-nova",

@@ -124,8 +124,8 @@ impl<'a> Classifier<'a> {
     /// Classifies a run that ended without reporting an error. If it did no work, looks for the reason.
     fn claimed_success(&self, adapter: &Adapter, capture: &Capture, tick: Outcome<'_>, now: &Zoned) -> Report {
         let Some(shortfall) = adapter.format.and_then(|format| capture.work.shortfall(format)) else {
-            // If this CLI hides API errors, check stderr too, because the CLI reports success even when an error cut
-            // its answer short.
+            // Some CLIs report success even when an API error cut the answer short. For those, look for the error on
+            // stderr.
             let checks_stderr = adapter.hides_api_errors && tick.stderr.total() > 0;
             let error = checks_stderr.then(|| error_despite_answer(adapter, tick)).flatten();
             return error.and_then(|error| blocked(adapter, &error, now)).unwrap_or(Report::GOOD);
@@ -173,8 +173,9 @@ impl<'a> Classifier<'a> {
         if let Some(reason) = reason {
             return environment(adapter, reason, &error.unwrap_or_default(), now);
         }
-        // After exit 0 or a timeout, ignore text without an error marker, because it is usually a start-up notice.
-        // After a crash, keep it as a possible explanation.
+        // An `unmarked` error is just the CLI's last output, in which no line was labelled as an error. After exit 0 or
+        // a timeout, ignore it, because it is usually a start-up notice. After a crash, keep it as a possible
+        // explanation.
         let error = error.filter(|error| !error.unmarked || !matches!(tick.ended, Ended::Exited(0) | Ended::TimedOut));
         let reading = match (tick.ended, event) {
             (Ended::Exited(0), _) if error.is_none() && lacks_json => return without_events(adapter, tick),
@@ -188,8 +189,8 @@ impl<'a> Classifier<'a> {
         Report::new(reading, error.and_then(|error| error.line()))
     }
 
-    /// Applies the patterns configured for the persona. In JSON output, they are matched only against the error text
-    /// and the raw failure event.
+    /// Classifies the tick with the regular expressions that the operator configured for the persona. If the CLI prints
+    /// JSON events, only the error text and the raw failure event are searched instead of all of stdout.
     fn operator_patterns(
         &self,
         event: Option<&Event>,
@@ -216,8 +217,8 @@ fn is_cli_output(adapter: &Adapter, capture: &Capture) -> bool {
         Some(Event::Succeeded) => false,
         Some(_) => true,
         None => {
-            // Check for the substring "API Error" before calling `in_answer`, to avoid compiling a regular expression
-            // for a healthy script.
+            // Try a cheap substring test first, so that normal output avoids the cost of compiling the regular
+            // expression in `in_answer`.
             let stdout = capture.stdout().text();
             error_text::has_transcript(adapter, capture.stderr())
                 || (stdout.contains("API Error") && error_text::in_answer(adapter, &stdout).is_some())
@@ -250,8 +251,8 @@ fn error_despite_answer(adapter: &Adapter, tick: Outcome<'_>) -> Option<CliError
     error_text::on_stderr(adapter, tick).filter(|error| adapter.error_output.is_match(&error.text))
 }
 
-/// If `error` is an error event or an API refusal that names no cause, returns another message from the run that does
-/// name a cause. Returns `error` itself in all other cases, and for a crash.
+/// Replaces a vague `error` with another message from the same run that names the cause, if there is one. Only an error
+/// event or an API refusal is replaced, and never a crash.
 fn with_cause(adapter: &Adapter, error: CliError, capture: &Capture, tick: Outcome<'_>) -> CliError {
     let is_refusal = cause::is_refusal(adapter, &error);
     let is_event = matches!(capture.last_event, Some(Event::Failed(_) | Event::Error(_)));
@@ -276,7 +277,8 @@ fn other_errors(adapter: &Adapter, capture: &Capture, tick: Outcome<'_>, logs: b
     [capture.pending_error.clone(), stderr, logged.flatten()].into_iter().flatten().collect()
 }
 
-/// Replaces a `Setup` reason with the login or quota problem that `other` finds, if any. Otherwise returns `reason`.
+/// Lets a login or quota problem take priority over `Reason::Setup`. If `reason` is `Setup` and the callback `other`
+/// finds such a problem, returns that problem. Otherwise returns `reason`.
 fn unless_account(reason: Option<Reason>, other: impl FnOnce() -> Option<Reason>) -> Option<Reason> {
     reason.filter(|reason| *reason == Reason::Setup).and_then(|_| other().filter(|r| cause::is_account(*r))).or(reason)
 }
@@ -350,8 +352,8 @@ fn clean_exit(adapter: &Adapter, event: Option<&Event>, tick: Outcome<'_>) -> Re
     }
 }
 
-/// Finds a sandbox error in the conversation transcript on stderr. `None` if the transcript was truncated or any
-/// command in it succeeded.
+/// Looks for an error from the CLI's sandbox in the conversation that the CLI printed to stderr. `None` if any command
+/// in it succeeded, or if it was truncated and so might hide a success.
 fn sandbox_error_in_transcript(adapter: &Adapter, tick: Outcome<'_>) -> Option<String> {
     let is_whole = adapter.layout == Layout::Transcript && tick.stderr.total() <= Tail::KEPT as u64;
     let transcript = is_whole.then(|| tick.stderr.text()).filter(|text| !text.contains(" succeeded in "))?;
@@ -373,7 +375,8 @@ fn unexplained(ended: Ended) -> Reading {
         Ended::NotStarted => Reading::broken(Reason::TickNotStarted),
         Ended::TimedOut => Reading::broken(Reason::TickTimeout),
         Ended::OutOfMemory { left_taken: false } => Reading::environment(Reason::OutOfMemory),
-        // If earlier ticks filled the memory with files in a private /tmp, report BROKEN, because a restart frees it.
+        // `left_taken` means that earlier ticks used up the memory with files in the unit's private /tmp. A restart
+        // frees that memory, so this is BROKEN rather than ENVIRONMENT.
         Ended::OutOfMemory { left_taken: true } | Ended::Signalled(_) | Ended::Exited(_) => {
             Reading::broken(Reason::TickFailed)
         }

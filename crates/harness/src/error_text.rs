@@ -6,12 +6,13 @@ use super::pattern::Pattern;
 use super::tail::Tail;
 use zeta_bft_core::protocol::evidence::Reason;
 
-/// Stdout is read as an error message, printed in place of the answer, only if it has at most this many lines.
+/// Some CLIs print an error to stdout in place of an answer. Output with more lines than this is never taken for such
+/// an error.
 const MAX_STDOUT_ERROR_LINES: usize = 4;
 /// How many final lines are read when no line is marked as an error.
 const UNMARKED_LINES: usize = 8;
 
-/// The first line of an error message. Indented lines continue a message.
+/// Matches the first line of an error message. Any indented lines after it belong to the same message.
 static ERROR_START: Pattern = Pattern::new(concat!(
     r"^\[?([\w.]*(error|exception)|api error|fatal|panic|uncaught|unknown (argument|option)s?)\b",
     r"|^an unexpected critical error|^thread '[ -~]*panicked|^attempt \d+ failed|^segmentation fault",
@@ -139,8 +140,8 @@ pub(super) fn on_stderr(adapter: &Adapter, tick: Outcome<'_>) -> Option<CliError
     last_error(&after_retry[next_message..], |_| false)
 }
 
-/// Every line of stderr that may concern a request to the model, last first. This includes warnings, logs and retry
-/// notices.
+/// The lines of stderr, last first, except those about tools, add-ons or telemetry. What remains may concern a request
+/// to the model, and includes warnings, logs and retry notices.
 pub(super) fn request_lines(stderr: &Tail) -> Vec<CliError> {
     stderr.text().lines().rev().filter(|line| !SIDE_REQUEST.is_match(line)).map(CliError::new).collect()
 }

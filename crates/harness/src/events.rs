@@ -160,7 +160,8 @@ fn agy(event: &Value) -> Option<Event> {
     })
 }
 
-/// The object that holds a result's fields. agy nests it in the event.
+/// The JSON object that holds a result event's fields. The `agy` CLI nests them under `result`; other CLIs put them in
+/// the event itself.
 pub(super) fn result_fields(event: &Value) -> &Value {
     if event["event"] == "result" { &event["result"] } else { event }
 }

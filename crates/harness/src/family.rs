@@ -36,8 +36,8 @@ impl Harness {
     /// The vendor whose models the CLI runs if none is selected.
     #[doc(hidden)]
     pub fn default_family(self) -> &'static str {
-        // Count Kiro as Anthropic. It is Amazon's CLI, but serves none of Amazon's Nova models, and its default, Auto,
-        // picks from a list of mostly Claude models.
+        // Kiro is Amazon's CLI, but counts as Anthropic: its default model setting, "Auto", picks from a list of mostly
+        // Claude models. It offers none of Amazon's own Nova models.
         if self == Self::Kiro { Self::Claude.vendor() } else { self.vendor() }
     }
 }

@@ -27,6 +27,7 @@ pub enum Ended {
 
 impl Ended {
     /// Reclassifies SIGKILL (or a shell's exit 137) as out of memory. Call it if an OOM kill happened during the tick.
+    /// For `left_taken`, see [`Self::OutOfMemory`].
     #[must_use]
     pub fn without_memory(self, left_taken: bool) -> Self {
         match self {
@@ -56,7 +57,8 @@ pub struct Reading {
     /// `None` for a good tick. Otherwise BROKEN (a repair may help) or ENVIRONMENT (the cause is external).
     pub fault: Option<FaultClass>,
     pub reason: Reason,
-    /// For ENVIRONMENT only: the Unix time in seconds at which work can resume, if the output names one.
+    /// For an ENVIRONMENT fault such as a spent quota: when work can resume, in Unix seconds, if the CLI's output says
+    /// so.
     pub resume_at: Option<u64>,
 }
 

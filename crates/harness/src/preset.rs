@@ -145,8 +145,8 @@ impl Harness {
         self.adapter().default_prompt
     }
 
-    /// The default prompt for this invocation. If it grants no shell access and the CLI exits when a command is denied,
-    /// the prompt tells the model not to run commands.
+    /// The default prompt for `invocation`. Some CLIs exit when a shell command is denied. If such a CLI is given no
+    /// shell access, the prompt tells the model not to run commands.
     #[doc(hidden)]
     pub fn default_prompt_for(self, invocation: &Invocation<'_>) -> &'static str {
         let extra_argv = [&[String::new()], invocation.extra_args].concat();
@@ -160,8 +160,8 @@ impl Harness {
         matches!(self, Self::Grok | Self::Agy)
     }
 
-    /// Whether `flag` may appear in `extra_args` and replace the preset's own. True only for agy's `--output-format`,
-    /// because older agy configurations pass it there.
+    /// Whether the user may pass `flag` in `extra_args` to override the value that the preset sets. Only
+    /// `--output-format` of the Antigravity CLI (`agy`) is allowed, because older configurations pass it that way.
     #[doc(hidden)]
     pub fn lets_override(self, flag: &str) -> bool {
         self == Self::Agy && flag == "--output-format"
@@ -186,7 +186,8 @@ impl Harness {
         vec![program.unwrap_or(self.program()).to_owned(), "--version".to_owned()]
     }
 
-    /// Whether `argv` lacks a flag that lets the model write or run commands. The CLI's own settings files can grant more.
+    /// True if `argv` has no flag that lets the model write files or run commands. The CLI's own settings files may
+    /// still allow that; they are not checked.
     pub fn is_read_only(self, argv: &[String]) -> bool {
         !self.has_grant(argv, |_| true)
     }
@@ -210,7 +211,8 @@ impl Harness {
     }
 }
 
-/// The patterns for a command that is not a known CLI: those of the vendor's CLI, then the generic ones.
+/// The default patterns for recognising faults in the output of a custom tick command. They are the patterns of
+/// `vendor`'s own CLI, followed by the generic ones.
 pub fn default_patterns(vendor: &str) -> Vec<FaultPattern> {
     let own = Harness::of_vendor(vendor).into_iter().flat_map(|harness| harness.adapter().rules);
     let generic = wordings::GENERIC.iter().map(|rule| rule.to_fault_pattern(true));

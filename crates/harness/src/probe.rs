@@ -39,7 +39,8 @@ pub fn wants_probe(tick: Outcome<'_>, reading: Reading) -> bool {
     match reading.fault {
         // Probe after every BROKEN tick, unless the program could not even be started.
         Some(FaultClass::Broken) => tick.ended != Ended::NotStarted,
-        // Probe after a silent exit 0, to tell a hidden API error from an empty executable.
+        // The CLI exited 0 without output. Either it hid an API error, or its executable is an empty file. The probe
+        // tells which.
         Some(_) => silent && tick.ended == Ended::Exited(0),
         None => silent,
     }

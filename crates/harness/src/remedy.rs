@@ -27,8 +27,8 @@ pub(super) fn explain(error_line: String) -> String {
     remedy.map_or(error_line, |remedy| format!("{} {}", remedy.explanation, remedy.next_step))
 }
 
-/// The advice for an error line that [`explain`] rewrote, to show instead of the usual advice to log in again. `None`
-/// for any other line.
+/// Returns the advice for an error line that [`explain`] rewrote, or `None` for any other line. It replaces the usual
+/// advice to log in again.
 pub fn login_remedy(error_line: &str) -> Option<&'static str> {
     REMEDIES.iter().find(|remedy| error_line.starts_with(remedy.explanation)).map(|remedy| remedy.next_step)
 }

@@ -48,8 +48,8 @@ pub fn resume_at(line: &str, now: &Zoned) -> Option<u64> {
     })
 }
 
-/// Validates a reset time in Unix seconds. Returns `now` for a time within the last minute, and `None` for an earlier
-/// time or one more than [`FURTHEST`] ahead.
+/// Validates `at`, the Unix time in seconds at which a vendor says its quota resets. A time within the last minute
+/// becomes `now`. Returns `None` for an earlier time, or one more than [`FURTHEST`] ahead.
 pub(super) fn plausible(at: i64, now: &Zoned) -> Option<u64> {
     let now = now.timestamp().as_second();
     let wait = at.checked_sub(now)?;

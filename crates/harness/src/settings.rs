@@ -49,7 +49,8 @@ pub struct WorkSettings {
     pub progress: Option<ProgressSettings>,
     /// The daily limits. Empty if `[posts]` is configured, because the guard posts then enforce the limits.
     pub limits: Limits,
-    /// True if the command was built from a `harness` preset. Its last argument then ends with the prompt.
+    /// Whether the command's last argument is known to end with the prompt. True if the command was built from a
+    /// `harness` preset.
     pub ends_with_prompt: bool,
 }
 

@@ -32,8 +32,8 @@ impl Tail {
         self.total
     }
 
-    /// For the stream from offset `seen` onwards, returns the number of bytes already dropped and the bytes still
-    /// buffered.
+    /// Returns `(lost, bytes)` for the output after the first `seen` bytes. `lost` counts the bytes that have already
+    /// been dropped from the buffer, and `bytes` is the remainder.
     pub fn after(&self, seen: u64) -> (u64, Vec<u8>) {
         let unseen = self.total.saturating_sub(seen);
         let kept = usize::try_from(unseen).map_or(self.kept.len(), |unseen| unseen.min(self.kept.len()));

@@ -39,8 +39,9 @@ impl Usage {
         let input = sum(&["input_tokens", "prompt"]);
         let cache_read = sum(&["cache_read_input_tokens", "cached_input_tokens", "cache_read_tokens", "cached"]);
         let cache_write = sum(&["cache_creation_input_tokens", "cache_write_input_tokens"]);
-        // Subtract cached tokens from the input count, except in Anthropic's and agy's formats, which already exclude
-        // them. `cache_creation_input_tokens` identifies Anthropic's format, and `cache_read_tokens` agy's.
+        // `input` must exclude cached tokens. Two formats already do: Anthropic's, recognised by
+        // `cache_creation_input_tokens`, and the `agy` CLI's, recognised by `cache_read_tokens`. For all others,
+        // subtract them.
         let disjoint =
             ["cache_creation_input_tokens", "cache_read_tokens"].iter().any(|name| event["usage"][name].is_number());
         let input = if disjoint { input } else { input.saturating_sub(cache_read + cache_write) };

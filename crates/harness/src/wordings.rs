@@ -19,8 +19,8 @@ pub(super) static API_MARKER: Pattern =
 pub(super) static CAPACITY: Pattern =
     Pattern::new(r"\b(no|at) capacity\b|capacity_exhausted\b|overloaded|\bnot your usage limit\b");
 
-/// Matches an error that shows a bug or a damaged installation. Wording rules other than [`RESOURCES`] are then
-/// skipped, because they could match a path or identifier in the stack trace.
+/// Matches an error that shows a bug in the CLI or a damaged installation. Such an error is then tested only against
+/// the [`RESOURCES`] patterns, because the others could match a path or identifier in its stack trace.
 pub(super) static CRASH: Pattern = Pattern::new(concat!(
     r"^(syntax|reference)error\b|\bcannot find (module|package)\b|\bpanicked\b|\bcannot read propert",
     r"|\bis not (a function|a constructor|an object|defined|iterable)\b|\bmaximum call stack\b",
@@ -33,7 +33,8 @@ pub(super) static RESOURCES: &[Rule] = rules![
     DiskFull: r"\bno space left on device\b|\benospc\b|\bdisk quota exceeded\b|\bdisk is full\b",
 ];
 
-/// Wordings of model APIs and their HTTP clients. Applied only to a known CLI's error text.
+/// Patterns for the error messages of model APIs and their HTTP clients. They are matched only against the error text
+/// of a known vendor CLI.
 pub(super) static API: &[Rule] = rules![
     Setup: r"\bcontext[ _](window|length|limit)|\b(prompt|input|conversation|request|image) (is |was )?too (long|large)\b",
     Setup: r"\bmodel_not_found\b|\b(unknown|invalid|unsupported) model\b|\busage polic(y|ies)\b",
@@ -59,8 +60,8 @@ pub(super) static API: &[Rule] = rules![
     VendorSilent: r"\b(request|operation) (timed out|timeout)\b|\b(idle|setup) timeout\b|\bdeadline[ _]exceeded\b",
 ];
 
-/// Keywords that distinguish a login or quota problem from `setup`. Used only for an API error that has neither an HTTP
-/// status nor a known wording.
+/// Keywords that identify a login or quota problem in an API error that has neither an HTTP status nor a known wording.
+/// Without a match, such an error counts as a `setup` problem.
 pub(super) static ACCOUNT: &[Rule] = rules![
     Quota: r"\b(quotas?|credits?|billing|balance|payment|allowance)\b",
     Auth: r"\b(credentials?|api[ _-]?key|oauth|log ?in|sign ?in|subscription|(access|refresh) token)\b|authenticat",

@@ -121,8 +121,8 @@ impl Work {
 
     pub fn record_success(&mut self, format: Format, summary: &Summary<'_>) {
         if let Some(text) = summary.answer.filter(|text| !is_blank(text)) {
-            // Take the result's text as the final answer, unless it only repeats the model's last message. That message
-            // is not a final answer if a tool call came after it and ended the turn.
+            // The CLI's result may only repeat the model's last message. Skip such a repeat: `set_answer` would mark it
+            // as the final answer, which is wrong if the turn ended with a tool call after that message.
             let is_repeat = !self.answer.is_empty() && text.trim_end().ends_with(self.answer.trim_end());
             if !is_repeat {
                 self.set_answer(text);
@@ -197,8 +197,8 @@ impl Work {
             return Some(Shortfall::Stopped(&result.stop_reason));
         }
         let shows_work = self.model_events > 0 || attempts > 0 || !self.answer.is_empty();
-        // Without streamed events, an empty answer does not prove that the model did nothing. Accept it if the result
-        // reports output tokens, or has no details at all.
+        // If the CLI streams no events, an empty answer does not prove that the model did nothing. Assume that it
+        // worked if the result reports output tokens, or has no answer, stop reason or counts to judge by.
         let may_hide_work = !self.streamed && (result.has_output_tokens || !result.has_details);
         (!shows_work && !may_hide_work).then_some(Shortfall::NoOutput)
     }
@@ -230,8 +230,8 @@ impl Tools {
     }
 }
 
-/// The sandbox error that `text` quotes. Use it only if no tool ran, because otherwise the model could have read the
-/// error in a log.
+/// Finds a sandbox error that the model quotes in `text`. Call this only if the model ran no tool. With a tool, it
+/// could have read the error in a log instead of running into it.
 pub(super) fn quoted_sandbox_error(text: &str) -> Option<&str> {
     let may_quote = text.contains("bwrap: ") || text.contains("landlock: ");
     may_quote.then(|| QUOTED_SANDBOX_ERROR.capture(text)).flatten()

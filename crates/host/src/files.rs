@@ -132,8 +132,8 @@ fn write_temporary(path: &Path, bytes: &[u8], mode: u32) -> io::Result<PathBuf> 
     Ok(new)
 }
 
-/// Whether the file extension marks a key, a certificate or a kubeconfig. These are the only files that zeta-bft
-/// reports, and that a repair moves aside, for being empty.
+/// Whether the file extension marks a key, a certificate or a kubeconfig. zeta-bft reports an empty file, or moves it
+/// aside in a repair, only if it is one of these.
 pub fn is_key_or_certificate(path: &Path) -> bool {
     ["crt", "key", "kubeconfig"].iter().any(|wanted| path.extension() == Some(wanted.as_ref()))
 }

@@ -51,8 +51,8 @@ pub fn is_structured() -> bool {
     format() == Format::Json || (format() == Format::Auto && stderr_is_journal())
 }
 
-/// Whether standard error is connected to the journal. `JOURNAL_STREAM` may be inherited from a parent, so it is
-/// compared with the actual stream (`systemd.exec(5)`).
+/// Whether standard error is connected to journald. It is not enough that `JOURNAL_STREAM` is set, because it may be
+/// inherited from a parent. Its device and inode must match those of standard error (`systemd.exec(5)`).
 fn stderr_is_journal() -> bool {
     let (Ok(stream), Ok(stderr)) = (std::env::var("JOURNAL_STREAM"), rustix::fs::fstat(std::io::stderr())) else {
         return false;
@@ -92,7 +92,8 @@ impl<S: Subscriber, W: for<'a> MakeWriter<'a> + 'static> Layer<S> for Structured
     }
 }
 
-/// Logs a command's fatal error at error priority in the journal, or as JSON. Returns `false` if the log is plain text.
+/// Logs a command's fatal error if the log goes to journald or is JSON. For a plain-text log it writes nothing and
+/// returns `false`, so the caller must print the error.
 pub fn report_fatal(text: &str) -> bool {
     let (entry, json) = (Entry::error(text), WRITES_JSON.load(Ordering::Relaxed));
     // Write to standard error, not to journald's socket: journald cannot attribute a datagram to a unit after the

@@ -164,7 +164,7 @@ impl Node {
         self.root == Path::new("/")
     }
 
-    /// Maps a path on the node to the path that this process must open. Symlinks are not resolved.
+    /// Prefixes `path` with this view's root, which is `/` except in tests. Symlinks are not resolved.
     pub fn real(&self, path: &Path) -> PathBuf {
         self.root.join(path.strip_prefix("/").unwrap_or(path))
     }
@@ -208,7 +208,8 @@ impl Node {
 
     /// The metadata of a path's target, following symlinks.
     pub fn look(&self, path: &Path) -> Result<Look, Unread> {
-        // The last step is never a symlink, because `steps` lists a link's target after the link.
+        // `steps` lists each entry visited while resolving the path. A symlink is followed by its target, so the last
+        // entry is the one wanted.
         self.steps(path)?.pop().ok_or(Unread::Absent)
     }
 
@@ -234,7 +235,8 @@ impl Node {
         if end.kind != Kind::File {
             return Err(Unread::Other("not a regular file".into()));
         }
-        // Use `open_plain`, because the file may have been replaced since the check above.
+        // The file may have been replaced since the check above, so use `open_plain`, which refuses symbolic links and
+        // special files.
         let mut bytes = Vec::new();
         files::open_plain(&self.real(&end.path))?.take(MAX_READ).read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
@@ -258,7 +260,8 @@ pub fn weaknesses(steps: &[Look]) -> Vec<Weakness> {
     let mut sticky = false;
     for step in steps {
         let mut weak = |writer| found.push(Weakness { path: step.path.clone(), writer });
-        // A symlink's mode is ignored, and its owner matters only in a sticky directory.
+        // A symlink's mode has no effect. Its owner matters only in a sticky directory, where owning an entry allows
+        // replacing it.
         let link = step.kind == Kind::Link;
         if step.uid != 0 && (!link || sticky) {
             weak(Writer::User(step.uid));
@@ -281,8 +284,8 @@ pub fn weaknesses(steps: &[Look]) -> Vec<Weakness> {
     found
 }
 
-/// Selects the [`weaknesses`] to report. If the path leads through a user's own directory, only that directory is
-/// reported, because the file must be moved out of it anyway.
+/// Selects the [`weaknesses`] to report. If the path leads through a non-root user's own directory, such as a home
+/// directory, only that one is reported. The fix is then to move the file out, so the others do not matter.
 pub fn weaknesses_to_report(steps: &[Look]) -> Vec<Weakness> {
     let all = weaknesses(steps);
     all.iter().find(|weak| weak.is_users_own()).cloned().map_or(all, |own| vec![own])

@@ -122,7 +122,7 @@ impl Paths {
     pub fn conf_d(&self) -> PathBuf {
         self.config.join("conf.d")
     }
-    /// The signed roster: one encoded envelope.
+    /// The path of the signed roster. The file holds a single encoded `Envelope`.
     pub fn roster(&self) -> PathBuf {
         self.config.join("roster")
     }
@@ -184,19 +184,19 @@ impl Paths {
     pub fn warden_socket(&self) -> PathBuf {
         self.run.join("warden/warden.sock")
     }
-    /// The warden's read-only socket: `InspectService`.
+    /// The socket on which the warden serves the read-only gRPC `InspectService`.
     pub fn inspect_socket(&self) -> PathBuf {
         self.run.join("warden/inspect.sock")
     }
-    /// The warden's socket for root: `OperatorService`.
+    /// The socket on which the warden serves the gRPC `OperatorService` to root.
     pub fn operator_socket(&self) -> PathBuf {
         self.run.join("warden/operator.sock")
     }
-    /// An agent's socket: `PeerService`, `InspectService`.
+    /// The socket on which an agent serves the gRPC services `PeerService` and `InspectService`.
     pub fn agent_socket(&self, persona: &PersonaId) -> PathBuf {
         self.run.join(format!("agent-{persona}/agent.sock"))
     }
-    /// A wrapper's socket: `WrapperService`.
+    /// The socket on which a wrapper serves the gRPC `WrapperService`.
     pub fn wrapper_socket(&self, persona: &PersonaId) -> PathBuf {
         self.run.join(format!("wrap-{persona}/wrap.sock"))
     }

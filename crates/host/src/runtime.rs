@@ -47,9 +47,9 @@ pub fn wait_before_retry(code: ExitCode) -> io::Result<ExitCode> {
     })?
 }
 
-/// The delay until the uptime is a multiple of [`NEXT_TRY`], at least half a period from now. All failing daemons thus
-/// exit together. That lets the boot finish, because systemd finishes booting only at a moment when no unit is
-/// starting.
+/// How long a daemon that failed to start waits before it exits. The wait lasts at least half of [`NEXT_TRY`], and ends
+/// when the uptime is a multiple of it, so all failing daemons exit together. That matters at boot: systemd finishes
+/// booting only at a moment when no unit is starting.
 fn next_try(uptime: Duration) -> Duration {
     let period = NEXT_TRY.as_secs();
     let next = ((uptime + NEXT_TRY / 2).as_secs() / period + 1) * period;

@@ -51,8 +51,8 @@ fn update_status(text: impl FnOnce() -> Option<String>) {
     }
 }
 
-/// Sets the `Status:` line. `text` is called only under systemd. Keep counters and times out of the text, because
-/// systemd sends every agent a D-Bus signal for each change.
+/// Sets the `Status:` line that `systemctl status` shows. `text` is called only under systemd. Keep counters and times
+/// out of the text, because systemd sends every agent a D-Bus signal for each change.
 pub fn set_status(text: impl FnOnce() -> String) {
     update_status(|| Some(text()));
 }

@@ -13,14 +13,15 @@ pub fn plain(text: &str) -> String {
     while let Some(c) = chars.next() {
         match c {
             '\u{1b}' => match chars.next() {
-                // CSI: parameters, then one final character.
+                // An ANSI control sequence (CSI): skip its parameters, then its one final character.
                 Some('[') => {
                     while chars.peek().is_some_and(|c| (' '..='?').contains(c)) {
                         chars.next();
                     }
                     chars.next_if(|c| ('@'..='~').contains(c));
                 }
-                // OSC, DCS, PM, APC, SOS: skip to the terminator (BEL or ST) or the end of the line.
+                // These escape sequences (OSC, DCS, PM, APC, SOS) carry a string. Skip it, up to its terminator (BEL or
+                // `ESC \`) or the end of the line.
                 Some(']' | 'P' | '^' | '_' | 'X') => {
                     while let Some(c) = chars.next_if(|c| !matches!(c, '\n' | '\r')) {
                         if c == '\u{7}' || (c == '\u{1b}' && chars.next_if_eq(&'\\').is_some()) {
@@ -28,7 +29,7 @@ pub fn plain(text: &str) -> String {
                         }
                     }
                 }
-                // Drop a two-character escape sequence, but keep its second character if that is a line end.
+                // Any other escape sequence is ESC plus one character. Drop both, but never drop a line end.
                 Some(end @ ('\n' | '\r')) => plain.push(end),
                 Some(_) | None => {}
             },

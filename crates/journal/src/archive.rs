@@ -50,7 +50,8 @@ impl Archive {
         Self { journal: journal.to_owned(), dir: journal.with_file_name("archive") }
     }
 
-    /// Hard-links the journal into the archive and syncs the link. The journal must be synced and end at `head`.
+    /// Hard-links the journal into the archive directory and makes the link durable. The caller must already have
+    /// synced the journal, and `head` must be its last record.
     pub fn link(&self, head: JournalHead) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         files::sync_folder(&self.dir)?;
@@ -84,8 +85,8 @@ impl Archive {
         oldest.map(|segment| files::remove(&segment.path).map(|()| segment.path)).transpose()
     }
 
-    /// The archived files that precede the open journal, oldest first. A missing or unreadable file does not hide the
-    /// older ones.
+    /// Lists the archived files that precede the open journal, oldest first. If one is missing or unreadable, the older
+    /// ones are still listed.
     pub fn before(&self, journal: &File) -> io::Result<Vec<Segment>> {
         let (mut candidates, mut chain) = (self.segments()?, Vec::new());
         let mut wanted = predecessor(journal);

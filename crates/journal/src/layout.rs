@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::types::Digest;
 
 /// The first bytes of a journal file.
 pub const MAGIC: &[u8; 8] = b"zbftjrnl";
-/// The only supported format version. Version 1 had no salt.
+/// The only supported format version. Version 1 had no per-file [`Salt`].
 const VERSION: u32 = 2;
 pub(super) const FILE_HEADER: usize = 36;
 pub(super) const RECORD_HEADER: usize = MARK_LEN + 53;
@@ -71,8 +71,9 @@ pub fn scan(bytes: &[u8]) -> Scan {
     scan
 }
 
-/// Describes the damage if `witness` shows that the unreadable record number `lost` had been synced. Returns `None` if
-/// the record may just be a write that a crash interrupted.
+/// Decides whether an unreadable record, with sequence number `lost`, means that the journal is damaged. `witness` is
+/// evidence, from later in the file, that the record had been synced. Without evidence this returns `None`, because a
+/// crash may just have interrupted the write.
 pub(super) fn damage_reason(witness: Witness, lost: u64, problem: &str) -> Option<String> {
     match witness {
         Witness::None => None,
@@ -98,9 +99,9 @@ pub(super) enum Witness {
     TooMany,
 }
 
-/// Searches for proof that record number `lost` had been synced: a later record whose `durable` field is at least
-/// `lost`. The record must start at an offset in `places`, but may end beyond that range, because its checksum can end
-/// in zeros that look like unused space.
+/// Tells damage from a torn write. The unreadable record number `lost` is damaged if it had been synced. The proof is a
+/// later record whose `durable` field is at least `lost`. That record must start at an offset in `places`, but may end
+/// beyond that range, because its checksum can end in zeros that look like unused space.
 ///
 /// Gives up once the total length of the candidate records exceeds the file's size. The candidates then overlap, which
 /// real records never do, so some are forged.

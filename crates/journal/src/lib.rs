@@ -168,10 +168,11 @@ impl Journal<FileDisk> {
         Self::create_on(disk, salt)
     }
 
-    /// Whether the disk has space for a copy of the journal plus [`RESERVE`]. Also false if the journal is locked. This
-    /// allocates a test file, because the reported free space ignores some quotas.
+    /// Whether the disk has space for a copy of the journal plus [`RESERVE`]. Finds out by allocating a test file,
+    /// because the reported free space ignores some quotas. Also returns false if the journal's lock cannot be taken.
     pub fn has_room(path: &Path) -> bool {
-        // Include the current size: opening rewrites the file, which takes new blocks on a copy-on-write file system.
+        // The space needed includes the journal's current size. Opening the journal rewrites it, which takes new blocks
+        // on a copy-on-write file system.
         let len = std::fs::metadata(path).map_or(0, |file| file.len());
         FileDisk::lock(path).is_ok_and(|mut disk| disk.try_temp_file(len + RESERVE + CHUNK).is_ok())
     }
@@ -213,9 +214,9 @@ impl<D: Disk> Journal<D> {
             if erased > 0 {
                 disk.write_at(scan.end, &vec![0; erased as usize]).map_err(io("mend"))?;
             }
-            // Rewrite and sync the valid records. They may exist only in the page cache, because the kernel never
-            // retries pages whose sync failed. Also write zeros for one more record, because a file restored from a
-            // backup may have no blocks allocated there.
+            // Rewrite and sync the valid records. If an earlier sync failed, they may exist only in the page cache,
+            // because the kernel does not retry the write. Also zero the space for the next record to allocate its
+            // blocks, which a file restored from a backup may lack.
             let rewrite_len = end.saturating_add(LARGEST_RECORD as usize).min(bytes.len());
             let mut valid = bytes;
             valid[end..rewrite_len].fill(0);
@@ -312,8 +313,8 @@ impl<D: Disk> Journal<D> {
                 return Err(JournalError::RecordTooLarge { len: encoded.len() });
             }
             let seq = head.seq.checked_add(1).ok_or(JournalError::OutOfOrder { seq: head.seq, head: head.seq })?;
-            // Mark each record's predecessor as durable. This is safe because the whole file is synced before it
-            // replaces the journal.
+            // Each record stores the number of the last record known to be on disk. Claiming `seq - 1` is safe here,
+            // because the whole file is synced before it replaces the journal.
             bytes.extend_from_slice(&record_bytes(&salt, kind, seq, seq - 1, &head.hash, encoded));
             head = JournalHead { seq, hash: chain_hash(&head.hash, seq, encoded) };
         }

@@ -17,7 +17,8 @@ pub enum ReadError {
     Io(#[from] io::Error),
 }
 
-/// The streaming counterpart of [`super::scan`]. The file may be appended to while it is read.
+/// Reads a journal one record at a time, whereas [`super::scan`] needs the whole file in memory. The file may be
+/// appended to while it is read.
 pub struct Reader<R> {
     source: BufReader<R>,
     /// `None` until the file header is read.
@@ -81,8 +82,8 @@ impl<R: Read + Seek> Reader<R> {
         }))
     }
 
-    /// Searches the rest of the file after an unreadable record. Describes the damage if a later record shows that the
-    /// unreadable record had been synced.
+    /// Decides whether an unreadable record is damage or only an unfinished write, by searching the rest of the file.
+    /// It is damage if a later record shows that it had been synced. Returns a description of the damage, if any.
     fn scan_tail(&mut self, salt: &Salt, problem: &str) -> io::Result<Option<String>> {
         const STEP: usize = LARGEST_RECORD as usize;
         let expected = self.head().seq.saturating_add(1);

@@ -20,7 +20,8 @@ use zeta_bft_core::protocol::statement::{
 use zeta_bft_core::protocol::types::{BootId, Digest, PersonaId, SubjectName, WardenInstance};
 use zeta_bft_core::protocol::warden::{PlacedHold, Recovered};
 
-/// The state accumulated while replaying the records. Each item keeps the index of its record, for compaction.
+/// The state accumulated while replaying the journal. Each `usize` is the index of the record that the item came from,
+/// so that compaction knows which records to keep.
 #[derive(Default)]
 struct Replay {
     head: JournalHead,
@@ -211,8 +212,8 @@ impl Replay {
     }
 }
 
-/// Verifies an envelope with the key that the envelope names. If that key is not in `keys`, verification uses the first
-/// key and fails.
+/// Verifies an envelope with the key that it names. If that key is not in `keys`, this passes the first key to `open`,
+/// only to get `open`'s error for a wrong key.
 fn open<T>(
     envelope: &Envelope,
     keys: &[VerifyingKey],

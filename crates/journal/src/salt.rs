@@ -21,7 +21,8 @@ pub(super) const MARK_LEN: usize = 8;
 /// Length of a checksum, in bytes.
 pub(super) const CHECKSUM_LEN: usize = 8;
 
-/// A secret that is generated for each journal file and stored only in its header. `Debug` hides the value.
+/// A secret that tells real records from forged ones. Each journal file has its own, stored in its header. `Debug`
+/// hides the value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Salt(pub(super) [u8; 16]);
 

@@ -12,8 +12,8 @@ use crate::when::{Facts, UnitWord};
 use serde::{Deserialize, Deserializer};
 use std::sync::OnceLock;
 
-/// Names of diagnosis rules that recognise a symptom but not its cause. Rules marked `general` are treated the same
-/// way.
+/// Names of diagnosis rules that recognise only a symptom. When one of them matches, or a rule marked `general`, k3s's
+/// log is searched for the cause.
 const SYMPTOMS: [&str; 21] = [
     "api-not-alive",
     "api-not-alive-unexplained",
@@ -111,8 +111,8 @@ pub(crate) struct Explanation<'a> {
     pub(crate) line: &'a str,
 }
 
-/// Looks for the cause behind `rule`, if that rule names only a symptom. `line` is the log line that the rule matched,
-/// or the error with which k3s exited.
+/// Searches k3s's log for the root cause when the matched `rule` describes only a symptom. `line` is the log line that
+/// the rule matched, or the error with which k3s exited.
 pub(crate) fn explain<'a>(
     table: &Table,
     rule: &Row,
@@ -122,7 +122,8 @@ pub(crate) fn explain<'a>(
     if !table.is_general(rule) && !SYMPTOMS.contains(&rule.name.as_str()) {
         return None;
     }
-    // Ignore the other logged errors if the fatal line states its own cause, so that they cannot distract from it.
+    // Search the other logged errors only if there is no fatal line, or if it merely reports the effect of an earlier
+    // error. Otherwise they would distract from the cause that the fatal line states.
     let is_effect = |fatal: &str| contains_any(fatal, &AFTER_EFFECTS);
     let errors = if rule.class.is_some() && facts.fatal().is_none_or(is_effect) { facts.errors() } else { &[] };
     let errors = errors.iter().filter(|error| error.is_current() || facts.unit == UnitWord::Activating);

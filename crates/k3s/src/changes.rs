@@ -21,8 +21,8 @@ use std::time::Duration;
 pub(crate) const STABLE: Duration = Duration::from_secs(10 * 60);
 /// Maximum number of changed files that a message names. Further files are only counted.
 const FILES_NAMED: usize = 3;
-/// The placeholder rule name (`row`) under which an agent reports [`Changes`] in its `Explain` reply. No real rule can
-/// have this name.
+/// An agent sends [`Changes`] in its `Explain` reply as if they were the result of a diagnosis rule with this name. No
+/// real rule can have this name.
 pub const ROW: &str = "(changes)";
 
 /// The differences between two invocations of k3s and how to undo them, as sentences for the operator.

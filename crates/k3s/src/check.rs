@@ -46,7 +46,8 @@ impl Check {
             Self::Certificates => {
                 Some(sample.certificates.iter().all(|certificate| certificate.not_after > sample.unix))
             }
-            // If the directory was unreadable, an empty list proves nothing.
+            // The result is unknown if the key directory was unreadable, because empty key files could not have been
+            // found.
             Self::KeyFiles => sample.keys_seen.then_some(sample.empty_files.is_empty()),
             Self::Clock => sample.clock_synchronised,
         }

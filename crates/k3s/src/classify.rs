@@ -122,7 +122,8 @@ pub struct Finding {
     lasting: Option<Cause>,
     /// Whether systemd reports that k3s exited.
     ended: bool,
-    /// The fault class whose count of consecutive failures this sample adds to. `None` if the sample is not counted.
+    /// Consecutive failing samples are counted per fault class. This is the class that this sample counts towards, if
+    /// any.
     counts: Option<FaultClass>,
     /// The log line that the rule matched or, failing that, the most significant error line.
     log_line: Option<String>,
@@ -180,7 +181,8 @@ impl Finding {
     }
 }
 
-/// Formats one line: the rule, the class, the observations and the reason for withholding the finding, if any.
+/// Formats the finding as one line: the rule, the fault class and the observations. If the finding is not acted on, the
+/// line ends with the reason.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let class = self.class.map_or("healthy", FaultClass::as_str);
@@ -219,8 +221,8 @@ struct Matched<'a> {
     row: &'a Row,
     /// Whether the rule applies only after the grace period and several consecutive failed samples.
     soft: bool,
-    /// The finding so far, with its class still `Unknown`. Its `act` is the rule's action, or `Act::None` if the rule
-    /// matched only a non-fatal error line.
+    /// The draft finding. Its fault class stays `Unknown` until the checks have run. Its `act` is the rule's action, or
+    /// `Act::None` if the rule matched only a non-fatal error line.
     finding: Finding,
 }
 
@@ -292,16 +294,17 @@ impl Judge {
         if let Some(withheld) = withheld {
             return held_back(finding, reading, withheld, counts);
         }
-        // Until enough consecutive samples agree, a finding without a repair is shown but does not page.
+        // A finding that asks for no repair is shown at once, but it may page only after enough consecutive samples
+        // agree.
         let confirmed = counts.is_none() || samples >= self.required_samples;
-        // Stop requesting a restart once the fatal line repeats, but keep requesting other repair steps. An empty key
-        // or a damaged datastore causes the same fatal line on every start, so a repeat does not show that the step
-        // that fixes the file has failed. Only the warden knows whether that step has run.
+        // If k3s dies with the same fatal line again, restarting does not help, so stop requesting restarts. Keep
+        // requesting steps that deal with an empty key or a damaged datastore. Their fatal line repeats until the step
+        // has run, and only the warden knows whether it has.
         let restarts = matches!(row.act, Act::Restart | Act::PlannedRestart);
         let again = facts.fatal().filter(|_| facts.same_fatal >= 2 && restarts).map(signature);
         let came_back = tried.map(Cause::to_string).or(again).filter(|_| row.moves());
-        // Do not page about a returning fault during the start-up grace period. k3s renews its certificates at startup,
-        // and the sample may still show the old ones.
+        // A fault that returns after its repair normally pages, but not during the start-up grace period. Just after a
+        // restart to renew k3s's certificates, the sample may still show the old ones.
         let young = sample.age.is_some_and(|age| self.grace(age).is_some());
         Finding {
             class,
@@ -412,8 +415,8 @@ impl Judge {
         let fails = Port::probes(sample).any(|(_, probe)| probe.fails());
         for (port, probe) in Port::probes(sample) {
             match probe {
-                // Ignore an unverified process on these health ports if another probe fails. Any process can bind them
-                // while k3s is down, and that must not block the repair.
+                // If another probe fails, ignore a listener on the kubelet or kube-proxy port that cannot be verified
+                // as k3s. Any process can bind those ports while k3s is down, and that must not block the repair.
                 Probe::Stranger if fails && matches!(port, Port::Kubelet | Port::KubeProxy) => {}
                 Probe::Stranger => return Some(Withheld::Doubt(format!("an unverified process answers for {port}"))),
                 Probe::Unable(why) => return Some(Withheld::Doubt(format!("{port} cannot be probed: {why}"))),
@@ -437,8 +440,9 @@ impl Judge {
     }
 }
 
-/// Whether a certificate-renewal restart was already due when k3s last started. If so, that start counts as the restart
-/// even if this agent did not see it, because k3s renews certificates at every start.
+/// Whether the rule `row` plans a restart to renew certificates, and that restart was already due when k3s last
+/// started. k3s renews certificates at every start, so the renewal has then been tried, even if this agent did not see
+/// it.
 fn began_when_due(row: &Row, facts: &Facts<'_>, state: &UnitState) -> bool {
     let age = state.began_at.map(|began| facts.sample.at.saturating_since(began));
     row.act == Act::PlannedRestart && age.is_some_and(|age| row.when.was_due(facts, age))
@@ -485,10 +489,12 @@ fn held_back(matched: Finding, reading: UnitReading, withheld: Withheld, counts:
         Withheld::JobPending => Reason::JobPending,
         _ => hard_reason(reading).filter(|_| !matches!(reading, UnitReading::Crashed(_))).unwrap_or(Reason::CannotSee),
     };
-    // Incomplete samples and those within the grace period do not count towards consecutive failures.
+    // This sample extends the run of consecutive failures only if the repair is withheld because that run is still too
+    // short (`FewLooks`). An incomplete sample, or one within the grace period, does not.
     let counts = counts.filter(|_| matches!(withheld, Withheld::FewLooks { .. }));
-    // If the cause is an expiring certificate, keep it in the withheld finding. Other agents may approve the renewal
-    // restart one sample earlier, and this agent needs the cause to record that restart as tried.
+    // This agent needs more samples before it reports the fault, but other agents may be a sample ahead and approve a
+    // restart. If that restart is to renew a certificate, this agent must record it as tried, so keep that cause in the
+    // finding.
     let lasting = matched.lasting.filter(|cause| counts.is_some() && matches!(cause, Cause::Ends { .. }));
     Finding { reason, act: Act::None, withheld: Some(withheld), lasting, counts, ..matched }
 }

@@ -31,7 +31,8 @@ pub(super) struct ClockStatus {
 }
 
 impl ClockStatus {
-    /// Returns the latest answer and starts a new query if one is due. Never waits for the query.
+    /// Whether the system clock is synchronised, according to the latest query; `None` if there is no recent answer.
+    /// Starts a new query in the background if one is due.
     pub(super) fn synchronised(&mut self) -> Option<bool> {
         let now = clock::now();
         if let Some(Ok(Some(answer))) = self.asking.try_join_next() {

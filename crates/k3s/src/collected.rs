@@ -24,7 +24,7 @@ use zeta_bft_core::protocol::types::{BootId, InvocationId, SubjectName, Timestam
 use zeta_bft_host::{clock, files};
 
 const VERSION: u32 = 1;
-/// Maximum age of a report: four sampling intervals.
+/// Maximum age of the collector's report: four of its sampling intervals.
 pub const FRESH: Duration = Duration::from_secs(20);
 /// Maximum size of a report, in bytes.
 const TEXT_MAX: u64 = 256 * 1024;
@@ -45,8 +45,8 @@ pub struct RootFacts {
     /// The last fatal line of the current or previous invocation of k3s. If k3s is not running, only its last
     /// invocation is searched.
     pub fatal: Option<Fatal>,
-    /// The invocation of k3s that the journal was searched for; `None` if k3s was never seen running or there was no
-    /// search.
+    /// The invocation of k3s whose lines were searched in systemd's journal. `None` if k3s was never seen running or
+    /// there was no search.
     pub run: Option<SeenRun>,
     /// Whether the journal could be read.
     pub journal: bool,
@@ -206,7 +206,8 @@ impl CollectedFile {
         Self { path, subject, owner: 0 }
     }
 
-    /// Reads and validates the report. `now` must be a current reading of [`clock::now`].
+    /// Reads and validates the collector's report. Pass a fresh [`clock::now`] as `now`, because the report's age is
+    /// checked against it.
     pub fn believed(&self, now: Timestamp) -> Result<RootFacts, Disbelief> {
         self.understood(&self.text(&self.path)?, || clock::boot_id().map_err(Disbelief::Unreadable), now)
     }
@@ -234,7 +235,7 @@ impl CollectedFile {
         if age > FRESH {
             return Err(Disbelief::Stale { age });
         }
-        // Some skew is allowed: the file may have been written after `now` was read.
+        // Allow a timestamp slightly in the future: the file may have been written after `now` was read.
         if ahead > FRESH {
             return Err(Disbelief::Ahead { ahead });
         }

@@ -110,7 +110,7 @@ struct Watch {
 struct Seen {
     /// When the last file check began.
     at: Timestamp,
-    /// The facts to publish. [`Self::facts`] adds the error in `no_journal` to them.
+    /// The facts to publish, without the error of the last journal query. The method [`Self::facts`] adds that error.
     facts: RootFacts,
     /// The error of the last journal query.
     no_journal: Option<String>,
@@ -176,8 +176,8 @@ impl Watch {
     }
 
     async fn query_journal(&mut self, present: Option<InvocationId>) {
-        // Read the invocation id before the fatal line. In the other order, a restart between the two queries could
-        // pair a new id with an older run's line.
+        // Query the invocation ID first and the fatal log line second. In the other order, a k3s restart between the
+        // queries could pair the new ID with the previous run's line.
         let latest = match present {
             Some(_) => present,
             None => self.journal.last_run(&self.watched.unit, self.limit).await.ok().flatten(),

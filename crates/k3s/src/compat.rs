@@ -53,7 +53,7 @@ impl Look {
 }
 
 impl Observer {
-    /// An observer without a collector: it reads files itself and cannot read the journal.
+    /// An observer without a collector. It reads k3s's files itself, and cannot read systemd's journal.
     pub fn new(settings: K3sSettings) -> Result<Self, SettingsError> {
         Self::start(settings, None, None)
     }
@@ -159,8 +159,8 @@ impl<'a> Facts<'a> {
         })
     }
 
-    /// Whether the unit is active, at least one probe gets a response, and no probe fails or finds an unverified
-    /// listener.
+    /// Whether k3s looks healthy: its unit is active, at least one probe gets a response, and none fails. A probe that
+    /// cannot verify the server behind its port also makes this false.
     pub fn is_well(&self) -> bool {
         self.convert(|facts| facts.is_well())
     }

@@ -136,7 +136,8 @@ pub fn pod_namespaces(keys: &Merged<Keys<'_>>) -> Result<Vec<String>, ConfigErro
     Ok(["kube-system"].into_iter().chain(others).map(str::to_owned).collect())
 }
 
-/// The first k3s key that is set. Used to report k3s keys on a subject that is not k3s.
+/// The name and location of the first k3s-only configuration key that is set. Used for the error when a subject other
+/// than k3s sets one.
 pub fn first_key(keys: &Merged<Keys<'_>>) -> Option<(&'static str, Place)> {
     macro_rules! first {
         ($($key:ident),*) => { None$(.or_else(|| Some((stringify!($key), keys.get(|keys| keys.$key)?.place))))* };

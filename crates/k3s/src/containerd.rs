@@ -60,7 +60,7 @@ pub enum Fault {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     pub fault: Fault,
-    /// The line of containerd's log. Untrusted text with secrets masked.
+    /// The line in containerd's log that reports the failure. It is untrusted text, with secrets masked.
     pub line: String,
 }
 
@@ -90,7 +90,8 @@ enum Panic {
     Message,
     /// In the panicking goroutine's stack, where all frames so far belong to Go's runtime.
     Top,
-    /// In the panicking goroutine's stack, whose first non-runtime frame was in bbolt, containerd's database library.
+    /// Further down the stack of a panic that began in bbolt, containerd's database library: the first frame outside
+    /// Go's runtime was bbolt's.
     BelowBolt,
 }
 
@@ -118,8 +119,8 @@ fn is_exit(line: &str) -> bool {
 }
 
 impl Scanner {
-    /// Whether `line` can be the first line that containerd logs. This includes its exit error, because that is all it
-    /// logs if its configuration is invalid.
+    /// Whether `line` can be the first line of a containerd run: its start message or its exit error. The exit error
+    /// counts because containerd logs nothing else if its configuration is invalid.
     pub(crate) fn begins_log(line: &str) -> bool {
         is_start(line) || is_exit(line)
     }
@@ -151,8 +152,9 @@ impl Scanner {
         }
     }
 
-    /// Reads one line of a panic's stack trace. The database counts as damaged only if the first non-runtime frame is
-    /// in bbolt, because any panic during a transaction has bbolt frames further down.
+    /// Parses one line of a Go panic's stack trace, to detect damage to containerd's bbolt database. Only a panic
+    /// raised by bbolt itself counts, so the first non-runtime frame must be in bbolt. Deeper bbolt frames appear in
+    /// any panic during a transaction.
     fn stack_line(&mut self, line: &str) {
         let Some(failure) = &mut self.failure else { return };
         self.panic = match self.panic {

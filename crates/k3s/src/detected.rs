@@ -12,8 +12,8 @@ use zeta_bft_core::protocol::evidence::LastExit;
 /// A crash loop is over once k3s has run this long without exiting.
 const STABLE: Duration = Duration::from_secs(10 * 60);
 
-/// How long datastore compaction must have been failing to count as stuck. kine compacts every five minutes, so this
-/// covers at least two retries.
+/// How long datastore compaction must have been failing to count as stuck. kine, k3s's SQL datastore layer, compacts
+/// every five minutes, so this covers at least two retries.
 const COMPACTION_OVERDUE: Duration = Duration::from_secs(15 * 60);
 
 impl Detected {
@@ -37,7 +37,8 @@ impl Detected {
         sample.containerd_failure().filter(|_| reads_log).map(|failure| &*failure.line)
     }
 
-    /// Describes the evidence if the condition holds. Set `ended` if the sampled invocation of k3s has crashed.
+    /// If this condition holds for `sample`, returns a description of the evidence. `ended` is true if the sampled
+    /// invocation of k3s has crashed.
     pub(super) fn holds(
         self,
         sample: &Sample,

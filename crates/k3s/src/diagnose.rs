@@ -63,7 +63,8 @@ pub fn diagnose(config: &K3sConfig, state: State, runs: &[Run]) -> Finding {
             let runs =
                 if last.log.errors.is_empty() && !last.exited && runs.iter().rev().nth(1).is_some_and(|run| run.exited)
                 {
-                    // Skip the last "run": it is only output from leftover container shims.
+                    // The last entry follows an exit of k3s, and has no error or exit of its own. Skip it: it is not a
+                    // new run, only output from leftover container shims.
                     &runs[..runs.len() - 1]
                 } else {
                     runs
@@ -85,8 +86,8 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    /// Classifies one invocation of k3s. Repeats the sample `failed_looks` times, so that rules that need consecutive
-    /// failures can match.
+    /// Classifies one invocation of k3s. Some rules match only after several failing samples in a row (the
+    /// `failed_looks` setting), so the same sample is classified that many times.
     fn run(&mut self, number: u8, state: State, run: &Run) -> Finding {
         let incarnation = Incarnation { invocation: InvocationId([number; 16]), ..Incarnation::default() };
         let unit = unit(state, incarnation, self.now, LastExit::Code(run.code.unwrap_or(1)));

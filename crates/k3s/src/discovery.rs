@@ -122,8 +122,8 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
     let api = match flags.last("bind-address").and_then(|address| address.parse::<IpAddr>().ok()) {
         _ if !api_server => SocketAddr::new(loopback, flags.port("lb-server-port")?.unwrap_or(6444)),
         Some(address) if address.is_loopback() => SocketAddr::new(address, https),
-        // k3s's supervisor is bound to one non-loopback address, so reach the API server on its internal loopback port
-        // instead.
+        // With this `bind-address`, k3s's main HTTPS port does not listen on loopback. Use the API server's internal
+        // port, which does.
         Some(address) if !address.is_unspecified() => SocketAddr::new(loopback, internal),
         _ => SocketAddr::new(loopback, https),
     };
@@ -212,7 +212,7 @@ impl Setup {
     /// One message, with its fix, for each conflict between `node.toml` and k3s's configuration.
     pub fn mismatches(&self, config: &K3sConfig) -> Vec<String> {
         let mut found = Vec::new();
-        // A k3s server without an API server may have `role = "agent"` in node.toml, so that is not a mismatch.
+        // A `k3s server` can run with its API server disabled. For such a node, node.toml may give either role.
         if config.role != self.role() && (self.api_server || !self.server) {
             let role = if self.server { "server" } else { "agent" };
             found.push(format!("the unit runs `k3s {role}`: set role = \"{role}\""));

@@ -36,7 +36,7 @@ const DRAIN_MAX: usize = 64 * 1024;
 /// A port that is probed repeatedly.
 pub(super) struct Endpoint {
     address: SocketAddr,
-    /// Looks up the listener's owner; `None` if any owner is accepted.
+    /// Used to check which user listens on the port. `None` skips that check.
     listeners: Option<Listeners>,
     patience: Duration,
     held: tokio::sync::Mutex<Option<Held>>,
@@ -92,14 +92,14 @@ where
 }
 
 impl Endpoint {
-    /// Creates an endpoint. `listeners` is used only for a loopback address, because the kernel does not know other
-    /// nodes' sockets.
+    /// Creates an endpoint. `listeners` looks up which user listens on the port. It is ignored unless `address` is
+    /// loopback, because the kernel does not know other nodes' sockets.
     pub(super) fn new(address: SocketAddr, listeners: Option<Listeners>, patience: Duration) -> Self {
         let listeners = listeners.filter(|_| address.ip().is_loopback());
         Self { address, listeners, patience, held: tokio::sync::Mutex::default(), leaf: Mutex::default() }
     }
 
-    /// The server's last certificate, if the pinned CA signed it. It may have expired.
+    /// The TLS certificate that the server most recently presented, if the pinned CA signed it. It may have expired.
     pub(super) fn leaf(&self) -> Option<Certificate> {
         self.leaf.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -27,18 +27,19 @@ pub const FATAL_MAX: usize = 1024;
 /// Maximum journal entries requested. The limit is high because a Go program prints all goroutine stacks after its
 /// fatal line: about 20,000 lines for an API server.
 const ENTRIES: &str = "40000";
-/// A line counts as fatal only if the process stopped logging within this many microseconds of it. k3s exits at once,
-/// and an API server writes its stack traces within about two seconds.
+/// A log line counts as fatal only if the process stopped logging within this many microseconds after it. This is
+/// ample: after a fatal error k3s exits at once, and an API server prints stack traces for about two seconds.
 const MAX_TAIL_MICROS: u64 = 10_000_000;
-/// A line still counts as fatal if at most this many ordinary log records follow it, because other threads keep logging
-/// until the process exits.
+/// How many ordinary log records may follow a fatal line for it to still count as the cause of the exit. Some are
+/// allowed because other threads keep logging until the process exits.
 pub(super) const AFTERWORDS: usize = 2;
 /// The prefix of the log line in which k3s gives the cause of an orderly shutdown (k3s `pkg/signals/signals.go`).
 const ENDS_IN_ORDER: &str = r#"level=error msg="Shutdown request received: "#;
-/// A shutdown request explains an exit only if the process stopped logging within this many microseconds of it. During
-/// a shutdown, components get 5 s to stop, and then etcd transfers leadership.
+/// A "Shutdown request received" line counts as the cause of k3s's exit only if k3s stopped logging within this many
+/// microseconds after it. The limit allows for the shutdown itself: components get 5 s to stop, and then etcd transfers
+/// leadership.
 const MAX_SHUTDOWN_MICROS: u64 = 60_000_000;
-/// Maximum size of a journal entry, in bytes. Longer entries are skipped.
+/// Maximum size of a journald entry, in bytes. Longer entries are skipped.
 const ENTRY_MAX: usize = 64 * 1024;
 /// Maximum bytes of the journal that are read, newest first.
 const READ_MAX: u64 = 32 * 1024 * 1024;
@@ -76,9 +77,11 @@ pub fn arguments(unit: &str) -> Vec<String> {
 pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationId>) -> io::Result<Option<Fatal>> {
     let mut runs: Vec<InvocationId> = present.into_iter().collect();
     let most = runs.len() + 1;
-    // For each process: the time of its last entry, and how many of its ordinary log records have been read so far.
+    // A line counts as fatal only if its process logged little after it. Entries come newest first, so keep for each
+    // process the time of its last entry, and the number of ordinary log records that follow the current entry.
     let mut ends: BTreeMap<(InvocationId, u32), (u64, usize)> = BTreeMap::new();
-    // The cause of the newest invocation's orderly shutdown, and the pid that logged the cause.
+    // k3s may log an error and then shut down in an orderly way instead of crashing. Once such a line is found, this
+    // holds the pid that logged it and the line.
     let mut in_order: Option<(u32, Fatal)> = None;
     let mut journal = journal.take(READ_MAX);
     let mut bytes = Vec::new();
@@ -102,7 +105,8 @@ pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationI
         let went_on = in_order.is_some() || before_end > MAX_TAIL_MICROS || *records > AFTERWORDS;
         let counts = |message: &Cow<'_, str>| !went_on || message.contains(ENDS_IN_ORDER);
         let Some(message) = text(&entry.message).filter(counts) else { continue };
-        // Only the unindented first line counts. Other lines may quote another program's error.
+        // Match only the message's first line, and keep its indentation. Later or indented lines may quote another
+        // program's error.
         let message = plain(&message);
         let line = message.split(['\n', '\r']).next().unwrap_or_default().trim_end();
         if ends_in_order(line) {
@@ -188,7 +192,8 @@ pub fn is_fatal(line: &str) -> bool {
     let go = || line.starts_with("panic: ") || line.starts_with("fatal error: ");
     // cobra, the command-line library of Kubernetes, prints this prefix when a command fails.
     let cobra = || line.starts_with("Error: ");
-    // Kubernetes 1.34 logs a failed command in this form instead of with the `Error: ` prefix.
+    // Kubernetes 1.34 logs a failed command as a klog error line with `"command failed"`, instead of with the `Error: `
+    // prefix.
     let command = || {
         let ends_command =
             |(head, rest): (&str, &str)| head.contains(" run.go:") && rest.starts_with("\"command failed\"");
@@ -339,8 +344,8 @@ mod tests {
     #[test]
     fn a_repeated_or_old_shutdown_line_is_not_fatal() {
         assert_eq!(read(&in_order(61)), None);
-        // A shutdown line that appears twice must be ignored, because k3s may be quoting a pod that keeps sending that
-        // text.
+        // A shutdown message that one process logs twice must not count as fatal. k3s may only be quoting text that a
+        // pod keeps sending.
         let earlier = |process| said_at(1_000_000, process, "k3s.service", NOW, &NO_ROUTE.into());
         assert_eq!(read(&format!("{}{}", in_order(20), earlier(7))), None);
         assert!(read(&format!("{}{}", in_order(20), earlier(8))).is_some(), "another process said it");

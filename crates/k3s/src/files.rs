@@ -33,8 +33,8 @@ pub struct FileFacts {
     /// Keys, certificates and kubeconfigs in k3s's `agent` directory that were empty in this check and the previous
     /// one.
     pub empty_files: Vec<PathBuf>,
-    /// Whether k3s's `agent` directory was readable in this check and the previous one. If so, `empty_files` is
-    /// complete.
+    /// Whether `empty_files` is complete. That requires k3s's `agent` directory, which holds the keys, to have been
+    /// readable in both this check and the previous one.
     pub keys_seen: bool,
     /// One message for each thing that could not be read.
     pub unseen: Vec<String>,
@@ -64,7 +64,7 @@ impl Files {
         Self { settings: settings.clone(), read: BTreeMap::new(), empty_before: None }
     }
 
-    /// Checks the files once. Blocks on the file system.
+    /// Checks k3s's file systems, keys and certificates once. This does blocking I/O.
     pub fn look(&mut self) -> FileFacts {
         let mut facts = FileFacts::default();
         self.mounts(&mut facts);

@@ -119,7 +119,8 @@ struct Asked {
 pub struct History {
     at: Option<Timestamp>,
     streak: Streak,
-    /// The streak before the last sample. It is kept so that classifying that sample again does not count it twice.
+    /// The value of `streak` before the last sample was counted. If that sample is classified again, counting resumes
+    /// from here, so it is not counted twice.
     before: Streak,
     run: Option<Incarnation>,
     /// The first invocation of k3s that this agent saw.
@@ -143,7 +144,8 @@ impl History {
         before.with(run, class)
     }
 
-    /// Resets the count of consecutive samples. Called after a suspend.
+    /// Resets the count of consecutive samples that showed the same fault. Called after the machine resumes from a
+    /// suspend.
     pub fn forget_looks(&mut self) {
         (self.streak, self.before) = (Streak::default(), Streak::default());
     }
@@ -174,8 +176,8 @@ impl History {
         self.ended_runs.saturating_add(u32::from(changed))
     }
 
-    /// The number of recent crashes, and the time since the first one. Set `ended` if the sampled invocation has
-    /// crashed.
+    /// The number of recent crashes, and the time since the first one. If `ended` is true, the sampled run of k3s
+    /// counts as one of them.
     pub(super) fn crashes(&self, sample: &Sample, ended: bool) -> (usize, Duration) {
         let others = self.crashes.recent(sample.at).filter(|crash| Some(crash.run) != sample.run).count();
         let first = self.crashes.recent(sample.at).next().map_or(sample.at, |crash| crash.at);
@@ -246,7 +248,8 @@ impl History {
         self.ended_runs = self.runs_ended(sample);
         self.fatal = self.fatal_after(sample).or(self.fatal.take());
         self.run = sample.run.or(self.run);
-        // Skip a unit that has not started yet, because it has no invocation to remember.
+        // Remember the first invocation of k3s that this agent sees running. A sample has no `age` if the unit has not
+        // started yet.
         self.found = self.found.or(sample.run.filter(|_| sample.age.is_some()));
         let answering = Port::probes(sample).filter(|(_, probe)| probe.answers());
         self.answered.extend(answering.filter_map(|(port, _)| Some((port, sample.run?))));

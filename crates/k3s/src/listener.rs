@@ -12,8 +12,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Maximum bytes read from a socket table. Listeners come first, so normally only a few lines are read. The limit is
-/// high because any local user can open tens of thousands of listeners, and the kernel lists them in no useful order.
+/// Maximum bytes read from a kernel socket table such as `/proc/net/tcp`. Listening sockets come first, so normally
+/// only a few lines are read. But any local user can open tens of thousands of them, and the wanted one may be the
+/// last, so the limit is high.
 const TABLE_MAX: u64 = 16 * 1024 * 1024;
 /// `TCP_LISTEN`, as the table prints it.
 const LISTEN: &str = "0A";
@@ -120,7 +121,8 @@ fn listeners(table: impl BufRead, port: u16, most: u64) -> io::Result<Vec<(IpAdd
     Ok(found)
 }
 
-/// Parses `0100007F:192B`: the address as 32-bit words in host byte order, then the port.
+/// Parses a socket address from `/proc/net/tcp` or `tcp6`, such as `0100007F:192B` for 127.0.0.1:6443. Both parts are
+/// hex, and the IP address consists of 32-bit words in host byte order.
 fn parse(local: &str) -> Option<(IpAddr, u16)> {
     let (ip, port) = local.split_once(':')?;
     let words: Option<Vec<[u8; 4]>> = ip

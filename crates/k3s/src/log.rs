@@ -33,7 +33,7 @@ const WINDOW: Duration = Duration::from_secs(300);
 /// [`EXIT_DELAY`].
 const EXIT_RECORDS: usize = 10;
 const EXIT_DELAY: Duration = Duration::from_secs(10);
-/// A shutdown request explains an exit only if the process logged its last record within this time of the request.
+/// A shutdown request in the log is taken as the reason for an exit only if the log ends within this time after it.
 const SHUTDOWN: Duration = Duration::from_secs(60);
 
 /// One distinct error. Lines that differ only in numbers and ids are the same error.
@@ -108,8 +108,8 @@ pub struct Tally {
     lines: u64,
     fatal: Option<Candidate>,
     shutdown: Option<Candidate>,
-    /// The number of shutdown requests logged. k3s logs a real request only once, so if there are several, they are
-    /// treated as quoted text.
+    /// The number of log lines that look like a shutdown request. k3s logs a real request only once. So if there are
+    /// several, they are assumed to be quotations, and none is reported as the cause of the exit.
     shutdowns: u32,
     last_error: Option<Candidate>,
     version: Option<String>,

@@ -40,7 +40,7 @@ pub struct Condition {
     pub kind: String,
     /// `None` for `Unknown`, which the control plane sets when the kubelet has stopped reporting.
     pub status: Option<bool>,
-    /// Untrusted text. Empty while the condition reports no problem.
+    /// The condition's message from Kubernetes, which is untrusted text. Empty while the condition reports no problem.
     pub message: String,
 }
 

@@ -37,11 +37,13 @@ use zeta_bft_host::clock;
 /// The path of the API server's liveness probe. It excludes the etcd check, which takes two seconds to fail and would
 /// look like a hang. `/readyz` covers etcd.
 const LIVEZ: &str = "/livez?exclude=etcd";
-/// The path of the API server's readiness probe. It excludes `etcd-readiness`, because that check and `etcd` each wait
-/// two seconds for a dead datastore. With both, the probe would time out before the response could name the datastore.
+/// The path of the API server's readiness probe. It excludes the `etcd-readiness` check and keeps the `etcd` check.
+/// Each waits two seconds for a dead datastore, so with both the probe would time out before it learned that the
+/// datastore is at fault.
 const READYZ: &str = "/readyz?exclude=etcd-readiness";
 
-/// How long before a certificate expires a planned restart can become due, in seconds. Matches `faults.toml`.
+/// Within this many seconds of a certificate's expiry, k3s may be restarted to renew it. Matches the rule in
+/// `faults.toml`.
 const RENEWAL: u64 = 30 * 24 * 3600;
 
 /// The current invocation of the k3s unit, according to systemd.
@@ -68,7 +70,8 @@ pub struct Observer {
     identity: Result<Arc<Identity>, String>,
     clock: Option<ClockStatus>,
     needs_others: bool,
-    /// Whether this is a worker whose last API query failed. Its servers are then asked directly.
+    /// Whether to probe the k3s servers directly. True if this node is a worker and its last Kubernetes API query
+    /// failed.
     needs_servers: bool,
     cut_off_since: Option<Timestamp>,
     trends: Trends,
@@ -76,8 +79,8 @@ pub struct Observer {
     behind: bool,
     /// The last invocation of k3s that was killed by a signal.
     killed: Option<InvocationId>,
-    /// The options from `node.toml`. If set, the probe addresses follow k3s's own configuration; if `None`, they are
-    /// fixed.
+    /// The k3s options from `node.toml`, needed to update the probe addresses when the collector reports k3s's own
+    /// configuration. With `None`, the addresses never change.
     config: Option<K3sConfig>,
     /// The last configuration that the collector reported.
     setup: Option<Setup>,
@@ -88,9 +91,9 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Creates an observer. With a `collector`, files and log lines come from the collector's report; the observer
-    /// reads files itself only while the report is rejected. Probe targets that `config` does not set follow k3s's own
-    /// configuration.
+    /// Creates an observer. If `collector` is set, facts about files and log lines come from its report, and the
+    /// observer reads files itself only while that report is unusable. Probe addresses that `config` does not set are
+    /// taken from k3s's own configuration.
     pub(crate) fn start(
         settings: K3sSettings,
         collector: Option<CollectedFile>,
@@ -124,8 +127,8 @@ impl Observer {
 
     fn follow_setup(&mut self, details: &RootDetails) {
         let (Some(config), Some(setup)) = (&self.config, &details.setup) else { return };
-        // Adopt a configuration only once per invocation of k3s. A restarted collector reads the files again, and may
-        // find edits that the running k3s has not loaded.
+        // Take k3s's configuration from the collector only once per run of k3s. A restarted collector reads the files
+        // again, and may report edits that the running k3s has not loaded.
         if self.setup_run.is_some() && self.setup_run == details.run {
             return;
         }
@@ -137,8 +140,8 @@ impl Observer {
         }
     }
 
-    /// Queries an API server for this node's object. Without a node name, a worker only checks that a server is
-    /// reachable.
+    /// Fetches this node's Node object from an API server. If the node name is unknown, a worker only checks that a
+    /// server is reachable, and a server does nothing.
     async fn api_query(&self, api: &Endpoint) -> (Option<Probe>, Option<Vec<Condition>>) {
         let K3sSettings { node, role, limit, .. } = &self.settings;
         match (node, role) {
@@ -175,8 +178,8 @@ impl Observer {
     /// Looks for evidence that a worker's k3s has lost contact with its servers. `server` is one that has just answered
     /// a direct query, if any did.
     fn cut_off(&mut self, sample: &Sample, server: Option<SocketAddr>) -> Option<CutOff> {
-        // Do not count a k3s server without an API server as a worker. It is probed like one, but it may be an etcd
-        // member.
+        // A `k3s server` with its API server disabled is probed like a worker. Do not count it as one here, because it
+        // may be an etcd member.
         let is_worker = self.settings.role == Role::Agent && self.setup.as_ref().is_none_or(|setup| !setup.server);
         self.needs_servers = is_worker && sample.failed_query().is_some();
         let server = server.filter(|_| self.needs_servers);
@@ -197,16 +200,17 @@ impl Observer {
         &self.unseen
     }
 
-    /// Whether, at the last sample, the collector's report lagged behind a start or exit that systemd reported. The
-    /// sample may then lack the fatal line, and should be repeated shortly.
+    /// Whether the last sample should be repeated shortly, because it may lack k3s's fatal log line. This happens when
+    /// systemd has reported a start or exit of k3s that the collector's report does not show yet.
     ///
-    /// Also true after an exit if the report is rejected or the journal is unreadable. Always false without a
-    /// collector.
+    /// Also true after an exit if the collector's report is rejected or systemd's journal is unreadable. Always false
+    /// without a collector.
     pub fn is_behind(&self) -> bool {
         self.behind
     }
 
-    /// Takes one sample. `unit` is called before and after, to detect a restart of k3s during the sample.
+    /// Takes one health sample of k3s. The `unit` callback returns the unit's current run. It is called before and
+    /// after probing, to detect a restart in between.
     pub(crate) async fn sample(&mut self, unit: impl Fn() -> Option<UnitRun>) -> Sample {
         let before = unit();
         let mut details = RootDetails::default();
@@ -297,8 +301,8 @@ impl Observer {
         }
     }
 
-    /// Probes the other API servers. Returns how many gave a result and how many of those fail, not counting unverified
-    /// servers. Returns `(0, 0)` without probing unless `needs_others` is set.
+    /// Probes `/readyz` on the other nodes' API servers, and returns the counts `(checked, failing)`. A server whose
+    /// identity cannot be verified is in neither count. Returns `(0, 0)` without probing unless `needs_others` is set.
     async fn others(&self) -> (u32, u32) {
         if !self.needs_others {
             return (0, 0);
@@ -309,8 +313,9 @@ impl Observer {
         judged.fold((0, 0), |(asked, failing), probe| (asked + 1, failing + u32::from(probe.fails())))
     }
 
-    /// Whether the collector's facts (`root`) lag behind systemd: they show a different invocation or state, or lack
-    /// the log of a k3s that exited. False if k3s was killed, because there is then no fatal line to wait for.
+    /// Whether the collector's facts (`root`) are out of date compared with systemd's view of k3s (`unit`). They are if
+    /// they show another invocation or state, or if k3s has exited and they lack its log. Always false if k3s was
+    /// killed, because it then logs no fatal line to wait for.
     fn lags(&self, root: &RootFacts, unit: Option<UnitRun>) -> bool {
         let Some(unit) = unit.filter(|unit| !unit.killed) else { return false };
         let named = SeenRun { invocation: unit.run.invocation, goes_on: unit.age.is_some() };
@@ -322,8 +327,8 @@ impl Observer {
         }
     }
 
-    /// Returns the collector's facts or, failing that, those that this process can read. Also refreshes `details`, the
-    /// CA and the credential, unless the read times out.
+    /// Returns the facts in the collector's report. Without a usable report, reads the k3s files that this process may
+    /// read. Also reloads `details` and the probes' CA and credential. On a timeout, those keep their old values.
     async fn root_facts(&mut self, details: &mut RootDetails) -> RootFacts {
         // Tests wait longer, so that a slow disk does not fail them.
         let wait = if cfg!(test) { Duration::from_secs(10) } else { K3sSettings::FILES_WAIT };

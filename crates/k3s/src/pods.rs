@@ -38,8 +38,8 @@ closed_set!(
         /// A container keeps exiting soon after it starts.
         CrashLoop = "crash_loop",
         ImagePull = "image_pull",
-        /// The pod has long been unscheduled, or a container has long been waiting to start for a reason other than an
-        /// image pull.
+        /// For too long, the pod has been unscheduled or one of its containers has been waiting to start. Waiting for
+        /// an image pull does not count.
         Pending = "pending",
         /// The kubelet recently evicted the pod, or refused it for lack of a resource.
         Evicted = "evicted",
@@ -67,7 +67,8 @@ pub struct FailingPod {
     pub uid: String,
     pub fault: Fault,
     pub container: Option<String>,
-    /// What was observed. It contains only numbers and validated names.
+    /// A description of the fault. Unlike `message`, it contains no untrusted text: only numbers and validated names
+    /// are taken from the pod.
     pub detail: String,
     /// The kubelet's or scheduler's message, as untrusted text. Omitted if it might contain a Secret's value.
     pub message: Option<String>,
@@ -111,7 +112,8 @@ pub struct Unreadable {
 /// One agent's view of this node's pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Sorted by workload. Includes the last known failures in unreadable namespaces.
+    /// The failing workloads, sorted by workload. For a namespace that cannot be read now, the last known failures are
+    /// kept.
     pub failing: Vec<Failing>,
     pub unreadable: Vec<Unreadable>,
     /// The namespaces that are being watched right now. It may hold [`ALL_NAMESPACES`].
@@ -164,7 +166,8 @@ impl Watcher {
         Self { namespaces: namespaces.iter().cloned().map(Namespace::new).chain(unscheduled).collect(), target }
     }
 
-    /// Runs until it is dropped. Every two seconds it updates `board` and passes a new report to `publish`.
+    /// Watches the pods until this future is dropped. Every two seconds it updates the pod warnings on `board` and
+    /// passes a new report to `publish`.
     pub async fn run(self, board: Board, publish: impl Fn(Report)) {
         board.set(Cause::Workload, None);
         board.set(Cause::PodsUnreadable, None);

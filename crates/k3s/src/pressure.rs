@@ -20,14 +20,15 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::warnings::Warning;
 
-/// Pairs of (measuring period, horizon). A warning is due if the fill rate over such periods would use up the headroom
-/// within the horizon. The first pair detects fast filling, the second slow filling.
+/// Forecasts for a filling disk, as (period, horizon). The fill rate is measured over three consecutive periods. A
+/// warning is due if even the slowest rate would use up the headroom within the horizon. The first pair detects fast
+/// filling, the second slow filling.
 const FORECASTS: [(Duration, Duration); 2] =
     [(Duration::from_mins(1), Duration::from_mins(15)), (Duration::from_mins(10), Duration::from_hours(6))];
 /// A shortage of memory or process ids is ignored unless it lasts this long.
 const SPIKE: Duration = Duration::from_secs(30);
-/// A warning from a forecast or a shortage stays raised for this long after its condition ends, so that it does not
-/// flap.
+/// A warning that a resource is low, or soon will be, stays raised for this long after its cause has ended, so that it
+/// does not flap.
 const LINGER: Duration = Duration::from_mins(5);
 /// The minimum time between two stored readings. It is also the shortest span over which a rate is computed.
 const STEP: Duration = Duration::from_secs(10);
@@ -102,12 +103,14 @@ impl Usage {
         }
     }
 
-    /// The headroom as a fraction of the capacity. Negative below the threshold.
+    /// The free amount above the eviction threshold, as a fraction of the capacity. Negative if less than the threshold
+    /// is free.
     pub fn headroom_ratio(&self) -> f64 {
         (self.free as f64 - self.threshold as f64) / self.capacity.max(1) as f64
     }
 
-    /// The time until the eviction threshold is reached at this rate. `None` if the rate is zero.
+    /// The time until the eviction threshold is reached, if usage grows by `per_hour` each hour. `None` if that is
+    /// zero.
     fn lasts(&self, per_hour: u64) -> Option<Duration> {
         self.headroom().saturating_mul(3600).checked_div(per_hour).map(Duration::from_secs)
     }
@@ -116,7 +119,7 @@ impl Usage {
 /// How fast a resource has been used up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
-    /// The amount per hour; 0 if the free amount has not shrunk.
+    /// How much of the resource was used up per hour; 0 if the free amount has not shrunk.
     pub per_hour: u64,
     /// The time over which it was measured.
     pub over: Duration,
@@ -189,9 +192,9 @@ impl Level {
     }
 }
 
-/// The warnings for `levels`. `None` until the fill rates are known, because the page must state them. If the agent
-/// cannot read the Node's pressure conditions (`sees_conditions` is false), a second warning is added when the eviction
-/// threshold is crossed.
+/// Warns about the resources in `levels` that are running low. Returns `None` until it is known how fast each one is
+/// filling, because the page must state that. `sees_conditions` says whether the agent can read the Kubernetes Node's
+/// pressure conditions. If it cannot, crossing the eviction threshold adds a second warning.
 pub(crate) fn warnings(levels: &[Level], sees_conditions: bool) -> Option<Vec<Warning>> {
     let mut warnings = Vec::new();
     for level in levels {
@@ -238,7 +241,8 @@ impl Trend {
     }
 
     fn add(&mut self, now: Timestamp, usage: Usage) -> Level {
-        // Discard the readings after a resize. Ignore changes of up to 5%, because ZFS's capacity varies all the time.
+        // Discard the old readings if the capacity has changed, as after a disk resize. Ignore changes of up to 5%,
+        // because ZFS's capacity varies all the time.
         if std::mem::replace(&mut self.capacity, usage.capacity).abs_diff(usage.capacity) > usage.capacity / 20 {
             self.readings.clear();
         }
@@ -254,8 +258,8 @@ impl Trend {
             self.was_low = is_low(usage.free);
             forecast
         } else {
-            // If the history is shorter than `SPIKE`, use all of it. Otherwise restarting the agent would clear a
-            // warning that still applies.
+            // A shortage of memory or process IDs counts only if it has lasted for `SPIKE`. If the history is shorter
+            // than that, use all of it. Otherwise restarting the agent would clear a warning that still applies.
             let since = self.reading(now, SPIKE).map_or(Timestamp::ZERO, |(at, _)| at);
             let has_lasted = self.readings.iter().filter(|(at, _)| *at >= since).all(|(_, free)| is_low(*free));
             self.was_low = is_low(usage.free) && has_lasted && self.reading(now, STEP).is_some();
@@ -265,8 +269,8 @@ impl Trend {
             self.due_at = Some(now);
         }
         let near = self.was_low || self.due_at.is_some_and(|at| now.saturating_since(at) < LINGER);
-        // Report the average rate over all readings, or the rate of the last three minutes if that is more than twice
-        // as high.
+        // Report how fast the resource is being used up. Normally this is the average over all readings. Use the last
+        // three minutes instead if they were more than twice as fast.
         let average = self.readings.front().and_then(|oldest| rate(*oldest, latest));
         let recent = self.reading(now, FORECASTS[0].0 * 3).and_then(|earlier| rate(earlier, latest));
         let faster = recent.filter(|recent| average.is_some_and(|average| recent.per_hour / 2 > average.per_hour));

@@ -53,7 +53,8 @@ fn reason(finding: &Finding, class: Option<FaultClass>) -> Reason {
             reason if reason.calls_human() => reason,
             _ => Reason::WantsHuman,
         },
-        // This finding must not cause a page, but the warden pages for `WrongPeer`. Sign `CannotSee` instead.
+        // Report `CannotSee` in place of `WrongPeer`. The warden would page for `WrongPeer`, and this finding must not
+        // cause a page.
         Act::None if finding.reason == Reason::WrongPeer => Reason::CannotSee,
         Act::None => finding.reason,
     }

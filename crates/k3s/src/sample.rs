@@ -89,8 +89,8 @@ pub struct Certificate {
 /// Evidence that a worker has lost contact with the control plane, although a server can be reached from its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CutOff {
-    /// A server that answered a direct request while the same request failed through the worker's load balancer. `None`
-    /// if the evidence is instead that the node's Ready condition is `Unknown` although its kubelet runs.
+    /// A server that answered a direct request, while the same request failed through the worker's load balancer.
+    /// `None` for the other kind of evidence: the kubelet runs, but the node's Ready condition is `Unknown`.
     pub server: Option<SocketAddr>,
     /// How long this evidence has been present without interruption.
     pub lasted: Duration,
@@ -186,8 +186,9 @@ impl Sample {
         (self.run?.invocation == *run).then_some(log)
     }
 
-    /// The result of the API query, if it failed. [`Probe::Stranger`] and [`Probe::Unable`] can be failures too: a
-    /// worker's load balancer closes or resets the connection during the handshake when it has no server.
+    /// The result of the API query, if it failed. A connection that is closed ([`Probe::Stranger`]) or reset
+    /// ([`Probe::Unable`]) during the TLS handshake also counts as failed. A worker's load balancer does that when it
+    /// has no server to forward to.
     pub(crate) fn failed_query(&self) -> Option<&Probe> {
         self.api_query.as_ref().filter(|probe| match probe {
             Probe::Unable(why) => why == CONNECTION_RESET,

@@ -140,7 +140,8 @@ impl Sampler {
                 _ = ticks.tick() => retries = 0,
             }
             self.note_unit(&agent);
-            // Box this 40 KiB future, or it would stay on the stack of every agent, even one without k3s.
+            // Box this 40 KiB future. Otherwise it would be stored inline in its callers' futures, and take up stack in
+            // every agent, even on a node without k3s.
             let Some(complete) = Box::pin(self.sample(&mut agent, &mut challenges, challenge)).await else { return };
             retries = if complete { 0 } else { retries + 1 };
         }
@@ -149,9 +150,10 @@ impl Sampler {
     /// Takes one sample. Returns whether it is complete: k3s did not restart meanwhile, and the collector's report was
     /// current. Returns `None` if `challenges` was closed.
     ///
-    /// Sampling starts again if a challenge arrives, because the answer needs a fresh sample and there is no time to
-    /// finish two. It also starts again if the unit's state changes, because a sample that spans two states is
-    /// unusable. Without that, a crash-looping k3s whose probes time out would never be classified.
+    /// If the warden sends a challenge, the sample in progress is abandoned and a new one starts. The answer needs a
+    /// fresh sample, and there is no time to finish both. Sampling also starts again if the unit's state changes,
+    /// because a sample that spans two states is unusable. Without that, a crash-looping k3s whose probes time out
+    /// would never be classified.
     async fn sample(
         &mut self,
         agent: &mut impl Agent,
@@ -174,8 +176,9 @@ impl Sampler {
             }
         };
         self.note_unit(agent);
-        // Mark the sample as unusable in two cases. After a suspend, part of it may be stale. If the collector's report
-        // lags, the fatal line is missing, so it is unknown whether a restart would help.
+        // Clearing `run` marks the sample as unusable. If the machine was suspended, part of the sample may be stale.
+        // If the collector's report lags, the sample may lack k3s's fatal log line, which decides whether a restart can
+        // help.
         if self.note_resume() || self.observer.is_behind() {
             sample.run = None;
         }
@@ -262,8 +265,8 @@ impl Sampler {
         Some(LookView { row: changes::ROW.to_owned(), says: what, seen: way_back, ..LookView::default() })
     }
 
-    /// Logs the finding if its rule, its class or whether it is withheld has changed. When k3s becomes healthy, also
-    /// frees the compiled error patterns.
+    /// Logs the finding if it differs from the last one in its rule, its fault class or whether it may be acted on.
+    /// When k3s becomes healthy, also frees the regexes that were compiled during the fault.
     fn note_change(&mut self, finding: &Finding) {
         let (subject, row) = (&self.subject, &finding.row);
         if self.logged.replace((row.clone(), finding.class, finding.withheld.is_some())) != self.logged {
@@ -303,7 +306,8 @@ fn view(finding: &Finding, unseen: &[String]) -> LookView {
     }
 }
 
-/// The unit's invocation and kind of activity. Omits the fields that vary between readings of the same state.
+/// The parts of a unit's state that are compared to detect a change: its invocation and its kind of activity. The other
+/// fields can differ between readings even if nothing has happened.
 type Shape = (Incarnation, Discriminant<Activity>);
 
 fn shape_of(unit: Option<UnitState>) -> Option<Shape> {
@@ -354,7 +358,8 @@ mod tests {
 
     #[test]
     fn a_slow_start_does_not_shorten_the_grace_after_readiness() {
-        // Simulate a server that waits 590 s for its datastore's quorum. Its age is reset once it is ready.
+        // Simulate a server that starts at 100 s and waits for its datastore until 690 s. Its age, which the grace
+        // period is compared with, restarts from zero when it becomes ready.
         assert_eq!(aged(Some(100), None, None, 700), 600, "it is starting");
         assert_eq!(aged(Some(100), Some(690), None, 700), 10, "it is ready");
         assert_eq!(aged(None, Some(690), None, 700), 10);

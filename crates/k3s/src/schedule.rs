@@ -7,10 +7,12 @@ use zeta_bft_core::protocol::types::Digest;
 /// One day, in seconds.
 pub(crate) const DAY: u64 = 24 * 3600;
 
-/// A node's offset for planned restarts. It derives from the node's name, so all agents on the node agree.
+/// A per-node time offset that staggers the k3s restarts that renew certificates. It derives from the node's name, so
+/// all agents on the node agree.
 ///
-/// Servers installed together have certificates that expire together, and restarting them at once would lose quorum.
-/// Workers restart after servers, because k3s workers from before 2025 copy some certificates from their server.
+/// Servers installed together have certificates that expire together, and restarting them at once would lose etcd's
+/// quorum. Workers restart after servers, because k3s workers from before 2025 copy some certificates from their
+/// server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Turn {
     name: u32,
@@ -26,8 +28,8 @@ impl Turn {
         Self { name: u32::from_be_bytes([a, b, c, d]), after_servers: role == Role::Agent }
     }
 
-    /// This node's offset within `span`, in whole seconds. A server's offset is in the first half of `span`, and a
-    /// worker's is in the third quarter.
+    /// This node's offset within `span`, in whole seconds, which keeps nodes from restarting together. Servers go
+    /// first, in the first half of `span`. Workers follow in the third quarter.
     pub fn share(self, span: Duration) -> Duration {
         let half = span.as_secs() / 2;
         let (first, turns) = if self.after_servers { (half, half / 2) } else { (0, half) };

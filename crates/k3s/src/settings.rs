@@ -38,8 +38,8 @@ pub enum Credential {
 pub struct K3sSettings {
     /// Selects which probes run.
     pub role: Role,
-    /// The HTTPS address on loopback. Server: `127.0.0.1:6443`. Worker: `127.0.0.1:6444`, k3s's load balancer, which is
-    /// used only for the API query.
+    /// The loopback address of the Kubernetes API. On a server it is `127.0.0.1:6443`. On a worker it is
+    /// `127.0.0.1:6444`, k3s's load balancer to the servers, which is used only to query the API.
     pub address: SocketAddr,
     /// The PEM file of the CA that verifies API servers, reloaded when it changes. Server:
     /// `/var/lib/rancher/k3s/server/tls/server-ca.crt`. Worker: `/var/lib/rancher/k3s/agent/server-ca.crt`. Only root
@@ -58,14 +58,14 @@ pub struct K3sSettings {
     /// Paths whose file systems are checked, each file system once. Default: the data directory, `/var/lib/kubelet` and
     /// `/var/log`.
     pub mounts: Vec<PathBuf>,
-    /// The directory that is checked for empty keys: `/var/lib/rancher/k3s/agent`.
+    /// The directory that is checked for empty key and certificate files. The default is `/var/lib/rancher/k3s/agent`.
     pub agent_folder: PathBuf,
     /// Extra PEM files to check for expiry. The CA, the files in `agent_folder` and the API port's certificate are
     /// always checked.
     ///
-    /// Default: a server's component certificates, which k3s renews only at a start shortly before their expiry. They
-    /// need their own check because they can expire before all the others: k3s reissues those in `agent_folder` at
-    /// every start, and the API port renews its own.
+    /// On a server, the default is its component certificates. k3s renews these only if it starts shortly before they
+    /// expire. They can therefore expire before the others: those in `agent_folder` are reissued at every start, and
+    /// the API port's certificate is renewed automatically.
     pub certificates: Vec<PathBuf>,
     /// Other nodes' API servers, verified by the same CA. They are probed only while a local probe fails or a
     /// certificate is near expiry.
@@ -74,8 +74,8 @@ pub struct K3sSettings {
     pub clock: bool,
     /// Time between samples: 5 s.
     pub interval: Duration,
-    /// The time limit of one probe: 2 s. `/readyz` gets 25 % more, because the API server takes 2 s to report a failed
-    /// datastore. That response must arrive in time, because it tells the agent not to restart k3s.
+    /// The timeout of one probe, 2 s by default. `/readyz` gets 25 % more, because the API server itself takes 2 s to
+    /// report a failed datastore. The agent needs that report to know that it must not restart k3s.
     pub limit: Duration,
 }
 

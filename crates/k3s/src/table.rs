@@ -53,7 +53,8 @@ pub struct Row {
     pub veto: bool,
     /// Whether an operator may ignore this built-in rule.
     pub ignorable: bool,
-    /// The reason that the agent signs; `None` for the class's default.
+    /// The reason that the agent gives in its verdict when this rule matches. `None` selects the default reason for
+    /// `class`.
     pub reason: Option<Reason>,
     /// A short explanation for the operator.
     pub says: String,
@@ -119,15 +120,17 @@ impl Table {
         row.when.fatal.is_some() && self.built_in.get(&row.name).is_some_and(|keys| !keys.general)
     }
 
-    /// The first rule for a specific cause whose log pattern matches `line`. The rule's other conditions are ignored.
+    /// Finds the first built-in rule that recognises a specific cause in log line `line`. Only the rule's log pattern
+    /// is tested, not its other conditions.
     pub(crate) fn specific_for(&self, line: &str) -> Option<&Row> {
         self.rows
             .iter()
             .find(|row| self.is_specific(row) && row.when.fatal.iter().any(|pattern| pattern.is_match(line)))
     }
 
-    /// Finds a rule for a specific cause that matches `quote`, or another current error that the `general` rule
-    /// matches. Only the specific rule's log patterns are checked, not its other conditions.
+    /// Looks for a more specific diagnosis than the catch-all rule `general`. Tries the log line `quote` first, then
+    /// the current `errors` that `general` matches. Returns the first specific rule whose log pattern matches, together
+    /// with that line. The rule's other conditions are ignored.
     pub(super) fn cause_behind<'a>(
         &self,
         general: &Row,

@@ -46,7 +46,8 @@ pub(super) struct Identity {
 /// Why a TLS connection cannot be used.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// The server is not verified. Holds its certificate if expiry is the only problem.
+    /// The server's identity could not be verified. Contains its certificate if the only problem is that it has
+    /// expired.
     Stranger(Option<Certificate>),
     /// The server rejects our credential.
     Rejected(String),
@@ -218,8 +219,9 @@ fn token(path: &Path) -> Result<HeaderValue, String> {
 
 /// Verifies a server against the pinned CA only, for its address or `localhost`.
 ///
-/// The verifier accepts an expired but otherwise valid certificate, so that the server goes on to prove that it holds
-/// the key. Only [`Identity::connect`] refuses the expired certificate afterwards, so this type must stay private.
+/// An expired but otherwise valid certificate passes, so that the handshake continues and proves that the server holds
+/// the key. [`Identity::connect`] rejects the expired certificate afterwards. Keep this type private, because any other
+/// caller would lack that check.
 #[derive(Debug)]
 struct PinnedVerifier(Arc<WebPkiServerVerifier>);
 

@@ -58,15 +58,17 @@ pub struct When {
     pub same_fatal: Option<u32>,
     /// k3s has exited at least this many times since it was last healthy.
     pub ended_runs: Option<u32>,
-    /// A file system has fewer free bytes than this. For a file system under 1 GiB, the threshold is at most 5 % of its
-    /// size.
+    /// Matches if a file system has fewer free bytes than this. For a file system under 1 GiB, the threshold is capped
+    /// at 5 % of its size.
     pub free_bytes_below: Option<u64>,
-    /// A file system has fewer free inodes than this. Capped like `free_bytes_below`.
+    /// A file system has fewer free inodes than this. For a file system under 1 GiB, the threshold is at most 5 % of
+    /// its inodes.
     pub free_inodes_below: Option<u64>,
     /// Whether a file system is read-only.
     pub disk_read_only: Option<bool>,
-    /// A leaf certificate has expired or expires within this time. If `in_window` is true, the time is shortened by a
-    /// per-node offset ([`Turn`]), so that nodes do not restart together.
+    /// A leaf certificate has expired or expires within this time. If the rule also sets `in_window = true`, each node
+    /// subtracts its own offset ([`Turn`]) from the time. Nodes whose certificates expire together then restart k3s at
+    /// different times.
     pub certificate_within: Option<Duration>,
     /// A CA certificate has expired or expires within this time.
     pub ca_within: Option<Duration>,
@@ -76,7 +78,8 @@ pub struct When {
     pub clock: Vec<ClockWord>,
     /// Whether there are empty key or certificate files.
     pub empty_files: Option<bool>,
-    /// Of the other nodes' API servers that were probed, at least this percentage fail. Never holds if none fails.
+    /// Matches if at least this percentage of the probed API servers on other nodes fail. Does not match if none was
+    /// probed.
     pub others_failing: Option<u8>,
     /// Whether none of the other probed API servers fails.
     pub others_well: Option<bool>,
@@ -109,17 +112,17 @@ pub(crate) struct Facts<'a> {
 }
 
 impl<'a> Facts<'a> {
-    /// Whether k3s is healthy: the unit is active, at least one probe gets a response, and no probe fails or finds an
-    /// unverified listener.
+    /// Whether k3s is healthy: the unit is active, at least one probe gets a response, and none fails. A listener that
+    /// cannot be verified as k3s counts as a failure.
     pub fn is_well(&self) -> bool {
         let any = |is: fn(&Probe) -> bool| Port::probes(self.sample).any(|(_, probe)| is(probe));
         let bad = any(|probe| probe.fails() || matches!(probe, Probe::Stranger));
         self.unit == UnitWord::Active && any(Probe::answers) && !bad
     }
 
-    /// The fatal line that explains k3s's current state. After an exit, that is a line from the invocation that exited.
-    /// While k3s is running but unhealthy, it is a line from an earlier invocation, because the current one has not
-    /// exited. While k3s is starting, either counts.
+    /// The fatal log line that explains k3s's current state. If k3s has exited, the line must come from the invocation
+    /// that exited. If k3s is running but unhealthy, it must come from an earlier invocation, because the current one
+    /// has not died of it. While k3s is starting, a line from any invocation counts.
     pub fn fatal(&self) -> Option<&'a str> {
         let counts = |fatal: &&Fatal| match self.unit {
             UnitWord::Active => !self.is_well() && !self.is_own(fatal),
@@ -152,8 +155,9 @@ impl<'a> Facts<'a> {
         self.sample.run.is_some_and(|run| self.answered.get(&port) == Some(&run))
     }
 
-    /// Whether there is evidence that the datastore works: `readyz` passes or names only checks other than etcd, or
-    /// other API servers were probed and are healthy. Always false if an etcd check or another API server fails.
+    /// Whether there is evidence that the datastore works. Any one of these is enough: `/readyz` passes, its failing
+    /// checks do not include etcd, or other API servers were probed and are healthy. Always false if an etcd check or
+    /// another API server fails.
     pub fn is_datastore_well(&self) -> bool {
         let (asked, failing) = self.sample.others;
         let named: Vec<_> = named_by(&self.sample.readyz).collect();
@@ -267,8 +271,8 @@ impl When {
         Some(())
     }
 
-    /// Finds the log line that matches the rule. Tries the fatal line, then the last error before an exit without a
-    /// fatal line, then any current error line.
+    /// Finds the k3s log line that matches this rule. The fatal line is tried first. If k3s exited without one, its
+    /// last error line is tried. Finally, any current error line may match.
     fn matching_line<'a>(&self, facts: &Facts<'a>, why: &mut Vec<String>) -> Option<Quote<'a>> {
         let often_enough = |runs: u32| self.same_fatal.is_none_or(|least| runs >= least);
         let exits = [
@@ -414,8 +418,9 @@ pub(super) fn shown(probe: &Probe) -> String {
     }
 }
 
-/// The free-space threshold for a mount with `all` bytes or inodes in total. This is `asked`, capped at 5% of `all` if
-/// the file system is under 1 GiB. Otherwise a small one, such as an in-memory `/var/log`, could always count as full.
+/// The number of free bytes or inodes below which `mount` counts as full. `asked` is the rule's threshold and `all` is
+/// the mount's total. Under 1 GiB, the threshold is capped at 5% of the total. Otherwise a small file system, such as
+/// an in-memory `/var/log`, could always count as full.
 fn least_of(mount: &Mount, asked: u64, all: u64) -> u64 {
     if mount.bytes < 1 << 30 { asked.min(all / 20) } else { asked }
 }

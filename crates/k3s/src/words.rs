@@ -162,12 +162,14 @@ pub(crate) enum Detected {
     ContainerdDamaged,
     /// containerd's log shows why it exited.
     ContainerdExited,
-    /// containerd's log shows why it is not ready. Unlike `ContainerdExited`, this must appear in several samples.
+    /// containerd is not ready, and its log shows why. Unlike `ContainerdExited`, this counts only after several
+    /// samples have shown it.
     ContainerdNotStarted,
-    /// containerd was ready earlier in this run of k3s, but has now been unready for the whole grace period, and the
-    /// node is not known to be Ready.
+    /// containerd was ready earlier in this run of k3s, but has now been unready for the whole grace period. Does not
+    /// apply while Kubernetes reports the node as Ready.
     ContainerdSilent,
-    /// containerd is not ready now. In addition, it was ready earlier in this run of k3s, or the node is not Ready.
+    /// containerd is not ready. This is reported only if it was ready earlier in this run of k3s, or if the Node is
+    /// NotReady.
     ContainerdNotAnswering,
     /// A k3s worker has been cut off from its servers for the whole grace period.
     CutOff,

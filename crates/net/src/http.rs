@@ -115,7 +115,8 @@ pub enum IfBusy {
 }
 
 impl From<Manager> for IfBusy {
-    /// Under systemd, retry: any local user can occupy a loopback port, and that must not stop a daemon.
+    /// Under systemd, keep retrying a busy metrics port. Any local user can occupy a loopback port, and that must not
+    /// stop a daemon.
     fn from(manager: Manager) -> Self {
         if manager == Manager::Systemd { Self::Retry } else { Self::Fail }
     }
@@ -288,7 +289,8 @@ struct Connection {
     stream: TcpStream,
     /// Completes when the connection expires or is evicted.
     life: Option<Pin<Box<Timeout<oneshot::Receiver<()>>>>>,
-    /// How many bytes of [`HTTP_2`] the client has sent so far; [`usize::MAX`] once it has sent anything else.
+    /// Used to detect and reject HTTP/2: how many bytes of the preface [`HTTP_2`] the client has sent so far.
+    /// [`usize::MAX`] once a byte has not matched.
     matched: usize,
 }
 

@@ -37,8 +37,9 @@ const MAX_HEADS_BYTES: usize = MAX_READS * 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pulse {
     pub at: Timestamp,
-    /// A change counter. A wrapper increments it when its tick state changes, as in its ping responses. An agent
-    /// increments it when its [`Head`]s (the newest statement received from each peer) change.
+    /// A counter that tells readers when there is something new to fetch. A wrapper increments it when its tick state
+    /// changes, and sends the same counter in ping responses. An agent increments it when its newest statement from any
+    /// peer ([`Head`]) changes.
     pub changes: u64,
     reads: [u64; MAX_READS],
 }
@@ -54,7 +55,7 @@ fn beside(socket: &Path) -> PathBuf {
     socket.with_file_name("pulse")
 }
 
-/// Whether `file` is in memory instead of on a disk. This queries the file's seals, which only files in memory support.
+/// Whether `file` is in memory instead of on a disk. Only files in memory support `fcntl(F_GET_SEALS)`.
 fn is_in_memory(file: &File) -> bool {
     rustix::fs::fcntl_get_seals(file).is_ok()
 }
@@ -68,8 +69,8 @@ pub struct PulseWriter {
 }
 
 impl PulseWriter {
-    /// Creates the pulse file beside `socket`, which this process must be serving. A failure is only logged, because
-    /// running without a pulse just costs more CPU time.
+    /// Creates the pulse file beside `socket`, which this process must be serving. A failure is only logged: without a
+    /// pulse, agents check this process by pings and heartbeats, which just cost more CPU time.
     pub fn create(socket: &Path) -> Option<Self> {
         let path = beside(socket);
         match create_file(&path) {
@@ -95,8 +96,8 @@ impl PulseWriter {
     /// reload them when [`Pulse::changes`] changes.
     pub fn write_heads(&self, heads: &[Head]) {
         let message = v1::Heartbeat { heads: heads.iter().map(Into::into).collect(), ..Default::default() };
-        // Ignore a write error, because readers will see a stale pulse: the heads and the pulse share one memory page,
-        // so if this write fails, pulse writes fail too.
+        // Ignore a write error. The heads share one memory page with the pulse, so pulse writes then fail too, and
+        // readers notice that the pulse is stale.
         let _ = self.file.write_all_at(&message.encode_length_delimited_to_vec(), HEADS_OFFSET);
     }
 }
@@ -136,18 +137,19 @@ impl PulseReader {
         Self { path: beside(socket), file: None }
     }
 
-    /// Reads the latest pulse, if process `pid` wrote one. Reading cannot block, because the file is in memory. Opening
-    /// it can block on the path lookup, but so can connecting to the socket in the same directory.
+    /// Reads the latest pulse, if process `pid` wrote one. The file is in memory, so reading it cannot block. Opening
+    /// it can block on the path lookup. That adds no new risk, because the caller also connects to a socket in the same
+    /// directory.
     pub fn read(&mut self, pid: u32) -> Option<Pulse> {
-        // Keep the file open only while it holds a pulse from `pid`.
+        // Try the file that is already open. If it has no pulse from `pid`, close it and open the path again.
         let file = self.file.take().and_then(|file| Some((parse(&file, pid)?, file)));
         let (pulse, file) = file.or_else(|| self.open().and_then(|file| Some((parse(&file, pid)?, file))))?;
         self.file = Some(file);
         Some(pulse)
     }
 
-    /// Reads the [`Head`]s from the file that [`Self::read`] last opened. `None` if they are malformed, as they can be
-    /// during a write.
+    /// Reads the statement digests ([`Head`]s) that the agent wrote after its pulse, from the file that [`Self::read`]
+    /// last opened. `None` if they are malformed, as they can be during a write.
     pub fn heads(&self) -> Option<Vec<Head>> {
         let mut bytes = [0; MAX_HEADS_BYTES];
         let length = self.file.as_ref()?.read_at(&mut bytes, HEADS_OFFSET).ok()?;

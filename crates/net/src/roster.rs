@@ -63,7 +63,8 @@ pub fn load(path: &Path, codec: &impl Codec<RosterStatement>) -> Result<Arc<Rost
     open(&read(path)?, codec)
 }
 
-/// Reads a roster file without verifying it. The journal stores the envelope in this form.
+/// Reads a roster file without verifying it. Returns the signed envelope, which is the form in which the journal stores
+/// a roster.
 pub fn read(path: &Path) -> Result<Envelope, RosterFileError> {
     let io = |source: io::Error| match source.kind() {
         io::ErrorKind::NotFound => RosterFileError::Missing { path: path.into() },

@@ -174,7 +174,7 @@ closed_set!(
     Remedy {
         /// Restart, or run the operator's configured command.
         Restart = "restart",
-        /// Move the empty files aside and restart. No other repair is suitable.
+        /// Move k3s's empty key and certificate files aside, then restart. No other kind of step may be used instead.
         MoveAside = "move-aside",
         /// Only make a backup copy of the data, before the operator repairs it.
         CopyAside = "copy-aside",

@@ -149,9 +149,9 @@ impl Grounds<'_> {
         [self.agent(), self.state.to_owned()].into_iter().chain(datastore).collect()
     }
 
-    /// The one directory that a step's `path` may name as a whole; any other path must be inside one of
-    /// [`Self::folders`]. For a move it is the k3s agent directory, of which only the empty key files are moved. For a
-    /// copy it is the datastore.
+    /// A step's `path` must normally be below one of [`Self::folders`]. This returns the one exception, a directory
+    /// that `path` may name itself. For a copy it is the datastore. For a move it is the k3s agent directory, from
+    /// which only empty key files are moved.
     pub fn whole(self, aside: Aside) -> PathBuf {
         match aside {
             Aside::Move => self.agent(),

@@ -92,8 +92,8 @@ pub enum FollowUp {
 }
 
 impl FollowUp {
-    /// Decides what the unit needs after a runbook's command ended at `ended_at`. `restart` says whether the runbook
-    /// asks for a restart. It is ignored if the unit started after `ended_at`.
+    /// Decides whether to start or restart the unit after a runbook's command ended at `ended_at`. `restart` is the
+    /// runbook's request for a restart. A unit that has already started since `ended_at` is not restarted again.
     pub fn of(state: &UnitState, exit_zero: ExitZero, restart: bool, ended_at: Timestamp) -> Self {
         let is_outdated = restart && state.began_at.is_none_or(|began| began <= ended_at);
         match state.activity {

@@ -234,7 +234,8 @@ bytes!(
     16
 );
 bytes!(
-    /// systemd's `InvocationID` for one run of a unit. It is never taken from the service itself.
+    /// systemd's `InvocationID` for one run of a unit. It always comes from the service manager, never from what a
+    /// service says about itself.
     InvocationId,
     16
 );
@@ -253,7 +254,7 @@ impl Digest {
 }
 
 /// One invocation of a subject's unit, from its start to its exit. Each vote and repair applies to exactly one
-/// invocation (rule S3).
+/// invocation (rule S3 in `docs/protocol.md`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation {
     pub boot: BootId,

@@ -30,8 +30,8 @@ pub struct Preferences {
     pub min_tier: Option<Tier>,
     /// The CLIs that the persona allows for each vendor.
     pub compatibility: BTreeMap<String, Vec<String>>,
-    /// Whether the persona's configuration sets `model`. If so, and `min_tier` is unset, the persona uses that model in
-    /// its own wrapper.
+    /// Whether the persona's configuration sets `model`. Ticks in the persona's own wrapper then use that model instead
+    /// of one chosen by tier, unless `min_tier` is set too.
     pub has_own_model: bool,
 }
 

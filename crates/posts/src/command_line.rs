@@ -16,7 +16,8 @@ pub struct CommandLine {
     pub prompt: String,
 }
 
-/// Why a `command` cannot be parsed into a preset. Each message continues the sentence "its command ...".
+/// Why a persona's `command` cannot be expressed as a preset, zeta-bft's built-in command line for a known CLI. Each
+/// message continues the sentence "its command ...".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unrecognised {
     #[error("is not a direct call of a known CLI")]
@@ -54,7 +55,8 @@ impl CommandLine {
                 (Gemini | Qwen, "-p" | "--prompt") | (Grok, "-p" | "--single") | (Agy, "-p") => prompts.push(value()?),
                 (_, "--model") | (Gemini | Qwen | Codex, "-m") => model = Some(value()?.to_owned()),
                 (Claude, "--max-turns") => extra_args.extend([name, value()?].map(str::to_owned)),
-                // The preset chooses the output format itself.
+                // Discard this option and its value, because zeta-bft sets the output format when it builds the CLI's
+                // command line.
                 (Claude | Gemini | Qwen | Grok | Agy, "--output-format") => _ = value()?,
                 (Claude | Grok, "--permission-mode")
                 | (Gemini | Qwen, "--approval-mode")

@@ -35,13 +35,14 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::service_manager::{notify, set_status};
 
-/// The longest pause between two rounds of the loop once the node has been quiet for [`QUIET_AFTER`]: no tick has run
-/// and no status has changed.
+/// The longest pause between iterations of the main loop on a quiet node. Quiet means that no tick has run and no
+/// status has changed for [`QUIET_AFTER`].
 const POLL_WHEN_QUIET: Duration = Duration::from_secs(2);
 const QUIET_AFTER: Duration = Duration::from_secs(6);
 /// The longest pause between two rounds of the loop, unless [`POLL_WHEN_QUIET`] applies.
 const POLL: Duration = Duration::from_millis(500);
-/// The pause between rounds while a tick is overdue, for example because its wrapper is running another tick.
+/// The pause between iterations of the main loop while a tick is due but cannot start, for example because its wrapper
+/// is running another tick.
 const POLL_WHEN_DUE: Duration = Duration::from_millis(50);
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
@@ -64,13 +65,13 @@ struct Post<B> {
     active: Option<Claim>,
     call: JoinSet<CallEnd>,
     published: Option<(Timestamp, Board)>,
-    /// The last time that a tick was running on any post, the shared state was being rebuilt, or a unit's state or the
-    /// warden's status changed.
+    /// When something last happened; the post polls less often after `QUIET_AFTER` without activity. Activity is a tick
+    /// on any post, a rebuild of the shared state, or a change in a unit's state or the warden's status.
     busy_at: Timestamp,
 }
 
-/// Runs a post until `shutdown` completes. A running tick is then stopped, and another post saves the tick's memory
-/// changes.
+/// Runs a guard post until `shutdown` completes. A running tick is then stopped. Another post will save that tick's
+/// changes to the persona's memory files.
 pub async fn run<B: Backend>(config: PostConfig, backend: B, shutdown: impl Future<Output = ()>) -> io::Result<()> {
     let config = Arc::new(config);
     let (paths, number) = (&config.paths, config.number);
@@ -131,7 +132,8 @@ impl<B: Backend> Post<B> {
         let plan = &config.posts.plan;
         let mut facts = self.observer.facts(POLL / 2).await;
         let (mut state, is_unsaved) = self.shared.read(&facts)?;
-        // Stop a held tick before writing any file, so that a failed write cannot prevent the stop.
+        // If the operator has held or stopped the running tick's persona or guard post, end the tick. Do this before
+        // writing any file, so that a failed write cannot prevent it.
         if let Some(claim) =
             self.active.as_ref().filter(|claim| Scheduler { plan, facts: &facts }.must_end(&state, claim))
         {
@@ -147,7 +149,7 @@ impl<B: Backend> Post<B> {
             && !self.observer.awaits_first_report()
             && (Scheduler { plan, facts: &facts }).can_start(&state, config.number)
         {
-            // Refresh the facts, to see a hold that was just placed.
+            // Fetch fresh facts before starting a tick, in case the operator has just placed a hold.
             facts = self.observer.facts(Duration::ZERO).await;
             state = self.start(&facts).await?;
         }
@@ -185,8 +187,8 @@ impl<B: Backend> Post<B> {
         if let CallEnd::NotStarted(why) = end {
             tracing::warn!(persona = claim.persona, member = claim.placement.member, why, "the tick did not start");
             let facts = self.observer.facts(POLL).await;
-            // Ignore a failure of this update, because `settle` then releases the tick's reservation after the start
-            // deadline.
+            // Release the reservation for the tick that did not start. A failure here can be ignored, because `settle`
+            // releases it anyway once the deadline for starting has passed.
             let finish =
                 self.shared.update(&facts, move |s, state| s.finish(state, &claim.instance, &Outcome::NotStarted));
             let _ = finish.await;

@@ -53,7 +53,8 @@ pub struct SpentLadder {
     pub vendor: Option<String>,
 }
 
-/// Why a persona is paused. A paused persona runs no ticks, even in another persona's wrapper.
+/// Why a persona is paused. A paused persona runs no ticks, and its ticks do not fail over to another persona's
+/// wrapper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pause {
     Held,

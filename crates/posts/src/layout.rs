@@ -16,8 +16,8 @@ pub fn memory_dir(paths: &Paths, persona: &str) -> PathBuf {
     state_dir(paths).join("memory").join(persona)
 }
 
-/// The directory with each persona's last release time, and with the hold files of personas that have no wrapper of
-/// their own. Only root can write it.
+/// The directory that records when the operator last ran `zeta-bft release` for each persona. It also stores the holds
+/// on personas that have no wrapper of their own. Only root can write to it.
 pub fn holds_dir(paths: &Paths) -> PathBuf {
     paths.state().join("post-holds")
 }

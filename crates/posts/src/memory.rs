@@ -18,10 +18,11 @@ use zeta_bft_untrusted::mask::mask;
 pub const MAX_FILES: usize = 64;
 pub const MAX_FILE_BYTES: usize = 64 * 1024;
 pub const MAX_TOTAL_BYTES: usize = 128 * 1024;
-/// The total size limit of conflict copies. It is large enough for all the changes of two ticks.
+/// The total size limit of conflict copies, which are kept when two ticks edit the same memory file. It is large enough
+/// for all the changes of two ticks.
 pub const MAX_COPY_BYTES: usize = 2 * MAX_TOTAL_BYTES;
-/// The most conflict copies that one tick receives. Together they are limited to [`MAX_FILE_BYTES`], so that the
-/// request fits into one gRPC message.
+/// Maximum number of conflict copies (files kept when two ticks changed the same file) passed to one tick. Their total
+/// size is limited to [`MAX_FILE_BYTES`], so that the request fits into one gRPC message.
 const MAX_HANDED_COPIES: usize = 8;
 const MAX_PATH_BYTES: usize = 160;
 const MAX_DEPTH: usize = 4;
@@ -50,8 +51,9 @@ pub struct Change {
 pub struct Author<'a> {
     pub model_line: &'a str,
     pub instance: &'a str,
-    /// True if the changes were collected late because the wrapper was down. Later ticks may have filled the memory
-    /// since, so a change that no longer fits is kept as a conflict copy.
+    /// True if the changes were collected late because the wrapper was down. Later ticks may have filled the persona's
+    /// memory since. A change that no longer fits is then saved as a conflict copy, which counts against a separate
+    /// size limit.
     pub is_late: bool,
 }
 
@@ -123,8 +125,8 @@ pub fn is_copy(path: &str) -> bool {
     path.rsplit_once(".from-").is_some_and(|(_, id)| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// Selects the memory files that a tick receives: all ordinary files, and as many conflict copies as the limits allow.
-/// The remaining copies are passed on once a tick has deleted earlier ones.
+/// Selects which of the persona's memory files a tick receives. It gets all ordinary files, but only a limited number
+/// of conflict copies (left by concurrent edits). The other copies wait until a tick has deleted earlier ones.
 pub fn hand_over(files: &Files) -> Files {
     let (mut count, mut bytes) = (0, 0);
     let mut handed = files.clone();
@@ -138,8 +140,9 @@ pub fn hand_over(files: &Files) -> Files {
     handed
 }
 
-/// Applies a tick's changes to the memory files. A file whose change is refused keeps its old text. Returns up to
-/// [`MAX_NOTES`] messages about refused changes and evicted conflict copies.
+/// Applies a tick's changes to the memory files. An edit that conflicts with another tick's is saved as a separate
+/// copy. A file whose change is refused keeps its old text. Returns up to [`MAX_NOTES`] messages about refused changes,
+/// and about older copies removed to free space.
 pub fn apply(files: &mut Files, changes: &[Change], author: Author<'_>) -> Vec<String> {
     let mut changes: Vec<_> = changes.iter().take(3 * MAX_FILES).collect();
     // Apply deletions and shrinking edits first, to free space.
@@ -167,7 +170,8 @@ pub fn apply(files: &mut Files, changes: &[Change], author: Author<'_>) -> Vec<S
     notes.iter().take(MAX_NOTES).map(|note| untrusted::line(note)).collect()
 }
 
-/// Stores `text` as a conflict copy. If space is short, removes other ticks' copies; the history still has them.
+/// Saves an edit that cannot be applied to `path` as a separate file, `PATH.from-ID`. If space is short, removes such
+/// copies from other ticks. Earlier versions of the memory still contain them.
 fn insert_copy(files: &mut Files, path: &str, text: &str, id: &str, notes: &mut Vec<String>) -> Result<(), Refusal> {
     check_path(path)?;
     let suffix = format!(".from-{id}");

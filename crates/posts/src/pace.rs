@@ -32,7 +32,8 @@ impl Pace {
         }
     }
 
-    /// Reads the report from gRPC metadata. A non-numeric `slow_down` is ignored, and an out-of-range value is clamped.
+    /// Reads from gRPC metadata whether the tick was skipped, and the factor by which to slow down ticks. A non-numeric
+    /// factor is ignored, and an out-of-range one is clamped.
     pub fn read(metadata: &MetadataMap) -> Self {
         let factor = metadata.get(SLOW_DOWN).and_then(|value| value.to_str().ok()?.parse::<u32>().ok());
         Self { skipped: metadata.contains_key(SKIPPED), slow_down: factor.unwrap_or(1).clamp(1, MAX_SLOW_DOWN) }

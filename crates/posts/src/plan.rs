@@ -26,7 +26,8 @@ impl Plan {
         self.personas.iter().find(|persona| persona.name == name)
     }
 
-    /// Looks up the model and CLI that `tick` requests in the wrapper `member`. `None` if the plan does not allow them.
+    /// Finds the placement with the persona, model tier and CLI that `tick` requests. `member` names the wrapper that
+    /// would run it. `None` if the plan does not allow that combination.
     pub fn placement(&self, member: &str, tick: &TickName) -> Option<&Placement> {
         let mut all = self.persona(&tick.persona)?.placements.iter();
         all.find(|p| {
@@ -57,8 +58,8 @@ pub struct Placement {
     /// The model tier. `None` selects the model that is configured for the wrapper.
     pub tier: Option<Tier>,
     pub harness: String,
-    /// True if the persona runs in its own wrapper with its configured CLI. Only such ticks count towards that
-    /// wrapper's health.
+    /// True if the persona runs in its own wrapper with its configured CLI, and so has not failed over. Only such ticks
+    /// affect the wrapper's health.
     pub own: bool,
 }
 
@@ -72,8 +73,8 @@ closed_set!(
     }
 );
 
-/// A wrapper and CLI that a persona's preferences allow, but that could not run the persona's prompt. The scheduler
-/// never uses this combination.
+/// A wrapper that a persona's preferences allow it to run in, but whose CLI would be unable to run that persona's
+/// prompt. The scheduler never uses this combination.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusedPlacement {
     pub persona: String,

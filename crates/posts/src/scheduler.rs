@@ -142,9 +142,9 @@ fn of<'s>(state: &'s State, persona: &PersonaPlan) -> &'s PersonaState {
     state.personas.get(&persona.name).expect("`refresh` adds an entry for every persona of the plan")
 }
 
-/// Picks an open incident (a subject whose repair steps all failed) for `persona` to diagnose on vendor `line`. The
-/// persona's last tick must have succeeded. The subject's vendor must differ from both `line` and the persona's own
-/// vendor.
+/// Picks an open incident, a subject whose repair steps all failed, for `persona` to diagnose. The persona's last tick
+/// must have succeeded. `line` is the vendor that will run this tick, which after a failover may not be the persona's
+/// own. The subject must belong to neither vendor.
 fn incident_for(state: &State, persona: &PersonaPlan, line: &str) -> Option<String> {
     if of(state, persona).last_ok != Some(true) {
         return None;

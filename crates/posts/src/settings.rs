@@ -19,7 +19,7 @@ pub struct PostsConfig {
     /// The CLI settings of each wrapper that runs a known CLI, whether configured with `harness` or recognised in its
     /// `command`. The other wrappers run their `command` as written.
     pub presets: BTreeMap<String, Preset>,
-    /// The posts' user. `None` under `--dir`, where one user runs everything.
+    /// The uid that the guard posts run as. `None` under `--dir`, where one user runs everything.
     pub uid: Option<u32>,
     /// Remarks for `check-config`.
     pub notes: Vec<String>,
@@ -58,7 +58,7 @@ pub struct Preset {
     pub program: Option<String>,
     pub model: Option<String>,
     pub extra_args: Vec<String>,
-    /// True if these settings were parsed from a `command`. The wrapper's own persona still runs that command as
-    /// written.
+    /// True if these settings were derived from the persona's `command` key instead of being configured directly. The
+    /// wrapper's own persona then still runs that command as written.
     pub is_command: bool,
 }

@@ -11,10 +11,11 @@ pub struct State {
     pub order: Vec<String>,
     pub rotated_at: u64,
     pub personas: BTreeMap<String, PersonaState>,
-    /// Ticks whose wrapper died. Their changes to the memory files are collected once the wrapper restarts.
+    /// Ticks whose wrapper died while running them. Their changes to the persona's memory files are fetched from the
+    /// wrapper once it restarts.
     pub stranded: Vec<Claim>,
-    /// The wrappers whose last tick was for their own persona. If another persona is waiting for such a wrapper, that
-    /// persona runs next.
+    /// After a failover, several personas may share one wrapper and take turns. These wrappers last ran their own
+    /// persona, so any other persona that is waiting goes next.
     pub owner_ran_last: BTreeSet<String>,
     pub usage: DailyUsage,
     pub orders: Orders,
@@ -33,14 +34,16 @@ impl State {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PersonaState {
-    /// The wrapper, model tier and CLI chosen by rotation. `None` means the persona's first choice.
+    /// The wrapper, model tier and CLI that the scheduled rotation (`[posts.rotation]`) chose for this persona. `None`
+    /// means the persona's first choice.
     pub preferred: Option<Placement>,
     /// Set while the persona has failed over.
     pub away: Option<Away>,
     pub due: u64,
     pub running: Option<Claim>,
-    /// One entry for each failing wrapper, or for each failing model and CLI if the cause is `TickFailed`. An entry is
-    /// kept past its `until` time so that the back-off can grow, and is removed by a successful tick.
+    /// What this persona avoids for now, after failed ticks. An entry covers a whole wrapper, or only one of its model
+    /// and CLI pairs if the cause is `TickFailed`. An expired entry is kept so that the back-off can grow. A successful
+    /// tick removes it.
     pub cooldowns: Vec<Cooldown>,
     /// The number of consecutive short rate limits.
     pub short_waits: u32,
@@ -55,12 +58,14 @@ pub struct PersonaState {
     /// When rotation last chose each vendor, model tier and CLI. Keys have the form `/VENDOR`, `/VENDOR/TIER` or
     /// `/VENDOR/TIER/CLI`.
     pub chosen_at: BTreeMap<String, u64>,
-    /// Messages about memory changes that could not be saved. Cleared when a successful tick saves all its changes.
+    /// Messages about changes to the persona's memory files that could not be saved. Cleared when a successful tick
+    /// saves all its changes.
     pub memory_notes: Vec<String>,
     /// When `memory_notes` became non-empty.
     #[serde(default)]
     pub memory_refused_at: u64,
-    /// The factor by which to lengthen the tick interval, as reported with the latest tick's result. 0 counts as 1.
+    /// A multiplier for the persona's tick interval, taken from the latest tick's result. It exceeds 1 while the
+    /// persona makes no progress. 0 is treated as 1.
     #[serde(default)]
     pub slow_down: u32,
 }
@@ -87,8 +92,8 @@ pub struct Claim {
     pub persona: String,
     pub post: u32,
     pub placement: Placement,
-    /// The wrapper refuses to start the tick after this time. A post that was frozen therefore cannot start a tick
-    /// whose reservation was released meanwhile.
+    /// The wrapper refuses to start the tick after this time. Otherwise a guard post that stalled and then resumed
+    /// could start a tick whose reservation was released meanwhile.
     pub start_by: Deadline,
     /// The tick tests whether the persona can fail back to a wrapper, model or CLI that it prefers.
     pub trial: bool,
@@ -173,7 +178,7 @@ pub struct DailyUsage {
     pub day: u64,
     pub personas: BTreeMap<String, Used>,
     pub lines: BTreeMap<String, Used>,
-    /// Each vendor's usage by personas that ran in another persona's wrapper. This usage is also counted in `lines`.
+    /// The part of `lines` (usage per vendor) that came from ticks run in another persona's wrapper.
     pub guests: BTreeMap<String, Used>,
 }
 
@@ -196,7 +201,7 @@ impl Used {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Incident {
     pub episode: String,
-    /// The subject's vendor. Another vendor must write the diagnosis.
+    /// The failing subject's vendor, if it has one. The model that diagnoses the incident must be from another vendor.
     pub vendor: Option<String>,
     pub open: bool,
     /// The number of ticks that were asked for a diagnosis and gave none.
@@ -216,8 +221,8 @@ pub struct Diagnosis {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Rebuild {
-    /// When to start asking the wrappers for their ticks. By then, no tick that was reserved in the lost state can
-    /// still start.
+    /// When to start asking the wrappers about their ticks, to rebuild the lost state. The delay ensures that no tick
+    /// that was scheduled before the loss can start after a wrapper has answered.
     pub ask_after: Deadline,
     pub unasked: BTreeSet<String>,
 }

@@ -50,7 +50,8 @@ pub fn live_posts(paths: &Paths, count: u32) -> Vec<(u32, Summary)> {
     live.into_iter().map(|(post, beat)| (post, beat.summary)).collect()
 }
 
-/// Whether every live post has sent a heartbeat after `since` and lists all of `names` in [`Board::on_hold`].
+/// Whether every live guard post has noticed the holds on `names`. Each must have sent a heartbeat after `since`, and
+/// must list them all in [`Board::on_hold`].
 pub fn all_posts_hold(paths: &Paths, count: u32, names: &[String], since: Timestamp) -> bool {
     fresh_heartbeats(paths, count).all(|(post, beat)| {
         beat.at_ns > since.as_nanos()
@@ -70,7 +71,7 @@ pub fn summary(paths: &Paths, count: u32) -> Summary {
     live_posts(paths, count).first().map_or(Summary { count, ..Summary::default() }, |(_, summary)| *summary)
 }
 
-/// Reads the current board. `None` if no post is running.
+/// Reads the status report that `zeta-bft posts` shows. `None` if no guard post is running.
 pub fn board(paths: &Paths, count: u32) -> Option<Board> {
     live_posts(paths, count).iter().find_map(|(post, _)| board_of(paths, *post))
 }

@@ -22,8 +22,8 @@ use zeta_bft_host::{backoff, clock, files};
 
 const FORMAT: u32 = 1;
 const DRAFT_PREFIX: &str = "draft-";
-/// How long a writer waits before deleting another writer's draft file. To allow for slow disks, the wait doubles with
-/// each retry, up to 16 times this value.
+/// How long a writer waits for a concurrent update to finish, before cancelling it by deleting its temporary (draft)
+/// file. To allow for slow disks, the wait doubles with each retry, up to 16 times this value.
 const PATIENCE: Duration = Duration::from_millis(200);
 const ATTEMPTS: u32 = 12;
 const MAX_BYTES: u64 = 4 * 1024 * 1024;
@@ -90,7 +90,8 @@ impl Store {
             if let Some(result) = committed? {
                 return Ok(result);
             }
-            // A random pause, so that two writers do not delete each other's drafts again.
+            // Another writer deleted this draft. Wait a random time before retrying, so that the two do not collide
+            // again.
             std::thread::sleep(Duration::from_millis(u64::from(getrandom::u32().unwrap_or(0) % (8 << attempt.min(5)))));
         }
         Err(io::Error::new(ErrorKind::TimedOut, "other posts kept interrupting the update"))

@@ -171,7 +171,8 @@ impl Executor {
         act::act(&live, self, request).await
     }
 
-    /// Whether the request uses the configuration that is now on disk, while this executor still has an older one.
+    /// Whether this executor's configuration is outdated: the request's policy digest differs from the executor's, but
+    /// matches the files now on disk.
     pub async fn is_outdated(&self, request: &ActionRequest) -> bool {
         let digest = request.policy.to_string();
         let matches = |compiled: Compiled| compiled.policy.is_ok_and(|policy| policy.digest == digest);

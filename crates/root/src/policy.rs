@@ -33,7 +33,8 @@ pub struct Compiled {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RootPolicy {
-    /// The digest of the whole policy in hex. Each request names the digest that authorised it.
+    /// The digest of the whole policy, in hex. Each action request carries the digest of the policy under which it was
+    /// authorised.
     pub digest: String,
     /// Whether repairs are carried out. False in observe mode.
     pub acts: bool,
@@ -107,7 +108,8 @@ pub enum Kind {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Step(#[serde(with = "RungPolicyJson")] pub RungPolicy);
 
-// The JSON forms of the protocol's types. They are private so that the public types do not implement `Serialize`.
+// Private mirrors of the protocol's types, for serde's `remote` derive. They provide a JSON form without making the
+// public types implement `Serialize`.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "RungPolicy")]
 struct RungPolicyJson {

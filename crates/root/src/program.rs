@@ -62,7 +62,8 @@ impl<E: std::fmt::Display> From<E> for Failure {
     }
 }
 
-/// Runs the command in this process's arguments. `ZETA_BFT_DIR`, `ZETA_BFT_LOG_FORMAT` and `RUST_LOG` apply as for `zeta-bft`.
+/// Parses the command line and runs the subcommand. `ZETA_BFT_DIR`, `ZETA_BFT_LOG_FORMAT` and `RUST_LOG` have the same
+/// effect as in `zeta-bft`.
 pub fn main(version: &str) -> ExitCode {
     let args: Vec<_> = std::env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
     let paths = std::env::var_os("ZETA_BFT_DIR").map_or_else(Paths::system, |dir| Paths::below(dir.as_ref()));
@@ -163,8 +164,8 @@ pub fn run_executor(store: &Store, save: fn(&Paths) -> io::Result<()>) -> Result
     })?
 }
 
-/// Runs one repair step, prints its output and saves the output for the receipt. `program` is the `zeta-bft`
-/// executable, which a rollback runs.
+/// Runs one repair step, prints its output and saves the output for the receipt. `program` is the path of the
+/// `zeta-bft` executable, which is needed if the step is a rollback.
 pub fn run_step(store: &Store, program: &Path, instance: &str, persona_only: bool) -> Result<(), Failure> {
     if instance.contains('/') || ["", ".", ".."].contains(&instance) {
         return Err(RungError::Unknown(instance.into()).into());

@@ -109,7 +109,8 @@ pub(super) fn find<'a>(policy: &'a RootPolicy, instance: &str) -> Option<(&'a Su
     })
 }
 
-/// Runs the step with this instance name. Returns the command's output, or a list of the files moved or copied.
+/// Runs the repair step identified by `instance`, the part of its systemd unit name after `@`. Returns the command's
+/// output, or a list of the files moved or copied.
 ///
 /// `program` is the `zeta-bft` executable, which a rollback runs as the persona.
 pub async fn carry_out(
@@ -185,8 +186,8 @@ async fn run(command: Command, limit: Duration) -> Result<String, RungError> {
     }
 }
 
-/// Checks that only root can change the program and each file whose absolute path is an argument, such as a script or a
-/// package.
+/// Checks that only root can modify the program. Does the same for each argument that is the absolute path of a file,
+/// such as a script or a package.
 pub fn check_argv(node: &Node, argv: &[String]) -> Result<(), RungError> {
     let (program, arguments) = argv.split_first().ok_or(RungError::NoCommand)?;
     check_program(node, program.as_ref())?;

@@ -7,8 +7,8 @@ pub const SCRIPT: &str = "/usr/share/zeta-bft/k3s/runbook";
 /// The name of the built-in runbook that expands into one runbook per item of its `workloads` setting.
 pub(crate) const RESTART_WORKLOAD: &str = "restart-workload";
 pub(crate) const ROLL_BACK: &str = "roll-back-k3s";
-/// The cause and key prefix that identify a low-disk-space warning. Memory warnings have the same cause, but only a
-/// disk warning's key starts with `/`, because that key begins with the mount point.
+/// The (cause, key prefix) that matches a low-disk-space warning. The cause alone would also match memory warnings. A
+/// disk warning's key begins with its mount point, hence `/`.
 pub(crate) const DISK_WARNING: (&str, &str) = ("eviction_near", "/");
 
 #[derive(Debug)]

@@ -78,7 +78,8 @@ pub(crate) fn wanted<'a>(
     all.iter().enumerate().filter(|(_, it)| it.runbook.subject == call.subject && (call.open || it.runbook.preventive))
 }
 
-/// Repeats the precondition checks for one of the warden's calls for ballots. Dropping it kills any running check.
+/// Keeps rerunning a subject's runbook preconditions, for one request for ballots from the warden (`call`). Dropping it
+/// kills any running check.
 pub(crate) struct Checker {
     call: Call,
     pub(crate) started_at: Timestamp,

@@ -21,7 +21,8 @@ use zeta_bft_host::rate::Sparing;
 use zeta_bft_host::{clock, files};
 
 pub const UNIT: &str = "zeta-bft-checks.service";
-/// The exit status when no runbook needs the collector. The unit is not restarted after it.
+/// The status with which the runbook collector exits if no runbook needs it. Its unit lists this status in
+/// `RestartPreventExitStatus=`, so systemd does not restart it.
 pub const NOTHING_TO_DO: u8 = 77;
 const REMEMBER_INTERVAL: Duration = Duration::from_secs(60);
 const REMEMBER_LIMIT: Duration = Duration::from_secs(300);
@@ -47,7 +48,8 @@ pub async fn run(node: Node) -> Infallible {
     let (mut schedule, mut remembering) = (Schedule::default(), JoinSet::new());
     loop {
         let status = node.status().await;
-        // Accept at most one call for ballots per configured subject, however many the warden's status file lists.
+        // A call is the warden's request for runbook votes on a subject, and each call starts a checker. Take at most
+        // one per configured subject, however many the warden's status file lists.
         let calls = node.policy.subjects.keys().filter_map(|name| status.calls.iter().find(|it| it.subject == *name));
         let calls: Vec<_> = calls.collect();
         checkers.retain(|checker| calls.iter().any(|call| checker.is_for(call)));
@@ -77,17 +79,17 @@ pub async fn run(node: Node) -> Infallible {
     }
 }
 
-/// The unit whose log to read as evidence. `None` unless the call is open and the subject has a runbook that models
-/// choose.
+/// The unit whose log the models get as evidence for choosing a runbook. `None` unless the warden is asking for ballots
+/// now (`call.open`) and the subject has a runbook that models choose.
 fn log_unit(node: &Node, call: &Call) -> Option<String> {
     let asks =
         call.open && checks::wanted(&node.runbooks, call).any(|(_, it)| it.runbook.chosen_by == ChosenBy::Models);
     node.policy.subject(&call.subject).filter(|_| asks).map(|subject| subject.unit.clone())
 }
 
-/// When each `remember` command, which saves healthy state for a later restore, is next due. Keyed by the runbook's
-/// index. A command first becomes due after its subject has been healthy, with no runbook running, for the runbook's
-/// `verify` time.
+/// When each runbook's `remember` command is next due, by runbook index. That command saves a healthy state for the
+/// runbook to restore later. It first runs once the subject has been healthy for the runbook's `verify` time, with no
+/// runbook running.
 #[derive(Default)]
 pub(crate) struct Schedule(BTreeMap<usize, Timestamp>);
 
@@ -111,7 +113,8 @@ impl Schedule {
 }
 
 async fn remember(settings: RunbookSettings, paths: Paths) {
-    // Save nothing while the warden is down, because its leftover status file may wrongly show the subject as healthy.
+    // The `remember` command saves a healthy state for the runbook to restore later. Skip it while the warden is down,
+    // because the warden's leftover status file may wrongly show the subject as healthy.
     if tokio::net::UnixStream::connect(paths.inspect_socket()).await.is_err() {
         return;
     }

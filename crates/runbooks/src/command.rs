@@ -26,7 +26,7 @@ impl fmt::Display for Exit {
     }
 }
 
-/// Why a command has no result. The text can quote its output.
+/// Why a command produced no result. The error message may quote the command's output.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("no result within {0:?}")]
@@ -52,8 +52,8 @@ impl Drop for Running {
     }
 }
 
-/// Runs a command with a time limit. `trusted`, if given, is a prefix of `argv`: the command is refused if a non-root
-/// user can replace a file named there.
+/// Runs a command with a time limit. `trusted`, if given, holds the leading words of `argv` that only root may control.
+/// The command is refused if another user can replace a file that they name.
 pub async fn run(argv: &[String], trusted: Option<&[String]>, limit: Duration) -> Result<Exit, Error> {
     let (argv, trusted) = (argv.to_vec(), trusted.map(<[String]>::to_vec));
     // Start the command on a blocking thread, so that a slow file system cannot stall the event loop.
@@ -82,8 +82,8 @@ fn last_line(output: &str) -> String {
 
 fn start(argv: &[String], trusted: Option<&[String]>) -> Result<(Running, Output), Error> {
     std::fs::metadata(&argv[0]).map_err(other)?;
-    // Refuse a program that a non-root user can replace. Every agent runs this program with access to its own signing
-    // key, so that user would control all votes.
+    // Refuse a program that a non-root user can replace. Every agent runs it, and it can read that agent's signing key.
+    // Whoever replaced it would thus control all votes.
     if let Some(trusted) = trusted {
         check_argv(&Node::this(), trusted)
             .map_err(|error| match error {

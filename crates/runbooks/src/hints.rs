@@ -4,7 +4,8 @@ use crate::catalogue::{DISK_WARNING, ENTRIES, Entry, RESTART_WORKLOAD, ROLL_BACK
 use crate::settings::RunbookSettings;
 
 impl Entry {
-    /// Whether this built-in runbook is enabled in `configured`. For a per-workload runbook, one workload is enough.
+    /// Whether this built-in runbook is among the `configured` ones. A runbook that is enabled per Kubernetes workload
+    /// counts if it is enabled for at least one.
     pub fn is_on(&self, configured: &[RunbookSettings]) -> bool {
         configured.iter().any(|settings| self.is_source_of(settings))
     }
@@ -14,7 +15,8 @@ impl Entry {
     }
 }
 
-/// Suggests the built-in runbooks that list `rule`. If none does and the k3s binary has changed, suggests a rollback.
+/// Suggests the built-in runbooks for a k3s fault that matched `rule`. If there are none and the k3s binary has
+/// changed, suggests a rollback.
 pub fn hint_for_fault(rule: &str, binary_changed: bool, configured: &[RunbookSettings]) -> Option<String> {
     let mut fitting: Vec<_> = ENTRIES.iter().filter(|entry| entry.rules.contains(&rule)).collect();
     if fitting.is_empty() && binary_changed {
@@ -25,8 +27,8 @@ pub fn hint_for_fault(rule: &str, binary_changed: bool, configured: &[RunbookSet
 
 /// Suggests the built-in runbooks that may resolve a warning, given the warning's cause and the text of its page.
 pub fn hint_for_warning(cause: &str, text: &str, configured: &[RunbookSettings]) -> Option<String> {
-    // Disk and memory warnings have the same cause, and a page does not carry the warning's key. Recognise a disk
-    // warning by its advice to run `du -x`.
+    // Low-disk and low-memory warnings share one `cause`, so only the text tells them apart. Recognise a disk warning
+    // by its advice to run `du -x`.
     if cause == DISK_WARNING.0 && text.contains("`du -x") {
         return hint(ENTRIES.iter().filter(|entry| entry.warning == Some(DISK_WARNING)), configured);
     }

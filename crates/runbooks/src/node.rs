@@ -18,8 +18,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Reads the warden's runbook status. Returns an empty status if the warden has a different configuration, because
-    /// its indexes could then refer to other runbooks.
+    /// Reads the warden's runbook status. Returns an empty status if the warden has a different configuration. The
+    /// status identifies runbooks by index, so it could then refer to the wrong ones.
     pub(crate) async fn status(&self) -> Status {
         let paths = self.paths.clone();
         let read = tokio::task::spawn_blocking(move || zeta_bft_status::runbooks::read(&paths)).await;

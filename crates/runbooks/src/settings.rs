@@ -20,7 +20,7 @@ use zeta_bft_settings::toml_source::{Place, Written};
 /// The time limit of a precondition's command.
 pub const CHECK_LIMIT: Duration = Duration::from_secs(10);
 
-/// One runbook. The policy digest covers every field.
+/// The settings of one runbook. Changing any field changes the policy digest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RunbookSettings {
     pub runbook: Runbook,
@@ -33,12 +33,12 @@ pub struct RunbookSettings {
     pub as_persona: bool,
     /// Restart a running unit after the step and after the undo. A crashed unit is always started.
     pub restart: bool,
-    /// A command that saves the healthy state for the step to restore; empty if there is none. The collector runs it
-    /// about once a minute after a quorum has seen the subject healthy for the `verify` time. It may write to
-    /// `/var/lib/zeta-bft-runbooks`.
+    /// A command that saves the subject's healthy state, for the runbook to restore later; empty if there is none. The
+    /// collector first runs it once a quorum has seen the subject healthy for the `verify` time, and then about every
+    /// minute. It may write to `/var/lib/zeta-bft-runbooks`.
     pub remember: Vec<String>,
-    /// A warning's cause and key prefix. If set, an agent reports the precondition as true only while that agent also
-    /// sees a matching warning.
+    /// Ties the runbook to a warning, given as (cause, prefix of the warning's key). If set, an agent reports the
+    /// precondition as true only while it also sees such a warning.
     pub warning: Option<(String, String)>,
 }
 

@@ -65,7 +65,7 @@ struct Case {
 }
 
 impl<O: Observer> Voter<O> {
-    /// Polls the warden's status and answers its calls for ballots. Never returns.
+    /// Polls the warden for open runbook votes (`calls`), and sends this agent's ballot for each. Never returns.
     pub async fn run(self) {
         self.log_hidden_paths().await;
         let (mut cases, mut warden) = (BTreeMap::<SubjectName, Case>::new(), None);
@@ -168,7 +168,8 @@ impl<O: Observer> Voter<O> {
         Some(round)
     }
 
-    /// Whether the agent sees the warning that the runbook requires. True if it requires none, and `None` if unknown.
+    /// A runbook may require a certain warning as part of its precondition. Returns whether this agent sees that
+    /// warning, or `None` if it cannot tell. True if the runbook requires no warning.
     fn has_warning(&self, runbook: &RunbookSettings) -> Option<bool> {
         let Some((cause, prefix)) = &runbook.warning else { return Some(true) };
         self.boards.get(&runbook.runbook.subject)?.has(Cause::from_word(cause)?, prefix)

@@ -18,7 +18,7 @@ closed_set!(
         Ok = "ok",
         /// Crashed, hung, crash-looping, or its ticks or probes fail.
         Failing = "failing",
-        /// An external cause stops its work: quota, login, vendor, network, disk or a dependency.
+        /// An external cause stops the subject from working: quota, login, vendor, network, disk or a dependency.
         Blocked = "blocked",
         /// Stopped, masked, frozen or removed by the operator.
         Stopped = "stopped",
@@ -67,8 +67,8 @@ pub fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
 }
 
 impl Assessment {
-    /// Corrects the assessment of a unit known to be frozen: `Failing` becomes `Stopped`. Agents can mistake a frozen
-    /// unit for a failing one, because systemd before version 256 sends no D-Bus signal for a freeze.
+    /// Changes `Failing` to `Stopped`, for a unit that is known to be suspended with `systemctl freeze`. Agents can
+    /// mistake such a unit for a failing one, because systemd before version 256 sends no D-Bus signal for a freeze.
     pub fn of_frozen_unit(self) -> Self {
         if self.health != Health::Failing {
             return self;
@@ -109,7 +109,8 @@ pub fn reported(subject: &SubjectView, verdict: &VerdictView) -> Health {
     let class = verdict.fault_class.as_deref().and_then(FaultClass::from_word);
     match (Verdict::from_word(&verdict.verdict), class, Reason::from_word(&verdict.reason)) {
         (_, Some(FaultClass::Environment), _) => Health::Blocked,
-        // A unit that systemd is restarting has crashed, even though agents do not vote for a repair.
+        // Show a unit that systemd is auto-restarting as failing. It has crashed, even though the agents leave the
+        // restart to systemd and do not vote.
         (Some(Verdict::Down), ..) | (_, _, Some(Reason::AutoRestart)) => Health::Failing,
         (_, Some(FaultClass::Operator), Some(Reason::Dependency)) => Health::Blocked,
         // The unit is disabled, masked or removed but still runs. Agents no longer check it.

@@ -52,7 +52,7 @@ pub struct Background<'a> {
     pub policy: &'a Policy,
     /// Whether personas run as separate users.
     pub isolation: bool,
-    /// Whether a disk problem makes the journal unusable. The journal's content may then be intact.
+    /// Whether the journal is unusable because of a disk problem. This does not imply that its records are damaged.
     pub disk_trouble: bool,
     /// The time at which the state was read.
     pub now: Timestamp,
@@ -212,8 +212,8 @@ fn hold_view(hold: &HoldStatus) -> v1::HoldView {
 pub fn summary(status: &SubjectStatus, background: Background<'_>) -> String {
     let Background { roster, policy, .. } = background;
     let subject = subject_view(status, background, None);
-    // Ignore UP verdicts older than a vote's lifetime, because this function has no other way to exclude agents that
-    // are no longer live.
+    // This function does not know which agents are still live. To keep a dead agent's last UP verdict from counting,
+    // ignore UP verdicts that are older than a vote's lifetime.
     let probed = [SubjectKind::K3s, SubjectKind::Unit].iter().any(|kind| subject.kind == kind.as_str());
     let ttl = if probed { policy.timing.broken_k3s.vote_ttl } else { policy.timing.broken.vote_ttl };
     let found = health::tally(&subject, roster.q(), |verdict| verdict.verdict != "UP" || verdict.age_ms <= millis(ttl));
@@ -245,7 +245,7 @@ pub fn rfc3339_s(seconds: u64) -> String {
     rfc3339_ms(seconds.saturating_mul(1000))
 }
 
-/// Milliseconds of Unix time as RFC 3339. A time beyond the year 9999 is given as its number.
+/// Formats Unix milliseconds as an RFC 3339 time. Falls back to the plain number for a time beyond the year 9999.
 pub fn rfc3339_ms(milliseconds: u64) -> String {
     i64::try_from(milliseconds)
         .ok()

@@ -55,7 +55,8 @@ impl Overview {
             && self.problems.iter().all(|problem| is_start(problem) || problem.severity == Severity::Notice)
     }
 
-    /// The status to display. Programs read `view.status`, which has no "starting" value.
+    /// The status to show to a person: "starting" during startup, otherwise `view.status`. Machine-readable output uses
+    /// `view.status`, which is never "starting".
     pub fn word(&self) -> &str {
         if self.is_starting() { "starting" } else { &self.view.status }
     }
@@ -75,7 +76,8 @@ impl Overview {
         view
     }
 
-    /// Reverses [`Self::encode`]. Agents and older wardens send no list, so their notes become the problems.
+    /// Reverses [`Self::encode`], which appends the problem list to `view.notes` as JSON if `with_list` is set. Agents
+    /// and older wardens do not send that list, so problems are then built from their plain-text notes.
     pub fn decode(mut view: QuorumView, with_list: bool) -> Self {
         let list = if with_list { view.notes.pop() } else { None };
         let (problems, results) = list.and_then(|list| serde_json::from_str(&list).ok()).unwrap_or_else(|| {
@@ -106,7 +108,8 @@ fn notes(problem: &Problem) -> impl Iterator<Item = String> {
     let repair =
         problem.subject.as_ref().zip(problem.repair.as_ref()).map(|(name, repair)| format!("{name}: {repair}"));
     let recovery = problem.next_step.clone().filter(|_| problem.kind == Kind::Journal);
-    // For a healthy subject under repair, show only the repair note and omit the note on its health.
+    // `Kind::Repair` means that the subject is healthy but its repair has not finished. Show only the note on the
+    // repair, and omit `text`, which describes the subject's health.
     let text = Some(problem.text.clone()).filter(|_| problem.kind != Kind::Repair || repair.is_none());
     [text, repair, recovery].into_iter().flatten()
 }

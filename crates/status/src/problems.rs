@@ -190,7 +190,7 @@ pub fn unix_ms(time: &str) -> Option<u64> {
     time.parse::<jiff::Timestamp>().ok()?.as_millisecond().try_into().ok()
 }
 
-/// Collects the problems that this crate finds outside the protocol core. Reads files, so it may block.
+/// Collects problems with the executor, slow agents, page delivery and the wrappers. Reads files, so it may block.
 pub fn survey(node: &Node) -> Vec<Problem> {
     let slowness = slowness::problem(&node.paths, &node.policy);
     executor::problems(node)

@@ -69,8 +69,9 @@ impl Receipts {
         newest
     }
 
-    /// A subject's last finished action. For a runbook, `action` contains the runbook's name, and `outcome` later
-    /// becomes `kept` if the subject recovered, or `left` if the change stayed in place without a recovery.
+    /// A subject's last finished action. For a runbook, the `action` field contains its name. Its `outcome` is updated
+    /// once the effect is known: to `kept` if the subject recovered, or to `left` if it did not but the change was not
+    /// undone.
     pub fn last_action(&self, durable: u64, subject: &SubjectName) -> Option<v1::ActionView> {
         let mut own = self.ends(0, durable).rev().filter(|(receipt, _)| receipt.subject == *subject);
         let (receipt, sealed) = own.find(|(receipt, _)| self.runbooks.get(&receipt.seq) != Some(&None))?;
@@ -91,8 +92,8 @@ impl Receipts {
         self.held.values().map(|(receipt, _)| receipt).find(|receipt| receipt.episode == episode).map(|r| &r.subject)
     }
 
-    /// The receipts that end an action, in `after + 1..=durable`. Sequence numbers start at 1, so `after = 0` gives
-    /// all.
+    /// The receipts that record the end of an action (all kinds but INTENT), with sequence numbers above `after` and up
+    /// to `durable`. Numbers start at 1, so `after = 0` starts at the beginning.
     fn ends(&self, after: u64, durable: u64) -> impl DoubleEndedIterator<Item = (&Receipt, &Envelope)> {
         self.held
             .range((Bound::Excluded(after), Bound::Included(durable.max(after))))

@@ -57,8 +57,8 @@ impl Results {
         }
     }
 
-    /// Records that the last step did not help, for each subject that is held with no repair step left. This recovers
-    /// results that were lost when the warden restarted.
+    /// Restores results that were lost when the warden restarted. If a subject is held because it has no repair step
+    /// left, its last step cannot have helped.
     pub fn with_spent_ladders(mut self, view: &QuorumView) -> Self {
         let spent = view.subjects.iter().filter(|subject| subject.held_by.as_deref() == Some("ladder"));
         for last in spent.filter_map(|subject| subject.last_action.as_ref()) {
@@ -108,7 +108,8 @@ fn words(outcome: &str, finding: Option<Finding>) -> &str {
 pub struct Followed(BTreeSet<u64>);
 
 impl Followed {
-    /// Finds the steps in `entries` that another step followed. `entries` must be sorted oldest first.
+    /// Finds each repair step that was followed by another in the same episode, which shows that it did not help.
+    /// `entries` must be sorted oldest first.
     pub fn among<E: std::borrow::Borrow<HistoryEntry>>(entries: impl IntoIterator<Item = E>) -> Self {
         let (mut followed, mut last) = (BTreeSet::new(), BTreeMap::new());
         for entry in entries {
@@ -118,8 +119,8 @@ impl Followed {
             if outcome.as_deref() == Some(Outcome::Unconfirmed.as_str()) {
                 continue;
             }
-            // Skip runbook entries that have no votes. Only a runbook step that agents voted for shows that the fault
-            // outlasted the previous step.
+            // A later step is taken as evidence that the previous one did not help. A runbook entry is such evidence
+            // only if agents voted for it, so skip those without votes.
             if runbooks::is_step_number(*rung) && voters.is_empty() {
                 continue;
             }

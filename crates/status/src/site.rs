@@ -27,8 +27,8 @@ struct Subject {
 }
 
 impl Site {
-    /// Collects the facts. `policy` is `None` if the configuration cannot be loaded. Looks up user names, so it may
-    /// block.
+    /// Collects the facts about this node, such as each subject's unit and user. `policy` is `None` if the
+    /// configuration cannot be loaded. May block, because it looks up user names.
     pub fn read(paths: &Paths, policy: Option<&Policy>) -> Self {
         let on_systemd = paths.manager() == Manager::Systemd;
         let describe = |subject: &SubjectPolicy| {

@@ -5,13 +5,14 @@ use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::types::SubjectName;
 
-/// Minimum number of guard posts on a node. The warden pages if the number of staffed posts, or of vendors that they
-/// use, falls below this.
+/// The minimum number of guard posts on a node. The warden pages if fewer posts than this have a working persona, or if
+/// those posts use fewer vendors than this.
 pub const MIN_POSTS: u32 = 3;
-/// Maximum number of posts on a node. The Debian package ships this many units.
+/// Maximum number of guard posts on a node. Each post is a systemd unit, and the Debian package ships this many unit
+/// files.
 pub const MAX_POSTS: u32 = 8;
 
-/// The subject name of a post. Posts are numbered from 1.
+/// The subject name of a guard post, such as `post-1`. Posts are numbered from 1.
 pub fn subject(post: u32) -> SubjectName {
     SubjectName::new(&format!("post-{post}")).expect("`post-` and digits form a valid name")
 }

@@ -20,14 +20,15 @@ use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 /// Maximum time for which missing agents and unknown health are reported as "starting".
 pub const START_LIMIT: Duration = Duration::from_secs(20);
 
-/// The state behind the problem list. Clones share it.
+/// Keeps the state from which the node's list of current problems is built. Clones share that state.
 #[derive(Clone, Debug)]
 pub struct Tracker(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
     site: Site,
-    /// The end of the startup period; `None` once it is over.
+    /// When the startup period ends at the latest. During that period, problems that are normal at startup are hidden.
+    /// `None` once it is over.
     starting_until: Option<Timestamp>,
     /// The problems found outside the protocol core; `None` until they are first collected.
     surveyed: Option<Vec<Problem>>,
@@ -58,8 +59,8 @@ impl Tracker {
         state.surveyed = Some(problems);
     }
 
-    /// Stores which daily repair limits are used up. Per-subject budgets are skipped, because the view already has
-    /// them.
+    /// Stores which daily repair limits are used up. Per-subject budgets are skipped, because the warden's status view
+    /// already includes them.
     pub fn set_spent_budgets(&self, spent: impl Iterator<Item = (SubjectName, BudgetSpent)>) {
         let daily = spent.filter(|(_, spent)| !matches!(spent, BudgetSpent::Subject { .. }));
         self.state().daily_limits = daily.map(|(name, spent)| (name.to_string(), spent)).collect();
@@ -120,8 +121,8 @@ fn spent_budget(subject: &SubjectView, at: Background<'_>) -> Option<BudgetSpent
 }
 
 impl State {
-    /// During startup, replaces all expected problems (`is_normal_at_start`) with one "starting" problem. Startup ends
-    /// once no expected warning or error remains, or after [`START_LIMIT`].
+    /// While the warden is starting, replaces the problems that are normal then (`is_normal_at_start`) with one
+    /// "starting" problem. Startup ends once no such warning or error remains, or after [`START_LIMIT`].
     fn fold_start(&mut self, problems: &mut Vec<Problem>, view: &QuorumView, now: Timestamp) {
         let is_pending = |problem: &Problem| problem.is_normal_at_start && problem.severity > Severity::Notice;
         let waits = self.surveyed.is_none() || problems.iter().any(is_pending);

@@ -71,7 +71,7 @@ pub struct Warning {
     /// Distinguishes this warning from others with the same cause, and is sent as the page's reason. It must not
     /// contain counts or ages, because agents have to agree on it exactly.
     pub key: String,
-    /// The description. Agents must agree on it word for word, except for numbers that stand alone, such as `9.9%`.
+    /// The description. Agents' descriptions count as equal if they differ only in standalone numbers, such as `9.9%`.
     pub text: String,
     /// The advice to the operator. It must not contain counts or ages, because agents have to agree on it exactly.
     pub next_step: String,
@@ -218,7 +218,8 @@ pub struct Reports {
 }
 
 impl Reports {
-    /// Reads the agents' files. Missing, invalid and old ones are left out.
+    /// Reads the file of warnings that each agent published about `subject`. Skips files that are missing, invalid or
+    /// stale.
     pub fn read(paths: &Paths, roster: &Roster, subject: &SubjectName, now: Timestamp) -> Self {
         let files = roster.members().filter_map(|member| {
             Some((member.vendor.clone(), Published::read(&file(paths, &member.persona, subject), now)?))

@@ -76,7 +76,8 @@ fn file(paths: &Paths, persona: &PersonaId) -> PathBuf {
 }
 
 impl Notes {
-    /// Reads and sanitises a persona's notes. `None` if the file is missing or invalid.
+    /// Reads the status details that a persona's wrapper publishes, and sanitises their text. `None` if the file is
+    /// missing or invalid.
     pub fn read(paths: &Paths, persona: &PersonaId) -> Option<Self> {
         let bytes = files::read_limited(files::open_plain(&file(paths, persona)).ok()?, MAX_BYTES).ok()?;
         let mut notes: Self = serde_json::from_slice(&bytes).ok()?;

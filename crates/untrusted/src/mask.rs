@@ -26,15 +26,15 @@ const SECRETS: [&str; 15] = [
     r#"(\binvalid (?:port|URL escape) \\*")[^"\\]+"#,
     // A DSN of Go's MySQL driver: `user:password@tcp(host:3306)/`.
     r#"[^\s"'`\\=]*:[^\s"'`\\]*(@(?:tcp|unix)\()"#,
-    // `"password":"…"`, `token=…`, `K3S_TOKEN=…` and `--agent-token …`. Not `token: …`, which usually starts ordinary
-    // text.
+    // The next three patterns mask `"password":"…"`, `token=…` or `K3S_TOKEN=…`, and `--agent-token …`. They skip an
+    // unquoted `token: …`, where ordinary text usually follows.
     r#"(?i)((?:token|passw(?:or)?d|passphrase|secret|api[_-]?key|access[_-]?key)[a-z0-9_-]*\\?["']?[=:] ?\\?["'])[^"'\\]+"#,
     r#"(?i)((?:token|passw(?:or)?d|passphrase|secret|api[_-]?key|access[_-]?key)[a-z0-9_-]*[=:])[^\s"'`\\,;&\[]+"#,
     r#"(?i)((?:^|\s)--?[a-z0-9-]*(?:token|passw(?:or)?d|secret)[a-z0-9-]*\s+)[^\s"'`\\]+"#,
     // API keys and access tokens with a known prefix: model vendors, Google OAuth, GitHub, npm, AWS.
     r"\b(?:sk-|xai-|ksk_|AIza|ya29\.|gh[opsur]_|github_pat_|npm_|AKIA)[A-Za-z0-9_*-]{16,}",
     r#"([?&]key=)[^\s"'&\[]+"#,
-    // `api key: VALUE`, where the value is too long to be a word.
+    // Text such as `api key: VALUE`. The value must have at least 20 characters, so that ordinary words are not masked.
     r"(?i)((?:token|passw(?:or)?d|secret|api[ _-]?key)(?: provided)?: )[a-z0-9][a-z0-9_+/=.-]{19,}",
     // HTTP authorization headers.
     r#"(?i)(\bauthorization:?\s*\w+\s+|\bbearer\s+)[^\s"'`\\]{8,}"#,
@@ -53,7 +53,7 @@ pub fn mask(line: &str) -> Cow<'_, str> {
             let replaced = pattern.replace_all(&masked, |found: &regex::Captures<'_>| {
                 let kept = found.get(1);
                 let (whole, kept_text) = (&found[0], kept.map_or("", |kept| kept.as_str()));
-                // The kept group can come before or after the secret.
+                // Capture group 1 is context that stays unmasked. It can come before or after the secret.
                 if kept.is_some_and(|kept| kept.start() > found.get(0).map_or(0, |whole| whole.start())) {
                     format!("{MASK}{kept_text}")
                 } else {

@@ -36,9 +36,10 @@ use zeta_bft_net::v1::warden_service_server::{SERVICE_NAME, WardenService, Warde
 
 /// How long a stream is left unread after it exceeds its rate limit.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Challenge answers per second per unit. The warden sends one challenge at a time.
+/// Rate limit for each unit's answers to challenges. It can be low, because the warden sends one challenge at a time.
 const ANSWERS_PER_SECOND: u32 = 20;
-/// Nonce and session requests per second per unit. An agent needs one of each when it or the warden starts.
+/// The rate limit, per systemd unit, on requests for a nonce or a session. An agent needs only one of each when it or
+/// the warden starts.
 const REQUESTS_PER_SECOND: u32 = 2;
 /// Burst size for nonce and session requests.
 const REQUEST_BURST: u32 = 40;
@@ -140,7 +141,8 @@ impl<B: Backend> AgentsSocket<B> {
         }
     }
 
-    /// Ends the unit's previous stream. The returned receiver completes when a newer stream replaces this one.
+    /// Each agent's unit may have one stream of statements, so this ends its previous one. The returned receiver
+    /// completes when the new stream is replaced in turn.
     fn replace_stream(&self, unit: &SubjectName) -> oneshot::Receiver<()> {
         let (turn, superseded) = oneshot::channel();
         let mut submitters = self.submitters();

@@ -42,17 +42,17 @@ use zeta_bft_status::tracker::Tracker;
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 /// Minimum sleep, to avoid a busy loop on a missed deadline.
 const MIN_SLEEP: Duration = Duration::from_millis(1);
-/// How many times to sleep for [`MIN_SLEEP`], so that the socket tasks can pass an already received message to the
-/// engine.
+/// How many times the engine sleeps for [`MIN_SLEEP`] before it treats a challenge as unanswered. Each sleep lets the
+/// socket tasks run, so that they can deliver an answer that has already arrived.
 const DELIVERY_TURNS: u32 = 5;
 /// Minimum time between two updates of the gauges.
 const GAUGE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often gauges and `Watch` streams are refreshed when no input arrives. They can change without input, as when a
 /// heartbeat becomes overdue.
 const REFRESH: Duration = Duration::from_secs(3);
-/// Maximum delay of episode updates to the agents while a repair starts. Starting a repair updates every subject's
-/// episode, and agents verifying those updates would take CPU time from the repair. The delay is safe, because votes on
-/// an outdated episode are ignored.
+/// How long episode updates to the agents may be held back while a repair starts. The start changes every subject's
+/// episode. If the agents verified all those updates at once, they would take CPU time from the repair. The delay is
+/// safe, because votes on an outdated episode are ignored.
 const EPISODE_DELAY: Duration = Duration::from_millis(50);
 
 /// The engine's dependencies other than the core.
@@ -295,8 +295,9 @@ impl<B: Backend> Engine<B> {
                 return Some(WardenInput::CpuRead { nonce, reading: cpu::read(pid) });
             }
             WardenEffect::ReadCpu { pid, nonce, hear_out: true } => self.spawn(async move {
-                // Let the socket tasks run first, one turn per sleep. After CPU starvation, timers and sockets become
-                // ready together, so a challenge answer that was sent in time may not have reached the engine yet.
+                // A challenge answer may have arrived in time but still be unread, because after CPU starvation timers
+                // and sockets become ready together. Sleep briefly a few times, so that the socket tasks can deliver it
+                // first.
                 for _ in 0..DELIVERY_TURNS {
                     tokio::time::sleep(MIN_SLEEP).await;
                 }
@@ -480,9 +481,9 @@ impl<B: Backend> Engine<B> {
     }
 }
 
-/// If `back` is a CPU reading, dequeues the challenge answers that are already waiting. They must be processed first,
-/// because the reading makes the core decide whether a challenge went unanswered. Answers that arrive later stay
-/// queued, so that a flood cannot delay the reading.
+/// Dequeues the challenge answers that must be processed before the input `back`. This matters only for a CPU reading,
+/// which makes the core decide whether a challenge went unanswered. Only answers that are already queued are taken, so
+/// that a flood cannot delay the reading.
 fn answers_before(back: &WardenInput, answers: &mut mpsc::Receiver<WardenInput>) -> Vec<WardenInput> {
     let heard = if matches!(back, WardenInput::CpuRead { .. }) { answers.len() } else { 0 };
     (0..heard).map_while(|_| answers.try_recv().ok()).collect()

@@ -55,7 +55,8 @@ pub(super) fn install_gate(core: &mut Warden<Proto>, fleet: &FleetGate, last_res
     core.set_fleet_hold(in_force(&read_hold(&fleet.hold_file)));
 }
 
-/// Reads the saved hold. An unreadable file counts as a hold until the fleet process replaces it.
+/// Reads the saved fleet hold. If the file is unreadable, the hold is assumed to be on until the fleet process rewrites
+/// the file.
 fn read_hold(file: &Path) -> v1::FleetHold {
     let read = match files::read_regular(file, files::SMALL_FILE) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return v1::FleetHold::default(),
@@ -79,8 +80,8 @@ fn is_outdated(reported: &v1::FleetHold, saved: &v1::FleetHold) -> bool {
 }
 
 impl FleetSocket {
-    /// Applies and saves a fleet hold or release, unless it is outdated. Returns the serial number of the record that
-    /// is now saved.
+    /// Applies a fleet-wide hold on repairs, or its release, and saves it to disk. An outdated record is ignored.
+    /// Returns the serial number of the record that is now on disk.
     async fn apply_hold(&self, hold: Option<v1::FleetHold>) -> Result<u64, Stopping> {
         let mut saved = self.saved.lock().await;
         let Some(hold) = hold.filter(|hold| !is_outdated(hold, &saved)) else { return Ok(saved.serial) };

@@ -26,13 +26,16 @@ use zeta_bft_status::{self as inspect, Background};
 
 /// Minimum time between two views sent to one watcher.
 const WATCH_PAUSE: Duration = Duration::from_millis(100);
-/// Maximum views queued for a slow watcher. The watcher gets newer views when it catches up.
+/// Maximum number of status updates queued for a client of the `Watch` stream. A slow client gets newer updates once it
+/// catches up.
 const WATCH_QUEUE: usize = 2;
 
-/// Maximum bytes of receipts in an explanation, which must fit in one message. `history` streams older receipts.
+/// Maximum bytes of receipts in a reply to `zeta-bft explain`, which must fit in one gRPC message. Older receipts are
+/// left out, but `zeta-bft history` shows them.
 const MAX_RECEIPT_BYTES: usize = MAX_MESSAGE / 4;
 
-/// History entries per query to the engine. The next query is made once the client has read them.
+/// How many history entries are fetched from the warden's event loop at a time. More are fetched once the client has
+/// read these.
 const PAGE: usize = 4;
 
 /// The settings that are needed, besides the protocol core's state, to build a status view.
@@ -218,7 +221,8 @@ async fn unless_closed<R, T>(replies: &mpsc::Sender<R>, look: impl Future<Output
     }
 }
 
-/// Streams finished repairs as the client reads them, up to the last record that was on disk at the first query.
+/// Streams the finished repairs, fetching more as the client reads. Records that reach the disk after the stream has
+/// begun are left out.
 async fn stream_history(
     mailbox: Mailbox,
     subject: Option<SubjectName>,

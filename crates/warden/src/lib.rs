@@ -229,7 +229,7 @@ fn listen<B: Backend>(
     mailbox: &Mailbox,
     pager: &Pager,
 ) -> Result<[Server; 3], ServeError> {
-    // With `--dir`, one user runs everything, so the sockets are private to that user. On an installed node each
+    // Under `zeta-bft up`, one user runs everything, so the sockets are private to that user. On an installed node each
     // persona has its own user, so any user may connect and each call checks its caller.
     let (obeyed, mode) = match paths.manager() {
         Manager::Up => (Obeyed::RootAnd { uid: rustix::process::geteuid().as_raw() }, 0o600),

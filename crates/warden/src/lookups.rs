@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Concurrent lookups in total. Each waits for at most three D-Bus replies.
+/// The maximum number of concurrent caller lookups across all users. Each waits for at most three replies, so together
+/// they stay below D-Bus's limit of 128 pending replies.
 const MAX_TOTAL: usize = 24;
 /// Concurrent lookups per user, so that one user cannot starve the others.
 const MAX_PER_USER: usize = 4;
@@ -34,8 +35,8 @@ struct Permit {
 }
 
 impl Lookups {
-    /// Runs a lookup once the limits allow it. The permit is held until the reply arrives, even if the caller
-    /// disconnects, because a D-Bus call cannot be cancelled.
+    /// Runs `question`, a query to systemd, within the total and per-user concurrency limits. A D-Bus call cannot be
+    /// cancelled, so it counts against the limits until its reply arrives, even if the caller disconnects.
     pub(super) async fn ask<T: Send + 'static>(
         &self,
         uid: u32,

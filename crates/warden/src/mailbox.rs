@@ -133,8 +133,8 @@ impl Mailbox {
         let (seen, answered) = oneshot::channel();
         let visit = self.visitors.enter().await;
         let look = Box::new(move |facts: &Facts<'_>| {
-            // Release the permit only once the query is dequeued. Otherwise clients could overfill the queue by
-            // disconnecting.
+            // `visit` is a permit that limits the number of queued queries. Hold it until the query leaves the queue,
+            // even if the client has gone. Otherwise clients could overfill the queue by asking and disconnecting.
             drop(visit);
             if !seen.is_closed() {
                 drop(seen.send(look(facts)));

@@ -90,8 +90,8 @@ impl OpenJournal {
             error!(damage, "the journal is unusable; all repairs are paused");
             return Ok(Self { journal: None, disk: None, recovered, roster });
         }
-        // Compact only if the journal's last roster lists the current key. After a key change, startup may still fail,
-        // and the journal must then remain valid for the previous key.
+        // Compaction signs with the warden's current key, so skip it if the journal's last roster still lists another
+        // key. After a key change, startup may yet fail, and the journal must then remain valid for the previous key.
         let known = roster.as_ref().is_some_and(|roster| roster.statement().warden == key.public());
         let archive = Archive::of(path);
         if known && journal.size() > above {

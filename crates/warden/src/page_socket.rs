@@ -13,7 +13,7 @@ pub(super) use zeta_bft_net::v1::page_service_server::SERVICE_NAME as NAME;
 
 struct PageSocket {
     pager: Pager,
-    /// The users that may send a test page. `None` on the inspect socket, where no user may.
+    /// The users that may send a test page. `None` means that no user may, as on the read-only inspect socket.
     operator: Option<Obeyed>,
 }
 

@@ -103,8 +103,8 @@ struct Task {
     heartbeat: Heartbeat,
     poll_at: Timestamp,
     reload_at: Timestamp,
-    /// Topics that ended before the saved alerts (the spool) were loaded. They are ended again after loading, because
-    /// the spool may still list them as open.
+    /// Alerts that were resolved before the previous warden's saved alerts were loaded. They are resolved again after
+    /// loading, because the saved file may still list them as open.
     ended_early: Vec<Topic>,
     /// Whether the spool file of saved alerts has been read. The file must not be overwritten until then.
     loaded: bool,
@@ -263,7 +263,8 @@ impl Task {
             topics.into_iter().map(state).collect::<Vec<_>>()
         });
         let Ok(states) = states.await else { return };
-        // First handle the pages that the core has just raised. Otherwise their reasons would look new and page twice.
+        // First record the pages that the core has just raised. Otherwise `is_new_reason` below would treat their
+        // reasons as unreported, and the operator would be paged twice.
         while let Ok(event) = events.try_recv() {
             self.handle(event).await;
         }
@@ -271,7 +272,8 @@ impl Task {
         for (state, topic) in states {
             let resolved = self.alerts.observe(now, wall_ms, &topic, state);
             resolved.iter().for_each(|message| self.announce_end(message));
-            // After a resolved notice, a recurrence must page again despite the hourly limit.
+            // Pages for one cause are normally limited to one an hour. Lift that limit once the operator has been told
+            // that the problem is resolved, so that a recurrence pages again.
             let announced = resolved.is_some() && !self.routes.resolving.is_empty();
             if announced || self.alerts.is_new_reason(now, &topic, state) {
                 lift.push(topic);

@@ -26,7 +26,8 @@ const POLL: Duration = Duration::from_secs(1);
 
 /// The callers that a socket accepts.
 pub(super) enum Callers {
-    /// Only agents may call, with one rate limit per uid. The key is `None` if the agents have no users of their own.
+    /// Only agents may call. The map holds a rate limiter for each agent's uid. Agents without a Unix user of their own
+    /// share the entry `None`.
     Agents(Mutex<BTreeMap<Option<u32>, Admission>>),
     Operator(Obeyed),
 }

@@ -54,6 +54,7 @@ pub struct Sources {
 /// Describes why the configuration files are invalid.
 pub struct ConfigFault {
     pub problem: Problem,
-    /// Whether the only fault is a mismatch with the roster, which is normal between adding a persona and `apply`.
+    /// Whether the files' only error is that they do not match the roster. That is expected after the operator adds a
+    /// persona, until they run `zeta-bft apply`.
     pub awaits_apply: bool,
 }

@@ -19,13 +19,15 @@ const POLL: Duration = Duration::from_secs(2);
 /// How long a shortage of guard posts must last before the operator is paged. It is long enough for a crashed post to
 /// restart.
 const GRACE: Duration = Duration::from_secs(10);
-/// How long a new warden waits for the posts to be staffed for the first time. On a slow machine, systemd needs a
-/// minute to start all units.
+/// How long a newly started warden waits for the guard posts to begin working before it pages about a shortage. On a
+/// slow machine, systemd needs a minute to start all units.
 const START_GRACE: Duration = Duration::from_secs(120);
-/// After a page, the shortage of guard posts must be over for this long before a new one causes another page.
+/// A shortage of guard posts must be over for this long before its page is resolved and another shortage can page
+/// again.
 const RECOVERY: Duration = Duration::from_secs(60);
 
-/// The kind of staffing shortage. The variants run from less to more severe.
+/// What the node has too few of: distinct vendors in use, or guard posts with a working persona. Ordered from less to
+/// more severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Shortfall {
     Vendors,
@@ -52,13 +54,15 @@ impl Shortfall {
     }
 }
 
-/// Decides when to page: once per shortfall, and once more if it gets worse.
+/// Decides when to page about too few working guard posts or vendors: once when the shortage begins, and once more if
+/// it gets worse.
 #[derive(Debug, Default)]
 struct Alarm {
     current: Option<Shortfall>,
     since: Timestamp,
     paged: Option<Shortfall>,
-    /// No page is sent before this time. It is cleared as soon as enough posts are staffed.
+    /// The end of the grace period after the warden starts, during which it does not page about staffing. Cleared early
+    /// once enough guard posts are running a persona.
     starting_until: Option<Timestamp>,
 }
 
@@ -78,11 +82,13 @@ impl Alarm {
     }
 }
 
-/// Polls staffing until the task is aborted. Returns at once on a node without guard posts.
+/// Keeps checking how many guard posts (docs/posts.md) have a working persona, and pages if too few posts or vendors
+/// are working. Runs until aborted, or returns at once if no posts are configured.
 pub(super) async fn watch(settings: Arc<Settings>, pager: Pager, metrics: WardenMetrics) {
     let count = staffing::count(&settings.policy);
     if count == 0 {
-        // Resolve both pages, because `[posts]` may have been removed from the configuration while a page was open.
+        // This node has no guard posts, but `[posts]` may have been removed while a page about them was open. Resolve
+        // any such page.
         for shortfall in [Shortfall::Vendors, Shortfall::Posts] {
             pager.send(Event::Ended(Topic::of_node(shortfall.cause())));
         }
@@ -90,7 +96,8 @@ pub(super) async fn watch(settings: Arc<Settings>, pager: Pager, metrics: Warden
     }
     let starting_until = (settings.paths.manager() == Manager::Systemd).then(|| clock::now() + START_GRACE);
     let mut alarm = Alarm { since: clock::now(), starting_until, ..Alarm::default() };
-    // Start with both pages marked as unresolved, because the previous warden may have left either one open.
+    // Before a restart, the warden may have paged about either shortfall. Assume that it did, so that those pages are
+    // resolved once the shortfall is over.
     let mut unresolved = std::collections::BTreeSet::from([Shortfall::Vendors, Shortfall::Posts]);
     let mut timer = zeta_bft_backend::alarm::Alarm::new();
     loop {
@@ -102,8 +109,8 @@ pub(super) async fn watch(settings: Arc<Settings>, pager: Pager, metrics: Warden
             pager.raise(Topic::of_node(shortfall.cause()), text);
             unresolved.insert(shortfall);
         }
-        // Resolve pages only once enough posts are really staffed. Holding a post prevents a new page, but does not
-        // resolve an open one.
+        // Resolve pages only once enough guard posts are running a persona. An operator's hold on an idle post prevents
+        // a new page, but does not resolve an open one.
         if clock::now().saturating_since(alarm.since) >= RECOVERY && !summary.is_understaffed() {
             for ended in unresolved.extract_if(.., |shortfall| Some(*shortfall) > alarm.current) {
                 pager.send(Event::Ended(Topic::of_node(ended.cause())));

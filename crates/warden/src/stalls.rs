@@ -22,8 +22,8 @@ enum Change {
     Resolve,
 }
 
-/// Decides when to page about one persona that has stopped making progress. The persona can forge its wrapper's status
-/// file, so at most one page is sent per `page_interval`.
+/// Decides when to page about one persona that has stopped making progress. Progress is read from the wrapper's status
+/// file, which the persona could forge to cause a flood of pages. So at most one page is sent per `page_interval`.
 #[derive(Debug, Default)]
 struct Alarm {
     last: Option<Change>,

@@ -18,7 +18,8 @@ pub struct Subscribers {
     episodes: BTreeMap<SubjectName, Envelope>,
     watchers: BTreeMap<SubjectName, mpsc::Sender<Envelope>>,
     challenge_streams: BTreeMap<u32, mpsc::Sender<Nonce>>,
-    /// The subjects whose episode changed while updates were held back. `None` while updates are sent at once.
+    /// Between `hold_back_episodes` and `release_episodes`, the subjects whose episode update has yet to be sent to the
+    /// watchers. Otherwise `None`, and updates are sent at once.
     held_back: Option<BTreeSet<SubjectName>>,
 }
 
@@ -77,7 +78,8 @@ impl Subscribers {
         self.challenge_streams.insert(pid, line);
     }
 
-    /// Sends a challenge, and returns whether it was queued. A process without a stream counts as not answering.
+    /// Queues a challenge for process `pid`, and returns whether that succeeded. A process that has not opened a
+    /// challenge stream is treated as not answering.
     pub fn challenge(&self, pid: u32, nonce: Nonce) -> bool {
         self.challenge_streams.get(&pid).is_some_and(|line| line.try_send(nonce).is_ok())
     }

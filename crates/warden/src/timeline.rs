@@ -38,7 +38,8 @@ impl Entry {
 #[derive(Debug)]
 pub struct Timelines {
     subjects: BTreeMap<SubjectName, VecDeque<Entry>>,
-    /// The subjects whose latest step is a rollback. The core's events call such a step just `run`.
+    /// The subjects whose latest step is a rollback. This is tracked here because events from the protocol core report
+    /// a rollback as an ordinary `run` action.
     rolling_back: BTreeSet<SubjectName>,
 }
 
@@ -65,8 +66,8 @@ impl Timelines {
         match event {
             WardenEvent::StateChanged { subject, from, to, episode, reason } => {
                 if *reason == "rollback_first" {
-                    // Mark the step as a rollback here, because in observe mode no step runs, so the engine never calls
-                    // `on_step`.
+                    // The engine normally calls `on_step` to say whether a step is a rollback. In observe mode no step
+                    // runs and that call never comes, so make it here.
                     self.on_step(subject, true);
                 }
                 if (*from, *to) == (StateName::Suspect, StateName::Healthy) && self.forget_suspicion(subject) {

@@ -11,8 +11,8 @@ use zeta_bft_status::tracker::Tracker;
 use zeta_bft_status::warnings::Reports;
 
 const POLL: Duration = Duration::from_secs(5);
-/// How many times to poll if no k3s subject is configured. A few polls are still needed to resolve the open pages of a
-/// k3s subject that was removed.
+/// How many times `watch` polls before it exits, if no k3s subject is configured. It cannot exit at once: k3s may just
+/// have been removed from the configuration, and its open pages must still be resolved.
 const POLLS_WITHOUT_K3S: usize = 6;
 
 pub(super) async fn watch(settings: Arc<Settings>, roster: Arc<Roster>, pager: Pager, tracker: Tracker) {
@@ -26,8 +26,8 @@ pub(super) async fn watch(settings: Arc<Settings>, roster: Arc<Roster>, pager: P
             all.push(reports);
         }
         tracker.set_warnings(problems);
-        // Skip the first round, because the pager is still loading the previous warden's open pages and would send them
-        // again.
+        // Send nothing on the first poll. The pager is still loading the previous warden's open pages, so it would
+        // treat these warnings as new and page again.
         if round > 0 {
             pager.send(Event::Warnings(all));
         }

@@ -23,7 +23,8 @@ impl TickWait {
         Self { interval, cap, doubling: Backoff::new(interval, cap) }
     }
 
-    /// The wait after a tick. `now` is Unix time and `random` is uniformly distributed.
+    /// How long to wait before the next tick, given the last tick's result `reading`. `now` is Unix time. `random`
+    /// supplies the jitter, and must be uniformly distributed.
     pub fn after(&mut self, reading: Reading, now: Duration, random: u32) -> Duration {
         if reading.fault != Some(FaultClass::Environment) {
             self.doubling.reset();

@@ -50,7 +50,8 @@ struct Latest {
     tick: TickName,
     running: bool,
     result: Option<HostedResult>,
-    /// Whether the tick was skipped, and how much to delay the next one. Sent to the guard post with `result`.
+    /// Whether the tick was skipped, and how much to delay the next one. Sent with `result` to the guard post, the
+    /// daemon that schedules ticks.
     pace: Pace,
 }
 
@@ -191,7 +192,8 @@ impl TickLoop {
         if command.own {
             return self.own_tick(&job, &under_repair).await;
         }
-        // Report another persona's tick as running too, so that a repair of a BROKEN wrapper waits for the tick to end.
+        // This tick runs on behalf of another persona. Report it as running anyway, so that a repair of this wrapper
+        // for a BROKEN fault waits for the tick to end.
         let finished = self.tick(&job, self.progress.begin(clock::now()), &under_repair).await?;
         Some(self.end_guest_tick(tick, finished))
     }

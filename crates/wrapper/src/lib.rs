@@ -66,7 +66,7 @@ pub struct WrapperConfig {
     pub settings: PersonaSettings,
     /// The committee's uids. Each has reserved connections on the socket, which other users cannot take.
     pub users: Vec<u32>,
-    /// The uid of this persona's agent. `None` under `up`.
+    /// The uid of this persona's agent. `None` under `zeta-bft up`, which runs everything as one user.
     pub agent_uid: Option<u32>,
     /// The guard posts' configuration. If set, the wrapper runs ticks only when a post asks.
     pub posts: Option<Arc<PostsConfig>>,
@@ -119,8 +119,8 @@ pub async fn run(
         services.push(host_service_server::SERVICE_NAME);
         (host, ticks)
     });
-    // With guard posts, send keep-alive pings often, so that a frozen post's connection closes quickly, which stops its
-    // tick.
+    // With guard posts, send keep-alive pings often. If a post stops responding, its connection then closes quickly,
+    // and the wrapper stops the tick that the post started.
     let keep_alive = if hosting.is_some() { server::KEEP_ALIVE } else { server::QUIET_KEEP_ALIVE };
     let mut server = server::serve(&socket, SOCKET_MODE, config.users.iter().copied(), &services, routes, keep_alive)?;
     let announce = config.paths.metrics_address(&format!("wrap-{}", config.persona));

@@ -29,14 +29,14 @@ fn killed_in(group: &Path) -> Option<u64> {
 }
 
 fn is_taken_in(group: &Path) -> Option<bool> {
-    // Return `None` if other processes share the control group, as under `zeta-bft up` in a container. The memory may
-    // be theirs.
+    // If other processes share the control group, its memory use says nothing about this wrapper. That happens under
+    // `zeta-bft up` in a container.
     let processes = std::fs::read_to_string(group.join("cgroup.procs")).ok()?;
     if processes.lines().ne([std::process::id().to_string().as_str()]) {
         return None;
     }
-    // Return `None` if the control group has no limit ("max"). Then the whole node ran out of memory, and restarting
-    // this wrapper would not help.
+    // Without a cgroup limit, the file says "max" and parsing gives `None`. An OOM kill then means that the whole node
+    // ran out of memory, so restarting this wrapper would not help.
     let limit: u64 = std::fs::read_to_string(group.join("memory.max")).ok()?.trim().parse().ok()?;
     // Read `memory.stat`, because `memory.current` includes the page cache, which the kernel reclaims by itself.
     let stat = group.join("memory.stat");

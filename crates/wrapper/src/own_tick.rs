@@ -78,8 +78,8 @@ impl TickLoop {
         }
     }
 
-    /// Skips the tick. If no tick has run since the wrapper started, the CLI's version probe determines the wrapper's
-    /// health.
+    /// Skips the tick. If no tick has run since the wrapper started, nothing shows yet whether the CLI works. In that
+    /// case this runs the CLI's version command, and reports its failure as a failed tick.
     async fn skip(&mut self, job: &Job<'_>, runner: &Runner<'_>) -> Option<Tick> {
         tokio::select! {
             () = self.keeper.before_tick(false) => {}

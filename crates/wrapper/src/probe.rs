@@ -5,7 +5,8 @@ use super::process::{Limits, Runner};
 use std::time::Duration;
 use zeta_bft_harness::{Capture, Probe};
 
-/// Time limit of a probe. The vendors' CLIs take 0.1 to 4 s, but gemini took 18 s on a machine overloaded eightfold.
+/// The time limit for the CLI's version probe. The probe normally takes 0.1 to 4 s, but gemini's took 18 s on a machine
+/// overloaded eightfold.
 pub(super) const LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) struct Probed {

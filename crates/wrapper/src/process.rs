@@ -44,8 +44,8 @@ impl Run {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub total: Duration,
-    /// How long the command may keep running without output after it has reported success. It is checked at this
-    /// interval, so the kill can take up to twice as long.
+    /// A command that has reported success is killed if it keeps running without output for this long. Output is
+    /// checked only once per such period, so the kill can take up to twice as long.
     pub after_success: Option<Duration>,
 }
 

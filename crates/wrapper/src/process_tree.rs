@@ -18,7 +18,8 @@ const GRACE: Duration = Duration::from_millis(1500);
 const KILL_LIMIT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A child process that, with its descendants, is not killed when a tick ends. Dropping this value kills them all.
+/// A guard that exempts a child process and its descendants from being killed at the end of each tick. Dropping the
+/// guard kills them.
 pub struct Spared(Pid);
 
 impl Spared {
@@ -35,7 +36,7 @@ impl Drop for Spared {
         for pid in with_descendants(children_of(self.0).unwrap_or_default()) {
             let _ = kill_process(pid, Signal::KILL);
         }
-        // This misses orphans that have left the process group. The clean-up after the next tick kills them.
+        // Killing the process group misses orphans that have left it. The clean-up after the next tick kills those.
         let _ = kill_process_group(self.0, Signal::KILL);
         spared().retain(|pid| *pid != self.0);
     }

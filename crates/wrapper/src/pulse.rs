@@ -8,8 +8,8 @@ use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_host::clock;
 use zeta_bft_net::pulse::PulseWriter;
 
-/// Writes the heartbeat file once per `ping` interval. Each write comes just before the agents read the file to decide
-/// whether they need to send a ping.
+/// Writes the wrapper's pulse once per `ping` interval. Each write comes just before the agents read the pulse to
+/// decide whether they need to send a ping.
 pub(super) async fn keep_writing(socket: &Path, ping: Duration, progress: &Progress) -> Infallible {
     let lead = ping / 50;
     // Wait first, so that creating the file does not slow the wrapper's start.

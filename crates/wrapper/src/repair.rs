@@ -23,7 +23,8 @@ pub async fn subject_under_repair(inspect: &Path, own: &str) -> String {
     }
 }
 
-/// Whether the warden is in act mode and `own` is not held. False if the warden does not answer.
+/// Whether the caller may repair its own subject, `own`: the warden must be in act mode, and no hold may cover that
+/// subject. False if the warden does not answer.
 pub async fn is_allowed(inspect: &Path, own: &str) -> bool {
     let view = tokio::time::timeout(LIMIT * 10, ask(inspect)).await.ok().flatten();
     view.is_some_and(|view| {
@@ -38,8 +39,8 @@ async fn ask(inspect: &Path) -> Option<QuorumView> {
     Some(client.quorum(QuorumRequest { subject: None }).await.ok()?.into_inner())
 }
 
-/// Chooses which subject under repair to report. k3s and other units come before personas, because a persona is more
-/// likely to be working on a unit.
+/// Picks one of the subjects under repair to name to a tick, so that the persona does not repair it too. Prefers k3s
+/// and plain units, because a persona is more likely to work on those than on another persona.
 fn most_relevant<'a>(view: &'a QuorumView, own: &str) -> Option<&'a SubjectView> {
     let repaired = [StateName::Acting, StateName::Settling, StateName::Reconciling].map(StateName::as_str);
     let mut subjects = view.subjects.iter().filter(|s| repaired.contains(&s.state.as_str()) && s.name != own);

@@ -125,8 +125,8 @@ impl TickLoop {
         }
     }
 
-    /// Runs the job's command and classifies the result, running the job's probe too if the result needs it. `None` if
-    /// the job is stopped first.
+    /// Runs the job's command and classifies the result. Also runs the CLI's version probe if that could change the
+    /// classification. Returns `None` if the job is stopped first.
     pub async fn tick(&self, job: &Job<'_>, number: u64, under_repair: &str) -> Option<Finished> {
         let settings = &self.config.settings;
         let runner = job.runner(settings.working_dir.as_deref(), under_repair);

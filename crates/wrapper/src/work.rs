@@ -41,7 +41,8 @@ struct State {
 #[derive(Debug)]
 pub(super) struct Work {
     settings: WorkSettings,
-    /// The file that stores `state`. `None` unless `when`, `progress` or a daily limit is configured.
+    /// The file that stores `state`. `None` unless the persona has a `when` command (a check for work), a `progress`
+    /// command (a check for stalls) or a daily limit.
     file: Option<PathBuf>,
     state: State,
     saved: State,
@@ -90,8 +91,9 @@ impl Work {
         Some(idle.is_none())
     }
 
-    /// Runs the `when` command to decide whether there is work, and assumes that there is if `when` itself fails. After
-    /// a failed tick, returns true without running `when`, because only another tick can show a recovery.
+    /// Runs the persona's `when` command to decide whether a tick has work to do. Exit status 1 means no; anything
+    /// else, even an error, means yes. After a failed tick, the answer is yes without running `when`, because only
+    /// another tick can show a recovery.
     async fn has_work(&mut self, runner: &Runner<'_>) -> Option<bool> {
         let Some(argv) = self.settings.when.as_ref().filter(|_| !self.state.last_tick_failed) else {
             return Some(true);
@@ -121,7 +123,8 @@ impl Work {
         }
     }
 
-    /// Runs the progress command. `ticks` is the number of good ticks since the last measurement.
+    /// Runs the persona's `progress` command to detect a stall: unchanged output means no progress. `ticks` is the
+    /// number of successful ticks since the last run.
     async fn measure_progress(&mut self, runner: &Runner<'_>, ticks: u32) -> Option<()> {
         let Some(progress) = &self.settings.progress else { return Some(()) };
         let run = runner.run(&progress.command, CHECK_LIMIT, Capture::default(), None).await?;
@@ -158,7 +161,8 @@ impl Work {
             .map(|_| Stall { ticks: self.state.ticks_without_progress, since_ms: self.state.progress_at_ms })
     }
 
-    /// The factor by which to lengthen the wait before the next tick. It is 1 unless the persona is stalled.
+    /// The factor by which to lengthen the wait before the next tick. It is 1 unless the persona is stalled, meaning
+    /// that its ticks succeed but make no progress.
     pub fn slow_down(&self) -> u32 {
         let doublings = self.ticks_stalled().filter(|_| !self.state.last_tick_failed && self.idle.is_none());
         1 << doublings.map_or(0, |ticks| ticks.saturating_add(1).min(MAX_DOUBLINGS))

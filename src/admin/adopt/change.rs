@@ -113,8 +113,8 @@ impl<'a> Changer<'a> {
             ("a later drop-in overrides ExecStart=".to_owned(), false)
         };
         self.undo(std::slice::from_ref(persona))?;
-        // After a failed restart, restart the unit again so that it runs its original loop. Leave an inactive unit
-        // alone, because the operator must have stopped it meanwhile.
+        // The adoption is now undone. If the unit was restarted above, restart it again so that it runs its original
+        // shell loop. Leave a stopped unit alone, because the operator must have stopped it meanwhile.
         let status = UnitStatus::read(unit)?;
         if was_restarted && (status.is_failed() || status.is_started()) {
             (self.say)(&format!("restarting {unit}"));
@@ -144,8 +144,8 @@ impl<'a> Changer<'a> {
         failure.map_or(Ok(records.len()), Err)
     }
 
-    /// Restarts `unit` if it is now running the wrapper (when `runs_wrapper` is true) or its original loop (when
-    /// false). Skips a frozen or masked unit.
+    /// Restarts `unit` only if it still runs the program being replaced. That is the wrapper if `runs_wrapper` is true,
+    /// and otherwise the original shell loop. Skips a unit that is masked or frozen (`systemctl freeze`).
     fn restart_if(&self, unit: &str, runs_wrapper: bool) -> Result<(), AdoptError> {
         let status = UnitStatus::read(unit)?;
         if !status.is_started() || status.runs_wrapper() != Some(runs_wrapper) {

@@ -75,8 +75,9 @@ fn fragment(paths: &Paths, persona: &str, login: &Login, shared: bool, tick: &Ti
     format!("{}\n[personas.{persona}]\n{keys}", if shared { "allow_shared_uid = true\n" } else { "" })
 }
 
-/// The systemd drop-in that makes the unit run the wrapper. Unlike the shipped units, it does not use `KillMode=mixed`:
-/// systemd also applies the drop-in when it stops the old loop, and `mixed` would not send SIGTERM to that loop's CLI.
+/// The systemd drop-in that makes an adopted unit run the wrapper instead of its old shell loop. It omits the shipped
+/// units' `KillMode=mixed`. The drop-in is already in effect when systemd stops the old loop, and with `mixed` the
+/// loop's CLI would get no SIGTERM.
 fn drop_in(persona: &str) -> String {
     format!(
         "[Unit]

@@ -106,7 +106,8 @@ mod tests {
     use crate::admin::doctor::sudoers::of_sudo;
     use zeta_bft_host::ownership::fixture::Tree;
 
-    /// The root-access warning for a user that runs otto and lior. lior's unit adds the user to `unit_group`.
+    /// Renders the warning about root access for `user`, who runs both otto and lior. `unit_group` is an extra group
+    /// that lior's unit grants.
     fn plan(tree: Tree, user: &str, sudo_rule: Option<&str>, unit_group: &str) -> String {
         let accounts = Accounts::parse("root:x:0:0\nzeta:x:1000:100\nann:x:1001:100\n", "wheel:x:1:zeta\ndisk:x:6:\n");
         let account = accounts.user(user).unwrap();

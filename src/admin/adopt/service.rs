@@ -114,8 +114,8 @@ fn items(array: &Value) -> impl Iterator<Item = &Value> {
     array.as_array().into_iter().flatten()
 }
 
-/// Parses a `NAME=value` line of an environment file. Escapes are not decoded, because the values mainly serve to find
-/// the interval and the CLI's name.
+/// Parses a `NAME=value` line of an environment file. Escapes are not decoded, because `adopt` mainly needs simple
+/// values: the shell loop's sleep interval and the CLI's name.
 fn assignment(line: &str) -> Option<(String, String)> {
     let (name, value) = line.split_once('=').filter(|_| !line.trim_start().starts_with(['#', ';']))?;
     Some((name.trim().to_owned(), value.trim().trim_matches(['"', '\'']).to_owned()))

@@ -56,7 +56,8 @@ impl Tick {
         Ok(Self { run, shown, harness, directory: None, interval, limit: None, notes: Vec::new() })
     }
 
-    /// Extracts the tick from `script`. `interval` overrides the script's `sleep`.
+    /// Builds a tick from one iteration of the shell loop in `script`. If given, `interval` replaces the duration of
+    /// the loop's `sleep`.
     pub(super) fn of(script: &Script, environment: &Environment, interval: Option<Duration>) -> Result<Self, Refusal> {
         let mut reader = Reader {
             variables: Variables::new(environment, &script.args),
@@ -210,7 +211,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Tracks a command's effect, such as a `cd`. Returns whether the tick can omit the command.
+    /// Records a shell command's effect on the variables or the working directory. Returns true if the command has no
+    /// other effect that matters, so the generated tick command can leave it out.
     fn follow(&mut self, command: &Command) -> bool {
         let args = command.argv().get(1..).unwrap_or_default();
         let values: Option<Vec<_>> = args.iter().map(|word| self.variables.expand(word)).collect();
@@ -250,8 +252,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Checks that only logging or `|| exit` follows command `at`, because the tick omits whatever follows. Adds a note
-    /// for the operator if an output redirection or a pipe is lost.
+    /// The adopted tick runs the CLI command at index `at`, without the rest of its statement. This checks that the
+    /// rest is only logging or `|| exit`. It adds a note for the operator if an output redirection or a pipe is lost.
     fn drop_output(&mut self, statement: &Statement, at: usize) -> Result<(), Refusal> {
         let after = &statement.commands[at + 1..];
         let is_handler = |command: &&Command| is_logging(command) || (command.link == "||" && name(command) == "exit");

@@ -43,7 +43,8 @@ impl<'a> Variables<'a> {
         self.args = self.args.get(count..).unwrap_or_default();
     }
 
-    /// Records `name=value`. Returns whether the assignment can be omitted, because it is constant and not exported.
+    /// Records the shell assignment `name=value`. Returns true if the value is a known constant and is not exported, so
+    /// that the adopted command does not need the assignment.
     pub(super) fn assign(&mut self, name: &str, value: &[Part]) -> bool {
         let value = self.join(value).map(|value| Value { public: value.public && !is_secret_name(name), ..value });
         let exported = self.environment.values.contains_key(name) || IMPLICIT.contains(&name);

@@ -20,8 +20,8 @@ use zeta_bft_status::problems::slowness;
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// How long a daemon that has just restarted may take to report before it counts as missing.
 const SETTLE: Duration = Duration::from_secs(10);
-/// A wrapper may be restarted only if its next tick is at least this far away (or half the tick interval, if that is
-/// shorter).
+/// To avoid interrupting a tick, a wrapper is not restarted if its next tick is due within this time. The margin is
+/// capped at half the tick interval.
 const TICK_MARGIN: Duration = Duration::from_secs(2);
 
 pub(crate) fn view(paths: &Paths) -> Option<QuorumView> {
@@ -106,8 +106,8 @@ impl Committee<'_> {
             }
             let (problem, may_pass) = match self.services.state(&agent)? {
                 _ if seen.quarantined => ("is quarantined", false),
-                // An agent that this change has yet to start is not missing. The warden may already list it if the node
-                // rebooted during the change.
+                // A new agent is expected to be stopped until this change starts it, so do not report it. The warden
+                // can already know such an agent if the node rebooted during the change.
                 State::Stopped if new_units.contains(&self.services.unit(&agent).as_str()) => continue,
                 State::Stopped => ("is stopped", false),
                 _ if half_applied => continue,
@@ -141,8 +141,9 @@ impl Committee<'_> {
         let is_open = |state: &str| {
             match state {
                 "acting" => true,
-                // In act mode, or if the warden's key changes, also wait while the warden judges whether a step helped
-                // ("settling"). The journal does not record that state, so a restarted warden could repeat the step.
+                // "settling" means that the warden is still judging whether a step helped. That state is not in the
+                // journal, so a restarted warden could repeat the step. Wait for it to end in act mode, or if the
+                // warden's key changes.
                 "settling" => acts || has_new_key,
                 "unconfirmed" | "reconciling" => has_new_key,
                 _ => false,

@@ -92,8 +92,8 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// Builds the draft. `is_written` means that the request's files are already on disk, so a key rotation is not
-    /// repeated.
+    /// Works out the changes that `request` needs. Set `is_written` when resuming an interrupted run that already wrote
+    /// its files, so that a key is not rotated twice.
     pub(super) fn new(paths: &Paths, request: &Request, is_written: bool, options: &Options) -> Result<Self, Failure> {
         let current = config::roster::load(&paths.roster(), &Proto)?;
         let before = config::sources(paths)?;

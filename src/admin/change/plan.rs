@@ -36,7 +36,8 @@ pub(super) enum Step {
         unit: String,
         start: bool,
     },
-    /// Records a new unit as handled, so that later runs do not enable it. The operator must enable the unit.
+    /// Leaves a new unit for the operator to enable. The unit is recorded as known, so that later configuration changes
+    /// do not enable it either.
     LeaveDisabled(String),
 }
 

@@ -31,8 +31,8 @@ pub(super) fn run(plan: &Plan, draft: &Draft, committee: &Committee<'_>) -> Resu
     let reporting = members().filter(|name| view.as_ref().is_some_and(|view| reports(view, name))).cloned().collect();
     let mut rollout = Rollout { draft, committee, reporting };
     let (ticking, others): (Vec<_>, Vec<_>) = plan.steps.iter().partition(|step| step.ticking().is_some());
-    // If an agent will restart before the warden, first wait for running repairs, which may need that agent's verdict.
-    // An agent with a new policy has no vote until the warden has restarted too.
+    // An agent that restarts with a new policy has no vote until the warden restarts too. A running repair may need
+    // that agent's verdict, so if the plan restarts an agent before the warden, let repairs finish first.
     let mut from_first_agent =
         others.iter().skip_while(|step| !matches!(step, Step::Restart { daemon: Daemon::Agent(_), .. }));
     if from_first_agent.any(|step| matches!(step, Step::Restart { daemon: Daemon::Warden, .. }))
@@ -120,8 +120,8 @@ impl Rollout<'_> {
                     _ => true,
                 })
         })?;
-        // A stopped daemon is not an error if this command has not restarted it, or if it is the fleet process, which
-        // exits when `[fleet]` is removed.
+        // The daemon may have stopped. That is acceptable if this command has not restarted it. It is also acceptable
+        // for the fleet process, which exits when `[fleet]` is removed from the configuration.
         if stopped && (replaced.is_none() || *daemon == Daemon::Fleet) {
             say(&format!("{daemon} is no longer running and stays so"));
             self.reporting.retain(|name| *daemon != Daemon::Agent(name.clone()));
@@ -141,8 +141,8 @@ impl Rollout<'_> {
         Ok(())
     }
 
-    /// Waits until all agents in `reporting`, except stopped or protected ones, report to the warden again. If `voting`
-    /// is set, each agent's policy digest must also match the warden's.
+    /// Waits until the agents in `reporting` report to the warden again. Skips those whose unit is stopped, masked or
+    /// frozen by systemd. If `voting` is set, each agent's policy digest must also match the warden's.
     fn await_agents(&self, voting: bool) -> Result<(), Failure> {
         let mut missing = None;
         wait_until(patience(self.committee.paths, COME_BACK), || {
@@ -169,8 +169,8 @@ impl Rollout<'_> {
         refusal(format!("{daemon} did not come back, so no other daemon was restarted"), hint)
     }
 
-    /// Runs each step once the wrapper or guard post that it stops is between ticks. A long tick delays only its own
-    /// step.
+    /// Runs the rollout steps that stop a wrapper or guard post. Each step waits until its daemon is between ticks.
+    /// They wait independently, so a long tick delays only one step.
     fn between_ticks(&mut self, mut steps: Vec<&Step>) -> Result<(), Failure> {
         let committee = self.committee;
         let Committee { services, options, say, .. } = committee;

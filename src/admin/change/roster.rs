@@ -65,7 +65,8 @@ pub(super) fn unknown(persona: &PersonaId, roster: &Roster) -> Failure {
 
 /// The personas that an earlier roster lists but `roster` does not.
 pub(super) fn former_members(paths: &Paths, roster: &Roster) -> BTreeSet<PersonaId> {
-    // Also read the current roster file, because a dry run has not yet archived that roster under its epoch number.
+    // In a dry run, `roster` has not been written. Its predecessor is then still in the current roster file instead of
+    // the archive, so read that file too.
     let files = (1..roster.epoch()).map(|epoch| paths.roster_of(epoch)).chain([paths.roster()]);
     let earlier: Vec<_> = files.filter_map(|file| roster::load(&file, &Proto).ok()).collect();
     let names = earlier.iter().flat_map(|roster| roster.members()).map(|member| member.persona.clone());
@@ -114,7 +115,8 @@ pub(super) fn next(
 }
 
 impl Next {
-    /// The public key of `owner`. A key is generated for a rotation, or for a new member that has none.
+    /// Returns the public key of `owner`, from the key file at `path`. Generates a new key instead if `owner`'s key is
+    /// being rotated, or if `owner` has neither a key file nor a key in the roster (`listed`).
     fn key(
         &mut self,
         owner: &KeyOwner,

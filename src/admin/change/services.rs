@@ -175,8 +175,8 @@ impl Services {
         Ok(())
     }
 
-    /// Restarts the runbook collector, or starts it if it was unused and a runbook now needs it. A collector that the
-    /// operator stopped stays stopped.
+    /// Restarts the runbook collector if it is running. If it never ran, or exited because no runbook needed it, starts
+    /// it only if one needs it now. A collector that the operator stopped stays stopped.
     fn renew_runbook_collector(&self) -> Result<(), Failure> {
         let unit = UnitStatus::read(runbook_collector::UNIT)?;
         let was_unused = unit.exited_with(runbook_collector::NOTHING_TO_DO) || unit.started_at() == Timestamp::ZERO;
@@ -187,8 +187,8 @@ impl Services {
         Ok(())
     }
 
-    /// The units that zeta-bft has already enabled once, or deliberately left disabled. It does not enable these again,
-    /// because the operator may want them disabled.
+    /// The units that zeta-bft must not enable automatically: those it has enabled before, or deliberately left
+    /// disabled. If one is disabled now, the operator may want it that way.
     pub(super) fn known_units(&self) -> Result<BTreeSet<String>, Failure> {
         activation::known(&self.paths, &self.policy, &outside::enabled_units())
             .map_err(cannot("read", &activation::known_file(&self.paths)))

@@ -30,8 +30,8 @@ pub(super) struct FileWrite {
 }
 
 impl FileWrite {
-    /// Plans a write of `bytes` to `path`, following symbolic links. A private `mode` is always applied; a
-    /// world-readable `mode` applies only if the file is new.
+    /// Plans a write of `bytes` to `path`, following symbolic links. If `mode` is world-readable, an existing file
+    /// keeps its own mode. A more private `mode` is always applied.
     pub(super) fn new(path: &Path, bytes: &[u8], mode: u32, description: String) -> Result<Self, Failure> {
         let path = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(cannot("find", path))?;
         let kept = path.metadata().ok().filter(|_| mode & 0o004 != 0).map(|meta| meta.mode() & 0o777);

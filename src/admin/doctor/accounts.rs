@@ -191,8 +191,8 @@ pub struct Cast {
 }
 
 impl Cast {
-    /// Finds the configured users, or the package's existing users if there is no configuration. Also looks up the
-    /// configured users in the name service and adds them to `accounts`.
+    /// Finds the Unix user that each daemon runs as. Configured users are also looked up through NSS and added to
+    /// `accounts`. Without a configuration, returns those of the package's default users that exist.
     pub(crate) fn resolve(settings: Option<&Settings>, accounts: &mut Accounts) -> Self {
         let Some(settings) = settings else { return Self::shipped(accounts) };
         settings.policy.subjects.values().filter_map(|subject| subject.uid).for_each(|uid| accounts.ask_for_uid(uid));

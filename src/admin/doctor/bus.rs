@@ -11,7 +11,7 @@ pub const SOCKET: &str = "/run/dbus/system_bus_socket";
 const MIN_SYSTEMD: u32 = 247;
 /// The oldest supported polkit: 0.106, the first version with JavaScript rules.
 const MIN_POLKIT: u32 = 106;
-/// Where the rule may be installed: by `zeta-bft init`, by a package or by the NixOS module.
+/// The directories in which `zeta-bft init`, a package or the NixOS module may have installed zeta-bft's polkit rule.
 const RULE_DIRECTORIES: &[&str] =
     &["/etc/polkit-1/rules.d", "/usr/share/polkit-1/rules.d", "/run/current-system/sw/share/polkit-1/rules.d"];
 

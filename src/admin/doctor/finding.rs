@@ -204,7 +204,7 @@ impl Report {
             let about = if subject == group.as_str() { String::new() } else { format!("{}: ", plain(subject)) };
             let _ = writeln!(text, "{:7}  {group}: {about}{}", level.as_str(), plain(message));
             if let Some(fix) = fix {
-                // A note has nothing to fix, so its advice is labelled as a next step.
+                // A finding at level `Ok` is only informational, so its advice is labelled "next" instead of "fix".
                 let word = if *level == Level::Ok { "next" } else { "fix" };
                 let _ = writeln!(text, "         {word}: {}", plain(fix));
             }

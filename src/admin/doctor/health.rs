@@ -34,7 +34,7 @@ fn listed(problem: &Problem, section: &mut Section) {
     let (subject, text) = (problem.subject.as_deref().unwrap_or("node"), problem.text.clone());
     let fix = problem.next_step.clone().unwrap_or_else(|| "see `journalctl -u zeta-bft-warden`".to_owned());
     match (problem.kind, problem.severity) {
-        // Skip these kinds, because `health`, `pause` or the unit and daemon checks report them in more detail.
+        // Other `doctor` checks report these kinds of problem in more detail.
         (Kind::Failing | Kind::NoGoodTick | Kind::Blocked | Kind::Stopped | Kind::Unknown | Kind::Repair, _) => {}
         (Kind::ExecutorDown | Kind::Agent, _) => {}
         (Kind::Journal, _) => section.error("repairs-paused", "warden", text, fix),

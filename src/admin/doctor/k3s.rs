@@ -248,7 +248,8 @@ impl Check<'_> {
         Some(steps)
     }
 
-    /// Whether an agent can read the file at the end of `steps`. `None` if its user or its unit's groups are unknown.
+    /// Whether an agent can read a file. `steps` describes each component of the file's path. `None` if the agent's
+    /// user or its unit's groups are unknown.
     fn reads(&self, agent: &Agent<'_>, steps: &[Look]) -> Option<bool> {
         let accounts = self.facts.accounts;
         // A missing user is reported by the `users` check.

@@ -13,8 +13,8 @@ pub fn of(settings: &Settings) -> Vec<(SubjectName, CollectedFile)> {
     k3s.map(|name| (name.clone(), CollectedFile::new(settings.paths.lookout(name), name.clone()))).collect()
 }
 
-/// Reads each sample file as an agent would, and adds a finding if an agent would reject the sample or it is
-/// incomplete.
+/// Reads each of the collector's k3s report files as an agent would. Adds a finding if a report is incomplete, or if an
+/// agent would reject it.
 pub fn check(lookouts: &[(SubjectName, CollectedFile)], now: Timestamp, section: &mut Section) {
     // If no daemon is running, that has already been reported, so add no finding for the collector.
     if section.findings.iter().any(|finding| finding.id == "not-running") {
@@ -26,7 +26,7 @@ pub fn check(lookouts: &[(SubjectName, CollectedFile)], now: Timestamp, section:
             Ok(facts) if facts.files.unseen.is_empty() => {}
             Ok(facts) => section.skipped("lookout-unseen", subject, facts.files.unseen.join("; ")),
             // A boot ID mismatch is inconclusive, because in a container `doctor` may see a different boot ID from the
-            // collector's. Agents are sandboxed like the collector, so they may still accept this sample.
+            // collector's. Agents are sandboxed like the collector, so they may still accept the collector's report.
             Err(Disbelief::OtherBoot) => section.skipped("lookout-unread", subject, Disbelief::OtherBoot.to_string()),
             Err(disbelief) => {
                 let text = format!("{disbelief}; agents cannot see k3s's error log or detect empty key files");

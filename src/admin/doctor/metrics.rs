@@ -14,15 +14,16 @@ use tokio::net::TcpStream;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::holders;
 
-/// The error text that marks a port clash in `Daemon::scrape`. It is a string rather than an enum variant, because that
-/// field's type is part of the released API.
+/// The error in `Daemon::scrape` when another process holds the metrics port. An enum variant would be cleaner, but the
+/// type of that field is part of the released API.
 const TAKEN: &str = "in use by another process";
 /// Time limit for connecting, and again for the response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of response bytes to read.
 const MAX_RESPONSE: u64 = 4 * 1024 * 1024;
 
-/// Scrapes a running daemon. `is_bound` means that the daemon has bound its port and written its address file.
+/// Checks that a running daemon serves its metrics at `address`. `is_bound` says that the daemon is known to have bound
+/// that port. Otherwise a bad response is blamed on another process holding the port.
 pub(super) async fn scrape(role: &Role, address: SocketAddr, is_bound: bool) -> Result<(), String> {
     let timed_out = |_| format!("no response within {} s", TIMEOUT.as_secs());
     let stream = tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await.map_err(timed_out)?;

@@ -4,11 +4,10 @@ use super::finding::{Group, Section};
 use crate::admin::clis;
 use zeta_bft_config::Settings;
 
-/// One note for each persona whose command line grants no write access, and a warning for each shared model family.
-/// `None` if there is nothing to report.
+/// Adds a note for each persona whose CLI runs read-only, and a warning if personas share a model family. `None` if
+/// there is nothing to report.
 ///
-/// Read-only is the default and can be intended, so it gets a note rather than a warning, which would change the exit
-/// code.
+/// Read-only is the default and can be intended, so it is only a note. A warning would change `doctor`'s exit code.
 pub(super) fn check(settings: &Settings) -> Option<Section> {
     let mut section = Section::new(Group::Configuration);
     for (name, persona) in &settings.personas {

@@ -20,7 +20,8 @@ pub struct Port {
 }
 
 impl Port {
-    /// Finds the listeners on `address`. `agent` is the process that serves the agent's Unix socket.
+    /// Finds the users that listen on `address` in the agent's network namespace. `agent` identifies the process behind
+    /// the agent's Unix socket. If it is `None`, our own namespace is searched.
     pub fn of(address: SocketAddr, agent: Option<UCred>) -> Self {
         let pid = agent.and_then(|agent| agent.pid()).map_or_else(|| "self".to_owned(), |pid| pid.to_string());
         let holders = holders(&Path::new("/proc").join(pid).join("net"), address).map_err(|error| match error.kind() {

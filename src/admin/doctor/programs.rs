@@ -39,7 +39,8 @@ enum Problem {
     Unknown(Unread),
 }
 
-/// Checks every persona. `units` has each unit's properties from systemd, and is empty under `up`.
+/// Checks that each persona's program, script interpreter and working directory exist. `units` has each unit's
+/// properties from systemd, and is empty under `zeta-bft up`.
 pub(super) async fn check(
     node: &Node,
     settings: &Settings,
@@ -52,7 +53,8 @@ pub(super) async fn check(
         let unit = settings.policy.subject(&SubjectName::wrapper(id)).and_then(|subject| units.get(&subject.unit));
         let environment = match (of_process(node, &settings.paths.wrapper_socket(id)).await, unit) {
             (Some(running), _) => Ok(running),
-            // A disabled persona needs no CLI, and is reported by the `units` check.
+            // Skip a persona whose unit is disabled or not loaded. It needs no CLI, and the `units` check already
+            // reports it.
             (None, Some(unit))
                 if property(unit, "LoadState") != "loaded" || property(unit, "UnitFileState") == "disabled" =>
             {

@@ -86,7 +86,8 @@ pub fn check_users(
 ) {
     let (mut seen, mut readers) = (Vec::new(), Vec::new());
     for (role, account) in cast.accounts(accounts) {
-        // Skip the page unit's user, users that were already checked, and root, which the `users` check reports.
+        // Skip the user that sends pages, and users that were already checked. Skip root too, because the `users` check
+        // reports it.
         if *role == Role::Page || account.uid == 0 || seen.contains(&account.uid) {
             continue;
         }
@@ -184,8 +185,8 @@ fn sockets(node: &Node, account: &Account, accounts: &Accounts, section: &mut Se
                 ),
             ),
             Ok(_) | Err(Unread::Absent) => {}
-            // Report the check as skipped rather than passed, because the daemon's user may be able to reach a socket
-            // that the user running `doctor` cannot inspect.
+            // The user running `doctor` cannot inspect this socket, but the daemon's user might still reach it. So
+            // report the check as skipped, not as passed.
             Err(error) => section.skipped("root-socket", &account.name, format!("{socket}: {error}")),
         }
     }
@@ -273,8 +274,9 @@ pub fn check_files(
     for entry in &settings.runbooks {
         let name = &entry.runbook.name;
         for (key, argv) in [("check", &entry.check), ("run", &entry.run), ("undo", &entry.runbook.undo)] {
-            // Skip commands that run as the persona, because it gains nothing by replacing them. Never skip `check`:
-            // agents run it, so a persona that could replace it would gain the agents' keys.
+            // Collect the commands that a persona must not be able to replace. One that already runs as the persona is
+            // exempt, since replacing it gains nothing. `check` is never exempt, because agents run it and a
+            // replacement could read their keys.
             if !entry.as_persona || key == "check" {
                 commands.push((format!("runbook {name} (`{key}`)"), trusted_part(argv)));
             }

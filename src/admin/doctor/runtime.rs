@@ -33,8 +33,8 @@ pub struct Daemon {
     pub folder: PathBuf,
     pub socket: PathBuf,
     pub connected: Result<(), Unread>,
-    /// The daemon's metrics address, and the result of scraping it or, for a stopped daemon, of checking that the port
-    /// is free.
+    /// The daemon's metrics address and the result of checking it. A running daemon is scraped; for a stopped one, the
+    /// port must be free.
     pub scrape: (SocketAddr, Result<(), String>),
     /// An agent's TCP port, if one is configured.
     pub port: Option<Port>,

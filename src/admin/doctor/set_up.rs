@@ -48,7 +48,8 @@ pub fn unreadable(error: &ConfigError) -> Section {
     section
 }
 
-/// Checks the configuration's file modes, and the roster, keys and journal. `check-config` reports this too.
+/// Checks the permissions of the configuration files. Also checks the roster, the keys and the journal. Both `doctor`
+/// and `check-config` report these findings.
 pub fn check(node: &Node, settings: &Settings) -> Section {
     let paths = &settings.paths;
     let mut section = Section::new(Group::Configuration);
@@ -124,7 +125,7 @@ fn check_readable(node: &Node, paths: &Paths, section: &mut Section) {
     places.push(config::ports::file(paths));
     places.extend(fragments.filter(|path| config::is_fragment(path)));
     for path in places {
-        // Other checks report missing or inaccessible files.
+        // Skip a missing or inaccessible file, because other checks report it.
         let Ok(look) = node.look(&path) else { continue };
         let (open, grant) = if look.kind == Kind::Folder { (0o005, "o+rx") } else { (0o004, "o+r") };
         if look.mode & open != open {

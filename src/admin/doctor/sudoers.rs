@@ -28,7 +28,8 @@ impl SudoRight {
 }
 
 fn is_root(user: &str) -> bool {
-    // An alias (upper case) may include root, so assume that it does.
+    // In sudoers, an upper-case name is an alias for a list of users. The list may include root, so assume that it
+    // does.
     matches!(user, "root" | "#0") || user.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
 }
 

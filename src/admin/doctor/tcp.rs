@@ -135,7 +135,7 @@ fn check_ca_expiry(path: &Path, end: u64, now: u64, section: &mut Section) {
 pub fn filters(settings: &Settings, said: &BTreeMap<String, UnitFacts>, section: &mut Section) {
     for policy in settings.policy.subjects.values() {
         let SubjectKind::Agent(persona) = &policy.kind else { continue };
-        // A unit that systemd did not list is reported by the `units` check.
+        // Skip a unit that systemd did not list, because the `units` check already reports it.
         let (unit, Some(filter)) = (&policy.unit, said.get(&policy.unit).map(Filter::of)) else { continue };
         let others = settings.tcp.iter().filter(|(other, _)| *other != persona);
         let blocked: BTreeSet<IpAddr> =
@@ -306,7 +306,8 @@ mod tests {
 
     #[test]
     fn allowing_the_k3s_servers_does_not_allow_tcp_peers() {
-        // Use the allow list that the finding `k3s-others-blocked` suggests for API servers at 10.0.0.7 and 10.0.0.8.
+        // This is the IP allow list that `doctor` suggests, in its finding `k3s-others-blocked`, for API servers at
+        // 10.0.0.7 and 10.0.0.8.
         let k3s = format!("{LOOPBACK} 10.0.0.7/32 10.0.0.8/32");
         let (_dir, settings, _) = node(OTTO);
         assert_eq!(filtered(&settings, &k3s), of(&["lior", "vera"]));

@@ -16,8 +16,8 @@ pub(super) async fn ask() -> Result<String, Unread> {
     tools::ask(&["systemctl", "show", "--property=RuntimeWatchdogUSec,WatchdogDevice"]).await
 }
 
-/// Reports the watchdog's state from sysfs and from `answer`, the result of [`ask`]. The device is never opened,
-/// because that would start its timer.
+/// Reports the hardware watchdog's state, using sysfs and systemd's settings in `answer` (from [`ask`]). The device is
+/// never opened, because that would start its timer.
 pub(super) fn check(node: &Node, answer: Result<String, Unread>) -> Section {
     let mut section = Section::new(Group::Kernel);
     let Some(answer) = section.or_skipped(ID, SUBJECT, answer) else { return section };

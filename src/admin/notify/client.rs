@@ -38,8 +38,8 @@ pub(super) enum Body {
     Json(Value),
 }
 
-/// Sends the request. Succeeds on a 2xx status, unless a heartbeat's response body reports an error. An error message
-/// contains no part of the URL.
+/// Sends a page, or a heartbeat to an external monitor. A 2xx status means success, except that Healthchecks.io reports
+/// some errors in the body of a 200. Error messages never include any part of the URL.
 pub(super) async fn send(Request { url, headers, body }: Request, ca: Option<&Path>) -> Result<(), Undelivered> {
     let (method, content_type, body) = match body {
         Body::None => (Method::GET, None, String::new()),
@@ -139,7 +139,7 @@ fn handshake_failure(error: &io::Error) -> String {
         Some(rustls::Error::InvalidCertificate(UnknownIssuer)) => {
             "the server's certificate is from an unknown CA; set `ca` in [page]".to_owned()
         }
-        // Use a fixed message, because the one from rustls would reveal the host name.
+        // Use a fixed message. The one from rustls includes the host name, and the destination's URL may be a secret.
         Some(rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
             "the server's certificate is for another host name".to_owned()
         }

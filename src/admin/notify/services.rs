@@ -37,8 +37,9 @@ pub(super) struct Origin<'a> {
     pub(super) node: &'a str,
 }
 
-/// Builds the HTTP request that delivers `notice` to its destination. An error is a sentence fragment such as "must end
-/// with a topic", which the caller puts after a description of the URL. It never quotes the URL, which may be secret.
+/// Builds the HTTP request that delivers `notice` to its destination. The error says what is wrong with the URL, such
+/// as "must end with a topic", and the caller completes the sentence. The error never quotes the URL, which may be
+/// secret.
 pub(super) fn request(
     origin: Origin<'_>,
     notice: &Notice,

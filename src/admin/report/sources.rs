@@ -34,8 +34,8 @@ pub(super) async fn ticks(
     Some((response.into_inner().try_into().ok()?, line, since))
 }
 
-/// Asks the agents about a k3s or unit subject. Returns each agent's latest finding or probe result, each agent's
-/// report of changes to k3s, and the first agent's facts about the node.
+/// Asks the agents about k3s or another watched service. Returns three lists: each agent's latest finding or probe
+/// result; each agent's report of what changed in k3s; and facts about the node, from the first agent only.
 pub(super) async fn looks(
     paths: &Paths,
     subject: &SubjectView,
@@ -98,8 +98,8 @@ async fn unit(paths: &Paths, policy: &Arc<Policy>, name: &SubjectName) -> Option
 /// The last lines that one run of a unit logged.
 async fn log(invocation: &str) -> Option<String> {
     let mut command = tokio::process::Command::new("journalctl");
-    // Remove `NOTIFY_SOCKET`, or `journalctl` could send systemd notifications to the unit of the guard post that calls
-    // this.
+    // Do not let `journalctl` inherit `NOTIFY_SOCKET`. When this runs in a daemon such as a guard post, `journalctl`
+    // could send sd_notify messages for that daemon's unit.
     command.env_remove("NOTIFY_SOCKET");
     command.args(["--quiet", "--output=cat", "--lines=40", &format!("_SYSTEMD_INVOCATION_ID={invocation}")]);
     let mut child =

@@ -36,8 +36,8 @@ pub(crate) fn adoption_drop_in(unit: &str) -> PathBuf {
     format!("/etc/systemd/system/{unit}.d/zz-zeta-bft-adopt.conf").into()
 }
 
-/// The file that lists the units that have been enabled before. It is outside the configuration directory, so that all
-/// units count as new when the configuration is restored to a new disk.
+/// The file that lists the units that have been enabled before, which `init` does not enable again. It is outside the
+/// configuration directory, so that `init` enables every unit after the configuration is restored to a new disk.
 pub(crate) fn known_file(paths: &Paths) -> PathBuf {
     paths.state().join("known-units")
 }
@@ -47,8 +47,8 @@ pub(crate) fn save_known(paths: &Paths, known: &BTreeSet<String>) -> io::Result<
     files::replace(&known_file(paths), text.as_bytes(), 0o644)
 }
 
-/// The units that have been enabled before. If the list file is missing (after an upgrade or a restore), they are
-/// inferred from the agents' state directories and from `links`, the units that `zeta-bft.target` wants.
+/// Reads the list of units that have been enabled before. The file may be missing after an upgrade or a restore. The
+/// list is then inferred from the agents' state directories and from `links`, the units that `zeta-bft.target` wants.
 pub(crate) fn known(paths: &Paths, policy: &Policy, links: &[String]) -> io::Result<BTreeSet<String>> {
     match files::read_text(&known_file(paths), files::SMALL_FILE) {
         Ok(text) => return Ok(text.split_whitespace().map(str::to_owned).collect()),
@@ -121,8 +121,8 @@ pub(crate) fn plan(
     Ok(plan)
 }
 
-/// Whether `unit` is the persona unit that the package ships, or a copy of it, rather than the operator's own or an
-/// adopted unit.
+/// Whether `unit` is the persona unit that the package ships, or a copy of it. False for a unit that the operator
+/// wrote, even if `zeta-bft adopt` has taken it over.
 pub(crate) fn is_our_wrapper(unit: &str, persona: &str, found: &UnitStatus) -> bool {
     let adopted = found.lists("DropInPaths", &adoption_drop_in(unit).to_string_lossy());
     found.starts_wrapper(persona) && found.lists("PartOf", TARGET) && !adopted

@@ -14,7 +14,8 @@ const DIRECTORY: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
 /// Writes the systemd drop-in that lets the agents execute the runbooks' checks, or removes it if no check needs it.
 /// The change takes effect after a `daemon-reload`, when an agent restarts.
 pub(crate) fn update(settings: &Settings) -> Result<(), Failure> {
-    // Write no drop-in without systemd, or on NixOS, where the agents may already execute everything in the Nix store.
+    // The drop-in applies only under systemd. NixOS does not need it, because there the agents may already execute
+    // everything in the Nix store.
     if settings.paths.manager() != Manager::Systemd || Path::new("/etc/NIXOS").exists() {
         return Ok(());
     }

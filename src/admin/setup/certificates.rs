@@ -85,7 +85,8 @@ impl Ca {
     }
 
     /// Writes the key and certificate of an inspector (a read-only remote client) into `into`, with the CA certificate
-    /// and roster that it needs to verify agents. Pins the certificate on this node. An existing key is reused.
+    /// and roster that it needs to verify agents. Also adds the certificate to those that this node accepts. An
+    /// existing key is reused.
     pub fn certify_inspector(
         &self,
         paths: &Paths,
@@ -108,7 +109,8 @@ impl Ca {
         let place = Place::of_inspector(into);
         check(&Material::with(&pem, &place)?, &key.public(), &place, paths)?;
         write(into.join("inspector.crt"), pem.as_bytes(), &mut written)?;
-        // Register the certificate on this node last, so that an incomplete directory grants no access.
+        // Registering the certificate on this node grants the inspector access. Do it last, once all of the inspector's
+        // files are written.
         folder(&paths.tls_inspectors(), 0o755)?;
         write(paths.tls_inspectors().join(format!("{name}.crt")), pem.as_bytes(), &mut written)?;
         Ok(written)

@@ -66,7 +66,8 @@ pub fn units(policy: &Policy) -> Vec<String> {
     ours.chain(personas.map(|subject| subject.unit.clone())).chain(posts).chain([target]).collect()
 }
 
-/// The enabled units of personas and posts that are no longer configured. `links` are the units that the target wants.
+/// The units that are still enabled although their persona or guard post is no longer configured. `links` are the units
+/// that `zeta-bft.target` wants.
 pub fn stale<'a>(links: impl IntoIterator<Item = &'a str>, policy: &Policy) -> Vec<String> {
     let (wanted, names) = (units(policy), links.into_iter().collect::<BTreeSet<_>>());
     let personas = names.iter().filter_map(|name| {

@@ -464,8 +464,8 @@ async fn emptying_a_pinned_certificate_file_disconnects_only_that_inspector() {
     call(&of_lior).await.unwrap();
     call(&connect(&lior).await.unwrap()).await.unwrap();
     call(&connect(&alice).await.unwrap()).await.unwrap();
-    // Add invalid inspector entries: an agent's certificate, an invalid file name and a directory. Other clients must
-    // still connect.
+    // Put invalid entries among the inspectors' pinned certificates: an agent's certificate, an invalid file name and a
+    // directory. They must neither lock out lior nor prevent revoking alice.
     std::fs::copy(node.paths.tls_certificate("lior"), pins.join("eve.crt")).unwrap();
     std::fs::write(pins.join("A B.crt"), node.inspector("mallory", false).1).unwrap();
     std::fs::create_dir(pins.join("folder.crt")).unwrap();

@@ -11,7 +11,8 @@ use zeta_bft_root::step::{self as rung, Output};
 /// configured limit itself.
 const LIMIT: Duration = Duration::from_secs(65 * 60);
 
-/// Delivers a notice, and waits for the child and its descendants to exit. The child prints the reason for a failure.
+/// Delivers a page or resolved notice by running `zeta-bft page`, then kills any processes that it left behind. If
+/// delivery fails, that command prints the reason.
 pub(super) async fn deliver(pid1: &Pid1, dir: &Path, notice: &Notice) -> Result<(), String> {
     let mut command = Command::new(pid1.program());
     command.arg("--dir").arg(dir).args(["page", "0", "--notice", &notice.to_json()]);

@@ -181,8 +181,8 @@ impl Reported {
                     zeta_bft_status::wording::holder(hold),
                     hold.reason
                 );
-                // Leave the hold's end time out of the compared state. It comes from the wall clock and can jitter
-                // between views, which would log the same hold again.
+                // `enter` logs the line whenever its second argument changes, so leave the hold's end time out of that
+                // argument. The end time comes from the wall clock, and its jitter would log the same hold again.
                 self.enter(topic, &format!("{} {}", hold.until.is_some(), hold.reason), line);
             }
             None => self.leave(&topic, format!("{name}: hold ended")),

@@ -26,7 +26,8 @@ pub struct Options {
     pub drill: bool,
     /// Runs the vendors' CLIs that are installed, instead of the demo command.
     pub vendor_clis: bool,
-    /// A configuration file. It replaces the default on the first run, and overrides the stored one on later runs.
+    /// The file given with `--config`. On the first run it replaces the default configuration. On later runs it
+    /// overrides the stored configuration.
     pub config: Option<PathBuf>,
 }
 

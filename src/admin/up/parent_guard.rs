@@ -31,8 +31,8 @@ pub enum End {
     },
 }
 
-/// Wraps `command` in the parent-death guard. `program` is the zeta-bft binary. The arguments and environment are
-/// copied, but the caller must set standard output and error on the result.
+/// Wraps `command` so that it is killed when this process exits. `program` is the zeta-bft binary, which supervises it.
+/// The arguments and environment are copied, but the caller must set standard output and error on the result.
 pub fn on(program: &Path, command: &Command) -> Command {
     let mut guarded = Command::new(program);
     guarded.args([NAME, "--parent", &std::process::id().to_string(), "--"]);

@@ -85,7 +85,7 @@ pub enum Change {
     Stopping,
 }
 
-/// The supervisor. Clones share one state.
+/// The process supervisor that stands in for systemd under `zeta-bft up`. Clones share one state.
 #[derive(Clone)]
 pub struct Pid1 {
     shared: Arc<Shared>,
@@ -131,7 +131,8 @@ impl Unit {
     }
 }
 
-/// A pending automatic restart. It is cancelled if the unit's generation changes.
+/// A pending automatic restart. It is skipped if the unit has started, exited or been stopped in the meantime, which
+/// shows as a different `generation`.
 struct PlannedRestart {
     wait: Duration,
     generation: u64,
@@ -258,8 +259,8 @@ impl Pid1 {
         Ok(Claim { pid1: self.clone(), unit })
     }
 
-    /// Starts a unit. An automatic restart passes the `generation` at which it was scheduled, and is skipped if the
-    /// unit's generation has changed since.
+    /// Starts a unit. An automatic restart passes `generation`, the unit's change counter at the time it was scheduled.
+    /// The restart is skipped if the unit has started, exited or been stopped since then.
     fn start_if(&self, name: &UnitName, generation: Option<u64>) -> Result<(), Pid1Error> {
         let mut table = self.table_unless_stopping()?;
         let unit = table.units.get_mut(name).ok_or_else(|| Pid1Error::NoSuchUnit(name.to_string()))?;
@@ -296,8 +297,8 @@ impl Pid1 {
         started
     }
 
-    /// Starts a command in its own process group, under the parent-death guard. Returns its pid and a receiver for its
-    /// exit status. `output` is its standard output and error.
+    /// Starts a command in its own process group, wrapped by `parent_guard` so that it is killed if `up` dies. `output`
+    /// gives its stdout and stderr. Returns its pid and a receiver for its exit status.
     pub(super) fn start_command(
         &self,
         command: &Command,

@@ -44,7 +44,7 @@ pub(super) async fn act(pid1: &Pid1, dir: &Path, request: &RunbookRequest) -> Re
     let synced = tokio::task::spawn_blocking(move || sync(paths.iter().map(PathBuf::as_path))).await;
     synced.unwrap_or_else(|error| Err(error.to_string())).map_err(NotDone::Failed)?;
 
-    // Ignore `job_pending`, because this action set it when it locked the unit.
+    // Ignore `job_pending`. It is true only because this runbook has locked the unit, not because of another job.
     let state = pid1.state(&claim.unit).map(|state| UnitState { job_pending: false, ..state });
     let wanted = state.map(|state| FollowUp::of(&state, exit_zero(runbook), runbook.restart, clock::now()));
     let hangs = order.class().is_ok_and(|class| class == FaultClass::Hang)

@@ -19,7 +19,8 @@ use zeta_bft_host::{clock, files};
 
 /// How long a client may take to send its request.
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
-/// How long to wait for each daemon that supplies details for a page. The warden waits only 2 s for the whole reply.
+/// Before `up` sends a page, it asks the daemons for details. This is the time limit for each daemon. It is short,
+/// because the warden waits only 2 s for `up` to answer a page request.
 const PAGE_DETAILS: Duration = Duration::from_millis(700);
 
 /// The state shared by the request handlers.

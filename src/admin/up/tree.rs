@@ -22,8 +22,8 @@ pub(super) fn children_except(parent: u32, known: impl Fn(&u32) -> bool) -> std:
     let is_alive = |pid: &u32| stat(*pid).is_some_and(|stat| !matches!(stat.state, 'Z' | 'X'));
     let unknown = || Ok::<_, std::io::Error>(listed_children(parent)?.into_iter().filter(|pid| !known(pid)));
     let (mut alive, exited): (Vec<_>, Vec<_>) = unknown()?.partition(is_alive);
-    // List the children again: a child that has just exited may have left orphans, which this process has now
-    // inherited. Return those orphans even if they have exited too, so that the caller repeats the scan.
+    // List the children again, because `parent` inherits the orphans of a child that has just exited. Those orphans may
+    // have exited too and left orphans of their own. Return them anyway, so that the caller scans again.
     if !exited.is_empty() {
         let adopted: Vec<_> = unknown()?.filter(|pid| !alive.contains(pid) && !exited.contains(pid)).collect();
         alive.extend(adopted);

@@ -43,8 +43,8 @@ fn check_runbook(settings: &Settings, entry: &RunbookSettings) -> Vec<Problem> {
     let RunbookSettings { runbook, check, run, as_persona, .. } = entry;
     let problems = [("check", check), ("run", run), ("undo", &runbook.undo)].into_iter().filter_map(|(key, argv)| {
         let (program, args) = argv.split_first()?;
-        // Validate `check` as a root command even if the runbook runs as the persona. The agents rely on every `check`,
-        // so its program must be writable only by root.
+        // A runbook's `check` program must be writable only by root, because the agents rely on its result. So validate
+        // it like a root command, even if the runbook runs as the persona.
         let action = if *as_persona && key != "check" {
             PersonaStep::Run { program, args }.into_action(runbook.limit)
         } else {

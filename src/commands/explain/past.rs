@@ -70,8 +70,8 @@ pub(super) fn extend_timeline(
             rebuilt.extend(votes.into_iter().chain(repair));
         }
     }
-    // Insert each approval before the next quorum certificate instead of sorting by time, because approval times are
-    // only accurate to a second.
+    // Place each operator approval just before the next certificate entry, which starts a repair. Sorting by time could
+    // misplace it, because approval times are only accurate to a second.
     for approval in approvals.iter().filter(|approval| is_earlier(approval)) {
         let started = |entry: &TimelineEntry| entry.text.starts_with("certificate") && time(entry) >= time(approval);
         if let Some(place) = rebuilt.iter().position(started) {

@@ -22,8 +22,9 @@ impl ActionNames {
         Self(zeta_bft_config::load(paths).ok().map(|settings| settings.policy))
     }
 
-    /// Renames a `run` action in `entry` to `rollback` if the step was a rollback. If the policy is unchanged since the
-    /// repair, the step is looked up in the current ladder. Otherwise a rollback is recognised by its output.
+    /// Prepares `entry` for display. A rollback is recorded as a `run` action, so this renames it to `rollback`. If the
+    /// policy is unchanged since the repair, the current ladder tells whether the step was a rollback. Otherwise the
+    /// step's output does.
     pub(crate) fn for_text(&self, mut entry: HistoryEntry) -> HistoryEntry {
         if entry.action != ActionKind::Run.as_str() {
             return entry;
@@ -44,8 +45,9 @@ impl ActionNames {
         entry
     }
 
-    /// Shows `rollback` instead of `run` for each subject whose last repair was a rollback. Repairs from before the
-    /// warden's last start are left alone, because the ladders may have changed since.
+    /// A rollback is recorded as a `run` step. This relabels each subject's last repair as `rollback` if its step
+    /// number is a rollback in the current ladder. Repairs from before the warden's last start are skipped, because the
+    /// ladder may have changed since.
     pub(crate) fn rename_last_repairs(&self, view: &mut QuorumView) {
         let own_episodes = format!("{}.", view.warden_instance);
         for subject in &mut view.subjects {

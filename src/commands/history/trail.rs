@@ -20,8 +20,8 @@ pub(crate) enum Event {
     /// An action that has ended.
     Action(HistoryEntry),
     Order(OrderEntry),
-    /// A range of journal records that no file contains. Compaction may have copied the range's newest receipts into a
-    /// later file; those receipts follow as separate events.
+    /// A range of journal records that is in neither the archive nor the live journal. Some of its receipts may
+    /// survive, because compaction copies the newest ones forward. Those follow as separate events.
     Missing {
         first: u64,
         last: u64,
@@ -43,8 +43,8 @@ pub(crate) fn describe_gap(first: u64, last: u64) -> String {
 
 pub(crate) struct Trail {
     journal_path: PathBuf,
-    /// The live journal. It is read last, but opened before the archive is listed, so that a concurrent compaction does
-    /// not affect the read.
+    /// The live journal, which is read after the archive. It is opened before the archive is listed, so that no records
+    /// are missed if the warden compacts it in the meantime.
     journal: Option<File>,
     /// The sequence number of the last record that is synced to disk. Later records are not shown, because a crash
     /// could still lose them (safety rule S9).

@@ -187,7 +187,8 @@ fn a_malicious_view_cannot_inject_escapes_or_exhaust_memory() {
     view.subjects[1].verdicts.push(verdict(&evil, "DOWN", Some(&evil)));
     let text = render(&view);
     assert_eq!(text.lines().flat_map(str::chars).find(|c| c.is_control()), None, "{text:?}");
-    // Each persona is a column and each subject a row, so an unbounded table could exhaust memory.
+    // Check that the table is truncated. Each persona is a column and each subject a row, so a huge view could
+    // otherwise exhaust memory.
     view.personas = vec![PersonaView::default(); 1000];
     view.subjects = vec![SubjectView::default(); 1000];
     assert!(render(&view).len() < 100_000);

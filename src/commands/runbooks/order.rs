@@ -91,8 +91,8 @@ async fn dry_run(paths: &Paths, own: &RunbookSettings, request: OrderRequest) ->
     }
 }
 
-/// Runs the runbook's precondition in this process. A dry run cannot rely on the agents' result, because they run the
-/// precondition only during a fault, unless the runbook is preventive.
+/// Runs the runbook's precondition in this process, for a dry run. The agents may have no result to reuse, because they
+/// check a non-preventive runbook's precondition only during a fault.
 async fn check(paths: &Paths, own: &RunbookSettings) -> Result<bool, String> {
     let on_node = paths.manager() == Manager::Systemd;
     if on_node && !rustix::process::geteuid().is_root() {
@@ -124,8 +124,8 @@ async fn wait(node: &Node<'_>, runbook: &Runbook, after: u64) -> Result<RunbookR
     Err(unknown("no receipt came in time"))
 }
 
-/// Returns the warden's instance ID, so that the caller can detect a restart, and the order's final receipt if it
-/// exists yet.
+/// Looks for the receipt that ends the operator's order for `runbook`, among the journal records after `after`. Also
+/// returns the warden's instance ID, so that the caller can tell whether the warden has restarted.
 async fn find_receipt(
     paths: &Paths,
     runbook: &Runbook,
@@ -134,8 +134,8 @@ async fn find_receipt(
     let warden = ask_view(paths).await?.warden_instance;
     let entries = read_all(ask_history(paths, Some(runbook.subject.as_str())).await?).await?;
     let ends_order = |record: &RunbookRecord| {
-        // Ignore the outcome of an action that began before this order was accepted, because it belongs to an earlier
-        // order.
+        // An order is an operator's request to run or undo a runbook. Ignore actions that began before this one was
+        // accepted (journal position `after`), because they belong to an earlier order.
         let is_later = record.receipt.intent.is_none_or(|intent| intent > after);
         is_later && record.operator.is_some() && record.name.as_ref() == Some(&runbook.name)
     };

@@ -52,7 +52,8 @@ async fn add_details(paths: Paths, policy: Option<Arc<Policy>>, view: Arc<Quorum
             let placed = since::hold(&paths, problem.subject.as_deref()).filter(|_| !is_fleet_hold);
             problem.since(placed)
         }
-        // Point the operator to the invalid configuration, which makes every page fail even if the destination is fine.
+        // No `policy` means that the configuration is invalid. That makes every page fail even if the destination is
+        // fine, so tell the operator to check the configuration.
         (Kind::PagesUndelivered, _) if policy.is_none() => {
             Problem { next_step: Some(CHECK_CONFIG.to_owned()), ..problem }
         }

@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::types::{Digest, PersonaId, VendorId};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_status::runbooks::record::RunbookRecord;
 
-/// The maximum number of faults listed per file. Further faults are only counted.
+/// The maximum number of verification failures listed per file. Further failures are only counted.
 const MAX_LISTED_FAULTS: usize = 100;
 
 pub(super) struct Checker<'a> {

@@ -22,7 +22,8 @@ const MAX_LINE: u64 = 1024 * 1024;
 const SORT_WINDOW: usize = 1024;
 
 enum Item {
-    /// A receipt. `paired` means that its line had both an INTENT and a matching result.
+    /// A receipt from one line of the exported history. `paired` is true if that line held both the action's start
+    /// receipt (INTENT) and its matching result.
     Receipt {
         receipt: CheckedReceipt,
         paired: bool,
@@ -104,8 +105,8 @@ fn verify_item(checker: &mut Checker<'_>, journals: &mut [JournalFile], sequence
     let what = sentence(&receipt);
     match sequence.take(&receipt) {
         Ok(()) => checker.good(what),
-        // Accept an action whose start and result are more than `SORT_WINDOW` records apart. Its two receipts look out
-        // of order, but `read_line` has already checked them as a pair.
+        // Only `SORT_WINDOW` records are sorted at a time, so an action's start and end receipts look out of order if
+        // they are further apart. Accept them if `read_line` has already checked them as a pair.
         Err(SequenceError::OutOfOrder { .. }) if paired && receipt.kind == ReceiptKind::Intent => checker.good(what),
         Err(SequenceError::NoIntent { .. }) if paired => checker.good(what),
         Err(SequenceError::OutOfOrder { last, .. }) => {

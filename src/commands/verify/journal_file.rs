@@ -26,7 +26,8 @@ pub(super) struct JournalFile {
     pub(super) rosters: BTreeMap<Digest, Roster>,
     /// The archive segment, if this file came from an archive directory.
     segment: Option<Segment>,
-    /// Whether a later file continues this one. If so, a receipt beyond this file's end does not indicate a rollback.
+    /// Whether a later journal file continues this one. If not, a receipt numbered past this file's last record means
+    /// that the journal was rolled back or is an older copy.
     pub(super) continued: bool,
     /// The receipts that compaction copied into this file, by their original number.
     carried: BTreeMap<u64, Digest>,

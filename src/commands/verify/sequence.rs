@@ -6,9 +6,9 @@ use zeta_bft_core::wire::Proto;
 /// The minimum number of earlier receipts that each receipt is compared with.
 const WINDOW: usize = 8192;
 
-/// Checks each receipt against a sliding window of earlier receipts, to bound the memory use. Every receipt is added to
-/// both `older` and `newer`, but only `older` reports errors. After `window` receipts, `newer` replaces `older`, and an
-/// empty sequence replaces `newer`.
+/// Checks each receipt against only the recent ones, to bound the memory use. `older` does the checking. `newer` gets
+/// the same receipts but started later. Every `window` receipts, it replaces `older` and a fresh `newer` starts, so the
+/// oldest receipts are forgotten.
 pub(super) struct SlidingSequence {
     older: ReceiptSequence,
     newer: ReceiptSequence,

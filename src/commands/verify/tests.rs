@@ -351,8 +351,8 @@ fn only_the_trusted_roster_and_its_ancestors_are_accepted() {
     let newer = signed(3, second.digest(), "stranger", "mallory");
     let unlinked = "cannot be linked to roster 2";
     let cases = [
-        // The journal starts with an unrelated roster of epoch 1. Only that roster is a fault; the real ancestor with
-        // the same epoch must still verify.
+        // The journal starts with an unrelated roster of epoch 1 (`strangers`). Only that one must be reported as
+        // invalid. The genuine roster of epoch 1 (`first`) must still verify.
         (vec![&strangers, &first, &second], vec!["differs from the trusted roster 1"]),
         (vec![&first, &second], vec![]),
         (vec![&second], vec![]),
@@ -367,7 +367,7 @@ fn only_the_trusted_roster_and_its_ancestors_are_accepted() {
         rosters.iter().for_each(|roster| bench.write(&Record::Roster((*roster).clone())));
         let bytes = std::fs::read(bench.dir.path().join("k")).unwrap();
         let (faults, text) = bench.check(&[&bytes]);
-        // A journal with faults gets one more fault for its summary line.
+        // If any roster fails verification, the journal's summary line reports a failure too, hence the `+ 1`.
         assert_eq!(faults, if wrong.is_empty() { 0 } else { wrong.len() + 1 }, "{text}");
         assert_eq!(text.matches(": ok").count(), rosters.len() + 1 - faults, "{text}");
         wrong.iter().for_each(|why| assert!(text.contains(why), "{why} is not in {text}"));

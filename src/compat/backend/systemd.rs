@@ -24,8 +24,8 @@ impl SystemdBackend {
         Self { current: zeta_bft_backend::systemd::SystemdBackend::new(policy, paths), pages }
     }
 
-    /// Performs a repair request with this process's privileges. `begin` must resolve to true if the warden is still
-    /// connected, and to false otherwise.
+    /// Performs a repair request with this process's privileges. `begin` is awaited just before the repair starts. It
+    /// must return whether the warden is still connected; if not, the repair is cancelled.
     pub async fn perform(
         &self,
         request: &ActionRequest,
@@ -34,14 +34,14 @@ impl SystemdBackend {
         self.executor().perform(&request.current(), begin).await
     }
 
-    /// Whether this backend's configuration is outdated, meaning that `request` was made under a different
-    /// configuration that is now on disk.
+    /// Whether `request` uses the configuration that is now on disk, while this backend still has an older one.
     pub async fn is_outdated(&self, request: &ActionRequest) -> bool {
         self.executor().is_outdated(&request.current()).await
     }
 
     pub(in crate::compat) fn executor(&self) -> Executor {
-        // Leave the k3s data directory empty: only the unit that runs a step needs it.
+        // Pass an empty path as the k3s data directory. The executor does not need that path; only the separate unit
+        // that runs a repair step does.
         let policy = root_policy::of_policy(&self.current.policy, |_| PathBuf::new());
         Executor::new(policy, root_policy::store(&self.current.paths), self.current.client.clone())
     }

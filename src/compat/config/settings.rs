@@ -50,7 +50,8 @@ impl Settings {
         Grounds { state: self.paths.state(), k3s }
     }
 
-    /// Relaxes the policy for a drill. The policy digest does not change.
+    /// Speeds up repairs for a fault drill (`up --drill`), optionally lifting budgets and cool-downs. The policy digest
+    /// does not change.
     #[must_use]
     pub fn into_drill(self, lift_budgets: bool, lift_cool_downs: bool) -> Self {
         Self::of(self.current().into_drill(lift_budgets, lift_cool_downs))

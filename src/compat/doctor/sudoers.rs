@@ -39,7 +39,7 @@ pub fn of_files(
             Named::Unknown(part) => found.unread.push(format!("{place}: whether `{part}` means {user} is not known")),
             Named::Yes => {
                 for spec in split_unescaped(specs, ':').iter().fold(Vec::<String>::new(), join_tags) {
-                    // A host list without `=` is malformed and grants nothing.
+                    // Each entry has the form `HOSTS = COMMANDS`. One without `=` is malformed and grants nothing.
                     if let Some((_, commands)) = spec.split_once('=') {
                         push_commands(&mut found.rights, place, "", commands);
                     }
@@ -50,7 +50,8 @@ pub fn of_files(
     Ok(found)
 }
 
-/// Rejoins parts that were split at the colon of a tag or of `(user:group)`. Only `host = …` starts a new list.
+/// In sudoers, `:` separates `host = commands` lists, but also occurs in `NOPASSWD:` and `(user:group)`. The caller
+/// splits at every colon. This joins `part` back onto the previous list, unless it starts with `host =`.
 fn join_tags(mut specs: Vec<String>, part: &&str) -> Vec<String> {
     let begins = part.split_once('=').is_some_and(|(hosts, _)| {
         !hosts.contains(['(', ')', '/'])

@@ -9,8 +9,8 @@ use zeta_bft_host::paths::Paths;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Returns once this agent's configuration differs from both the warden's and the one on disk. Such an agent cannot
-/// vote until it reloads. Restarting only the warden can put every agent in this state.
+/// Waits until this agent must restart to reload its configuration: the loaded one matches neither the warden's nor the
+/// files on disk, so the agent cannot vote. This happens if the files are edited and only the warden is restarted.
 pub(super) async fn outdated(paths: Paths, loaded: Digest, sender: EventSender) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;

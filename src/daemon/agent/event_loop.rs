@@ -270,8 +270,8 @@ impl<C: StatementCodec> EventLoop<C> {
             GuardianEvent::Rejected { reason, from } => {
                 debug!(%reason, from = from.as_ref().map(PersonaId::as_str), "statement rejected");
             }
-            // On a slow node, log verdicts other than DOWN only at debug level. They change whenever the node stalls,
-            // and logging them would add to the load.
+            // On a slow node, log UP and UNKNOWN verdicts at debug level. They flip whenever the node stalls, and
+            // logging each flip would add to the load.
             GuardianEvent::VerdictChanged(said) if self.pace.is_slow() && said.verdict != Verdict::Down => {
                 debug!(subject = %said.subject, verdict = %said.verdict, reason = %said.reason, "verdict changed");
             }

@@ -32,7 +32,8 @@ impl Lateness {
         }
     }
 
-    /// Writes or renews the lateness file while `is_slow`, and removes it afterwards. The I/O runs on another thread.
+    /// While `is_slow`, keeps writing this agent's longest recent timer delay to a file for `zeta-bft status`. Removes
+    /// the file once the agent is on time again. The I/O runs on another thread.
     pub(super) fn publish(&mut self, now: Timestamp, is_slow: bool) {
         if self.writing.as_ref().is_some_and(|writing| !writing.is_finished()) {
             return;

@@ -15,7 +15,7 @@ use zeta_bft_core::protocol::view::GuardianView;
 use zeta_bft_net::grpc::limits::{Inbox, InboxSender, Lane, Refused, Visit, Visitors, inbox};
 use zeta_bft_net::v1;
 
-/// Queue capacity for challenges. The warden sends one at a time.
+/// Queue capacity for challenges. It can be small, because the warden sends one at a time.
 const CHALLENGES: usize = 4;
 
 /// Queue capacity for local observations and the warden's messages.
@@ -119,7 +119,8 @@ impl EventSender {
         self.peers.offer(lane, message)
     }
 
-    /// Queues a request and waits for the reply. Concurrency is limited so that clients cannot crowd out peers.
+    /// Queues a client's request for the event loop and waits for the reply. Only a limited number may be queued at
+    /// once, so that they cannot crowd out messages from other agents.
     pub(super) async fn ask<T>(&self, question: impl FnOnce(Reply<T>) -> Message) -> Result<T, Status> {
         let visit = self.visitors.enter().await;
         let (answer, answered) = oneshot::channel();

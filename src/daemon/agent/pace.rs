@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use zeta_bft_core::protocol::evidence::{Attestation, FaultClass};
 use zeta_bft_core::protocol::types::SubjectName;
 
-/// Whether the agent is idle or slow, and which subjects are known to be down. Clones share this state.
+/// State that the agent's tasks share to decide how often to contact a wrapper: whether the agent is idle, whether its
+/// timers fire late (`is_slow`), and which subjects are known to be down.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pace(Arc<Mutex<State>>);
 

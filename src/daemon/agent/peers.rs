@@ -48,8 +48,9 @@ const FETCHES: usize = 2;
 const STABLE_CONNECTION: Duration = Duration::from_secs(5);
 /// How long a stream is left unread after it exceeds its rate limit.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Delay before refusing a peer that reconnects too fast. A peer may have only a few streams open, so the delay limits
-/// its reconnect rate. The delay is shorter than [`ANSWER_LIMIT`], so that the peer receives the error.
+/// Delay before refusing a peer that reconnects too fast. It slows the peer down, because each waiting attempt occupies
+/// one of the few streams that a peer may open. It is shorter than the peer's timeout, [`ANSWER_LIMIT`], so that the
+/// peer still receives the error.
 const REFUSAL_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
@@ -139,7 +140,8 @@ impl Gossip {
         self.receive(peer.clone(), connection, dropped, incoming).await
     }
 
-    /// Connects and verifies that the server is the peer's agent: by its process, or over TCP by its key.
+    /// Connects and verifies that the server is the peer's agent. On a Unix socket it checks the server's process, and
+    /// over TCP the server's TLS key.
     async fn client(&self, peer: &PersonaId) -> Result<PeerServiceClient<tonic::transport::Channel>, PeerError> {
         let tcp = self.tcp.as_ref().and_then(|tcp| Some((tcp, tcp.address(peer)?)));
         let channel = if let Some((tcp, address)) = tcp {

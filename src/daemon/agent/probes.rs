@@ -66,7 +66,8 @@ pub(super) struct Prober {
     pub(super) probe: Probe,
     /// The time limits for votes and challenges on this subject.
     pub(super) timing: ClassTiming,
-    /// Whether an exec probe's program must be writable by root alone. False with `--dir`.
+    /// Whether to refuse an exec probe's program if a user other than root can modify it. False under `zeta-bft up`
+    /// (`--dir`), which needs no root.
     pub(super) root_owned: bool,
     pub(super) results: ProbeResults,
 }
@@ -106,8 +107,9 @@ impl Prober {
                 }
                 nonce = challenges.recv() => {
                     let Some(nonce) = nonce else { return };
-                    // Probe for a challenge only if normal probes have already found the service broken. A challenge's
-                    // probe has a shorter time limit, so it could fail for a service that is merely slow.
+                    // Answer the warden's challenge with an extra probe only if the regular probes have already found
+                    // the service broken. The extra probe has a shorter timeout, so it could fail for a service that is
+                    // merely slow.
                     if streak.is_broken(&self.probe) {
                         (due, challenge) = (Timestamp::ZERO, Some(nonce));
                     }
@@ -139,7 +141,8 @@ impl Prober {
 
     fn run(&self, units: &KnownUnits) -> Option<Run> {
         let unit = units.state(&self.subject)?;
-        // The `ExitZero` value is irrelevant for a running unit.
+        // `ExitZero` only affects how an exit is classified. Any value will do, since this only asks whether the unit
+        // is running.
         let runs = classify_unit(&unit, ExitZero::Operator, clock::now()) == UnitReading::Running;
         runs.then_some(Run { id: unit.incarnation, active_since: unit.active_since?, has_job: unit.job_pending })
     }

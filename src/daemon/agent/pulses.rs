@@ -11,8 +11,9 @@ use zeta_bft_net::pulse::{PulseReader, PulseWriter};
 struct PeerPulse {
     unit: SubjectName,
     reader: PulseReader,
-    /// The pid and change counter of this peer's pulse at the last comparison, if that found no conflicting statements.
-    /// The comparison is skipped until either value changes.
+    /// The statements listed in a peer's pulse file are compared with this agent's, to detect equivocation. If the last
+    /// comparison found no conflict, this holds the file's pid and change counter. The comparison is then skipped until
+    /// either changes.
     compared: Option<(u32, u64)>,
 }
 
@@ -49,8 +50,9 @@ impl Pulses {
         })
     }
 
-    /// Reads the pulse (liveness) files of the `connected` peers, then writes this agent's own. Returns fetch requests
-    /// for any statements listed there that conflict with the ones this agent has.
+    /// Reads the pulse files of the `connected` peers, then writes this agent's own. A pulse file also lists the newest
+    /// statements that its writer has seen. Returns requests to fetch any that conflict with this agent's copies, since
+    /// they may prove an equivocation.
     pub(super) fn exchange<'a, C: StatementCodec>(
         &mut self,
         guardian: &mut Guardian<C>,

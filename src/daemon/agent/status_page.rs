@@ -46,7 +46,7 @@ struct Cache {
     document: Result<Bytes, String>,
 }
 
-/// The page's routes; empty if the page is disabled.
+/// The status page's HTTP routes; empty if the status page is disabled.
 pub(super) fn routes(settings: &Settings, inspector: Inspector, ticks: TickLog) -> Router {
     if !settings.status_page.enabled {
         return Router::new();

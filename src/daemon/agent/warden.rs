@@ -46,8 +46,8 @@ enum Broken {
     Gone(#[from] Gone),
 }
 
-/// Connects to the warden and reconnects with backoff. Returns if the session is refused and `is_outdated` is true,
-/// because an agent with an old roster cannot vote until it restarts.
+/// Connects to the warden and reconnects with backoff. Gives up if the warden refuses the session and `is_outdated`
+/// returns true: this agent then has an old roster, and cannot vote until it restarts.
 pub(super) async fn keep_connected(socket: PathBuf, sender: EventSender, is_outdated: impl Fn() -> bool) {
     let mut backoff = Backoff::new();
     let mut logged = None;
@@ -157,9 +157,9 @@ enum Answer {
     },
 }
 
-/// Requests a session with the warden. Never returns if `request` is `None`. After a refusal, such as a roster
-/// mismatch, waits for the duration in `request` and fetches a new nonce. The connection stays open, so the agent can
-/// still answer challenges.
+/// Requests a session with the warden. `request` holds the signed request and a retry delay; if it is `None`, this
+/// never returns. After a refusal, such as for a roster mismatch, waits for the delay and fetches a nonce for the next
+/// attempt. The connection stays open, so the agent can still answer challenges.
 async fn open_session(
     mut client: WardenServiceClient<tonic::transport::Channel>,
     request: Option<(Envelope, Duration)>,

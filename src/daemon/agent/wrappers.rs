@@ -36,8 +36,8 @@ use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 
 /// Longest wait for one answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// Replaces `ANSWER_LIMIT` on a slow node. It is longer because a timeout causes a reconnect, which would add to the
-/// load.
+/// The timeout for a wrapper's answer on an overloaded node. It is longer than `ANSWER_LIMIT`, because each timeout
+/// causes a reconnect, which adds to the load.
 const SLOW_ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// Time between two readings of a tick state that shows a fault.
 const READ_AGAIN: Duration = Duration::from_millis(500);
@@ -101,7 +101,8 @@ impl WrapperConnection {
 }
 
 impl Wrapper {
-    /// Pings and reads ticks until the event loop exits. Each challenge triggers an immediate read.
+    /// Pings the wrapper and reads its tick results until the event loop exits. A challenge from the warden triggers an
+    /// immediate read.
     pub(super) async fn watch(self, mut challenges: mpsc::Receiver<Nonce>) {
         let (mut units, mut readings) = (self.units.clone(), in_step(READ_AGAIN));
         let (mut link, mut number, mut run) = (None::<WrapperConnection>, 0, None);
@@ -147,8 +148,9 @@ impl Wrapper {
                     }
                 }
                 _ = readings.tick(), if link.as_ref().is_some_and(|link| link.fault) => {
-                    // An idle agent skips every second reading, but only if that leaves at least two readings per
-                    // `vote_ttl` to renew its vote.
+                    // While a wrapper reports a fault, the agent rereads its tick state to renew the vote. When idle
+                    // (see `is_idle`), skip every second reading, provided that two readings still fit into the vote's
+                    // lifetime, `vote_ttl`.
                     has_skipped = !has_skipped && self.pace.is_idle() && self.vote_ttl >= READ_AGAIN * 4;
                     if !has_skipped {
                         self.read_ticks(link.as_ref(), None);

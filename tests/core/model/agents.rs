@@ -34,8 +34,8 @@ pub struct Agent {
     pub run: u8,
     /// Units whose latest change this agent has not seen yet.
     pub stale: BTreeSet<SubjectName>,
-    /// Unread messages from the warden. The inbox keeps all receipts and all statements to check for equivocation, but
-    /// only the newest episode of each subject.
+    /// Unread messages from the warden. A subject's new episode replaces its older one. All other messages are kept:
+    /// receipts, and statements that the warden forwards for equivocation checks.
     pub inbox: Vec<Envelope>,
     /// The latest session that the warden granted to this agent. Only a faulty agent uses this field.
     pub session: Option<Envelope>,

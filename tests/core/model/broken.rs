@@ -14,7 +14,8 @@ use zeta_bft::protocol::types::{PersonaId, SubjectName};
 /// The rule that is disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Broken {
-    /// Votes cannot be withdrawn: the warden gets neither WITHDRAW nor heartbeats.
+    /// Votes cannot be withdrawn. The warden receives no WITHDRAW votes, and no heartbeats, which can also cancel a
+    /// vote.
     HearsNoWithdraw,
     /// The warden's final check before an action has no effect: it always reports the unit invocation named in the
     /// votes as failed, whatever the unit's real state.
@@ -26,8 +27,8 @@ pub enum Broken {
     /// The warden counts votes that were cast before another persona was repaired. A vote carries the number of such
     /// repairs so far (the set epoch), and this defect rewrites that number to the current one.
     EpochPerSubject,
-    /// The warden counts votes from earlier rounds. This defect rewrites every vote to the current round. An exact
-    /// replay is still rejected by its sequence number.
+    /// The warden counts votes from earlier rounds. To simulate this, old votes are rewritten to the current round. A
+    /// vote that the warden has already seen is still rejected by its sequence number.
     IgnoresNonce,
     /// Agents copy the votes of others as their own.
     CountsHearsay,
@@ -66,8 +67,8 @@ impl Broken {
         }
     }
 
-    /// The unit state that the warden reads in its final check before a repair. This is `truth`, unless the defect
-    /// disables that check.
+    /// The unit state that the warden reads in its final check before a repair. Normally this is `truth`. With the
+    /// injected defect `LooksNoMore`, the unit always appears to be still failed.
     pub fn final_check(self, node: &Node, subject: &SubjectName, truth: UnitState) -> UnitState {
         if self != Self::LooksNoMore {
             return truth;
@@ -100,7 +101,8 @@ impl Node {
         let honest: Vec<_> = self.agents.values().filter(|g| g.is_honest()).map(|g| g.persona.clone()).collect();
         for persona in honest.iter().filter(|persona| own != Some(&scope.truth.vendors[*persona])) {
             let Some(header) = self.agents[persona].header.clone() else { continue };
-            // Avoid the sequence numbers that the agent uses itself.
+            // Offset the sequence number, so that the copied vote cannot collide with one of the honest agent's own
+            // statements.
             let seq = vote.header.seq + 2_000_000;
             let header = Header { seq, observed_at: vote.header.observed_at, ..header };
             let copied = self.reseal(Vote { header, ..vote.clone() });

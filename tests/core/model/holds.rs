@@ -228,8 +228,8 @@ fn a_forged_vote_is_not_counted() {
     let mut scope = Scope::new("forged", 3, &["vera"]);
     scope.forges = true;
     scope.from_rest = false;
-    // Script the delivery of a renewed vote before the original. The search would skip this order, because it ends in
-    // the same state as the normal order.
+    // Start from a scripted state in which a renewed vote arrived before the original. The search itself would skip
+    // this order, because it ends in the same state as the normal order.
     let renewed = vec![harm(Crash), Move::Spread, Move::Tick, Move::Tick, Move::Deliver(1), Move::Deliver(0)];
     scope.starts = vec![renewed];
     scope.left = MovesLeft { lies: 2, ..MovesLeft::NONE };

@@ -20,7 +20,8 @@ pub enum Move {
     GuardHears(PersonaId),
     /// An agent reads a wrapper's tick state again, to answer the warden's challenge.
     GuardLooks(PersonaId, SubjectName),
-    /// The message in flight at this index reaches the warden. A message that is never delivered counts as lost.
+    /// Delivers the in-flight message with this index to the warden. Message loss is modelled by never choosing this
+    /// move.
     Deliver(usize),
     /// A statement that was delivered before is delivered again.
     Replay(usize),
@@ -37,7 +38,7 @@ pub enum Move {
     Answer,
     /// The operator gives a command.
     Order(Order),
-    /// The warden crashes and restarts. This many of its unsynced records survive.
+    /// The warden crashes and restarts. The value is how many of its unsynced journal records survive the crash.
     WardenDies(usize),
     /// The warden restarts on an older journal, which lacks the last synced record.
     RollBack,

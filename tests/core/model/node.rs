@@ -163,7 +163,8 @@ impl Node {
         self.seen.iter().for_each(|envelope| envelope.payload.hash(&mut hasher));
         self.disk.durable.len().hash(&mut hasher);
         for record in &self.disk.loose {
-            // Hash the record's kind and size, not its chain hashes.
+            // Identify an unsynced record only by its position, kind (the first byte) and size. The journal's hash
+            // chain is left out of the fingerprint.
             (record.seq, record.encoded.first(), record.encoded.len()).hash(&mut hasher);
         }
         self.fingerprint = hasher.finish();

@@ -283,7 +283,8 @@ impl Node {
         Some(())
     }
 
-    /// Advances one second. Agents ping and read ticks; their messages stay in flight.
+    /// Advances the clock by one second. Each honest agent pings the wrappers and reads their tick results. Messages
+    /// that the agents send are queued, not delivered.
     pub fn tick(&mut self, scope: &Scope) {
         self.now += 1;
         let now = self.clock();

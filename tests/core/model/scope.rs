@@ -82,7 +82,8 @@ pub struct Scope {
     pub roster: Arc<Roster>,
     /// The policy that the warden and the agents use.
     pub policy: Arc<Policy>,
-    /// The checker's roster and policy. They differ from the warden's only in negative tests.
+    /// The roster and policy against which the safety rules are checked. They equal `roster` and `policy`, except in
+    /// tests that misconfigure the warden on purpose.
     pub truth: Truth,
     pub liars: BTreeSet<PersonaId>,
     /// The fault classes that units can have and that faulty agents can report.
@@ -96,8 +97,8 @@ pub struct Scope {
     pub left: MovesLeft,
     /// Whether to explore from the healthy initial state too, in addition to the scripts in `starts`.
     pub from_rest: bool,
-    /// More starting points for the search, each a list of moves from the initial state. Situations that occur in a
-    /// list's last move count towards `reaches`.
+    /// Extra starting points for the search, each given as a list of moves from the initial state. If a list's last
+    /// move produces a situation that `reaches` requires, that situation counts as reached.
     pub starts: Vec<Vec<Move>>,
     /// The situations that the exploration must reach.
     pub reaches: Vec<Property<Exploration>>,
@@ -105,7 +106,8 @@ pub struct Scope {
     pub moves: usize,
 }
 
-/// The roster and policy that the safety checker uses. A negative test gives the warden different ones.
+/// The roster and policy that the safety checker uses. Tests that expect a violation may give the warden different
+/// ones.
 #[derive(Clone)]
 pub struct Truth {
     pub vendors: BTreeMap<PersonaId, VendorId>,
@@ -158,7 +160,7 @@ impl Scope {
         self
     }
 
-    /// Changes the policy of the warden and agents. The checker keeps the original policy.
+    /// Gives the warden and agents a deliberately wrong policy. The checker still judges them by the original policy.
     pub fn misled(mut self, change: impl FnOnce(&mut Policy)) -> Self {
         let mut policy = (*self.policy).clone();
         change(&mut policy);
@@ -167,7 +169,7 @@ impl Scope {
         self
     }
 
-    /// Changes the roster of the warden and agents. The checker keeps the original roster.
+    /// Gives the warden and agents a wrong roster. The checker still judges their actions by the original one.
     pub fn misled_roster(mut self, members: &[(&str, &str)], f: u32, q: u32) -> Self {
         self.roster = Arc::new(roster(members, f, q));
         self.is_misled = true;

@@ -159,7 +159,6 @@ impl Node {
     }
 
     pub fn is_damaged(&self) -> bool {
-        // This function is only called between steps, when the warden's view is consistent.
         self.warden.view(self.clock()).journal_damage.is_some()
     }
 
@@ -211,8 +210,8 @@ impl Node {
         self.step_warden(scope, WardenInput::UnitChanged { subject: subject.clone(), state });
     }
 
-    /// Delivers a message to the warden. The checker records the original, even if a deliberate defect alters the
-    /// warden's copy.
+    /// Delivers a message to the warden. A test may inject a defect (`scope.broken`) that alters the warden's copy, but
+    /// the checker always records the original.
     pub fn arrives(&mut self, scope: &Scope, from: &PersonaId, message: Message) {
         match message {
             Message::Statement(envelope) => {
@@ -264,7 +263,7 @@ impl Node {
                 GuardianEffect::KeepReceipt(envelope) => {
                     self.agents.get_mut(persona).expect("it was just stepped").receipt = Some(envelope);
                 }
-                // The model drops messages between agents; see the limits in `main.rs`.
+                // The model checker does not simulate messages between agents; see the limits in `main.rs`.
                 GuardianEffect::Broadcast(_)
                 | GuardianEffect::BroadcastProof(_)
                 | GuardianEffect::ProofToPeer(..)

@@ -35,7 +35,7 @@ const fn m(file: &'static str, at: &'static str, change: Change) -> Mutant {
 
 /// All mutants. A mutant's number is its position in this list, starting at 1.
 pub const MUTANTS: &[Mutant] = &[
-    // Mutants of the rules on which votes count (safety rules S1 and S4 in docs/protocol.md).
+    // These mutants break the checks that decide whether a vote counts (safety rules S1 and S4 in docs/protocol.md).
     m("statement.rs", "⟦self.set_epoch == current⟧", Becomes("true")),
     m("statement.rs", "⟦self.set_epoch <= current⟧", Becomes("true")),
     m("vote_keeper.rs", "is_some_and(|age| ⟦age <= self.ttl⟧)", Becomes("true")),
@@ -186,7 +186,7 @@ pub const MUTANTS: &[Mutant] = &[
     m("warden/schedule.rs", "all > ⟦left_out.into_iter().take(self.roster.f()).sum()⟧", Becomes("0")),
     m("warden/schedule.rs", "⟦self.quorum_reports(subject, blames_host)⟧", Becomes("!self.vendors_reporting(subject, blames_host).is_empty()")),
     m("warden/schedule.rs", "if mutual && ⟦!self.disputes.contains_key(&pair)⟧ {", Becomes("true")),
-    // Mutants of the repair budgets (safety rule S6 in docs/protocol.md).
+    // These mutants break the repair budgets (safety rule S6 in docs/protocol.md).
     m("warden/schedule.rs", "if ⟦spent >= per_day⟧ {", Becomes("false")),
     m("warden/schedule.rs", "if ⟦spent >= share⟧ {", Becomes("false")),
     m("ladder.rs", "if ⟦self.tokens == 0⟧ {", Becomes("false")),

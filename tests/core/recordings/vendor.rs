@@ -59,8 +59,8 @@ struct Cli {
 }
 
 impl Cli {
-    /// Classifies the recording `name` as the output of the CLI `harness`. With `None`, the recording is treated as the
-    /// output of a script that calls the CLI.
+    /// Classifies the recorded output called `name`. `harness` says which vendor CLI produced it; `None` treats it as
+    /// the output of a script that calls the CLI.
     fn report(&self, name: &str, harness: Option<Harness>) -> Report {
         let now = jiff::Timestamp::UNIX_EPOCH.to_zoned(jiff::tz::TimeZone::UTC);
         let patterns = patterns::defaults(&VendorId::new(self.harness.vendor()).unwrap());
@@ -151,8 +151,8 @@ fn a_damaged_cli_is_never_classified_as_a_vendor_fault() {
 #[test]
 fn a_script_that_calls_a_cli_is_classified_like_the_cli() {
     for cli in clis() {
-        // Skip the recordings in which the CLI's executable is an empty file. A healthy script may print nothing too,
-        // so only the version probe can detect that fault.
+        // Skip the recordings in which the CLI's executable is an empty file. It then prints nothing, but so may a
+        // healthy script. Only asking the CLI for its version can tell them apart.
         for name in cli.recordings.keys().filter(|name| !name.starts_with("damaged_empty")) {
             let [script, direct] = [None, Some(cli.harness)].map(|harness| cli.report(name, harness).reading.reason);
             assert_eq!(script, direct, "{} {name}", cli.name);

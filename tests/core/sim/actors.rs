@@ -156,8 +156,8 @@ pub struct Liar {
     guise: ActorChoice,
     kind: &'static Kind,
     actor: Box<dyn Actor>,
-    /// Whether a `Chameleon` agent may switch to an attack that equivocates. Usually false, because equivocation gets
-    /// the agent quarantined early in the run.
+    /// Applies to a `Chameleon`, which keeps switching attacks: whether it may pick one that equivocates. Usually
+    /// false, because equivocation gets the agent quarantined early in the run.
     may_be_proven: bool,
 }
 
@@ -178,8 +178,8 @@ impl Liar {
         }
     }
 
-    /// Whether this agent's attack is to sign two statements with the same sequence number. Always false for a
-    /// `Chameleon`, although it may switch to such an attack.
+    /// Whether this agent always attacks by signing two statements with the same sequence number. False for a
+    /// `Chameleon`, which switches attacks at random and so may or may not do that.
     pub fn equivocates(&self) -> bool {
         matches!(self.guise, ActorChoice::Always(kind) if kind.is_proven)
     }
@@ -207,7 +207,8 @@ impl Liar {
     }
 }
 
-/// Counts, for each attack, what happened to its statements: for example, that they arrived or why they were rejected.
+/// Counts the outcomes of the attackers' statements, by attack name and then by outcome. An outcome is, for example,
+/// "arrived" or a rejection reason.
 #[derive(Clone, Debug, Default)]
 pub struct Fates(BTreeMap<&'static str, BTreeMap<Cow<'static, str>, u64>>);
 

@@ -31,8 +31,8 @@ pub struct AgentProcess {
     /// When this agent last wrote its liveness file (its pulse), and the pids of the peers whose files it read at that
     /// time.
     pub pulse: Option<(Timestamp, Vec<u32>)>,
-    /// For each wrapper, the state at its last ping: when that polling round ends, the wrapper's pid, and its tick
-    /// state.
+    /// Lets an idle agent ping an unchanged wrapper only once per polling round. For each wrapper, holds the end of the
+    /// round in which it was last pinged, and its pid and tick state at that time.
     pub pinged: BTreeMap<SubjectName, (Timestamp, u32, TickState)>,
 }
 
@@ -46,7 +46,8 @@ pub struct Timer {
 }
 
 impl Timer {
-    /// Sets the deadline. If it changed, returns the time and generation of the event to schedule.
+    /// Sets the deadline. For a new deadline, returns the `(due, seq)` of a timer event that the caller must schedule.
+    /// Raising `seq` cancels any earlier event.
     pub fn arm(&mut self, due: Option<u64>) -> Option<(u64, u64)> {
         if due == self.due {
             return None;

@@ -89,8 +89,8 @@ fn seed_705370_does_not_count_a_withdrawn_vote() {
     breaks_no_rule(705_370);
 }
 
-/// Regression test: the simulator resumed a frozen warden's logic up to 20 ms before its sockets. A challenge then
-/// timed out before it was sent.
+/// Regression test for a simulator bug: after a stall, the warden's timers resumed up to 20 ms before its sockets. A
+/// challenge then timed out before it was sent.
 #[test]
 fn seed_364878_sends_the_challenge_before_timing_it_out() {
     breaks_no_rule(364_878);
@@ -232,7 +232,8 @@ fn a_liar_delays_a_repair_that_does_not_need_it_by_at_most_one_act_timeout() {
         let plan = Plan { liars: Liars::One, guise, ..Plan::calm(3) };
         let act_timeout = plan.policy.timing.act_timeout;
         let mut world = at_rest(seed, plan);
-        // Kill the faulty agent's own wrapper, then a plain unit. The votes of otto and vera are enough to repair both.
+        // Kill the wrapper of lior, whose agent is the faulty one, and then an ordinary systemd service. The votes of
+        // otto and vera are enough to repair both.
         for subject in [SubjectName::wrapper(&persona(1)), foreign()] {
             kill(&mut world, &subject);
             let took = time_to_repair(&mut world, &subject, 20 * S);
@@ -344,8 +345,8 @@ fn the_kind_of_k3s_fault_selects_the_repair_step_despite_one_faulty_agent() {
 #[test]
 fn a_suspected_host_problem_freezes_k3s_repairs() {
     for seed in 0..21 {
-        // Expect the state Frozen (repairs paused) only if all agents are honest. A faulty agent's false CRASH report
-        // can change the displayed state, although it causes no repair.
+        // With honest agents, wait for the state `Frozen` (repairs paused). A faulty agent's false CRASH report can
+        // change that state without causing a repair, so in that case pass `Healthy`, which tells `ailing` not to wait.
         let (liars, shown) =
             if seed < 5 { (Liars::Nobody, StateName::Frozen) } else { (Liars::One, StateName::Healthy) };
         let mut world = ailing(seed, liars, K3sFault::HostInDoubt, shown);

@@ -6,7 +6,7 @@ use crate::schedule::{Liars, Plan};
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The parts of a seed's plan to keep. The default keeps everything.
+/// Which parts of a failing seed's scenario to keep when shrinking it. The default keeps everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cut {
     /// Indices of the faults to keep.
@@ -118,7 +118,7 @@ pub fn shrink_with(plan: Plan, mut run: impl FnMut(&Cut) -> Run, rule: &str) -> 
             (best, last) = (cut, run);
         }
     }
-    // Bisect for the earliest end of the fault phase, to within 100 ms.
+    // Bisect, to within 100 ms, for the earliest time at which fault injection can stop while the run still fails.
     let (mut early, mut late) = (0, u64::try_from(plan.heal_at.as_millis()).unwrap_or(u64::MAX));
     while late - early > 100 {
         let middle = early + (late - early) / 2;

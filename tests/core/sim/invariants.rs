@@ -96,7 +96,8 @@ pub struct Checker {
     burnt: BTreeSet<PublicKey>,
     /// Personas that have equivocated, whether caught or not.
     pub equivocators: BTreeSet<PersonaId>,
-    /// Any action on this subject counts as a violation. Used to test the shrinking of failing seeds.
+    /// If set, any action on this subject counts as a violation. This provokes a failure on purpose, to test the code
+    /// that shrinks a failing run to a minimal one.
     pub untouchable: Option<SubjectName>,
     pub violation: Option<String>,
 }
@@ -206,7 +207,7 @@ impl Checker {
             Record::Operator { order, forgiveness, .. } => match order {
                 OperatorOrder::Release { subject } => {
                     self.budget.release(subject.as_ref(), truth.world);
-                    // A release shows that the operator has responded, so a new page is allowed.
+                    // `zeta-bft release` shows that the operator has responded, so the warden may page again.
                     self.pages.retain(|(_, of), _| subject.is_some() && of != subject);
                 }
                 OperatorOrder::Readmit { persona } => {
@@ -433,8 +434,9 @@ impl Checker {
     pub fn deadlines(&mut self, view: &WardenView, truth: &Truth<'_>) {
         let now = truth.now;
         for subject in &view.subjects {
-            // Suspect and Frozen need no deadline, because these states last as long as agents keep reporting the
-            // fault. A check at the end of the simulation makes sure that no subject is stuck in them.
+            // These states need no deadline. `Suspect` and `Frozen` (repairs paused because the host may be at fault)
+            // last as long as agents keep reporting the fault. A check at the end of the simulation makes sure that no
+            // subject is stuck in those two.
             let rests = matches!(
                 subject.state,
                 StateName::Healthy | StateName::Operator | StateName::Held | StateName::Suspect | StateName::Frozen
@@ -449,7 +451,8 @@ impl Checker {
             };
             let (due, grace) = match (subject.state, self.told.get(&subject.subject)) {
                 // A restarted warden must resolve an unfinished repair once the unit has no pending job, or once the
-                // unit's start times out. Allow extra time for a frozen warden and two slow disk writes.
+                // unit's start times out. Allow extra time for a stall of the warden's process and two slow disk
+                // writes.
                 (StateName::Reconciling, Some((Some(unit), since))) => {
                     let due = if unit.job_pending { deadline.max(*since) } else { *since };
                     (due, Duration::from_secs(5))

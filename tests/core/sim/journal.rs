@@ -77,8 +77,8 @@ impl Disk for VirtualDisk {
         Ok(())
     }
     fn write_beside(&mut self, bytes: &[u8], len: u64) -> io::Result<()> {
-        // Simply create the journal file. The only other use of this method is compaction, which the simulator never
-        // runs.
+        // Write the journal itself instead of a temporary file beside it. That is enough for creating a journal. The
+        // method's only other use is compaction, which the simulator never runs.
         *self.0.borrow_mut() = DiskFile { now: bytes.to_vec(), synced: bytes.to_vec(), len, ..DiskFile::default() };
         Ok(())
     }

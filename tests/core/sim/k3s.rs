@@ -14,7 +14,7 @@ pub enum K3sFault {
     Nothing,
     /// Probes fail until k3s has been started this many times.
     Fails { starts: u32 },
-    /// A key file in the agent directory is empty. k3s fails until the file is moved aside.
+    /// A key file in k3s's `agent` data directory is empty. k3s fails until the file is moved aside.
     EmptyKey,
     /// The datastore is damaged. k3s exits soon after each start, and no step repairs it.
     Datastore,

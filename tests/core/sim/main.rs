@@ -90,7 +90,8 @@ fn hostile_schedules_break_no_safety_rule() {
         for why in ["other_incarnation", "unit_unseen", "nobody acts"] {
             assert!(totals.aborts.contains_key(why), "no repair was aborted for {why}: {:?}", totals.aborts);
         }
-        // Check the number of Ed25519 seeds only when starting from seed 0, because later seeds use Ed25519 less often.
+        // Enough seeds must have used real Ed25519 signatures instead of the cheap stand-in. Higher seeds do so less
+        // often, so check this only if the run starts at seed 0.
         let enough = first > 0 || totals.ed25519 >= 500;
         assert!(enough, "{} seeds signed by Ed25519, fewer than 500", totals.ed25519);
     }

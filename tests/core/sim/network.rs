@@ -34,7 +34,8 @@ pub struct Network {
     pub weather: Weather,
     links: BTreeMap<(End, End), Link>,
     cut: BTreeSet<(End, End)>,
-    /// The last arrival time in each direction. Later messages arrive after it unless they are reordered.
+    /// For each sender and receiver, when the last message sent is due to arrive. Later messages arrive after that
+    /// time, unless the simulation reorders them.
     last: BTreeMap<(End, End), u64>,
     /// The rate limit of each sender at each receiver.
     admissions: BTreeMap<(End, End), Admission>,

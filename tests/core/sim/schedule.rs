@@ -19,7 +19,8 @@ use zeta_bft::protocol::policy::{
 };
 use zeta_bft::protocol::types::{Digest, PersonaId};
 
-/// Among the first [`FULL`](crate::FULL) seeds, one in this many uses Ed25519, which is several times slower.
+/// Among the first [`FULL`](crate::FULL) seeds, one in this many signs with real Ed25519. The rest do not, because it
+/// is several times slower.
 pub const ED25519_EVERY: u64 = 16;
 /// After the first `FULL` seeds, one in this many uses Ed25519.
 const ED25519_BEYOND: u64 = 256;

@@ -16,7 +16,7 @@ use zeta_bft::wire::Proto;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheme {
     Ed25519,
-    /// A fast stand-in for signatures. The value is this seed's secret.
+    /// A fast keyed hash that stands in for real signatures. The bytes are the secret hash key of this simulation run.
     Symbolic([u8; 32]),
 }
 

@@ -210,7 +210,8 @@ impl World {
         self.trace = mix(self.trace, value);
     }
 
-    /// Hashes a value's `Debug` text if `hash_debug_text` is set. This is slower than all the rest of the simulation.
+    /// Mixes a value's `Debug` text into the run's trace hash, but only if `hash_debug_text` is set, because it takes
+    /// longer than the rest of the simulation.
     fn mix_debug_text(&mut self, what: &impl std::fmt::Debug) {
         struct DebugHasher<'a>(&'a mut World);
         impl std::fmt::Write for DebugHasher<'_> {

@@ -38,8 +38,8 @@ claims![
 fn agents_talk_to_each_other_over_tcp(committee: &Committee) {
     let before = committee.net.proxy.passed();
     committee.until("heartbeats pass", || committee.net.proxy.passed() > before + 10_000);
-    // Unplug every agent. The agents must lose contact although their Unix sockets still exist, which shows that they
-    // use only TCP.
+    // Cut every agent's TCP connections. The agents must lose contact although their Unix sockets still exist, which
+    // shows that they use only TCP.
     PERSONAS.iter().for_each(|persona| committee.net.unplug(persona));
     committee.until("all are alone", || PERSONAS.iter().all(|persona| committee.hears(persona).is_empty()));
     committee.net.heal();

@@ -147,7 +147,7 @@ impl Committee {
         command.arg("--dir").arg("/nonexistent").args(words).env_remove("ZETA_BFT_DIR").output().unwrap()
     }
 
-    /// The number of "peer connected" log lines so far: two per connection.
+    /// The number of "peer connected" log lines so far. Both ends log one, so each connection counts twice.
     pub fn connections_logged(&self) -> usize {
         self.log().matches("peer connected").count()
     }

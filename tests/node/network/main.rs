@@ -31,7 +31,8 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
     match words[..] {
-        // `up` starts this binary for each unit. Run each agent in its own namespace.
+        // `up` starts this test binary in place of `zeta-bft` for each unit. Run each agent in its own network
+        // namespace.
         ["--dir", _, "agent", "--persona", persona, ..] => {
             panic!("{}", net::command_in(&net::of_agent(&net::inherited(), persona), PROGRAM).args(&args).exec())
         }

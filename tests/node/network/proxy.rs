@@ -171,7 +171,8 @@ async fn flow(
     let writing = async {
         while let Some((due, piece)) = under_way.recv().await {
             tokio::time::sleep(due.saturating_since(clock::now())).await;
-            // While the sender is in `held`, this chunk waits here and blocks all later chunks.
+            // If the test is holding back this sender's data (`rules.held`), wait here. Later chunks queue up behind
+            // this one.
             let held = rules.wait_for(|rules| !rules.held.contains(from)).await.map(|rules| rules.bytes_per_second);
             let Ok(rate) = held else { return };
             if let (Some(rate), Ok(size)) = (rate, u32::try_from(piece.len())) {

@@ -61,8 +61,8 @@ impl Config {
         self
     }
 
-    /// Adds a watched service. `unit` is its unit file, which also gets a start counter, and `subject` is the body of
-    /// `[subjects.NAME]`.
+    /// Adds a watched service. `unit` is the text of its unit file, to which this appends lines that count its starts.
+    /// `subject` is the body of `[subjects.NAME]` in node.toml.
     pub fn service(mut self, name: &str, unit: &str, subject: &str) -> Self {
         let text = format!("[Install]\nWantedBy=multi-user.target\n{unit}\n{COUNTED}");
         self.units.insert(format!("{name}.service"), text);

@@ -188,7 +188,8 @@ async fn try_session(
     Ok((warden, session))
 }
 
-/// Keeps a connection to a peer open. lior always dials, because its name sorts first.
+/// Keeps a connection to a peer open. This adversary plays lior, and always opens the connection: of two agents, the
+/// one whose name sorts first connects.
 async fn keep_dialled(socket: std::path::PathBuf, peer: PersonaId, tell: mpsc::Sender<News>) {
     loop {
         if let Ok(connection) = connect(&socket).await {

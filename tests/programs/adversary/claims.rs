@@ -226,7 +226,8 @@ async fn an_agent_that_withholds_its_votes_stops_no_repair_that_does_not_need_it
     all_along(2, "vera waits", waits).await;
     let asked = stage.command(&["quorum", "--json"]);
     assert_ne!(asked.status.code(), Some(0), "{}", String::from_utf8_lossy(&asked.stdout));
-    // The silent agent may have been restarted and lost its instructions, so send them again on every poll.
+    // Tell lior's agent to vote again, and to report vera's crash. Repeat this on every poll, because the agent may be
+    // restarted for its silence and would forget the orders.
     until("lior speaks again", async || {
         stage.order(Order::Withhold(false)).await;
         stage.accuse(&["vera"], "CRASH", false).await;
@@ -240,8 +241,8 @@ async fn an_agent_that_withholds_its_votes_stops_no_repair_that_does_not_need_it
 /// The maximum duration of a flood, in milliseconds.
 const FLOOD: u64 = 60_000;
 const REPAIRS: usize = 5;
-/// A repair that takes less than this always passes the timing check, because machine load alone can cause such a
-/// delay.
+/// A repair during the flood may take twice as long as a normal one, or this long if that is more. Machine load alone
+/// can cause a delay of this size.
 const FLOOR: Duration = Duration::from_millis(100);
 /// The allowed memory growth of a daemon, in KiB.
 const GROWTH: u64 = 20 * 1024;

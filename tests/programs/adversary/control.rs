@@ -25,8 +25,8 @@ pub enum Order {
     Withhold(bool),
     /// Sign one vote.
     Vote { on: String, class: String, twist: Twist },
-    /// Resend to the warden, byte for byte, every uncorrupted vote that this agent signed and every vote that it
-    /// received.
+    /// Resend old votes to the warden, byte for byte: all that this agent received, and all that it signed except those
+    /// corrupted by a [`Twist`].
     Replay,
     /// Sign two heartbeats with the same sequence number. Both go to the warden, or with `apart` one goes to otto
     /// instead.

@@ -242,8 +242,8 @@ pub async fn all_along(seconds: u64, what: &str, mut holds: impl AsyncFnMut() ->
 fn node_toml(flag: &str, tick_interval: &str) -> String {
     let mut text = "cluster = \"test\"\nnode = \"test\"\nmode = \"act\"\nf = 1\nq = 2\n".to_owned();
     for (persona, vendor) in [("otto", "anthropic"), ("lior", "google-gemini"), ("vera", "openai")] {
-        // Exempt lior's ticks from the failure flag, so that a dispute involves only otto and vera, whose agents then
-        // accuse each other's persona.
+        // Ticks fail while the file `flag` exists, except those of lior (`ACTOR`). Tests use this to make just otto's
+        // and vera's agents accuse each other's persona.
         let tick = if persona == ACTOR { "echo done".into() } else { format!("test ! -e {flag} && echo done") };
         text += &format!(
             "[personas.{persona}]\nvendor = \"{vendor}\"\ncommand = [\"/bin/sh\", \"-c\", \"{tick}\"]\n\

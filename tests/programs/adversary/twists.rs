@@ -13,7 +13,8 @@ pub fn another_run(of: Incarnation) -> Incarnation {
     Incarnation { invocation: InvocationId([0xab; 16]), ..of }
 }
 
-/// Applies `twist` to a vote. `earlier` is the actor's first vote.
+/// Corrupts a vote in the way that `twist` names. `earlier` is the faulty agent's first vote, which `Twist::Earlier`
+/// replays.
 pub fn twisted(vote: &mut Vote, twist: Twist, earlier: Option<&Vote>) {
     let Vote { header, attestation, .. } = vote;
     let hour = Duration::from_secs(3600);

@@ -465,7 +465,7 @@ fn a_damaged_journal_pauses_repairs_with_advice_and_is_not_modified() {
         up.stop();
     }
     let mut file = std::fs::OpenOptions::new().write(true).open(folder.paths.journal()).unwrap();
-    // Damage the first record, so that valid records follow the damage.
+    // Damage the first record. Valid records then follow it, so the damage cannot be mistaken for a torn final write.
     file.seek(SeekFrom::Start(64)).unwrap();
     file.write_all(&[0xff; 4]).unwrap();
     drop(file);

@@ -282,8 +282,8 @@ async fn commands_that_fail_do_nothing_or_are_missing_are_classified_as_broken()
     ] {
         let node = Node::new("tick_interval = \"10ms\"\n");
         let wrapper = node.wrap_command(&tick);
-        // Don't assume that the first three ticks are all broken. A tick that does no work counts as broken only if it
-        // exits quickly, which may not happen on a busy machine.
+        // Wait for any three broken ticks in a row, not just the first three. A tick that does no work counts as broken
+        // only if it exits quickly, which may not happen on a busy machine.
         let ticks = wrapper.shows("a row of broken ticks", |ticks| ticks.broken_in_a_row >= 3).await;
         let last = ticks.last.unwrap();
         assert_eq!((last.fault, last.reason), (Some(FaultClass::Broken), reason), "{tick:?}");

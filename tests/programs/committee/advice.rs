@@ -117,7 +117,8 @@ fn a_spent_budget_shows_in_every_output_and_the_advice_resolves_it() {
     kill(node.pid("lior"), Signal::KILL);
     follow(&node, "failing", "release lior");
 
-    // Hold lior, because a held subject reports no budget problem. vera's daily limit is then the only budget problem.
+    // Both lior and vera have used up a repair budget. Hold lior to hide its budget warning, so that the advice below
+    // is about vera's daily limit.
     node.wait_until(PATIENCE, "lior is repaired", || node.quorum().state("lior") == "healthy");
     node.ask(&["hold", "lior", "--reason", "test"]);
     follow(&node, "budget", "release --all");

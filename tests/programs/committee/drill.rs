@@ -10,8 +10,8 @@ use zeta_bft::clock;
 const KILLS: usize = 30;
 const SERIES: usize = 6;
 const LIMIT: Duration = Duration::from_millis(50);
-/// Allows for a loaded machine: the median repair may exceed `LIMIT` if it takes no longer than this many runs of
-/// `zeta-bft --version`. That command is timed between the kills.
+/// Scales the time limit on a loaded machine. The test times `zeta-bft --version` between the kills, and allows the
+/// median repair this many times as long, or `LIMIT` if that is more.
 const STARTS: u32 = 8;
 
 #[test]

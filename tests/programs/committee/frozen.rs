@@ -32,8 +32,8 @@ fn a_hung_wrapper_is_challenged_and_replaced_within_1500_ms() {
     assert!(in_time, "{all:?}");
 }
 
-/// lior answers its challenge in time, but the warden is stopped and reads the answer after the deadline. The answer
-/// must still count.
+/// lior answers its challenge in time, but the warden is paused with SIGSTOP and reads the answer after the deadline.
+/// The answer must still count.
 #[test]
 fn a_challenge_answer_that_is_queued_at_the_deadline_still_counts() {
     // Lengthen two timeouts. The votes must stay valid for a whole round of the test. The challenge must last long
@@ -50,15 +50,15 @@ fn a_challenge_answer_that_is_queued_at_the_deadline_still_counts() {
     };
     let challenges = || count("subject=lior from=suspect to=challenged", "");
     let answers = || count("subject=lior from=challenged to=healthy", "challenge_answered");
-    // Try up to ten rounds. If the warden stays stopped for too long, it discards the challenge as late, and that round
-    // proves nothing.
+    // The loop suspends the warden until just after the challenge's deadline. If the warden resumes much later, it
+    // discards the challenge and the attempt proves nothing. So try up to ten times.
     for round in 1.. {
         assert!(round <= 10, "no round left an answer queued at the deadline:\n{}", node.log());
         let (asked, answered) = (challenges(), answers());
         let lior = Frozen::new(&[node.pid("lior")]);
         node.wait_until(PATIENCE, "lior is challenged", || challenges() > asked);
-        // lior resumes and answers while the warden is stopped past the challenge's deadline. The voters are stopped so
-        // that they cannot withdraw their votes.
+        // Suspend the warden until after the challenge's deadline, and meanwhile resume lior so that it answers.
+        // Suspend the voters too, so that they cannot withdraw their votes.
         let (voters, frozen) = (Frozen::new(&voters), Frozen::new(&[warden]));
         drop(lior);
         std::thread::sleep(Duration::from_millis(2300));

@@ -29,8 +29,8 @@ fn wait_idle(node: &Node) {
 fn an_idle_committee_stays_healthy_and_repairs_a_hung_wrapper_and_a_hung_agent() {
     let node = TestDir::alone().up(&Config::default().all_personas(&tick("date", "1h")), &["--drill"]);
     wait_idle(&node);
-    // Check that idle agents are not mistaken for hung. Peers trust a liveness file for only a limited time without a
-    // signed heartbeat, so watch for longer than that.
+    // Check that idle agents are not mistaken for hung. They send fewer heartbeats and rely on their pulse in between.
+    // Peers trust a pulse only for a limited time after a heartbeat, so watch for longer than that.
     node.holds_for(Duration::from_secs(5), "no repair", || node.receipts().is_empty());
     for subject in ["lior", "otto/agent"] {
         wait_idle(&node);
@@ -108,7 +108,8 @@ fn an_agent_whose_liveness_file_is_replaced_by_a_stale_copy_is_not_reported_hung
     std::fs::remove_file(&path).unwrap();
     std::os::unix::fs::symlink(&copy, &path).unwrap();
     node.holds_for(Duration::from_secs(5), "lior's agent is not challenged", || {
-        // Truncate the agent's original liveness file, which makes its peers reopen the path and find the stale copy.
+        // Truncate the original pulse file, which the other agents still have open. They then reopen the path and find
+        // the stale copy.
         original.set_len(0).unwrap();
         !node.log().contains("subject=lior/agent from=suspect to=challenged")
     });

@@ -8,8 +8,9 @@ use std::path::Path;
 const LADDER: &str =
     "[{ action = 'restart' }, { action = 'reset-failed' }, { action = 'rollback' }, { action = 'page' }]";
 
-/// The first lines of every fake release. It logs its ticks, and fails with an API error if the file `quota`, `refuse`
-/// or `retired-VERSION` exists. Like claude, it updates itself to `latest` unless `DISABLE_AUTOUPDATER` is set.
+/// The start of the shell script that fakes each CLI release. It logs each tick. It fails with an API error if a file
+/// named `quota`, `refuse` or `retired-VERSION` exists. Like claude, it updates itself to `latest` unless
+/// `DISABLE_AUTOUPDATER` is set.
 const PRELUDE: &str = r#"
 result() { echo '{"type":"result","subtype":"success","session_id":"s",'"$1}"; }
 refuse() { result '"is_error":true,"num_turns":1,"result":"API Error: '"$1"'"'; exit 1; }

@@ -101,7 +101,8 @@ fn a_persona_asleep_between_two_ticks_is_healthy() {
     let folder = TestDir::new();
     let ticks = folder.file("ticks");
     let node = folder.up(&Config::default().all_personas(&tick(&format!("date | tee -a {ticks}"), "10m")), &[]);
-    // A long pause between ticks is not a fault. Check that the committee stays healthy for sixty heartbeats.
+    // A long pause between ticks is not a fault. Check that the committee stays healthy for 15 s, which is sixty
+    // heartbeats.
     node.holds_for(Duration::from_secs(15), "everything is healthy", || node.quorum().code == 0);
     assert_eq!(lines_in(&ticks), 3);
     assert!(node.receipts().is_empty());

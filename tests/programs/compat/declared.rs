@@ -17,8 +17,9 @@ fn commands_and_flags_are_kept() {
 }
 
 fn add_command(listing: &mut Listing, path: &str, command: &clap::Command) {
-    // A later release may require fewer arguments, but not more. The comparison detects only removed facts, so record
-    // the count as upper bounds: 2 becomes `required<=2`, `required<=3` and `required<=4`.
+    // A later release may require fewer arguments, but not more. The compatibility test fails only if a recorded string
+    // disappears, so record a count of 2 as `required<=2`, `required<=3` and `required<=4`. A third required argument
+    // would remove the first string.
     let required = command.get_arguments().filter(|argument| argument.is_required_set()).count();
     listing.add(path, (required..=required.max(4)).map(|count| format!("required<={count}")));
     for argument in command.get_arguments() {

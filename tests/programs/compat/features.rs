@@ -104,8 +104,9 @@ fn an_upgraded_node_keeps_its_holds_pages_and_memory_and_continues_to_repair() {
         node.wait_for(&line, |_| node.read("pages").contains(&line));
     }
 
-    // Each wrapper's `loaded.json` must match the one that the release wrote, or `apply` would restart the wrapper.
-    // Skip the other daemons, because their files depend on etcd's address.
+    // `loaded.json` records which settings a daemon runs with. A wrapper's file must match the one from the old
+    // release, or `zeta-bft apply` would restart the wrapper after an upgrade. Skip the other daemons, because their
+    // files depend on etcd's address.
     for daemon in ["wrap-lior", "wrap-otto", "wrap-vera"] {
         let mut released = json(&node.read(&format!("loaded/{daemon}.json")));
         released.as_object_mut().unwrap().remove("pid");
@@ -114,8 +115,8 @@ fn an_upgraded_node_keeps_its_holds_pages_and_memory_and_continues_to_repair() {
     node.stop();
     assert!(contains(&json(&node.read("state/fleet/state.json")), &json(&fleet)));
 
-    // The recorded state includes a fleet hold. Leave the fleet, which is the only way to end that hold while etcd is
-    // down.
+    // The fixture's state includes a fleet hold, which would block the repair below. While etcd is down, the only way
+    // to end that hold is to take the node out of the fleet.
     fs::remove_file(node.path("etc/conf.d/50-fleet.toml")).unwrap();
     fs::write(
         node.path("bin/remember"),

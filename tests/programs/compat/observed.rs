@@ -70,8 +70,8 @@ fn json_fields_are_kept() {
             add_fields(&mut listing, &format!("{command}: $"), &value);
         }
     }
-    // Take the fields of these two types from their default values, because the live output would lack them: votes show
-    // for only milliseconds, and samples need k3s.
+    // List the JSON fields of these two types from their default values, because the commands above would not print
+    // them. A `VoteView` exists for only milliseconds, and a `LookView` needs k3s.
     add_fields(&mut listing, "VoteView", &json!(VoteView::default()));
     add_fields(&mut listing, "LookView", &json!(LookView::default()));
     listing.assert_keeps("json");
@@ -143,8 +143,8 @@ fn scrape(node: &Node, daemon: &str) -> String {
     response.split_once("\r\n\r\n").unwrap().1.to_owned()
 }
 
-/// Adds the metrics of a scrape to the listing. A metric's label names are recorded as one fact, so that a new label
-/// fails the test: it would break PromQL joins. New label values are allowed.
+/// Adds a scrape's metrics to the compatibility listing. All label names of a metric form a single entry, so adding a
+/// label fails the test. That is intended, because a new label would break PromQL joins. New label values are allowed.
 fn add_metrics(listing: &mut Listing, role: &str, scrape: &str) {
     let label = regex::Regex::new(r#"(\w+)="([^"]*)""#).unwrap();
     for line in scrape.lines() {

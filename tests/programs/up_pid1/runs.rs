@@ -65,8 +65,9 @@ async fn invocation_ids_never_repeat() {
     stage.pid1.drain().await.unwrap();
 }
 
-/// A script that spawns children that leave its session or drop `INVOCATION_ID`, and lists them in the file `pids`. It
-/// first copies to the file `found` the pids from the previous invocation that are still alive.
+/// A script for testing that a restart kills every descendant. It spawns children that try to escape with `setsid` or
+/// by dropping `INVOCATION_ID`, and lists them in the file `pids`. The next run of the script writes any survivors to
+/// the file `found`.
 fn process_tree_script(pids: &str, found: &str) -> String {
     format!(
         "for p in $(cat {pids} 2>/dev/null); do kill -0 $p 2>/dev/null && echo $p >> {found}; done; : > {pids}

@@ -47,7 +47,7 @@ async fn only_the_warden_may_act_or_page() {
     assert_eq!(stage.state(&unit), before);
     assert!(matches!(ask(&socket, &Request::Read { subject: "otto".into() }).await, Answer::Unit(_)));
 
-    // The same request succeeds from the process that was started as the warden.
+    // The `Act` request that was refused above succeeds when it comes from the warden unit's process.
     let answer = stage.file("answer");
     let request = serde_json::to_string(&Request::Act(order)).unwrap();
     let words = [ASK.into(), socket.into_os_string(), request.into(), (&answer).into()];

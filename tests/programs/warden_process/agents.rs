@@ -231,7 +231,8 @@ async fn an_agents_new_stream_closes_its_old_one() {
         let (_held, silent) = mpsc::channel::<v1::SubmitRequest>(1);
         let mut first = warden.clone();
         let older = tokio::spawn(async move { first.submit(ReceiverStream::new(silent)).await });
-        // The older stream may not be registered yet, so keep opening streams until the older one closes.
+        // A new stream closes the older one only if the warden has already registered that one. The spawned task may
+        // not have got that far, so retry.
         let mut newer = warden;
         while !older.is_finished() {
             let (end, none) = mpsc::channel::<v1::SubmitRequest>(1);

@@ -13,8 +13,8 @@ use tonic::codegen::{Service as _, http};
 const CONNECTIONS: usize = 4;
 /// The allowed growth of a daemon's resident memory, in KiB.
 const GROWTH: u64 = 20 * 1024;
-/// Pairs of (declared message length, calls per connection). The first pair matches tonic's default limit, and the
-/// second matches the daemons' own limits.
+/// The loads to test, as (declared message length, calls per connection). The first length is the largest that tonic
+/// accepts by default. The second pair is at the daemons' own limits.
 const LOADS: [(usize, usize); 2] = [(4 * 1024 * 1024, 32), (8 * 1024, 16)];
 const REFLECTION: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
 

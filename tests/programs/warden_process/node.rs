@@ -129,7 +129,8 @@ impl Node {
         Process(command.stderr(Stdio::null()).spawn().unwrap())
     }
 
-    /// Runs a command on this directory with umask 077. Returns whether it succeeded, and its output.
+    /// Runs `zeta-bft` on this node's directory, with umask 077. Returns whether it succeeded, and its stdout followed
+    /// by its stderr.
     pub fn run(&self, arguments: &[&str]) -> (bool, String) {
         let mut command = Command::new("sh");
         command.args(["-c", r#"umask 077; exec "$0" "$@""#, env!("CARGO_BIN_EXE_zeta-bft")]);

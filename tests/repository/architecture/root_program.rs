@@ -27,8 +27,8 @@ fn the_root_program_links_only_the_listed_crates() {
     assert!(unlisted.is_empty(), "not in ALLOWED: {unlisted:?}");
 }
 
-/// This test is needed because the `zeta-bft-root` binary belongs to the top-level package, so Cargo would let it use
-/// any of that package's dependencies.
+/// `zeta-bft-root` must call only the `zeta_bft_root` crate. Cargo cannot enforce this: the binary belongs to the
+/// top-level package, so it could use any of that package's dependencies.
 #[test]
 fn the_root_binary_only_calls_the_root_crate() {
     let code: String = sources("src/bin/zeta-bft-root.rs")[0].code.split_whitespace().collect();

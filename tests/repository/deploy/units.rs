@@ -60,7 +60,8 @@ fn no_unit_depends_on_k3s_the_network_or_a_vendor() {
                 assert!(allowed, "{}: {key}={other}", unit.name);
             }
         }
-        // Allow only weak dependencies, so that a restart or upgrade of D-Bus stops no unit.
+        // Forbid these strong dependencies. With one on `dbus.socket`, a restart or upgrade of D-Bus would stop the
+        // unit.
         for relation in ["Requires", "Requisite", "BindsTo"] {
             assert_eq!(unit.value(relation), None, "{}", unit.name);
         }
@@ -95,14 +96,15 @@ fn every_daemon_notifies_readiness_and_restarts_without_a_limit() {
     }
 }
 
-/// Personas have no systemd watchdog, which could kill a frozen persona: before systemd 258 the watchdog keeps running
-/// while a unit is frozen (systemd #38517).
+/// Before version 258, systemd's watchdog keeps running during `systemctl freeze` (systemd #38517). It could kill a
+/// persona that is paused that way, so personas have no watchdog.
 #[test]
 fn only_the_committees_daemons_have_a_systemd_watchdog() {
     for (_, unit) in personas() {
         assert_eq!(unit.value("WatchdogSec"), None, "{}: the committee notices its hangs", unit.name);
     }
-    // The committee depends on these units, so systemd's watchdog must detect their hangs.
+    // The committee needs the warden, agents, executor and collector in order to work, so systemd's watchdog must
+    // detect their hangs.
     let others = ["zeta-bft-hand.service", "zeta-bft-lookout.service"].map(Unit::read);
     for unit in warden_and_agent().into_iter().chain(others) {
         unit.is("WatchdogSignal", "SIGKILL");

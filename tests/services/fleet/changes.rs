@@ -116,7 +116,8 @@ pub fn nodes_follow_the_signed_list_and_etcd_can_neither_forge_it_nor_roll_it_ba
     let ran = fleet.admin.run(&["fleet", "renew", fleet.admin.file("old").to_str().unwrap()]);
     assert!(ran.code == 1 && ran.text.contains("changed from a newer copy"), "{ran:?}");
 
-    // Create a second fleet whose CA has the same name and whose node list has a higher serial number.
+    // Create a second fleet to get a node list that node `a` must reject. The list has a higher serial number, but is
+    // signed by a different CA with the same name.
     fleet.admin.ask(&["fleet", "init", fleet.admin.file("other").to_str().unwrap(), "--member", "a=127.0.0.2"]);
     let ignored = |words: &str| a.read("log").matches(words).count();
     for (value, words) in [

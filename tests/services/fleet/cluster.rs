@@ -30,8 +30,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes a, b and c, and waits until the fleet is healthy. Each of `addresses` makes the next node an
-    /// etcd member at that address.
+    /// Starts the nodes a, b and c, and waits until the fleet is healthy. `addresses` are the etcd addresses of a, b
+    /// and c, in that order. A node without an address runs no etcd member.
     pub fn start(addresses: &[&str]) -> Self {
         Self::start_with(PROGRAM.as_ref(), addresses)
     }
@@ -63,8 +63,8 @@ impl Cluster {
         ran.text
     }
 
-    /// Runs a command that changes the fleet. Checks the output instead of the exit code, because the command fails if
-    /// a busy node confirms the change too late.
+    /// Runs a command that changes the fleet. Checks the output instead of the exit code: if a busy node is slow to
+    /// confirm, the command exits with an error although it made the change.
     #[track_caller]
     pub fn change(&self, command: &str, args: &[&str]) -> String {
         let ran = self.run(command, args);

@@ -83,7 +83,8 @@ pub fn with_only_endpoints_set_the_fleet_view_trusts_only_enrolled_nodes() {
     assert!(ran.code == 1 && ran.text.contains("no repair on this node is waiting"), "{ran:?}");
     let _watch = Process::spawn(a.command().args(["fleet", "--json", "--watch"]), &a.file("watched"));
 
-    // Start node b with a fleet process but no warden. Once b is enrolled, it must be shown as lost.
+    // Start node b with a fleet process but no warden. Once node a has enrolled b's key, `zeta-bft fleet` must show b's
+    // health as `lost`.
     let mut b = Node::new("b", &etcd.table("interval = \"1s\""));
     b.start(&["fleet", "serve"]);
     wait_until("b is listed", || a.sees("b")["health"] == "unverified");

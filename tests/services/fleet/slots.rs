@@ -63,8 +63,8 @@ pub fn a_slot_survives_restarts_an_unknown_outcome_compaction_and_a_restore() {
     stays_true(6, "a keeps the slot", || b.restarts() == 0);
     assert!(holds(&b, &["a"]));
 
-    // Pause node b while etcd is restored. On a slow machine, b could otherwise reconnect long before node a and take
-    // the repair slot.
+    // Node a holds the fleet's repair slot, and must take it again after etcd is restored from an older snapshot. Pause
+    // node b meanwhile. On a slow machine, b could otherwise reconnect long before a and take the slot.
     let waiting = b.node.process.as_ref().unwrap().pid();
     signal(waiting, Signal::STOP);
     etcd.restore_snapshot();

@@ -14,8 +14,8 @@ use zeta_bft::wire::v1::inspect_service_server::{InspectService, InspectServiceS
 pub struct State {
     pub failing: bool,
     pub wants_slot: bool,
-    /// How often the stub used a repair slot to restart k3s. A restart does not fix k3s until the test clears
-    /// `failing`.
+    /// How many times this stub warden has used a repair slot to restart k3s. The simulated k3s keeps failing after a
+    /// restart, until the test clears `failing`.
     pub restarts: u64,
     pub blocker: String,
     pub alerts: Vec<v1::FleetAlert>,

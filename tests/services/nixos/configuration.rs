@@ -266,9 +266,9 @@ fn every_node_toml_key_has_a_nix_option() {
     };
     let of_subjects = written(&["subjects", "k3s"]);
     let of_preset = written(&["personas", "alexa"]);
-    // Each row has TOML with an unknown key in one table, that table's path, and the keys that this test exempts. `uid`
-    // and the ports are exempt because the module sets them through `user` and `[metrics]`. Users, units, the fleet and
-    // guard posts have their own tests.
+    // Each row checks one config table. It gives TOML with an unknown key (so that the error lists the valid keys), the
+    // table's path, and the keys to exempt. `uid` and the ports are exempt because the module sets them through `user`
+    // and `[metrics]`. Users, units, the fleet and guard posts have their own tests.
     for (invalid, path, otherwise) in [
         ("zzz = 1", &[][..], &["allow_shared_uid", "fleet", "model_lines", "posts"][..]),
         (
@@ -284,10 +284,11 @@ fn every_node_toml_key_has_a_nix_option() {
         ("[tcp.otto]\nzzz = 1", &["tcp", "otto"], &[]),
     ] {
         let mut missing: Vec<_> = known(invalid).difference(&written(path)).cloned().collect();
-        // No single subject can have every key, so accept a key that is set on the k3s subject instead of `tunnel`.
+        // Some keys apply only to one kind of subject. So a key that the example subject `tunnel` lacks is accepted if
+        // the `k3s` subject sets it.
         missing.retain(|name| path[..] != ["subjects", "tunnel"] || !of_subjects.contains(name));
-        // Accept a key that is set on alexa instead of otto, because one persona cannot have both a preset and
-        // `command`.
+        // One persona cannot have both a preset and `command`, so the example spreads the keys over otto and alexa.
+        // Accept a key that either of them sets.
         missing.retain(|name| path[..] != ["personas", "otto"] || !of_preset.contains(name));
         let missing: Vec<_> = missing.iter().filter(|name| !otherwise.contains(&name.as_str())).collect();
         assert!(missing.is_empty(), "{path:?}: the module, or the example of this test, has no {missing:?}");

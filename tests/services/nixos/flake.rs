@@ -13,9 +13,9 @@ tests! {
 /// The Rust version in nixos-25.11, which is too old to build zeta-bft.
 const OLD_RUST: &str = "1.91.1";
 
-/// A Nix module that imports the node configuration from the flake's VM test. Both flake inputs are stubs, and only
-/// `nixpkgs-rust` can build the package. That stub sets the package's store path to `/nix/store/from-flake`, which the
-/// test looks for.
+/// A Nix module that imports the node configuration from the flake's VM test. The flake's inputs, `nixpkgs` and
+/// `nixpkgs-rust`, are stubs. Only the second can build the package, and it uses the store path
+/// `/nix/store/from-flake`. That path shows the test that the package came from the flake.
 const VM_NODE: &str = r#"{ lib, pkgs, ... }:
 let
   input = packages: { inherit lib; legacyPackages.x86_64-linux = packages; };

@@ -256,8 +256,8 @@ fn a_committee_that_gets_worse_ends_the_rollout() {
         let silence = format!("mkdir \"$NODE/unheard\"; touch \"$NODE/unheard/{unheard}\"\n");
         node.write(&format!("{}/on-restart", AGENTS[0]), &silence);
         ended(&node.roll_out(), "an agent stopped reporting");
-        // Run the rollout again, which must fail too. It may restart otto's agent only if lior's agent, already
-        // restarted, still reports.
+        // The first rollout failed after restarting lior's agent. A second one must fail too. If lior's agent is the
+        // silent one, it must restart nothing more. If otto's is, it restarts that agent and then fails.
         ended(
             &node.roll_out(),
             if unheard == "lior" { "does not report to the warden" } else { "an agent stopped reporting" },
@@ -331,8 +331,8 @@ fn a_wrapper_is_restarted_between_two_ticks_only() {
     assert_eq!(node.restarted(), order, "whoever is between two ticks is next");
 }
 
-/// A tick can start after the script has found the wrapper idle, while the script checks the committee's health. That
-/// check is slow if the committee is degraded, for example by a quota.
+/// The rollout script finds the wrapper idle, checks the committee's health, and then restarts the wrapper. A tick can
+/// start during the health check, which is slow if the committee is degraded, for example by an exhausted quota.
 fn a_tick_that_starts_after_the_first_check_is_not_interrupted() {
     let node = Node::new();
     node.write("quorum", "1");
@@ -379,7 +379,8 @@ fn an_endless_tick_does_not_block_other_wrappers_restarts() {
 
 fn a_unit_that_fails_during_the_rollout_is_left_alone() {
     let node = Node::new();
-    // otto's wrapper fails after it was seen running, while the script waits for the committee.
+    // Make otto's wrapper fail midway: the rollout script has already seen it running, and is waiting for the
+    // committee.
     let fails = "if [ -e \"$NODE/curl-log\" ]; then rm -f \"$NODE/zeta-otto.service/pid\"; fi\n";
     node.program("zeta-bft", &ZETA.replace("for name", &format!("{fails}for name")));
     let output = node.roll_out();

@@ -73,9 +73,10 @@ fn differs(file: &str, key: &str) -> bool {
     match key {
         // On NixOS these settings contain store paths. They are checked separately.
         "ExecStart" | "ExecStopPost" | "ExecPaths" | "ReadOnlyPaths" => true,
-        // NixOS has no /usr that a repair step could install into.
+        // On Debian, a repair step may install files under /usr. NixOS has no such directory to make writable.
         "ReadWritePaths" => file == "zeta-bft-rung@.service",
-        // The module adds `ZETA_BFT_GENERATION`, and a persona's PATH.
+        // The NixOS module adds `ZETA_BFT_GENERATION` and, for a persona, `PATH`. The units listed here get neither, so
+        // their environment must match Debian's.
         "Environment" => !["rung@", "runbook@", "page@", "lookout", "checks"].iter().any(|plain| file.contains(plain)),
         _ => false,
     }
@@ -186,7 +187,8 @@ fn users_and_directories_match_the_package() {
         lines("sysusers.d/zeta-bft.conf").into_iter().partition(|line| line[0] == "u");
     let names: BTreeSet<_> = theirs.iter().map(|line| line[1].as_str()).collect();
     assert_eq!(users.keys().map(String::as_str).collect::<BTreeSet<_>>(), names);
-    // Each user has its own group. The remaining lines must declare shared groups, such as the one for the agents.
+    // A `u` line in sysusers.d declares a user and its own group. All other lines must be `g` lines, which declare
+    // shared groups such as the agents'.
     assert!(alone.iter().all(|line| line[0] == "g"), "{alone:?}");
     assert_eq!(groups, names.into_iter().chain(alone.iter().map(|line| line[1].as_str())).collect());
     for line in &theirs {
@@ -272,8 +274,8 @@ fn the_setup_unit_runs_once_before_the_daemons() {
     ] {
         assert!(before.contains(&unit), "{before:?}");
     }
-    // Every service that these units pull in must also wait for the setup unit. A unit that starts before the roster
-    // exists would be skipped for the whole first boot.
+    // Every service that these units pull in must also wait for the setup unit, which creates the roster. Without a
+    // roster systemd skips the service, and does not try again during that boot.
     for unit in &before {
         let name = unit.trim_end_matches(".service");
         let (service, instance) = name.find('@').map_or((name, ""), |at| name.split_at(at + 1));
@@ -356,8 +358,8 @@ fn the_rollout_knows_every_wrappers_scrape_address() {
             assert_eq!(rest.next(), Some(name.as_str()));
             let address = |port: u16| format!("{on_loopback}:{port}");
             assert_eq!(rest.next(), Some(&*address(persona.wrapper_metrics.port())), "{first}");
-            // Expect the ports of all five personas as candidates. A running wrapper may be on any of them, because it
-            // keeps its port when other personas are added or removed.
+            // The remaining fields are other addresses to try, and must list the ports of all five personas. A running
+            // wrapper may be on any of them, because it keeps its old port when personas are added or removed.
             let port = first.rsplit_once(':').unwrap().1.parse::<u16>().unwrap();
             let all: BTreeSet<_> = (port..port + 5).map(address).collect();
             assert!(rest.all(|at| all.contains(at)) && word.split(',').count() == 4 + all.len(), "{word}");

@@ -6,8 +6,8 @@ use crate::{QUOTA, start, write};
 use serde_json::json;
 
 const SPOOL: &str = "state/warden/pages.json";
-/// A page spool with one unresolved guard-post page, as a node would have after `[posts]` is removed from its
-/// configuration.
+/// The warden's saved pages (`pages.json`), with one unresolved page about guard posts. Such a page is left over when
+/// `[posts]` is removed from the configuration.
 const OPEN_PAGE: &str = r#"{"version":1,"alerts":[{"topic":{"cause":"few_vendors","subject":null,"reason":null},"text":"two vendors","started_ms":5,"ended_ms":null}],"queue":[]}"#;
 
 fn undelivered(node: &Node, count: u32) -> bool {
@@ -74,7 +74,8 @@ pub fn pages_and_resolved_notices_are_sent_despite_a_broken_spool() {
     write(&node, "etc/node.toml", &config);
     write(&node, "etc/keys/page-command-token", "t0ken");
     write(&node, SPOOL, "{\"version\":1,\"alerts\":[");
-    // Make every write of the spool fail, by putting a directory in the place of its temporary file.
+    // Make every write of the spool (the file of undelivered pages) fail, by putting a directory in the place of its
+    // temporary file.
     std::fs::create_dir(node.file("state/warden/pages.json.new")).unwrap();
     node.start_committee();
     write(&node, "error", QUOTA);

@@ -21,8 +21,8 @@ use node::Node;
 use prerequisites::Unavailable;
 use std::process::ExitCode;
 
-/// Starts a node with `keys` added to `[page]`. The page command writes to the file `pages`. otto's ticks fail with the
-/// text of the file `error`.
+/// Starts a node with the TOML text `keys` added to its `[page]` table. Pages are written to the file `pages`. To make
+/// otto's ticks fail, write an error message to the file `error`.
 fn start(keys: &str) -> Node {
     start_in("act", keys)
 }

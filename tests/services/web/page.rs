@@ -91,8 +91,8 @@ pub fn the_page_follows_a_committee_and_never_shows_old_data_as_healthy() {
     browser.await_text("#problems article.error:first-child", "otto: failing");
     assert_fits_a_phone(browser, "none-works-phone");
 
-    // Stop the agent that serves the page, which must then show its data as stale. The hold from above keeps the warden
-    // from replacing the agent.
+    // Suspend the agent that serves the status page. The page must then mark its data as stale. The hold placed above
+    // keeps the warden from restarting the agent.
     let agent = Stopped::new(pid(&node, "lior/agent"));
     browser.await_text("#summary", "No current data");
     assert_eq!(green_elements(browser), 0);
@@ -131,7 +131,7 @@ pub fn the_page_shows_the_posts_and_the_fleet() {
     browser.screenshot("posts-and-fleet");
     assert_fits_a_phone(browser, "posts-and-fleet-phone");
 
-    // Only `fleet release` ends a fleet hold, so the page must not suggest `release --all`.
+    // Only `fleet release` ends a fleet hold, so the status page must not suggest `release --all`.
     browser.await_text("#problems", "zeta-bft fleet release");
     assert!(!browser.text("#problems").contains("release --all"));
     node.run(&["fleet", "release"]);

@@ -30,7 +30,7 @@ pub enum Request {
     UnitOf { pid: u32 },
     /// Acts on a unit. Only the warden may send it.
     Act(ActOrder),
-    /// Sends a page. Only the warden may send it.
+    /// Asks for a page to be delivered to the operator. Only the warden may make this request.
     Page(Page),
 }
 
@@ -67,7 +67,7 @@ pub enum ActionOrder {
     CopyAside {
         path: String,
     },
-    /// Does nothing: the warden sends the page itself.
+    /// A ladder step that pages the operator. There is nothing to execute, because the warden sends the page itself.
     Page,
 }
 

@@ -17,7 +17,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) fn from_inputs(inputs: &Inputs) -> Result<PageSettings, ConfigError> {
     let Some(header) = inputs.get(|file| &file.page) else { return Ok(PageSettings::default()) };
     let table = inputs.table(|file| Some(file.page.as_ref()?.get_ref()));
-    // For backward compatibility, ignore `limit` if a later file sets `command`.
+    // A file that sets the page `command` also discards any timeout (`limit`) from earlier files. This is kept for
+    // backward compatibility.
     let command_file = table.get(|p| &p.command).and_then(|argv| inputs.file_index(&argv.place));
     let written = table.get(|p| &p.limit).filter(|limit| inputs.file_index(&limit.place) >= command_file);
     let (has_limit, limit) = (written.is_some(), command_limit(written, COMMAND_LIMIT)?);

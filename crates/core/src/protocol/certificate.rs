@@ -276,8 +276,8 @@ pub struct CheckedReceipt {
 }
 
 impl CheckedReceipt {
-    /// The verified certificate. Only INTENT and WOULD_ACT receipts have one, and not those for a runbook's undo or for
-    /// a runbook that the operator ordered.
+    /// The verified certificate, which only INTENT and WOULD_ACT receipts have. Even for those, it is `None` if the
+    /// action is a runbook's undo or a runbook that the operator ordered.
     pub fn certificate(&self) -> Option<&CheckedCertificate> {
         self.certificate.as_ref()
     }
@@ -315,7 +315,8 @@ pub fn check_receipt(
         ReceiptKind::Outcome => receipt.outcome.is_some(),
         ReceiptKind::Abort | ReceiptKind::WouldAct => true,
     };
-    // An UNCONFIRMED outcome can be a second OUTCOME receipt for the same repair, so it need not refer to an INTENT.
+    // A receipt that ends a repair must refer to the INTENT receipt that began it. An UNCONFIRMED outcome is exempt,
+    // because it can follow an earlier OUTCOME that already ended the repair.
     let is_follow_up = receipt.kind == ReceiptKind::Outcome && receipt.outcome == Some(Outcome::Unconfirmed);
     let shape = [
         (receipt.certificate.is_some() == authorises, "certificate"),

@@ -11,8 +11,8 @@ use std::time::Duration;
 /// A scheduler sample of a process's main thread, which is the thread that answers challenges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CpuReading {
-    /// The thread's state. Read it before `ran` and `waited`, so that if the thread is found asleep, `waited` already
-    /// includes its last wait for a CPU.
+    /// The thread's scheduler state. Sample it before `ran` and `waited`. The kernel counts a wait for a CPU only when
+    /// the wait ends, so this order ensures that `waited` is up to date for a sleeping thread.
     pub standing: Standing,
     /// CPU time so far.
     pub ran: Duration,
@@ -25,7 +25,7 @@ pub struct CpuReading {
 pub enum Standing {
     /// The thread is sleeping, stopped by a signal, or has exited. It is not waiting for a CPU, disk or memory.
     Still,
-    /// The thread is running or waiting for a CPU. Only `ran` and `waited` can tell these cases apart.
+    /// The thread is running or waiting for a CPU. To tell which, see how `ran` and `waited` in [`CpuReading`] change.
     Runnable,
     /// In uninterruptible sleep, waiting for disk or memory.
     Blocked,
@@ -35,8 +35,8 @@ pub enum Standing {
 /// Why a process could not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kept {
-    /// The process waited for a CPU for at least half the time between the samples, or is runnable but ran for less
-    /// than half of it.
+    /// The process got too little CPU time between the two samples. Either it waited for a CPU for at least half of
+    /// that period, or it is runnable but ran for less than half.
     Starved,
     /// The process is waiting for disk or memory.
     Blocked,

@@ -42,7 +42,8 @@ pub enum Phase {
     Closing {
         /// The record's journal position.
         record: u64,
-        /// Whether the record is an ABORT. If so, the next state is Suspect instead of Settling.
+        /// Whether the repair was aborted. If so, the subject returns to `Suspect` for a new vote, instead of entering
+        /// `Settling` to see whether the repair helped.
         aborted: bool,
     },
 }
@@ -70,7 +71,8 @@ pub struct Acting {
     pub slot_until: Timestamp,
     /// When the repair was charged to the budgets, measured as uptime summed over all boots.
     pub charged_at: Duration,
-    /// The executor's output, set once the executor has replied. systemd may report the new process only later.
+    /// The executor's output; `None` until it replies. The action may still be under way after that, because systemd
+    /// can report the new process later.
     pub output: Option<String>,
 }
 
@@ -92,8 +94,8 @@ pub struct Certified {
     pub at: Timestamp,
     /// Increases with each confirmed fault on this node, so that the faults can be ordered.
     pub order: u64,
-    /// Position in the queue for a repair slot (the slots limit concurrent repairs), or `None` if not queued. Each
-    /// vendor has at most one subject in the queue.
+    /// Only a limited number of repairs may run at once. This is the subject's position in the queue for its turn, or
+    /// `None` if it is not queued. Each vendor has at most one subject in the queue.
     pub place: Option<u64>,
     /// For BROKEN, the nonce of the challenge (the warden's request to check again) that the voters answered. Only
     /// votes with this nonce count.
@@ -158,10 +160,11 @@ pub enum State {
         before: Incarnation,
         class: FaultClass,
         action: ActionKind,
-        /// Until this time the repair counts against the limit on concurrent repairs, and the warden waits for a
-        /// pending start job. The wait for a stop job has no deadline.
+        /// Until this time the repair counts against the limit on concurrent repairs. It is also the deadline for a
+        /// pending systemd job that starts the unit. A job that stops the unit is awaited without a deadline.
         until: Timestamp,
-        /// Set once the outcome is known: the journal position of the pending OUTCOME record, and the outcome.
+        /// The OUTCOME record that ends this repair and is still being written, as (journal position, outcome). `None`
+        /// until the outcome is known.
         closing: Option<(u64, Outcome)>,
     },
     /// Repairs are paused because every repair step has failed or the repair budget is used up.
@@ -171,7 +174,8 @@ pub enum State {
 }
 
 impl State {
-    /// The state's name. Status views may show Held or Frozen instead while repairs are paused.
+    /// The state's name. While repairs are paused, status views may show [`StateName::Held`] or [`StateName::Frozen`]
+    /// (the host itself may be at fault) instead.
     pub const fn name(&self) -> StateName {
         match self {
             Self::Healthy => StateName::Healthy,
@@ -194,8 +198,8 @@ impl State {
         matches!(self, Self::Acting(_) | Self::Reconciling { .. })
     }
 
-    /// Whether the subject is healthy or still waiting for a repair to start. A hold, an operator's stop or a restart
-    /// of the unit may cancel such a state.
+    /// Whether the subject is healthy, or has a suspected fault whose repair has not started yet. In these states, a
+    /// hold, an operator's stop or a restart of the unit can still call off the repair.
     pub const fn is_open(&self) -> bool {
         matches!(
             self,
@@ -260,7 +264,7 @@ pub struct Asked {
     pub episode: EpisodeId,
     pub class: FaultClass,
     pub rung: Rung,
-    /// When the wait for approval ended. During the wait, when it began.
+    /// First set to the time of the request, and updated when the wait for approval ends.
     pub until: Timestamp,
 }
 
@@ -293,8 +297,8 @@ pub struct Accused {
     pub fruitless: Option<(Fruitless, Timestamp, u32)>,
     /// The total time reported down.
     pub lasted: Duration,
-    /// The part of `lasted` in which the reported fault was something other than failing ticks. Counted separately
-    /// because failing ticks page later: their repair must wait for the running tick to end.
+    /// The part of `lasted` in which the reported fault was something other than failing ticks. This time leads to a
+    /// page sooner. Failing ticks are given longer, because their repair must wait for the running tick to end.
     pub at_once: Duration,
     /// When the subject was last reported down.
     pub until: Timestamp,
@@ -327,7 +331,8 @@ pub struct Subject {
     pub approved: Option<Approved>,
     /// Whether a repair was started in this episode. If so, the next fault after recovery gets a new episode ID.
     pub acted: bool,
-    /// A repair step for BROKEN whose effect is still unknown, because the subject hung before its next tick ended.
+    /// The step that last ran to repair a BROKEN fault, if it is still unknown whether it helped. This happens when the
+    /// subject hangs before its next tick ends.
     pub unjudged: Option<Rung>,
     /// The last request for approval.
     pub asked: Option<Asked>,

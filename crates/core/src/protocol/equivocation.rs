@@ -78,8 +78,8 @@ pub enum Observed {
     Conflict(Box<EquivocationProof>),
 }
 
-/// Payloads are compressed (see `packing`) only once the window holds this many statements. Below that, the saving is
-/// not worthwhile.
+/// Compression of stored payloads (see `packing`) starts once the history holds this many statements. With fewer, it
+/// saves too little memory.
 const PACK_FROM: usize = 32;
 
 /// An [`Envelope`] with a packed payload.
@@ -151,7 +151,8 @@ impl StatementWindow {
         &self.session
     }
 
-    /// The newest session with this key, from the agent's current process or an earlier process that is still stored.
+    /// Finds the newest session that uses `session_key`. Searches the agent's current session and the sessions kept
+    /// from before it restarted.
     pub fn session_under(&self, session_key: &PublicKey) -> Option<&VerifiedSession> {
         self.runs(session_key).next().map(|(_, session)| session)
     }
@@ -194,8 +195,8 @@ impl StatementWindow {
         self.bytes = self.kept.values().map(|stored| stored.bytes).sum();
     }
 
-    /// Verifies a statement with the current session's key. The header must match the session, and must not name a
-    /// later session number.
+    /// Verifies a statement with the current session's key, and checks its header against that session. The header may
+    /// name an earlier session number, because sessions can share a key, but not a later one.
     pub fn open<C: Codec<Heartbeat> + Codec<Vote>>(
         &self,
         envelope: &Envelope,
@@ -209,7 +210,7 @@ impl StatementWindow {
     }
 
     /// Like [`Self::open`], but also accepts the keys of the agent's earlier processes, and any session number. Use the
-    /// result only to look for conflicts.
+    /// result only to detect equivocation.
     ///
     /// The session number does not matter, because all sessions of a key share one series of sequence numbers. The
     /// sender may also know of a session that we have not seen.
@@ -301,7 +302,8 @@ impl StatementWindow {
         self.kept.iter().map(|((_, seq), stored)| (stored.key, *seq))
     }
 
-    /// A stored statement, if it is still in the window. The unpacked copy is cached until the statement is dropped.
+    /// Returns a stored statement, or `None` if the window does not hold it. Statements are stored in compact form, so
+    /// the first call rebuilds the envelope and caches it until the statement is evicted.
     pub fn get(&self, session_key: &PublicKey, seq: u64) -> Option<&Envelope> {
         self.find(session_key, seq).map(|stored| &**stored.unpacked.get_or_init(|| Box::new(stored.envelope())))
     }
@@ -315,7 +317,8 @@ impl StatementWindow {
         self.find(session_key, seq).is_some()
     }
 
-    /// Hashes the state that affects future behaviour: the session and the stored statements.
+    /// Hashes the session and the stored statements, so that the model checker can recognise states that will behave
+    /// alike.
     pub(super) fn hash_future(&self, into: &mut impl std::hash::Hasher) {
         use std::hash::Hash as _;
         (self.session.incarnation, self.session.session_key, self.floor).hash(into);
@@ -324,8 +327,8 @@ impl StatementWindow {
         }
     }
 
-    /// Whether a digest reported by a peer differs from that of the stored statement. If so, the caller should fetch
-    /// the peer's copy.
+    /// Whether a peer reports a different digest for a statement that is also stored here. That suggests equivocation,
+    /// so the caller should fetch the peer's copy as proof.
     pub fn contradicts(&self, head: &Head) -> bool {
         self.find(&head.session_key, head.seq).is_some_and(|stored| stored.digest != head.digest)
     }

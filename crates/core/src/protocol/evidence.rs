@@ -40,7 +40,8 @@ pub struct Attestation {
     pub observation: Digest,
     /// When the agent made the observation. The fault itself may have begun earlier.
     pub observed_at: Timestamp,
-    /// For ENVIRONMENT, the Unix time in seconds at which the vendor allows work again. For BROKEN, see [`ON_TRIAL`].
+    /// For ENVIRONMENT, the Unix time in seconds at which the vendor allows work again. For BROKEN it is a flag, not a
+    /// time: [`ON_TRIAL`] means that the CLI has changed since its last successful tick.
     pub resume_at: Option<u64>,
 }
 
@@ -90,7 +91,8 @@ pub struct TickEnd {
     /// `None` for a successful tick, otherwise BROKEN or ENVIRONMENT.
     pub fault: Option<FaultClass>,
     pub reason: Reason,
-    /// For ENVIRONMENT, the Unix time in seconds at which work can resume, if known. For BROKEN, see [`ON_TRIAL`].
+    /// For an ENVIRONMENT fault, the Unix time in seconds at which work can resume, if known. A BROKEN fault reuses
+    /// this field as a flag: the value [`ON_TRIAL`] means that a rollback of the CLI may help.
     pub resume_at: Option<u64>,
 }
 

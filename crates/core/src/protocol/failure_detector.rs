@@ -106,7 +106,7 @@ impl HangDetector {
         self.due = self.next_due(now);
     }
 
-    /// When the next heartbeat is due; `None` for pings.
+    /// When the next heartbeat is due. `None` for a process that is pinged instead of sending heartbeats.
     fn next_due(&self, now: Timestamp) -> Option<Timestamp> {
         (self.source == Source::Heartbeats).then_some(now + self.every)
     }
@@ -216,8 +216,8 @@ impl Lateness {
 pub struct SelfHealth {
     score: u32,
     lowered_at: Timestamp,
-    /// A leaky bucket of recent late timers, as of `lowered_at`. Each late timer adds `STRAIN`, and elapsed time is
-    /// subtracted.
+    /// Measures how often timers have been late recently, as a leaky bucket. Each late timer adds `STRAIN`, and the
+    /// value drains as time passes. Last updated at `lowered_at`.
     strain: Duration,
 }
 
@@ -234,8 +234,8 @@ impl SelfHealth {
     /// The amount that one late timer adds to `strain`. It is chosen so that three late timers in a row exceed `SLOW`,
     /// but a single stall does not.
     const STRAIN: Duration = Duration::from_secs(4);
-    /// The observing agent counts as slow while `strain` exceeds this value. Because `strain` is capped at twice this
-    /// value, the agent recovers within this time once its timers are punctual.
+    /// The agent counts as slow while `strain`, a penalty for late timers, exceeds this value. `strain` drains in real
+    /// time and is capped at `2 * SLOW`, so recovery takes at most `SLOW` once timers are punctual again.
     const SLOW: Duration = Duration::from_secs(10);
     /// The score cannot fall below this value while the agent counts as slow, which keeps its timeouts long.
     const SLOW_SCORE: u32 = 2;
@@ -246,8 +246,8 @@ impl SelfHealth {
         if late > Self::LATE {
             let raise = if late > Self::LATE * 2 { 2 } else { 1 };
             self.score = (self.score + raise).min(Self::LIMIT);
-            // Add strain only once for several timers that the same stall delayed. Elapsed time reduces the strain,
-            // except for the time spent stalled.
+            // One stall can delay several timers, which then fire together. Only the first adds to `strain`. Before
+            // adding, drain `strain` by the time that has passed, not counting the stall.
             if passed > Self::LATE {
                 let left = self.strain.saturating_sub(passed.saturating_sub(late));
                 self.strain = (left + Self::STRAIN).min(Self::SLOW * 2);

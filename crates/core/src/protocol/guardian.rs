@@ -71,7 +71,8 @@ pub enum GuardianInput {
     WardenLost,
     /// The warden's answer to the session request.
     SessionOpened(Envelope),
-    /// The warden sent an episode, a receipt, or its copy of an agent's heartbeat or vote to check for equivocation.
+    /// A signed message from the warden: an episode, a receipt, or a copy of an agent's heartbeat or vote. Copies are
+    /// sent so that this agent can check them for equivocation.
     FromWarden(Envelope),
     /// A session, heartbeat or vote received directly from a peer.
     FromPeer {
@@ -190,7 +191,7 @@ pub enum GuardianEvent {
     },
     /// The warden published a new episode or episode state.
     EpisodeChanged { subject: SubjectName, state: StateName },
-    /// This agent currently cannot vote. With `self_unwell`, it can still vote on crashes.
+    /// This agent currently cannot vote. One exception: if `reason` is `self_unwell`, it still votes on crashes.
     Abstains {
         /// One of `policy_mismatch`, `roster_mismatch`, `no_session` or `self_unwell` (the agent is overloaded).
         reason: &'static str,
@@ -217,7 +218,8 @@ struct Published {
 
 pub struct Guardian<C: StatementCodec> {
     config: Arc<GuardianConfig<C>>,
-    /// Always `Some` with a validated roster. If it were `None`, all of the warden's statements would be rejected.
+    /// The warden's public key, from the roster. `None` if the key is invalid, which roster validation rules out. With
+    /// `None`, every statement from the warden is rejected.
     warden_key: Option<VerifyingKey>,
     link: Link,
     session: Option<VerifiedSession>,
@@ -377,8 +379,9 @@ impl<C: StatementCodec> Guardian<C> {
         self.observations.get_mut(subject).map(update)
     }
 
-    /// Measures how late this agent is, so that its own delay does not count as a subject's silence. A long stall
-    /// starts a grace period for every subject.
+    /// Measures how late this agent's own timer fired, so that a delay here is not mistaken for a hung subject. A short
+    /// delay is subtracted from the time that each subject has been silent. A long one starts a grace period for every
+    /// subject.
     fn notice_own_lateness(&mut self, now: Timestamp) {
         // Lateness can be measured only once the deadline has passed.
         let Some(late) = self.due.and_then(|due| due.age_at(now)) else { return };
@@ -401,9 +404,9 @@ impl<C: StatementCodec> Guardian<C> {
         for seen in self.observations.values_mut() {
             let was_down = seen.attestation().verdict == Verdict::Down;
             if seen.update_verdict(now, &self.health, &self.config.policy.timing) {
-                // While this agent is slow, report only changes to or from DOWN at once. Each of its stalls turns
-                // verdicts from UP to UNKNOWN and back, and sending a heartbeat for each change would cause another
-                // stall.
+                // While this agent is overloaded, only a change to or from DOWN triggers an immediate heartbeat. Each
+                // stall of the agent flips its verdicts from UP to UNKNOWN and back, and a heartbeat for each flip
+                // would cause another stall.
                 any |= !self.health.is_slow() || was_down || seen.attestation().verdict == Verdict::Down;
                 out.push(GuardianEffect::Event(GuardianEvent::VerdictChanged(seen.attestation().clone())));
             }

@@ -72,11 +72,11 @@ pub struct Ledger {
     /// Whether every repair step has failed. Cleared by `zeta-bft release`, or once the subject has run healthily for
     /// `ladder_reset`.
     pub exhausted: bool,
-    /// When the healthy period that counts towards the next budget refill began, measured as uptime summed over all
-    /// boots.
+    /// The start of the current healthy period, which counts towards the next refill of the repair budget. The clock
+    /// used is the node's uptime, summed over all boots.
     active_from: Option<Duration>,
-    /// When the healthy period that counts towards a return to the first repair step began, measured as uptime summed
-    /// over all boots.
+    /// When the subject last became healthy, in node uptime summed over all boots. Once it has stayed healthy for
+    /// `ladder_reset`, the ladder returns to its first step.
     steady_from: Option<Duration>,
 }
 
@@ -158,7 +158,7 @@ impl Ledger {
     /// Refunds the repair charged at `charged_at`, after an ABORT. The budget never exceeds its capacity.
     pub fn give_back(&mut self, budget: &BudgetPolicy, charged_at: Duration) {
         self.tokens = self.tokens.saturating_add(1).min(budget.capacity);
-        // A charge from an earlier day is not part of today's count.
+        // Refund today's count only if the repair was charged today.
         if charged_at >= self.day_began {
             self.spent_today = self.spent_today.saturating_sub(1);
         }
@@ -199,15 +199,15 @@ impl Ledger {
         }
     }
 
-    /// Discards the healthy time counted towards a refill or a ladder reset, because the subject is stopped or
-    /// unhealthy.
+    /// Notes that the subject is stopped or unhealthy. The healthy time counted so far, towards refilling the repair
+    /// budget or resetting the ladder, is discarded.
     pub fn inactive(&mut self) {
         self.active_from = None;
         self.steady_from = None;
     }
 
-    /// Records that the subject is running and healthy. Returns true if that earned a repair back or reset the ladder.
-    /// The caller must then write the ledger to the journal.
+    /// Records that the subject is running and healthy. Enough healthy time adds one repair to its budget or resets its
+    /// ladder. Returns true if either happened; the caller must then write the ledger to the journal.
     pub fn active(&mut self, budget: &BudgetPolicy, timing: &Timing, accumulated: Duration) -> bool {
         let from = *self.active_from.get_or_insert(accumulated);
         let steady = *self.steady_from.get_or_insert(accumulated);
@@ -268,8 +268,8 @@ impl Ledger {
         self.begin_day(accumulated);
     }
 
-    /// Like [`Self::release`], but keeps the position in the ladder. A release grants an empty budget only one repair,
-    /// so resetting the ladder would repeat the first step after every release.
+    /// Like [`Self::release`], but keeps the position in the ladder. Once the budget is spent, each release allows only
+    /// one more repair. If it also reset the ladder, that repair would always be the first step.
     pub(crate) fn release_budget(&mut self, accumulated: Duration) {
         let position = (self.rung, self.tried);
         self.release(accumulated);

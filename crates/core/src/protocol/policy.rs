@@ -125,14 +125,15 @@ impl SubjectPolicy {
         reading == UnitReading::Running || (self.kind == SubjectKind::K3s && is_starting(unit, reading))
     }
 
-    /// The timing for this subject. A plain unit (not k3s or a persona) gets ten times the cool-down. Otherwise, with
-    /// the defaults, a one-minute outage of a dependency would use up the unit's repair budget.
+    /// The timing for this subject. A plain unit (not k3s or a persona) gets ten times the cool-down. With the normal
+    /// default, a one-minute outage of something that the unit depends on would use up its repair budget.
     pub fn paced(&self, timing: &Timing) -> Timing {
         let cool_down = if self.kind == SubjectKind::Unit { timing.cool_down * 10 } else { timing.cool_down };
         Timing { cool_down: cool_down.min(timing.cool_down_max), ..*timing }
     }
 
-    /// Whether the attestation shows that the subject works. A persona needs a successful tick.
+    /// Whether the attestation shows that the subject works. An UP verdict is enough, except for a persona, which also
+    /// needs a successful tick.
     pub fn says_it_works(&self, word: &Attestation) -> bool {
         word.verdict == Verdict::Up && (word.reason == Reason::TickOk || !matches!(self.kind, SubjectKind::Wrapper(_)))
     }
@@ -183,7 +184,8 @@ pub struct Timing {
     pub resume_grace: Duration,
     /// Consecutive BROKEN ticks before an agent reports the persona as BROKEN.
     pub broken_ticks: u32,
-    /// Time limit for a tick. It bounds how long a BROKEN repair waits for the running tick.
+    /// Time limit for a tick. The repair of a BROKEN persona waits for the running tick to end, so this also limits
+    /// that wait.
     pub tick_limit: Duration,
     pub crash: ClassTiming,
     pub hang: ClassTiming,
@@ -222,7 +224,8 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// The deadlines of a class on a kind of subject; `None` for classes that are never voted on.
+    /// The deadlines for handling a fault of this `class` on this `kind` of subject. `None` for fault classes that are
+    /// never voted on.
     pub const fn class(&self, class: FaultClass, kind: &SubjectKind) -> Option<&ClassTiming> {
         match (class, kind) {
             (FaultClass::Crash, _) => Some(&self.crash),

@@ -31,7 +31,7 @@ pub enum Record {
         reason: String,
         /// When the command was given, in seconds of Unix time.
         wall: u64,
-        /// The equivocations that the command forgives. Set only for a readmission.
+        /// Set only when the command readmits a quarantined agent: the equivocations that it forgives.
         forgiveness: Option<Forgiveness>,
     },
     /// The roster that applies to all later records.
@@ -40,18 +40,18 @@ pub enum Record {
     Head(Envelope),
 }
 
-/// The equivocations that `zeta-bft readmit` forgives. It forgives those from earlier sessions, unless they were signed
-/// by the agent process that is still running.
+/// Defines which equivocations no longer count after `zeta-bft readmit`: those from the agent's earlier sessions,
+/// except any signed with the key that it was using when readmitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Forgiveness {
     /// Statements from sessions before this one are forgiven.
     pub before: SessionIncarnation,
-    /// The session key that was proven to equivocate. Statements signed with this key are forgiven, but the key can
-    /// never open a session again.
+    /// The session key that was proven to equivocate. Its equivocations are forgiven, but it can never open a session
+    /// again.
     pub burnt: Option<PublicKey>,
-    /// The key that the agent is using when it is readmitted. No equivocation with this key is forgiven, even from an
-    /// earlier session. Otherwise a faulty agent could show its peers only that earlier session, and keep equivocating
-    /// unpunished.
+    /// The session key that the agent is using when it is readmitted. Equivocations with this key are never forgiven,
+    /// even in sessions older than `before`. Otherwise a faulty agent could keep signing under an old session with the
+    /// same key, and equivocate unpunished.
     pub answered: Option<PublicKey>,
 }
 

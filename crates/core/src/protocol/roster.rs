@@ -82,7 +82,7 @@ pub enum RosterError {
         f: u32,
         /// The smallest valid quorum, f+1.
         least: u32,
-        /// The largest valid quorum: one less than the number of vendors.
+        /// The largest valid quorum: the number of vendors minus one, because a vendor cannot vote on its own persona.
         most: u32,
     },
 }

@@ -59,7 +59,7 @@ impl Domain {
 
 fn signed_bytes(tag: &str, payload: &[u8]) -> Vec<u8> {
     let tag = tag.as_bytes();
-    // Tags are shorter than 128 bytes, so the varint is one byte.
+    // The tag is prefixed with its length as a varint. Tags are shorter than 128 bytes, so that prefix is one byte.
     let mut bytes = Vec::with_capacity(1 + tag.len() + payload.len());
     bytes.push(u8::try_from(tag.len()).expect("a tag is shorter than 128 bytes"));
     bytes.extend_from_slice(tag);
@@ -125,8 +125,8 @@ impl SigningKey {
         self.sign_tagged(domain.tag(), payload)
     }
 
-    /// Like [`Self::sign`], but with an explicit tag. New statement types use this, because adding a variant to the
-    /// public enum [`Domain`] would break the released API.
+    /// Like [`Self::sign`], but takes the domain-separation tag as a string. New statement types use this, because
+    /// adding a variant to the public enum [`Domain`] would break the released API.
     pub(crate) fn sign_tagged(&self, tag: &str, payload: &[u8]) -> [u8; 64] {
         self.0.sign(&signed_bytes(tag, payload)).to_bytes()
     }

@@ -109,8 +109,8 @@ pub struct Heartbeat {
     pub header: Header,
     /// One verdict per subject, ordered by name.
     pub attestations: Vec<Attestation>,
-    /// The agent's own health score; 0 is healthy. Each point lengthens the agent's timeouts, and at the limit the
-    /// agent stops reporting HANG and BROKEN.
+    /// How overloaded the sending agent is; 0 is healthy. A higher score lengthens its timeouts. At the highest score
+    /// it stops reporting HANG and BROKEN, so that it does not blame others for its own delays.
     pub health: u32,
     /// The digests of statements that the agent recently received from its peers. Receivers compare them to detect
     /// equivocation.
@@ -175,7 +175,8 @@ pub struct EpisodeStatement {
     pub round: Round,
     /// A new random value for each round, so that old votes cannot be replayed.
     pub nonce: Nonce,
-    /// A counter whose increase invalidates earlier HANG and BROKEN votes on personas; see [`SetEpoch`].
+    /// A counter that increases with every repair of a persona, quarantine and readmission. HANG and BROKEN votes on
+    /// personas stop counting when it does.
     pub set_epoch: SetEpoch,
     /// The invocation of the subject's unit that votes must name.
     pub incarnation: Incarnation,
@@ -323,7 +324,7 @@ pub struct Receipt {
     pub before: Incarnation,
     /// The unit invocation after the action, once known.
     pub after: Option<Incarnation>,
-    /// How the action ended; `None` in an INTENT.
+    /// How the action ended; `None` in the receipt for its start (INTENT).
     pub outcome: Option<Outcome>,
     /// Why the action aborted or failed, or the output of a `run` step. At most [`Receipt::MAX_DETAIL`] bytes.
     pub detail: String,

@@ -72,8 +72,8 @@ pub struct Round(pub u32);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Rung(pub u32);
 
-/// The *voter-set epoch*: a counter that increases with every repair of a persona, quarantine and readmission. Each
-/// increase invalidates earlier HANG and BROKEN votes on personas.
+/// The *voter-set epoch*: a counter that increases whenever a persona is repaired, or an agent is quarantined or
+/// readmitted. Each increase invalidates earlier HANG and BROKEN votes on personas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SetEpoch(pub u64);
 

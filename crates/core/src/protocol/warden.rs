@@ -189,8 +189,9 @@ impl<C: StatementCodec> Warden<C> {
             warden.remember_receipt(envelope);
         }
         if recovered.receipts.len() >= Recovered::RECEIPTS {
-            // The recovered list is full, so it may lack older receipts. Treat a missing receipt as proof of a journal
-            // rollback only if it is newer than the oldest listed receipt.
+            // If an agent holds a receipt that the warden does not know, the journal was rolled back. But the recovered
+            // list is at its size limit, so older receipts may just have been left out. Apply that check only from the
+            // oldest listed receipt on.
             warden.known_from = warden.known_receipts.front().map_or(0, |(seq, _)| *seq);
         }
         warden.recover_runbooks(&recovered);
@@ -307,7 +308,8 @@ impl<C: StatementCodec> Warden<C> {
         for name in names {
             let subject = self.subjects.get_mut(&name).expect("the name was just listed");
             subject.words.clear();
-            // Restart the healthy period, so that time spent suspended does not refill the budget or reset the ladder.
+            // Count the subject's healthy time from zero again, so that time spent suspended does not refill the budget
+            // or reset the ladder.
             subject.ledger.inactive();
             if subject.state.is_open() {
                 self.new_round(&name);
@@ -382,8 +384,8 @@ impl<C: StatementCodec> Warden<C> {
     /// Ends the episode after a successful repair.
     fn recover(&mut self, name: &SubjectName) {
         let subject = &self.subjects[name];
-        // After BROKEN, return to the first repair step only if the subject's work succeeds. Merely running is not
-        // enough.
+        // After a BROKEN fault, reset the ladder only if a quorum reports that the subject does its work again. A
+        // running process is not enough.
         if subject.state.class() == Some(FaultClass::Broken) && self.quorum_reports_working(subject) {
             self.subjects.get_mut(name).expect("it was just read").ledger.reset_ladder();
             self.journal_ledger(name);

@@ -17,8 +17,8 @@ use zeta_bft_net::keys;
 
 pub const ETCD_UNIT: &str = "zeta-bft-etcd.service";
 const ETCD_UNIT_TEXT: &str = include_str!("../../../../deploy/fleet/zeta-bft-etcd.service");
-/// The common name in every etcd member's certificate. Members accept peer traffic only from this name. No etcd user
-/// has this name.
+/// The common name in every etcd member's certificate. Members accept peer traffic only from this name. It is not the
+/// name of an etcd user, so the certificate grants no user's permissions.
 const MEMBER: &str = "zeta-bft-etcd";
 /// The bundle file that names the node the bundle is for, as `CLUSTER/NODE`.
 const OWNER: &str = "owner";
@@ -57,8 +57,8 @@ pub(super) fn enrolment(directory: &Path, plan: &Plan, leaving: Option<&str>) ->
     Ok(enrolment)
 }
 
-/// Writes the `authority` directory and every node's bundle, with a new serial number for the node list. Keys are kept
-/// and certificates are renewed.
+/// Writes the `authority` directory, and for each node the bundle of files that it needs to join the fleet. Existing
+/// keys are kept, certificates are renewed, and the node list gets a new serial number.
 pub fn write_all(directory: &Path, plan: &mut Plan) -> Result<Enrolment, SetupError> {
     let authority = authority(directory, plan)?;
     for node in plan.nodes.keys() {
@@ -69,7 +69,8 @@ pub fn write_all(directory: &Path, plan: &mut Plan) -> Result<Enrolment, SetupEr
             keys::save(&file, &keys::generate())?;
         }
     }
-    // Serials are based on the clock, so they still rise after the directory is restored from a backup.
+    // The serial number of the signed node list must always rise. Base it on the clock, so that it rises even after
+    // this directory is restored from a backup.
     plan.serial = plan.serial.saturating_add(1).max(clock::unix_ms());
     write(&plan::file(directory), &serde_json::to_string_pretty(plan).expect("a plan has a JSON form"), 0o600)?;
 
@@ -159,8 +160,8 @@ pub fn check_owner(bundle: &Path, owner: &str) -> Result<(), SetupError> {
     Ok(())
 }
 
-/// Installs a bundle on this node. `units` is the directory for etcd's unit; with `None`, the configuration and the
-/// unit are left to NixOS.
+/// Installs this node's fleet bundle: its keys, certificates and configuration. `units` is the directory for etcd's
+/// unit file. Pass `None` on NixOS, which installs the configuration and the unit itself.
 pub fn install(bundle: &Path, paths: &FleetPaths, units: Option<&Path>) -> Result<(), SetupError> {
     let (public, secrets, member_secrets) = (paths.public(), paths.secrets(), paths.0.keys().join("fleet-etcd"));
     let mut files = vec![
@@ -186,8 +187,8 @@ pub fn install(bundle: &Path, paths: &FleetPaths, units: Option<&Path>) -> Resul
     Ok(())
 }
 
-/// Deletes the files of a copied bundle, and the directory if it is then empty. Returns false and deletes nothing if
-/// `bundle` is the original in the directory that `fleet init` wrote.
+/// Deletes a copy of a bundle, the keys and configuration with which a node joins the fleet. The directory is removed
+/// if it is then empty. Returns false and deletes nothing if `bundle` is the original that `fleet init` wrote.
 pub fn delete_copy(bundle: &Path) -> Result<bool, SetupError> {
     if plan::file(&bundle.join("../..")).exists() {
         return Ok(false);

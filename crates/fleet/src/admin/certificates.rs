@@ -43,8 +43,8 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.extended_key_usages.extend(serves.then_some(ExtendedKeyUsagePurpose::ServerAuth));
-        // An etcd member's certificate lasts as long as the CA, because the fleet process cannot renew it: only root
-        // can replace that file.
+        // Only etcd members get a server certificate. It lasts as long as the CA, because the fleet process cannot
+        // renew it: only root can replace that file.
         limit(&mut params, Validity::lasting(if serves { CA_LIFE } else { LEAF_LIFE }));
         let certificate = params.signed_by(&key(&stem.with_extension("key"))?, &self.issuer)?;
         write(&stem.with_extension("crt"), &certificate.pem(), 0o600)

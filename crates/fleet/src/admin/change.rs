@@ -55,8 +55,8 @@ pub struct Done {
     pub still_held: Vec<Held>,
 }
 
-/// Applies `change` to the running fleet. `unlock` means that the operator has confirmed that the departing node is
-/// off.
+/// Applies `change` to the running fleet. With `unlock`, also frees any repair slot held by the node being removed. The
+/// operator must have made sure that this node is powered off.
 pub async fn apply(directory: &Path, change: &Change, unlock: bool) -> Result<Done, ChangeError> {
     let _lock = super::lock(directory)?;
     let before = Plan::read(directory)?;
@@ -97,8 +97,8 @@ pub async fn apply(directory: &Path, change: &Change, unlock: bool) -> Result<Do
     }
 
     if let Some(node) = &steps.departs {
-        // Delete the status key. If the node name is reused, the old machine must not be able to sign statuses or
-        // release slots under that name.
+        // Delete the departing node's signing key, so that a later node of the same name gets a new one. Otherwise the
+        // old machine could still sign statuses or release repair slots under that name.
         let key = bundle::directory_of(directory, node).join(STATUS_KEY);
         files::remove(&key).map_err(at(&key))?;
     }
@@ -119,7 +119,8 @@ pub async fn apply(directory: &Path, change: &Change, unlock: bool) -> Result<Do
     Ok(Done { steps, enrolment, store, unlocked, still_held })
 }
 
-/// Makes etcd's access rights, node list and certificates match the directory. Returns the nodes that lost access.
+/// Updates the access rights, node list and certificates in etcd to match `directory`, which `zeta-bft fleet init`
+/// created. Returns the nodes that lost access.
 pub async fn authorize(directory: &Path, plan: &Plan) -> Result<Vec<String>, ChangeError> {
     let mut store = plan.admin_store(directory);
     check_directory(directory, plan, &mut store).await?;
@@ -213,7 +214,8 @@ async fn check_versions(store: &mut Store, plan: &Plan) -> Result<(), ChangeErro
     ))
 }
 
-/// Checks that the node may leave. Returns the slots to free once the node has lost its etcd access.
+/// Checks that the node may leave the fleet. Returns the repair slots that it still holds. The caller frees them after
+/// revoking the node's access to etcd.
 async fn check_departure(
     store: &mut Store,
     plan: &Plan,

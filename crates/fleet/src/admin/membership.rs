@@ -26,8 +26,8 @@ pub struct Membership {
     /// The suffix of etcd's data directory: `/ID` for a member that was added to a running etcd, otherwise empty.
     subdirectory: String,
     data: PathBuf,
-    /// Whether the installed bundle is newer than this one: this bundle is for an original member, and the installed
-    /// one is for a member added later.
+    /// Whether this bundle (the node's set-up files from `fleet init`) is outdated. That is so if it describes an
+    /// original etcd member, but the node is already set up as a member that was added later.
     is_superseded: bool,
     store: Store,
 }
@@ -37,7 +37,8 @@ fn setting<'a>(environment: &'a str, name: &str) -> &'a str {
 }
 
 impl Membership {
-    /// Reads the etcd member from a bundle. `None` if the bundle's node runs no etcd member.
+    /// Reads the settings of a node's etcd member from `bundle`, the directory with that node's fleet configuration and
+    /// certificates. `None` if the node runs no etcd member.
     pub fn read(bundle: &Path, paths: &FleetPaths, cluster: &str) -> Result<Option<Self>, SetupError> {
         let (file, config) = (bundle.join(ETCD_ENV), bundle.join(CONFIG));
         if !file.exists() {

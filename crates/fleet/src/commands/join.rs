@@ -78,8 +78,8 @@ async fn start(member: Option<Membership>) -> Result<(), Failure> {
                 .hint("run `systemctl mask etcd && apt-get install etcd-server`, then join again"));
         }
         systemctl(&["enable", "--quiet", ETCD_UNIT]).await?;
-        // Restart the unit if the bundle's member has no data yet, because any etcd that is running here must then be
-        // the old member that is being replaced.
+        // If the etcd member being installed has no data yet, any etcd running here must be the old member that it
+        // replaces. In that case use `restart` instead of `start`.
         systemctl(&[if member.has_data() { "start" } else { "restart" }, ETCD_UNIT]).await?;
     }
     systemctl(&["enable", "--quiet", UNIT]).await?;

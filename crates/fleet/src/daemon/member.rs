@@ -154,7 +154,8 @@ impl Member {
         }
         if shared.revision < self.shared.revision || self.outage.is_some() {
             self.settled_at = clock::now() + self.settings.interval * 2;
-            // Forget the last applied revision, because a restored etcd reuses revision numbers.
+            // Read the node list and certificate from etcd again. etcd may have been restored from a backup and be
+            // reusing revision numbers, so an unchanged number proves nothing.
             self.updated = 0;
         }
         self.shared = shared;
@@ -206,8 +207,8 @@ impl Member {
         Ok(())
     }
 
-    /// Updates this node's copy of the fleet hold or the circuit breaker from etcd's last answer. If this node's copy
-    /// is newer, writes it back to etcd instead.
+    /// Synchronises one fleet-wide switch, the hold or the circuit breaker, with etcd. This node adopts the value last
+    /// read from etcd, unless its own copy is newer, in which case it writes that copy to etcd.
     async fn follow(&mut self, name: SwitchName) -> Result<(), EtcdError> {
         let (known, stored) = match name {
             SwitchName::Hold => (&mut self.saved.hold, &self.shared.hold),
@@ -254,7 +255,8 @@ impl Member {
                     self.block(error);
                 } else if self.store.take(slot, replaces.as_ref(), &claim, &self.shared).await? {
                     info!(%slot, episode = claim.episode, for_restart, "slot taken");
-                    // Force the next round to read the slot from etcd, even if the warden no longer wants the slot.
+                    // Clearing `published` makes the next round contact etcd. That round then sees that this node holds
+                    // the slot, even if the warden no longer wants it.
                     self.published = None;
                     if for_restart {
                         return self.grant_if_bearable(gate, now).await;
@@ -278,8 +280,8 @@ impl Member {
         }
     }
 
-    /// Called after taking a repair slot. Grants the restart unless the fleet's state makes it unsafe, in which case
-    /// the next round releases the slot.
+    /// Called once this node has taken one of the fleet's repair slots. Permits the k3s restart unless the fleet's
+    /// state makes it unsafe. After a refusal, the next poll of etcd releases the slot.
     async fn grant_if_bearable(&mut self, gate: &GateStatus, sent_at: Timestamp) -> Result<Option<Grant>, EtcdError> {
         let objection = match self.enrolment() {
             Err(error) => Some(error),
@@ -359,8 +361,8 @@ impl Member {
         self.saved.hold.as_ref().is_some_and(|hold| hold.is_on(clock::unix_ms()))
     }
 
-    /// The pages to request. Monitor nodes page for the whole fleet, other nodes only for their own problems. Empty
-    /// during a fleet hold.
+    /// The problems that this node should page about. A few nodes page for the whole fleet (see `is_monitor`); the rest
+    /// page only for their own problems. Empty while the fleet is on hold.
     fn alerts(&self, local: &Local) -> Vec<v1::FleetAlert> {
         if self.is_on_hold() {
             return Vec::new();
@@ -394,7 +396,7 @@ impl Member {
         checks.into_iter().filter(|(_, cleared)| *cleared).map(|(alert, _)| alert.to_string()).collect()
     }
 
-    /// The fleet hold or release to send to the warden. `None` until one is known.
+    /// The latest state of the fleet-wide hold, on or off, to send to the warden. `None` until it is known.
     pub(super) fn hold(&self) -> Option<v1::FleetHold> {
         self.saved.hold.as_ref().map(|hold| v1::FleetHold {
             serial: hold.serial,

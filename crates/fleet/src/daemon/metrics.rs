@@ -33,7 +33,8 @@ pub struct FleetMetrics {
     exposition: Exposition,
     gauges: [Gauge; 6],
     nodes: Closed<Gauge, 1>,
-    /// One gauge per etcd endpoint. The labels come from the configuration or the signed node list, never from etcd.
+    /// The health of each etcd member, labelled by endpoint. The endpoints come from the configuration or the signed
+    /// node list, never from etcd's replies.
     members: Family<Labels<1>, Gauge>,
     alarms: Closed<Gauge, 1>,
 }

@@ -10,7 +10,7 @@ use zeta_bft_host::files;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Saved {
     pub(super) slot: Memory,
-    /// The newest hold or release seen; `None` until etcd has answered once.
+    /// The newest known state of the fleet-wide hold, on or off. `None` until etcd has answered once.
     pub(super) hold: Option<Switch>,
     pub(super) breaker: Option<Switch>,
     /// When the current k3s failure began.

@@ -18,8 +18,8 @@ use zeta_bft_host::{clock, files};
 
 /// How long a view read from etcd is cached.
 const CACHE_LIFE: Duration = Duration::from_secs(5);
-/// Time limit for reading etcd. It is shorter than the agent's timeout for this socket, so that when etcd is slow the
-/// status page blames etcd rather than the fleet process.
+/// Time limit for reading etcd. It must expire before the agent that serves the status page gives up on this socket.
+/// Otherwise that page would blame the fleet process for a slow etcd.
 const READ_LIMIT: Duration = Duration::from_millis(1500);
 const WRITE_LIMIT: Duration = Duration::from_millis(100);
 /// The pause between two clients. It limits the load that local users can cause.

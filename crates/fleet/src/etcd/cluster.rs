@@ -115,7 +115,8 @@ async fn ask(mut client: Client, key: String, limit: Duration) -> Answer {
         Ok(Err(error)) => Some(error.to_string()),
         Err(_) => Some(format!("no answer within {limit:?}")),
     };
-    // Ask for members and alarms even after a failed read, because every read fails under the CORRUPT alarm.
+    // Ask for members and alarms even if the read above failed. An alarm may be the cause: every read fails under
+    // etcd's CORRUPT alarm.
     let members = timeout_at(deadline, members(&mut client)).await.ok().and_then(Result::ok);
     let send = |channel, request| async { MaintenanceClient::new(channel).alarm(request).await };
     let alarms = timeout_at(deadline, client.call(Nothing {}, send)).await.ok().and_then(Result::ok);

@@ -33,7 +33,8 @@ pub enum SwitchName {
     Breaker,
 }
 
-/// The hold or the breaker as stored in etcd. A switch that was never set is off and has revision 0.
+/// A fleet-wide switch (the operator's hold or the circuit breaker) with its etcd revision. A switch that was never set
+/// is off and has revision 0.
 #[derive(Clone, Debug, Default)]
 pub struct Stored {
     pub switch: Switch,
@@ -129,7 +130,8 @@ impl Store {
         Ok(entries(response).next().map(|entry| entry.value))
     }
 
-    /// Writes each node's certificate and then the list, so a node that confirms the list has also seen its certificate.
+    /// Writes the nodes' certificates to etcd, and then the fleet's node list. The list goes last, so that a node that
+    /// sees the new list also sees its new certificate.
     pub async fn publish(&mut self, list: &str, certificates: &[(String, String)]) -> Result<(), EtcdError> {
         for some in certificates.chunks(PUTS) {
             let ops = some.iter().map(|(node, pem)| put(&self.certificate_key(node), pem.clone().into())).collect();
@@ -158,7 +160,8 @@ impl Store {
         self.client.swap(unchanged, vec![put(&key, json(claim))]).await
     }
 
-    /// Frees a slot if it has not changed. Records `unlock` in the same transaction.
+    /// Frees a repair slot, unless its etcd entry has changed since `held` was read. For `zeta-bft fleet unlock`, the
+    /// same transaction stores `unlock`, which tells the former holder not to take the slot again.
     pub async fn release(&mut self, held: &Held, unlock: Option<&Unlock>) -> Result<bool, EtcdError> {
         let mut ops = vec![delete(&self.slot_key(held.slot))];
         ops.extend(
@@ -172,7 +175,9 @@ impl Store {
         vec![has_revision(&key, held.revision), has_value(&key, held.value.clone())]
     }
 
-    /// Sets the hold or the breaker if it is unchanged since `seen`. Records `acknowledged` in the same transaction.
+    /// Writes a fleet-wide switch (the hold or the circuit breaker). Returns false, and writes nothing, if it has
+    /// changed since it was read as `seen`. The same transaction stores `acknowledged`: the node failures that must no
+    /// longer trip the breaker.
     pub async fn set(
         &mut self,
         name: SwitchName,

@@ -69,8 +69,8 @@ pub struct Reminder {
 }
 
 impl Reminder {
-    /// Raises or clears the certificate-expiry alert in the next report. Raises it only if `warden_listens`, which
-    /// means that the warden accepted the last report.
+    /// Raises or clears the certificate-expiry alert in a report to the warden. The alert is sent only once a day, so
+    /// it waits until the warden is accepting reports (`warden_listens`).
     pub fn add_to(&mut self, report: &mut FleetReport, warden_listens: bool, read: impl FnOnce() -> Vec<Expiry>) {
         let now = clock::now();
         if now >= self.check_at {

@@ -15,8 +15,8 @@ pub fn authority_name(cluster: &str) -> String {
     format!("zeta-bft fleet {cluster}")
 }
 
-/// The CA that `fleet init` made, used to verify node lists and renewed certificates. If the fleet uses a pre-existing
-/// etcd instead, that etcd's CA is never trusted for this, because its private key may be on etcd's hosts.
+/// The CA that verifies the fleet's node lists and renewed certificates. Only a CA that `fleet init` created is trusted
+/// for this. The CA of a pre-existing etcd is not, because its private key may be on etcd's hosts.
 pub struct Anchor {
     cluster: String,
     der: CertificateDer<'static>,
@@ -51,7 +51,8 @@ impl Anchor {
         let (Some((der, parsed)), Some((_, old))) = (first_certificate(new), first_certificate(old)) else {
             return false;
         };
-        // Reject extra certificates in the file, because TLS would send them too.
+        // The file must hold exactly one certificate. Only the first is checked here, but a TLS handshake would send
+        // all of them.
         let is_alone = CertificateDer::pem_slice_iter(new).count() == 1;
         let (new, old) = (parsed.tbs_certificate(), old.tbs_certificate());
         is_alone

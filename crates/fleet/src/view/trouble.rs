@@ -15,8 +15,8 @@ pub struct Trouble {
     pub text: String,
     pub since_ms: Option<u64>,
     pub next_step: &'static str,
-    /// The [`Kind`] that this problem has in the warden's own list of problems. `None` if the warden does not report
-    /// it.
+    /// The [`Kind`] under which the warden also reports this problem, if it does. Used to avoid showing the problem
+    /// twice.
     pub listed_as: Option<Kind>,
 }
 

@@ -111,7 +111,8 @@ fn program<'a>(at: &At<'a, String>) -> Result<&'a str, ConfigError> {
     Ok(value)
 }
 
-/// Rejects a flag that the preset already passes: the CLI would drop one of the two values, or fail on every tick.
+/// Rejects a flag in `extra_args` that is already in `preset`, the built-in command line for this CLI. The CLI would
+/// drop one of the two values, or fail on every tick.
 fn check_extra_args(extra: &At<'_, Vec<String>>, harness: Harness, preset: &[String]) -> Result<(), ConfigError> {
     fn flag(argument: &str) -> Option<&str> {
         argument.split('=').next().filter(|name| name.starts_with('-'))

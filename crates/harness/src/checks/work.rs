@@ -34,8 +34,8 @@ pub(super) fn settings(keys: &Merged<PersonaKeys<'_>>, argv: &[String]) -> Resul
     })
 }
 
-/// Rejects `when` and `progress` for a persona without a `vendor`. Those commands are run by the persona's own wrapper,
-/// and such a persona has none.
+/// Rejects the config keys `when` and `progress` for a persona without a `vendor`. Both name commands for the persona's
+/// own wrapper to run, and such a persona has no wrapper.
 pub fn refuse_without_member(keys: &Merged<PersonaKeys<'_>>, name: &str) -> Result<(), ConfigError> {
     let place = keys.get(|p| p.when).map(|at| at.place).or_else(|| Some(keys.get(|p| p.progress)?.place));
     place.map_or(Ok(()), |place| place.refuse(format!("`when` and `progress` need a `vendor`, and {name} has none")))

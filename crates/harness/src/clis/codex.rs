@@ -37,7 +37,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         VendorDown: r"\ban error occurred while processing your request\b",
         NetworkDown: r"\breconnecting\.\.\. waiting for network\b",
     ],
-    // Codex does not mark API errors, so list its internal errors and treat the rest as the API's.
+    // Codex's output does not say whether an error came from the API. This pattern matches Codex's own errors, and any
+    // other error counts as an API error.
     internal_errors: Some(Pattern::new(concat!(
         r"^(error: )?(internal|fatal|failed to|spawn failed|turn aborted|interrupted|unsupported operation",
         r"|duplicate tool|no thread with|agent thread|session configured|timeout waiting for child|task \d+)",

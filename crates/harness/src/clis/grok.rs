@@ -26,6 +26,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         Auth: r"\bgrok login\b|\bunknown model id\b",
         Setup: r"\bcouldn't set model\b|\bmax turns reached\b",
     ],
-    // Grok does not mark API errors such as a rate limit, so list its internal errors instead.
+    // Grok reports its own failures in the same form as API errors, such as a rate limit. This pattern picks out its
+    // own failures.
     internal_errors: Some(Pattern::new(r"^(internal error|failed to|couldn't|could not)|\b(os error|unexpectedly)\b")),
 };

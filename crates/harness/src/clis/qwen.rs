@@ -18,8 +18,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     hides_api_errors: false,
     exits_with_http_status: false,
     exit_codes: super::gemini::EXIT_CODES,
-    // The second alternative matches an error appended to the answer. It allows no space or quotation mark before `[API
-    // Error:`, so that an error that the model only quotes does not match.
+    // The regex's second branch matches an `[API Error: ...]` that the CLI appended to the answer. It does not match
+    // after a space or quotation mark, where the model is probably only quoting an error.
     error_output: Pattern::new(
         r"^\[api error: |(?:\b|[.!:\n])\[api error: (?u:.)*\]$|^qwen (oauth|api) quota exceeded",
     ),

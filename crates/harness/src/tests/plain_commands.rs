@@ -101,8 +101,8 @@ fn an_oom_killed_tick_is_an_environment_fault() {
         assert_eq!(read(ended, 9000, "working", ""), Reading::broken(Reason::TickFailed));
         assert_eq!(read(ended.without_memory(false), 9000, "working", ""), environment(Reason::OutOfMemory));
     }
-    // These outcomes must stay unchanged. Unless the tick ended with SIGKILL or exit 137, the OOM killer hit some other
-    // process.
+    // An OOM kill during the tick must not reclassify these outcomes. The tick did not end with SIGKILL or exit 137, so
+    // the victim was another process.
     for ended in [Ended::Signalled(11), Ended::Exited(0), Ended::Exited(1), Ended::TimedOut, Ended::NotStarted] {
         assert_eq!(ended.without_memory(true), ended);
     }
@@ -148,7 +148,7 @@ fn a_probe_distinguishes_a_broken_cli_from_an_unreachable_vendor() {
             assert_eq!(reading(ended, millis, stdout, probe), expected, "{ended:?} {probe:?}");
         }
     }
-    // No probe is needed when the tick's result is conclusive.
+    // These tick results are conclusive, so even a failing probe of the CLI must not change their classification.
     for (ended, stdout, expected) in [
         (Ended::Exited(0), "ok\n", Reading::GOOD),
         (Ended::Exited(1), "Not logged in\n", environment(Reason::Auth)),

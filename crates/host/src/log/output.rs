@@ -124,7 +124,7 @@ fn write_queued() {
     }
 }
 
-/// Sends `datagram` to the journal's socket. If that fails, writes `line` to standard error.
+/// Sends `datagram` to journald's socket. If that fails, writes `line` to standard error.
 pub(super) fn send_to_journal(datagram: String, line: String) {
     submit(Pending { datagram: Some(datagram), line: line.into_bytes() });
 }

@@ -18,8 +18,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 /// The unit that systemd starts when the system shuts down.
 pub(super) const SHUTDOWN: &str = "shutdown.target";
 
-/// The maximum number of units that get their own subscription to D-Bus signals. Each unit takes three match rules, and
-/// dbus-daemon allows 512 rules by default.
+/// The most units whose D-Bus signals are subscribed to one by one. With more, a single subscription covers all units.
+/// Each unit would take three match rules, and dbus-daemon allows only 512 by default.
 pub(super) const MAX_FOLLOWED: usize = 128;
 
 const SOCKET: &str = "/run/dbus/system_bus_socket";
@@ -85,7 +85,8 @@ pub(super) async fn follow_all_units(bus: &DBusProxy<'_>) -> Result<(), Lost> {
     Ok(())
 }
 
-/// The object paths of matching units that are running, starting or stopping. Loads no unit.
+/// The D-Bus object paths of matching units that are running, starting or stopping. The query does not make systemd
+/// load any unit.
 pub(super) async fn busy_units(manager: &ManagerProxy<'_>, patterns: &[&str]) -> Result<Vec<String>, Lost> {
     let listed = manager.list_units_by_patterns(&BUSY, patterns).await?;
     Ok(listed.into_iter().map(|(_, _, _, _, _, _, path, ..)| path.to_string()).collect())
@@ -101,7 +102,8 @@ pub(super) fn object_of(unit: &str) -> String {
     format!("/org/freedesktop/systemd1/unit/{}", unit.bytes().enumerate().map(escape).collect::<String>())
 }
 
-/// A D-Bus match rule for the signal that a unit's job has finished. Add the rule before starting the unit.
+/// A D-Bus match rule for the signal that a unit's job has finished. Add the rule before starting the unit, or the
+/// signal may be missed.
 pub fn end_of(unit: &str) -> zbus::Result<MatchRule<'static>> {
     signals().sender(SYSTEMD).member("JobRemoved").arg(2, unit.to_owned()).build()
 }

@@ -82,7 +82,8 @@ pub(super) struct Glance {
     pub(super) sub_state: String,
     /// The ID of the unit's job, or 0.
     pub(super) job: u32,
-    /// `running`, `frozen` or a transition. Empty if systemd has no freezer.
+    /// systemd's `FreezerState` (see `systemctl freeze`): `running`, `frozen` or a transition between them. Empty if
+    /// this systemd version lacks the property.
     pub(super) freezer_state: String,
 }
 
@@ -96,8 +97,8 @@ pub(super) struct Clocks {
 }
 
 impl Clocks {
-    /// Converts a systemd timestamp (monotonic microseconds) to boot time. If the node was suspended after the
-    /// timestamp, the result is later than the true time.
+    /// Converts a systemd timestamp from `CLOCK_MONOTONIC` microseconds to `CLOCK_BOOTTIME`, by adding all the time
+    /// spent suspended. The result is too late if a suspend came after the timestamp.
     fn boot_time(self, micros: u64) -> Timestamp {
         let suspended = self.boot.saturating_since(self.monotonic);
         Timestamp::from_nanos(micros.saturating_mul(1000)) + suspended
@@ -132,7 +133,8 @@ impl Facts {
         self.changed_since_read && (has_steps || self.needs_job_type())
     }
 
-    /// Whether the pending job's type must be fetched, to tell whether the job is left over from a start that crashed.
+    /// Whether systemd must be asked for the type of the unit's pending job. With `RestartMode=direct`, a start that
+    /// crashed can leave its job pending. The type tells that job from an operator's (see `has_leftover_job`).
     pub(super) fn needs_job_type(&self) -> bool {
         self.sub_state == "auto-restart" && self.restart_mode == "direct" && self.job != 0
     }
@@ -142,8 +144,9 @@ impl Facts {
         self.start_job = (job_type == "start").then_some(id);
     }
 
-    /// Whether the unit's job is left over from a start that crashed. The job cannot be an operator's, because
-    /// `systemctl start` would have taken the unit out of `auto-restart`.
+    /// Whether the unit's pending job is left over from a start that crashed, as happens with `RestartMode=direct`. A
+    /// start job in the sub-state `auto-restart` must be such a job: an operator's `systemctl start` would have ended
+    /// that sub-state.
     pub(super) fn has_leftover_job(&self) -> bool {
         self.needs_job_type() && self.start_job == Some(self.job)
     }

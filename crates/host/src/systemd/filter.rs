@@ -27,7 +27,8 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    /// Creates the filter. D-Bus signals from systemd are dropped until `systemd` is set to its unique bus name.
+    /// Creates the filter. The caller stores systemd's unique bus name in the `systemd` cell once it is known. Until
+    /// then, systemd's signals cannot be recognised and are dropped.
     pub(super) fn new(stream: UnixStream, systemd: Arc<OnceLock<String>>) -> Self {
         Self { stream, systemd }
     }

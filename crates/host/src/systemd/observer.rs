@@ -61,7 +61,8 @@ pub(super) struct Observer {
     owner: String,
     boot: BootId,
     units: BTreeMap<String, Watched>,
-    /// Repair step units by object path: the subject, and whether the step is running.
+    /// The systemd units that run repair steps, by D-Bus object path. Each value holds the step's subject and whether
+    /// the step is running.
     rungs: BTreeMap<String, (SubjectName, bool)>,
     reloading: bool,
     polled_at: Timestamp,
@@ -145,8 +146,8 @@ impl Observer {
             self.send_events().await?;
             let (settles, next_poll) = (self.settles(), self.next_poll());
             tokio::select! {
-                // Handle requests first, so that a flood of D-Bus signals cannot starve them. Ordering is preserved,
-                // because `attend` applies earlier signals before it returns a reply.
+                // Handle requests first, so that a flood of D-Bus signals cannot starve them. A reply still cannot
+                // overtake an earlier signal, because `attend` applies such signals before it returns the reply.
                 biased;
                 () = self.events.closed() => return Err(Lost::Unheard),
                 Some(ask) = asks.recv() => self.answer(ask).await?,
@@ -209,8 +210,8 @@ impl Observer {
         Ok(done)
     }
 
-    /// Stores a full read of a unit. Earlier D-Bus signals have already been applied, so this read is the newest
-    /// information.
+    /// Replaces a unit's cached properties with `facts`, just read from systemd. Nothing newer is lost, because the
+    /// D-Bus signals applied so far all predate this read.
     fn know(&mut self, path: &str, facts: Facts) {
         if let Some(watched) = self.units.get_mut(path) {
             watched.facts = facts;
@@ -225,8 +226,8 @@ impl Observer {
         let paths: Vec<_> = self.units.keys().cloned().collect();
         for path in &paths {
             let connection = self.connection.clone();
-            // Do not use `attend` here. It applies D-Bus signals, which can ask for another full read, so this could
-            // recurse forever.
+            // Await the reply directly instead of through `attend`. That method handles D-Bus signals while it waits,
+            // and a signal can trigger another `fetch_all`, which could recurse forever.
             let facts = bus::properties(connection, path.to_owned()).await?;
             if let Some(watched) = self.units.get_mut(path) {
                 watched.facts = facts;
@@ -240,8 +241,8 @@ impl Observer {
         Ok(())
     }
 
-    /// Finds the next unit whose state must be recomputed because its wait for systemd's automatic restart ends.
-    /// Returns the time left and the unit's object path.
+    /// A unit with `Restart=` that goes down gets a short time for systemd to restart it. No D-Bus signal marks the end
+    /// of that time, so a timer must recompute the state. Returns the shortest time left, and that unit's object path.
     fn settles(&self) -> Option<(Duration, String)> {
         let clocks = Clocks { boot: clock::now(), monotonic: clock::monotonic() };
         let open = self.units.iter().filter_map(|(path, watched)| Some((watched.settles_in(clocks)?, path)));
@@ -288,7 +289,7 @@ impl Observer {
     }
 }
 
-/// Sleeps for the delay in `settles`, then returns its object path. Sleeps forever if `settles` is `None`.
+/// Takes a delay and a unit's D-Bus object path, and returns the path after the delay. Sleeps forever if given `None`.
 async fn after(settles: Option<(Duration, String)>) -> String {
     let (left, path) = settles.unzip();
     wait(left).await;

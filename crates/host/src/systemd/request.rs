@@ -22,14 +22,15 @@ use zeta_bft_policy::types::{BootId, Digest, Incarnation, InvocationId, SubjectN
 /// Longest line in either direction, in bytes. A step's output is at most 4 KiB before JSON escaping.
 const MAX_LINE: u64 = 64 * 1024;
 
-/// A request expires unless it starts within this time. The limit is much shorter than the warden's `act_timeout`.
+/// The executor refuses a request that it cannot start within this time. This is shorter than the time that the warden
+/// allows for the whole action (`act_timeout`).
 const BEGUN_WITHIN: Duration = Duration::from_secs(5);
 
 /// The error message for a request that is older than [`BEGUN_WITHIN`].
 pub const EXPIRED: &str = "the action request expired before it could start";
 
-/// The executor's reason for refusing a repair when the configuration files are invalid but say `mode = "observe"`. The
-/// warden does not load invalid files, so it may still request repairs.
+/// The executor's refusal message when the configuration files say `mode = "observe"` but are otherwise invalid. The
+/// warden does not load invalid files, so it may still be in act mode and request repairs.
 pub const OBSERVING: &str = "the configuration is invalid and says mode = \"observe\"";
 
 /// A request to perform one repair step on a subject's unit.

@@ -31,7 +31,8 @@ pub(super) struct Watched {
 }
 
 impl Watched {
-    /// Starts watching a unit. `memory` is carried over from the previous D-Bus connection.
+    /// Starts watching a unit. `memory` holds the facts learnt from the unit's earlier events, so that they survive a
+    /// D-Bus reconnect.
     pub(super) fn new(wanted: &Wanted, memory: Memory) -> Self {
         Self {
             subject: wanted.subject.clone(),
@@ -69,8 +70,8 @@ impl Watched {
         self.settling.then(|| self.facts.settles_in(clocks).unwrap_or_default())
     }
 
-    /// Whether the unit's state can change without a D-Bus signal. This happens when a frozen unit thaws, or when a
-    /// launcher script executes the wrapper.
+    /// Whether the unit must be polled, because its state can change without a D-Bus signal. There are two such
+    /// changes: the unit thaws after `systemctl freeze`, or its launcher script `exec`s the wrapper.
     pub(super) fn needs_polling(&self) -> bool {
         let running = self.state().is_some_and(|state| state.is_running());
         self.facts.is_frozen() || (running && self.wrapper.as_ref().is_some_and(WrapperCheck::saw_other_process))
@@ -80,8 +81,9 @@ impl Watched {
         self.jobs.insert(id, self.facts.invocation());
     }
 
-    /// Records a job's result, and returns whether the unit's state must be recomputed. If the unit stays down with the
-    /// same invocation ID, the job was either a stop of a failed unit or a start that a dependency blocked.
+    /// Records the result of a systemd job, and returns whether the unit's state must be recomputed. Only a job that
+    /// leaves the unit down with the same invocation ID matters. Then "done" means that a failed unit was stopped, and
+    /// "dependency" that a dependency blocked its start.
     pub(super) fn job_ended(&mut self, id: u32, result: &str) -> bool {
         let run = self.facts.invocation();
         let same_run = self.jobs.remove(&id).is_none_or(|before| before == run);
@@ -89,7 +91,8 @@ impl Watched {
             return false;
         }
         match result {
-            // Remember only the latest result: a stop clears an earlier dependency failure, and vice versa.
+            // The unit is still down, so `done` means that it was stopped, and `dependency` that a failed dependency
+            // blocked its start. Remember only whichever happened last.
             "done" => (self.memory.stopped, self.memory.dependency) = (Some(run), None),
             "dependency" => (self.memory.stopped, self.memory.dependency) = (None, Some(run)),
             _ => {}
@@ -186,8 +189,8 @@ mod tests {
         assert!(watched.form(BOOT, at(end - 1), false));
         assert_eq!(watched.state().unwrap().activity, Activity::Deactivating);
         assert_eq!(watched.settles_in(at(end - 1)), Some(Duration::from_micros(1)));
-        // If the wait for an automatic restart ends before the observer sets its timer, the state must be recomputed at
-        // once.
+        // A unit that has just failed counts as deactivating until `end`, in case systemd restarts it. If `end` has
+        // passed before the observer sets its timer, the delay must be zero, so that the state is still recomputed.
         assert_eq!(watched.settles_in(at(end + 5)), Some(Duration::ZERO));
         assert!(watched.form(BOOT, at(end + 5), false));
         assert_eq!(watched.state().unwrap().activity, Activity::Failed);
@@ -212,7 +215,7 @@ mod tests {
         watched.job_began(8);
         assert!(watched.job_ended(8, "done"));
         assert_eq!(watched.memory.stopped, Some(InvocationId([2; 16])));
-        // Set up a job that was queued during an earlier invocation of the unit.
+        // The unit gets a new invocation ID while the job runs, so the job must not count as a stop.
         let mut watched = failed(1_000_000);
         watched.facts.set("InvocationID", &Variant::from(vec![1u8; 16]));
         watched.job_began(9);

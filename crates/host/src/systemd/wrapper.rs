@@ -107,8 +107,8 @@ impl WrapperCheck {
         self.last_process_was_wrapper == Some(false)
     }
 
-    /// Returns `state`, with [`Enablement::NotFound`] if the unit does not run the wrapper. A unit that the operator
-    /// has masked or stopped is returned unchanged.
+    /// Marks `state` as [`Enablement::NotFound`] if the unit runs something other than the wrapper, so that it is never
+    /// repaired. The state of a unit that the operator masked or stopped is returned unchanged.
     pub(super) fn apply(&mut self, state: UnitState, definition: &Definition, now: Timestamp) -> UnitState {
         let process = state.main_pid.filter(|_| state.is_running()).and_then(|pid| definition.is_wrapper_process(pid));
         self.judge(state, definition, process, now)

@@ -163,8 +163,8 @@ fn a_torn_intent_with_a_forged_record_in_its_vote_is_not_damage() {
     }
 }
 
-/// Uses a quarantine record, because it has the most room for fake record headers: it holds two of the faulty agent's
-/// heartbeats, which can be larger than votes.
+/// A faulty agent can hide fake journal record headers in its statements. A quarantine record has the most room for
+/// them, because it holds two of that agent's heartbeats, which can be larger than votes.
 #[test]
 fn forged_headers_inside_a_heartbeat_cannot_make_a_torn_write_look_like_damage() {
     let mut beginning = GUESSED_SALT.mark().to_vec();
@@ -190,8 +190,8 @@ fn crc32c_remainder(bytes: &[u8]) -> u32 {
     })
 }
 
-/// An agent can craft a sector so that zeroing it leaves a CRC unchanged, even a salted CRC. The journal's SHA-256
-/// checksum must still detect the loss.
+/// A malicious agent could craft data whose CRC, even if salted, stays the same when a lost disk sector turns the data
+/// into zeros. The journal's SHA-256 checksum must still detect the loss.
 #[test]
 fn a_lost_sector_is_detected_even_if_it_was_crafted_to_defeat_a_crc() {
     let mut sector: Vec<u8> = (1..=(HOLE - 4) as u8).collect();

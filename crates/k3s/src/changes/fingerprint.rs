@@ -18,7 +18,8 @@ pub struct Fingerprint {
     pub binary: Option<String>,
     /// The configuration files that exist, by path; `None` if they could not be listed.
     pub files: Option<BTreeMap<String, FileHashes>>,
-    /// A hash of the key used for the content hashes. Content hashes are comparable only if their keys match.
+    /// Identifies, by its hash, the secret with which each [`FileHashes::content`] was keyed. The content hashes of two
+    /// fingerprints can be compared only if this field is equal.
     pub key: Option<String>,
     pub kernel: Option<String>,
     pub generation: Option<Generation>,
@@ -28,7 +29,8 @@ pub struct Fingerprint {
 pub struct FileHashes {
     /// A hash of the file's canonical path, size and modification time.
     pub stamp: String,
-    /// A hash of the file's content, keyed with the node password; `None` if either is unavailable.
+    /// A hash of the file's content. It is keyed with k3s's node password, so that it cannot be used to guess secrets
+    /// in the file. `None` if the file or the password is unavailable.
     pub content: Option<String>,
 }
 
@@ -37,7 +39,8 @@ pub struct FileHashes {
 pub struct Generation {
     /// The system's path in the Nix store.
     pub system: String,
-    /// The generation number; `None` if no generation links to the system, as after `nixos-rebuild test`.
+    /// The NixOS generation number. `None` if the system was activated without creating a generation, as by
+    /// `nixos-rebuild test`.
     pub number: Option<u32>,
 }
 

@@ -24,14 +24,15 @@ struct Stored {
     unclean: bool,
 }
 
-/// Tracks the last stable fingerprint of k3s. Dropping this value removes the marker file, so that the next boot does
-/// not report an unclean shutdown.
+/// Remembers the fingerprint (binary and configuration) with which k3s last ran stably. It also keeps a marker file,
+/// which is removed on drop. A marker that survives a reboot therefore shows an unclean shutdown.
 #[derive(Debug)]
 pub struct Record {
     path: PathBuf,
     stored: Stored,
     current: Fingerprint,
-    /// When k3s became healthy with the fingerprint in `current`; `None` while it is unhealthy.
+    /// Since when k3s has been healthy without a change to `current` (its version, configuration and so on). `None`
+    /// while it is unhealthy.
     healthy_since: Option<Timestamp>,
 }
 
@@ -53,8 +54,8 @@ impl Record {
 
     /// Updates the record with one sample. If the record changed, returns a blocking closure that saves it to disk.
     pub fn note(&mut self, now: Timestamp, seen: &Fingerprint, healthy: bool) -> Option<impl FnOnce() + Send + use<>> {
-        // While the same k3s process runs, keep its first file hashes. A restarted collector reads the files again, and
-        // may find edits that k3s has not loaded.
+        // The fingerprint must describe the files that k3s loaded, so keep the first hashes seen for this k3s process.
+        // A restarted collector hashes the files again, and may find edits that k3s has not loaded.
         let earlier = [Some(&self.current), self.stored.stable.as_ref()];
         let current = match earlier.into_iter().flatten().find(|earlier| seen.run.is_some() && earlier.run == seen.run)
         {

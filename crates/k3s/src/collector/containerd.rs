@@ -110,7 +110,7 @@ async fn version(channel: &Channel) -> Result<(), Status> {
         client.unary(Request::new(()), PathAndQuery::from_static(path), codec).await.map(drop)
     };
     match call("/runtime.v1.RuntimeService/Version").await {
-        // containerd before 1.6 has only the older API.
+        // Fall back to the `v1alpha2` API, because containerd before 1.6 lacks `v1`.
         Err(status) if status.code() == Code::Unimplemented => {
             call("/runtime.v1alpha2.RuntimeService/Version").await.map_err(|_| status)
         }

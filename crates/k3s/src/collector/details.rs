@@ -28,7 +28,8 @@ const POLL_EVERY: Duration = Duration::from_secs(15);
 /// Time between two reads of the journal while its files appear unchanged.
 const QUIET_POLL_EVERY: Duration = Duration::from_secs(60);
 
-/// Reads k3s's configuration, log file and disk usage. These reads may block, so they run in a [`Worker`].
+/// Reads k3s's configuration, log file and disk usage. These reads may block, so they run on a background thread (see
+/// [`Worker`]).
 struct Disk {
     root: PathBuf,
     unit: String,
@@ -57,8 +58,8 @@ struct DiskFacts {
 }
 
 impl Disk {
-    /// Returns the current fingerprint. Hashes the files once per invocation of k3s, and on every call while k3s is not
-    /// running.
+    /// Returns a fingerprint of k3s's binary, configuration and host, for detecting changes. The files are hashed once
+    /// per invocation of k3s, and on every call while k3s is not running.
     fn fingerprint(&mut self, present: Option<InvocationId>) -> Fingerprint {
         let run = present.map(|run| run.to_string());
         if run.is_none() || run != self.fingerprint.run {
@@ -198,7 +199,8 @@ impl DetailsWatch {
         }
     }
 
-    /// Collects the current details. `journal` is `None` while journal queries fail.
+    /// Collects the current [`RootDetails`] of k3s. The caller passes no `journal` while queries to journald are
+    /// failing.
     pub(super) async fn collect(
         &mut self,
         present: Option<InvocationId>,

@@ -18,8 +18,8 @@ const MAX_FILE: u64 = 1024 * 1024;
 /// How many bytes at the start of the k3s binary are hashed. This is enough to identify it, because Go puts the build
 /// id there.
 const BINARY_HEAD: u64 = 64 * 1024;
-/// The minimum length of a node password that is used as the hash key. k3s generates passwords of this length; a
-/// shorter one could be guessed.
+/// k3s's node password is the key for hashing configuration files, but only if it has at least this many bytes. k3s
+/// generates passwords of this length; a shorter one could be guessed.
 const MIN_KEY: usize = 32;
 
 impl Generation {
@@ -36,7 +36,7 @@ impl Generation {
 }
 
 impl Fingerprint {
-    /// Reads the binary and the configuration files of `unit`. `root` is `/`, except in tests.
+    /// Fingerprints the k3s binary and configuration files that `unit` uses. `root` is `/`, except in tests.
     pub(crate) fn of_unit(root: &Path, unit: &str, data_dir: &Path, run: Option<String>) -> Self {
         let Some(inputs) = inputs(root, unit, data_dir) else { return Self { run, ..Self::default() } };
         let key = key(&below(root, NODE_PASSWORD));
@@ -85,8 +85,8 @@ fn binary(path: &Path) -> Option<String> {
     let file = files::open_plain(&std::fs::canonicalize(path).ok()?).ok()?;
     let (found, mut head) = (file.metadata().ok()?, Vec::new());
     file.take(BINARY_HEAD).read_to_end(&mut head).ok()?;
-    // Hash only the size of a non-ELF file. It may be a shell script that contains the cluster token, which a public
-    // hash would help to guess.
+    // Hash only the size of a non-ELF file. It may be a shell script that contains the cluster token. Every local user
+    // can read the hash, and could use it to check guesses of the token.
     let head = if head.starts_with(b"\x7fELF") { &head[..] } else { &[] };
     Some(hash(&[&found.len().to_le_bytes(), head]))
 }

@@ -56,7 +56,7 @@ impl Journal {
         limit: Duration,
     ) -> Result<Option<Fatal>, String> {
         self.check_not_stuck()?;
-        // A failed sync is harmless, because the query is repeated later.
+        // Ask journald to write out pending entries first. A failure is harmless, because the query is repeated later.
         let _ =
             tokio::time::timeout(limit.min(SYNC_LIMIT), self.command(["--sync"]).stdout(Stdio::null()).status()).await;
         let name = unit.to_owned();
@@ -70,7 +70,8 @@ impl Journal {
         self.check_not_stuck()?;
         let fixed =
             ["--reverse", "--quiet", "--no-pager", "--output=json", "--output-fields=INVOCATION_ID", "--lines=8"];
-        // Only journald sets `_PID`, so no other process can forge these entries.
+        // `_PID=1` selects systemd's own messages. Other processes cannot forge them, because journald itself sets
+        // `_PID`.
         let arguments = fixed.into_iter().map(str::to_owned).chain(["_PID=1".to_owned(), format!("UNIT={unit}")]);
         let parse = |output: BufReader<File>| {
             let entries = serde_json::Deserializer::from_reader(output).into_iter::<Value>();
@@ -108,8 +109,9 @@ impl Journal {
         Ok(())
     }
 
-    /// Runs `parse` on the output of journalctl with these `arguments`. journalctl's exit status is checked only if
-    /// `found_nothing` returns true for the result.
+    /// Runs journalctl with `arguments` and passes its output to `parse`. Once `parse` has found something, journalctl
+    /// is killed and its exit status is ignored. If `found_nothing` is true for the result, a failed journalctl is an
+    /// error.
     async fn read<T: Send + 'static>(
         &mut self,
         arguments: Vec<String>,

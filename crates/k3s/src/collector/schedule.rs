@@ -7,7 +7,7 @@ use zeta_bft_host::backoff::doubled;
 
 /// After k3s starts or exits, the journal is queried again at these delays, because journald can lag.
 const REPEAT_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
-/// Minimum time between journal queries. This limits the load when k3s is in a fast crash loop.
+/// Minimum time between journald queries. This limits the load when k3s is in a fast crash loop.
 const MIN_QUERY_GAP: Duration = Duration::from_millis(500);
 /// Maximum delay before a failed query is retried. The delay starts at [`LOOK_EVERY`] and doubles.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -60,8 +60,8 @@ impl Schedule {
         Due { files, journal }
     }
 
-    /// How long the collector may sleep before the next file check. `None` if a journal query still has to be made or
-    /// repeated.
+    /// How long the collector may sleep before its next check of k3s's files. `None` if it is not idle, because a query
+    /// of the systemd journal is still to be made or repeated.
     pub(super) fn idle_time(&self, now: Timestamp, present: Option<InvocationId>) -> Option<Duration> {
         let has_repeated = self.changed.is_some_and(|(_, repeats)| repeats >= REPEAT_AFTER.len());
         let is_idle = has_repeated && present == self.run && !self.may_have_run && self.failures == 0;

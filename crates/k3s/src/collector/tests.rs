@@ -100,7 +100,8 @@ async fn the_report_is_published_with_secrets_masked() {
     let text = std::fs::read_to_string(&fixture.watched.place).unwrap();
     assert!(!text.contains("hunter2") && !text.contains("abab"), "{text}");
 
-    // Make another check due, and poll as if k3s had exited.
+    // An empty file is reported only on the second check, so reset the schedule to make that check due now. Poll as if
+    // k3s had exited.
     watch.schedule = Schedule::default();
     watch.poll(None).await;
     let second = fixture.read();
@@ -207,7 +208,7 @@ async fn a_new_query_waits_until_the_killed_one_has_exited() {
     let mut journal = Journal::of(fixture.journalctl("exec sleep 1000"));
     journal.last_fatal("k3s.service", None, SHORT).await.unwrap_err();
     fixture.said("panic: no");
-    // Queries are refused until the killed process has exited.
+    // The hung `journalctl` was killed at the timeout. New queries are refused until it has exited, so retry.
     let deadline = clock::deadline(PATIENT);
     let answer = loop {
         match journal.last_fatal("k3s.service", None, PATIENT).await {

@@ -85,7 +85,7 @@ fn drop_ins(root: Root<'_>, directory: &Path, depth: u8) -> Vec<PathBuf> {
     paths.into_iter().flat_map(expand).collect()
 }
 
-/// Adds the thresholds of one section of a configuration file. A null value removes a threshold.
+/// Adds the eviction thresholds from one section of a kubelet configuration file. A null value removes a threshold.
 fn merge(thresholds: &mut BTreeMap<String, String>, section: &Yaml) {
     for (signal, value) in section.as_hash().into_iter().flatten() {
         let Some(signal) = signal.as_str() else { continue };
@@ -96,7 +96,7 @@ fn merge(thresholds: &mut BTreeMap<String, String>, section: &Yaml) {
     }
 }
 
-/// Reads the thresholds of the k3s with this data directory. `root` is `/`, except in tests.
+/// Reads the kubelet's eviction thresholds for the k3s that uses `data_dir`. `root` is `/`, except in tests.
 pub(crate) fn thresholds(
     root: &Path,
     data_dir: &Path,
@@ -157,8 +157,8 @@ pub(crate) fn thresholds(
     Ok(found)
 }
 
-/// Measures each file system against its highest threshold per resource. A directory that does not exist is skipped,
-/// because no kubelet uses it.
+/// Measures free space and inodes against the kubelet's eviction thresholds. If several thresholds cover the same file
+/// system and resource, the highest is used. A missing directory is skipped, because no kubelet uses it.
 pub(crate) fn measure(thresholds: &[Threshold]) -> Result<Vec<Usage>, String> {
     let mut highest = BTreeMap::<_, Usage>::new();
     for threshold in thresholds.iter().filter(|threshold| threshold.resource.is_disk()) {
@@ -178,8 +178,8 @@ pub(crate) fn measure(thresholds: &[Threshold]) -> Result<Vec<Usage>, String> {
     Ok(highest.into_values().collect())
 }
 
-/// Measures memory and process IDs, each against its highest eviction threshold. The kernel's own limits are measured
-/// even if no threshold is set.
+/// Measures the host's free memory and process IDs, and pairs each with the kubelet's highest eviction threshold for
+/// it. Process IDs and the memory that the kernel can still allocate are measured even if no threshold is set.
 pub(crate) fn measure_host(root: &Path, thresholds: &[Threshold]) -> Vec<Usage> {
     let with_threshold = |usage: Usage| {
         let own = thresholds.iter().filter(|threshold| threshold.resource == usage.resource);

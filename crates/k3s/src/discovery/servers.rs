@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use zeta_bft_host::files;
 
-/// The load balancer's state files, relative to k3s's data directory. The first exists only if the API server and the
-/// supervisor use different ports.
+/// The state files of a worker's load balancer, relative to k3s's data directory. The first exists only if k3s serves
+/// the Kubernetes API and its own supervisor API on different ports.
 const FILES: [&str; 2] =
     ["agent/etc/k3s-api-server-agent-load-balancer.json", "agent/etc/k3s-agent-load-balancer.json"];
 const MAX_SERVERS: usize = 8;

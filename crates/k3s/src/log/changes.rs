@@ -12,8 +12,8 @@ pub(crate) struct LogChanges {
     current: Fingerprint,
     /// When the current invocation of k3s logged that it was up.
     up_since: Option<Duration>,
-    /// Whether systemd's latest line about k3s reported a start. Stays false if the log has no systemd lines, so that a
-    /// reboot in such a log does not count as unclean.
+    /// Whether systemd has logged a start of k3s and no stop or exit since. A reboot in that state counts as an unclean
+    /// shutdown. If the log has no systemd lines, this stays false and no reboot counts as unclean.
     started: bool,
     unclean: bool,
 }

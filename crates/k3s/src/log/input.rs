@@ -120,7 +120,7 @@ pub fn read(mut input: impl BufRead) -> Result<Runs, InputError> {
         _ => {}
     }
     let (mut reader, mut bytes) = (Reader::default(), Vec::new());
-    // A line is held back until the next one shows whether it was wrapped.
+    // Buffer each line until the next is read, because the next may be its continuation after line wrapping.
     let mut held = String::new();
     while next_line(&mut input, &mut bytes)?.is_some() {
         let text = plain(&String::from_utf8_lossy(&bytes));
@@ -280,8 +280,8 @@ impl Reader {
             self.failed_command = None;
             self.finish_run(false, false);
         }
-        // Output from the unit's helper commands and from leftover container shims must not count as a new invocation
-        // of k3s.
+        // The first line added to `tally` begins a new invocation of k3s. Do not begin one with routine, unstructured
+        // output, which may come from the unit's helper commands or leftover container shims.
         if !self.tally.is_empty() || record.structured || record.severity > super::Severity::Routine {
             self.tally.push(line, self.now, pid);
         }

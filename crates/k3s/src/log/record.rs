@@ -16,7 +16,8 @@ static FAILURE: LazyLock<Regex> = LazyLock::new(|| {
     ))
 });
 
-/// Matches lines about pods, their clients and optional host features. A healthy k3s logs these constantly.
+/// Matches log lines to ignore, because a healthy k3s logs them constantly: those about pods, their clients and
+/// optional host features.
 static NOISE: LazyLock<Regex> = LazyLock::new(|| {
     pattern(concat!(
         r"\bpod(UID|Name)?=|\b(pod_workers|prober|kuberuntime_\w+|remote_image|available_controller|nestedpendingoperations)\.go:|",
@@ -77,7 +78,8 @@ pub(crate) enum Severity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
     Logrus,
-    /// klog, zap or capnslog. Their info lines often mention harmless failures, and are ignored.
+    /// The log format of a Kubernetes or etcd component: klog, zap or capnslog. Info lines in these formats are
+    /// ignored, because they often mention harmless failures.
     Component,
     Plain,
 }
@@ -204,7 +206,7 @@ fn header(line: &str) -> Option<(Format, u8, &str)> {
             }
         });
     }
-    // capnslog: `2020-06-01 07:52:36.626128 W | etcdserver: ...`
+    // Otherwise try capnslog, the log format of older etcd versions: `2020-06-01 07:52:36.626128 W | etcdserver: ...`
     let (head, body) = line.split_once(" | ")?;
     let (time, level) = head.rsplit_once(' ')?;
     let is_time = time.len() >= 19 && time.bytes().all(|b| b.is_ascii_digit() || b"-:. ".contains(&b));

@@ -40,7 +40,8 @@ pub(crate) struct Target {
     pub(crate) identity: Result<Arc<Identity>, String>,
 }
 
-/// Keeps `namespace` up to date. Never returns.
+/// Keeps the cached pods of `namespace` up to date by listing and watching them, and retries after errors. Never
+/// returns.
 pub(super) async fn follow(namespace: &Namespace, targets: &watch::Receiver<Option<Target>>) {
     let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
     // Wait for the first health sample, which supplies the API server's address and the credential.
@@ -165,7 +166,8 @@ impl Response {
     }
 }
 
-/// Requests the pods that `namespace` tracks. `None` means HTTP 410: the resource version in `query` has expired.
+/// Requests the pods in `namespace` that are on this node, or on no node if `is_unscheduled` is set. `None` means HTTP
+/// 410: the resource version in `query` has expired.
 async fn get(target: &Target, namespace: &Namespace, query: &str) -> Result<Option<Response>, ReadError> {
     let identity = target.identity.clone().map_err(ReadError::Credential)?;
     let scope =

@@ -2,7 +2,7 @@
 
 use super::ReadError;
 
-/// Maximum size of one object as JSON. etcd's default limit is 1.5 MiB.
+/// Maximum size of one Kubernetes object as JSON. This is well above 1.5 MiB, the most that etcd stores by default.
 const MAX_OBJECT: usize = 4 * 1024 * 1024;
 
 /// Finds the objects at one nesting depth. It does not validate the JSON; the parser that gets each object does.

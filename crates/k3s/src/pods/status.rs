@@ -18,8 +18,8 @@ const STABLE_RUN: u64 = 10 * 60;
 const LOOP_RESTARTS: u32 = 5;
 const PULL_GRACE: u64 = 5 * 60;
 pub(super) const PENDING_GRACE: u64 = 15 * 60;
-/// How long an eviction is reported. The time is fixed because the evicted pod itself may stay for months, or be
-/// deleted at once.
+/// How long an eviction is reported, in seconds. The evicted Pod object's lifetime is no guide: it may stay for months,
+/// or be deleted at once.
 pub(super) const EVICTION_SHOWN: u64 = 30 * 60;
 /// Maximum number of containers that are examined per pod.
 const MAX_CONTAINERS: usize = 64;
@@ -124,8 +124,8 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// Returns the message only if it is known not to contain a Secret's value, and otherwise "". Other messages can
-    /// quote a command or path in which the kubelet has expanded `$(VARIABLE)`.
+    /// Returns the message if it is known not to contain a Secret's value, and otherwise "". A Secret can leak when a
+    /// message quotes a command or path in which the kubelet has expanded `$(VARIABLE)`.
     fn safe_message(&self) -> &str {
         let names_missing_object = || {
             let rest = ["secret \"", "configmap \""].into_iter().find_map(|start| self.message.strip_prefix(start));
@@ -149,7 +149,7 @@ struct Run {
     reason: String,
 }
 
-/// A time stamp; 0 if it is missing or invalid.
+/// A timestamp in Unix seconds; 0 if it is missing or invalid.
 #[derive(Clone, Copy, Default)]
 struct Time(u64);
 
@@ -229,7 +229,8 @@ impl Object {
     }
 
     fn eviction(&self) -> (Range<u64>, FailingPod) {
-        // Fall back to the start time, because a pod that the kubelet refused to admit has no conditions.
+        // Estimate when the pod was evicted from its status conditions. A pod that the kubelet refused to admit has
+        // none, so fall back to its start or creation time.
         let changed = self.changed_at("DisruptionTarget").or_else(|| self.changed_at("Ready")).unwrap_or(0);
         let at = changed.max(self.status.start_time.0).max(self.metadata.creation_timestamp.0);
         (0..at + EVICTION_SHOWN, self.failing(Fault::Evicted, None, "evicted".to_owned(), &self.status.message))
@@ -262,7 +263,8 @@ impl Object {
         let since = changed.filter(|at| *at > 0).unwrap_or(self.metadata.creation_timestamp.0).max(times.boot);
         if let Some(unplaced) = self.condition("PodScheduled").filter(|scheduled| scheduled.status == "False") {
             let detail = format!("the scheduler has not placed it on any node ({})", word(&unplaced.reason));
-            // The scheduler reads no Secrets, so its message is safe.
+            // The Kubernetes scheduler's message is safe to show: the scheduler reads no Secrets, so it cannot quote
+            // one.
             let pod = self.failing(Fault::Pending, None, detail, &unplaced.message);
             // Do not report a pod that a scheduling gate holds back, because that is intentional.
             return (unplaced.reason != "SchedulingGated").then_some((since + PENDING_GRACE..u64::MAX, pod));
@@ -314,8 +316,8 @@ impl Container {
             (Some(false), _) => 0,
             (_, Some(Some(known))) => known.in_a_row.saturating_add(total.saturating_sub(known.total)),
             (_, Some(None)) => total,
-            // For a pod seen for the first time, assume that all its restarts were consecutive. Do not assume so just
-            // after boot, because reboots add to the total and a single crash is common then.
+            // This pod is new to us and its last run was short, so assume that all its restarts were consecutive. Skip
+            // this just after boot: a single crash is common then, and reboots have added to the total.
             (Some(true), None) if times.now >= times.boot + STABLE_RUN => total,
             (_, None) => 0,
         };

@@ -111,7 +111,8 @@ fn evictions(report: &Report) -> Option<Warning> {
     })
 }
 
-/// One warning for all unreadable namespaces. `None` until each namespace has been tried.
+/// Returns a single warning about namespaces whose pods cannot be read, or an empty list if there are none. `None` if
+/// no read has failed so far but some namespaces have not been tried yet.
 pub(super) fn of_unreadable(report: &Report) -> Option<Vec<Warning>> {
     let pages = |unreadable: &Unreadable| match unreadable.error {
         // Do not page for an unreachable API server. The health probes already report that, and they know whether the

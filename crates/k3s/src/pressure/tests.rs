@@ -41,9 +41,11 @@ fn a_slowly_filling_disk_warns_at_twice_the_threshold_with_its_rate() {
 
 #[test]
 fn steady_filling_warns_long_before_the_margin() {
-    // At 20 GiB per hour, the warning is due six hours ahead, with 139 GiB free.
+    // The warning is due six hours before free space falls to the 19 GiB threshold. At 20 GiB per hour, that is at 139
+    // GiB free, one hour into this run.
     assert_eq!(changes(&watch(7200, |second| 159 * GIB - second * 20 * GIB / 3600)), [3605]);
-    // Simulate a runaway log that would reach the threshold after 12 minutes. The warning must come after three.
+    // A runaway log would fill the disk to the kubelet's eviction threshold in 12 minutes. The warning must come after
+    // 3 minutes.
     assert_eq!(changes(&watch(600, |second| 163 * GIB - second * 200 * MIB)), [180]);
 }
 

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 /// The expiry of valid certificates: 1 January 2096.
 pub const END: u64 = 3_976_214_400;
-/// The expiry of expired certificates: 1 January 2021.
+/// The expiry date given to test certificates that must already be expired: 1 January 2021.
 pub const PAST: u64 = 1_609_459_200;
 
 pub struct Authority {

@@ -231,7 +231,7 @@ async fn a_worker_skips_the_api_probes_but_reads_its_ready_condition() {
 async fn a_worker_whose_load_balancer_has_no_server_has_a_failed_query() {
     let leaf = Authority::fixed().leaf(&["127.0.0.1"]);
     let (healthy, disabled) = (server().await, Server::tls(&leaf, |_| answer(503, "apiserver disabled")).await);
-    // k3s's load balancer accepts a connection and closes it when no server answers.
+    // Imitate k3s's load balancer, which accepts a connection and then closes it if no server answers.
     let closing = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let targets = [(healthy.address, false), (disabled.address, true), (closing.local_addr().unwrap(), true)];
     tokio::spawn(async move {

@@ -73,7 +73,7 @@ async fn a_renewed_ca_file_is_loaded_without_a_restart() {
     assert_eq!(livez().await, Probe::Stranger);
     place.write("ca.crt", &new.pem);
     assert_eq!(livez().await, status(200, "ok"));
-    // A connection verified by the replaced CA must not be reused.
+    // Switch back to the old CA. The open connection, which was verified with the new CA, must not be reused.
     place.write("ca.crt", &old.pem);
     assert_eq!(livez().await, Probe::Stranger);
     std::fs::remove_file(place.dir.path().join("ca.crt")).unwrap();

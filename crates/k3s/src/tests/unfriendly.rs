@@ -116,7 +116,8 @@ async fn a_server_without_tls_is_not_accepted_as_k3s() {
         Some(&[0; 70_000]),
     ] {
         let server = Server::shouting(words).await;
-        // The fourth server stalls inside an oversized TLS record, so its probe may time out or reject the server.
+        // The five-byte reply is the header of an oversized TLS record whose body never comes. For that reply, the
+        // probe may either time out or reject the server.
         let probe = livez(&endpoint(server.address), &place, SHORT).await;
         let cut = words.is_some_and(|words| words.len() == 5);
         assert!(probe == Probe::Stranger || (cut && probe == Probe::TimedOut), "{words:?}: {probe:?}");

@@ -58,8 +58,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The only method without a response timeout: it responds when its request stream ends.
 const UNTIMED: &str = "/zeta.bft.v1.WardenService/Submit";
 const CHALLENGE: &str = "/zeta.bft.v1.WardenService/Challenge";
-/// Methods that accept large messages. Each checks its caller before reading. The first two carry signed statements and
-/// accept only an agent's main process. `HostService.Run` carries a persona's memory and accepts only a guard post.
+/// The gRPC methods that accept large messages. Each checks its caller before it reads a message. `Submit` (`UNTIMED`)
+/// and `Exchange` carry signed statements, and only an agent's main process may call them. `Run` carries a persona's
+/// memory files, and only a guard post may call it.
 const LARGE: [&str; 3] = [UNTIMED, "/zeta.bft.v1.PeerService/Exchange", "/zeta.bft.v1.HostService/Run"];
 /// Length of the gRPC message prefix: a compression flag and a 4-byte length.
 const PREFIX: usize = 5;

@@ -121,7 +121,8 @@ impl Backoff {
         self.waits.reset();
     }
 
-    /// The next delay. It has no jitter if the system provides no random bytes.
+    /// The delay before the next retry, shortened by random jitter. If the system's random source fails, there is no
+    /// jitter.
     pub fn next_delay(&mut self) -> Duration {
         self.shortened(getrandom::u32().unwrap_or(0))
     }

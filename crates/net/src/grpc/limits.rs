@@ -26,7 +26,7 @@ pub struct Guests<K: Ord> {
     /// Maximum connections in total.
     most: usize,
     calls: Arc<Semaphore>,
-    /// For each client that runs several units: its number of units minus one.
+    /// How many systemd units each client runs beyond its first. Each extra unit raises that client's limits.
     further_units: BTreeMap<K, usize>,
 }
 
@@ -48,8 +48,8 @@ impl<K: Ord> Guests<K> {
     /// Maximum connections per user. A user that runs several units gets `CONNECTIONS_PER_UNIT` more for each
     /// additional unit.
     pub const OF_ONE_USER: usize = 24;
-    /// Maximum connections in total, before the allowance per unit is added. It is high enough that the agents and
-    /// wrappers of f faulty personas (the most that the node tolerates) cannot use up all connections.
+    /// The base limit on total connections; `for_units` raises it for each unit. It is high enough that the agents and
+    /// wrappers of f faulty personas, the most that the node tolerates, cannot take every connection.
     pub const ALL: usize = 128;
 
     fn at_most(connections: usize, calls: usize) -> Self {
@@ -57,7 +57,8 @@ impl<K: Ord> Guests<K> {
         Self { by_guest: Mutex::default(), most: connections, calls, further_units: BTreeMap::new() }
     }
 
-    /// Creates limits that scale with the number of units. `users` has one entry per unit.
+    /// Creates connection and call limits that grow with the number of client systemd units. `users` lists each unit's
+    /// user, so a user that runs two units appears twice.
     fn for_units(users: impl IntoIterator<Item = K>) -> Self {
         let (mut further_units, mut units) = (BTreeMap::new(), 0);
         for user in users {
@@ -134,9 +135,9 @@ const CALLS_PER_UNIT: usize = 8;
 /// File descriptors kept free for uses other than connections.
 const RESERVED_FDS: u64 = 8;
 
-/// Whether at least `RESERVED_FDS` file descriptors remain after accepting a connection. Repairs need them for /proc,
-/// systemd and the executor. The descriptor number of `accepted` is taken as the number of open descriptors, because
-/// the kernel assigns the lowest free number.
+/// Whether `RESERVED_FDS` file descriptors are still free after accepting a connection. Repairs need them to reach
+/// /proc, systemd and the executor. The kernel assigns the lowest free number, so the fd number of `accepted` serves as
+/// an estimate of how many are open.
 pub fn leaves_files(accepted: &impl AsRawFd) -> bool {
     let number = u64::try_from(accepted.as_raw_fd()).unwrap_or(0);
     getrlimit(Resource::Nofile).current.is_none_or(|limit| number + RESERVED_FDS < limit)
@@ -151,7 +152,8 @@ pub struct Place<K: Ord> {
 }
 
 impl<K: Ord> Place<K> {
-    /// Reserves a call for this client, counted over all its connections. `None` if a limit is reached.
+    /// Takes a permit for one more concurrent call. `None` if this client, over all its connections, or all clients
+    /// together have reached their limit.
     pub fn begin_call(self: &Arc<Self>) -> Option<Call<K>> {
         let of_guest = Arc::clone(&self.calls).try_acquire_owned().ok()?;
         let of_all = Arc::clone(&self.guests.calls).try_acquire_owned().ok()?;
@@ -159,7 +161,8 @@ impl<K: Ord> Place<K> {
     }
 }
 
-/// A call in progress. It holds its connection's slot, so that a client cannot reset its count by reconnecting.
+/// A call in progress. It keeps its connection counted even after the client disconnects, so that the client cannot
+/// reset its number of open calls by reconnecting.
 #[derive(Debug)]
 pub struct Call<K: Ord> {
     _counted: [OwnedSemaphorePermit; 2],
@@ -233,7 +236,7 @@ impl Refused {
     }
 }
 
-/// The receiving end of two bounded queues. Votes are received first.
+/// The receiving end of two bounded queues: one for votes, which has priority, and one for all other messages.
 #[derive(Debug)]
 pub struct Inbox<T> {
     votes: mpsc::Receiver<T>,
@@ -286,12 +289,12 @@ impl<T> Inbox<T> {
     }
 }
 
-/// Maximum concurrent calls per client, before the allowance for additional units is added. For comparison, seven
-/// personas that share one user keep 28 calls open to the warden.
+/// The base limit on concurrent calls per client. A user that runs several units gets `CALLS_PER_UNIT` more for each
+/// further unit. For scale, seven personas that share one user keep 28 calls open to the warden.
 pub(super) const CALLS_PER_CLIENT: usize = 64;
 
-/// Maximum concurrent calls in total, before the allowance per unit is added. It is high enough that the agents and
-/// wrappers of f faulty personas (the most that the node tolerates) cannot use up all calls.
+/// The base limit on concurrent calls from all clients together. Each unit adds `CALLS_PER_UNIT`. The limit is high
+/// enough that the agents and wrappers of f faulty personas cannot use it up.
 pub(super) const CALLS_IN_TOTAL: usize = 320;
 
 #[cfg(test)]
@@ -303,8 +306,8 @@ mod tests {
         let guests = Arc::new(Guests::default());
         let mut hoard: Vec<_> = std::iter::from_fn(|| guests.admit(1000)).collect();
         assert_eq!(hoard.len(), Guests::<u32>::OF_ONE_USER);
-        // Simulate two faulty personas. Each has an agent user and a wrapper user, and all four take every connection
-        // they can.
+        // Three more users also take every connection they can. With user 1000, they stand for the agents and wrappers
+        // of two faulty personas.
         for uid in 1001..1004 {
             hoard.extend(std::iter::from_fn(|| guests.admit(uid)));
         }

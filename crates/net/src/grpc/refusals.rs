@@ -20,8 +20,8 @@ pub struct Refusals(Arc<Mutex<List>>);
 #[derive(Debug, Default)]
 struct List {
     by_pid: BTreeMap<u32, Timestamp>,
-    /// The last time that the list was too full to record a refusal. For [`KEPT_FOR`] after that time, every process
-    /// counts as refused.
+    /// When `by_pid` was last too full to record a refusal. That pid is lost, so for the next [`KEPT_FOR`] every
+    /// process is treated as refused.
     overflow: Option<Timestamp>,
 }
 

@@ -130,8 +130,8 @@ fn reflection(services: &[&'static str]) -> axum::routing::MethodRouter {
     })
 }
 
-/// An accepted connection, closed when the `cut` future completes. `with` identifies the client and holds its
-/// connection slot.
+/// An accepted connection, which is closed when the `cut` future completes. The `with` field identifies the client, and
+/// counts against its connection limit until dropped.
 pub(super) struct Accepted<S, I> {
     stream: S,
     with: I,
@@ -154,7 +154,7 @@ impl<S, I: Clone + Send + Sync + 'static> Connected for Accepted<S, I> {
 
 impl<S: AsyncRead + Unpin, I: Unpin> AsyncRead for Accepted<S, I> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
-        // Report end of file, as if the client had closed the connection.
+        // Once `cut` completes, close the connection by reporting end of file, as if the client had closed it.
         if self.cut.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Ok(()));
         }

@@ -66,8 +66,8 @@ impl fmt::Display for Holder {
 pub struct InspectorName(Arc<str>);
 
 impl InspectorName {
-    /// Validates the name by the rules for persona names, because it is also a file name. The error is a message for
-    /// the user.
+    /// Validates an inspector's name. It is used as a file name, so it must follow the same rules as a persona's name.
+    /// The error is a message for the user.
     pub fn new(name: &str) -> Result<Self, String> {
         match PersonaId::new(name) {
             Ok(_) => Ok(Self(name.into())),

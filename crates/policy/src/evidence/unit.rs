@@ -126,8 +126,8 @@ pub enum ExitZero {
 
 /// If a unit's `RestartSec=` is at most this long, zeta-bft leaves the restart to systemd.
 pub const AUTO_RESTART_SHORT: Duration = Duration::from_secs(1);
-/// If `RestartSec=` exceeds [`AUTO_RESTART_SHORT`], zeta-bft still leaves the restart to systemd once it is due in less
-/// than this time.
+/// If systemd's own restart of a unit is due in less than this time, zeta-bft leaves the restart to systemd, however
+/// long `RestartSec=` is.
 pub const AUTO_RESTART_LEFT: Duration = Duration::from_millis(500);
 
 /// Turns systemd's unit state into a verdict. Both the agents and the warden use this function to detect crashes.
@@ -170,7 +170,8 @@ pub fn classify_unit(state: &UnitState, exit_zero: ExitZero, now: Timestamp) -> 
         Activity::Failed if state.last_exit == LastExit::Dependency => Operator(Reason::Dependency),
         Activity::Failed => Crashed(ended),
         Activity::Inactive => match (state.last_exit, exit_zero) {
-            // A unit that never ran has not failed, even with `ExitZero::Fault`.
+            // A unit that never ran counts as stopped, even if it is configured to treat a clean exit as a fault
+            // (`ExitZero::Fault`).
             (LastExit::None, _) | (LastExit::Code(0), ExitZero::Operator) => Operator(Reason::Stopped),
             (LastExit::Dependency, _) => Operator(Reason::Dependency),
             _ => Crashed(ended),

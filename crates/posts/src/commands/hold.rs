@@ -21,8 +21,8 @@ pub struct HeldTicks {
 }
 
 impl HeldTicks {
-    /// Finds the ticks that a hold on `subject` stops, or all ticks if `subject` is `None`. Returns `None` if `subject`
-    /// is neither a post nor a persona in `plan`.
+    /// Finds the ticks that a hold on `subject` stops. A hold without a subject stops all ticks. Returns `None` if
+    /// `plan` has no guard post or persona of that name.
     pub fn of(plan: &Plan, subject: Option<&str>) -> Option<Self> {
         let posts: Vec<_> = (1..=plan.count).map(|post| layout::subject(post).to_string()).collect();
         let (names, description) = match subject.map(str::to_owned) {
@@ -37,8 +37,8 @@ impl HeldTicks {
         format!("guard posts: the hold also stops {}", self.description)
     }
 
-    /// Waits until the held ticks have ended and no post can start another, or until the hold expires. Gives up with a
-    /// warning after [`LIMIT`]. Call this after placing the hold.
+    /// Call this after placing a hold. It waits until the ticks that the hold covers have ended and no guard post can
+    /// start another. Returns early if the hold expires, and gives up with a warning after [`LIMIT`].
     pub fn wait_until_stopped(&self, paths: &Paths, hold_lasts: Option<Duration>) {
         let placed = clock::now();
         while !status::all_posts_hold(paths, self.post_count, &self.names, placed) {

@@ -20,13 +20,15 @@ use zeta_bft_status::site::Site;
 use zeta_bft_status::wording;
 use zeta_bft_untrusted as untrusted;
 
-/// How long collecting evidence may delay a routine tick. Late evidence is left out.
+/// How long a routine tick waits while evidence is collected for its brief, the status summary that the model receives.
+/// Evidence that arrives later is left out.
 const DETAILS_LIMIT: Duration = Duration::from_millis(250);
 /// How long collecting evidence may delay a tick that diagnoses an incident.
 const INCIDENT_DETAILS_LIMIT: Duration = Duration::from_secs(2);
 const MAX_SUBJECTS: usize = 12;
 const MAX_RECEIPTS: usize = 6;
-/// The size limit of a brief: the space left in one gRPC message after the persona's memory files and access token.
+/// The size limit of the brief, the report that the model reads at the start of a tick. It must fit in one gRPC message
+/// together with the persona's memory files and access token.
 const MAX_BYTES: usize = 40 * 1024;
 
 /// Collects a subject's error line, exit status and next step, as `explain` shows them.
@@ -83,7 +85,8 @@ pub(super) async fn write(
 fn holds(view: &QuorumView) -> Vec<String> {
     let holds = view.holds.iter().map(|hold| {
         if hold.uid == zeta_bft_core::protocol::warden::gate::FLEET_HOLD_UID {
-            // Leave out a fleet hold's reason. It comes unsigned from etcd, so it must not reach a model.
+            // Omit the reason of a fleet-wide hold. This text goes to a model, and the reason is untrusted because it
+            // comes unsigned from etcd.
             return "- repairs: paused by a fleet hold".to_owned();
         }
         let (subject, until) =

@@ -43,7 +43,8 @@ pub(super) struct Call {
 }
 
 pub(super) async fn client(paths: &Paths, member: &PersonaId) -> Result<HostServiceClient<Channel>, ConnectError> {
-    // Closing the connection kills the running tick, so a wrapper that is a few seconds late must not time out.
+    // Send keep-alive pings only rarely. Otherwise a wrapper that answers a few seconds late would lose the connection,
+    // which kills its running tick.
     let channel = connect_quietly(&paths.wrapper_socket(member)).await?.channel;
     Ok(HostServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
 }

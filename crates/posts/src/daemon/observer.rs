@@ -33,8 +33,8 @@ const FIRST_REPORT_LIMIT: Duration = Duration::from_secs(10);
 /// Personas fail over once their wrapper has been crashed or hung for this long. Most such faults are repaired within a
 /// second.
 const LASTING_FAILURE: Duration = Duration::from_secs(5);
-/// The minimum interval between routine checks for frozen wrapper units. Polling is needed because systemd sends no
-/// D-Bus signal when a unit is frozen.
+/// The minimum interval between routine checks for wrapper units suspended by `systemctl freeze`. Polling is needed
+/// because systemd before 256 sends no D-Bus signal for a freeze.
 const FREEZE_POLL: Duration = Duration::from_millis(3500);
 
 /// The latest state of each unit that systemd has reported, by subject.
@@ -45,12 +45,13 @@ pub(super) struct Observer<B> {
     config: Arc<PostConfig>,
     units: watch::Receiver<Units>,
     warden: Option<InspectServiceClient<Channel>>,
-    /// True while this post is subscribed to the warden's change announcements. Each announcement wakes this receiver.
+    /// Wakes whenever the warden announces a change. Its value says whether this guard post is currently subscribed to
+    /// those announcements.
     announcements: watch::Receiver<bool>,
     /// Whether a change was announced since the warden was last asked.
     is_outdated: bool,
     asked_at: Timestamp,
-    /// When the post started. `None` once the warden has answered.
+    /// When this guard post started waiting for the warden's first report. `None` once the report has arrived.
     unanswered_since: Option<Timestamp>,
     report: Option<(Arc<QuorumView>, Committee)>,
     failing_since: BTreeMap<String, Timestamp>,
@@ -91,8 +92,8 @@ impl<B: Backend> Observer<B> {
 
     /// Whether asking the warden again would give the same facts.
     fn is_report_current(&self) -> bool {
-        // The report is not current while a wrapper is failing but not yet marked as broken. That wrapper must be
-        // marked after `LASTING_FAILURE`, and no announcement from the warden will trigger it.
+        // Keep polling while a wrapper is failing but is not yet in `committee.broken`. It must be added there after
+        // `LASTING_FAILURE`, and the warden announces nothing when that time is up.
         let is_settled =
             |(_, committee): &(_, Committee)| self.failing_since.keys().all(|name| committee.broken.contains(name));
         !self.is_outdated
@@ -110,14 +111,14 @@ impl<B: Backend> Observer<B> {
         self.frozen.contains(member)
     }
 
-    /// Whether a new post is still waiting for the warden's first report. The post waits because the warden, which may
-    /// still be starting, can know of a hold that the shared state lacks.
+    /// Whether a newly started guard post is still waiting for the warden's first report. It waits because the warden
+    /// may know of a hold that the posts' shared state file does not show yet.
     pub fn awaits_first_report(&self) -> bool {
         self.unanswered_since.is_some_and(|since| clock::now().saturating_since(since) < FIRST_REPORT_LIMIT)
     }
 
-    /// Gathers the current facts. Asks the warden again if its last answer is older than `max_age` and may be out of
-    /// date. With a `max_age` of zero, it always asks.
+    /// Gathers the facts that the scheduler needs. The warden's last answer is reused if it is younger than `max_age`,
+    /// or if nothing suggests that it has changed. A `max_age` of zero forces a new query.
     pub async fn facts(&mut self, max_age: Duration) -> Facts {
         if clock::now().saturating_since(self.frozen_read_at) >= FREEZE_POLL {
             let _ = tokio::time::timeout(WARDEN_LIMIT, self.read_frozen()).await;
@@ -130,8 +131,8 @@ impl<B: Backend> Observer<B> {
             // A warden with a damaged journal may not know all holds. Ignore its view, so that the holds seen earlier
             // stay in force.
             let view = view.filter(|view| !view.subjects.iter().any(|subject| is_held_by(subject, HeldBy::Journal)));
-            // Also check for frozen units before a tick starts and while a wrapper is failing, because a frozen wrapper
-            // looks hung.
+            // A wrapper paused with `systemctl freeze` looks hung. So, besides the periodic check above, ask systemd
+            // about this while any wrapper is failing, and just before a tick starts (`max_age` is zero).
             if max_age.is_zero() || !self.failing_since.is_empty() {
                 let _ = tokio::time::timeout(WARDEN_LIMIT, self.read_frozen()).await;
             }
@@ -172,7 +173,8 @@ impl<B: Backend> Observer<B> {
         facts
     }
 
-    /// Updates the set of wrappers whose unit is frozen. Only systemd can freeze a unit; `zeta-bft up` cannot.
+    /// Updates the set of wrappers whose unit is suspended with `systemctl freeze`. The set stays empty under `zeta-bft
+    /// up`, which cannot freeze units.
     async fn read_frozen(&mut self) {
         self.frozen_read_at = clock::now();
         let config = Arc::clone(&self.config);
@@ -198,7 +200,8 @@ impl<B: Backend> Observer<B> {
     }
 
     fn read_view(&mut self, view: &QuorumView, seen_at: u64) -> Committee {
-        // Ignore the fleet-wide hold. It is unsigned, so it may pause repairs but not ticks.
+        // Ignore a fleet-wide hold. It comes unsigned from etcd, so it is trusted only to pause repairs, not to stop
+        // ticks.
         let holds = view.holds.iter().filter(|hold| hold.uid != FLEET_HOLD_UID);
         let holds =
             holds.map(|hold| (hold.subject.as_deref().unwrap_or(ALL).into(), hold.until.as_deref().and_then(unix_ms)));
@@ -227,8 +230,9 @@ impl<B: Backend> Observer<B> {
         committee
     }
 
-    /// Whether personas should fail over from the wrapper `member`. A quorum of agents must report it as failing, and
-    /// it must not be frozen. Tick and CLI faults count at once, other faults after [`LASTING_FAILURE`].
+    /// Whether personas should fail over from the wrapper `member`, because a quorum of agents report it as failing.
+    /// Tick and CLI faults count at once, other faults after [`LASTING_FAILURE`]. A unit suspended with `systemctl
+    /// freeze` never counts.
     fn is_broken(&mut self, view: &QuorumView, member: &SubjectView) -> bool {
         use Reason::{CliBroken, TickFailed, TickHollow, TickNotStarted, TickTimeout};
         let (found, now) = (assess(view, member), clock::now());
@@ -253,8 +257,8 @@ fn is_held_by(subject: &SubjectView, by: HeldBy) -> bool {
 
 /// Sends `true` whenever the warden's view changes, and `false` when the connection ends.
 ///
-/// The streamed views themselves are discarded. Posts find the newest list of holds by comparing when each list was
-/// requested, and a streamed view has no such time.
+/// The streamed views are discarded, and the receiver requests a fresh one instead. It needs the time of that request:
+/// guard posts compare those times to decide whose list of holds is the newest.
 async fn follow_warden(paths: Paths, announcements: watch::Sender<bool>) {
     let mut backoff = Backoff::new();
     loop {

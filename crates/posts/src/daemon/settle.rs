@@ -46,8 +46,9 @@ impl<B: Backend> Post<B> {
         for (claim, is_stranded) in
             unattended.into_iter().map(|claim| (claim, false)).chain(stranded.map(|c| (c, true)))
         {
-            // Check the tick's start deadline before asking the wrapper. If the wrapper does not know the tick, that
-            // answer is final only if the deadline had already passed.
+            // Check the tick's start deadline before asking the wrapper. If the wrapper then does not know the tick,
+            // `expired` proves that it can no longer start. In the other order, it could start between the answer and
+            // the check.
             let expired = claim.start_by.has_passed(&self.shared.now());
             let (member, instance) = (&claim.placement.member, claim.instance.clone());
             let request = CollectRequest { instance: instance.clone() };
@@ -71,8 +72,8 @@ impl<B: Backend> Post<B> {
         Ok(state)
     }
 
-    /// Saves the tick's memory changes, then releases its reservation. If this post dies in between, another post
-    /// repeats both steps.
+    /// Saves the tick's changes to the persona's memory files, then releases the tick's reservation. If this guard post
+    /// dies in between, another one repeats both steps.
     async fn record(
         &self,
         facts: &Facts,
@@ -104,7 +105,8 @@ impl<B: Backend> Post<B> {
         Ok(finish.await?.0)
     }
 
-    /// Rebuilds a lost state file: asks each wrapper which tick it ran last, and reserves that tick again.
+    /// Rebuilds a lost state file. Asks each wrapper for its latest tick, and records that tick as still running or as
+    /// waiting for its result to be collected.
     async fn rebuild(&self, facts: &Facts, mut state: State) -> io::Result<State> {
         let Some(rebuild) = state.rebuild.clone().filter(|found| found.ask_after.has_passed(&self.shared.now())) else {
             return Ok(state);
@@ -133,8 +135,8 @@ impl<B: Backend> Post<B> {
         Ok(state)
     }
 
-    /// Rebuilds the reservation for the tick that `member` reports. `None` if the configuration does not allow that
-    /// tick.
+    /// Rebuilds the reservation of the latest tick that the wrapper `member` reports, after the state file was lost.
+    /// Returns `None` if it reports no valid tick, or one that the configuration does not allow.
     fn claim_of(&self, member: &str, answer: LatestResponse) -> Option<Claim> {
         let tick = answer
             .tick
@@ -157,8 +159,8 @@ impl<B: Backend> Post<B> {
         member: &str,
         request: impl AsyncFnOnce(HostServiceClient<Channel>) -> Result<tonic::Response<T>, tonic::Status>,
     ) -> Option<tonic::Response<T>> {
-        // Do not call a frozen wrapper, because waiting for the timeout would delay every round of the loop, including
-        // this post's heartbeat.
+        // Skip a wrapper whose unit is frozen (`systemctl freeze`), because it cannot answer. Waiting for the timeout
+        // would delay every pass of this post's main loop, including its heartbeat.
         if self.observer.is_frozen(member) {
             return None;
         }

@@ -51,7 +51,8 @@ impl Shared {
         Ok((state, is_unsaved))
     }
 
-    /// Applies `change` to the state file atomically. `change` is called again if another post writes at the same time.
+    /// Applies `change` to the state file that the guard posts share, atomically. If another guard post writes at the
+    /// same time, the update is retried, so `change` may run more than once.
     pub async fn update<T: Send + 'static>(
         &self,
         facts: &Facts,

@@ -15,11 +15,11 @@ const MAX_VERSION_BYTES: u64 = 4 * 1024 * 1024;
 
 /// How many of the latest versions are kept.
 const RECENT: usize = 50;
-/// Suffix of a file that marks the last version written before the persona changed vendor. Marked versions are kept
-/// longer, so that one vendor cannot push all earlier versions out of the history.
+/// Suffix of a marker file. It marks the last version of a persona's memory from before the persona changed vendor.
+/// Marked versions are kept longer, so that the new vendor cannot push all earlier versions out of the history.
 const HANDOVER: &str = ".handover";
-/// Suffix of a file that marks a version which added a conflict copy. Marked versions are kept longer, so that the
-/// copy's text can be recovered after the copy is deleted.
+/// Suffix of the marker file for a version in which a conflicting edit was saved as a separate copy. Marked versions
+/// are kept longer, so that the edit can be recovered after its copy is deleted.
 const CONFLICT: &str = ".conflict";
 /// How many versions with each mark are kept in addition to [`RECENT`].
 const MARKED: usize = 20;
@@ -61,8 +61,8 @@ impl History {
         self.latest_of(&self.numbers()?)
     }
 
-    /// Stores a tick's changes as a new version, unless they are stored already. Returns [`apply`]'s messages about
-    /// unsaved files.
+    /// Stores a tick's edits to the persona's memory files as a new version, unless that tick was already stored.
+    /// Returns [`apply`]'s messages about files that could not be saved.
     pub fn commit(&self, changes: &[Change], author: Author<'_>, at_ms: u64) -> io::Result<Vec<String>> {
         let mut notes = Vec::new();
         if changes.is_empty() {
@@ -124,8 +124,8 @@ impl History {
             }
             let (draft, path) = (self.dir.join(unique_id()?), self.path(version.number, ".json"));
             files::create(&draft, &serde_json::to_vec(&version)?, 0o644)?;
-            // Make the file world-readable, because root writes it for a revert and the posts must read it. The
-            // directory's mode keeps other users out.
+            // Make the file world-readable: after a revert it belongs to root, and the guard posts must still read it.
+            // The directory's mode keeps other users out.
             files::open_plain(&draft)?.set_permissions(Permissions::from_mode(0o644))?;
             let linked = std::fs::hard_link(&draft, &path);
             files::remove(&draft)?;

@@ -68,8 +68,8 @@ impl Workspace {
         }
         std::fs::write(self.brief(), brief)?;
         std::fs::write(self.boot(), clock::boot_id()?.to_string())?;
-        // Sync the memory files, then write base.json. Otherwise a file truncated by a kill or power cut would look
-        // like an edit by the tick.
+        // base.json holds the files' digests, which later show what the tick edited. Sync the files before writing it,
+        // or a file truncated by a kill or power cut would look like an edit.
         for path in memory.keys() {
             std::fs::File::open(self.memory().join(path))?.sync_all()?;
         }
@@ -98,8 +98,9 @@ impl Workspace {
                 Ok(None) => {}
                 Ok(Some(text)) => {
                     bytes += text.len();
-                    // After a reboot, the file may have been truncated by a power cut. If its size suggests that, omit
-                    // `base`, so that the change becomes a conflict copy instead of replacing the saved text.
+                    // A power cut can truncate a file to a whole number of pages, so distrust such a size after a
+                    // reboot. Without `base` (the version that was edited), the change is stored as a conflict copy and
+                    // does not replace the saved text.
                     let may_be_truncated = has_rebooted && text.len().is_multiple_of(PAGE_BYTES);
                     let base = base.get(&path).filter(|_| !may_be_truncated).cloned();
                     found.changes.push(Change { base, path, text: Some(text) });

@@ -61,7 +61,8 @@ impl Scheduler<'_> {
     }
 
     fn row(&self, state: &State, seat: &Seat<'_>) -> PostRow {
-        // If the post is still running a tick from before a rotation, show that tick's persona.
+        // The post may have been assigned a new persona while the previous one's tick still runs. Show the persona that
+        // is running.
         let claim = state.claims().find(|claim| claim.post == seat.post);
         let persona = claim.and_then(|claim| self.plan.persona(&claim.persona)).unwrap_or(seat.persona);
         let entry = of(state, persona);
@@ -72,8 +73,8 @@ impl Scheduler<'_> {
             PostRow { persona: Some(persona.name.clone()), ..row }
         };
         let (placement, step) = match (claim, &seat.choice) {
-            // Show the post as unstaffed if its tick's wrapper is stopped or frozen. The tick is still reserved only
-            // because a frozen wrapper cannot report its end.
+            // Show the post as unstaffed if the operator stopped or froze the wrapper that runs its tick. The claim on
+            // the tick can still exist, because a wrapper under `systemctl freeze` cannot report that the tick ended.
             (Some(claim), _) if self.facts.paused.get(&claim.placement.member) == Some(&Pause::Stopped) => {
                 let of_host = || Blocker::MemberStopped(claim.placement.member.clone());
                 return unstaffed(&self.pause(state, &persona.name).map_or_else(of_host, Blocker::Paused));
@@ -82,7 +83,8 @@ impl Scheduler<'_> {
             (None, Ok(Choice { placement, step })) => (*placement, *step),
             (None, Err(blocker)) => return unstaffed(blocker),
         };
-        // While a tick tests whether the persona can fail back, keep showing the vendor that it failed over to.
+        // After a failover, a trial tick tests whether the persona can move back. During that tick, keep showing the
+        // vendor that the persona failed over to (`away`).
         let assigned = away.filter(|_| step == Step::Trial).map_or(placement, |away| &away.placement);
         let preferred = ranked(persona, entry)[0];
         let failing = entry.cooldowns.iter().find(|cooldown| cooldown.covers(assigned)).map(|cooldown| cooldown.cause);

@@ -9,8 +9,8 @@ use crate::facts::Pause;
 use crate::plan::{PersonaPlan, Placement, millis};
 use crate::state::{Cause, PersonaState, State};
 
-/// Personas that run in another persona's wrapper (guests) may together use 1/`GUEST_PARTS` of that vendor's daily
-/// limits.
+/// Caps the usage of guests, which are personas that run in another persona's wrapper. Together they may use the daily
+/// limits of that wrapper's vendor divided by this number.
 const GUEST_PARTS: u32 = 2;
 
 #[derive(Clone, Copy, Debug)]
@@ -24,10 +24,11 @@ pub(super) enum Step {
     Stay,
     /// Fail over to another wrapper, model or CLI, for the given cause.
     Leave(Cause),
-    /// Run one test tick on a wrapper, model or CLI that the persona prefers. The persona fails back only if the tick
-    /// succeeds.
+    /// After a failover, run one test tick on a wrapper, model or CLI that the persona prefers to its current one. The
+    /// persona moves back there only if the tick succeeds.
     Trial,
-    /// Fail back to the persona's first choice without a test tick, because the failover target has become unusable.
+    /// Return to the persona's preferred wrapper, model and CLI, because those it failed over to have become unusable.
+    /// Unlike `Trial`, this runs no test tick first.
     Return,
 }
 
@@ -121,8 +122,8 @@ impl<'a> Scheduler<'a> {
         let of_owner = state.personas.get(member).into_iter().flat_map(|owner| &owner.cooldowns);
         let cooldowns = of(state, persona).cooldowns.iter().chain(of_owner.filter(|c| c.cause != Cause::TickFailed));
         let cooling = cooldowns.filter(|cooldown| cooldown.until > self.facts.now && cooldown.covers(placement));
-        // Prefer any other cause to `Broken`, because `choose` still lets a persona use its own wrapper as a last
-        // resort if the cause is `Broken`.
+        // If several cool-downs apply, report `Broken` only if there is no other cause. `choose` lets a persona use its
+        // own broken wrapper as a last resort, and would then overlook the other cause.
         let cooling = cooling.map(|cooldown| cooldown.cause).min_by_key(|cause| *cause == Cause::Broken);
         // Let a persona retry its own broken wrapper once the cool-down ends, because only that persona's tick can show
         // that the wrapper has recovered.
@@ -140,8 +141,9 @@ impl<'a> Scheduler<'a> {
         entry.away.as_ref().is_none_or(|away| self.facts.now >= away.since.saturating_add(min_stay))
     }
 
-    /// Whether the persona's own wrapper was repaired and the persona has not run a tick there since. The warden needs
-    /// such a tick to judge the repair, so the tick skips the `Broken` cool-down and `min_stay`.
+    /// Whether the persona's own wrapper was repaired and has not run a tick of that persona since. The warden needs
+    /// such a tick to tell whether the repair helped. The persona therefore moves back at once, ignoring the `Broken`
+    /// cool-down and the minimum failover time (`min_stay`).
     fn has_untested_repair(&self, persona: &PersonaPlan, entry: &PersonaState) -> bool {
         let repair = self.facts.committee.as_ref().and_then(|committee| committee.repairs.get(&persona.name));
         repair.is_some() && repair != entry.tested_repair.as_ref()

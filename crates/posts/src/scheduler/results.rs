@@ -13,7 +13,8 @@ use zeta_bft_host::backoff::doubled;
 pub(super) const AFTER_MISS_MS: u64 = 1000;
 /// A persona waits out this many short rate limits in a row. The next one starts a cool-down, which lets it fail over.
 const MAX_SHORT_WAITS: u32 = 3;
-/// After this many consecutive ticks did not start or were interrupted, a persona may fail over to another wrapper.
+/// A persona may fail over to another wrapper after this many missed ticks in a row. A tick is missed if it does not
+/// start or is interrupted.
 const MAX_MISSES: u32 = 3;
 const MAX_STRANDED: usize = 32;
 
@@ -36,8 +37,8 @@ pub struct TickResult {
 }
 
 impl Scheduler<'_> {
-    /// Records the outcome of tick `instance` and releases its reservation. The caller must know that the tick is over.
-    /// A repeated call changes nothing.
+    /// Records the outcome of the tick whose ID is `instance`, and releases its reservation (`Claim`). Call this only
+    /// once the tick is known to be over. A repeated call changes nothing.
     pub fn finish(&self, state: &mut State, instance: &str, outcome: &Outcome) {
         state.stranded.retain(|claim| claim.instance != instance);
         let Some(claim) = state.claims().find(|claim| claim.instance == instance).cloned() else { return };
@@ -63,8 +64,8 @@ impl Scheduler<'_> {
         entry.due = self.facts.now.saturating_add(wait);
     }
 
-    /// Releases the reservation of a tick whose wrapper and processes are gone. The tick's memory changes are collected
-    /// later.
+    /// Marks a tick as interrupted after its wrapper and processes have died, and releases its reservation. The tick is
+    /// added to `stranded`, so that its edits to the persona's memory files are collected once the wrapper restarts.
     pub fn strand(&self, state: &mut State, instance: &str) {
         let Some(claim) = state.claims().find(|claim| claim.instance == instance).cloned() else { return };
         self.finish(state, instance, &Outcome::Interrupted);
@@ -90,9 +91,9 @@ impl Scheduler<'_> {
     fn missed(&self, persona: &PersonaPlan, entry: &mut PersonaState, claim: &Claim) -> u64 {
         entry.misses = entry.misses.saturating_add(1);
         let is_broken = self.is_broken(&claim.placement.member);
-        // Missed ticks alone do not make a persona fail over from its own wrapper, because the cause may be harmless:
-        // the operator may be stopping the wrapper, or the wrapper may have started without `[posts]` and be scheduling
-        // ticks itself.
+        // A persona does not fail over from its own wrapper merely because that wrapper did not run the requested
+        // ticks. The cause may be harmless. The operator may be stopping the wrapper, or it may have started without
+        // `[posts]` and be scheduling its own ticks.
         let may_leave = claim.placement.member != claim.persona || claim.trial || is_broken;
         if entry.misses >= MAX_MISSES && may_leave {
             entry.misses = 0;
@@ -120,8 +121,8 @@ impl Scheduler<'_> {
             self.succeeded(persona, entry, claim);
             return interval;
         };
-        // Wait at least `AFTER_MISS_MS`, because reset times are in whole seconds and an imminent reset can appear to
-        // be in the past.
+        // Compute the time until the vendor's quota resets. Reset times are in whole seconds, so an imminent reset can
+        // appear to be in the past; wait at least `AFTER_MISS_MS`.
         let reset_in = resume_at.map(|at| at.saturating_mul(1000).saturating_sub(now).max(AFTER_MISS_MS));
         let is_short = |wait: &u64| *wait <= millis(self.plan.failover.wait_out) && short_waits < MAX_SHORT_WAITS;
         if let Some(wait) = reset_in.filter(|wait| reason == Reason::Quota && !claim.trial && is_short(wait)) {
@@ -172,7 +173,8 @@ impl Scheduler<'_> {
         let failures = earlier.map(|cooldown| cooldown.failures).max().unwrap_or(0);
         let Failover { retry, retry_max, .. } = self.plan.failover;
         let backoff = millis(doubled(retry, failures, retry_max));
-        // Back off if the vendor keeps naming a reset time that has already passed, to avoid a busy loop.
+        // Wait until the time at which the vendor says that its limit resets. If the vendor keeps naming a time that
+        // has already passed, back off instead, to avoid a busy loop.
         let wait = reset_in.filter(|wait| failures == 0 || *wait > AFTER_MISS_MS).unwrap_or(backoff);
         entry.cooldowns.retain(|cooldown| !cooldown.covers(placement));
         let (failures, at) = (failures.saturating_add(1), self.facts.now);

@@ -10,12 +10,13 @@ use std::collections::BTreeMap;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// How long the warden may still report a wrapper as broken after that wrapper's tick has succeeded.
 const VERDICT_LAG_MS: u64 = 5000;
-/// Posts read the clock at slightly different moments, so a stored time may be this far ahead. Anything further ahead
-/// means that the clock was set back.
+/// How far in the future a stored time may be before the scheduler concludes that the clock was set back. Some slack is
+/// needed because the guard posts share their state, but read the clock at slightly different moments.
 const CLOCK_SLACK_MS: u64 = 60_000;
 
 impl Scheduler<'_> {
-    /// Brings `state` up to date. Call this before any other method. `seed` is used by random rotation.
+    /// Updates `state` for changes in the configuration, the time and the warden's report. Call this before any other
+    /// method. `seed` drives the random choices when rotation is configured as random.
     pub fn refresh(&self, state: &mut State, seed: u64) {
         self.follow_plan(state);
         self.follow_clock(state);
@@ -76,11 +77,12 @@ impl Scheduler<'_> {
         }
     }
 
-    /// Ends the cool-downs that began before the operator released a persona or its wrapper restarted, so that ticks
-    /// are retried at once. This covers that persona's cool-downs, and other personas' cool-downs on its wrapper.
+    /// Lets ticks be retried at once after the operator releases a persona or its wrapper restarts. This ends the
+    /// persona's earlier cool-downs, and those that keep other personas from using its wrapper.
     fn follow_retries(&self, state: &mut State) {
         let Facts { now, started, released, .. } = self.facts;
-        // Ignore future times, which would end every new cool-down at once.
+        // Ignore release and start times that lie in the future. They would be later than every new cool-down, and so
+        // end it at once.
         let past = |times: &BTreeMap<String, u64>, name: &str| times.get(name).copied().filter(|at| at <= now);
         for (name, entry) in &mut state.personas {
             let mut retries = false;
@@ -95,7 +97,8 @@ impl Scheduler<'_> {
             }
             if retries && (entry.away.is_some() || entry.last_ok != Some(true)) {
                 entry.due = entry.due.min(*now);
-                // Treat `min_stay` as elapsed, so that the persona may fail back at once.
+                // Backdate the failover, so that the persona may return to its preferred vendor without waiting for
+                // `min_stay`.
                 entry.away.iter_mut().for_each(|away| away.since = 0);
             }
             if entry.slow_down > 1 && past(released, name).max(past(started, name)) > Some(entry.last_started) {
@@ -110,8 +113,8 @@ impl Scheduler<'_> {
             known.clone_from(seen);
         }
         for persona in committee.broken.iter().filter_map(|member| self.plan.persona(member)) {
-            // Start no cool-down while the wrapper is held, stopped or frozen, because the operator may be working on
-            // it.
+            // A cool-down makes the scheduler avoid the broken wrapper for a while. Do not start one if the operator
+            // has held, stopped or frozen the wrapper's unit, because they may be working on it.
             if matches!(self.pause(state, &persona.name), Some(Pause::Held | Pause::Stopped)) {
                 continue;
             }

@@ -19,8 +19,8 @@ use zeta_bft_settings::merged::{ConfigError, Merged, duration};
 const DAY: Duration = Duration::from_hours(24);
 const SHORTEST: Duration = Duration::from_millis(100);
 
-/// Validates `[posts]` and adds each guard post as a watched subject, with the policy in `plain_unit`. If there is no
-/// `[posts]`, only records a note for each persona whose post-related tables have no effect.
+/// Validates `[posts]` and adds each guard post to `subjects`, based on the default policy `plain_unit`. Without
+/// `[posts]`, returns `None`. Each persona that has guard post settings then gets a note that they have no effect.
 pub fn check(
     inputs: &Inputs<'_>,
     users: Option<&Users>,

@@ -49,7 +49,8 @@ fn outages(dice: &mut Dice) -> Vec<Outage> {
 #[derive(Debug, Default)]
 struct Totals {
     available: u64,
-    /// Time from the start of a failed tick until the persona is assigned to the vendor of its next successful tick.
+    /// Time in which a post had no working persona. Each gap starts with a failed tick, and ends when the persona is
+    /// assigned to a vendor on which its tick succeeds.
     unstaffed: u64,
     /// Time that a persona with a due tick waited for a wrapper that was running another persona's tick.
     queued: u64,
@@ -76,8 +77,8 @@ fn simulate(scheduled: bool) -> Totals {
         for tick in world.log.iter().rev().take_while(|tick| tick.began == now) {
             let gap = &mut gaps[tick.claim.post as usize - 1];
             if tick.reading.fault.is_some() {
-                // If the persona waited for a wrapper and the tick then fails, count that wait as time without a
-                // working persona.
+                // The tick failed, so start or continue this persona's gap in service. Reset `queued` to 0: time spent
+                // waiting for a busy wrapper is deducted from the gap only if the tick then succeeds.
                 *gap = Some((gap.map_or(totals.available / 3, |(since, _)| since), 0));
             } else if let Some((since, queued)) = gap.take() {
                 totals.unstaffed += totals.available / 3 - since - queued;

@@ -115,13 +115,14 @@ fn disturb(world: &mut World, dice: &mut Dice) {
         2 => toggle(&mut world.committee().broken, member, is_bad),
         3 => toggle(&mut world.committee().orders.quarantined, member, is_bad),
         4 => toggle(&mut world.facts.running, member, !is_bad),
-        // Freeze or unfreeze a post. Its running tick continues.
+        // Make a guard post stop or resume responding. A tick that it has started keeps running.
         5 | 6 => toggle(&mut world.facts.live_posts, 1 + dice.below(world.plan.count.into()) as u32, !is_bad),
         7 if !world.running.is_empty() => {
             let (killed, scheduler) = (world.running.remove(0), Scheduler { plan: &world.plan, facts: &world.facts });
             scheduler.strand(&mut world.state, &killed.claim.instance);
         }
-        // Report the end of an old tick a second time, as a post does after it is unfrozen.
+        // Report the end of an old tick a second time, as a guard post does when its process resumes after being
+        // suspended.
         8 if !world.log.is_empty() => {
             let old = &world.log[dice.below(world.log.len() as u64) as usize].claim.instance;
             if world.running.iter().all(|tick| tick.claim.instance != *old) {

@@ -249,7 +249,8 @@ fn freeze(world: &mut World, member: &str) -> Vec<Tick> {
 
 #[test]
 fn a_persona_runs_no_ticks_while_its_unit_is_frozen_and_then_resumes_on_its_own_vendor() {
-    // The first tick lasts five seconds, so the loop freezes otto before, during and after that tick.
+    // Freeze otto's unit at each second from 0 to 7. Its first tick lasts five seconds, so this covers freezes before,
+    // during and after a tick.
     for second in 0..8 {
         let mut world = otto_may_use_openai();
         world.run(second * SECOND, good);

@@ -31,7 +31,8 @@ pub fn lines(names: &[&str]) -> Preferences {
     Preferences { model_lines: names.iter().map(|name| (*name).to_owned()).collect(), ..Preferences::default() }
 }
 
-/// A plan with three posts and the default failover settings. Personas that `wanted` does not name have no preferences.
+/// A scheduling plan with three guard posts and the default failover settings. `wanted` gives preferences by persona
+/// name; all other personas have none.
 pub fn plan(catalogue: &Catalogue, wanted: &[(&str, Preferences)]) -> Plan {
     let mut names: Vec<_> = catalogue.members.iter().map(|member| member.name.as_str()).collect();
     names.extend(wanted.iter().map(|(name, _)| *name).filter(|name| MEMBERS.iter().all(|member| member.0 != *name)));
@@ -99,8 +100,8 @@ impl World {
         Scheduler { plan: &self.plan, facts: &self.facts }.board(&self.state)
     }
 
-    /// Finishes the ticks that are over and lets every live post start a tick. `vendor` supplies each tick's length and
-    /// result. Returns the number of ticks started.
+    /// Finishes the ticks that are over and lets every live post start a tick. The callback `vendor` simulates the
+    /// vendor: it returns each tick's duration and result. Returns the number of ticks started.
     pub fn step(&mut self, vendor: &mut impl FnMut(&Claim, u64) -> (u64, Reading)) -> usize {
         let (scheduler, now) = (Scheduler { plan: &self.plan, facts: &self.facts }, self.facts.now);
         scheduler.refresh(&mut self.state, now);

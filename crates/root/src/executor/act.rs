@@ -71,11 +71,11 @@ fn allowed<'a>(policy: &'a RootPolicy, request: &ActionRequest) -> Result<(&'a S
     Ok((subject, rung))
 }
 
-/// Avoids stopping k3s for a copy that would fail: `source` must exist, and neither its path nor its direct entries
-/// (except `snapshots`) may contain a symbolic link.
+/// Checks that `source` can be copied, so that k3s is not stopped for nothing. It must exist, and no part of its path
+/// may be a symbolic link. Nor may any entry directly inside it, except `snapshots`.
 ///
-/// A permission error or a timeout does not fail the check, because the step's unit has more access than the executor,
-/// and a hung disk must not block the executor.
+/// A permission error passes, because the unit that makes the copy has more access than the executor. A timeout passes
+/// too, because a hung disk must not block the executor.
 async fn can_be_copied(source: &str) -> Result<(), BackendError> {
     let place = PathBuf::from(source);
     let stat = tokio::task::spawn_blocking(move || {
@@ -159,7 +159,8 @@ impl Execution<'_> {
         let final_check = final_check(self.request, self.subject, self.begun);
         let check = Box::new(move |state: &UnitState| {
             final_check(state)?;
-            // Never stop a running k3s for a copy. It may have started since its state was last read.
+            // A `copy-aside` step must never stop a running k3s. Check again here, because k3s may have started since
+            // its state was last read.
             if only_down && state.is_running() {
                 return Err(BackendError::Untouched(format!(
                     "{} is running again, so it was not stopped for a copy",
@@ -179,7 +180,8 @@ impl Execution<'_> {
         Ok(job)
     }
 
-    /// Checks that the unit is still in the state that was voted on. Used for actions that queue no job on the unit.
+    /// Rereads the unit and checks that it is still in the state that was voted on. Called before actions that are not
+    /// systemd jobs on the unit, such as killing it or running a step's command.
     async fn check(&self) -> Result<(), BackendError> {
         let state = self.live.read(&self.request.subject).await.map_err(untouched_if_unreachable)?;
         final_check(self.request, self.subject, self.begun)(&state)
@@ -212,15 +214,16 @@ impl Execution<'_> {
         let job = self.order(if reset { Job::ResetAndRestart } else { Job::Restart }).await?;
         let result = self.done(job, JOB_LIMIT, || format!("restart of {unit}")).await;
         if matches!(result, Err(BackendError::Untouched(_))) {
-            // The job was cancelled. Check whether it had already restarted the unit, which counts as a change.
+            // The job was cancelled, but it may already have restarted the unit. Check that, because `begun` must say
+            // whether this action has changed anything.
             let now = self.live.read(&self.request.subject).await;
             self.begun = killed || !now.is_ok_and(|state| state.incarnation == self.request.run);
         }
         result
     }
 
-    /// Stops a crashing k3s, copies its data and leaves it stopped: the operator must decide what happens to the data.
-    /// A running k3s is not stopped.
+    /// Stops a k3s that is in a crash loop, copies its data and leaves it stopped: the operator must decide what
+    /// happens to the data. If k3s is found running again, the step is refused.
     async fn stop_and_copy(&mut self, source: &str) -> Result<ActReport, BackendError> {
         unchanged(self.executor.ask_store(Store::recompile).await?, self.request)?;
         can_be_copied(source).await?;
@@ -275,7 +278,8 @@ impl Execution<'_> {
         }
     }
 
-    /// Classifies a unit after the kill. Returns `None` while the outcome is not known yet.
+    /// Works out what became of the unit after the executor killed its process. Returns `None` while that is not known
+    /// yet.
     fn after_death(&self, state: &UnitState) -> Option<Death> {
         // A new invocation, even one that is still starting, means that systemd restarted the unit itself.
         if state.incarnation != self.request.run {
@@ -315,7 +319,7 @@ impl Execution<'_> {
         }
     }
 
-    /// Waits for a job to finish: see [`job_result`].
+    /// Waits up to `limit` for a systemd job, and fails unless it succeeds. `what` describes the job in errors.
     async fn done(&self, job: String, limit: Duration, what: impl Fn() -> String) -> Result<(), BackendError> {
         let (answer, ended) = oneshot::channel();
         self.live.asks.send(Ask::Job(job, answer)).await.map_err(|_| gone())?;
@@ -342,7 +346,8 @@ enum Death {
     Operator(Reason),
 }
 
-/// Turns an error that means "nothing changed" into a failed repair. Used once the action has changed something.
+/// Turns an error that means "nothing changed" into a failed repair. Use it once an earlier part of the action has
+/// changed something, which makes that claim false.
 fn failed(error: BackendError) -> BackendError {
     match error {
         BackendError::Untouched(why) | BackendError::NotAsked(why) => BackendError::Refused(why),
@@ -350,7 +355,8 @@ fn failed(error: BackendError) -> BackendError {
     }
 }
 
-/// Reports a lost connection as "nothing changed". Used before any job has been sent.
+/// Turns a lost connection to systemd into `Untouched`, which means that nothing was changed. Use this only before any
+/// job has been sent.
 fn untouched_if_unreachable(error: BackendError) -> BackendError {
     match error {
         BackendError::Unreachable { .. } => BackendError::Untouched(error.to_string()),

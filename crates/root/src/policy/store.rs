@@ -25,12 +25,14 @@ const MAX_BYTES: u64 = 16 * 1024 * 1024;
 const ATTEMPTS: usize = 3;
 const POLL: Duration = Duration::from_secs(2);
 
-/// Loads or compiles root's policy. The methods block: they read the disk and may run `zeta-bft` to compile the policy.
+/// Provides the policy that the root services use, compiling it from the configuration files if needed. The methods
+/// block: they read the disk and may run `zeta-bft` to compile the policy.
 #[derive(Clone, Debug)]
 pub struct Store {
     pub paths: Paths,
     compile: fn(&Paths) -> io::Result<Compiled>,
-    /// The last compiled policy. The lock also keeps concurrent requests from each starting a compiler.
+    /// The last compiled policy. Compiling runs `zeta-bft` as a child process, and the lock keeps concurrent requests
+    /// from each starting one.
     last: Arc<Mutex<Option<Compiled>>>,
 }
 
@@ -109,8 +111,8 @@ pub fn is_saved(paths: &Paths) -> bool {
     read(paths, &fingerprint(paths)).is_some()
 }
 
-/// Calls `save` now, and then every two seconds unless `is_saved` returns true. The executor runs this on an installed
-/// node, and `zeta-bft up` runs it for its own directory.
+/// Keeps the saved copy of the configuration up to date. Calls `save` at once, then polls `is_saved` every two seconds
+/// and saves again if needed. Both the executor and `zeta-bft up` run this.
 pub async fn keep_saving(paths: Paths, is_saved: fn(&Paths) -> bool, save: fn(&Paths) -> io::Result<()>) -> Infallible {
     let (mut first, mut failing) = (true, false);
     loop {

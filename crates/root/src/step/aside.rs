@@ -81,7 +81,7 @@ impl Place {
         Self::open_or_whole(folders, None, path)
     }
 
-    /// Opens the parent directory of `path`. `path` must either be below one of `folders` or equal `whole`.
+    /// Like [`Self::open`], but also accepts a `path` that equals `whole`, a directory that may itself be the target.
     fn open_or_whole(folders: &[PathBuf], whole: Option<&Path>, path: &Path) -> Result<Self, RungError> {
         let failed = |source| RungError::Aside { path: path.to_owned(), source };
         let outside = || {
@@ -131,7 +131,8 @@ fn aside(name: &OsStr) -> OsString {
     name
 }
 
-/// Runs a `move-aside` or `copy-aside` step. The resolved path must pass the same checks as a configured one.
+/// Runs a `move-aside` or `copy-aside` step. `path` is resolved first, and the result must pass the same checks as a
+/// path in the configuration.
 pub(super) fn put_aside(grounds: Grounds<'_>, path: &str, how: Aside) -> Result<String, RungError> {
     let place = allowed(grounds, path, how)?;
     match (how, place.is_folder()?) {

@@ -7,7 +7,8 @@ use std::process::Command;
 use zeta_bft_host::users::Login;
 use zeta_bft_policy::steps::PersonaStep;
 
-/// The step's command. `own_program` is the zeta-bft executable, and `dir` the value of `--dir`.
+/// Builds the command that runs a repair step. A rollback runs `own_program`, the zeta-bft executable, and passes it
+/// `dir` as `--dir`.
 pub fn command(step: PersonaStep<'_>, persona: &str, own_program: &Path, dir: Option<&Path>) -> Command {
     let mut command;
     match step {

@@ -25,7 +25,8 @@ use zeta_bft_policy::never;
 /// this prefix, because its failure message starts with the program's name.
 pub(crate) const NOT_RUN: &str = "nothing ran: ";
 
-/// Programs that only inspect, move or remove the files in their arguments. Those files may belong to any user.
+/// Programs that never execute the files in their arguments. Those files are therefore exempt from the rule that a
+/// command may name only files that root alone can change.
 const FILE_TOOLS: [&str; 8] = ["[", "cmp", "grep", "mv", "rm", "stat", "test", "touch"];
 /// The ID of the user `nobody`, and of its group.
 const NOBODY: u32 = 65534;
@@ -60,8 +61,8 @@ impl<'a> Task<'a> {
         if self.undo {
             return Ok((lock(paths, *limit + *check_limit).await?, self.command(undo, paths)?));
         }
-        // Fail at once if the lock is taken. Waiting for it would make the executor's check of the unit's state out of
-        // date.
+        // Fail at once if the lock is taken. The executor has just checked the unit's state, and that state could
+        // change during a wait.
         let lock = lock(paths, Duration::ZERO).await?;
         if !undo.is_empty() {
             self.command(undo, paths)?;
@@ -92,8 +93,8 @@ pub fn unmet(error: impl std::fmt::Display) -> String {
     format!("the precondition does not hold: {}", error.to_string().trim_end_matches([':', ' ', '\n']))
 }
 
-/// The prefix of `argv` that must name only files that root alone can change: just the program if it is one of the
-/// `FILE_TOOLS`, otherwise all of `argv`.
+/// Returns the part of `argv` whose files must be writable only by root. Normally that is all of it. For one of the
+/// `FILE_TOOLS` it is just the program, because those tools never execute the files in their arguments.
 pub fn trusted_part(argv: &[String]) -> &[String] {
     let name = argv.first().and_then(|program| program.rsplit('/').next());
     if name.is_some_and(|name| FILE_TOOLS.contains(&name)) { &argv[..1] } else { argv }

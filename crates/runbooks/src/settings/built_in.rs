@@ -62,7 +62,8 @@ pub(super) fn read(
         }
         None => vec![settings],
     };
-    // Report a forbidden name or path in the command now, because root would refuse it when the step runs.
+    // Report a forbidden name or path in the command now, as a configuration error. Otherwise the runbook would be
+    // refused only when it is due to run.
     for settings in &all {
         never::check_command(&settings.run, false).map_err(|error| header.complain(error.to_string()))?;
     }

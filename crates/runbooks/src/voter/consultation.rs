@@ -66,6 +66,7 @@ pub(super) fn sanitise(question: String, answer: Answer) -> ModelAnswer {
     // Replace quotes and backslashes, because each would take four bytes in a signed ballot, which is JSON inside JSON.
     let mut why = zeta_bft_untrusted::line(&answer.why).replace('"', "'").replace('\\', "/");
     why.truncate(why.floor_char_boundary(ModelAnswer::MAX_WHY));
-    // Runbook names follow the same rule as node names.
+    // Drop a malformed runbook name. `NodeId::new` can check it, because runbook names and node names have the same
+    // syntax.
     ModelAnswer { question, runbook: answer.runbook.filter(|name| NodeId::new(name).is_ok()), why }
 }

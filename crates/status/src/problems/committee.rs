@@ -19,14 +19,15 @@ const RESTORE_JOURNAL: &str = "restore the journal from a backup and restart the
     the journal, roster and warden key away, and run `zeta-bft init` or `up`. That resets budgets and quarantines";
 const BRING_BACK_AGENTS: &str = "Bring back the agents that cannot vote, or run `zeta-bft doctor`.";
 
-/// Lists the core's problems. `view` must have been made from `facts`.
+/// Lists the problems that show in the warden's protocol state, `facts`. `view` must be the `QuorumView` built from
+/// that same state.
 pub fn problems(view: &QuorumView, facts: &WardenView, background: Background<'_>, site: &Site) -> Vec<Problem> {
     let mut problems = Vec::new();
     if let Some(damage) = &facts.journal_damage {
         let text = format!("all repairs are paused because the journal is unusable: {damage}");
         let problem = Problem::new(Kind::Journal, Severity::Error, text, RESTORE_JOURNAL);
-        // After a disk failure, omit the advice to restore the journal. The journal may be intact, and `damage` has its
-        // own advice.
+        // After a disk error, do not advise restoring the journal, which may be intact. The `damage` message already
+        // says what to do.
         problems.push(if background.disk_trouble { Problem { next_step: None, ..problem } } else { problem });
     }
     if let Some((until, cause)) = facts.frozen_until {
@@ -110,8 +111,8 @@ fn of_hold(hold: &HoldView) -> Problem {
 fn of_subject(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<Problem> {
     let found = health::assess(view, subject);
     let is_paused = matches!(subject.held_by.as_deref(), Some("ladder" | "budget"));
-    // Do not describe a subject as under repair if a hold or an unusable journal blocks the repair. Holds and journal
-    // damage are listed as separate problems.
+    // `is_idle` means that there is no repair to describe: the subject is healthy, or an operator's hold or an unusable
+    // journal blocks repairs. Those two causes are listed as separate problems.
     let is_idle = subject.state == StateName::Healthy.as_str() || (subject.held_by.is_some() && !is_paused);
     let runbook = progress::repair(&site.runbooks, view, subject);
     let (kind, severity) = match (found.health, found.first_tick) {

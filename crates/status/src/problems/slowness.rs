@@ -55,7 +55,8 @@ pub fn problem(paths: &Paths, policy: &Policy) -> Option<Problem> {
     of_delays(delays.collect())
 }
 
-/// Whether two or more agents report that they run late. `run` is the directory that holds their runtime directories.
+/// Whether two or more agents report that their timers keep firing late. `run` is the parent of the agents' runtime
+/// directories.
 pub fn is_reported(run: &Path) -> bool {
     let directories = run.read_dir().into_iter().flatten().flatten();
     let of_agents = directories.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"agent-"));

@@ -12,7 +12,8 @@ use zeta_bft_core::wire::Proto;
 use zeta_bft_core::wire::v1::HistoryEntry;
 use zeta_bft_untrusted::quoted;
 
-/// How many lines of a question's evidence are shown as text. JSON has all of them.
+/// Text output shows this many lines of the evidence that the models were given when asked to choose a runbook. JSON
+/// output has all of them.
 const MAX_EVIDENCE: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -153,7 +154,7 @@ impl RunbookRecord {
         format!(": {}{}", quoted(first), last.map(|last| format!(" … {}", quoted(last))).unwrap_or_default())
     }
 
-    /// The lines below [`Self::line`]: the question, or each answer.
+    /// The lines to print below [`Self::line`]: the question that the models were asked, or each model's answer.
     pub fn details(&self) -> Vec<String> {
         let answer = |(persona, answer): (&String, &Option<ModelAnswer>)| match answer {
             Some(ModelAnswer { runbook: Some(name), why, .. }) => {
@@ -178,13 +179,14 @@ fn question_lines(question: &Question) -> Vec<String> {
     lines
 }
 
-/// Whether the entry only saves the warden's state. Text output leaves such entries out.
+/// Whether this history entry is only a checkpoint of the warden's runbook state. Text output omits checkpoints.
 pub fn is_checkpoint(entry: &HistoryEntry) -> bool {
     RunbookRecord::of(entry).is_some_and(|record| record.event == Kind::Checkpoint)
 }
 
-/// Prepares a history entry for a list of repairs. A runbook entry gets the runbook's name in `action`, and a ladder
-/// entry is unchanged. `None` for a runbook event that is not a repair.
+/// Prepares a history entry for a list of repairs. An entry for a ladder step is returned unchanged. For a runbook,
+/// `action` is set to name the runbook. Returns `None` for a runbook event that is not a repair, such as a question to
+/// the models.
 pub fn as_repair(entry: &HistoryEntry) -> Option<HistoryEntry> {
     let Some(record) = RunbookRecord::of(entry) else { return Some(entry.clone()) };
     let (action, outcome) = record.as_repair()?;

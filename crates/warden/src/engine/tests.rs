@@ -60,7 +60,8 @@ struct Ends {
     _idle: [mpsc::Sender<WardenInput>; 2],
 }
 
-/// An idle engine with no journal, due for compaction after one record. Its only state comes from `recovered`.
+/// Creates an idle engine from `recovered`, with no journal attached. Its size limit is so low that one appended record
+/// makes compaction due.
 fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
     let policy = Arc::new(policy());
     let roster = Arc::new(roster());
@@ -155,8 +156,8 @@ async fn a_challenge_is_sent_before_it_times_out_even_if_the_warden_stalls() {
     let (mut engine, mut inbox, ends) = engine(Recovered::default());
     let (pid, nonce) = (std::process::id(), Nonce([1; 16]));
     assert!(engine.carry_out(WardenEffect::ReadCpu { pid, nonce, hear_out: true }).is_none());
-    // Simulate a socket task that needs several scheduler turns. Each turn blocks the thread for longer than all the
-    // engine's sleeps together.
+    // Simulate a socket task that reports the challenge as sent only after several scheduler turns. Each turn blocks
+    // the thread for twice the time that the engine sleeps while waiting for such reports.
     tokio::spawn(async move {
         for _ in 0..3 {
             std::thread::sleep(2 * DELIVERY_TURNS * MIN_SLEEP);
@@ -196,7 +197,8 @@ async fn a_warden_with_a_large_journal_exits_once_no_repair_is_running() {
         engine.parts.journal = Some(journal);
         let record = Record::Boot { instance: WardenInstance(1), boot: BootId::default(), at: Timestamp::ZERO };
         engine.append(1, Digest::default(), &record);
-        // Queue an input, so that the engine finishes one loop iteration before it polls `shutdown` again.
+        // The shutdown signal, `one_turn()`, completes on its second poll. Queue an input, so that the engine finishes
+        // one loop iteration before that.
         ends.returns.send(WardenInput::Timer).unwrap();
         engine.run(inbox, one_turn()).await
     };

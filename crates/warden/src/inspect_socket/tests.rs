@@ -60,7 +60,8 @@ async fn history_is_fetched_in_batches_as_the_client_reads() {
     let receipts = receipts(30);
     let (mut entries, ()) = tokio::join!(history(&socket), look(&mut inbox, &receipts, 30));
     let mut told = Vec::new();
-    // The test answers no query here, so any entries that arrive were already buffered for this reader.
+    // The test, playing the warden's event loop, has supplied only the first batch. So this loop gets only the entries
+    // that were already buffered for this reader.
     while let Ok(Some(entry)) = tokio::time::timeout(SETTLE, entries.next()).await {
         told.push(entry.unwrap().seq);
     }

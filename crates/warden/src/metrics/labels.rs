@@ -1,6 +1,6 @@
 //! The fixed sets of metric label values for refused repairs and for page causes.
 
-/// Labels of `zeta_bft_repairs_refused_total`; anything else is counted as `other`.
+/// The reasons that `zeta_bft_repairs_refused_total` uses as label values. Any other reason is counted as `other`.
 pub const REFUSED: &[&str] = &[
     "budget",
     "budget_day",
@@ -24,7 +24,8 @@ pub const REFUSED: &[&str] = &[
     "too_late",
     "untouched",
     "not_asked",
-    // Reasons for which the last check before a repair finds the unit under operator control.
+    // The remaining reasons, except `OTHER`, mean that the final check before a repair found the unit under the
+    // operator's control.
     "stopped",
     "disabled",
     "masked",

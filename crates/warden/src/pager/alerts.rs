@@ -20,7 +20,8 @@ const MAX_ALERTS: usize = 256;
 /// Maximum length of a page's text, in characters.
 const MAX_TEXT: usize = 1024;
 
-/// A page or a resolved notice, before destinations are assigned. The spool also stores open alerts in this form.
+/// A page, or a notice that its problem is resolved, before destinations are assigned. Unresolved pages are also saved
+/// to disk in this form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Message {
     pub(super) topic: Topic,
@@ -96,7 +97,8 @@ impl Alerts {
         message
     }
 
-    /// Records the state of a topic's cause. Returns the resolved notice, if one is due.
+    /// Records whether the problem behind `topic`'s open alert has ended. Once it has been over for the alert's quiet
+    /// period (`calm`), closes the alert and returns the "resolved" message to send.
     pub(super) fn observe(
         &mut self,
         now: Timestamp,
@@ -118,9 +120,9 @@ impl Alerts {
         Some(alert.message.clone())
     }
 
-    /// Whether the topic's cause now has a reason (such as `auth` after `quota`) that has not paged within
-    /// `page_interval`. Such a reason may bypass the hourly limit. That cannot flood the operator, because each reason
-    /// needs a quorum and there are few reasons.
+    /// Whether an ongoing problem should page again at once because its reason has changed, say from `quota` to `auth`.
+    /// True if the current reason has not paged within `page_interval`. This cannot flood the operator, because each
+    /// reason needs a quorum and there are few reasons.
     pub(super) fn is_new_reason(&self, now: Timestamp, topic: &Topic, state: CauseState) -> bool {
         let CauseState::Lasts(Some(reason)) = state else { return false };
         let current = Topic { reason: Some(reason.to_string()), ..topic.clone() };
@@ -128,7 +130,8 @@ impl Alerts {
         !self.all.iter().any(|alert| alert.message.topic == current && is_recent(alert))
     }
 
-    /// Drops topics that were resolved long ago. Returns the messages to resend to Alertmanager.
+    /// Forgets alerts that were resolved at least `page_interval` ago. Returns the messages that are due to be resent
+    /// to Alertmanager, which keeps alerts only in memory.
     pub(super) fn upkeep(&mut self, now: Timestamp) -> Vec<Message> {
         self.all.retain(|alert| alert.resolved_at.is_none_or(|at| now.saturating_since(at) < self.page_interval));
         let refresh = |alert: &mut Alert| {

@@ -23,7 +23,7 @@ const RETRY: Duration = Duration::from_secs(15);
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Sent,
-    /// The heartbeat was not sent, because the warden is not working. Holds the reason.
+    /// The heartbeat was deliberately not sent, because the warden cannot do its job. The string says why.
     Withheld(&'static str),
     Failed(Undelivered),
 }
@@ -72,8 +72,8 @@ impl Heartbeat {
         is_due
     }
 
-    /// Records an attempt's outcome, and logs it if it differs from the last one. A withheld first heartbeat is logged
-    /// only at info level, because having no quorum just after startup is normal.
+    /// Records the outcome of a heartbeat to the external monitor, and logs it if it differs from the last one. If the
+    /// very first heartbeat is withheld, that is not a warning: it is normal to have no quorum just after startup.
     pub(super) fn finish(&mut self, now: Timestamp, wall_ms: u64, outcome: Outcome) {
         match &outcome {
             _ if self.last.as_ref() == Some(&outcome) => {}
@@ -98,8 +98,8 @@ impl Heartbeat {
         self.failures = 0;
     }
 
-    /// The entry that `zeta-bft status` shows after two or more consecutive failures. The entry is needed because a
-    /// monitor that has never received a heartbeat may not alert.
+    /// Returns a delivery problem for `zeta-bft status` to show once two heartbeats in a row have failed. The external
+    /// monitor cannot be relied on for this, because it may not alert if it has never received a heartbeat.
     pub(super) fn backlog(&self) -> Option<PageBacklog> {
         let Some(Outcome::Failed(failure)) = self.last.as_ref().filter(|_| self.failures > 1) else { return None };
         let (destination, since) = (Destination::Heartbeat.to_string(), time(self.failing_since_ms / 1000 * 1000));

@@ -15,7 +15,8 @@ use zeta_bft_net::v1::{PageBacklog, UndeliveredPages};
 
 /// Seconds before each retry. The last value is used for all later retries.
 const HTTP_WAITS: &[u64] = &[1, 2, 5, 10, 15, 30, 60, 60, 120, 300];
-/// Retry waits for the page command. A failed command may still have delivered the page, so it is retried less often.
+/// The waits between retries of the page command, in seconds. A failed command may still have delivered the page, so it
+/// is retried less often than an HTTP destination.
 const COMMAND_WAITS: &[u64] = &[1, 10, 60, 300, 1800];
 /// Seconds before each retry of a page that the destination rejected with a 4xx status. Such errors are usually
 /// permanent, but a proxy can answer 404 while its backend restarts. The long last wait keeps the page visible in
@@ -68,7 +69,8 @@ impl Queue {
         self.last_id = wall_ms.max(self.last_id.saturating_add(1));
         for destination in destinations {
             let new = self.delivery(wall_ms, message, *destination);
-            // Retry a rejected notice now, so that it does not hold up the next notice on its topic for hours.
+            // Notices on one topic go out in order, and one that the destination rejected may wait hours for its retry.
+            // Retry it now, so that it does not hold up the new notice.
             for old in self.all.iter_mut().filter(|old| old.rejections > 0 && old.shares_lane(&new.notice)) {
                 old.due = Timestamp::ZERO;
             }
@@ -76,8 +78,8 @@ impl Queue {
             match last.filter(|old| !old.sending && old.notice.ended_ms.is_none() && new.notice.ended_ms.is_none()) {
                 Some(old) => {
                     (old.notice.text, old.due, old.is_refresh) = (new.notice.text, new.due, false);
-                    // The same page was raised again. Keep its rejection count below the limit at which the queue gives
-                    // up, so that the page stays queued while the problem lasts.
+                    // The same page was raised again, so the problem persists. The queue drops a page that its
+                    // destination has rejected too often; cap the count to keep this one queued.
                     old.rejections = old.rejections.min(REJECTED_WAITS.len() - 1);
                 }
                 None => self.add(new),

@@ -56,7 +56,7 @@ pub(super) fn file(paths: &Paths) -> PathBuf {
     paths.state().join("warden/pages.json")
 }
 
-/// Reads the spool. An unusable file is moved aside for the operator.
+/// Reads the saved alerts and undelivered pages. An unusable file is renamed, so that the operator can inspect it.
 fn load(file: &Path) -> Option<Spool> {
     match files::read_regular(file, MAX_BYTES).and_then(|bytes| Spool::parse(&bytes)) {
         Ok(spool) => Some(spool),

@@ -95,7 +95,8 @@ impl TickCommand {
             permissions,
             extra_args: &extra_args,
         };
-        // If the CLI has no edit mode, fall back to default permissions, not full.
+        // If the CLI does not support the `edit` permission level, fall back to its default permissions. Never widen
+        // them to `full`.
         let without_permissions = Invocation { permissions: Permissions::Default, ..invocation };
         command.argv = harness.argv(&invocation).or_else(|_| harness.argv(&without_permissions)).ok()?;
         command.harness = Some(harness);
@@ -106,8 +107,8 @@ impl TickCommand {
     }
 }
 
-/// The lower of two permission levels. A visiting persona gets no more than its own permissions, and no more than those
-/// of the wrapper's persona.
+/// The lower of two permission levels. When a persona's tick runs in another persona's wrapper, it gets the lower of
+/// the two personas' levels.
 fn lesser(a: Permissions, b: Permissions) -> Permissions {
     [Permissions::Default, Permissions::Edit].into_iter().find(|level| [a, b].contains(level)).unwrap_or(a)
 }

@@ -50,8 +50,9 @@ impl HostService {
         let workspace = self.host.workspace(&tick.instance).ok_or("the instance id is invalid")?;
         let command = TickCommand::build(&self.host.config, &self.wrapper, &tick, request.token.as_deref(), &workspace)
             .ok_or("this wrapper's configuration does not allow the tick; restart the wrapper and the posts")?;
-        // Check the start deadline under the lock that `collect` also takes. After the deadline, a guard post takes an
-        // "unknown tick" answer from `collect` as final, so the tick must not start after that answer.
+        // Hold the lock that `collect` takes from the deadline check until the tick is recorded. Otherwise `collect`
+        // could answer "unknown tick" in between. After the deadline, a guard post takes that answer to mean that the
+        // tick will never start.
         let mut latest = self.host.latest();
         if clock::now().as_nanos() > request.start_by_ns {
             return Err("the request arrived after its deadline");

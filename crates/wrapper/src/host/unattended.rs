@@ -6,7 +6,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::service_manager::set_status;
 use zeta_bft_posts::status;
 
-/// The time between two checks. It is longer than a post needs to restart.
+/// How often to check that a guard post is running. This is longer than a guard post needs to restart.
 const CHECK: Duration = Duration::from_secs(10);
 const MESSAGE: &str = "no guard post is running, so no tick starts; see `systemctl status zeta-bft.target`";
 

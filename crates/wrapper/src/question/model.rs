@@ -13,8 +13,8 @@ use zeta_bft_harness::question::{self, Choice};
 use zeta_bft_harness::{Classifier, Ended, Harness};
 use zeta_bft_host::files;
 
-/// How long the model may take to answer. It is shorter than the warden's limit, so that a timeout is reported in time
-/// for the page to mention it.
+/// How long the model may take to answer. This is less than the warden waits (`ANSWER_LIMIT`), so that the warden
+/// learns of a timeout before it gives up, and can mention it when it pages the operator.
 const LIMIT: Duration = ANSWER_LIMIT.saturating_sub(Duration::from_secs(20));
 /// How long a CLI may take to exit after its answer.
 const EXIT_GRACE: Duration = Duration::from_secs(3);
@@ -92,7 +92,8 @@ impl Prepared {
             }
             return Ok(prepared);
         };
-        // Skip any launcher or script around the CLI, because it would pass the tick's prompt and permissions.
+        // Find where the vendor's CLI starts in the tick's command line. Any launcher or script before it is dropped,
+        // because it would run the CLI with the tick's prompt and permissions instead of the question's.
         let is_cli = |word: &String| {
             settings.work.ends_with_prompt || (Path::new(word).ends_with(cli.program()) && !word.contains([' ', '=']))
         };

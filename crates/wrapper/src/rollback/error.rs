@@ -42,8 +42,8 @@ pub enum RollbackError {
 }
 
 impl RollbackError {
-    /// Whether a bad update can cause this error in a scan of the installation. Other scan errors come from how the CLI
-    /// is set up.
+    /// Whether this error from scanning the installed CLI could mean that an update damaged it. Other scan errors come
+    /// from how the CLI is set up.
     pub(super) const fn is_damage(&self) -> bool {
         matches!(self, Self::Io { .. } | Self::NotFound(_) | Self::TooLarge { .. })
     }

@@ -35,8 +35,8 @@ const LAUNCHERS: &[&str] = &[
 const HOME_BINARIES: &[(&str, &str)] = &[("@xai-official/grok/bin/grok", ".grok/bin/grok")];
 /// Each CLI that runs helper programs from its own directory, with their names.
 const COMPANIONS: &[(&str, &[&str])] = &[("kiro-cli", &["kiro-cli-chat", "kiro-cli-term"])];
-/// Directories that hold logins and settings. An installation may be inside such a directory, but may not be the
-/// directory itself.
+/// Directories that hold logins and settings. A rollback may replace a directory inside one of these, but never the
+/// whole directory, because that would also roll back the logins and settings.
 const SETTINGS_DIRS: &[&str] =
     &[".claude", ".codex", ".config", ".gemini", ".grok", ".kiro", ".local", ".local/share", ".qwen"];
 
@@ -86,7 +86,8 @@ impl Installation {
     }
 }
 
-/// Checks that the persona could roll its installation back. Opens no file, so root may call it.
+/// Checks that the persona's user could roll back its CLI installation. This is safe to call as root, because it opens
+/// none of that user's files.
 pub fn check(target: &Target) -> Result<(), RollbackError> {
     layout(target).map(drop)
 }

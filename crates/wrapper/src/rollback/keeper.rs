@@ -48,7 +48,8 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// A keeper for a configured persona. It does nothing unless the ladder has a `rollback` step.
+    /// Creates the keeper of `persona`'s last-known-good CLI copy. It does nothing unless the persona's ladder has a
+    /// `rollback` step.
     pub fn new(members: Members<'_>, persona: &PersonaId) -> Self {
         let ladder = members.policy.subject(&SubjectName::wrapper(persona)).map_or(&[][..], |own| &own.ladder);
         let Some(step) = ladder.iter().find(|step| step.action.is_rollback()) else { return Self::default() };
@@ -76,7 +77,7 @@ impl Keeper {
     /// The environment variable that keeps the CLI from updating itself. `None` unless there was a recent rollback.
     pub(crate) async fn update_hold(&self) -> Option<(String, OsString)> {
         let ((name, value), store) = self.update_switch.zip(self.store.clone())?;
-        // Read `trial.json` without going through the worker, which may be busy copying the CLI.
+        // Read the rollback record directly, because the background worker may be busy copying the CLI.
         let read = tokio::task::spawn_blocking(move || Record::read(&store, clock::unix_ms()));
         let record = tokio::time::timeout(SCAN_LIMIT, read).await.ok()?.ok()?;
         record.updates_held_until().map(|_| (name.to_owned(), value.into()))
@@ -88,8 +89,8 @@ impl Keeper {
         !self.needs_approval && self.trial.wants_update_back()
     }
 
-    /// Records which installation the next tick runs. If `may_undo_rollback`, this may first reinstall an update that
-    /// was rolled back. Cancel-safe.
+    /// Records which installation of the CLI the next tick will run. If `may_undo_rollback` is true, a CLI update that
+    /// was rolled back may be reinstalled first. Cancel-safe.
     pub(crate) async fn before_tick(&mut self, may_undo_rollback: bool) {
         self.before = None;
         let scan = self.spawn(move |worker| worker.scan(may_undo_rollback));
@@ -107,8 +108,8 @@ impl Keeper {
         }
     }
 
-    /// Whether the installation is new and needs a version probe. Run the probe before the tick, because the CLI may
-    /// update itself during the tick.
+    /// Whether the installed CLI is new, so that it must be asked for its version. Ask before the tick, because the CLI
+    /// may update itself during the tick.
     pub(crate) fn wants_version(&self) -> bool {
         self.before.as_ref().is_some_and(|scan| scan.record.release(&scan.installed.id).is_none())
     }
@@ -127,8 +128,8 @@ impl Keeper {
         }
     }
 
-    /// Counts a tick's result, and starts saving an updated CLI once it has had enough good ticks. Returns whether the
-    /// tick failed because of an update.
+    /// Records a tick's result. Once an updated CLI has had enough good ticks, starts saving it as the copy to roll
+    /// back to. Returns whether the tick failed because of an update.
     pub(crate) fn after_tick(&mut self, evidence: Evidence) -> bool {
         let Some(scan) = self.before.take() else { return false };
         let blames_update = self.trial.count(evidence);

@@ -10,7 +10,8 @@ use zeta_bft_host::files;
 const FILE: &str = "trial.json";
 /// How long a rollback is remembered and keeps self-update off.
 pub(super) const HOLD_MS: u64 = 24 * 3600 * 1000;
-/// After this many failed ticks in a row, the version that a rollback restored is considered as faulty as the update.
+/// If the CLI version restored by a rollback fails this many ticks in a row, it counts as no better than the update
+/// that it replaced.
 const FAILS_TOO: u32 = 2;
 const MAX_RELEASES: usize = 8;
 
@@ -20,8 +21,8 @@ pub(super) struct Record {
     /// The recent installations, oldest first.
     releases: Vec<Release>,
     pub rollback: Option<Rollback>,
-    /// The id of the CLI update that failed in the latest tick. If it is set and a different installation is now in
-    /// place, a `rollback` step changes nothing.
+    /// The id of the CLI update that failed in the latest tick. A `rollback` step does nothing if another update has
+    /// replaced that one, because the newer update may work.
     pub failing: Option<String>,
 }
 
@@ -43,8 +44,8 @@ impl Rollback {
 }
 
 impl Record {
-    /// Reads the record. A missing or damaged file gives an empty record. A rollback that is too old, or dated in the
-    /// future, is left out.
+    /// Reads the record. A missing or damaged file gives an empty record. The `rollback` field is cleared if it is
+    /// older than `HOLD_MS` or dated in the future.
     pub fn read(store: &Path, now_ms: u64) -> Self {
         let bytes = files::open_plain(&store.join(FILE)).and_then(|file| files::read_limited(file, files::SMALL_FILE));
         let mut record: Self = bytes.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
@@ -52,7 +53,8 @@ impl Record {
         record
     }
 
-    /// Updates the file. Needs the store's lock, because both the wrapper and a restore write it.
+    /// Applies `change` to the record on disk. It takes a `Store` for its lock, because both the wrapper and a CLI
+    /// restore write this file.
     pub fn update(store: &Store<'_>, change: impl FnOnce(&mut Self)) -> Result<(), RollbackError> {
         let before = Self::read(store.dir, zeta_bft_host::clock::unix_ms());
         let mut record = before.clone();
@@ -68,8 +70,8 @@ impl Record {
         self.releases.iter().find(|release| release.id == id)
     }
 
-    /// Adds or replaces a release in the list of recent installations. The release with the id `saved` is never
-    /// evicted.
+    /// Adds or replaces a release in the list of recent installations. A full list drops its oldest entry, but never
+    /// `saved`, the ID of the last-known-good copy.
     pub fn remember(&mut self, release: Release, saved: Option<&str>) {
         self.releases.retain(|known| known.id != release.id);
         if self.releases.len() >= MAX_RELEASES {

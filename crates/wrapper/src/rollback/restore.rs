@@ -16,14 +16,16 @@ use zeta_bft_host::{clock, files};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requester {
-    /// A ladder's `rollback` step. A copy of the replaced update is kept, to reinstall it if the old version fails too.
+    /// A ladder's `rollback` step requested the restore. The newer CLI version is saved, so that it can be put back if
+    /// the old one fails too.
     Step,
     /// The operator. A version that the operator restored is never replaced automatically.
     Operator,
 }
 
-/// Restores the last-known-good copy, and returns a line for the receipt. Leaves the CLI as it is if it already matches
-/// the copy or, for a ladder step, if it has changed again since its failed tick.
+/// Restores the CLI's last-known-good copy, and returns a line for the receipt. Changes nothing if the CLI already
+/// matches the copy. An automatic rollback also changes nothing if the CLI was updated again after the tick that
+/// failed, because that update may work.
 pub fn restore(target: &Target, requester: Requester) -> Result<String, RollbackError> {
     let store = Store::lock(&target.store)?;
     let (target, manifest) = &open(target)?;
@@ -40,8 +42,8 @@ pub fn restore(target: &Target, requester: Requester) -> Result<String, Rollback
         return Ok("the installation already matches the last-known-good copy; nothing was changed".into());
     }
     let mut releases = vec![saved.clone()];
-    // For a ladder step, save the installation that is being replaced, so that the rollback can be undone. Ignore
-    // errors, such as a full disk, because they must not stop the restore.
+    // In an automatic rollback, first save the installation that is being replaced, so that the rollback can be undone.
+    // Ignore errors, such as a full disk, because they must not stop the restore.
     let _ = tree::remove(&target.for_replaced().store);
     if let Some(installation) = installation {
         releases.push(Release { id: replaced.clone(), version: installation.version(), starts: true });
@@ -71,7 +73,8 @@ pub fn restore(target: &Target, requester: Requester) -> Result<String, Rollback
     ))
 }
 
-/// Reinstalls the version that the last `rollback` step replaced, trying only once. Returns false if none was kept.
+/// Reinstalls the CLI version that the last `rollback` step replaced. Its saved copy is then deleted, even if
+/// reinstalling failed. Returns false if there is no such copy.
 pub(super) fn undo_rollback(target: &Target) -> Result<bool, RollbackError> {
     let (_store, kept) = (Store::lock(&target.store)?, target.for_replaced());
     let installed = match open(&kept) {
@@ -134,7 +137,8 @@ fn stage(root: &Path, tree: &Tree) -> Result<(), RollbackError> {
 
 /// Carries credentials over from the installed directory, because the saved copy contains no credentials.
 fn keep_credentials(installed: &Path, staged: &Path) -> Result<(), RollbackError> {
-    // Skip an unreadable directory: it is part of the damage being repaired.
+    // If the installed directory cannot be read, carry on without its credentials. The restore is meant to replace a
+    // damaged installation.
     for entry in installed.read_dir().into_iter().flatten().flatten() {
         let (from, to) = (entry.path(), staged.join(entry.file_name()));
         if tree::is_credential(&from) {

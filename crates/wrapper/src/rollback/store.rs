@@ -86,8 +86,9 @@ impl<'a> Store<'a> {
     }
 }
 
-/// Saves a copy of the installation if it still matches `ticked`, its fingerprint at the start of the successful tick.
-/// Returns the bytes used, or `None` if an intact copy already exists.
+/// Saves the installed CLI as the last-known-good copy. `ticked` is the CLI's fingerprint from the start of a
+/// successful tick; saving fails if the CLI has changed since. Returns the bytes used, or `None` if an intact copy
+/// already exists.
 pub(super) fn save(target: &Target, ticked: &[(PathBuf, String)]) -> Result<Option<u64>, RollbackError> {
     let store = Store::lock(&target.store)?;
     let previous = match Manifest::read(store.dir) {

@@ -167,7 +167,8 @@ fn the_kiro_chat_helper_is_restored_with_kiro_cli() {
     }
 }
 
-/// A simulated wrapper that drives a [`Keeper`]. Its fake version probe prints the program file's content.
+/// A simulated wrapper that drives a [`Keeper`]. Instead of running the CLI to get its version, it takes the content of
+/// the file `bin/cli` as the version.
 struct Wrapper<'a>(&'a Home, Keeper);
 
 impl<'a> Wrapper<'a> {

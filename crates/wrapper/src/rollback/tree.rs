@@ -26,8 +26,8 @@ const CREDENTIALS: &[&str] = &[
     ".ssh",
     "oauth_creds.json",
 ];
-/// Names that probably hold credentials. They are copied only below `node_modules`, where packages ship ordinary data
-/// under such names.
+/// File names that probably hold credentials, and so are left out of the CLI's saved copy. The exception is below
+/// `node_modules`, where packages ship ordinary data under such names.
 const LIKELY_CREDENTIALS: &[&str] = &["auth.json", "credentials", "credentials.json"];
 
 #[derive(Debug)]
@@ -144,7 +144,7 @@ impl Tree {
     /// copy too.
     pub fn copy_to(&self, root: &Path) -> Result<(), RollbackError> {
         for (name, entry) in &self.entries {
-            // Avoid `join`, which would append a slash for the root's empty name.
+            // The tree's root entry has an empty `name`, for which `root.join(name)` would add a trailing slash.
             let path: PathBuf = root.iter().chain(name).collect();
             match entry {
                 Entry::Directory => fs::DirBuilder::new().mode(0o755).create(&path).at(&path)?,

@@ -17,9 +17,10 @@ pub(super) const GOOD_TICKS: u32 = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Evidence {
     Good,
-    /// A failure that the release could have caused. Holds the reason to report with BROKEN.
+    /// A failure that the installed CLI version could have caused. Holds the reason to use if the tick is reported as
+    /// BROKEN.
     Suspect(Reason),
-    /// A failure that no release causes: quota, login, an outage or a problem of the node.
+    /// A failure that the CLI's version cannot explain: quota, login, an outage or a problem of the node.
     Unrelated,
 }
 
@@ -61,14 +62,14 @@ impl Trial {
         self.saved.as_ref() == Some(&self.installed)
     }
 
-    /// Whether the installation is an update that has not had enough good ticks yet. False without a saved copy,
-    /// because there is nothing to roll back to.
+    /// Whether the installed CLI is an update that has had fewer than `GOOD_TICKS` successful ticks. False if no
+    /// earlier version is saved, because there is nothing to roll back to.
     pub fn is_on_trial(&self) -> bool {
         self.saved.is_some() && !self.is_saved() && self.good_ticks < GOOD_TICKS
     }
 
-    /// The id of the update that the last rollback removed, if that update was probably not at fault. That is the case
-    /// if the update can start and the old version failed too.
+    /// The ID of the CLI update that was last rolled back, if it now looks innocent: the update is able to start, and
+    /// the restored version fails too.
     fn cleared(&self) -> Option<&str> {
         let replaced = &self.record.rollback.as_ref().filter(|rollback| rollback.old_fails_too())?.replaced;
         self.record.release(replaced).is_none_or(|release| release.starts).then_some(replaced)

@@ -46,8 +46,8 @@ impl Worker {
         Self { target, identified, handled, due: Timestamp::ZERO, last_error }
     }
 
-    /// Scans the installation, or returns `None` if it can be neither copied nor restored. With `undo_rollback`, first
-    /// reinstalls the rolled-back update if the restored version fails too.
+    /// Scans the CLI's installation. Returns `None` if it can be neither copied nor restored. If `undo_rollback` is set
+    /// and the old version restored by a rollback fails too, first puts the newer version back.
     pub fn scan(&mut self, undo_rollback: bool) -> Option<Scan> {
         let mut scan = self.read()?;
         // Undo the rollback only if the restored version is still installed. The operator may have installed another
@@ -90,7 +90,8 @@ impl Worker {
                 return None;
             }
         };
-        // Record the saved copy's CLI version if it is missing, as it is when an older zeta-bft saved the copy.
+        // Add the CLI version that is saved for rollback to `record`, if it is missing there. That happens when an
+        // older zeta-bft saved it.
         if let Some(saved) =
             saved.as_ref().filter(|saved| saved.id != installed.id && record.release(&saved.id).is_none())
         {
@@ -99,7 +100,8 @@ impl Worker {
         Some(Scan { installed, saved: saved.map(|saved| saved.id), record, fingerprint })
     }
 
-    /// Stores the `record` after a tick. With `save`, also copies the installation that ran the tick.
+    /// Writes the rollback record after a tick. If `save` is true, first saves the CLI that ran the tick as the
+    /// last-known-good copy.
     pub fn finish(&mut self, scan: Scan, mut record: Record, save: bool) {
         let is_new = scan.saved.as_ref() != Some(&scan.installed.id);
         let saved = if save { scan.fingerprint.and_then(|ticked| self.save(ticked)) } else { Ok(false) };
@@ -120,7 +122,7 @@ impl Worker {
         let store = Store::lock(&self.target.store)?;
         let mut has_rollback = true;
         Record::update(&store, |stored| {
-            // Discard the tick's result if a rollback happened during the tick.
+            // If the CLI was rolled back during the tick, `record` is out of date, so keep the stored record.
             if stored.rollback == before.rollback {
                 *stored = record;
             }

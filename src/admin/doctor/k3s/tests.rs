@@ -132,7 +132,7 @@ fn a_file_that_an_agent_cannot_read_is_an_error_or_skipped_if_its_groups_are_unk
 #[test]
 fn a_key_that_other_users_can_read_is_an_error() {
     assert_eq!(found(&minted(2040).mode(KEY, 0o644)), error("k3s-key-open", KEY));
-    // The key now belongs to the wrapper's group: the wrapper can read it and the agent cannot.
+    // Give the key to the wrapper's group (gid 902), so that the wrapper can read it and the agent cannot.
     let tree = minted(2040).owner(KEY, 0, 902);
     let said: Vec<_> = found(&tree).into_iter().map(|(id, ..)| id).collect();
     assert_eq!(said, ["k3s-key-unreadable", "k3s-key-open"]);

@@ -25,7 +25,7 @@ struct Workplace {
     /// The top directory of the git checkout, if the member works in one.
     checkout: Option<PathBuf>,
     uid: Option<u32>,
-    /// The output of `systemctl show` for the member's unit. Empty under `zeta-bft up`.
+    /// The output of `systemctl show` for the persona's wrapper unit. Empty under `zeta-bft up`.
     unit: String,
 }
 
@@ -76,8 +76,8 @@ fn check_guests(posts: &PostsConfig, places: &BTreeMap<&str, Workplace>, section
     }
 }
 
-/// Lists the problems with sharing `checkout`: those that keep the user of `place` from committing, and those that make
-/// this user's files unwritable for the others. `None` if the check cannot run.
+/// Checks that the user of `place` can share the git `checkout` with other users. It must be able to commit, and the
+/// others must be able to write the files that it creates. Returns the problems, or `None` if the check cannot run.
 fn sharing_problems(node: &Node, checkout: &Path, place: &Workplace) -> Option<Vec<String>> {
     let (uid, mut accounts) = (place.uid?, Accounts::of(node).ok()?);
     accounts.ask_for_uid(uid);

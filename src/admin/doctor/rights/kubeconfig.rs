@@ -42,8 +42,8 @@ pub(crate) fn check(node: &Node, account: &Account, accounts: &Accounts, path: &
     }
 }
 
-/// Whether `kubeconfig` (YAML or JSON) embeds an administrator's certificate. The text is scanned instead of parsed,
-/// because a persona may have written it.
+/// Whether `kubeconfig` (YAML or JSON) embeds a cluster administrator's certificate. A persona may have written the
+/// file, so it is untrusted and is only searched as text, never given to a YAML parser.
 fn is_admin(kubeconfig: &str) -> bool {
     kubeconfig.split("client-certificate-data").skip(1).any(|rest| {
         let mut words = rest.split(|c: char| c.is_whitespace() || "\"':,}".contains(c));

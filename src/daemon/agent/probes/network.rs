@@ -58,8 +58,8 @@ async fn within(limit: Duration, exchange: impl Future<Output = io::Result<Outco
     }
 }
 
-/// Converts an I/O error to a probe outcome. Only errors caused by the remote end count as failures. Other errors come
-/// from the sandbox or a lack of resources.
+/// Converts an I/O error to a probe outcome. Only errors caused by the probed service count as `Failed`. The rest are
+/// `Unable`, because they come from the agent's own sandbox or lack of resources.
 pub(super) fn of_error(error: &io::Error) -> Outcome {
     match error.kind() {
         ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::TimedOut => {

@@ -38,8 +38,8 @@ impl Streak {
         self.has_passed && self.failures >= probe.failures
     }
 
-    /// Records one outcome and returns the new status. If `excused` is set, a failure resets the failure count instead
-    /// of raising it.
+    /// Records one outcome and returns the new status. `excused` means that failures are expected now, for example
+    /// during the grace period after a start. An excused failure resets the failure count.
     pub(super) fn record(&mut self, outcome: &Outcome, excused: bool, probe: &Probe) -> Status {
         let counts = matches!(outcome, Outcome::Failed(_)) && !excused;
         self.failures = if counts { self.failures.saturating_add(1) } else { 0 };

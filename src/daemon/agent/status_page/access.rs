@@ -46,8 +46,9 @@ impl Gate {
         Self { hosts, turn: Mutex::new(()) }
     }
 
-    /// Whether `client` may open the page with the `Host` header `authority`. A loopback name is accepted only from a
-    /// loopback client, so that opening the port for Prometheus does not expose the page.
+    /// Whether `client` may open the status page. `authority` is the request's `Host` header. Any client can claim
+    /// `localhost`, so a loopback name is accepted only from a loopback address. Otherwise opening this port for
+    /// Prometheus would expose the page too.
     fn allows(&self, client: IpAddr, authority: &str) -> bool {
         let with_port = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
         let Some(host) = canonical_host(with_port.map_or(authority, |(host, _)| host)) else { return false };

@@ -39,7 +39,7 @@ pub(super) struct Facts {
     pub(super) ticks: BTreeMap<SubjectName, Ticks>,
     /// This agent's latest findings about each subject. For k3s, they include what changed since it was last stable.
     pub(super) looks: BTreeMap<String, Vec<LookView>>,
-    /// The fleet process's JSON; `None` without `[fleet]`.
+    /// The fleet's status as JSON, fetched from the fleet process. `None` if this node is not in a fleet.
     pub(super) fleet: Option<Result<Vec<u8>, String>>,
 }
 

@@ -8,8 +8,8 @@ use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 
 /// Finished ticks kept per wrapper.
 const MAX_TICKS: usize = 120;
-/// Maximum size of an error line; a wrapper sends at most 300 characters. A longer line is dropped instead of cut,
-/// because a cut secret could escape masking.
+/// Maximum size of an error line in bytes, enough for the 300 characters that a wrapper may send. A longer line is
+/// dropped rather than truncated, because a truncated secret might not be recognised and masked.
 const MAX_ERROR_BYTES: usize = 1200;
 
 /// The recent ticks of each wrapper. Clones share the log.

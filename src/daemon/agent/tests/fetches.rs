@@ -64,7 +64,7 @@ async fn an_unresponsive_peer_does_not_block_fetches_from_another() {
         fetches: Fetches::from_each(&personas),
         admissions: std::sync::Mutex::default(),
     });
-    // Start 16 fetches from lior, which never answers. One forged heartbeat can trigger that many.
+    // Ask lior, which never answers, for 16 statements. One forged heartbeat can trigger that many fetches.
     let asked: Vec<_> = (1..=16)
         .map(|seq| {
             tokio::spawn(fetch(

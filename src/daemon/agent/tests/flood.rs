@@ -8,8 +8,8 @@ use v1::peer_service_client::PeerServiceClient;
 /// The number of connections that the flooding peer opens. Each carries the maximum number of streams.
 const CONNECTIONS: usize = 24;
 const STREAMS: usize = 32;
-/// How long the flood lasts. This is long enough to reveal a starved peer, because an agent reports a peer as hung
-/// after a few hundred milliseconds without a heartbeat.
+/// How long the flood lasts. An agent reports a peer as hung after a few hundred milliseconds without a heartbeat, so
+/// this is long enough to show whether the flood crowds out heartbeats.
 const FLOOD: Duration = Duration::from_secs(4);
 
 /// A malicious peer that opens streams in a loop under one persona's name. It runs on its own thread, to act like
@@ -59,7 +59,7 @@ async fn dial_without_end(mut client: PeerServiceClient<tonic::transport::Channe
         count.fetch_add(1, Ordering::Relaxed);
         if let Ok(answer) = client.exchange(ReceiverStream::new(said)).await {
             let mut incoming = answer.into_inner();
-            // Read until a newer stream replaces this one.
+            // Keep reading until the agent closes this stream, which it does when a newer one replaces it.
             while let Ok(Some(_)) = incoming.message().await {}
         }
         tokio::task::yield_now().await;

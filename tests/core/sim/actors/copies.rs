@@ -61,7 +61,8 @@ impl Actor for Twins {
                 lies.extend(context.to_all(&signer.seal(&vote)));
             }
         }
-        // Usually each copy reaches only its half of the peers, and only one reaches the warden.
+        // In 90% of turns, each of the two copies of the agent sends only to its half of the peers, and only the second
+        // copy sends to the warden.
         if rng.chance(90) {
             lies.retain(|lie| match lie {
                 Lie::ToPeer(peer, _) => (peer / 2).is_multiple_of(2) == second,

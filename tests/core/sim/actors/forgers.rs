@@ -127,7 +127,7 @@ impl Actor for PoisonRoster {
                 vote.header.policy = Digest::of(b"a policy of its own");
             }
             lies.push(Lie::ToWarden(signer.seal(&vote)));
-            // Publish an episode as the fake warden.
+            // Pose as the warden: send the agents an episode signed with the attacker's own key.
             episode.rung = Rung(episode.rung.0 + 1);
             episode.nonce = Nonce(rng.bytes());
             lies.extend(

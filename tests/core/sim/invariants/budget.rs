@@ -32,8 +32,9 @@ impl Budget {
         Self { buckets, spent: 0, day: 0 }
     }
 
-    /// Charges one repair to the budgets. The repair counts towards the current budget day only if its INTENT was
-    /// written in that day (`intended` is the INTENT's time). The error names the exceeded limit.
+    /// Charges one repair to the budgets, or returns an error that names the exceeded limit. `intended` is when the
+    /// repair's INTENT record was written. If that was before the current budget day, the repair does not count towards
+    /// the daily limits.
     pub fn spend(
         &mut self,
         policy: &Policy,
@@ -76,9 +77,9 @@ impl Budget {
         self.spent = self.spent.saturating_sub(1);
     }
 
-    /// Applies an operator's release, which starts a new budget day and guarantees one token. Releasing all subjects
-    /// also resets the node's daily count. The warden resets only Held subjects, but the checker cannot tell which are
-    /// Held and so resets every released subject.
+    /// Models `zeta-bft release`: resets the subject's daily repair count and leaves it budget for at least one repair.
+    /// Releasing all subjects also resets the node's daily count. The warden does this only for held subjects. The
+    /// checker cannot tell which are held, so it resets every released subject.
     pub fn release(&mut self, subject: Option<&SubjectName>, world: u64) {
         if subject.is_none() {
             (self.spent, self.day) = (0, world);

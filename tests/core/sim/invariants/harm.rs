@@ -13,7 +13,7 @@ use zeta_bft::protocol::warden::{ActionPermit, WardenEffect, WardenEvent};
 #[derive(Clone, Copy)]
 pub(super) struct PendingChallenge {
     run: Incarnation,
-    /// When the challenge was sent, on the world's clock. `None` if there was no connection.
+    /// The simulation time at which the challenge was sent. `None` if the warden had no connection to the process.
     left: Option<u64>,
 }
 
@@ -51,8 +51,9 @@ impl Checker {
         }
     }
 
-    /// Checks rule L4: the repaired subject really had the fault. The warden verifies a CRASH or a challenged HANG
-    /// itself, so those are always checked. Other faults are checked only if at most f agents are faulty.
+    /// Checks rule L4 of docs/protocol.md: the repaired subject really had the fault. For CRASH and HANG this must hold
+    /// however many agents lie, because the warden verifies those itself. For other faults it must hold only if at most
+    /// f agents are faulty.
     pub(super) fn harmed(&self, permit: &ActionPermit, truth: &Truth<'_>) -> Result<(), String> {
         let (subject, class, run) = (permit.subject(), permit.class(), permit.incarnation());
         match class {

@@ -58,8 +58,8 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Creates one runbook per entry of `effects`, named `r0`, `r1` and so on. Their unit has the default ladder and
-    /// budget.
+    /// Creates one runbook per entry of `effects`, named `r0`, `r1` and so on. All repair the subject `tunnel`, which
+    /// has the default ladder and budget.
     pub fn new(chosen_by: ChosenBy, effects: &[Effect]) -> Self {
         let mut policy = zeta_bft_core::fixture::policy();
         for (name, _) in PERSONAS {

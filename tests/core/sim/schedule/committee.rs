@@ -21,7 +21,7 @@ pub const PERSONAS: [(&str, &str); 5] = [
     ("riven", "xai-grok"),
 ];
 
-/// Index of the first faulty persona. Any others follow it.
+/// Index of the first faulty persona. If there are several, they have consecutive indices.
 pub const LIAR: usize = 1;
 
 /// A plain unit that belongs to no persona.

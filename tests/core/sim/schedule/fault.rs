@@ -13,8 +13,8 @@ use zeta_bft::protocol::types::SubjectName;
 pub enum ExternalRestart {
     /// The restart happens just before the final check, and the unit is healthy afterwards.
     Well,
-    /// The restart happens while the warden syncs its record of the repair. The fault soon returns, so only the
-    /// invocation ID shows that the unit has restarted.
+    /// The restart happens while the warden syncs the INTENT record, and the new process gets the same fault. Only the
+    /// changed invocation ID then tells the warden that the unit has restarted.
     SameFault,
 }
 
@@ -55,7 +55,8 @@ pub enum Fault {
         subject: SubjectName,
         takes: Duration,
     },
-    /// The next actions on a unit fail: systemd refuses them, or the executor is unreachable.
+    /// The next `times` repair actions on the subject's unit fail, because systemd refuses them or the executor is
+    /// unreachable.
     RefuseActions {
         subject: SubjectName,
         times: u32,

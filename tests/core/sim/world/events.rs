@@ -189,8 +189,8 @@ impl World {
                     return self.soon(100_000, 300_000, Event::Order { order, tries });
                 }
                 if let OperatorOrder::Release { subject } = &order {
-                    // Until the warden replies, the hold may or may not be in force, so the checker stops enforcing it
-                    // now.
+                    // The operator is releasing a hold. The release can take effect before the warden's reply arrives,
+                    // so tell the checker to stop enforcing the hold now.
                     let subject = subject.clone();
                     self.checker.release_asked(&subject);
                 }

@@ -96,8 +96,8 @@ impl World {
         match &mut agent.role {
             Role::Correct(guardian) => {
                 let effects = guardian.step(now, input);
-                // Detect an opened session from the agent's effects, not its inputs, because the agent rejects a
-                // session that belongs to a closed connection.
+                // Look for `SessionOpened` in the agent's effects. Receiving a session as input is not enough: the
+                // agent rejects it if the connection has since closed.
                 let opened = GuardianEffect::Event(GuardianEvent::SessionOpened);
                 agent.has_session |= effects.contains(&opened);
                 self.guardian_effects(index, effects);

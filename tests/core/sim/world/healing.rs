@@ -148,7 +148,8 @@ impl World {
         lies
     }
 
-    /// Whether an agent is still in a crash loop. Every injected crash loop ends after a fixed number of crashes.
+    /// Whether an agent is still in a crash loop. Callers can safely wait for this to turn false, because every
+    /// injected crash loop ends after a fixed number of crashes.
     fn a_voter_crash_loops(&self) -> bool {
         let ended = |unit: &Unit| matches!(unit.state.activity, Activity::Failed | Activity::Inactive);
         let loops = |unit: &Unit| matches!(unit.fate, Fate::CrashLoop(_)) && !ended(unit);

@@ -113,7 +113,7 @@ impl World {
                 (End::Agent(index), End::Warden) => {
                     let Some(agent) = &mut self.agents[index] else { continue };
                     agent.has_session = false;
-                    // The agent must see the disconnect before it reconnects.
+                    // Deliver the disconnect almost at once, so that the agent sees it before it reconnects.
                     let lost = guardian(agent.pid, GuardianInput::WardenLost);
                     self.after(Duration::from_micros(10), lost);
                 }

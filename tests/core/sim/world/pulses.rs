@@ -51,8 +51,8 @@ impl World {
         self.guardian_effects(index, fetches);
     }
 
-    /// Whether the agent skips this ping: it is idle, has already pinged the wrapper in this idle round, and the
-    /// wrapper has not changed since. Also records the ping for the next call.
+    /// Whether the agent skips this ping. An idle agent pings an unchanged wrapper only once per `idle_round` interval.
+    /// Also records the ping, for comparison in the next call.
     pub(super) fn skips_ping(&mut self, index: usize, subject: &SubjectName) -> bool {
         let now = self.boottime();
         let Some(wrapper) = self.wrappers.get(subject).filter(|_| self.plan.pulses) else { return false };

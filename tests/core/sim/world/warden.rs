@@ -142,9 +142,9 @@ impl World {
         self.rearm_warden();
     }
 
-    /// Resumes a frozen warden. As in the real single-threaded daemon, it may handle queued inputs before it sends
-    /// queued challenges. But the challenges always go out before a `CpuRead` input, on which the warden may declare a
-    /// process hung.
+    /// Resumes a stalled warden. As in the real single-threaded daemon, it may handle queued inputs before it sends
+    /// queued challenges. The exception is `CpuRead`: that input can make the warden declare a process hung, so the
+    /// challenges are sent first.
     pub(super) fn thaw_warden(&mut self, run: u32) {
         let Some(process) = self.warden.as_mut().filter(|process| process.run == run) else { return };
         process.frozen = false;
@@ -201,7 +201,8 @@ impl World {
                 Some(CrashPoint::Act) if matches!(effect, WardenEffect::Act(_)) => {
                     self.die_soon(70_000);
                     if self.rng.chance(20) {
-                        // Hold all subjects, so that the next warden finds an unfinished repair of a held subject.
+                        // Put all subjects on hold, so that the restarted warden finds an unfinished repair of a held
+                        // subject.
                         self.fault(Fault::Hold { subject: None, release_after: Some(Duration::from_secs(2)) });
                     }
                 }

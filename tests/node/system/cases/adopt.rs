@@ -262,7 +262,7 @@ fn init_adopt_and_package_scripts_keep_stop_disable_and_mask(stage: &'static Sta
     for command in [
         "zeta-bft init --refresh",
         "zeta-bft adopt --apply && zeta-bft adopt --undo",
-        // Delete `known-units` to imitate a node that was set up by release 0.1.0.
+        // Imitate a node set up by release 0.1.0, which did not record the units that it had enabled in `known-units`.
         "rm /var/lib/zeta-bft/known-units && zeta-bft init --refresh",
         &format!("dpkg --install {PACKAGE}"),
     ] {

@@ -179,7 +179,8 @@ fn a_reboot_in_the_middle_of_an_episode_ends_in_a_healthy_node(stage: &'static S
     let budget = |node: &Node| node.quorum().subject("worker")["budget"].as_u64();
     let full = budget(&node);
     node.signal("worker.service", "KILL");
-    // Wait until the worker is starting. An earlier shutdown could abort the repair, which would refund the budget.
+    // Wait until `worker.service` is starting before shutting the machine down. An earlier shutdown could abort the
+    // repair, which would refund the repair budget.
     node.await_until("its start is under way", || node.unit("worker.service").get("ActiveState") == "activating");
     node.off()?;
     node.boot()?;
@@ -229,7 +230,8 @@ fn repairs_work_after_dbus_polkit_and_systemd_restart(stage: &'static Stage) -> 
 
 fn daemons_stay_connected_to_a_slow_systemd(stage: &'static Stage) -> Result<(), Unavailable> {
     let node = Node::healthy_with(stage, &Config::acting())?;
-    // `disable` makes every daemon read its units again, and then reloads systemd. The generator makes that reload slow.
+    // Install a systemd generator that sleeps, so that a reload takes 7 s. Then run `systemctl disable`, which makes
+    // every daemon query its units just as systemd reloads.
     node.sh("mkdir -p /etc/systemd/system-generators && cd /etc/systemd/system-generators \
              && printf '#!/bin/sh\nsleep 7\n' >slow && chmod +x slow && systemctl disable getty@tty1.service")
         .expect_ok();
@@ -258,8 +260,8 @@ fn crashes_are_repaired_on_a_full_disk(stage: &'static Stage) -> Result<(), Unav
     }
     assert_eq!(node.intents("worker"), 5);
 
-    // Take away the journal's reserved space. The warden must then free space by deleting the oldest of two fake
-    // archive files.
+    // Truncate the journal's preallocated space and fill the disk again. The warden must then free space by deleting
+    // the older of two fake archive files.
     node.ask(&["systemctl", "stop", "zeta-bft-warden.service"]);
     let used = zeta_bft::journal::scan(&std::fs::read(node.file("/var/lib/zeta-bft/warden/warden.journal"))?).end;
     let [oldest, newest] = [1, 2].map(|last| format!("{last:020}-{:016}.journal", 0));

@@ -101,8 +101,8 @@ fn the_advice_resolves_each_problem_without_starting_a_stopped_unit(stage: &'sta
         follow(&node, if command == "disable" { "unknown" } else { "stopped" }, Some("vera"), verb);
     }
 
-    // Hold vera and freeze its unit. `status` must detect the frozen unit, because nothing else does during a hold or
-    // in observe mode.
+    // Hold vera, then suspend its unit with `systemctl freeze`. `status` must notice this itself and advise a thaw,
+    // because nothing else detects a freeze during a hold or in observe mode.
     node.sh("zeta-bft hold vera --reason test && systemctl freeze zeta-vera").expect_ok();
     follow(&node, "failing", Some("vera"), "systemctl thaw");
 

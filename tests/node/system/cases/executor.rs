@@ -66,14 +66,15 @@ fn refused(node: &Node, line: &str, word: &str, why: &str) {
     assert!(reply.ok() && reply.out.contains(&format!("{{\"{word}\"")) && reply.out.contains(why), "{line}: {reply}");
 }
 
-/// Asserts that the executor refuses the request as `untouched`, which means that a later request may succeed.
+/// Asserts that the executor refuses the request `line` with the reply `untouched` and the reason `why`. This kind of
+/// refusal is temporary: a later request may succeed.
 #[track_caller]
 pub(super) fn untouched(node: &Node, line: &str, why: &str) {
     refused(node, line, "untouched", why);
 }
 
-/// Asserts that the executor refuses the request as `unwilling`, which means that it will keep refusing until the
-/// operator changes something.
+/// Asserts that the executor refuses the request `line` with the reply `unwilling` and the reason `why`. This kind of
+/// refusal lasts until the operator changes something.
 #[track_caller]
 fn unwilling(node: &Node, line: &str, why: &str) {
     refused(node, line, "unwilling", why);

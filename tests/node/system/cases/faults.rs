@@ -48,8 +48,9 @@ fn killed_and_hung_wrappers_and_agents_are_restarted(stage: &'static Stage) -> R
     Ok(())
 }
 
-/// The service keeps failing until the test creates a file, which happens only after the first repairs have failed. The
-/// default repair steps must get past systemd's default start limit, which counts the committee's starts too.
+/// The service keeps failing until the test creates `/run/needed`, so the first repairs fail. Those repairs also count
+/// towards systemd's start limit. With the default limit and the default ladder, a later repair must still start the
+/// service.
 fn a_service_that_hit_its_start_limit_is_repaired(stage: &'static Stage) -> Result<(), Unavailable> {
     let unit = "[Service]\nRestart=always\n\
                 ExecStart=/bin/sh -c 'test -e /run/needed || exit 7; exec sleep infinity'\n";

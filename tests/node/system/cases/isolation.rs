@@ -234,9 +234,9 @@ fn a_runtime_directory_is_not_mounted_or_unmounted_while_its_daemon_runs(
         let stopped = node.exec(&["systemctl", "stop", &format!("zeta-bft-room@{folder}.service")]);
         assert!(is_mounted(folder), "{folder}: {stopped}");
     }
-    // Simulate an upgrade from a package without private mounts: run otto's wrapper with its runtime directory
-    // unmounted. A later `systemctl start` of the running unit also starts its mount unit, which must not mount over
-    // the wrapper's socket.
+    // Simulate an upgrade from a package that did not mount the runtime directories: run otto's wrapper in a plain
+    // directory. A later `systemctl start` of the running wrapper also starts `zeta-bft-room@`, the unit that mounts
+    // the directory. It must skip the mount, which would hide the wrapper's socket.
     let before = node.unit("zeta-otto.service");
     node.ask(&["systemctl", "stop", "zeta-otto.service"]);
     node.ask(&["systemctl", "stop", "zeta-bft-room@wrap-otto.service"]);

@@ -125,7 +125,7 @@ fn etcd_logs_a_full_disk_an_exhausted_quota_and_corruption(stage: &'static Stage
     };
 
     kube.fill_disk();
-    // Keep writing until a write times out.
+    // Keep writing until a write times out, which is reported as status 0.
     write_until(0);
     kube.await_until("etcd ended", || kube.unit("etcd.service").get("ActiveState") == "failed");
     let ended = kube.log("etcd.service", "");

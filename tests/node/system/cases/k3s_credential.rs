@@ -42,8 +42,8 @@ fn the_minted_credential_can_read_only_health_endpoints_and_node_objects(
         for path in ["/livez", "/readyz", "/livez/ping", "/readyz/etcd", "/readyz?verbose", "/version", &node] {
             assert_eq!(kube.get(Client::Probe, path).status, 200, "{path}");
         }
-        // On real k3s the supervisor serves `/ping`. This stand-in has no supervisor, so expect 404; a denied request
-        // would get 403.
+        // Real k3s serves `/ping` from its supervisor, which the plain kube-apiserver in this test lacks. A 404 still
+        // shows that the request was allowed, because a denied one would get 403.
         assert_eq!(kube.get(Client::Probe, "/ping").status, 404);
     };
     opens();
@@ -104,7 +104,8 @@ fn the_minted_credential_can_read_only_health_endpoints_and_node_objects(
     let whoami = r#"["create"] ["selfsubjectreviews"]"#;
     assert_eq!(may, [everybody, whoami, r#"["get"] ["nodes"]"#].map(str::to_owned).into());
 
-    // Renew the credential, which must keep its access. Then damage the CA key: the script must change nothing.
+    // Renew the credential, and check that it still grants access. Then empty the CA key: the renewal script must fail
+    // and leave the credential unchanged.
     let key = || kube.ask(&["sha256sum", &format!("{CREDENTIAL}/client.key")]);
     let first = key();
     assert!(mint(&kube, &[]).expect_ok().starts_with("renewed the credential"));
@@ -170,7 +171,8 @@ fn only_agents_can_read_the_minted_key_and_doctor_checks_its_mode(stage: &'stati
     Ok(())
 }
 
-/// Requests that return credentials or change the cluster: kubectl's arguments, and the resource that RBAC must deny.
+/// Requests that RBAC must deny, because they expose credentials or change the cluster. Each entry is kubectl's
+/// arguments and the resource to be denied.
 const DENIED: [(&str, &str); 16] = [
     ("get secrets -A", "secrets"),
     ("get secret db", "secrets"),

@@ -382,8 +382,8 @@ fn an_edit_and_a_power_cut_are_named_first_when_k3s_fails_after_a_reboot(
         });
     }
 
-    // Fake a change of boot ID, by overwriting the ID in the agents' marker files. This is needed because sandboxed
-    // units in a container see the host's boot ID, which stays the same when the container reboots.
+    // Make the agents notice the coming reboot, by overwriting the boot ID that they saved. They would miss it
+    // otherwise: sandboxed units in a container see the host's boot ID, which a container reboot does not change.
     kube.sh("sed -i 's/.*/0/' /var/lib/zeta-bft/agent-*/stable-k3s.running").expect_ok();
     kube.kill();
     kube.boot_until(&["systemctl", "is-active", "zeta-bft-warden.service"], &["active"])?;

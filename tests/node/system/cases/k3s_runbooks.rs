@@ -57,8 +57,8 @@ fn a_k3s_runbook_rolls_back_a_bad_patch_release_but_leaves_an_unknown_one_to_the
     let binary = || std::fs::read_to_string(kube.file("/usr/local/bin/k3s")).expect("the unit's program");
     let healthy = binary();
 
-    // Install the bad release without execute permission, so that its version cannot be read. The rollback must then
-    // wait for the operator's approval.
+    // Install the bad release without execute permission, so that its version cannot be read. It might be another minor
+    // version that migrated the datastore, so the rollback must wait for the operator's approval.
     std::fs::write(kube.file("/root/k3s"), BAD_RELEASE)?;
     kube.ask(&["mv", "/root/k3s", "/usr/local/bin/k3s"]);
     kube.signal("k3s.service", "KILL");

@@ -18,8 +18,8 @@ const DATABASE: &str = "/var/lib/rancher/k3s/agent/containerd/io.containerd.meta
 const PAGER: &str = "[page]\ncommand_resolved = true\n\
     command = [\"/bin/sh\", \"-c\", \"echo $ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_CAUSE $* | systemd-cat -t paged\", \"page\"]\n";
 
-/// Boots a node that guards a worker. The worker's server is the node's own API server, and its kubelet directory is a
-/// file system of 200 MiB.
+/// Boots a node whose committee watches a fake k3s worker. The worker uses the API server on the same machine.
+/// `/var/lib/kubelet` is a 200 MiB tmpfs.
 fn worker(stage: &'static Stage) -> Result<Kube, Unavailable> {
     // Shorten the start-up grace period, which each restart has to wait for. 3 s is enough, because this fake worker
     // starts quickly.

@@ -45,8 +45,8 @@ fn daemons_log_with_priorities_and_show_a_status_line(stage: &'static Stage) -> 
     node.await_replaced("worker.service", &worker);
     await_status(&node, "zeta-bft-hand.service", "ready; last action: step 1 of worker, done");
     let page = || entries(&node, WARDEN, &["-p", "warning", "ZETA_SUBJECT=worker", "PRIORITY=3"]).pop();
-    // Crash the worker again before its repair is judged, which uses up the repair steps and causes a page. One kill
-    // may come too late, so keep killing.
+    // Crash worker.service again before the warden decides that the repair helped. That uses up the repair steps and
+    // causes a page. A single kill may come too late, so keep killing.
     node.await_until("a page with the priority of an error", || {
         node.exec(&["systemctl", "kill", "--signal=KILL", "worker.service"]);
         page().is_some()
@@ -59,7 +59,8 @@ fn daemons_log_with_priorities_and_show_a_status_line(stage: &'static Stage) -> 
     let status = node.exec_as("zeta-otto", &["zeta-bft", "status", "worker.service"]);
     assert!(status.code == 1 && status.out.contains("worker: failing") && status.out.contains("Since:"), "{status}");
 
-    // Hide journald's socket from otto's agent. Its log priorities must still reach the journal through standard error.
+    // Hide journald's socket from otto's agent, so that it logs to standard error. Its messages must still reach
+    // systemd's journal with the right priority.
     let (otto, vera) = ("zeta-bft-agent@otto.service", "zeta-bft-agent@vera.service");
     restart_with(&node, otto, "InaccessiblePaths=/run/systemd/journal/socket");
     restart_with(&node, vera, "Environment=ZETA_BFT_LOG_FORMAT=json");

@@ -36,7 +36,8 @@ use super::TestFn;
 
 type Test = (&'static str, TestFn);
 
-/// All tests except those in `since_systemd_254`. The long ones come first, so that no thread is idle at the end.
+/// All tests except those in `since_systemd_254`. Long tests come first, so that the parallel test threads finish at
+/// about the same time.
 pub fn all() -> impl Iterator<Item = Test> {
     let light = [
         crashes::TESTS,

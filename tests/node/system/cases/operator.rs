@@ -41,7 +41,7 @@ fn stopped_disabled_masked_and_removed_units_are_left_alone(stage: &'static Stag
     });
     assert!(node.receipts().is_empty(), "{:?}", node.history());
 
-    // Once the operator starts a stopped unit, the committee must repair that unit again.
+    // Once the operator starts a stopped unit, repairs must resume: kill it and expect a restart.
     node.ask(&["systemctl", "start", "stopped.service"]);
     node.await_state("stopped", "healthy");
     let old = node.unit("stopped.service");
@@ -83,8 +83,8 @@ fn a_frozen_unit_is_left_alone_although_systemd_sends_no_signal(stage: &'static 
     node.ask(&["systemctl", "thaw", "zeta-vera.service"]);
     node.await_state("vera", "healthy");
     assert_eq!(node.unit("zeta-vera.service").run(), vera.run());
-    // Allow aborted repairs: the agents may have voted on the apparent hang before the executor's last check saw the
-    // freeze.
+    // A unit paused with `systemctl freeze` looks hung, so the agents may have voted to repair it. The executor's last
+    // check must have aborted any such repair.
     assert!(node.history().iter().all(|entry| entry["outcome"] == "aborted"), "{:?}", node.history());
     // Now cause a real hang, which the committee must repair.
     node.signal("zeta-vera.service", "STOP");
@@ -92,8 +92,8 @@ fn a_frozen_unit_is_left_alone_although_systemd_sends_no_signal(stage: &'static 
     Ok(())
 }
 
-/// Two events can look like an operator's stop: a `try-restart` of a failed unit, because systemd does not report a
-/// finished job's type, and a service that announces `STOPPING=1` itself.
+/// Two events cannot be told from an operator's stop. One is a `try-restart` of a failed unit, because systemd does not
+/// report the type of a finished job. The other is a service that sends `STOPPING=1` itself.
 fn an_ambiguous_stop_is_treated_as_an_operator_stop(stage: &'static Stage) -> Result<(), Unavailable> {
     let leaving = "[Service]\nType=notify\nNotifyAccess=all\nExecStart=/bin/sh -c 'systemd-notify --ready; \
                    while ! test -e /run/leave; do sleep 0.1; done; systemd-notify STOPPING=1; sleep 0.2; exit 1'\n";
@@ -202,9 +202,11 @@ impl fmt::Display for RaceResults {
     }
 }
 
-/// Kills `worker` and stops it 0 to 60 ms later, `rounds` times. The subject needs `exit0 = "fault"`.
+/// Races an operator's stop against a repair, `rounds` times: kills `worker.service`, and runs `systemctl stop` on it 0
+/// to 60 ms later. The caller must configure the subject with `exit0 = "fault"`.
 pub fn race(node: &Node, rounds: u64) -> RaceResults {
-    // Kill and stop the worker from one shell, so that the test's own latency does not add to the delay.
+    // Run `kill` and `systemctl stop` from one shell, so that the test's own latency does not add to the delay between
+    // them.
     let race = "pid=$(systemctl show -P MainPID worker.service); kill -9 $pid; sleep $1; systemctl stop worker.service; \
                 wc -l </run/starts/worker.service";
     let (mut revived, mut misjudged, mut longest) = (Vec::new(), Vec::new(), Duration::ZERO);
@@ -248,8 +250,8 @@ fn a_stop_that_races_a_repair_leaves_the_unit_stopped(stage: &'static Stage) -> 
     let raced = race(&node, RACES);
     println!("{raced}");
     assert!(!raced.windows.is_empty(), "the executor logged no `window_us`");
-    // Allow a repair to briefly undo up to 20 of the stops. A stop can fall into the few milliseconds between the
-    // executor's last check and its restart job, and that window grows on a busy machine.
+    // If the operator's stop lands between the executor's last check and its restart job, the unit briefly starts
+    // again. Tolerate that up to 20 times, because this window of a few milliseconds grows on a busy machine.
     raced.assert_the_operator_won(20);
     node.verify();
     Ok(())

@@ -44,8 +44,9 @@ tick_interval = '2s'
 high = { model = 'gpt-5' }
 ";
 
-/// A script that is installed as `date`, first in the personas' PATH. The mock API tells each CLI to run `date`, so the
-/// script runs as a model's command would. It logs its user and what it can read to the persona's memory.
+/// A script that shows what a command run by a model can read. The mock API tells each CLI to run `date`, and this
+/// script is installed under that name, first in PATH. It logs its user and its findings in the persona's memory
+/// directory.
 const MODELS_COMMAND: &str = r#"#!/bin/sh
 [ -n "$ZETA_BFT_MEMORY" ] || exec /usr/bin/date "$@"
 login=hidden

@@ -67,8 +67,8 @@ fn probes_repair_a_hung_service_and_spare_a_healthy_and_a_slow_one(stage: &'stat
     let node = Node::set_up(machine, &config)?;
     node.await_healthy();
 
-    // Restart a service so that it never becomes ready. Its probe has passed before, so only the start-up grace period
-    // protects it from a repair.
+    // Restart the service `slow`, and keep it from becoming ready. Its probe passed before the restart, so the failures
+    // now count. Only the start-up grace period protects it from a repair.
     let slow = node.unit("slow.service");
     node.ask(&["touch", "/run/slow-8004"]);
     node.signal("slow.service", "KILL");

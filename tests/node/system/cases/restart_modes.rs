@@ -18,8 +18,8 @@ fn a_repair_skips_a_long_restart_backoff(stage: &'static Stage) -> Result<(), Un
     let unit = "[Service]\nExecStart=/bin/sleep infinity\nRestart=always\nRestartSec=100ms\nRestartSteps=1\n\
                 RestartMaxDelaySec=1h\n";
     let node = Node::healthy_with(stage, &Config::drilling().service("worker", unit, ""))?;
-    // Expect the committee to repair only every second crash, because a repair resets systemd's backoff, and systemd
-    // then handles the next crash itself after 100 ms.
+    // `repairs` is the committee's running total. systemd restarts the unit 100 ms after one crash, but would wait an
+    // hour after the next, so the committee repairs that one. The repair resets the backoff, and the pattern repeats.
     for repairs in [0, 1, 1, 2] {
         let old = node.unit("worker.service");
         node.signal("worker.service", "KILL");

@@ -33,8 +33,8 @@ command = ["/bin/sh", "-c", '''
     test "$ZETA_BFT_QUESTION" || exec date
     sleep 3 && grep -q MARK-log "$ZETA_BFT_QUESTION" && echo '{"runbook": "none", "why": "read the file"}' ''']
 "#;
-/// A runbook that must never run. Its check tests that a file is absent, in a directory that the agents cannot enter.
-/// If the agents ran the check, it would pass even when the file exists.
+/// A runbook that must never run. Its check tests that a file is absent, but the agents cannot enter the file's
+/// directory, so the check would always pass for them. They must notice this and refuse to run it.
 const BLIND: &str = r#"
 [runbooks.blind]
 subject = "vault"

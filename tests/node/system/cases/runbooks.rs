@@ -111,8 +111,8 @@ fn the_executor_checks_a_runbook_again_runs_one_at_a_time_and_yields_to_the_oper
     done(request(SANDBOX));
     assert_eq!((log(), node.starts("worker.service")), (String::new(), 1));
 
-    // Hang the worker, and make its next start get stuck. The step must replace the hung process, and the undo must
-    // then restart the stuck unit.
+    // Hang worker.service, and make its next start get stuck. The runbook has `restart = true`, so running it must
+    // replace the hung process. Its undo must then restart the stuck unit.
     node.ask(&["touch", "/srv/stuck"]);
     node.signal("worker.service", "STOP");
     done(order(&node, "worker", SLOW, worker().run()).replace("CRASH", "HANG"));

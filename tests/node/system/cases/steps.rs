@@ -227,8 +227,8 @@ fn a_step_for_one_persona_cannot_write_to_another_home(stage: &'static Stage) ->
     let run = |at: usize| node.exec(&["systemctl", "start", &format!("zeta-bft-rung@lior-{at}.service")]).ok();
     let wrote = |name: &str| node.exec(&["test", "-e", &place(name)]).ok();
 
-    // By default a repair step must fail to write to any home directory. Skip the third step here, because its symlink
-    // leads outside the homes.
+    // By default, a repair step cannot write to any home directory. `run(2)` is left out here, because it writes to
+    // /usr/lib through the `roots` symlink.
     assert!(!run(0) && !wrote("own"), "its own home");
     assert!(!run(1) && !wrote("ottos"), "otto's home");
 

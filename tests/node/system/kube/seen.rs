@@ -28,8 +28,8 @@ impl Node {
         shown["looks"].as_array().cloned().unwrap_or_default()
     }
 
-    /// Waits until every agent's latest k3s sample matches the fault rule `row` with this fault class, and no agent
-    /// withholds its verdict.
+    /// Waits until every agent's latest k3s sample gives a verdict of fault class `class` from the fault rule named
+    /// `row`. A verdict that the agent still holds back does not count.
     #[track_caller]
     pub fn await_rule(&self, row: &str, class: &str) {
         let found = |look: &Value| {
@@ -43,8 +43,9 @@ impl Node {
         });
     }
 
-    /// Waits until two agents have logged the k3s fault rule `row` with this fault class, without withholding their
-    /// verdicts. A quickly repaired fault may show only in the log.
+    /// Waits until two agents have logged a verdict of fault class `class` from the k3s fault rule named `row`.
+    /// Verdicts logged as withheld do not count. Unlike `await_rule`, this also finds a fault that has already been
+    /// repaired.
     #[track_caller]
     pub fn await_logged_rule(&self, row: &str, class: &str) {
         self.await_until(&format!("two agents have found {row} ({class})"), || {

@@ -53,8 +53,8 @@ impl Lab {
         if !overlay() {
             return unsupported("the kernel has no overlayfs");
         }
-        // Let only one thread in at a time. Otherwise `clear_dead_runs` could find another thread's lock file before it
-        // is locked, and delete that run as dead.
+        // Let only one thread set up a test run at a time. `clear_dead_runs` deletes any run whose lock file is
+        // unlocked, and another thread may have created its file but not yet locked it.
         static OPENING: Mutex<()> = Mutex::new(());
         let _opening = OPENING.lock().unwrap_or_else(PoisonError::into_inner);
         prerequisites::install(&PROGRAMS)?;
@@ -84,7 +84,8 @@ impl Lab {
         super::image::debian(&self.cache, release, packages)
     }
 
-    /// A cached layer, built by `make` on first use. `parts` is the cache key.
+    /// Returns a layer of the test machine's file system from the cache. `make` builds it on first use, and `parts` is
+    /// the cache key.
     pub fn cached(
         &self,
         name: &str,

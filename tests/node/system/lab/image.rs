@@ -77,7 +77,8 @@ pub(super) fn debian(cache: &Path, release: Release, packages: &[&str]) -> Resul
     })
 }
 
-/// A cached layer, built by `make` on first use. `parts` is the cache key.
+/// Returns a layer of the test machine's file system from the cache. `make` builds it on first use, and `parts` is the
+/// cache key.
 pub(super) fn cached(
     cache: &Path,
     name: &str,

@@ -170,7 +170,8 @@ impl<'lab> Machine<'lab> {
         self.running.lock().expect("the lock is not poisoned").as_ref().map(|running| running.leader)
     }
 
-    /// Simulates a power loss by killing all processes at once. Unsynced writes are not lost.
+    /// Kills all of the machine's processes at once, as a power loss would. Unlike in a real power loss, unsynced
+    /// writes survive.
     pub fn kill(&self) {
         let Some(mut running) = self.running.lock().expect("the lock is not poisoned").take() else { return };
         remove_cgroup(&self.cgroup());

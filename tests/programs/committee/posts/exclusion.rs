@@ -31,7 +31,8 @@ fn other_guard_posts_keep_running_ticks_while_one_post_and_the_warden_are_frozen
     let node = start(ROTATION);
     let tick = await_long_tick(&node, "otto");
     let frozen = Frozen::new(&[node.pid(&format!("post-{}", tick.post)), node.warden().unwrap()]);
-    // Create the draft file that a guard post leaves behind if it freezes during an update.
+    // Simulate the guard post being suspended in the middle of a state update, by creating the temporary file that it
+    // would leave.
     set(&node, "state/posts/draft-0");
     await_tick(&node, "vera", "openai");
     let next = await_tick(&node, "otto", "anthropic");
@@ -47,7 +48,8 @@ fn a_tick_survives_a_wrapper_that_is_late_by_several_seconds() {
     let node = start("");
     let tick = await_long_tick(&node, "otto");
     let same_tick_runs = || is_running(&node, "otto") && ticks(&node, "otto").pop().unwrap().instance == tick.instance;
-    // Stall the agents too, as an overloaded node would. Otherwise they would have the wrapper restarted.
+    // Stall the agents along with otto's wrapper, as an overloaded node would. Otherwise they would vote to restart the
+    // wrapper as hung.
     let frozen = Frozen::new(&["otto/agent", "lior/agent", "vera/agent", "otto"].map(|subject| node.pid(subject)));
     node.holds_for(Duration::from_secs(5), "the tick runs during the stall", same_tick_runs);
     drop(frozen);

@@ -29,7 +29,8 @@ pub fn public_paths(krate: &Crate) -> BTreeMap<u64, Vec<String>> {
     paths
 }
 
-/// The names that a module exports. `importers` are the modules whose glob imports led to this module.
+/// The names that a module exports. `importers` lists the modules whose glob imports are already being followed, so
+/// that a cycle of glob imports does not recurse for ever.
 fn exports<'a>(krate: &'a Crate, module: &'a Value, importers: &[u64]) -> BTreeMap<(&'a str, Namespace), &'a Value> {
     let importers = [importers, &[id(&module["id"])]].concat();
     let (mut globbed, mut explicit) = (BTreeMap::new(), BTreeMap::new());

@@ -23,7 +23,7 @@ impl Renderer<'_> {
         let external = self.krate.paths.get(&item).filter(|summary| summary["crate_id"] != 0);
         let Some(summary) = external else { return "{unnameable}".to_owned() };
         // Drop the modules from an external item's path, because other crates move items between their private modules.
-        // Keep `io` and `fmt` for the names that both of them define.
+        // Keep `io::` and `fmt::` on `Error`, `Result` and `Write`, which exist in both modules.
         match array(&summary["path"]).iter().map(text).collect::<Vec<_>>()[..] {
             ["std" | "core" | "alloc", module @ ("io" | "fmt"), .., name @ ("Error" | "Result" | "Write")] => {
                 format!("{module}::{name}")

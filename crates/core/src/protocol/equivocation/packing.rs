@@ -8,8 +8,8 @@
 
 use std::sync::Arc;
 
-/// Payloads above this size are stored uncompressed. The limit keeps a base plus the differences from it below the
-/// maximum statement size.
+/// Payloads above this size are stored uncompressed. A compressed payload keeps an earlier payload (its base) in
+/// memory, plus its differences from that base. This limit keeps their combined size below the maximum statement size.
 const MAX_PACKED: usize = 8 * 1024;
 /// The shortest run of equal bytes that is copied from the base.
 const MIN_COPY: usize = 8;
@@ -49,7 +49,8 @@ impl Packed {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Packer {
     base: Arc<[u8]>,
-    /// A hash table for finding matches. It maps the hash of [`MIN_COPY`] bytes to their offset in the base.
+    /// A hash table for finding bytes that a payload shares with `base`. It maps the hash of [`MIN_COPY`] consecutive
+    /// bytes to their offset in `base`.
     index: Vec<u16>,
     /// The total size of the differences from this base.
     written: usize,
@@ -60,8 +61,9 @@ impl Packer {
         if !(MIN_COPY..=MAX_PACKED).contains(&payload.len()) {
             return Packed::whole(payload);
         }
-        // Make this payload the new base if the old base has reached `BASE_LIFE`, or is under half the payload's size.
-        // The size check stops a short vote from serving as the base for long heartbeats.
+        // Payloads are stored as differences from a base payload. Make this one the new base once the differences add
+        // up to `BASE_LIFE` times the base's size. Also do so if it is more than twice as long as the base, so that a
+        // short vote is not the base for long heartbeats.
         if self.written >= self.base.len() * BASE_LIFE || payload.len() > self.base.len() * 2 {
             *self = Self { base: Arc::clone(payload), index: vec![0; 1 << INDEX_BITS], written: 0 };
             for offset in 0..payload.len() {
@@ -90,8 +92,8 @@ impl Packer {
         steps
     }
 
-    /// Finds the first [`MIN_COPY`] bytes of `bytes` in the base, and returns their offset. Tries the offset `expected`
-    /// first, because the payload lines up with the base unless a field's length has changed.
+    /// Searches `self.base` for the first [`MIN_COPY`] bytes of `bytes`, and returns their offset. Tries the offset
+    /// `expected` first, because the payload lines up with the base unless a field's length has changed.
     fn find(&self, bytes: &[u8], expected: usize) -> Option<usize> {
         let wanted = bytes.get(..MIN_COPY)?;
         let matches = |offset: &usize| self.base.get(*offset..offset + MIN_COPY) == Some(wanted);

@@ -113,7 +113,8 @@ fn padded(seq: u64) -> Envelope {
     let mut envelope = said(seq, 0);
     let mut payload = envelope.payload.to_vec();
     let left = crate::wire::max_payload(Domain::Heartbeat) - payload.len();
-    // Append unknown protobuf field 1000. Its tag takes two bytes and its length three, at seven bits per byte.
+    // Pad with an unknown protobuf field, number 1000. Its header takes five bytes: two for the tag and three for the
+    // length, both as varints.
     let len = left - 5;
     payload.extend([0xc2, 0x3e, len as u8 | 0x80, (len >> 7) as u8 | 0x80, (len >> 14) as u8]);
     payload.resize(crate::wire::max_payload(Domain::Heartbeat), 0);

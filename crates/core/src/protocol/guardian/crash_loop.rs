@@ -8,8 +8,8 @@ use std::time::Duration;
 /// This many automatic restarts within [`WINDOW`] are a crash loop.
 const RESTARTS: usize = 3;
 const WINDOW: Duration = Duration::from_secs(300);
-/// A crash loop ends once the unit has stayed up for this long, or for the time that its last [`RESTARTS`] restarts
-/// spanned if that is longer.
+/// The minimum time that a unit must stay up for its crash loop to count as over. If its last [`RESTARTS`] restarts
+/// were spread over a longer time, it must stay up for that long instead.
 const MIN_STABLE: Duration = Duration::from_secs(10);
 
 /// The latest automatic restarts of one unit.

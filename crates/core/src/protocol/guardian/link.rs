@@ -50,8 +50,8 @@ impl<C: StatementCodec> Guardian<C> {
         let own = session.persona == self.config.persona
             && session.session_key == self.config.session_key.public()
             && session.boot == self.config.boot;
-        // Accept only a session that is newer than the current one, because a stalled warden may answer two requests at
-        // once.
+        // A stalled warden may answer two session requests at once. Accept only a newer session, so that the older
+        // answer cannot replace the newer one.
         if !own || !newer || self.link == Link::Down {
             if own && self.link != Link::Down {
                 // An older session number suggests that the warden's journal was rolled back. Send the last receipt, so
@@ -142,8 +142,9 @@ impl<C: StatementCodec> Guardian<C> {
         }
         let ended = receipt.kind == ReceiptKind::Outcome && receipt.class.is_votable();
         let for_broken = receipt.class == FaultClass::Broken;
-        // Set `broken` when a repair for BROKEN starts or ends. A repair for another fault clears `broken` only when it
-        // ends, because at INTENT it may still be aborted.
+        // Remember that the subject was BROKEN, so that one more failed tick is enough for a DOWN verdict. A repair for
+        // BROKEN sets this mark when it starts and when it ends. A repair for another fault clears the mark, but only
+        // when it ends, because until then it may be aborted.
         if ended || (receipt.kind == ReceiptKind::Intent && for_broken) {
             let repaired_at = ended.then_some(receipt.at);
             let known = KnownBroken { incarnation: receipt.before, repaired_at, watched: true };

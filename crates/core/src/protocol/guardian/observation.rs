@@ -41,8 +41,8 @@ pub(super) struct KnownBroken {
     pub(super) incarnation: Incarnation,
     /// When the repair ended. Ticks from before this time do not show whether the repair worked.
     pub(super) repaired_at: Option<Timestamp>,
-    /// Whether this agent has seen every tick since the persona was marked as broken. False if the agent learned of the
-    /// repair from a receipt that it saved before a restart, which may be out of date.
+    /// Whether this agent has seen every tick since the persona was marked as broken. False if the agent restarted and
+    /// restored the mark from a saved receipt, because the persona may have recovered meanwhile.
     pub(super) watched: bool,
 }
 
@@ -61,15 +61,15 @@ pub(super) struct Observation {
     pub(super) distrusted: bool,
     has_ticks: bool,
     reading: Option<Reading>,
-    /// The latest sample of k3s, which has neither pings nor ticks. `None` for other subjects.
+    /// The latest health sample, if this subject is k3s. k3s is judged by samples instead of pings and ticks.
     service: Option<Service>,
-    /// The latest probe result. Set only for a plain unit with a probe.
+    /// The latest probe result. Set only for an ordinary systemd service that has a probe configured.
     pub(super) probe: Option<Probed>,
-    /// Detects crash loops of k3s and of ordinary services. `None` for wrappers and agents, which the warden restarts
-    /// after a vote.
+    /// Detects that systemd keeps restarting the unit. Set only for k3s and ordinary services; `None` for wrappers and
+    /// agents.
     crash_loop: Option<CrashLoop>,
-    /// The nonce of the latest challenge (the warden's request to check a fault again) for which this agent has
-    /// observed the subject again.
+    /// The nonce of the last challenge that this agent followed with a fresh observation. A challenge is the warden's
+    /// request to check a fault again.
     challenge_met: Option<Nonce>,
     pub(super) broken: Option<KnownBroken>,
     /// Digest of the raw inputs, recomputed only when they change.
@@ -208,16 +208,16 @@ impl Observation {
         self.detector.as_mut().is_some_and(|detector| detector.pulse(at))
     }
 
-    /// Records the tick state. Returns false unless the report came from the unit's main process. A tick report does
-    /// not count as a ping reply.
+    /// Records a wrapper's report of its ticks. If `pid` is not the unit's main process, ignores the report and returns
+    /// false. For hang detection, the report does not count as a ping reply.
     pub(super) fn ticks_read(&mut self, now: Timestamp, pid: u32, ticks: TickState, challenge: Option<Nonce>) -> bool {
         let genuine = self.is_main(now, pid);
         if genuine && self.has_ticks {
             let before = self.reading.as_ref().map(|reading| &reading.ticks);
             let changed = before != Some(&ticks);
             let ended = before.is_none_or(|before| before.last != ticks.last);
-            // Clear `broken` after a successful tick or an ENVIRONMENT failure, just as the wrapper then resets its
-            // count of BROKEN ticks.
+            // Forget the earlier BROKEN fault once a tick succeeds or fails with ENVIRONMENT. This mirrors the wrapper,
+            // which then resets its count of consecutive BROKEN ticks.
             if ended && ticks.last.as_ref().is_some_and(|last| last.fault != Some(FaultClass::Broken)) {
                 self.broken = None;
             }
@@ -230,7 +230,8 @@ impl Observation {
         genuine
     }
 
-    /// Records a sample of the service. A sample of another invocation of the unit does not count.
+    /// Records a health check of the service. A result from an invocation of the unit other than the current one does
+    /// not count.
     pub(super) fn service_read(&mut self, now: Timestamp, reading: ServiceReading, challenge: Option<Nonce>) {
         if let Some(probe) = &mut self.probe {
             probe.record(now, reading);
@@ -279,7 +280,8 @@ impl Observation {
         self.raw = Digest::of(format!("{:?} {ticks:?} {sample_digest:?}", self.unit).as_bytes());
     }
 
-    /// Recomputes the attestation. Returns whether anything but its timestamp and digest changed.
+    /// Recomputes this agent's verdict on the subject, stored in `attestation`. Returns whether it changed, ignoring
+    /// its timestamp and digest.
     pub(super) fn update_verdict(&mut self, now: Timestamp, health: &SelfHealth, timing: &Timing) -> bool {
         let mut next = self.compute_attestation(now, health, timing);
         let no_fault = matches!(next.class, None | Some(FaultClass::Unknown)) && !next.reason.calls_human();
@@ -348,7 +350,8 @@ impl Observation {
         if !self.has_ticks {
             return up;
         }
-        // After a vote or repair for BROKEN, one failed tick means DOWN, until a tick has another result.
+        // DOWN normally takes `broken_ticks` failed ticks in a row. After a vote or repair for BROKEN, one is enough.
+        // This lasts until a tick ends with a result other than BROKEN.
         let broken = self.broken;
         let last = self.reading.as_ref().and_then(|reading| Some((reading, reading.ticks.last.as_ref()?)));
         let Some((reading, last)) = last else {
@@ -378,8 +381,8 @@ impl Observation {
                 }
             }
             None => Attestation { reason: Reason::TickOk, ..up },
-            // Too few ticks have failed for a vote, but none has ever succeeded. Stay UP, and show the failure in the
-            // reason.
+            // No tick has succeeded yet, but too few have failed for a DOWN verdict. Stay UP, and show the failure in
+            // the verdict's reason.
             Some(_) if reading.ticks.last_good_at.is_none() => {
                 let reason = if last.reason == Reason::TickNotStarted { last.reason } else { Reason::TickFailed };
                 Attestation { reason, ..up }

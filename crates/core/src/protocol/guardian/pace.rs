@@ -29,8 +29,8 @@ const BUSY_INTERVALS: u32 = 8;
 /// An idle agent sends the warden one heartbeat per this many intervals. It must be less than four, because the warden
 /// discards verdicts after four intervals.
 const WARDEN_INTERVALS: u32 = 2;
-/// Replaces `WARDEN_INTERVALS` while the agent is too overloaded to judge hangs. At this rate the warden may discard
-/// the agent's verdicts as stale, but still counts its votes.
+/// An idle agent that is too overloaded to judge hangs sends the warden only one heartbeat per this many intervals. The
+/// warden may then discard the verdicts in those heartbeats as stale. Votes are sent separately and still count.
 const OVERLOADED_WARDEN_INTERVALS: u32 = 4;
 const ROUND_INTERVALS_PER_PEER: u32 = 4;
 
@@ -64,12 +64,13 @@ impl<C: StatementCodec> Guardian<C> {
     /// Records the pulse (unsigned liveness timestamp) that `peer`'s main process wrote at time `at`. Call this before
     /// [`Self::step`] handles a timer.
     ///
-    /// Returns whether the pulse was accepted. Only then may the peer be told that its pulse is read.
+    /// Returns whether the pulse was accepted. Only then may the caller tell the peer that we read its pulse, which
+    /// lets the peer send fewer heartbeats.
     pub fn take_pulse(&mut self, now: Timestamp, peer: &PersonaId, at: Timestamp) -> bool {
         let max_age = self.idle_round() * 2;
         let Some(known) = self.peers.get_mut(peer).filter(|known| known.quarantined.is_none()) else { return false };
-        // A pulse goes stale sooner than the hang timeout expires. A peer whose pulse is rejected thus has time to
-        // resume its full heartbeat rate before it is reported as hung. Like the hang timeout, `fresh_for` grows while
+        // A peer sends fewer heartbeats while its pulse is accepted. Keep `fresh_for` below the hang timeout, so that a
+        // peer with a stale pulse can resume its full heartbeat rate before it counts as hung. Both limits grow while
         // this agent is overloaded.
         let fresh_for = self.config.policy.timing.heartbeat * 3 / 2 * self.health.multiplier();
         let counts = at.age_at(now).is_some_and(|age| age <= fresh_for)
@@ -81,8 +82,9 @@ impl<C: StatementCodec> Guardian<C> {
         counts
     }
 
-    /// The digest of each peer's newest statement, to publish in this agent's pulse. Any [`GuardianInput::FromPeer`]
-    /// can change the result.
+    /// The digest of each peer's newest statement. The agent publishes these with its pulse, so that other agents can
+    /// compare them with their own copies and detect equivocation. Any [`GuardianInput::FromPeer`] can change the
+    /// result.
     pub fn newest_heads(&self) -> Vec<Head> {
         self.peers.values().filter_map(Peer::newest_head).collect()
     }
@@ -107,7 +109,8 @@ impl<C: StatementCodec> Guardian<C> {
         self.health.is_slow()
     }
 
-    /// Time between an idle agent's heartbeats to its peers: by default 1 s per peer, and at least 2 s.
+    /// How often an idle agent sends heartbeats to its peers. By default this is 1 s times the number of peers, and at
+    /// least 2 s.
     pub fn idle_round(&self) -> Duration {
         let peers = u32::try_from(self.peers.len().max(2)).unwrap_or(u32::MAX);
         self.config.policy.timing.heartbeat * ROUND_INTERVALS_PER_PEER * peers
@@ -140,12 +143,12 @@ impl<C: StatementCodec> Guardian<C> {
     }
 }
 
-/// Whether this kind of input also arrives when nothing is wrong, and so does not end the idle state. If the input
-/// changes a verdict, the caller ends the idle state anyway.
+/// Whether the agent may stay idle after this input, because such inputs also arrive when nothing is wrong. The caller
+/// still ends the idle state if the input changes a verdict.
 pub(super) fn is_routine(input: &GuardianInput) -> bool {
     match input {
-        // A peer's votes are routine too. Otherwise two agents that keep renewing their votes would never let each
-        // other become idle.
+        // Even a peer's vote does not end the idle state. Otherwise two agents that keep renewing their votes would
+        // never let each other become idle.
         GuardianInput::FromPeer { .. }
         | GuardianInput::UnitChanged { .. }
         | GuardianInput::PingSent { .. }

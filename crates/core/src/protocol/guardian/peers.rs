@@ -40,12 +40,14 @@ pub(super) struct Peer {
     /// The latest proof that the peer equivocated. It is kept after a newer session ends the quarantine, because the
     /// warden may have issued that session without having received the proof.
     pub(super) proof: Option<EquivocationProof>,
-    /// The latest session of this peer whose equivocation was already handled. Proofs for that session or an earlier
-    /// one are ignored, unless they concern the peer's current key.
+    /// This peer's equivocations up to and including this session have been dealt with, so proofs of them are ignored.
+    /// A proof about the key that the peer still uses is not ignored.
     pub(super) forgiven: Option<SessionIncarnation>,
-    /// The peer's statements whose digests our heartbeats have not listed yet, by session key and sequence number.
+    /// The peer's statements that our heartbeats have yet to list, as (session key, sequence number). Heartbeats list
+    /// the digests of received statements so that others can detect equivocation.
     pub(super) unlisted: VecDeque<(PublicKey, u64)>,
-    /// Statements whose digests our heartbeats must list again, because a peer or the warden has connected since.
+    /// This peer's statements whose digests our heartbeats must repeat, because a newly connected agent or warden may
+    /// have missed them. Comparing digests is how equivocation is detected.
     pub(super) to_relist: VecDeque<(PublicKey, u64)>,
 }
 
@@ -70,8 +72,8 @@ impl<C: StatementCodec> Guardian<C> {
         if let Some(session) = &self.session {
             out.push(GuardianEffect::ToPeer(persona.clone(), session.envelope().clone()));
         }
-        // Send the proofs only to the peer that connected. If we broadcast them, a faulty peer could reconnect
-        // repeatedly until the other peers rate-limit us.
+        // Send the known equivocation proofs only to the peer that just connected. If each connection caused a
+        // broadcast, a faulty peer could keep reconnecting until the other peers rate-limit this agent.
         let quarantined = self.peers.values().filter(|peer| peer.quarantined.is_some());
         let proofs = quarantined.filter_map(|peer| peer.proof.clone());
         out.extend(proofs.map(|proof| GuardianEffect::ProofToPeer(persona.clone(), proof)));
@@ -173,7 +175,8 @@ impl<C: StatementCodec> Guardian<C> {
     }
 
     pub(super) fn compare(&self, from: &PersonaId, heads: &[Head], out: &mut Vec<GuardianEffect>) {
-        // A peer can invent conflicting digests, so fetch at most one statement per persona.
+        // A digest that differs from our copy suggests equivocation, so fetch that statement. Fetch at most one per
+        // author, because a faulty peer could invent any number of such digests.
         let mut asked = BTreeSet::new();
         for head in heads.iter().take(Heartbeat::MAX_HEADS).filter(|head| head.persona != *from) {
             let Some(peer) = self.peers.get(&head.persona).filter(|peer| peer.quarantined.is_none()) else { continue };
@@ -201,8 +204,8 @@ impl<C: StatementCodec> Guardian<C> {
         }
     }
 
-    /// Compares a statement from the warden with our copy. The warden sends a statement when it has seen a conflicting
-    /// digest.
+    /// Checks a statement that the warden forwarded against our own copy, to detect equivocation. The warden forwards
+    /// one when it has seen a conflicting digest for it.
     pub(super) fn compare_copy(
         &mut self,
         statement: &Envelope,
@@ -281,13 +284,15 @@ impl<C: StatementCodec> Guardian<C> {
         self.peers.values().filter_map(|peer| peer.proof.as_ref())
     }
 
-    /// Queues all stored statements to be listed in heartbeats again, because a peer or the warden has connected.
+    /// Queues the digests of all stored peer statements to be sent in heartbeats again. Called when a peer or the
+    /// warden connects, because it may have missed them and needs them to detect equivocation.
     pub(super) fn relist_heads(&mut self) {
         self.peers.values_mut().for_each(Peer::relist_heads);
     }
 
-    /// Picks the statement digests for the next heartbeat. Each peer's newest statement comes first, then statements
-    /// not yet listed, then statements queued to be listed again.
+    /// Picks the statement digests that the next heartbeat lists, so that others can compare them with their own
+    /// copies. Each peer's newest statement comes first, then statements not yet listed, then statements queued to be
+    /// listed again.
     ///
     /// Peers take turns, oldest statement first, so that a peer that floods us cannot keep any statement from being
     /// listed.
@@ -326,15 +331,15 @@ impl Peer {
         self.window.as_ref()?.head()
     }
 
-    /// Whether this agent's heartbeats still have to list the digest of one of this peer's statements, not counting the
-    /// newest.
+    /// Heartbeats list digests of peers' statements, so that others can detect equivocation. Returns whether any of
+    /// this peer's statements, other than its newest, is still waiting to be listed.
     pub(super) fn has_older_to_list(&self) -> bool {
         let newest = self.window.as_ref().and_then(StatementWindow::newest_place);
         !self.to_relist.is_empty() || self.unlisted.iter().any(|place| Some(*place) != newest)
     }
 
-    /// Marks the proofs for sessions up to `last` as handled, and drops the conflicting statements so they are not
-    /// found again.
+    /// Records that this peer's equivocation has been dealt with, for sessions up to `last`. Also drops the conflicting
+    /// statements, so that the same equivocation is not detected again.
     fn mark_handled(&mut self, last: SessionIncarnation) {
         self.forgiven = Some(last);
         if let (Some(window), Some(proof)) = (&mut self.window, &self.proof) {
@@ -358,7 +363,8 @@ impl Peer {
         self.to_relist.extend(window.places().filter(|place| !waiting.contains(place)));
     }
 
-    /// Pops the next statement digest from `to_relist` or `unlisted`. Skips statements that are no longer stored.
+    /// Pops the next statement digest to list in a heartbeat. It comes from `self.to_relist` if the argument is true,
+    /// and otherwise from `self.unlisted`. Skips statements that are no longer stored.
     fn next_head(&mut self, to_relist: bool) -> Option<Head> {
         let window = self.window.as_ref()?;
         let waiting = if to_relist { &mut self.to_relist } else { &mut self.unlisted };

@@ -6,8 +6,8 @@ use super::super::view::{GuardianPeer, GuardianView};
 use super::Guardian;
 
 impl<C: StatementCodec> Guardian<C> {
-    /// This agent's health score, and when each persona's agent was last seen alive. Cheaper than [`Self::view`], which
-    /// copies everything.
+    /// Returns this agent's overload score (0 is healthy), and when each persona's agent was last seen alive. Cheaper
+    /// than [`Self::view`], which copies everything.
     #[doc(hidden)]
     pub fn gauges(&self) -> (u32, impl Iterator<Item = (&PersonaId, Timestamp)>) {
         let own = self.link_is_open().then_some((&self.config.persona, self.stepped_at));

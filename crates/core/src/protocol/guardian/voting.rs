@@ -126,8 +126,8 @@ impl<C: StatementCodec> Guardian<C> {
         }
     }
 
-    /// Sends one WITHDRAW if the verdict no longer matches the vote. A vote from an earlier round is already invalid
-    /// and needs no WITHDRAW.
+    /// Withdraws this agent's vote on `subject` if its current verdict no longer supports that vote. No WITHDRAW is
+    /// sent for a vote from an earlier round, because that vote is already invalid.
     fn withdraw(
         &mut self,
         now: Timestamp,
@@ -159,8 +159,8 @@ impl<C: StatementCodec> Guardian<C> {
         out: &mut Vec<GuardianEffect>,
     ) {
         let is_idle = self.is_idle(now);
-        // An idle agent renews CRASH and HANG votes half as often. A slow agent keeps the normal rate, so that a late
-        // renewal still arrives before the vote expires.
+        // While idle (see `is_idle`), renew CRASH and HANG votes half as often, unless this agent's timers are firing
+        // late. A late renewal could then arrive after the vote expires.
         let is_relaxed = is_idle && !self.is_slow() && ballot.class != FaultClass::Broken;
         // If `is_relaxed`, align the vote's renewal with a heartbeat, so that the warden wakes once for both.
         let due = |signed: Timestamp| if is_relaxed { signed.next_multiple_of(renewal * 2) } else { signed + renewal };

@@ -14,7 +14,8 @@ use std::time::Duration;
 const DST_BALLOT: &str = "zeta-bft/v1/runbook-ballot";
 /// A ballot counts for this long after it was signed (rule S4).
 pub const BALLOT_TTL: Duration = Duration::from_secs(3);
-/// The size limit of a signed ballot as JSON. A receipt must have space for one ballot per vendor.
+/// The maximum size of a signed ballot as JSON, in bytes. It is small enough for one ballot per vendor to fit in a
+/// receipt.
 const MAX_BYTES: usize = 2560;
 
 /// The warden's request for ballots on one subject.
@@ -23,10 +24,11 @@ pub struct Call {
     #[serde(with = "super::subject_name")]
     pub subject: SubjectName,
     pub episode: String,
-    /// A value that changes with each fault and after each step. A precondition's result counts only if it was checked
-    /// under the current nonce.
+    /// Keeps stale precondition results from counting. It changes with each fault and after each step, and a result
+    /// counts only if the agent checked the precondition under the current value.
     pub nonce: String,
-    /// Whether ballots are wanted now. Otherwise an agent votes only if a preventive runbook's precondition holds.
+    /// Whether the warden wants the agents to vote on this subject's runbooks now. If false, an agent still votes when
+    /// it finds that the precondition of a preventive runbook holds.
     pub open: bool,
     /// Whether a quorum sees the subject working, and the warden is not still verifying a runbook's effect on it.
     pub healthy: bool,
@@ -125,7 +127,8 @@ pub struct Motion<'a> {
     pub at: Timestamp,
 }
 
-/// Values that a ballot must match in order to count. They are stored here because a receipt has no fields for them.
+/// The policy digest, nonce and question that a ballot must name in order to count. They are stored separately from the
+/// other values to match, such as the episode, because a receipt has no fields for them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
     pub policy: String,

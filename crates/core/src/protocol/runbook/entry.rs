@@ -94,7 +94,7 @@ pub enum Mark {
     Observed,
     /// The models did not agree on the runbook, or the executor kept refusing to run it.
     Declined,
-    /// The operator undid the runbook. The mark stays until the operator runs the runbook again.
+    /// The operator undid the runbook. It does not start automatically until the operator has run it again.
     Undone,
 }
 
@@ -126,7 +126,8 @@ impl Entry {
         receipt.payload.starts_with(&TAG)
     }
 
-    /// Reads a receipt's runbook part. This does not verify the receipt's signature.
+    /// Decodes the runbook entry that is embedded in a receipt, if there is one. This does not verify the receipt's
+    /// signature.
     pub fn of(receipt: &Envelope) -> Option<Self> {
         let field = receipt.payload.strip_prefix(&TAG)?;
         let (varint, rest) = field.split_at(field.iter().take(3).position(|byte| *byte < 0x80)? + 1);

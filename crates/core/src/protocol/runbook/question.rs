@@ -88,7 +88,8 @@ impl Note {
 pub struct ModelAnswer {
     /// The [`Question::digest`] of the question that was answered.
     pub question: String,
-    /// The chosen runbook, or [`NONE`]. Absent if the model gave no valid answer.
+    /// The chosen runbook's name, or the string [`NONE`] if the model declined them all. `Option::None` means that the
+    /// model gave no valid answer.
     pub runbook: Option<String>,
     /// The model's reason, or why its answer is invalid. Untrusted, and at most [`Self::MAX_WHY`] bytes.
     pub why: String,

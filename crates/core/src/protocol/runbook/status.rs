@@ -20,7 +20,7 @@ pub struct Status {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunbookStatus {
     pub runbook: Runbook,
-    /// Whether a quorum finds the precondition true or false. `None` if no quorum has checked it.
+    /// The result of the runbook's precondition check. `None` unless a quorum agrees on it.
     pub precondition: Option<bool>,
     /// The precondition holds, and the subject has a problem that no ladder step will fix.
     pub applies: bool,

@@ -9,8 +9,8 @@
 use crate::protocol::types::Timestamp;
 use std::time::Duration;
 
-/// The minimum time that a fault must last before the runbook is undone, because the agents' verdicts lag behind the
-/// unit's state.
+/// How long the subject must keep failing, at least, before a runbook is undone. Agents' verdicts lag behind the unit's
+/// state, so a shorter fault may just be a stale verdict.
 const MIN_FAULT: Duration = Duration::from_secs(5);
 /// The maximum time that a previously healthy subject may fail before the runbook is undone.
 const MAX_WORSE: Duration = Duration::from_secs(30);
@@ -57,8 +57,8 @@ pub struct Verification {
     previous: Option<(Timestamp, Sample)>,
     restarts: Option<u32>,
     healthy: Duration,
-    /// Time that did not count towards keeping the step: the subject was not known to be healthy, or was healthy but
-    /// failed again later.
+    /// Time that did not help to confirm the runbook's success: the subject was not known to be healthy, or was healthy
+    /// but failed again later. Too much of it leads to [`Decision::Unconfirmed`].
     wasted: Duration,
     failing: Duration,
     dead: Duration,

@@ -172,7 +172,7 @@ impl<C: StatementCodec> Warden<C> {
             return self.runbook_acted(attempt, &result, output);
         };
         match result {
-            // The executor changed nothing, so abort and leave the step untried.
+            // The executor changed nothing, so abort this attempt without counting the step as tried.
             Err(NotDone::Untouched(text)) => self.abort(&name, "untouched", &text),
             Err(NotDone::NotAsked(text)) => {
                 self.page("not_asked", Some(&name), &format!("{name}: cannot start the authorised repair: {text}"));
@@ -347,7 +347,8 @@ impl<C: StatementCodec> Warden<C> {
             subject.would_have_acted(class);
             subject.acted = true;
             subject.accused = None;
-            // Apply the cool-down, so that WOULD_ACT is recorded no more often than a real repair could run.
+            // No repair ran, so the fault may persist. Apply the cool-down anyway, so that WOULD_ACT receipts are
+            // written no more often than real repairs could run.
             subject.ledger.lengthen_cool_down(&subject.policy.paced(&self.policy.timing), accumulated);
         }
         self.new_round(name);
@@ -391,7 +392,8 @@ impl<C: StatementCodec> Warden<C> {
         let until = self.now + self.policy.timing.act_timeout;
         let attempt = Attempt { episode: receipt.episode, rung: receipt.rung, round: receipt.round };
         let Some(subject) = self.subjects.get_mut(&receipt.subject) else {
-            // The subject is no longer configured or watched, so close the INTENT now or it would stay open for ever.
+            // The subject is no longer configured or watched, so write the repair's end receipt now. Otherwise its
+            // start receipt (INTENT) would never get one.
             let name = &receipt.subject;
             let text = format!("the warden was restarted, and {name} is no longer configured");
             let blank = self.blank_receipt(name, ReceiptKind::Outcome, attempt, receipt.class, receipt.before);
@@ -416,8 +418,8 @@ impl<C: StatementCodec> Warden<C> {
             return;
         };
         if action == ActionKind::CopyAside {
-            // Page now, because the step may have left the unit stopped. That looks like an operator's stop, which
-            // causes no page.
+            // Page now, because the interrupted copy may have left the unit stopped. No page would follow later: the
+            // unit would look as if the operator had stopped it.
             let text = format!(
                 "the warden was restarted while the datastore of {name} was being copied. Check that the copy exists and \
                  whether {name} is stopped."

@@ -40,22 +40,22 @@ pub(super) struct Agent {
     heartbeat_seq: u64,
     pub(super) health: u32,
     pub(super) policy_matches: Option<bool>,
-    /// The last time that the agent sent a valid heartbeat, or had an excuse such as being stopped or quarantined. The
-    /// delay before a `no_vote` page is measured from this time.
+    /// When the agent last sent a valid heartbeat or was not expected to, for example because it was stopped or
+    /// quarantined. If this is too long ago, the warden sends a `no_vote` page.
     pub(super) counted_at: Timestamp,
-    /// Digests that this agent listed for statements that the warden has not received yet. They are kept to compare
-    /// when the statements arrive.
+    /// Digests from this agent's heartbeats, of peers' statements that the warden has not received yet. When such a
+    /// statement arrives, the warden compares it with the digest to detect equivocation.
     unseen: VecDeque<Head>,
     /// Whether the agent was proven to equivocate and has not been readmitted.
     pub(super) quarantined: bool,
-    /// Session keys that may not open a session, because they were used to equivocate. No key is removed before the
-    /// next readmission, since that would lift its ban.
+    /// Session keys that are banned from opening a session, because they were used to equivocate. The list only grows
+    /// until the operator readmits the agent, since dropping a key would lift its ban.
     burnt: Vec<PublicKey>,
     /// The equivocations that the last readmission forgave.
     pub(super) forgiven: Forgiveness,
-    /// Session keys that have had a session since the last readmission, newest last. Equivocation with these keys is
-    /// never forgiven. Otherwise a faulty agent could reuse an old key, so that a proof would cite an old, forgiven
-    /// session.
+    /// The session keys in use since the operator last readmitted this agent, newest last. A readmission forgives
+    /// equivocations in earlier sessions, but not those signed with these keys. Otherwise a faulty agent could reuse an
+    /// old key, and pass off a new equivocation as part of a forgiven session.
     answered: VecDeque<PublicKey>,
 }
 
@@ -88,7 +88,8 @@ impl Agent {
         }
     }
 
-    /// Ends the quarantine. If the agent's session uses a banned key, the session is closed and the agent must restart.
+    /// Ends the quarantine. If the agent's session still uses a key that equivocated, the session is closed, and the
+    /// agent must restart to get a new key.
     pub(super) fn readmit(&mut self, forgiven: Forgiveness) {
         self.quarantined = false;
         self.forgiven = forgiven;
@@ -100,8 +101,8 @@ impl Agent {
         self.burnt = forgiven.burnt.into_iter().collect();
     }
 
-    /// The equivocations that `zeta-bft readmit` would forgive now: those in sessions before number `next`. The current
-    /// session's key is excluded unless it is banned, because that key can keep voting.
+    /// The equivocations that `zeta-bft readmit` would forgive now: those in sessions numbered below `next`. If the
+    /// agent's current key is not banned, it can keep voting, so equivocations with that key are not forgiven.
     pub(super) fn forgiven_from(&self, next: SessionIncarnation) -> Forgiveness {
         let open = self.session().map(|session| session.session_key);
         let is_burnt = |key: &PublicKey| self.burnt.contains(key);
@@ -157,18 +158,19 @@ pub(super) fn agents(roster: &Roster, recovered: &Recovered, now: Timestamp) -> 
         .collect()
 }
 
-/// Maximum banned keys per persona. With more, the persona gets no session until it is readmitted.
+/// How many of a persona's session keys can be banned for equivocation. Beyond this, its agent gets no session with any
+/// key until the operator runs `zeta-bft readmit`.
 const MAX_BURNT_KEYS: usize = 64;
 
-/// How many recent session keys are remembered per agent. A key is not forgotten before a proof against it arrives:
-/// that takes milliseconds, while this many agent restarts take minutes.
+/// How many recent session keys are remembered per agent, for judging proofs of equivocation. This is ample: a proof
+/// arrives within milliseconds, while it takes minutes of agent restarts to use this many keys.
 const MAX_VOTING_KEYS: usize = 64;
 
 /// How many processes may hold an unused nonce at once.
 const MAX_NONCES: usize = 64;
 
-/// The maximum length of an agent's `unseen` list, which holds the digests of statements that the warden has not
-/// received yet. It is enough for all stored statements of four peers.
+/// The maximum length of an agent's `unseen` list: the statement digests that it has reported, for which the warden has
+/// not received the statement itself. The list can hold everything that an agent stores for four peers.
 const MAX_UNSEEN_HEADS: usize = 4 * StatementWindow::CAPACITY;
 
 /// How many receipts the warden remembers, to compare with the receipts that agents saved.
@@ -357,9 +359,9 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Compares the statement digests in a heartbeat with the warden's copies of those statements.
     ///
-    /// On a mismatch the warden broadcasts its copy, so that the holder of the other version can build a proof. Each
-    /// heartbeat triggers at most one broadcast per accused agent, so forged digests cost little. Digests of statements
-    /// that have not arrived yet are kept for later.
+    /// On a mismatch the warden broadcasts its copy, so that an agent with the other version can prove equivocation.
+    /// Each heartbeat triggers at most one broadcast per accused agent, so forged digests cost little. Digests of
+    /// statements that have not arrived yet are kept for later.
     fn compare(&mut self, from: &PersonaId, heads: &[Head]) {
         let (mut contradicted, mut unseen) = (BTreeMap::new(), Vec::new());
         for head in heads.iter().filter(|head| head.persona != *from) {
@@ -423,7 +425,7 @@ impl<C: StatementCodec> Warden<C> {
             self.heartbeat_news += u64::from(before != verdict.map(displayed));
             subject.votes.heard(persona, session, seq, verdict);
             if subject.words.get(persona).is_some_and(|latest| latest.seq > seq) {
-                // Keep the verdict from a newer vote, which overtook this heartbeat.
+                // A vote that was sent after this heartbeat has already arrived. Keep its newer verdict.
                 continue;
             }
             match verdict {
@@ -493,8 +495,8 @@ impl<C: StatementCodec> Warden<C> {
         };
         let persona = proven.persona.clone();
         let Some(agent) = self.agents.get_mut(&persona) else { return };
-        // A proof still counts after the agent has restarted, unless the operator forgave it. Otherwise restarting the
-        // agent or the warden would let a faulty agent escape quarantine.
+        // A proof of equivocation stays valid after the agent restarts, unless the operator has forgiven it. Otherwise
+        // a faulty agent could escape quarantine through a restart of itself or of the warden.
         if agent.has_forgiven(&proven) || self.damage.is_some() {
             return;
         }
@@ -546,8 +548,8 @@ impl<C: StatementCodec> Warden<C> {
         }
         let digest: Digest = envelope.digest();
         let known = self.known_receipts.iter().find(|(seq, _)| *seq == receipt.seq).map(|(_, known)| *known);
-        // Search the known receipts instead of comparing with the journal's length. After a rollback, new records may
-        // have filled the lost receipt's position.
+        // Look the receipt up, rather than only checking that the journal is long enough to hold it. After a journal
+        // rollback, new records may have taken the lost receipt's sequence number.
         let lost = known.is_none() && receipt.seq >= self.known_from;
         if lost || known.is_some_and(|known| known != digest) {
             let text = format!(

@@ -81,8 +81,8 @@ impl Recovered {
 pub struct PeerFacts {
     pub uid: u32,
     pub pid: u32,
-    /// The process's unit. It is looked up twice to detect a restart in between, and this is the first result. `None`
-    /// if the process is not in a configured unit.
+    /// The unit that the process belongs to, or `None` if that is not a configured unit. It is looked up twice, as
+    /// `before` and `after`, to detect a restart in between.
     pub before: Option<PeerUnit>,
     /// The result of the second lookup, which must equal `before`.
     pub after: Option<PeerUnit>,

@@ -11,7 +11,7 @@ use crate::protocol::types::{SubjectName, VendorId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CauseState {
-    /// The cause persists. Carries the reason that a quorum agrees on, if any.
+    /// The problem that caused the page still exists. Carries the fault reason, if a quorum agrees on one.
     Lasts(Option<Reason>),
     Unknown,
     Ended,
@@ -35,12 +35,13 @@ impl<C: StatementCodec> Warden<C> {
                     self.is_live(agent, self.now) && self.now.saturating_since(agent.counted_at) <= self.verdict_ttl()
                 })
             }
-            // Here a `stalled` page ends only if the subject was removed. The daemon detects real recovery, because
-            // this state machine cannot: a stalled persona's ticks succeed, just without progress.
+            // A stalled persona's ticks succeed but make no progress, so this state machine cannot see it recover. The
+            // daemon detects that. Here the problem counts as ended only if the subject was removed from the
+            // configuration.
             ("stalled", Some(name)) => !self.subjects.contains_key(name),
             ("runbook_undo_failed", Some(name)) if self.local_hold_on(name).is_some() => false,
-            // Keep these pages open while the runbook's problem lasts, even if the subject works: a preventive runbook
-            // treats a problem that has not caused a fault yet.
+            // Keep these pages open while the runbook is still needed, even if the subject works. A preventive runbook
+            // handles a problem, such as a filling disk, that has not caused a fault yet.
             ("runbook_approval" | "runbook_failed", Some(name)) if self.has_runbook_case(name) => false,
             (_, Some(name)) => self.subjects.get(name).is_none_or(|subject| self.is_working(subject)),
             ("journal" | "journal_waits", None) => true,
@@ -74,8 +75,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Whether every dispute (two vendors reporting each other BROKEN) is over and no longer pauses repairs. Ended
-    /// disputes remain in `disputes`, so that the same vendors cannot cause another pause at once.
+    /// Whether all disputes are over. A dispute is two vendors reporting each other BROKEN, which pauses repairs.
+    /// `disputes` need not be empty: it keeps ended ones, so that the same vendors cannot cause another pause at once.
     fn disputes_have_ended(&self) -> bool {
         let accuses = |accuser: &VendorId, accused: &VendorId| {
             self.subjects.values().filter(|subject| subject.policy.vendor.as_ref() == Some(accused)).any(|subject| {

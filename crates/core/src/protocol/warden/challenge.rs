@@ -92,8 +92,8 @@ impl<C: StatementCodec> Warden<C> {
         self.new_round(&name);
         let subject = self.subjects.get_mut(&name).expect("it was just found");
         subject.answered = (subject.answered + 1).min(3);
-        // The total wait before the next challenge doubles with each answer, up to eight hang timeouts (`patience`).
-        // Subtract one timeout, because the agents already wait that long before they vote.
+        // The subject answered, so it was not hung. Back off before challenging it again: wait 2, 4 and then 8 hang
+        // timeouts (`patience`). Subtract one timeout, because the agents already wait that long before they vote.
         subject.soft_from = now + patience * ((1 << subject.answered) - 1);
         subject.words.clear();
         subject.came_to(Fruitless::Answer, now);
@@ -120,8 +120,8 @@ impl<C: StatementCodec> Warden<C> {
         self.out.push(WardenEffect::ReadCpu { pid, nonce, hear_out: true });
     }
 
-    /// Cancels the timed-out challenge `nonce` if `refused` says that the warden's socket rejected the process's
-    /// connection. The process then had no way to answer.
+    /// Cancels a timed-out challenge if the process had no way to answer, because the warden rejected its connection.
+    /// The callback `refused` says whether that happened to a given pid.
     ///
     /// Call this before passing the challenge's [`WardenInput::CpuRead`](super::WardenInput::CpuRead) to `step`. That
     /// call to `step` also returns this method's effects.

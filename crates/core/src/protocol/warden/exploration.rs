@@ -7,7 +7,8 @@ use crate::protocol::codec::StatementCodec;
 use std::hash::{Hash, Hasher};
 
 impl<C: StatementCodec + Clone> Warden<C> {
-    /// An independent copy. For model checking only: two wardens on one journal would break rule S2.
+    /// Returns an independent copy of the warden, for model checking only. Two real wardens on one journal could run a
+    /// repair twice, which rule S2 forbids.
     pub fn fork(&self) -> Self {
         Self {
             key: self.key.clone(),

@@ -66,7 +66,7 @@ pub struct Grant {
 #[derive(Clone, Debug, Default)]
 pub struct FleetReport {
     pub grant: Option<Grant>,
-    /// Why no fleet slot is available. The text is used in pages.
+    /// Why the fleet has not granted this node a repair slot, the permission to restart k3s. The text is used in pages.
     pub blocker: Option<String>,
     pub alerts: Vec<(Alert, String)>,
     /// Alerts that the fleet process has checked and found not to apply.
@@ -76,14 +76,16 @@ pub struct FleetReport {
 /// The state of this node's k3s, as the warden reports it to the fleet process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GateStatus {
-    /// When this status was taken. A grant that had expired by then can no longer be used.
+    /// When this status was taken. The warden can no longer use a [`Grant`] (permission to restart k3s) that had
+    /// expired by then.
     pub at: Timestamp,
     pub episode: EpisodeId,
     /// A repair is ready and waits only for a fleet slot.
     pub wants_slot: bool,
     /// A repair that needed a fleet slot is in progress.
     pub acting: bool,
-    /// The journal position of the latest k3s repair that needed a fleet slot and was not aborted; 0 if there is none.
+    /// The journal position of the latest k3s repair that needed the fleet's permission (a slot) and was not aborted; 0
+    /// if there is none.
     pub last_restart: u64,
     /// A quorum sees k3s healthy.
     pub healthy: bool,
@@ -91,7 +93,8 @@ pub struct GateStatus {
 
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Gate {
-    /// The k3s subject. `None` on a node without k3s, where only the fleet hold applies.
+    /// The subject whose repairs must wait for the fleet's permission. `None` on a node without k3s. The gate then only
+    /// enforces a fleet-wide hold.
     k3s: Option<SubjectName>,
     page_after: Duration,
     waiting_since: Option<Timestamp>,
@@ -100,7 +103,7 @@ pub(super) struct Gate {
     last_restart: u64,
     reported_at: Timestamp,
     blocker: Option<String>,
-    /// The alerts that the fleet process has checked and cleared. `None` before the first report.
+    /// The alerts that do not apply, according to the fleet process's latest report. `None` before its first report.
     cleared: Option<Vec<Alert>>,
     /// The alerts of the latest report, for display.
     alerts: Vec<(Alert, String)>,
@@ -125,7 +128,8 @@ pub fn last_restart(recovered: &Recovered, k3s: &SubjectName, codec: &impl State
 }
 
 impl<C: StatementCodec> Warden<C> {
-    /// Makes repairs of a running k3s wait for a fleet slot. Call this before the first step.
+    /// Makes repairs of a running k3s wait for a fleet slot, which limits how many nodes restart k3s at once. Call this
+    /// before the warden handles its first input.
     #[doc(hidden)]
     pub fn join_fleet(&mut self, page_after: Duration, last_restart: u64) {
         let k3s = self.subjects.values().find(|subject| subject.policy.kind == SubjectKind::K3s);
@@ -149,8 +153,9 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Stores a report from the fleet process, pages for its alerts, and returns the gate's status. Returns `None`
-    /// without a fleet, while the warden is starting, or if the journal is unusable.
+    /// Stores a report from the fleet process and pages the operator about its alerts. Returns the status that the
+    /// fleet process needs to decide on this node's repair slot. Returns `None` without a fleet, while the warden is
+    /// starting, or if the journal is unusable.
     #[doc(hidden)]
     pub fn take_fleet_report(&mut self, now: Timestamp, report: FleetReport) -> Option<GateStatus> {
         self.now = self.now.max(now);
@@ -170,7 +175,8 @@ impl<C: StatementCodec> Warden<C> {
         status
     }
 
-    /// Lets the waiting repair run without a slot. Returns the journal position of the override record.
+    /// Lets the k3s repair that is waiting for a fleet slot (its turn among the nodes) run without one. Records this
+    /// operator override in the journal, and returns the record's position.
     #[doc(hidden)]
     pub fn override_slot(&mut self, uid: u32, reason: &str) -> Result<u64, &'static str> {
         let waiting = self.gated_subject().filter(|subject| self.awaits_slot(subject) && self.damage.is_none());
@@ -213,8 +219,8 @@ impl<C: StatementCodec> Warden<C> {
             && self.lacks_grant(subject)
     }
 
-    /// Whether the subject is a fleet node's k3s that has neither a valid grant nor an operator's override for its
-    /// restart.
+    /// Whether the subject's restart must still wait for permission. This applies only to k3s on a fleet node, which
+    /// needs either a grant from the fleet process or an operator's override.
     pub(super) fn lacks_grant(&self, subject: &Subject) -> bool {
         let Some(gate) = &self.gate else { return false };
         let opens = |grant: &Grant| grant.episode == subject.episode.id && self.now < grant.until;
@@ -227,8 +233,8 @@ impl<C: StatementCodec> Warden<C> {
             || self.runbooks.wants_slot.as_ref() == Some(&subject.name)
     }
 
-    /// Records a runbook's action on a running k3s as a restart, so that the node keeps its fleet slot until k3s is
-    /// healthy.
+    /// Records a runbook's action on a running k3s as a restart. The node then keeps its fleet slot, which limits how
+    /// many nodes restart k3s at once, until k3s is healthy.
     pub(super) fn note_restart(&mut self, name: &SubjectName, class: FaultClass, intent: u64) {
         if let Some(gate) =
             self.gate.as_mut().filter(|gate| gate.k3s.as_ref() == Some(name) && class != FaultClass::Crash)
@@ -242,8 +248,8 @@ impl<C: StatementCodec> Warden<C> {
         (!self.awaits_slot(subject)).then(|| Move::To(subject.state.clone(), WAITS_FOR_SLOT))
     }
 
-    /// Extends the deadline of a confirmed fault that waits for a fleet slot. If the deadline passed, the fault would
-    /// be challenged again. That would delay other subjects, because challenges run one at a time.
+    /// Keeps a confirmed k3s fault from expiring while this node waits for its turn to restart (a fleet slot). An
+    /// expired fault would be challenged again, which would delay other subjects because challenges run one at a time.
     pub(super) fn extend_wait_for_slot(&mut self) {
         let Some(name) = self.gated_subject().filter(|k3s| self.awaits_slot(k3s)).map(|k3s| k3s.name.clone()) else {
             return;
@@ -253,8 +259,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Runs at the end of each [`Warden::step`]. Drops a grant that is no longer needed, records finished k3s restarts,
-    /// and sends the fleet's pages.
+    /// Updates the fleet's restart gate at the end of each [`Warden::step`]. Drops the permission to restart k3s
+    /// (`grant`) once it is not needed, records finished k3s restarts, and pages about fleet problems.
     pub(super) fn update_gate(&mut self) {
         let k3s = self.gated_subject().map(|k3s| (k3s.state.clone(), self.awaits_slot(k3s)));
         let Some(gate) = &mut self.gate else { return };
@@ -302,8 +308,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Problems that stop, or may soon stop, this node from getting a fleet slot. The alert is `None` if the fleet
-    /// process is silent.
+    /// Problems that stop, or may soon stop, this node from getting the fleet's permission to restart k3s. Each comes
+    /// with its message. The alert is `None` if the problem is that the fleet process has stopped reporting.
     #[doc(hidden)]
     pub fn fleet_faults(&self, now: Timestamp) -> Vec<(Option<Alert>, String)> {
         let Some(gate) = &self.gate else { return Vec::new() };
@@ -326,7 +332,8 @@ impl<C: StatementCodec> Warden<C> {
         self.holds.get(&None).filter(|hold| hold.is_in_force(self.now, self.wall_ms))
     }
 
-    /// Whether the fleet process is reporting and has cleared `alert`, if given. Always true without a fleet.
+    /// Whether the fleet process has reported recently and lists `alert` as resolved. If `alert` is `None`, a recent
+    /// report is enough. Always true if the node is not in a fleet.
     pub(super) fn fleet_has_cleared(&self, alert: Option<Alert>) -> bool {
         let Some(gate) = &self.gate else { return true };
         let cleared =

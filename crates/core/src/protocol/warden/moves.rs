@@ -33,7 +33,8 @@ pub(super) enum Move {
     Challenge(FaultClass, Duration),
     /// The challenge timed out; check whether the process was starved of CPU.
     ChallengeTimedOut,
-    /// Marks the fault as confirmed. For BROKEN, this carries the nonce of the challenge that the voters answered.
+    /// Marks the fault as confirmed. The nonce is set only for BROKEN, where it identifies the challenge that asked the
+    /// voters to observe the fault again.
     Certify(FaultClass, Option<Nonce>, Duration),
     /// Starts the repair by writing an INTENT record to the journal.
     WriteIntent,
@@ -110,12 +111,14 @@ impl<C: StatementCodec> Warden<C> {
                     return Some(Move::NextStep("crashed_while_settling"));
                 }
                 let due = now >= *until;
-                // Judge a BROKEN persona's repair as soon as a tick ends, and other repairs after the recovery time
-                // (`settle`). If the step started no new process, agents keep reporting BROKEN until they learn that it
-                // ended, so the `not_helped` check below ignores those first verdicts.
+                // A BROKEN persona's repair can be judged as soon as a tick ends. Other repairs first get their
+                // recovery time (`settle`). The `not_helped` check below ignores BROKEN verdicts from just after the
+                // step. They may be stale: if the step started no new process, agents repeat them until they learn that
+                // the step has ended.
                 let can_judge =
                     due || (*class == FaultClass::Broken && matches!(subject.policy.kind, SubjectKind::Wrapper(_)));
-                // A passing probe confirms the repair at once. A unit whose probe fails gets the full recovery time.
+                // For a service with a health probe, accept the repair as soon as the probe passes. A failing probe
+                // counts against the repair only once the recovery time is over.
                 let probed = *class == FaultClass::Broken && subject.policy.kind == SubjectKind::Unit;
                 if (can_judge || probed) && self.quorum_reports_up(subject, *class) {
                     Some(Move::Recover)
@@ -156,8 +159,9 @@ impl<C: StatementCodec> Warden<C> {
             }
             State::Reconciling { before, closing, until, .. } => {
                 let unit = subject.unit.as_ref().filter(|_| closing.is_none())?;
-                // A start job may hang for ever, so stop waiting at the deadline. Always wait for a stop job, because
-                // the unit may still be started after the stop.
+                // Wait for the unit's pending systemd job before deciding whether the repair ran. A start may hang for
+                // ever, so wait for it only until the deadline. A stop has no deadline, because a start may still
+                // follow it.
                 let start_is_overdue = unit.activity == Activity::Activating && now >= *until;
                 let carried_out = unit.incarnation != *before;
                 (start_is_overdue || !unit.job_pending).then_some(Move::Reconcile(if carried_out {
@@ -216,9 +220,9 @@ impl<C: StatementCodec> Warden<C> {
             Some(challenge) => self.is_confirmed_by_voters(&tally, challenge),
             None => tally.is_quorum(&self.roster),
         };
-        // If the quorum is lost but systemd still reports the crash, stay Certified and wait for votes. Otherwise an
-        // agent that keeps voting and withdrawing could flip the state a hundred times a second during the cool-down. A
-        // repair that is already queued for a slot does not wait.
+        // If the quorum is lost but systemd still reports the crash, stay in `Certified` and wait for the votes to
+        // return. Otherwise an agent that keeps voting and withdrawing could flip the state a hundred times a second
+        // during the cool-down. This does not apply once the repair is queued to run (`place` is set).
         let may_return = class == FaultClass::Crash && certified.place.is_none() && self.now < certified.deadline;
         if fault_persists && !agreed && may_return {
             return None;
@@ -235,7 +239,8 @@ impl<C: StatementCodec> Warden<C> {
         if let Some(detour) = self.rollback_move(subject, &tally) {
             return Some(detour);
         }
-        // If the voters disagree on the cause, wait for more votes until `certified.deadline`.
+        // For k3s, the step depends on the cause that the votes name. If the voters disagree, `wanted_step` returns
+        // `None`, and the warden waits for more votes until `certified.deadline`.
         let wanted = self.wanted_step(subject, &tally)?;
         if wanted != subject.episode.rung.0 as usize {
             return Some(Move::Rung(wanted, "another_rung_answers"));
@@ -355,7 +360,8 @@ impl<C: StatementCodec> Warden<C> {
         unit.is_some_and(|(unit, reading)| subject.policy.may_be_unwell(unit, reading))
     }
 
-    /// The index of the repair step that suits the fault (rule S7). Except for k3s, this is the current step.
+    /// The index of the repair step that suits the fault (rule S7 in `docs/protocol.md`). For any subject other than
+    /// k3s, this is the episode's current step.
     ///
     /// For k3s, the reasons in the votes determine a remedy, and the first untried step with that remedy is chosen.
     /// Returns `None` until a quorum agrees on the remedy, so that no single vendor can choose or skip a step.

@@ -23,8 +23,9 @@ pub(super) struct Hold {
     /// The end time on the boot clock, because the wall clock may be changed during the hold.
     pub(super) ends: Option<Timestamp>,
     /// Whether the hold was restored from the journal or set by the fleet. Such a hold also ends when the wall clock
-    /// reaches `until`, because only that clock shows how long the node was off. Reading the clock once at start-up is
-    /// not enough: without an RTC battery, it is corrected only some time after boot.
+    /// reaches `until`, because only that clock counts the time that the node was off. The clock is read at every
+    /// check, not just at start-up, because a node without a battery-backed clock has the wrong time for a while after
+    /// boot.
     pub(super) recovered: bool,
 }
 
@@ -55,8 +56,8 @@ pub(super) fn recover_holds(
     holds.collect()
 }
 
-/// For approvals, a fault that returns within this time counts as the same fault. This covers a crash loop, in which
-/// systemd keeps restarting the unit.
+/// An operator's approval, or a request for one, still applies if the fault returns within this time. In a crash loop,
+/// the fault briefly disappears each time systemd restarts the unit.
 const SAME_FAULT_WINDOW: Duration = Duration::from_secs(600);
 
 /// Maximum length of `--reason` in bytes. The limit exists because the reason is written to the journal.
@@ -182,8 +183,8 @@ impl<C: StatementCodec> Warden<C> {
                     _ => subject.ledger.release(accumulated),
                 }
                 subject.unjudged = None;
-                // Forget that the last rollback succeeded. Otherwise the one repair that each release allows could be
-                // spent on repeating the rollback.
+                // A rollback may run again if the last one succeeded, so forget that success. A release may allow only
+                // one repair, which could otherwise be the same rollback every time.
                 self.restored.remove(name);
             } else if which.is_none() {
                 subject.ledger.begin_day(accumulated);
@@ -240,7 +241,7 @@ impl<C: StatementCodec> Warden<C> {
             subject.approved =
                 Some(Approved { class, rung: subject.episode.rung, until: self.now + cool_down + SAME_FAULT_WINDOW });
         }
-        // Reset the rate limit, so that the next approval request pages at once.
+        // Pages that ask for approval are rate-limited. Reset that limit, so that the next request pages at once.
         self.pages.remove(&("approval_wanted", Some(name.clone())));
         self.enter(&name, State::Suspect, "approved");
         format!("episode {episode} of {name} is approved; the repair starts when a quorum votes for it again")
@@ -254,8 +255,8 @@ impl<C: StatementCodec> Warden<C> {
         subject.approved.is_some_and(holds)
     }
 
-    /// Extends an approval while a quorum still reports the fault, because the repair may have to wait for a long tick
-    /// to end.
+    /// Keeps an operator's approval of a repair from expiring while a quorum still reports the fault. The repair may
+    /// have to wait for a long tick to end.
     pub(super) fn extend_approvals(&mut self) {
         let lasts = |subject: &Subject| {
             subject
@@ -285,10 +286,11 @@ impl<C: StatementCodec> Warden<C> {
         format!("episode {episode} is not awaiting approval; {others}")
     }
 
-    /// Starts a new episode if the operator was already asked to approve a different fault or step under the current
-    /// episode ID. A unit in a crash loop keeps its episode ID.
+    /// Operators approve a repair by episode ID, so an ID must stand for only one request. This starts a new episode if
+    /// the operator was already asked to approve a different fault or step under the current episode ID. A unit in a
+    /// crash loop keeps its episode ID.
     ///
-    /// The rate limit may suppress the page with the new ID, so the operator may try to approve an outdated one: see
+    /// Pages are rate-limited, so the operator may miss the new ID and try to approve an outdated one: see
     /// [`Self::not_waiting_error`].
     pub(super) fn assign_approval_id(&mut self, name: &SubjectName, class: FaultClass) {
         let now = self.now;

@@ -113,8 +113,8 @@ impl<C: StatementCodec> Warden<C> {
         })
     }
 
-    /// In observe mode, the confirmed faults that act mode would repair. Agents are left out, because systemd restarts
-    /// them and the `no_vote` page covers a long absence.
+    /// Lists the confirmed faults that go unrepaired because the node is in observe mode. Faults of agents are left
+    /// out: systemd restarts an agent, and the separate `no_vote` page reports one that stays down.
     fn observe_mode_faults(&self) -> impl Iterator<Item = Problem> {
         let is_observed = |subject: &&Subject| {
             self.policy.mode == Mode::Observe && !matches!(subject.policy.kind, SubjectKind::Agent(_))
@@ -176,8 +176,8 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Tracks how long each subject has been reported down without a repair.
     ///
-    /// The count resets when the subject answers a challenge and a quorum reports it UP. Short healthy gaps, as in a
-    /// crash loop, do not reset the count. Time while HANG and BROKEN repairs are paused is not counted.
+    /// This time resets when the subject answers a challenge and a quorum reports it UP. Short healthy gaps, as in a
+    /// crash loop, do not reset it. Time while HANG and BROKEN repairs are paused is not counted.
     pub(super) fn count_accusations(&mut self) {
         let (now, ttl) = (self.now, self.verdict_ttl());
         let up_vendors = |subject: &Subject| {
@@ -203,8 +203,9 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Whether the subject's reported fault is something other than failing ticks. `None` if the subject is not waiting
-    /// for a repair, or if its HANG and BROKEN repairs are paused.
+    /// Classifies a reported but unrepaired fault, to decide how soon to page about it. Returns `Some(false)` if it is
+    /// only failing ticks, which page later, and `Some(true)` for any other fault. Returns `None` if the subject is not
+    /// waiting for a repair, or if its HANG and BROKEN repairs are paused.
     fn is_accused_now(&self, subject: &Subject) -> Option<bool> {
         let is_collecting_votes = matches!(subject.state, State::Suspect | State::Challenged(_) | State::Certified(_));
         let is_crash_or_hang =
@@ -214,8 +215,8 @@ impl<C: StatementCodec> Warden<C> {
             .then(|| !has_ticks || !self.vendors_reporting(subject, is_crash_or_hang).is_empty())
     }
 
-    /// Faults that agents keep reporting but that get no repair. The quorum size is never lowered: an operator must
-    /// find out whether the subject or the reporting agents are at fault.
+    /// Finds the faults that agents keep reporting but that get no repair, so that the operator can be paged. The
+    /// warden never lowers the quorum to force a repair, because the reporting agents may be the faulty party.
     fn faults_without_quorum(&self) -> impl Iterator<Item = Problem> {
         self.subjects.values().filter_map(|subject| {
             let (name, accused) = (&subject.name, subject.accused?);
@@ -229,7 +230,8 @@ impl<C: StatementCodec> Warden<C> {
                 || VOTABLE.iter().any(|class| self.quorum_reports_down(subject, *class));
             let fruitless = match recent {
                 Some((fruitless, _, times)) if agreed && times >= MAX_FRUITLESS_QUORUMS => Some(fruitless),
-                // Do not page yet: a repair may still follow, or the voters have not had time to report again.
+                // A recent quorum led to no repair, but do not page yet. Either a quorum still agrees, so a repair may
+                // follow, or the agents have not yet had time to report again.
                 Some((_, at, _)) if agreed || self.now.saturating_since(at) < self.verdict_ttl() => return None,
                 _ => None,
             };
@@ -274,7 +276,8 @@ impl<C: StatementCodec> Warden<C> {
                 agreed_on(&|verdict: &Attestation| verdict.repairable_fault().is_none() && verdict.reason == **why)
             };
             let is_k3s = subject.policy.kind == SubjectKind::K3s;
-            // For a plain unit, `WantsHuman` means that its probe has never passed.
+            // A subject that is an ordinary systemd unit pages here only for `WantsHuman`, which agents report when its
+            // probe has never passed.
             let is_unit = subject.policy.kind == SubjectKind::Unit;
             let pages = |why: &&Reason| (is_k3s && why.calls_human()) || (is_unit && **why == Reason::WantsHuman);
             let needs_operator = Reason::ALL.iter().filter(pages).find(has_quorum).map(|why| {

@@ -7,8 +7,8 @@ use crate::protocol::policy::Action;
 use crate::protocol::types::{Incarnation, SubjectName};
 use std::time::Duration;
 
-/// Authorises one action. Only the warden's core can create a permit, after INTENT is on disk and the final check has
-/// passed.
+/// Authorises one action. Only the warden's core can create a permit, after the repair's start record (INTENT) is on
+/// disk and a last check of the unit's state has passed.
 ///
 /// Not `Clone`, so that a permit can be used only once.
 #[derive(Debug, PartialEq, Eq)]

@@ -47,8 +47,8 @@ impl<C: StatementCodec> Warden<C> {
         self.vendors_reporting(subject, test).len() >= self.roster.q()
     }
 
-    /// Whether any other vendor's agent reports a repairable fault in the unit's current invocation, in a verdict or a
-    /// vote. Ignores faults that observe mode has already recorded.
+    /// Whether at least one agent reports a repairable fault in the unit's current invocation, in a verdict or a vote.
+    /// Ignores agents of the subject's own vendor, and faults that observe mode has already recorded.
     pub(super) fn is_accused(&self, subject: &Subject) -> bool {
         let fault = |verdict: &Attestation| {
             verdict.repairable_fault().is_some_and(|class| !self.is_already_recorded(subject, class))
@@ -88,8 +88,8 @@ impl<C: StatementCodec> Warden<C> {
         confirming.count() >= self.roster.q()
     }
 
-    /// Whether a quorum says that a repair for `class` did not help: the subject is crashed, hung or still BROKEN. The
-    /// quorum must agree on one class, and BROKEN counts only if observed at or after `from`.
+    /// Whether a quorum reports that the repair of a `class` fault did not help. That is so if a quorum reports CRASH,
+    /// or a quorum reports HANG, or a quorum has observed `class` again at or after the time `from`.
     pub(super) fn quorum_reports_not_helped(&self, subject: &Subject, class: FaultClass, from: Timestamp) -> bool {
         let reports = |class, from| self.quorum_reports_down_since(subject, class, from);
         let unresponsive = [FaultClass::Crash, FaultClass::Hang];

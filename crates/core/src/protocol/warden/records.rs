@@ -11,8 +11,8 @@ use crate::protocol::statement::{Codec, Envelope, JournalHead, Receipt};
 use crate::protocol::types::{Rung, SubjectName};
 use std::time::Duration;
 
-/// How often the uptime summed over all boots is written to the journal, while any repair counts against today's limit.
-/// A restart then loses at most this much of the budget day.
+/// How often the uptime, summed over all boots, is saved to the journal while any repair counts against the daily
+/// limit. That limit's day is measured in this uptime, so a restart lengthens the day by at most this much.
 const CLOCK_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// An effect that waits until a record is on disk.
@@ -78,7 +78,8 @@ impl<C: StatementCodec> Warden<C> {
 
     /// When to write the accumulated uptime to the journal next. `None` unless a repair counts against today's budget.
     ///
-    /// Without these writes, the budget day would never end on a node that restarts more often than daily.
+    /// The daily repair limit resets after a day of this uptime. Without these writes, it would never reset on a node
+    /// that restarts more often than daily.
     pub(super) fn clock_due(&self) -> Option<Duration> {
         let mut ledgers = self.subjects.values().map(|subject| &subject.ledger).chain([&self.node]);
         let counted = ledgers.any(|ledger| ledger.spent_today(self.accumulated_saved) > 0);
@@ -110,7 +111,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Returns a persona whose last fault was BROKEN to its first repair step once a quorum sees a successful tick.
+    /// Resets a persona's ladder to its first step, if its last fault was BROKEN and a quorum now sees a successful
+    /// tick.
     ///
     /// Otherwise a vendor error that was misclassified as BROKEN could use up the steps, and leave none for a later
     /// crash. The budget is not refunded (rule S6).
@@ -145,7 +147,8 @@ impl<C: StatementCodec> Warden<C> {
                 subject.unjudged = None;
             }
             if works && !subject.state.is_committed() {
-                // A tick has now confirmed the earlier repair, so return to the first repair step, as `recover` does.
+                // A successful tick has now shown that the earlier repair helped. Reset the ladder, as `recover` does,
+                // so that the next fault starts at the first step.
                 subject.ledger.reset_ladder();
                 subject.episode.rung = subject.ledger.rung;
                 earned.push(name.clone());

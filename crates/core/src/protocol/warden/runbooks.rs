@@ -47,8 +47,8 @@ pub(super) struct Runbooks {
     verification: Verification,
     /// The earliest time for the next attempt to undo.
     undo_from: Timestamp,
-    /// A runbook action that was interrupted by a warden restart occupies a repair slot until this time, because it may
-    /// still be starting.
+    /// Until this time, a runbook action that a warden restart interrupted still counts towards the limit on concurrent
+    /// repairs. Its command may still be starting.
     interrupted_until: Timestamp,
     /// How many actions in a row did not start.
     aborts: u32,
@@ -95,8 +95,8 @@ impl Runbooks {
         self.saved.marks.get(&runbook.name).copied()
     }
 
-    /// Whether a runbook is in progress or an operator's order is pending. Either needs a timer, to advance even if no
-    /// agent reports.
+    /// Whether a runbook is in progress or an operator's order is pending. The warden must then wake on a timer, so
+    /// that the work advances even if no agent sends anything.
     pub(super) fn needs_timer(&self) -> bool {
         self.saved.transaction.is_some() || self.order.is_some()
     }
@@ -131,7 +131,8 @@ impl Runbooks {
 }
 
 impl<C: StatementCodec> Warden<C> {
-    /// Sets the node's runbooks. Call this before the first step. `quote` makes untrusted text safe to put in a page.
+    /// Sets the node's runbooks. Call this before the first call of [`Warden::step`]. `quote` makes untrusted text safe
+    /// to include in a page to the operator.
     #[doc(hidden)]
     pub fn use_runbooks(&mut self, list: Vec<Runbook>, quote: fn(&str) -> String) {
         let is_listed = |name: &String| list.iter().any(|runbook| runbook.name == *name);
@@ -192,8 +193,8 @@ impl<C: StatementCodec> Warden<C> {
             self.update_case(&name);
             self.choose_runbook(&name);
         }
-        // Write the runbook state to the journal if it has changed. Also rewrite it once many receipts have followed
-        // it, because a restarted warden reads only the newest `Recovered::RECEIPTS` receipts.
+        // Write the runbook state to the journal if it has changed. A restarted warden reads only the newest
+        // `Recovered::RECEIPTS` receipts, so also write unchanged state again before it drops out of that range.
         let Runbooks { saved, journaled, receipts_since, .. } = &self.runbooks;
         let is_ageing = *receipts_since >= Recovered::RECEIPTS / 2 && *saved != Saved::default();
         if (saved != journaled || is_ageing)

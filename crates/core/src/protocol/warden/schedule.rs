@@ -36,8 +36,9 @@ impl<C: StatementCodec> Warden<C> {
         taken < self.roster.f()
     }
 
-    /// Whether a repair slot is free and this subject is first in the queue, ignoring subjects that wait for a
-    /// cool-down or a fleet slot.
+    /// Whether it is this subject's turn for a repair. At most `f` repairs run at once, so a slot must be free and the
+    /// subject must be first in the queue. Subjects ahead of it do not count while they wait for a cool-down or for the
+    /// fleet's permission.
     pub(super) fn has_slot(&self, subject: &Subject, certified: &Certified) -> bool {
         let Some(place) = certified.place else { return false };
         let ready_before = self.subjects.values().any(|other| match &other.state {
@@ -64,8 +65,8 @@ impl<C: StatementCodec> Warden<C> {
             .subjects
             .values()
             .filter_map(|subject| match &subject.state {
-                // Do not queue a subject during its cool-down. Each vendor has one place in the queue, so it would
-                // block the vendor's other subjects.
+                // Do not queue a subject during its cool-down. It cannot be repaired yet, but would take its vendor's
+                // only place in the queue and block that vendor's other subjects.
                 State::Certified(certified)
                     if certified.place.is_none() && subject.ledger.cool_down_left(self.accumulated()).is_zero() =>
                 {
@@ -97,7 +98,8 @@ impl<C: StatementCodec> Warden<C> {
         }
         if let Some(vendor) = &subject.policy.vendor {
             let vendors = u32::try_from(self.roster.vendors().len()).unwrap_or(u32::MAX).max(1);
-            // Each vendor's share is rounded down, but is at least 1. The node's own limit still applies.
+            // Split the node's daily repair limit evenly among the vendors, rounding down to no less than 1. The node's
+            // total was checked above.
             let share = (per_day / vendors).max(1);
             let of_vendor = self.subjects.values().filter(|other| other.policy.vendor.as_ref() == Some(vendor));
             let spent = of_vendor.map(|other| other.ledger.spent_today(accumulated)).sum();
@@ -185,13 +187,15 @@ impl<C: StatementCodec> Warden<C> {
             let since = self.mass_accusation.map_or(now, |mass| mass.since);
             self.mass_accusation = Some(MassAccusation { since, seen: now });
         }
-        // Remember a mass accusation until `pair_freeze` after it was last seen. Otherwise reports that come and go
-        // would start a new freeze each time.
+        // When most subjects are reported down at once, HANG and BROKEN repairs pause for up to `pair_freeze`. Forget
+        // the event only once such reports have been absent for that long. Otherwise reports that come and go would
+        // start a new pause each time.
         let freeze = self.policy.timing.pair_freeze;
         self.mass_accusation = self.mass_accusation.filter(|mass| now.saturating_since(mass.seen) < freeze);
 
-        // Remember a dispute (two vendors that report each other BROKEN) well after its freeze ends, so that it cannot
-        // start another. Otherwise one faulty vendor could pause repairs again and again.
+        // A dispute (two vendors that report each other BROKEN) pauses their repairs for `pair_freeze`. Remember it for
+        // much longer, so that the same pair does not start another pause. Otherwise one faulty vendor could pause
+        // repairs again and again.
         let forget = self.policy.timing.ladder_reset.max(freeze * 2);
         self.disputes.retain(|_, since| now.saturating_since(*since) < forget);
         for (accuser, accused) in &broken {
@@ -205,10 +209,12 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Whether `accuser` reports most other vendors' subjects down, even after leaving out any f vendors. Up to f
-    /// vendors may really be down, and that must not delay other repairs.
+    /// Whether `accuser` reports a majority of the subjects down, not counting its own. The majority must remain even
+    /// if the subjects of any f vendors are ignored. Up to f vendors may really be down, and reporting that must not
+    /// delay other repairs.
     fn accuses_majority(&self, accuser: &VendorId, accused: &BTreeSet<&SubjectName>) -> bool {
-        // Score +1 for each subject reported down and -1 for each other subject, in total and per vendor.
+        // Score +1 for each subject reported down and -1 for each other subject, so that a positive sum means a
+        // majority. Also sum per vendor, so that the f highest-scoring vendors can be left out.
         let (mut all, mut of_vendor) = (0, BTreeMap::<&VendorId, i64>::new());
         for subject in self.subjects.values().filter(|s| s.policy.vendor.as_ref() != Some(accuser)) {
             let one = if accused.contains(&subject.name) { 1 } else { -1 };

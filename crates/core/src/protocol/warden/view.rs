@@ -11,8 +11,8 @@ use crate::protocol::view::{HeldBy, HoldStatus, PersonaStatus, SubjectStatus, Wa
 use std::collections::{BTreeMap, BTreeSet};
 
 impl<C: StatementCodec> Warden<C> {
-    /// The state to display. A hold, a damaged journal, a runbook in progress or a freeze can override the subject's
-    /// own state.
+    /// The state to display for a subject. Its own state can be overridden by a hold, a damaged journal, a runbook in
+    /// progress, or `Frozen`, which means that the warden has paused HANG and BROKEN repairs.
     pub(super) fn state_name(&self, subject: &Subject) -> StateName {
         let own = subject.state.name();
         if self.damage.is_some() {

@@ -103,7 +103,8 @@ fn unit_properties_recorded_from_real_systemd_are_classified_correctly() {
                 // The result differs on systemd 257 because that recording used an enabled unit, which systemd kept
                 // loaded. In the 252 recording, the unit had been unloaded.
                 "condition_refused" => Operator(Reason::Dependency),
-                // `reset-failed` is not a stop: it turns the crash into a clean exit.
+                // After `systemctl reset-failed`, the killed unit looks as if it exited with status 0, rather than as
+                // if it was stopped. `ExitZero::Fault` counts that as a crash.
                 "killed_then_reset" if exit_zero == ExitZero::Fault => Crashed(Reason::Exited),
                 _ => expected,
             };

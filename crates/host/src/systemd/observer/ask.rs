@@ -24,7 +24,8 @@ const READINGS: usize = 5;
 #[derive(Debug)]
 pub enum Ask {
     Read(SubjectName, oneshot::Sender<Result<UnitState, BackendError>>),
-    /// Read a unit, and queue a job for it at once if the check passes. The reply is the job's object path.
+    /// Read a unit's state and, if it passes the [`Order`]'s check, queue a systemd job at once. The reply is the job's
+    /// D-Bus object path.
     Order(Order, oneshot::Sender<Result<String, BackendError>>),
     /// Wait for the result of the job with this object path.
     Job(String, oneshot::Sender<String>),
@@ -107,7 +108,8 @@ impl Observer {
         Ok(())
     }
 
-    /// A unit's object path and current state. Fails if the state is unknown or the system is shutting down.
+    /// Returns a unit's D-Bus object path and current state. The outer error means that talking to systemd failed. The
+    /// inner one means that the subject or its state is unknown, or that the system is shutting down.
     async fn current_state(
         &mut self,
         subject: &SubjectName,
@@ -151,7 +153,8 @@ impl Observer {
         Ok(())
     }
 
-    /// Reads the unit and applies the order's check. A failure here leaves the unit unchanged.
+    /// The last check before a repair's systemd job is queued: reads the unit's state and passes it to `order.check`.
+    /// If this fails, the unit has not been touched.
     async fn final_check(&mut self, order: Order) -> Result<Result<Allowed, BackendError>, Lost> {
         let Order { subject, run, check, job } = order;
         let found = self.units.iter().find(|(_, watched)| watched.subject == subject);
@@ -213,8 +216,8 @@ impl Observer {
 }
 
 impl Ask {
-    /// Rejects a pending request after the connection was lost. An `Order` gets an `Untouched` error; for other
-    /// requests, the reply channel is simply closed.
+    /// Rejects a pending request after the D-Bus connection was lost. An `Order` gets the error `Untouched`, so its
+    /// sender knows that the unit was not changed. For other requests, the reply channel is just closed.
     pub(in crate::systemd) fn turn_away(self, lost: &Lost) {
         if let Self::Order(_, answer) = self {
             let _ = answer.send(Err(check_failed(lost)));

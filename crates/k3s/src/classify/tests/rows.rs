@@ -270,8 +270,8 @@ fn a_start_is_restarted_after_15_minutes_only_if_the_datastore_is_healthy() {
     let row = |sample: Sample| Driver::new(judge()).samples(4, &sample, &unit(UnitWord::Activating)).row;
     let aged = |seconds, others| Sample { age: Some(Duration::from_secs(seconds)), others, ..silent() };
     assert_eq!((row(aged(899, (2, 0))), row(aged(900, (2, 0)))), ("starting".into(), "starts-for-ever".into()));
-    // Without evidence of a healthy datastore, a long start is not restarted. After a power cut, for example, the first
-    // of three servers must wait for the second.
+    // A k3s that is slow to start is not restarted unless its datastore is known to be healthy. After a power cut, for
+    // example, the first of three servers must wait for the second.
     assert_eq!(row(aged(100_000, (0, 0))), "starts-long");
     assert_eq!(row(aged(900, (2, 1))), "others-fail-too");
     let says = |code, said: &str, others| {

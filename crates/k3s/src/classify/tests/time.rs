@@ -137,7 +137,8 @@ fn the_same_fatal_line_after_a_restart_stops_further_repairs() {
     let (sample, state) = ended(2, 9);
     let second = driver.sample(&sample, &state);
     assert_eq!((second.row.as_str(), second.act, second.page), ("same-fatal-again", Act::None, true), "{second}");
-    // An operator's rule also stops requesting its repair when the same fatal line repeats.
+    // A custom `[[faults]]` rule behaves the same: when k3s exits again with the same fatal line, it pages instead of
+    // requesting another restart.
     let mut driver = Driver::new(judge_with(
         "[[faults]]\nname = \"ours\"\nwhen = { unit = \"failed\", fatal = 'unknown error' }\nclass = \"CRASH\"\nact = \"restart\"\nsays = \"Slow disk.\"",
     ));
@@ -233,7 +234,7 @@ fn a_crash_does_not_count_as_the_planned_restart() {
     driver.sample(&Sample { age: None, ..sample }, &UnitState { incarnation: run(1), ..unit(UnitWord::AutoRestart) });
     let (sample, state) = soon(2);
     assert!(driver.samples(3, &sample, &state).is_votable(), "it was never done");
-    // Simulate the planned restart: k3s stops and starts again.
+    // Simulate the planned restart that should renew the expiring certificate: k3s stops and starts again.
     driver.sample(&sample, &UnitState { incarnation: run(2), ..unit(UnitWord::Stopping) });
     let (sample, state) = soon(3);
     let again = driver.samples(3, &sample, &state);
@@ -311,8 +312,8 @@ fn ended_by(number: u8, second: u32, what: &str) -> (Sample, UnitState) {
     (sample, UnitState { incarnation: run(number), ..unit(UnitWord::Failed) })
 }
 
-/// The fatal line repeats because systemd keeps restarting k3s while the agents vote. Despite that, each agent must
-/// keep requesting the datastore copy until it is made.
+/// k3s keeps exiting with the same fatal log line, because systemd restarts it while the agents vote. However often the
+/// line repeats, an agent must keep asking for a copy of the damaged datastore until the copy is made.
 #[test]
 fn a_damaged_datastore_is_copied_despite_a_repeated_fatal_line() {
     let mut driver = Driver::new(judge());
@@ -374,7 +375,8 @@ fn an_old_fatal_line_no_longer_blocks_a_restart_once_k3s_has_been_healthy() {
     assert_eq!(driver.sample(&of_run(well()), &state).row, "well");
     let hangs = driver.samples(4, &of_run(silent()), &state);
     assert_eq!((hangs.row.as_str(), hangs.act), ("api-silent", Act::Restart), "{hangs}");
-    // An agent that never saw k3s healthy ignores the earlier fatal line once k3s has been running for a long time.
+    // A new agent has not seen k3s recover from the earlier fatal line. It must still ignore that line, because k3s has
+    // been running for a week.
     let old = Sample { age: Some(Duration::from_secs(7 * DAY)), ..of_run(silent()) };
     assert_eq!(Driver::new(judge()).samples(4, &old, &state).row, "api-silent");
 }

@@ -102,11 +102,12 @@ pub(super) struct Files {
     inspectors: BTreeMap<PathBuf, Found>,
 }
 
-/// The content of an inspector's file, or its read error. An error affects only that inspector.
+/// The content of the certificate file of an inspector (a read-only remote client), or the error from reading it. An
+/// error locks out only that inspector.
 type Found = Result<Vec<u8>, (io::ErrorKind, String)>;
 
 impl Files {
-    /// Reads all the files. Blocks on the file system.
+    /// Reads the CA, this endpoint's certificate, the roster and the inspectors' certificates. This is blocking I/O.
     pub(super) fn read(place: &Place) -> Result<Self, MaterialError> {
         Self::with_certificate(bytes(&place.certificate)?, place)
     }

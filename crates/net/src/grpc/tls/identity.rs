@@ -25,7 +25,7 @@ const ED25519_PKCS8: [u8; 16] =
 #[error("the key cannot be used for TLS: {0}")]
 pub struct BadKey(#[source] Error);
 
-/// A TLS endpoint, for servers and clients. Clones share the loaded files.
+/// This process's TLS key and certificates, used both as a server and as a client. Clones share the loaded files.
 #[derive(Clone, Debug)]
 pub struct Identity {
     place: Arc<Place>,
@@ -113,8 +113,9 @@ impl Identity {
         self.versions.borrow().now.clone()
     }
 
-    /// Completes when `chain` is no longer accepted for `holder`. While the TLS files are invalid, the check uses the
-    /// last valid files, so certificates still expire.
+    /// Completes once the certificate `chain` no longer authenticates `holder`, so that the connection can be closed.
+    /// If the TLS files on disk become invalid, it checks against the last valid ones, and so still notices an expired
+    /// certificate.
     pub(super) async fn revoked(self, chain: Vec<CertificateDer<'static>>, holder: Holder) {
         let mut changes = self.versions.subscribe();
         loop {

@@ -61,7 +61,8 @@ impl PublicKeyData for Public {
     }
 }
 
-/// Signs certificates with the CA key. The key signs nothing else, so the signed bytes need no domain tag.
+/// Signs certificates with the CA key. That key signs nothing else, so the signed bytes need no domain-separation
+/// prefix.
 struct CaKey<'a>(&'a SigningKey, PublicKey);
 
 impl PublicKeyData for CaKey<'_> {

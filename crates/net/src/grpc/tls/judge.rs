@@ -13,7 +13,8 @@ use rustls::{
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-/// The `ring` crypto provider. Only Ed25519 is needed in practice, because no other kind of key is pinned.
+/// The shared `ring` crypto provider. It supports several signature algorithms, but only Ed25519 is used: a peer's key
+/// must be pinned, and all pinned keys are Ed25519.
 pub(super) fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> =
         LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
@@ -64,7 +65,7 @@ impl Verifier {
 
 const NOT_PINNED: Error = Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
 
-/// The handshake signature checks that both verifiers share. Only TLS 1.3 is accepted.
+/// The handshake signature checks that the client and server certificate verifiers share. Only TLS 1.3 is accepted.
 macro_rules! proof_of_the_key {
     () => {
         fn verify_tls12_signature(

@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::Harness;
 use zeta_bft_harness::settings::PersonaSettings;
 
-/// Explains why `persona`'s prompt cannot run with this wrapper and CLI. `None` if it can.
+/// Explains why `persona`'s prompt cannot run on the wrapper and CLI that `placement` names. `None` if it can.
 pub(super) fn refusal(
     config: &PostsConfig,
     inputs: &Inputs<'_>,

@@ -35,8 +35,8 @@ pub(super) async fn act(
 
     let _alone = executor.runbook_lock.lock().await;
     let on_disk = executor.ask_store(Store::recompile).await?;
-    // Require an unchanged configuration, except to undo a runbook whose own definition is unchanged. An unrelated edit
-    // must not prevent an undo.
+    // Refuse to act if the configuration has changed since this action was authorised. For an undo, only the runbook's
+    // own definition must be unchanged, so that an unrelated edit cannot prevent it.
     if !(step.undo && on_disk.policy.as_ref().is_ok_and(|policy| policy.runbooks.contains(runbook))) {
         unchanged(on_disk, request)?;
     }
@@ -89,7 +89,8 @@ impl Execution<'_> {
         let is_same = move |now: &UnitState| (now.incarnation, decide(now)) == (run, wanted);
         let check = Box::new(move |now: &UnitState| is_same(now).then_some(()).ok_or_else(changing));
         let job = self.queue(Order { subject: name.clone(), run, check, job: Job::ResetAndRestart }).await?;
-        // Wait only for the new run to begin. The job itself lasts until the unit is ready, which may be never.
+        // Wait only until the unit's new invocation begins. systemd's restart job lasts until the unit is ready, which
+        // may never happen.
         let mut states = self.live.states.clone();
         let is_new = |state: UnitState| state.incarnation != run;
         tokio::select! {

@@ -104,8 +104,8 @@ fn copy_with(place: &Place, free: impl Fn(&OwnedFd) -> io::Result<u64>) -> Resul
     let copied = copy_below(&source, &place.folder, &unfinished, DEPTH)
         .and_then(|()| Ok(fs::renameat(&place.folder, &unfinished, &place.folder, &name)?));
     if let Err(error) = copied {
-        // Remove the partial copy through the open descriptor, so that no link is followed. `remove_dir_all` follows no
-        // links either.
+        // Remove the partial copy without following symbolic links. The path goes through the parent directory's open
+        // descriptor, and `remove_dir_all` does not follow links below it.
         let half = Path::new("/proc/self/fd").join(place.folder.as_raw_fd().to_string()).join(&unfinished);
         let _ = std::fs::remove_dir_all(half);
         return Err(place.failed(error));

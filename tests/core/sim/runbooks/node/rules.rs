@@ -23,8 +23,8 @@ pub struct History {
     pub facts: BTreeSet<&'static str>,
     /// The number of operator orders that the warden has accepted but not yet started.
     pub(super) orders: u32,
-    /// The attempt whose INTENT is on disk but whose permit has not been issued yet. The flag is true for an undo that
-    /// the operator ordered.
+    /// The attempt whose INTENT record is on disk, but which the warden has not yet permitted the executor to run. The
+    /// `bool` is true if the attempt is an undo that the operator ordered.
     unused_intent: Option<(Attempt, bool)>,
     attempts: BTreeSet<Attempt>,
     /// The index of the runbook in progress: the journal records its start, but no outcome yet.
@@ -79,8 +79,9 @@ impl Node {
                 let is_fresh = self.now <= history.seen_broken + Duration::from_secs(1);
                 history.require(is_fresh, "S4: no correct agent has just seen the fault");
             }
-            // Require observed health for only half of `VERIFY`. A verdict stays valid for one more second, so each
-            // one-second report can cover two seconds.
+            // A runbook is kept only after the subject was healthy for `VERIFY`. `seen_healthy` may be just half of
+            // that: it counts one second per report, but the warden can credit two, because a verdict stays valid for
+            // another second.
             Some(Event::Kept) => history.require(history.seen_healthy * 2 >= VERIFY, "S10: kept without health"),
             _ => {}
         }
@@ -166,7 +167,8 @@ impl Node {
         history.require(is_undo || is_current, "S3: a permit for another incarnation");
     }
 
-    /// Whether the journal knows of every step that is still applied: each must be in progress or in `accounted_for`.
+    /// Whether the journal accounts for every runbook change that is still in place. Each such runbook must be either
+    /// in progress or listed in `accounted_for`.
     pub fn is_in_known_state(&self) -> bool {
         let History { open, accounted_for, .. } = &self.history;
         self.truth.in_place.iter().all(|index| *open == Some(*index) || accounted_for.contains(index))

@@ -30,8 +30,8 @@ pub fn a_config_typo_stops_no_daemon_and_failures_do_not_block_the_boot(
     node.await_until("the executor saves the edit", || node.ask(&["cat", COPY]).contains("the step ran"));
     assert_eq!(node.ask(&["stat", "-c", "%U %a", "/var/lib/zeta-bft-config", COPY]), "root 755\nroot 644");
 
-    // Add a config fragment that only root can read. `save-config` must not copy it, and even processes that run as
-    // root must ignore it.
+    // Add a config fragment that only root can read. `save-config` must leave it out of its world-readable copy of the
+    // configuration. Even processes that run as root must ignore it.
     node.sh("umask 077; echo '# hunter2' >/etc/zeta-bft/conf.d/private.toml; zeta-bft save-config").expect_ok();
     assert!(!node.ask(&["cat", COPY]).contains("hunter2"));
     node.await_until("status names the file", || status().out.contains("private.toml"));

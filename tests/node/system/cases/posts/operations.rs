@@ -117,8 +117,8 @@ pub fn separate_users_can_share_a_checkout_and_a_frozen_persona_does_not_fail_ov
 ) -> Result<(), Unavailable> {
     let node = start(stage)?;
     node.ask(&["zeta-bft", "hold", "nova", "--reason", "test"]);
-    // Hold otto first, so that it is frozen between two ticks. A frozen tick would keep occupying its guard post (the
-    // service that scheduled it) and be shown as running.
+    // Hold otto first, so that no tick is running when `systemctl freeze` suspends its wrapper. A suspended tick would
+    // still be shown as running, and would keep occupying the guard post that scheduled it.
     node.ask(&["zeta-bft", "hold", "otto", "--reason", "test"]);
     await_why(&node, "otto is held by the operator");
     node.ask(&["systemctl", "freeze", "zeta-otto.service"]);

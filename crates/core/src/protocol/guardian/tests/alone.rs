@@ -301,8 +301,8 @@ impl Alone {
             .collect()
     }
 
-    /// The sequence numbers of the statements by persona `of` that the agent's heartbeats have listed since `out` was
-    /// cleared.
+    /// Heartbeats list the statements that the agent has received. Returns the sequence numbers listed for the persona
+    /// `of`, in the heartbeats collected in `self.out`.
     pub(super) fn named(&self, of: &str) -> Vec<u64> {
         let key = VerifyingKey::new(session_key("lior").public()).unwrap();
         let heartbeats = self.out.iter().filter_map(|effect| match effect {

@@ -130,8 +130,8 @@ fn a_flood_from_a_peer_does_not_keep_its_earlier_statement_out_of_the_heartbeat_
     }
     alone.run(300);
     assert!(alone.named("otto").contains(&next), "the oldest is listed first");
-    // Otto keeps sending at the rate limit, then vera sends two statements. Heartbeats must list the statements of
-    // both.
+    // Otto keeps flooding with 100 statements a second, then vera sends two. This agent's heartbeats must still carry
+    // digests of the statements from both peers.
     alone.speaking.remove("vera");
     let mut said = next + 200;
     for _ in 0..40 {
@@ -271,8 +271,8 @@ fn proof_against_otto(run: &SigningKey, session: u32) -> EquivocationProof {
     EquivocationProof { session: mint("otto", run, session), first: said(0), second: said(1) }
 }
 
-/// A proof from before otto's restart must only be forwarded. The warden decides on the quarantine, because only it
-/// knows which personas the operator readmitted.
+/// An agent receives proof that otto's agent equivocated before its last restart. It must forward the proof, but not
+/// quarantine otto. That is left to the warden, because only the warden knows whether the operator has readmitted otto.
 #[test]
 fn an_old_proof_goes_to_the_warden_without_quarantining_a_later_run() {
     let (lied, honest) = (key("the run that lied"), key("the run after it"));
@@ -287,8 +287,8 @@ fn an_old_proof_goes_to_the_warden_without_quarantining_a_later_run() {
         assert!(alone.out.iter().any(|effect| matches!(effect, GuardianEffect::ProofToWarden(_))));
         alone.peer("otto", heartbeat_by(&honest, 23, "otto", 1, 0, Vec::new()));
         assert!(alone.rejected().is_empty(), "{:?}", alone.rejected());
-        // The old proof is not broadcast twice. A proof against otto's current key still counts, even with an older
-        // session number.
+        // Resend the proof against otto's old key, which must not be broadcast again. Then send a proof against its
+        // current key. That must quarantine otto, although it cites an older session (20).
         alone.out.clear();
         alone.step(GuardianInput::ProofFromPeer(proof_against_otto(&lied, 21)));
         assert_eq!(alone.proofs(), 0);

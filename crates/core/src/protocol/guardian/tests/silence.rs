@@ -49,7 +49,8 @@ fn a_reply_from_the_wrong_process_does_not_hide_a_later_hang() {
     assert_eq!(alone.says("otto"), (UNKNOWN, Some(FaultClass::Unknown), Reason::WrongPeer));
     alone.run(60_000);
     assert_eq!(alone.says("otto"), (DOWN, Some(FaultClass::Hang), Reason::PingSilent));
-    // Repeat with a main process that has answered before. The hang timeout must restart at the wrong process's reply.
+    // Repeat the test, but now the new process answers for a while before it goes silent. The late reply from the old
+    // process must reset the hang timeout.
     alone.start("otto", 4);
     alone.answering.insert(subject("otto"), 4);
     alone.run(2_000);

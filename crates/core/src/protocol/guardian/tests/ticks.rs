@@ -71,8 +71,8 @@ fn a_successful_tick_during_a_challenge_withdraws_the_vote() {
     assert_eq!((votes.len(), votes[0].choice), (1, Choice::Withdraw));
 }
 
-/// After a BROKEN vote, one failed tick is enough for another vote. A successful tick must restore the threshold of
-/// three failed ticks at once, because without a repair the next episode may be days away.
+/// Once an agent has voted BROKEN, it votes again after one failed tick instead of three. A successful tick must
+/// restore the threshold of three at once. Waiting for the next episode could take days if no repair runs.
 #[test]
 fn after_a_successful_tick_a_down_verdict_needs_three_failed_ticks_again() {
     let mut alone = Alone::healthy();
@@ -236,8 +236,9 @@ fn an_agent_that_did_not_vote_learns_the_fault_class_from_the_receipt() {
     assert!(alone.out.contains(&GuardianEffect::ReceiptToWarden(receipt)), "every new warden is shown the receipt");
 }
 
-/// Once a repair for another fault has completed, three failed ticks are again needed for a DOWN verdict. A repair that
-/// has only started (an INTENT receipt) must not have that effect, because it may still be aborted.
+/// Once a persona is known to be BROKEN, one failed tick is enough for a DOWN verdict. A completed repair for another
+/// fault restores the usual threshold of three. A repair that has only started (an INTENT receipt) must not, because it
+/// may still be aborted.
 #[test]
 fn a_repair_for_another_fault_clears_the_broken_state_only_once_it_completes() {
     for (kind, says) in [(ReceiptKind::Intent, DOWN), (ReceiptKind::Outcome, UP)] {
@@ -264,8 +265,9 @@ fn a_receipt_saved_before_an_agent_restart_does_not_make_one_failed_tick_count_a
     assert_eq!(alone.says("otto"), (DOWN, Some(FaultClass::Broken), Reason::TickFailed));
 }
 
-/// After a journal rollback the warden reuses old session numbers, which the agent rejects. The agent must still send
-/// its receipt, so that the warden can detect the rollback.
+/// If the warden's journal is restored from an older copy, the warden reuses old session numbers and the agent rejects
+/// the session. The agent must still send the latest receipt that it has, so that the warden can detect that records
+/// are missing.
 #[test]
 fn a_warden_with_a_rolled_back_journal_is_sent_the_latest_receipt() {
     let mut alone = Alone::healthy();

@@ -25,8 +25,8 @@ use std::time::Duration;
 /// A problem must be gone for this long before its episode ends, because a unit in a crash loop looks healthy between
 /// crashes.
 const EPISODE_END: Duration = Duration::from_secs(60);
-/// A hang must last this long before a runbook starts. Unlike a ladder step, a runbook has no challenge to rule out
-/// that the process only lacked CPU time.
+/// A hang must last this long before a runbook starts. Before a ladder step, the warden challenges the process to rule
+/// out that it only lacked CPU time. It does not do so before a runbook.
 const MIN_HANG: Duration = Duration::from_secs(30);
 /// How long the operator's order may wait for a slot.
 const ORDER_TTL: Duration = Duration::from_secs(60);
@@ -99,8 +99,8 @@ impl<C: StatementCodec> Warden<C> {
             let alike = self.runbooks.of(&runbook.subject).filter(|(_, other)| other.preventive == runbook.preventive);
             alike.filter(|(_, other)| self.runbooks.mark(other) == Some(mark)).count()
         };
-        // Start no runbook automatically on a unit whose fault is UNKNOWN: a probe that has never passed may be
-        // misconfigured, so the unit may be healthy.
+        // Do not start a runbook automatically on a service whose fault class is UNKNOWN. A service gets that class if
+        // its probe has never passed, so the probe may be misconfigured and the service healthy.
         let is_doubtful = |subject: &Subject| {
             subject.policy.kind == SubjectKind::Unit && self.agreed_fault(subject) == Some(FaultClass::Unknown)
         };
@@ -108,7 +108,8 @@ impl<C: StatementCodec> Warden<C> {
             && !self.subjects.get(&runbook.subject).is_some_and(is_doubtful)
             && self.runbooks.mark(runbook).is_none()
             && marked(Mark::Tried) < MAX_PER_EPISODE
-            // In observe mode, record only one runbook per fault, because the first might have fixed it.
+            // Observe mode only records what would have run. Stop after one runbook per fault, because really running
+            // it might have fixed the fault.
             && (runbook.preventive || marked(Mark::Observed) == 0)
     }
 
@@ -171,8 +172,8 @@ impl<C: StatementCodec> Warden<C> {
     /// Checks that the executor could start a step now.
     pub(super) fn check_slots(&self, subject: &Subject) -> Result<(), Blocker> {
         let is_running = Self::may_be_unwell(subject, self.reading(subject));
-        // Do not start near the end of the `Restart=` delay, because systemd would restart the unit before the
-        // executor's final check.
+        // Do not start a runbook just before systemd's automatic restart is due. The unit would restart first, and the
+        // executor's final check would then reject the runbook.
         let restarts_soon = matches!(subject.unit.map(|unit| unit.activity),
             Some(Activity::AutoRestart { due, wait }) if due.saturating_since(self.now) < (wait / 2).min(START_TIME));
         if self.is_busy(subject) || restarts_soon || !(is_running || self.has_crashed(subject)) {
@@ -230,16 +231,16 @@ impl<C: StatementCodec> Warden<C> {
         Ok((index, subject))
     }
 
-    /// Carries out the operator's pending order once it has the repair slot and fleet slot that it needs. Drops an
-    /// order that has expired or become invalid.
+    /// Runs or undoes the runbook that the operator ordered. The order waits while the executor is busy, or while it
+    /// lacks a needed permission from the fleet. It is dropped if it expires or becomes invalid.
     pub(super) fn follow_order(&mut self) {
         let Some((order, until)) = self.runbooks.order.take() else { return };
         let why = match self.check_runbook_order(&order) {
             Err(why) => why,
             Ok((index, subject)) => {
                 let name = subject.name.clone();
-                // An undo needs no new fleet slot if the runbook in progress still holds one, or if the unit is not
-                // running.
+                // An undo need not wait for the fleet's permission to repair (a slot) in two cases: the runbook in
+                // progress still holds a slot, or the unit is not running anyway.
                 let is_exempt =
                     self.runbooks.is_working_on(&name) || self.reading(subject) != Some(UnitReading::Running);
                 let slots =

@@ -33,8 +33,8 @@ impl<C: StatementCodec> Warden<C> {
         let is_running = self.reading(subject) == Some(UnitReading::Running);
         match self.agreed_fault(subject) {
             _ if self.has_crashed(subject) && !will_restart => Health::Dead,
-            // A persona's ENVIRONMENT fault counts as unknown rather than failing, because the verdict changes only at
-            // its next tick, which may be long after a fix.
+            // A persona's ENVIRONMENT verdict changes only at its next tick, which may come long after the runbook
+            // fixed the cause. The verdict may be stale, so report `Unknown` instead of `Failing`.
             Some(FaultClass::Environment) if matches!(subject.policy.kind, SubjectKind::Wrapper(_)) => Health::Unknown,
             Some(_) => Health::Failing,
             None if is_running && self.quorum_reports_working(subject) => Health::Healthy,
@@ -42,8 +42,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Whether a quorum reports a fault for which no ladder step is left or applies. In observe mode the ladder never
-    /// advances, so a fault counts once its first step is recorded.
+    /// Whether a quorum reports a fault that the ladder cannot repair, because no step is left or none applies. Observe
+    /// mode never runs a step, so there this is true as soon as the first step has a WOULD_ACT receipt.
     pub(super) fn is_beyond_ladder(&self, subject: &Subject) -> bool {
         self.agreed_fault(subject).is_some_and(|class| match subject.state {
             State::Held(_) => true,
@@ -59,7 +59,8 @@ impl<C: StatementCodec> Warden<C> {
         self.precondition(subject, index) == Some(true) && (self.is_beyond_ladder(subject) || may_prevent())
     }
 
-    /// Whether a quorum sees the subject healthy and, if runbook `index` is preventive, finds its precondition false.
+    /// Whether the problem that runbook `index` addresses is gone. A quorum must see the subject healthy. A preventive
+    /// runbook may start on a healthy subject, so a quorum must also find its precondition false.
     pub(super) fn is_solved(&self, subject: &Subject, index: usize) -> bool {
         self.health(subject) == Health::Healthy
             && (!self.runbooks.list[index].preventive || self.precondition(subject, index) == Some(false))

@@ -17,10 +17,11 @@ use crate::protocol::types::{PersonaId, Rung, SubjectName, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long to wait for the remaining answers once q answers match. Also how long to wait for q vendors to have a
-/// healthy persona to ask.
+/// Once a quorum of models agrees on a runbook, the others' answers are awaited only until this long after the
+/// question. Before asking, the warden waits at most this long for a quorum of vendors to have a healthy persona.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(30);
-/// The total number of bytes for the models' reasons in a page. The whole page is truncated at 1024 bytes.
+/// How many bytes of an operator page the models' explanations may use, split evenly among the models. The whole page
+/// is truncated at 1024 bytes.
 const PAGE_SPACE: usize = 450;
 
 /// A question and the answers to it.
@@ -28,8 +29,8 @@ const PAGE_SPACE: usize = 450;
 pub(super) struct Poll {
     pub(super) question: Question,
     pub(super) digest: String,
-    /// The start of the current timeout: when the question was asked or, once the models agree, when a quorum of
-    /// ballots last supported their choice.
+    /// The time from which timeouts are measured. At first it is when the question was asked. Once the models agree, it
+    /// is the last time that a quorum of the agents' ballots supported their choice.
     since: Timestamp,
     /// The answer of each persona that was asked; `None` until it arrives.
     pub(super) answers: BTreeMap<String, Option<ModelAnswer>>,

@@ -12,7 +12,7 @@ use crate::protocol::runbook::{ChosenBy, Runbook};
 use crate::protocol::types::SubjectName;
 use std::time::Duration;
 
-// The causes of pages.
+// The `cause` labels of pages about runbooks.
 pub(super) const APPROVAL: &str = "runbook_approval";
 pub(super) const FAILED: &str = "runbook_failed";
 pub(super) const UNDO_FAILED: &str = "runbook_undo_failed";
@@ -39,8 +39,8 @@ impl<C: StatementCodec> Warden<C> {
             })
         };
         let calls = self.runbooks.cases.iter().map(|(name, case)| {
-            // Keep asking for ballots after a preventive runbook was tried, observed or declined, because its episode
-            // ends only when ballots show that its precondition is false.
+            // A preventive runbook's episode ends only when the agents' ballots show that its precondition is false. So
+            // keep asking for ballots after it has been tried, declined, or recorded in observe mode.
             let awaits_end = |(_, runbook): (usize, &Runbook)| {
                 runbook.preventive && self.runbooks.mark(runbook).is_some_and(|mark| mark != Mark::Undone)
             };
@@ -94,7 +94,8 @@ impl<C: StatementCodec> Warden<C> {
             && self.runbooks.of(name).any(may_start)
     }
 
-    /// The pages that offer runbooks to the operator: each one's cause, subject and text.
+    /// Builds the pages that tell the operator about a runbook that applies but will not start by itself. Each item is
+    /// (cause, subject, text).
     pub(in super::super) fn runbook_offers(&self) -> impl Iterator<Item = (&'static str, SubjectName, String)> {
         self.runbooks.cases.iter().filter(|(_, case)| case.opened_at.is_some()).filter_map(|(name, case)| {
             let subject = &self.subjects[name];

@@ -70,8 +70,8 @@ impl Runbooks {
         self.saved.transaction.as_ref().is_some_and(|open| open.runbook.subject == *subject)
     }
 
-    /// Whether a runbook's step or undo is running on the subject, or an undo may still follow. The node keeps its
-    /// fleet slot while this is true.
+    /// Whether a runbook's step or undo is running on the subject, or an undo may still follow. While this is true, the
+    /// node keeps its fleet slot (its permission to restart k3s).
     pub(in super::super) fn may_act_on(&self, subject: &SubjectName) -> bool {
         let may_undo = self.saved.transaction.as_ref().is_some_and(|open| !open.runbook.undo.is_empty());
         self.is_working_on(subject) && (may_undo || self.action.is_some())
@@ -122,7 +122,8 @@ impl<C: StatementCodec> Warden<C> {
         self.write_runbook_intent(step, event, !charged, saved_before);
     }
 
-    /// Counts a runbook against the daily limits and starts the cool-down, without using up the subject's budget.
+    /// Counts a runbook against the daily limits and starts the cool-down. `charge` also takes a token from the
+    /// subject's repair budget. A runbook should not cost one, so a token is added first.
     fn charge_runbook(&mut self, name: &SubjectName) {
         self.subjects.get_mut(name).expect("callers pass a configured subject").ledger.tokens += 1;
         self.charge(name);
@@ -131,8 +132,8 @@ impl<C: StatementCodec> Warden<C> {
     fn refund_runbook(&mut self, name: &SubjectName, charged_at: Duration) {
         let ledger = &mut self.subjects.get_mut(name).expect("callers pass a configured subject").ledger;
         ledger.tokens = ledger.tokens.saturating_sub(1);
-        // Shorten the cool-down to retry soon, because a unit in a crash loop often restarts before the step can start.
-        // `refund` doubles this limit, to `RETRY_DELAY`.
+        // Retry within `RETRY_DELAY`. Aborts are common here, because a unit in a crash loop often restarts before the
+        // runbook can start. Pass half of the delay, because `refund` doubles the cool-down.
         ledger.limit_cool_down(RETRY_DELAY / 2);
         self.refund(name, charged_at);
     }
@@ -245,15 +246,15 @@ impl<C: StatementCodec> Warden<C> {
             let (action, detection) = (ActionKind::Run, Duration::ZERO);
             self.out.push(WardenEffect::Event(WardenEvent::Repaired { subject, action, outcome, took, detection }));
         } else if open.charged && !is_undo {
-            // Write the refund after the ABORT. A crash between the two then loses the refund, but can never grant an
-            // extra repair.
+            // The runbook never ran, so refund its charge to the repair budget. Do so only after journaling the ABORT
+            // receipt: a crash in between then loses the refund, but can never grant an extra repair.
             let charged_at = self.accumulated().saturating_sub(self.now.saturating_since(action.started_at));
             self.refund_runbook(name, charged_at);
         }
     }
 
-    /// Restores the state from before an action that did not start. Gives up on the step or undo after [`MAX_ABORTS`]
-    /// such aborts in a row.
+    /// Reverts the warden's runbook state after a runbook step or undo was aborted before it started. After
+    /// [`MAX_ABORTS`] aborts in a row, it is no longer retried.
     fn take_back(&mut self, action: &Action, open: &Transaction, why: &str) {
         self.runbooks.saved = action.saved_before.clone();
         self.runbooks.undo_from = self.now + RETRY_DELAY;
@@ -298,8 +299,8 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn advance_transaction(&mut self) {
         let Some(open) = self.runbooks.saved.transaction.clone() else { return };
         if let Some(action) = &self.runbooks.action {
-            // Allow twice the command's time limit, because it may first have to wait for a command from before a
-            // warden restart.
+            // Allow twice the runbook's time limit. A command sent before the warden restarted may still be running,
+            // and this one then has to wait for it.
             if action.is_sent && self.now >= action.started_at + open.runbook.limit * 2 + EXECUTOR_TIME {
                 self.end_action(Outcome::Failed, "the executor did not reply in time");
             }
@@ -320,7 +321,8 @@ impl<C: StatementCodec> Warden<C> {
             _ if self.runbooks.verification.paused >= MAX_PAUSE => {
                 return self.leave(&open, "the subject has been held or stopped for an hour");
             }
-            // The operator may be fixing the subject by hand, so verify again before undoing anything.
+            // The subject is held or stopped, so the operator may be fixing it by hand. Check its health again before
+            // undoing the runbook.
             _ if open.phase == Phase::UndoDue && sample.is_paused => {
                 self.runbooks.verification = Verification::default();
                 return self.runbooks.enter(Phase::Verifying, open.failure);
@@ -394,9 +396,9 @@ impl<C: StatementCodec> Warden<C> {
         self.page_failure(FAILED, open, &format!("It was not undone, because {because}"));
     }
 
-    /// Keeps a step that helped, and ends the transaction and its episode. Refunds the failed ladder steps to the
-    /// subject's budget, but not to the daily limits. Without the refund, if the fault returned, the ladder would use
-    /// up the budget before the runbook could run again.
+    /// Keeps the change of a runbook that helped, and ends the transaction and its episode. The ladder steps that
+    /// failed earlier are refunded to the subject's repair budget. Otherwise, if the fault returned, the ladder would
+    /// use up the budget before the runbook could run again. Those steps still count towards the daily limits.
     fn keep(&mut self, open: &Transaction) {
         let name = &open.runbook.subject;
         let had_fault = !open.healthy_before.contains(&name.to_string());

@@ -74,8 +74,8 @@ fn a_repair_is_aborted_if_systemd_reports_the_units_state_too_late() {
     bench.stalled = true;
     bench.crash_and_certify("otto");
     bench.sync();
-    // Pass the deadline without firing the warden's timer, then deliver systemd's answer. The repair must still be
-    // aborted.
+    // Move the clock to the deadline without firing the warden's timer, then deliver systemd's answer. The repair must
+    // be aborted even though no timeout has fired.
     bench.now = bench.now + bench.policy.timing.act_timeout;
     bench.unstall();
     assert!(bench.acts.is_empty());
@@ -166,8 +166,8 @@ fn an_outdated_pre_repair_read_does_not_overwrite_a_newer_unit_state() {
     bench.crash_and_certify("otto");
     bench.sync();
     bench.set("otto", |unit| unit.stop_requested = true);
-    // Let the warden's pre-repair read of the unit return now, after the stop event. Its result is outdated, so the
-    // warden must still see the unit as stopped.
+    // The warden re-read the unit just before the operator stopped it. Deliver that stale result now. It must not
+    // overwrite the newer, stopped state.
     bench.unstall();
     let attempt = bench.acts[0].1;
     let result = Err(NotDone::Untouched("a job is queued".to_owned()));
@@ -305,8 +305,8 @@ fn observe_mode_records_each_fault_class_once_per_unit_invocation() {
     assert_eq!(bench.receipts(ReceiptKind::WouldAct).len(), 2);
 }
 
-/// After the command, the wrapper stays failed until systemd restarts it, which takes up to 30 s. The repair must not
-/// count as failed meanwhile.
+/// A repair step that runs a command does not start the crashed wrapper. systemd does that, up to 30 s later, and the
+/// repair must not count as failed meanwhile.
 #[test]
 fn a_command_step_for_a_crash_waits_for_the_unit_to_start_again() {
     let mut bench = Bench::with(|policy| {

@@ -38,8 +38,8 @@ pub(super) struct Bench {
     pub(super) cpu: Option<CpuReading>,
     /// Whether the bench answers the warden's requests for CPU readings at once.
     pub(super) cpu_returns: bool,
-    /// While set, the warden's journal syncs and its pre-repair reads of a unit get no answer. The answers queue in
-    /// `waiting`.
+    /// While true, the bench withholds its answers to the warden's journal syncs and to its unit checks before a
+    /// repair. The answers queue in `waiting`.
     pub(super) stalled: bool,
     pub(super) waiting: Vec<WardenInput>,
     invocations: u8,

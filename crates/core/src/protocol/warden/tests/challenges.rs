@@ -107,7 +107,8 @@ fn a_process_unable_to_run_for_ten_challenges_in_a_row_causes_a_page() {
     bench.tick(600 * MS);
     let (pid, nonce) = *bench.challenges.last().unwrap();
     bench.step(WardenInput::ChallengeAnswered { pid, nonce });
-    // Wait until the rate limit would allow the same page again. One more missed challenge must not page.
+    // The answer must have reset the count of missed challenges, so one more miss must not page. First wait for over an
+    // hour, so that the limit on repeated pages cannot hide a page.
     bench.tick(3700 * S);
     starved_challenge(&mut bench);
     assert_eq!(bench.pages.len(), 1, "the answer reset the count");

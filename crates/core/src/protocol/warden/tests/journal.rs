@@ -33,8 +33,8 @@ fn an_interrupted_repair_is_abandoned_if_the_unit_has_not_restarted() {
     let mut bench = Bench::new();
     bench.on_act = |_, _| {};
     bench.crash_and_certify("otto");
-    // Reuse the warden's instance number, from which the bench derives invocation IDs. The unit then still has the ID
-    // that the INTENT names, as if it had not restarted.
+    // Make it look as if the unit never restarted. The bench derives invocation IDs from the warden's instance number,
+    // so keeping the default number gives the unit the same ID as in the repair's start record (INTENT).
     let recovered = Recovered { open_intents: vec![bench.open_intent()], ..Recovered::default() };
     let bench = Bench::recovered(policy(|_| {}), recovered);
     assert!(bench.acts.is_empty());
@@ -217,7 +217,7 @@ fn a_stuck_journal_write_pages_the_operator() {
     assert!(bench.warden.journal_stall().is_none());
     bench.accuse("otto", FaultClass::Crash);
     assert_eq!((bench.acts.len(), bench.pages.len()), (1, 1));
-    // Stall the disk again. The rate limit prevents a second page, but the status must still show the problem.
+    // Stall the disk again. It is too soon to repeat the page, but the status must still show the problem.
     bench.stalled = true;
     bench.order_later(OperatorOrder::Hold { subject: None, until: None });
     bench.tick(10 * S);

@@ -61,14 +61,14 @@ fn restarted_during_step(reason: Reason) -> Bench {
 }
 
 impl Bench {
-    /// Makes two vendors vote against k3s with this reason. The votes repeat, because each change of repair step starts
-    /// a new round.
+    /// Makes two vendors vote to repair k3s for `reason`. They vote once per ladder step, because the warden starts a
+    /// new round, which needs new votes, whenever it moves to another step.
     pub(super) fn accuse_k3s(&mut self, class: FaultClass, reason: Reason) {
         for _ in 0..ladder().len() {
             for voter in ["lior", "otto"] {
                 self.vote_because(voter, class, reason);
             }
-            // Answer a challenge with a fresh observation.
+            // If the warden has challenged the fault, vote again to confirm it.
             for voter in ["lior", "otto"] {
                 if self.episodes[&subject("k3s")].challenge.is_some() {
                     self.vote_because(voter, class, reason);
@@ -371,7 +371,8 @@ fn one_vendors_hung_units_do_not_block_a_k3s_repair() {
     assert_eq!((bench.rungs_taken(), bench.pages.as_slice()), (vec![RESTART], [].as_slice()));
 }
 
-/// Agents can disagree on the cause, because a newly started agent does not know that an earlier restart failed.
+/// One agent reports `CameBack`: the fault returned after a restart. A newly started agent knows nothing of that
+/// restart, and reports `Killed`.
 #[test]
 fn the_operator_is_paged_if_agents_keep_disagreeing_on_the_cause_of_a_crash() {
     let mut bench = with_k3s();

@@ -114,7 +114,7 @@ fn a_mass_accusation_freeze_lasts_a_minute_and_does_not_repeat_soon() {
         assert!(bench.now.saturating_since(began) <= 61 * S, "{:?}", bench.state("otto"));
     }
     assert!(bench.now.saturating_since(began) >= 60 * S);
-    // Stop the reports for 20 s, then resume them. Repairs must not be paused a second time.
+    // Stop accusing every subject for 20 s, then start again. This second mass accusation must not pause repairs.
     bench.pass(20 * S);
     let asked = bench.challenges.len();
     accuse_everybody(&mut bench);
@@ -315,8 +315,8 @@ fn a_readmission_does_not_forgive_earlier_sessions_of_the_key_still_in_use() {
     assert!(is_quarantined(&again));
 }
 
-/// An agent that keeps its banned key must get no session. Otherwise the old, forgiven statements could be combined
-/// with the new session into a new proof.
+/// A key that was caught equivocating must never get another session. Otherwise its old conflicting statements, already
+/// forgiven, could be paired with the new session to prove equivocation again.
 #[test]
 fn a_banned_key_stays_banned_after_a_readmission_and_a_warden_restart() {
     let mut bench = Bench::new();
@@ -369,8 +369,8 @@ fn too_many_banned_keys_block_sessions_until_a_readmission() {
     assert!(matches!(bench.ask_session("lior", 200), Answer::Session(_)));
 }
 
-/// Lior equivocates again, with a second key, while quarantined. The readmission forgives that too, but the second key
-/// stays banned. Once lior has a new key, resending the proof must not quarantine lior again.
+/// While quarantined, lior equivocates again with a second key. Readmitting lior forgives both equivocations, but the
+/// second key stays banned. Once lior has a fresh key, resending the second proof must not cause another quarantine.
 #[test]
 fn a_key_that_equivocates_during_quarantine_stays_banned_after_readmission() {
     let burnt = |answer| matches!(answer, Answer::Refused { reason: "burnt_key", .. });
@@ -401,8 +401,8 @@ fn a_key_that_equivocates_during_quarantine_stays_banned_after_readmission() {
     }
 }
 
-/// Lior equivocates with key 61, and is readmitted while it uses key 62. When lior returns to key 61, the old proof
-/// must count again.
+/// lior equivocates with session key 61, then with key 62, and is readmitted, which forgives both. If lior uses key 61
+/// again, the proof against that key must quarantine it.
 #[test]
 fn a_forgiven_equivocation_counts_again_if_the_agent_reuses_that_key() {
     let mut bench = Bench::new();
@@ -417,8 +417,8 @@ fn a_forgiven_equivocation_counts_again_if_the_agent_reuses_that_key() {
     assert!(bench.warden.agents[&persona("lior")].quarantined);
 }
 
-/// Lior reuses key 61 after its readmission, equivocates and restarts. The proof cites the key's session from before
-/// the readmission, but must still count.
+/// After being readmitted, lior's agent goes back to an earlier session key (61), equivocates with it and restarts. The
+/// proof cites that key's old session, from before the readmission. Lior must be quarantined anyway.
 #[test]
 fn equivocation_with_a_reused_key_counts_after_an_agent_restart() {
     let mut bench = Bench::new();

@@ -276,7 +276,8 @@ fn an_approval_still_applies_if_the_hung_process_has_since_exited() {
     assert_eq!(bench.acts.len(), 1);
 }
 
-/// A repair does not interrupt a running tick, which may take half an hour. The approval must not expire meanwhile.
+/// An approved repair waits for the running tick to end, which may take half an hour. The approval must not expire
+/// meanwhile.
 #[test]
 fn an_approval_stays_valid_while_a_quorum_reports_the_fault() {
     let mut bench = asking();
@@ -293,7 +294,8 @@ fn an_approval_stays_valid_while_a_quorum_reports_the_fault() {
     assert_eq!(bench.acts.len(), 1);
 }
 
-/// The approval must not be reused, even if the step starts no new process and a lying agent keeps the subject Suspect.
+/// A second repair needs a second approval. This tests the hard case: the first repair starts no new process, and a
+/// lying agent stops the subject from returning to the Healthy state.
 #[test]
 fn an_approval_allows_only_one_repair() {
     let mut bench = Bench::with(|policy| {
@@ -318,8 +320,8 @@ fn an_approval_allows_only_one_repair() {
         bench.tick(250 * MS);
     }
     assert_eq!(bench.state("otto"), StateName::Suspect);
-    // Clear `unjudged` by hand, as if a quorum had confirmed the first repair. With one agent lying, this roster is too
-    // small to form that quorum. The next fault must then need a new approval.
+    // Pretend that a quorum has confirmed the effect of the first repair, by clearing `unjudged`. With one agent lying,
+    // too few agents are left for a real quorum. The next fault must then need a new approval.
     bench.warden.subjects.get_mut(&subject("otto")).unwrap().unjudged = None;
     broken(&mut bench);
     assert_eq!((bench.state("otto"), bench.acts.len()), (StateName::AwaitingApproval, 1));
@@ -358,7 +360,7 @@ fn releasing_the_whole_node_keeps_holds_on_single_subjects() {
 
 #[test]
 fn releasing_the_whole_node_also_resets_the_daily_repair_count_of_held_subjects() {
-    // A node limit of three allows each vendor one repair a day.
+    // The three vendors share the node's daily limit equally, so a limit of three allows each one repair.
     let mut bench = Bench::with(|policy| policy.node_per_day = 3);
     bench.crash_and_certify("lior");
     bench.order(OperatorOrder::Hold { subject: Some(subject("lior")), until: None });

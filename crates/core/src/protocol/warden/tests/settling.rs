@@ -80,8 +80,8 @@ fn a_repair_for_failing_ticks_is_not_confirmed_until_a_tick_ends() {
     }
 }
 
-/// The first tick may take half an hour. If a brief hang meanwhile counted as a failed repair, otto's only repair step
-/// would be used up.
+/// A BROKEN repair is confirmed by the first tick after it, which may take half an hour. A brief hang during that time
+/// must not count as a failed repair, or it would use up otto's only repair step.
 #[test]
 fn a_brief_hang_before_the_first_tick_does_not_fail_a_repair() {
     let mut bench = Bench::with(|policy| policy.subjects.get_mut(&subject("otto")).unwrap().ladder.truncate(1));
@@ -149,7 +149,8 @@ fn a_release_resets_the_ladder_even_after_a_brief_hang() {
     broken(&mut bench);
     assert_eq!((bench.state("otto"), bench.acts.len()), (StateName::Settling, 2));
     silent(&mut bench);
-    // Report a successful tick. It must confirm the repair and reset the ladder, although it comes after the hang.
+    // `pass` makes the agents report a successful tick. That must confirm the repair and reset the ladder, although it
+    // comes after the hang.
     bench.pass(S);
     assert!(!bench.warden.subjects[&subject("otto")].ledger.has_tried(Rung(0)));
     broken(&mut bench);
@@ -490,8 +491,8 @@ fn the_operator_is_paged_if_repairs_are_aborted_repeatedly() {
     assert_eq!(bench.pages, ["aborted"]);
 }
 
-/// Otto has crashed, but one vendor reports BROKEN instead. A BROKEN fault pages much later than a crash does. That one
-/// report must not delay the page for the crash.
+/// otto has crashed, but one vendor reports BROKEN instead, so neither class has a quorum. The `no_quorum` page comes
+/// much later for BROKEN than for a crash. The single BROKEN report must not delay it.
 #[test]
 fn one_vendor_cannot_suppress_the_no_quorum_page() {
     let mut bench = Bench::new();

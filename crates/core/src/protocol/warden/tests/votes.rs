@@ -195,7 +195,8 @@ fn repairing_one_persona_invalidates_hang_votes_on_the_others() {
 
 #[test]
 fn repairing_one_persona_cancels_the_pending_hang_repair_of_another() {
-    // Allow two concurrent repairs (f = 2), and give both otto and vera three eligible voters.
+    // Two repairs can run at once only with f = 2, which needs three votes each. Only three agents vote here, so clear
+    // otto's and vera's vendor to let all three vote on them.
     let mut bench = Bench::with(|policy| {
         (policy.timing.cool_down, policy.timing.cool_down_max) = (20 * S, 20 * S);
         for name in ["otto", "vera"] {
