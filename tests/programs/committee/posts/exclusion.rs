@@ -4,6 +4,7 @@ use super::*;
 use crate::node::Frozen;
 use crate::process::kill;
 use rustix::process::Signal;
+use std::time::Duration;
 
 /// A config fragment that moves personas between guard posts (the services that schedule ticks) every 900 ms. It
 /// stresses the protection against overlapping ticks, because a post often gets a persona whose previous tick is still
