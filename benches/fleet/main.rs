@@ -4,9 +4,9 @@
 //! cargo bench --bench fleet [-- NODES...]
 //! ```
 //!
-//! One node is a real committee under `up`. That node is a monitor: it watches all the others, so it has the most load.
-//! The other nodes run the fleet process's loop inside this program, each with its own key and connection. The time of
-//! `zeta-bft fleet` is compared with `etcdctl get --prefix` of the same keys. The load is read from etcd's metrics.
+//! One node is a real committee under `up`. That node watches all the others, so it has the most load. The other nodes
+//! run the fleet process's loop inside this program, each with its own key and connection. The run time of `zeta-bft
+//! fleet` is compared with that of `etcdctl get --prefix` on the same keys. The load is read from etcd's metrics.
 
 #![allow(dead_code, reason = "the modules are shared with tests/services/fleet")]
 

@@ -122,7 +122,7 @@ pub struct Court {
 }
 
 impl Court {
-    /// Builds the copy's tests and runs them with no mutant active.
+    /// Builds the tests in `at`, a copy of the source tree, and checks that they pass with no mutant active.
     pub fn open(at: &Path, judges: &'static [Judge]) -> Self {
         let mut court = Self { at: at.to_path_buf(), judges: Vec::new() };
         for judge in judges {

@@ -1,4 +1,4 @@
-//! Checks that some test catches each mutant in `tests/core/mutants`.
+//! Checks that some test catches each mutant (a deliberately inserted bug) in `tests/core/mutants`.
 //!
 //! ```text
 //! nice -n 19 cargo bench --profile dev --bench mutants
@@ -8,7 +8,7 @@
 //! | variable | meaning |
 //! |---|---|
 //! | `ZETA_BFT_ONLY` | these mutants, by number, instead of all of them |
-//! | `ZETA_BFT_JUDGES` | use only the first N [`judge::JUDGES`]; a survivor may still be caught by the others |
+//! | `ZETA_BFT_JUDGES` | run only the first N test suites of [`judge::JUDGES`]; a mutant that survives them may still be caught by the others |
 //! | `ZETA_BFT_MUTANTS` | where the copy of the sources is made and kept (gigabytes); else a directory that is removed again |
 //! | `ZETA_BFT_RECORD` | where the table is written; else `target/mutants.md` |
 //!

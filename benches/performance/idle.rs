@@ -30,7 +30,8 @@ fn start_serf() -> Result<Vec<Process>, Unavailable> {
     Ok(agents)
 }
 
-/// Measures the CPU and memory use of a new committee, and of the processes `peers` over the same time.
+/// Measures the CPU and memory use of a new committee. For comparison, also measures the processes whose pids are in
+/// `peers`, over the same period.
 fn watch(members: usize, peers: &[u32]) -> Result<[Usage; 2], Unavailable> {
     let committee = Committee::start(members, "")?;
     std::thread::sleep(SETTLE);

@@ -1,4 +1,5 @@
-//! The idle cost of a booted node, with and without a k3s to probe, and the cost of watching its pods.
+//! Measures the CPU and memory that zeta-bft uses on an idle node: without k3s, while probing k3s, and while also
+//! watching pods.
 
 use super::kube::{Client, Kube, recorded_pod, subject};
 use super::lab::Unavailable;
@@ -21,7 +22,7 @@ const READ: &str = "for p in $(pgrep ^zeta-bft); do \
     cat /proc/$p/task/*/schedstat | awk -v c=$c -v m=$m '{t += $1} END {print c, m, t}'; \
   done";
 
-/// The total resource use of one subcommand's processes.
+/// The total resource use of all processes that run one zeta-bft subcommand, such as `agent`.
 #[derive(Clone, Copy, Default)]
 struct Cost {
     processes: u32,
@@ -43,7 +44,8 @@ fn read(node: &Node) -> BTreeMap<String, Cost> {
     costs
 }
 
-/// Measures each subcommand's CPU use during `time` (percent of one core) and its memory at the end.
+/// For each zeta-bft subcommand running on the node, measures CPU use over the period `time`, in percent of one core,
+/// and memory use at the end.
 fn watched(node: &Node, time: Duration) -> BTreeMap<String, (Cost, f64)> {
     let before = read(node);
     std::thread::sleep(time);
@@ -55,7 +57,7 @@ fn watched(node: &Node, time: Duration) -> BTreeMap<String, (Cost, f64)> {
     read(node).into_iter().map(|(name, cost)| (name.clone(), share(&name, cost))).collect()
 }
 
-/// Prints each subcommand's usage, and returns the total CPU (percent of a core) and memory (MiB).
+/// Prints the CPU and memory use of each kind of daemon. Returns the total CPU (percent of a core) and memory (MiB).
 fn total(what: &str, node: &Node) -> (f64, f64) {
     std::thread::sleep(SETTLE);
     let costs = watched(node, WINDOW);

@@ -11,7 +11,7 @@
 //! | `systemd` | time from a kill or hang to the new process, by stage | root on Debian |
 //! | `idle` | CPU and memory of 3 and 7 members under `up`, compared with serf | serf |
 //! | `fault` | CPU while a wrapper stays dead in observe mode | |
-//! | `scale` | repair time and memory of 3 and 7 members, and 16 members left alone | |
+//! | `scale` | repair time and memory of 3 and 7 members, and that 16 healthy members cause no repair | |
 //! | `extras` | the added idle cost of guard posts and the fleet layer | etcd |
 //! | `k3s` | the added idle cost of k3s probes | root on Debian |
 //! | `pods` | the cost of watching 250 and 2,500 pods, to the agents and the API server | root on Debian |

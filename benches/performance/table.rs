@@ -37,7 +37,7 @@ impl fmt::Display for Table {
     }
 }
 
-/// The value below which the fraction `part` of the values lie.
+/// The quantile of `values` at `part`, a fraction from 0 to 1. For example, 0.5 gives the median.
 pub fn quantile(values: impl IntoIterator<Item = f64>, part: f64) -> f64 {
     let mut values: Vec<f64> = values.into_iter().collect();
     values.sort_by(f64::total_cmp);

@@ -14,9 +14,10 @@ use zeta_bft::protocol::types::Incarnation;
 
 /// Timeout for detecting a fault.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Timeout for recovery.
+/// How long to wait for the node to be healthy again after an injected fault.
 const RECOVERY: Duration = Duration::from_secs(240);
-/// A suspicion this soon after recovery is not counted as false, since reports take time to spread.
+/// A report that a process is down does not count as a false alarm this soon after its recovery, because the news takes
+/// time to spread.
 const GRACE: Duration = Duration::from_secs(1);
 /// Like [`GRACE`], but for serf: suspecting a process this soon after it recovered is not counted as a false alarm. It
 /// is longer because serf's gossip is slower.

@@ -11,9 +11,9 @@
 //!
 //! | event | is a fault |
 //! |---|---|
-//! | kill a wrapper or an agent; stop a wrapper for good | yes: it must be restarted |
-//! | stop an agent for seconds, and let it go on | yes: it may be replaced |
-//! | stop a wrapper or an agent for at most 300 ms; give an agent the lowest priority for seconds; nothing at all | no |
+//! | kill a wrapper or an agent; suspend a wrapper for good | yes: it must be restarted |
+//! | suspend an agent for seconds, then resume it | yes: it may be replaced |
+//! | suspend a wrapper or an agent for at most 300 ms; give an agent the lowest priority for seconds; nothing at all | no |
 //!
 //! A *wrong action* is a repair of a process that had no fault. A *false suspicion* is an agent's DOWN verdict, or a
 //! serf member's `Suspect` log line, about a process that had no fault. Detection time ends when a new process runs

@@ -127,7 +127,8 @@ pub struct Starving {
 }
 
 impl Starving {
-    /// Returns false if this pressure needs `stress-ng` and `stress-ng` has exited.
+    /// Whether the load is still being applied. It is not if the load relies on `stress-ng` and that process has
+    /// exited.
     pub fn holds(&mut self) -> bool {
         self.stress.as_mut().is_none_or(|stress| stress.try_wait().is_ok_and(|ended| ended.is_none()))
     }

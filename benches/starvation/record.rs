@@ -1,4 +1,4 @@
-//! The results, as a table and as JSON.
+//! Formats the benchmark's results as a table and as JSON.
 
 use super::pressure::Pressure;
 use serde_json::{Value, json};
@@ -54,11 +54,11 @@ pub struct Sample {
     pub who: Who,
     pub fault: Fault,
     pub pressure: Pressure,
-    /// `None` if the fault was not detected within a minute.
+    /// How long detection took, or `None` if the fault was not detected within a minute.
     pub took: Option<Duration>,
 }
 
-/// A suspicion of a process that had no fault.
+/// A false alarm: a healthy process was reported as faulty.
 #[derive(Clone, Debug)]
 pub struct Suspicion {
     pub who: Who,
@@ -72,7 +72,7 @@ pub struct Record {
     pub deeds: usize,
     pub repairs: usize,
     pub samples: Vec<Sample>,
-    /// False suspicions.
+    /// The cases in which a healthy process was suspected of a fault.
     pub suspicions: Vec<Suspicion>,
     /// How often serf declared a healthy member failed.
     pub dead_by_mistake: usize,
@@ -100,7 +100,7 @@ impl Record {
         self.samples.iter().filter(|sample| (sample.who, sample.fault, sample.took) == (who, fault, None)).count()
     }
 
-    /// False suspicions per watched process and hour.
+    /// How often a healthy process was wrongly suspected, per watched process per hour.
     pub fn rate(&self, who: Who, under: Pressure) -> f64 {
         let hours = self.lasted.get(&under).copied().unwrap_or_default().as_secs_f64() / 3600.0;
         if hours > 0.0 { f64::from(self.suspected(who, under)) / hours / who.watched() } else { 0.0 }

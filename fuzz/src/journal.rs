@@ -14,7 +14,7 @@ use zeta_bft::wire::Proto;
 
 /// A known salt, so that the fuzzer can write valid records.
 const SALT: Salt = Salt::new(*b"a fuzzer's salt.");
-/// The salt after a compaction.
+/// The salt that the journal uses after a compaction.
 pub(crate) const OTHER_SALT: Salt = Salt::new(*b"salt after that.");
 /// Sizes of the file header and of a record header.
 const HEADERS: (usize, usize) = (36, 61);

@@ -149,7 +149,7 @@ fn journal_records() -> Vec<(u8, Vec<u8>)> {
     .collect()
 }
 
-/// A journal with two repairs, and its receipts.
+/// Returns the bytes of a journal that records two repairs, and the receipts of those repairs.
 fn repaired(compacted: bool) -> (Vec<u8>, Vec<Envelope>) {
     let (disk, mut journal) = empty();
     let mut receipts = Vec::new();
@@ -177,7 +177,7 @@ fn repaired(compacted: bool) -> (Vec<u8>, Vec<Envelope>) {
     (disk.bytes(), receipts)
 }
 
-/// Files that pass `verify`.
+/// Sample files that `zeta-bft verify` accepts.
 pub(crate) fn good_files() -> Vec<(&'static str, Vec<u8>)> {
     let (journal, receipts) = repaired(false);
     let mut shown = Receipts::default();

@@ -1,5 +1,5 @@
-//! Fuzzes the classification of a tick from its CLI's output and exit status, both by the CLI's own output parser and
-//! by the default fault patterns.
+//! Fuzzes how a tick is classified from its CLI's output and exit status. Covers both classifiers: our parser for that
+//! CLI, and the default fault patterns.
 
 use super::{Reader, is_plain};
 use std::sync::OnceLock;

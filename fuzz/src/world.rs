@@ -185,7 +185,7 @@ pub(crate) fn heartbeat(of: &str, seq: u64, health: u32) -> Heartbeat {
     }
 }
 
-/// The INTENT receipt for a restart of lior, with votes from `voters`.
+/// The start receipt (INTENT) for a restart of lior, with votes from `voters`.
 pub(crate) fn intent(head: JournalHead, round: u32, voters: &[&str]) -> Receipt {
     let episode = episode(round);
     Receipt {
@@ -217,7 +217,7 @@ pub(crate) fn intent(head: JournalHead, round: u32, voters: &[&str]) -> Receipt 
     }
 }
 
-/// The OUTCOME receipt for `intent`.
+/// Builds the end receipt (OUTCOME) of a successful repair from its start receipt, `intent`.
 pub(crate) fn outcome(intent: &Receipt, head: JournalHead) -> Receipt {
     Receipt {
         seq: head.seq + 1,

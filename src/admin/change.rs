@@ -1,10 +1,10 @@
-//! Changes a running node in one step: `mode`, `apply`, `member` and `rotate-key`.
+//! The commands that change a running node: `mode`, `apply`, `member` and `rotate-key`.
 //!
 //! 1. [`draft`] works out the new configuration, keys and roster in memory, and validates them.
 //! 2. [`plan`] compares them with what each daemon has loaded, and [`committee`] decides whether it is safe to begin.
-//! 3. [`transaction`] writes the files. It saves them in one record first, so that the next run can complete an
-//!    interrupted run.
-//! 4. [`rollout`] restarts the outdated daemons. It needs no record: a daemon that is up to date is skipped.
+//! 3. [`transaction`] writes the files. It first saves all their new contents in one recovery record, so that the next
+//!    run can complete an interrupted run.
+//! 4. [`rollout`] restarts the outdated daemons. It needs no recovery record: a daemon that is up to date is skipped.
 //!
 //! Repairs are not put on hold during a change, because ending that hold with `release --all` would also lift the
 //! operator's holds and reset budgets. No hold is needed: the committee never repairs a unit that has a pending restart

@@ -9,7 +9,8 @@ use zeta_bft_untrusted as untrusted;
 
 pub(crate) const SHARED_FAMILY_FIX: &str = "set `model` so that each member runs a different vendor's model";
 
-/// Each model family that several members run, with its warning.
+/// Finds the model families that more than one persona runs. Returns each family's name with a warning for the
+/// operator.
 pub(crate) fn shared_families(settings: &Settings) -> Vec<(String, String)> {
     let mut families = BTreeMap::<&str, BTreeMap<&PersonaId, Option<String>>>::new();
     for (id, persona) in &settings.personas {

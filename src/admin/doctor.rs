@@ -44,14 +44,14 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::v1::{HistoryEntry, QuorumView};
 use zeta_bft_status::problems::Problem;
 
-/// The reason for skipping the checks that apply only to an installed node.
+/// The message shown when a check is skipped because it applies only to an installed node.
 const INSTALLED_NODES_ONLY: &str = "not used by `zeta-bft up` or with --dir";
 const NO_SETTINGS: &str = "not checked, because the configuration could not be loaded";
 const POLKIT_UNIT: &str = "polkit.service";
 const NEED_ACCOUNTS: [Group; 3] = [Group::Users, Group::Rights, Group::Units];
 static NO_ACCOUNTS: Accounts = Accounts::none();
 
-/// The warden's responses, which the caller collects.
+/// The warden's responses to the queries that `doctor` needs. The caller of [`examine`] makes those queries.
 #[derive(Debug)]
 pub struct Asked {
     /// The committee's state, or why it could not be read.

@@ -53,7 +53,8 @@ pub(crate) struct Report {
     /// Each agent's latest k3s finding or unit probe result.
     #[serde(skip)]
     pub(crate) looks: Vec<LookView>,
-    /// The conditions, containerd and file systems of a k3s node, as the first agent in `looks` sees them.
+    /// For k3s: lines that describe the Node conditions, containerd's state and the file systems. They come from the
+    /// first agent in `looks`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) node_facts: Vec<String>,
 }

@@ -10,7 +10,8 @@ use zeta_bft_policy::types::SubjectName;
 use zeta_bft_root::policy::{self, Compiled, Kind, RootPolicy, Runbook, Step, Store, Subject};
 use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
 
-/// A policy store that compiles the configuration in this process.
+/// Creates the store for the policy that the root services use. This store builds the policy from the configuration
+/// files in the current process.
 pub(crate) fn store(paths: &Paths) -> Store {
     Store::new(paths.clone(), |paths| Ok(compile(paths)))
 }
@@ -64,7 +65,7 @@ pub(crate) fn of_policy(policy: &Policy, k3s_data: impl Fn(&SubjectName) -> Path
     RootPolicy { digest: policy.digest.to_string(), acts: policy.mode == Mode::Act, subjects, runbooks: Vec::new() }
 }
 
-/// Saves the last valid configuration, then the policy.
+/// Saves a copy of the last valid configuration, then the policy file that the executor reads.
 pub(crate) fn save(paths: &Paths) -> io::Result<()> {
     fallback::save_when_settled(paths)?;
     let compiled = store(paths).recompile()?;

@@ -32,7 +32,7 @@ use zeta_bft_net::keys::{self, KeyFileError};
 #[derive(Debug)]
 pub struct Initialised {
     pub settings: Settings,
-    /// The roster, epoch 1.
+    /// The node's first roster, whose epoch (version number) is 1.
     pub roster: Arc<Roster>,
     /// The files that did not exist before.
     pub written: Vec<PathBuf>,

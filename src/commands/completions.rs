@@ -1,4 +1,4 @@
-//! `zeta-bft completions`
+//! `zeta-bft completions`: prints a shell completion script.
 
 use super::ask::print;
 use crate::commands::error::Failure;

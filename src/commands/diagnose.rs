@@ -1,4 +1,4 @@
-//! `zeta-bft diagnose`
+//! `zeta-bft diagnose`: explains a failure from a log on standard input.
 
 use super::ask::{PATIENCE, block_on, print};
 use crate::admin::report;
@@ -66,10 +66,11 @@ struct Diagnosis<'a> {
     rule: &'a str,
     action: &'static str,
     page: bool,
-    /// Any recent k3s changes, followed by the rule's explanation and the log line.
+    /// The cause as shown to the operator: any recent changes to k3s, then the matching rule's explanation, then the
+    /// log line.
     cause: String,
     line: Option<String>,
-    /// The conditions that the diagnosis assumes for the given `--state`.
+    /// The facts that a log cannot show and the diagnosis assumes, such as probe results. They depend on `--state`.
     assumed: String,
 }
 

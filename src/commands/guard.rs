@@ -1,4 +1,4 @@
-//! `zeta-bft guard`
+//! `zeta-bft guard`: makes an existing service a subject of the committee.
 
 use crate::admin::guard::{self, Found};
 use crate::admin::setup::systemctl;

@@ -1,4 +1,4 @@
-//! `zeta-bft hand`
+//! `zeta-bft hand`: runs the executor.
 
 use super::daemon;
 use crate::admin::root_policy;

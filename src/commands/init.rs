@@ -1,4 +1,4 @@
-//! `zeta-bft init`
+//! `zeta-bft init`: creates this node's configuration, keys and roster, then starts the committee.
 
 use super::ask::{ask_overview, block_on, plain};
 use crate::admin::setup::outside::{self, RuleFile};

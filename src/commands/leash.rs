@@ -1,4 +1,4 @@
-//! `zeta-bft leash`: the hidden command that runs the parent-death guard of `up`.
+//! `zeta-bft leash`: a hidden command that runs another command, and kills it if `zeta-bft up` exits.
 
 use crate::admin::up::parent_guard::{self, End};
 use crate::commands::error::Failure;

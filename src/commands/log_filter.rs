@@ -1,4 +1,4 @@
-//! Reads `RUST_LOG`. A filter that names a module of an earlier release also matches that module at its present path.
+//! Reads `RUST_LOG`. If a module has moved since an earlier release, a filter that uses its old path still matches it.
 
 use tracing_subscriber::EnvFilter;
 

@@ -1,4 +1,4 @@
-//! `zeta-bft man`
+//! `zeta-bft man`: prints the man page.
 
 use super::ask::print;
 use crate::commands::error::Failure;

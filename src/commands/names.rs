@@ -105,7 +105,7 @@ impl Names {
         self.resolve(typed, code)
     }
 
-    /// The names that have `typed` as a spelling.
+    /// The names that the user may mean by `typed`: it is one of their accepted spellings, ignoring case.
     fn fitting(&self, typed: &str) -> Vec<&str> {
         let lower = typed.to_ascii_lowercase();
         let fitting = self.spellings.iter().filter(|(_, spellings)| spellings.contains(&lower));

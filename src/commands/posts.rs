@@ -1,4 +1,4 @@
-//! `zeta-bft posts`
+//! `zeta-bft posts`: shows which persona runs on each guard post.
 
 use super::names::Names;
 use crate::commands::error::Failure;

@@ -1,4 +1,4 @@
-//! `zeta-bft rung`
+//! `zeta-bft rung`: runs one repair step.
 
 use crate::admin::root_policy;
 use crate::commands::error::Failure;

@@ -1,4 +1,4 @@
-//! `zeta-bft save-config`
+//! `zeta-bft save-config`: saves a copy of the last valid configuration.
 
 use super::daemon;
 use crate::admin::root_policy;

@@ -1,4 +1,4 @@
-//! `zeta-bft status`
+//! `zeta-bft status`: shows what is wrong on this node, since when, and what to do.
 
 mod problems;
 mod since;

@@ -1,4 +1,4 @@
-//! `zeta-bft targets`
+//! `zeta-bft targets`: prints this node's metrics addresses as Prometheus targets.
 
 use super::ask::print;
 use crate::commands::error::Failure;

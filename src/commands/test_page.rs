@@ -9,7 +9,7 @@ use zeta_bft_net::grpc::client::connect_with;
 use zeta_bft_net::v1::page_service_client::PageServiceClient;
 use zeta_bft_net::v1::{PageResult, TestPageRequest};
 
-/// Extra time for the page unit to start, added to the longest configured limit.
+/// Time allowed for the page unit to start. It is added to the longest delivery timeout in `[page]`.
 const START_LIMIT: Duration = Duration::from_secs(45);
 /// How long to wait for the warden to answer a keep-alive ping. It is longer than usual, because a busy warden may
 /// answer late while it starts sending the test page to every destination.

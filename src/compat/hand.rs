@@ -4,7 +4,7 @@ pub use zeta_bft_root::executor::{ExecutorError, ExecutorError as HandError, pas
 
 use super::backend::systemd::SystemdBackend;
 
-/// Serves requests from the uid `warden` until `shutdown` completes.
+/// Serves repair requests until `shutdown` completes. `warden` is the uid that may send them.
 pub async fn run(
     backend: SystemdBackend,
     listener: tokio::net::UnixListener,

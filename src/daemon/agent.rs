@@ -105,7 +105,7 @@ pub enum AgentError {
 
 #[derive(Debug)]
 pub struct Agent<B> {
-    /// The persona that this agent votes for.
+    /// The persona that this agent belongs to.
     pub persona: PersonaId,
     /// The persona's long-lived signing key.
     pub key: SigningKey,

@@ -1,4 +1,4 @@
-//! Polling that leaves the CPU to the processes under test.
+//! Polls for a condition, with pauses so that the polling does not starve the processes under test of CPU.
 
 use std::time::Duration;
 use zeta_bft::clock;

@@ -1,4 +1,4 @@
-//! Limits how many tests run at once, however many threads the harness has.
+//! Limits how many tests run at once, however many threads the test runner has.
 #![allow(dead_code, reason = "not every target has tests that run alone")]
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};

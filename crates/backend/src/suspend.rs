@@ -14,7 +14,7 @@ pub struct SuspendWatch {
 }
 
 impl SuspendWatch {
-    /// Records the current clock offset as the baseline.
+    /// Records the current difference between `CLOCK_BOOTTIME` and `CLOCK_MONOTONIC`. A later suspend increases it.
     pub fn begin() -> Self {
         Self { offset: clock_offset() }
     }

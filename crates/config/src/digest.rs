@@ -48,7 +48,7 @@ struct Rung<'a> {
     operator: bool,
 }
 
-/// SHA-256 over the canonical JSON.
+/// The policy digest: the SHA-256 hash of these settings as canonical JSON.
 pub(super) fn of(
     subjects: &BTreeMap<SubjectName, SubjectPolicy>,
     node_per_day: u32,

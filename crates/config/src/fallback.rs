@@ -118,7 +118,8 @@ pub fn fault(paths: &Paths) -> Option<Fault> {
     Some(Fault { invalid, substitute })
 }
 
-/// Whether the last valid configuration is in use while the invalid files say `mode = "observe"`.
+/// Whether the configuration files are invalid but say `mode = "observe"`. The last valid configuration is then used
+/// with repairs turned off.
 pub fn forbids_repairs(paths: &Paths) -> bool {
     fault(paths).is_some_and(|fault| fault.substitute == Substitute::ObservingCopy)
 }

@@ -40,7 +40,7 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::users::Users;
 use zeta_bft_settings::toml_source::Source;
 
-/// All files, in merge order.
+/// All configuration files, in merge order.
 type Inputs = zeta_bft_settings::merged::Merged<fragments::Fragment>;
 
 /// Loads `node.toml` and `conf.d/*.toml`. If they are invalid and `paths` allows a [`fallback`], loads their last valid
@@ -64,7 +64,8 @@ pub fn check_syntax(sources: &[Source]) -> Result<(), ConfigError> {
     Inputs::new(sources.to_vec()).map(drop)
 }
 
-/// Reads `node.toml` and each file in `conf.d`, never the [`fallback`].
+/// Reads `node.toml` and each file in `conf.d`. Never uses the saved copy of the last valid configuration
+/// ([`fallback`]).
 pub fn sources(paths: &Paths) -> Result<Vec<Source>, ConfigError> {
     let mut files = vec![paths.node_toml()];
     files.extend(files::fragments_in(&paths.conf_d())?);

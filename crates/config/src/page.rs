@@ -1,4 +1,4 @@
-//! `[page]`: page destinations and their secret files.
+//! The `[page]` configuration table: where pages are sent, and the files that hold those destinations' secrets.
 
 pub use zeta_bft_backend::destination::{Destination, MAX_ALERTMANAGERS};
 
@@ -15,7 +15,7 @@ pub const SECRET: &str = "secret";
 
 #[derive(Clone, Debug, Default)]
 pub struct PageSettings {
-    /// Every HTTP destination, and the heartbeat.
+    /// The address of each HTTP page destination, and of the heartbeat monitor.
     pub addresses: BTreeMap<Destination, Address>,
     /// The time between requests to the heartbeat URL, which tell an external monitor that this node is alive. `None`
     /// if no such URL is configured.
@@ -29,7 +29,7 @@ pub struct PageSettings {
 }
 
 impl PageSettings {
-    /// The page destinations, excluding the heartbeat.
+    /// The destinations that receive pages. The heartbeat monitor is not one of them.
     pub fn destinations(&self) -> Vec<Destination> {
         let http = self.addresses.keys().copied().filter(|to| *to != Destination::Heartbeat);
         http.chain(self.command.as_ref().map(|_| Destination::Program)).collect()

@@ -1,11 +1,12 @@
 //! The node's polkit rule, for polkit 0.106 or newer.
 //!
 //! * The warden's user may start page units and nothing else. Repairs go through the executor instead, because any
-//!   D-Bus client can keep polkit busy. Such a delay is acceptable for a page, but not between a repair's final check
-//!   and its start.
+//!   D-Bus client can delay polkit's answers by keeping it busy. Such a delay is acceptable for a page, but not between
+//!   a repair's final check and its start.
 //! * For any other request the rule returns nothing, so other rules and polkit's defaults decide.
-//! * Excluding transient units takes two checks: systemd 252 passes no unit name; newer versions pass one, and mention
-//!   "transient" only in the human-readable message.
+//! * The rule must not allow transient units, whose command the caller chooses. Detecting them takes two checks. For a
+//!   transient unit, systemd 252 passes no unit name. Newer versions pass one, and mention "transient" only in the
+//!   human-readable message.
 
 use zeta_bft_host::users::WARDEN;
 

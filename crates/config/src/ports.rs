@@ -1,8 +1,8 @@
 //! Keeps each persona's default metrics ports stable when other personas are added or removed.
 //!
-//! A persona's ports are `metrics.agents` and `metrics.wrappers` plus its offset. The first roster's personas get their
-//! offsets in name order. `roster sign` saves the offsets beside the roster, and a new persona takes the lowest free
-//! one.
+//! Each persona has an offset, which is added to the base ports in `metrics.agents` and `metrics.wrappers`. The first
+//! roster's personas get their offsets in name order. `roster sign` saves the offsets beside the roster, and a new
+//! persona takes the lowest free one.
 
 use super::{ConfigError, roster};
 use std::collections::{BTreeMap, BTreeSet};

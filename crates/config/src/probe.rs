@@ -27,7 +27,7 @@ pub enum Target {
     /// Connects, writes the text in `send` and checks the reply against `expect`. If `expect` is empty, the probe
     /// passes without waiting for a reply.
     Tcp { address: SocketAddr, send: String, expect: String },
-    /// `argv[0]` is an absolute path.
+    /// Runs a command. `argv[0]` is an absolute path.
     Exec { argv: Vec<String> },
 }
 

@@ -44,9 +44,9 @@ pub struct Settings {
     pub runbooks: Vec<RunbookSettings>,
     pub page: PageSettings,
     pub status_page: StatusPageSettings,
-    /// `None` without `[fleet]`.
+    /// The fleet layer's settings. `None` if the configuration has no `[fleet]` table.
     pub fleet: Option<FleetSettings>,
-    /// `None` without `[posts]`.
+    /// The guard post settings, or `None` if the configuration has no `[posts]` table.
     pub posts: Option<PostsConfig>,
     /// The warden's metrics address. Port 0 means any free port.
     pub warden_metrics: SocketAddr,

@@ -12,15 +12,15 @@ use zeta_bft_settings::toml_source::Place;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{left} = {} must {relation} {right} = {}: {why}", humantime::format_duration(*.left_is), humantime::format_duration(*.right_is))]
 pub struct TimingError {
-    /// A key in `[policy]`.
+    /// The `[policy]` key on the left side of the comparison that failed.
     pub left: String,
     pub left_is: Duration,
-    /// The required relation, such as "not exceed".
+    /// How `left` must compare with `right`, as worded in the error message, such as "not exceed".
     pub relation: &'static str,
     /// The key or limit that `left` is compared with.
     pub right: String,
     pub right_is: Duration,
-    /// Why the relation is required.
+    /// Why the two durations must satisfy `relation`.
     pub why: &'static str,
 }
 

@@ -12,7 +12,8 @@ use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
 
-/// How long the operator has to run `apply` before the edit is reported.
+/// After a configuration edit, how long the operator has to run `zeta-bft apply` before the edit is reported as not
+/// applied.
 const GRACE: Duration = Duration::from_secs(60);
 
 /// Reports a configuration edit that has gone unapplied for at least [`GRACE`], that is, the policy on disk differs
@@ -37,7 +38,7 @@ pub(crate) fn problem(node: &Node, now: Duration) -> Option<Problem> {
     )
 }
 
-/// The digest of the policy on disk. It is cached until the next edit, because the warden asks for it every second.
+/// The digest of the policy on disk. It is cached until the next edit, because the warden asks for it repeatedly.
 fn digest_on_disk(paths: &Paths, edited: Duration) -> Option<Digest> {
     static LAST: Mutex<Option<(PathBuf, Duration, Option<Digest>)>> = Mutex::new(None);
     let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);

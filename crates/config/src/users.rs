@@ -4,8 +4,8 @@
 //!   any user, unless its subject sets `user` or `uid`.
 //! * Names are resolved to uids once, when the configuration is loaded.
 //! * A process with the same uid as a wrapper or an agent could kill it, read its key or impersonate it. So neither may
-//!   share its uid with root, the warden, the page unit or another subject. `allow_shared_uid` lifts this rule, and
-//!   isolation is then shown as off.
+//!   share its uid with root, the warden, the page unit or another subject. `allow_shared_uid` lifts this rule, and the
+//!   node's status then shows isolation as off.
 //! * With `--dir` everything runs as one user, and no names are resolved.
 
 use super::ConfigError;

@@ -34,7 +34,7 @@ pub mod v1 {
 /// The encoded descriptors of all .proto files, for gRPC server reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-/// The maximum number of attestations in a heartbeat.
+/// The maximum number of attestations (verdicts on subjects) in a heartbeat.
 pub const MAX_ATTESTATIONS: usize = 64;
 /// The maximum number of votes or sessions in a certificate, and of members in a roster.
 pub const MAX_GUARDIANS: usize = 16;

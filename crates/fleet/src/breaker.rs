@@ -8,10 +8,12 @@ use std::collections::BTreeMap;
 
 /// The breaker trips when more than this percentage of the enrolled nodes fail.
 const PERCENT: usize = 20;
-/// The fewest failing nodes that trip the breaker, so that one failure in a small fleet never does.
+/// The minimum number of failing nodes that trips the circuit breaker. Without it, a single failure would trip the
+/// breaker in a small fleet.
 const AT_LEAST: usize = 2;
 
-/// The failing nodes, each with the start time of its failure, which identifies that failure.
+/// Maps each failing node to the time at which its failure began. The time distinguishes a new failure from one that
+/// was already acknowledged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failures(pub BTreeMap<String, u64>);
 

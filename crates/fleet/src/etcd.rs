@@ -1,7 +1,8 @@
 //! A small etcd client: transactions, and the calls for access control, health and membership.
 //!
-//! The `etcd-client` crate runs a system `protoc` in its build script, so the calls are declared in `proto/etcd` instead.
-//! There are no watches and no leases: callers read the current state, so compaction cannot make them miss anything.
+//! The `etcd-client` crate runs a system `protoc` in its build script, so the calls are declared in `proto/etcd`
+//! instead. There are no watches and no leases: callers read the current state, so etcd's compaction of old revisions
+//! cannot make them miss anything.
 
 pub mod access;
 mod client;

@@ -100,7 +100,7 @@ pub fn list_serial(paths: &FleetPaths, settings: &FleetSettings) -> u64 {
     signed_list(paths, settings).map_or_else(|| installed_serial(paths), |list| list.serial)
 }
 
-/// The root-owned enrolment file, with any newer signed list applied.
+/// The fleet's enrolled nodes. Reads the root-owned enrolment file, then applies the signed node list if that is newer.
 pub fn listed(paths: &FleetPaths, settings: &FleetSettings) -> Result<Enrolment, IdentityError> {
     let local = read_enrolment(paths)?;
     let Some(list) = signed_list(paths, settings).filter(|list| list.serial > installed_serial(paths)) else {

@@ -1,5 +1,5 @@
-//! The fleet layer: nodes share their status through etcd, and take turns to restart k3s by holding a repair slot.
-//! docs/fleet.md describes it for operators.
+//! The fleet layer: nodes share their status through etcd, and take turns to restart k3s by holding a repair slot (a
+//! lock in etcd). docs/fleet.md describes it for operators.
 //!
 //! These modules hold the rules, and use no I/O or clocks:
 //!

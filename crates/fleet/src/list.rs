@@ -1,8 +1,10 @@
-//! The node list that the fleet's CA signs and etcd distributes: a line with the signature in hex, then the signed JSON.
+//! The list of the fleet's nodes, signed by the fleet's CA and distributed through etcd. It is stored as one line with
+//! the signature in hex, followed by the signed JSON.
 //!
-//! 1. A node adopts a list only if its serial is higher than that of the list it has, so etcd cannot roll one back.
-//! 2. The root-owned file of enrolled nodes records the serial of the list that it was written from. Only a list with a
-//!    higher serial overrides it.
+//! 1. A node adopts a list only if its serial (version number) is higher than that of the list it has, so etcd cannot
+//!    roll one back.
+//! 2. Each node also has a root-owned file of enrolled nodes. That file records the serial of the list that it was
+//!    written from. Only a list with a higher serial overrides it.
 //! 3. A newer list overrides the file for every name that it lists or has removed. Other lines of the file still count.
 
 use super::enrolment::{Enrolment, EnrolmentError};
@@ -12,7 +14,7 @@ use std::collections::BTreeSet;
 /// The domain separator for node-list signatures. The same CA key signs certificates, but one signature cannot pass for
 /// the other: a list's signed bytes start with this string's length, and a certificate's with the DER tag 0x30.
 pub(crate) const DOMAIN: &[u8] = b"zeta-bft/v1/fleet-list";
-/// The prefix of the comment line in which the enrolment file records its node list's serial.
+/// Starts a comment line in the file of enrolled nodes. The rest of the line is the [`NodeList`]'s serial number.
 const SERIAL_COMMENT: &str = "# node list ";
 
 /// The fleet's nodes and etcd endpoints, as signed by the fleet's CA. Later versions may add fields.
@@ -38,12 +40,12 @@ pub struct Applied {
 }
 
 impl NodeList {
-    /// The file of enrolled nodes that `fleet join` installs.
+    /// Formats this list as the file of enrolled nodes that `fleet join` installs.
     pub fn to_file(&self) -> String {
         format!("{SERIAL_COMMENT}{}\n{}", self.serial, self.nodes)
     }
 
-    /// Returns the enrolment `local`, updated with this list.
+    /// Returns the locally enrolled nodes (`local`), with this list's removals and additions applied.
     pub fn applied_to(&self, mut local: Enrolment) -> Result<Enrolment, EnrolmentError> {
         local.0.retain(|name, _| !self.removed.contains(name));
         local.0.extend(Enrolment::parse(&self.nodes)?.0);

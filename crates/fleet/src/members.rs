@@ -1,4 +1,4 @@
-//! The health of etcd's members, and which changes of membership keep its quorum.
+//! Reports the health of etcd's members, and checks whether etcd would keep its quorum after a change of membership.
 
 use serde::Serialize;
 use zeta_bft_core::protocol::evidence::closed_set;
@@ -12,7 +12,7 @@ pub const ALARM_ADVICE: &str = "See \"etcd's alarms\" in docs/fleet.md.";
 pub struct EtcdHealth {
     /// One entry for each etcd endpoint.
     pub members: Vec<MemberHealth>,
-    /// `None` if no member answered the alarm query.
+    /// etcd's active alarms, or `None` if no member answered the alarm query.
     pub alarms: Option<Vec<Alarm>>,
 }
 

@@ -51,7 +51,7 @@ impl FleetPaths {
         }
     }
 
-    /// The warden's copy of the fleet hold.
+    /// The file in which the warden keeps its copy of the fleet-wide hold on repairs.
     pub fn warden_hold(&self) -> PathBuf {
         self.0.state().join("warden/fleet-hold")
     }

@@ -1,4 +1,4 @@
-//! `[fleet]`: the etcd through which nodes share repair slots and status.
+//! The `[fleet]` settings: the etcd cluster through which nodes share their status and take turns to restart k3s.
 
 use crate::slot::Group;
 use crate::status::MAX_INTERVAL_MS;

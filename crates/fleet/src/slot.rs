@@ -1,13 +1,14 @@
 //! Repair slots limit how many nodes restart k3s at once: a node must hold a slot to restart. This module is one node's
 //! state machine.
 //!
-//! A slot is a key in etcd without a lease. Every round starts from the current state of the warden and etcd, so a
-//! write with an unknown outcome needs no special case: if it commits, a later round finds it.
+//! A slot is a key in etcd without a lease. The state machine runs in a loop, and each pass starts from the current
+//! state of the warden and etcd. So a write with an unknown outcome needs no special case: if it commits, a later pass
+//! finds it.
 //!
-//! 1. A grant (the warden's short-lived permission to restart) follows only a successful compare-and-swap of the slot.
-//!    That gives the key a new revision, so a release that is still in flight can no longer match it.
-//! 2. A slot is in use from the start of the restart (its INTENT record) until the repair is aborted or a quorum sees
-//!    k3s healthy. Only the operator can free it earlier.
+//! 1. The warden gets a grant, a short-lived permission to restart, only after a successful compare-and-swap of the
+//!    slot. That gives the key a new revision, so a release that is still in flight can no longer match it.
+//! 2. A slot is in use from the restart's start receipt (INTENT) until the repair is aborted or a quorum sees k3s
+//!    healthy. Only the operator can free it earlier.
 //! 3. A slot is released only if the warden reports, after every grant has expired, that the slot is not in use.
 //! 4. A node that is restarting without a slot (after an etcd restore or `fleet override`) takes one as soon as it can.
 
@@ -21,7 +22,7 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::gate::{GRANT_LIFE, GateStatus, Grant};
 
 closed_set!(
-    /// A group of nodes that share one set of repair slots.
+    /// A group of nodes that take turns to restart k3s, by sharing one set of locks (repair slots).
     #[derive(Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
     Group {
@@ -55,15 +56,16 @@ impl fmt::Display for SlotId {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub node: String,
-    /// The node's status key, so that two machines with one name do not release each other's slots.
+    /// The public key for the node's signed status. It tells apart two machines with the same name, so that they do not
+    /// release each other's slots.
     pub key: String,
     pub episode: String,
-    /// A random id that stays the same from taking the slot until releasing it.
+    /// A random ID for this claim on a repair slot. It stays the same until the node releases the slot.
     pub id: u64,
     pub since_ms: u64,
 }
 
-/// A slot that is taken, as read from etcd.
+/// A repair slot (a permission to restart k3s) that a node has taken, as read from etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
     pub slot: SlotId,
@@ -126,7 +128,7 @@ pub struct Round<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     Nothing,
-    /// The node needs a slot, but all slots are taken.
+    /// The node needs a repair slot to restart k3s, but all of the fleet's slots are taken.
     Wait,
     /// Take the slot by writing `claim` with a compare-and-swap. `replaces` is the slot's expected content, or `None`
     /// if the slot must be free.

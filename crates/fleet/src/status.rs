@@ -41,11 +41,11 @@ pub struct Status {
     pub version: String,
     pub health: NodeHealth,
     pub mode: String,
-    /// `None` without `[posts]`.
+    /// How many of the node's guard posts are staffed. `None` if `[posts]` is not configured.
     pub posts: Option<Posts>,
     pub k3s: Option<K3s>,
     pub last_repair: Option<Repair>,
-    /// The serial of the fleet hold or release that the node's warden has saved to disk.
+    /// The serial number of the latest change to the fleet-wide hold that this node's warden has saved to disk.
     pub hold_serial: u64,
     /// A description of the node's problem, or of the first if there are several.
     pub note: Option<String>,
@@ -83,7 +83,7 @@ pub struct Repair {
     pub at: String,
 }
 
-/// Why a status is ignored.
+/// Why the status that a node published is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unverified {
     #[error("it is not enrolled on this node")]

@@ -1,7 +1,7 @@
-//! A fleet-wide switch: the hold, or the circuit breaker.
+//! A fleet-wide on/off switch, stored in etcd. There are two: the operator's hold and the circuit breaker.
 //!
-//! Turning a switch off writes a record too, and every record has a higher serial than the one before. A node can
-//! therefore tell whether the operator released a hold or etcd lost it.
+//! Turning a switch off writes a new record instead of deleting the old one, and every record has a higher serial
+//! number than the one before. A node can therefore tell whether the operator released a hold or etcd lost it.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct Switch {
     pub serial: u64,
     pub on: bool,
-    /// The node on which the switch was set.
+    /// The node from which this fleet hold or circuit breaker was switched on or off.
     pub by: String,
     pub reason: String,
     pub at_ms: u64,

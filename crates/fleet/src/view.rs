@@ -1,4 +1,5 @@
-//! The fleet view. Its JSON form is the output of `zeta-bft fleet --json`: fields may be added, never renamed.
+//! The state of the whole fleet, as `zeta-bft fleet` shows it. `--json` prints these types, so fields may be added but
+//! never renamed.
 
 pub mod table;
 pub mod trouble;
@@ -15,7 +16,7 @@ use std::collections::BTreeMap;
 use zeta_bft_host::clock;
 use zeta_bft_status::rfc3339_ms;
 
-/// How many of the latest unlocks are shown.
+/// How many recent uses of `zeta-bft fleet unlock` are shown.
 const UNLOCKS: usize = 5;
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -23,7 +24,7 @@ pub struct FleetView {
     pub cluster: String,
     pub status: NodeHealth,
     pub nodes: Vec<NodeView>,
-    /// Only the slots that are held.
+    /// The repair slots that nodes hold now. Free slots are left out.
     pub slots: Vec<SlotView>,
     pub hold: Option<SwitchView>,
     pub breaker: Option<SwitchView>,
@@ -59,7 +60,7 @@ pub struct NodeView {
 pub struct SlotView {
     pub slot: String,
     pub group: Group,
-    /// `None` if the slot's value is unreadable.
+    /// The node that holds the slot. `None` if the slot's value in etcd is unreadable.
     pub node: Option<String>,
     pub episode: Option<String>,
     pub since: Option<String>,

@@ -3,7 +3,7 @@
 use super::pattern::{Pattern, Rule};
 use zeta_bft_core::protocol::evidence::Reason;
 
-/// The default prompt for a CLI that has no standard prompt of its own for unattended runs.
+/// The default prompt for a tick. Claude Code uses `<<autonomous-loop>>` instead.
 pub(super) const HEALTH_PROMPT: &str =
     "Check the health of this node and its k3s cluster. Report any problem and its likely cause in a few lines.";
 

@@ -30,7 +30,8 @@ pub struct Capture {
     pub(super) quota_reset: Option<u64>,
     pub(super) usage: Option<Usage>,
     pub(super) work: Work,
-    /// The answer as JSON, if the CLI was given a schema and reports it apart from the text.
+    /// The model's answer as JSON. Set only if the CLI was given a JSON schema and reports this answer separately from
+    /// its text.
     pub(super) structured_answer: Option<String>,
     /// The latest error event. Cleared when the model produces more output.
     pub(super) pending_error: Option<CliError>,

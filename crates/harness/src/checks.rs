@@ -90,7 +90,7 @@ enum ReasonWord {
     DiskFull,
 }
 
-/// Checks the persona `name`, whose table starts at `header`.
+/// Validates the configuration of persona `name`, whose TOML table starts at `header`.
 pub fn persona(
     keys: &Merged<PersonaKeys<'_>>,
     name: &str,

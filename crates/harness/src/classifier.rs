@@ -8,8 +8,8 @@
 //! 4. a documented exit code;
 //! 5. the CLI's final error text: HTTP status and error type, then wording.
 //!
-//! A failure with no external cause is BROKEN. Other commands are judged by exit status and by patterns over their last
-//! lines, unless their output is recognisably that of the vendor's CLI.
+//! A failure with no external cause is BROKEN. A command that is not a known CLI is judged by its exit status and by
+//! patterns over its last lines. But if its output is recognisably from the vendor's CLI, the list above applies.
 
 use super::adapter::{Adapter, Layout};
 use super::capture::Capture;
@@ -68,7 +68,8 @@ pub fn classify(tick: Outcome<'_>, patterns: &[FaultPattern], now: &Zoned) -> Re
 }
 
 impl<'a> Classifier<'a> {
-    /// Chooses the adapter by `harness`, else by the program name in `command`, else by `vendor`.
+    /// Creates a classifier for one CLI's output. The CLI is identified by `harness`, else by the program name in
+    /// `command`, else by `vendor`.
     pub fn new(harness: Option<Harness>, command: &[String], vendor: &str, patterns: &'a [FaultPattern]) -> Self {
         let cli = harness.or_else(|| Harness::of_command(command));
         let adapter = cli.or_else(|| Harness::of_vendor(vendor)).map(Harness::adapter);
@@ -334,13 +335,13 @@ fn without_events(adapter: &Adapter, tick: Outcome<'_>) -> Report {
     Report { error_line: Some(format!("exited with status 0 but printed text instead of JSON: {line}")), ..hollow() }
 }
 
-/// The line to show for an error that has an outside cause.
+/// Picks the line to show the operator for an error caused outside the CLI, such as an exhausted quota.
 fn explanation(adapter: &Adapter, error: &CliError) -> Option<String> {
     let mut candidates = error.text.lines().filter(|_| error.unmarked).map(CliError::new);
     candidates.find(|line| cause::of(adapter, line).is_some()).as_ref().unwrap_or(error).line()
 }
 
-/// Judges a CLI that exited 0 with no error, no success result and no event from the model.
+/// Classifies a tick whose CLI exited 0 but reported neither an error, nor success, nor any event from the model.
 fn clean_exit(adapter: &Adapter, event: Option<&Event>, tick: Outcome<'_>) -> Report {
     if event.is_none() && (!tick.stdout.lines().is_empty() || error_text::has_transcript(adapter, tick.stderr)) {
         let error = sandbox_error_in_transcript(adapter, tick);
@@ -383,7 +384,7 @@ fn unexplained(ended: Ended) -> Reading {
     }
 }
 
-/// Applies the first pattern that matches a line of the tick's stderr or of `stdout`.
+/// Reports an ENVIRONMENT fault for the first pattern that matches a line in `stdout` or in the tick's stderr.
 fn match_patterns<'a>(
     patterns: impl Iterator<Item = &'a FaultPattern>,
     tick: Outcome<'_>,

@@ -1,4 +1,4 @@
-//! One data file per CLI.
+//! What zeta-bft knows about each vendor's CLI, in one module per CLI.
 
 pub(super) mod agy;
 pub(super) mod claude;

@@ -9,7 +9,8 @@ use zeta_bft_core::protocol::evidence::Reason;
 /// Some CLIs print an error to stdout in place of an answer. Output with more lines than this is never taken for such
 /// an error.
 const MAX_STDOUT_ERROR_LINES: usize = 4;
-/// How many final lines are read when no line is marked as an error.
+/// If no line looks like the start of an error message, this many lines from the end of the output are taken as the
+/// error.
 const UNMARKED_LINES: usize = 8;
 
 /// Matches the first line of an error message. Any indented lines after it belong to the same message.

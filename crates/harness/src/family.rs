@@ -33,7 +33,7 @@ pub fn selected_model(argv: &[String]) -> Option<&str> {
 }
 
 impl Harness {
-    /// The vendor whose models the CLI runs if none is selected.
+    /// The vendor of the model that this CLI uses by default.
     #[doc(hidden)]
     pub fn default_family(self) -> &'static str {
         // Kiro is Amazon's CLI, but counts as Anthropic: its default model setting, "Auto", picks from a list of mostly

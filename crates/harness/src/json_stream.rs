@@ -12,7 +12,7 @@ const MAX_STRING: usize = 4 * 1024;
 const MAX_MEMBER: usize = 16 * 1024;
 /// Deepest nesting kept. It is below the recursion limit of `serde_json`.
 const MAX_DEPTH: usize = 32;
-/// An object that exceeds this size even after truncation is dropped.
+/// The most bytes kept of one top-level object. If it is still larger after its members are truncated, it is dropped.
 const MAX_OBJECT: usize = 128 * 1024;
 
 pub(super) enum Item {

@@ -36,7 +36,7 @@ impl Pattern {
     }
 }
 
-/// A built-in error wording and its meaning.
+/// A built-in pattern for a CLI's error message, and the failure reason that a match indicates.
 #[derive(Debug)]
 pub(super) struct Rule {
     pub reason: Reason,

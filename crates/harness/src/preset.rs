@@ -60,7 +60,7 @@ pub struct Invocation<'a> {
     pub model: Option<&'a str>,
     pub prompt: Option<&'a str>,
     pub permissions: Permissions,
-    /// Inserted before the prompt.
+    /// Extra command-line arguments, inserted before the prompt.
     pub extra_args: &'a [String],
 }
 
@@ -192,7 +192,7 @@ impl Harness {
         !self.has_grant(argv, |_| true)
     }
 
-    /// Whether `argv` has a flag that grants more than file edits.
+    /// Whether `argv` has a flag that permits the CLI to do more than edit files.
     #[doc(hidden)]
     pub fn grants_shell(self, argv: &[String]) -> bool {
         self.has_grant(argv, |grant| !self.adapter().edit.is_some_and(|edit| edit.contains(&grant)))

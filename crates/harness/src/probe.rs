@@ -1,6 +1,6 @@
-//! The version probe, which tells a damaged CLI from an unreachable vendor. The vendors' CLIs retry silently for
-//! minutes when their API is down, so a tick that timed out is an ENVIRONMENT fault if the probe shows that the CLI
-//! still starts.
+//! The version probe checks that a CLI still starts, to distinguish a damaged CLI from an unreachable vendor. When a
+//! vendor's API is down, its CLI retries silently for minutes. So if a tick times out but the probe succeeds, the fault
+//! is classed as ENVIRONMENT.
 
 use super::outcome::{Ended, Outcome, Reading};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};

@@ -107,7 +107,8 @@ fn schema(question: &Question) -> String {
         .to_string()
 }
 
-/// The options of a tick that select the model and its endpoint, each as a flag and its value.
+/// The options that select the model and its endpoint, as flag and value pairs. They are taken from `tick`, the command
+/// line of a normal tick.
 fn model_options(cli: Harness, tick: &[String]) -> Vec<[&str; 2]> {
     let words: Vec<_> = tick.iter().skip(1).map(String::as_str).take_while(|word| *word != "--").collect();
     let options =

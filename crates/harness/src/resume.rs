@@ -1,8 +1,8 @@
 //! Parses the time at which a vendor accepts requests again. Examples: `resets 3am (Europe/Berlin)`,
 //! `try again in 2 hours 5 minutes`, `retry-after: 30`, `reset at 1719500000`, `until 2026-01-05T10:30:00Z`.
 //!
-//! * A time of day means its next occurrence, in the zone that the text names, or else in that of `now`. An unknown zone
-//!   gives no time rather than a wrong one.
+//! * A time of day means its next occurrence, in the zone that the text names, or else in the zone of the `now`
+//!   argument. If the named zone is unknown, no time is returned.
 //! * A time within the last minute is treated as now. An earlier time, or one more than [`FURTHEST`] ahead, is ignored.
 
 use super::pattern::Pattern;
@@ -39,7 +39,7 @@ static TIME: Pattern =
     Pattern::new(r"(?u)^(?:(\d{1,2})(?::(\d{2}))?(?::\d{2})?[ ]?([ap])\.?m\b\.?|(\d{1,2}):(\d{2})(?::\d{2})?(?:\b|$))");
 static ZONE: Pattern = Pattern::new(r"(?u-i)^[ ]*(?:\(([A-Za-z_]+(?:/[A-Za-z_+-]+)*)\)|((?-i:[A-Z]{2,5})|Z)\b)");
 
-/// The time at which an error line says that requests can resume, in Unix seconds.
+/// Parses from an error line the time at which the vendor will accept requests again, in Unix seconds.
 pub fn resume_at(line: &str, now: &Zoned) -> Option<u64> {
     CUE.regex().captures_iter(line).take(8).find_map(|cue| {
         let rest = &line[cue.get(0)?.end()..];

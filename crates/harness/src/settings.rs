@@ -61,7 +61,7 @@ pub struct ProgressSettings {
     pub stalled_after: u32,
 }
 
-/// Limits per UTC day.
+/// Limits on the number and cost of ticks per UTC day.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Limits {
     pub ticks: Option<u32>,

@@ -67,7 +67,7 @@ pub(super) static ACCOUNT: &[Rule] = rules![
     Auth: r"\b(credentials?|api[ _-]?key|oauth|log ?in|sign ?in|subscription|(access|refresh) token)\b|authenticat",
 ];
 
-/// Wordings that any program may print when it fails.
+/// Patterns for error messages that any program may print when it fails.
 pub(super) static GENERIC: &[Rule] = rules![
     DiskFull: r"\bno space left on device\b|\benospc\b|\bdisk quota exceeded\b|\b(os )?error 28\b",
     Quota: r"\b(usage|rate|quota|token|request|spending)[ _-]limit( has been| was| is)? (reached|exceeded|hit)\b",

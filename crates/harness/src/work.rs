@@ -1,14 +1,13 @@
 //! Decides whether a tick that reported success did any work.
 //!
-//! A failed tool call counts as work, and so does an answer without tool calls. The patterns for failed calls are
-//! ASCII-only to keep their compiled form small, because even good ticks often contain a failed call and so compile
-//! them.
+//! A failed tool call counts as work, and so does an answer without tool calls. Even good ticks often contain a failed
+//! call, so most wrappers end up compiling the regexes for failed calls. Those regexes are ASCII-only to save memory.
 
 use super::activity::{Activity, Summary};
 use super::adapter::Format;
 use super::pattern::Pattern;
 
-/// A streamed answer stops growing at this many bytes.
+/// The size limit, in bytes, for a model's answer that is assembled from streamed pieces.
 const MAX_ANSWER: usize = 4096;
 /// Only this many bytes of a failed tool's output are read.
 const MAX_TOOL_ERROR: usize = 400;
@@ -20,7 +19,7 @@ static NOT_STARTED: Pattern = Pattern::new(concat!(
     r"|thread '[ -~]*panicked at [ -~]*linux-sandbox/|landlocksandboxexecutablenotprovided",
     r"|spawn [!-~]*\b(?:ba|z)?sh e[a-z]+\b)[ -~]*)",
 ));
-/// A sandbox's own error, quoted anywhere in a text.
+/// Matches an error message from a CLI's sandbox (bubblewrap or Landlock) anywhere in a text.
 static QUOTED_SANDBOX_ERROR: Pattern = Pattern::new(concat!(
     r"\b(bwrap: (?:loopback: |no permissions|setting up [ug]id map|creating new namespace|failed to|can't|execvp)[ -_a-~]*",
     r"|error running landlock: [ -_a-~]*)",
@@ -39,7 +38,7 @@ pub(super) enum Shortfall<'a> {
     ModelNotRun(&'a str),
     /// There was no message and no tool call.
     NoOutput,
-    /// The turn was cut short for this stop reason.
+    /// The model's turn was cut short. Holds the stop reason that the CLI reported.
     Stopped(&'a str),
     /// No tool ran, because of this sandbox or shell error.
     ToolsNotStarted(&'a str),
@@ -47,7 +46,7 @@ pub(super) enum Shortfall<'a> {
     Denied(&'a str),
 }
 
-/// The evidence of work in a tick's events.
+/// Signs in a tick's output that the model did some work, such as its messages and tool calls.
 #[derive(Debug, Default)]
 pub(super) struct Work {
     /// The first part of the text of the model's last message.
@@ -80,7 +79,7 @@ struct Tools {
 
 #[derive(Debug, Default)]
 struct LastResult {
-    /// Whether the result has an answer field, a stop reason or a count.
+    /// Whether the CLI's result event includes an answer, a stop reason, or a count of turns or output tokens.
     has_details: bool,
     model_not_run: bool,
     has_output_tokens: bool,
@@ -88,7 +87,7 @@ struct LastResult {
 }
 
 impl Work {
-    /// Records an event that is not a result.
+    /// Records the activities in one event of the CLI's output. The final result event is handled separately.
     pub fn record(&mut self, activities: Vec<Activity<'_>>) {
         self.streamed = true;
         for activity in activities {
@@ -156,7 +155,7 @@ impl Work {
         &self.answer
     }
 
-    /// Grows whenever the model says or does something.
+    /// A counter that increases whenever the model produces output or takes an action.
     pub fn model_events(&self) -> u64 {
         self.model_events
     }
@@ -165,7 +164,7 @@ impl Work {
         self.streamed.then_some(self.tools.calls).max(self.tools.reported_calls)
     }
 
-    /// Why the tick does not count as work, or `None` if it does.
+    /// Why the tick is judged to have done no work, for example because the model never ran. `None` if it did work.
     pub fn shortfall(&self, format: Format) -> Option<Shortfall<'_>> {
         let Self { tools, result, .. } = self;
         if result.model_not_run && self.model_events == 0 {

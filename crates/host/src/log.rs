@@ -17,7 +17,7 @@ use tracing_subscriber::{Layer, Registry};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
-    /// Journal entries if standard error is the journal, otherwise text.
+    /// Native journald entries if standard error is connected to journald, otherwise text.
     #[default]
     Auto,
     Text,

@@ -146,13 +146,13 @@ impl Node {
         Self { root: PathBuf::from("/"), root_uid: 0, owner_overrides: BTreeMap::new() }
     }
 
-    /// Treats `root` as `/`, and this process's user as root.
+    /// Treats the directory `root` as `/`, and this process's user as the superuser.
     pub fn below(root: &Path) -> Self {
         let root_uid = rustix::process::geteuid().as_raw();
         Self { root: root.to_owned(), root_uid, owner_overrides: BTreeMap::new() }
     }
 
-    /// Reports `path` as owned by this user and group.
+    /// Pretends that `uid` and `gid` own `path`. The file itself is not changed.
     #[must_use]
     pub fn owned(mut self, path: &str, uid: u32, gid: u32) -> Self {
         self.owner_overrides.insert(path.into(), (uid, gid));

@@ -126,7 +126,7 @@ impl Paths {
     pub fn roster(&self) -> PathBuf {
         self.config.join("roster")
     }
-    /// The roster of an earlier epoch.
+    /// The file that keeps an earlier roster. `epoch` is that roster's version number.
     pub fn roster_of(&self, epoch: u64) -> PathBuf {
         self.config.join(format!("roster.{epoch}"))
     }
@@ -208,7 +208,8 @@ impl Paths {
     pub fn metrics_address(&self, daemon: &str) -> PathBuf {
         self.run.join(daemon).join("metrics")
     }
-    /// The output of a repair step that systemd runs for the warden.
+    /// The file that holds the output of a repair step that runs in its own systemd unit. `instance` is that unit's
+    /// instance name.
     pub fn rung_output(&self, instance: &str) -> PathBuf {
         self.run.join("rung").join(instance)
     }
@@ -216,7 +217,7 @@ impl Paths {
     pub fn hand_socket(&self) -> PathBuf {
         self.run.join("hand.sock")
     }
-    /// The collector's latest sample of a subject.
+    /// The file that holds the collector's latest sample of a subject.
     pub fn lookout(&self, subject: &SubjectName) -> PathBuf {
         // Replacing `/` with `@` cannot cause a collision, because subject names never contain `@`.
         self.run.join("lookout").join(format!("{}.json", subject.as_str().replace('/', "@")))

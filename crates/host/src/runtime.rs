@@ -1,4 +1,4 @@
-//! A daemon's runtime, its stop signals, and its pause after a failed start.
+//! Helpers for daemons: the async runtime, the stop signals, and the pause after a failed start.
 
 use crate::{clock, service_manager};
 use sd_notify::NotifyState;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use zeta_bft_policy::types::Timestamp;
 
-/// Time between the attempts of a daemon that cannot start.
+/// How often a daemon that fails to start tries again.
 const NEXT_TRY: Duration = Duration::from_secs(10);
 /// How long an exiting daemon waits for threads that read or write a file.
 const LAST_FILES: Duration = Duration::from_secs(1);

@@ -51,7 +51,7 @@ impl Login {
 pub enum Users {
     /// This machine's name service.
     OfThisMachine,
-    /// A fixed table.
+    /// A fixed table of accounts, by user name.
     Only(BTreeMap<String, Account>),
 }
 

@@ -33,7 +33,7 @@ impl Segment {
         Some(Self { last, path })
     }
 
-    /// Whether the segment is named after the record `head`.
+    /// Whether `head` is this segment's last record, according to the segment's file name.
     pub fn ends_at(&self, head: JournalHead) -> bool {
         self.path.ends_with(file_name(head))
     }
@@ -102,7 +102,7 @@ impl Archive {
         Ok(chain)
     }
 
-    /// Removes links to the live journal, left by a compaction that did not finish.
+    /// Removes archive entries that are hard links to the live journal. An interrupted compaction leaves them behind.
     fn remove_unfinished(&self) -> io::Result<()> {
         let identity = |path: &Path| fs::symlink_metadata(path).map(|file| (file.dev(), file.ino()));
         let live = identity(&self.journal)?;

@@ -32,7 +32,7 @@ pub struct Scan {
 }
 
 impl Scan {
-    /// The position and hash of the last valid record.
+    /// The sequence number and hash of the last valid record.
     pub fn head(&self) -> JournalHead {
         self.records.last().map_or_else(JournalHead::default, |last| JournalHead { seq: last.seq, hash: last.hash })
     }
@@ -95,7 +95,7 @@ pub(super) enum Witness {
     None,
     /// The record with this number was written after the unreadable one was synced.
     Record(u64),
-    /// The search gave up, because too many places look like the start of a record.
+    /// The search for a later record gave up, because too many offsets look like the start of one.
     TooMany,
 }
 

@@ -10,8 +10,8 @@
 //! the salt, a random secret stored in the file header.
 //!
 //! * `previous` is the [`chain_hash`] of the preceding record, so records cannot be removed, inserted or reordered.
-//!   Compaction flags the records that it copies. Before them it writes the old file's last position and hash, signed,
-//!   which links the old and new chains.
+//!   Compaction flags the records that it copies. Before them it writes the signed sequence number and hash of the old
+//!   file's last record, which links the old and new chains.
 //! * Only [`Journal::create`] creates a file, atomically. One process holds it at a time ([`JournalError::InUse`]).
 //! * [`Journal::sync`] returns once all earlier records are on disk. A failed write or sync poisons the journal: every
 //!   later call fails, nothing is retried, and the process must exit.
@@ -115,7 +115,7 @@ pub struct Damage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredRecord {
     pub seq: u64,
-    /// Chain hash of the previous record.
+    /// The previous record's `hash`, which covers all records up to that one.
     pub previous: Digest,
     /// Chain hash up to and including this record.
     pub hash: Digest,
@@ -199,7 +199,7 @@ impl<D: Disk> Journal<D> {
         Ok(Self { disk, salt, head, end, len, durable: 0, low_on_space: false, damage: None, poison: None })
     }
 
-    /// As [`Journal::open`], on any disk.
+    /// Like [`Journal::open`], but for any implementation of [`Disk`].
     pub fn open_on(mut disk: D) -> Result<Opened<D>, JournalError> {
         let len = disk.size().map_err(io("measure"))?;
         if len > MAX_FILE {
@@ -231,7 +231,7 @@ impl<D: Disk> Journal<D> {
         Ok(Opened { damage: journal.damage.clone(), journal, records: scan.records, erased })
     }
 
-    /// The position and hash of the last appended record, which may not be synced yet.
+    /// The sequence number and hash of the last appended record, which may not be synced yet.
     pub fn head(&self) -> JournalHead {
         self.head
     }

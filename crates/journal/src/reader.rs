@@ -1,4 +1,4 @@
-//! Reads a journal file one record at a time, in constant memory and without the warden's lock.
+//! Reads a journal file one record at a time, in constant memory. It does not take the file lock that the warden holds.
 
 use super::layout::{
     FILE_HEADER, LARGEST_RECORD, RECORD_HEADER, check_file_header, damage_reason, durable_witness, read_record,
@@ -39,7 +39,7 @@ impl<R: Read + Seek> Reader<R> {
         (self.salt, self.head, self.finished, self.torn_bytes) = (None, None, false, 0);
     }
 
-    /// The position and hash of the last record returned.
+    /// The sequence number and hash of the last record returned.
     pub fn head(&self) -> JournalHead {
         self.head.unwrap_or_default()
     }

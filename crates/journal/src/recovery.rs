@@ -3,9 +3,10 @@
 //! * Receipts and compaction records must be signed by this node's warden, with its current key or an earlier key that
 //!   a roster in the journal lists. Compaction therefore keeps every roster.
 //! * An unreadable or misplaced record counts as damage. The records before it are recovered and the rest are ignored.
-//!   The warden then starts with all repairs paused (rule S10).
-//! * A repair's INTENT record counts as unfinished until an OUTCOME or ABORT record refers to it.
-//! * A release ends only the hold with the same scope. Releasing the node-wide hold leaves per-subject holds in place.
+//!   The warden then starts with all repairs paused (rule S10 in docs/protocol.md).
+//! * A repair counts as unfinished until an end receipt (OUTCOME or ABORT) refers to its start receipt (INTENT).
+//! * The operator's `release` command ends only the hold with the same scope. Releasing the node-wide hold leaves
+//!   per-subject holds in place.
 //! * The operator's `readmit` command ends a persona's quarantine.
 
 use super::{Damage, Disk, Journal, JournalError, Salt, StoredRecord};

@@ -16,7 +16,7 @@ use super::JournalError;
 use std::fmt;
 use zeta_bft_core::protocol::types::Digest;
 
-/// Length of the mark, the prefix of the salt that starts each record.
+/// How many leading bytes of the salt are written at the start of each record, to mark it.
 pub(super) const MARK_LEN: usize = 8;
 /// Length of a checksum, in bytes.
 pub(super) const CHECKSUM_LEN: usize = 8;

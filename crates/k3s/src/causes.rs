@@ -97,7 +97,7 @@ fn entries() -> &'static [Entry] {
     &CAUSES.get_or_init(|| toml::from_str(include_str!("causes.toml")).expect("a test reads the causes")).cause
 }
 
-/// Frees the patterns that were compiled during a fault.
+/// Frees the regexes that were compiled on demand to explain a fault.
 pub(crate) fn release_patterns() {
     for pattern in CAUSES.get().into_iter().flat_map(|file| &file.cause).flat_map(Entry::patterns) {
         pattern.release();

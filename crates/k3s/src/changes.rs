@@ -1,8 +1,8 @@
 //! Finds what changed since k3s was last stable, and tells the operator how to undo the changes.
 //!
-//! The collector publishes a [`Fingerprint`] of what k3s runs with. Each agent keeps the last stable one in its state
-//! directory ([`record`]) and compares the two. For a saved log, the k3s runs within that log are compared instead
-//! (`log::changes`).
+//! The collector publishes a [`Fingerprint`] of k3s's binary and configuration. Each agent keeps the last stable one in
+//! its state directory ([`record`]) and compares the two. For a saved log, the k3s runs within that log are compared
+//! instead (`log::changes`).
 //!
 //! Changes are only shown to the operator: no diagnosis rule reads them. A value that is unknown on either side is not
 //! a change.

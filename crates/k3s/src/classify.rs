@@ -2,8 +2,8 @@
 //!
 //! The steps, in order. A *run* is one invocation of k3s, and its *fatal line* is the log line that explains its exit.
 //! 1. A sample is classified as unknown unless it belongs to the run that systemd reports.
-//! 2. If the operator stopped the unit, only OPERATOR rules are tried. If k3s has exited, `frozen` rules are skipped:
-//!    they mark the host as unreliable, which affects only probe results.
+//! 2. If the operator stopped the unit, only OPERATOR rules are tried. `frozen` rules detect a host on which probe
+//!    results are unreliable. They are skipped if k3s has exited, because an exit is known without probes.
 //! 3. The first matching rule wins. If it would repair k3s, the first matching `veto` rule overrides it.
 //! 4. A rule that requests a repair or depends on probes is [`Withheld`] unless its evidence is complete:
 //!    * CRASH needs systemd's report of the exit and a sample taken after it, which carries the fatal line. Any rule
@@ -14,7 +14,7 @@
 //!    A withheld finding is UNKNOWN and does not page.
 //! 5. The fatal line of an earlier run never causes a vote, because its cause may have been fixed.
 //! 6. If a fault returns after its repair step was tried, the fault class is unchanged, but the finding pages instead
-//!    of acting. A repeated fatal line alone stops only restarts; other steps are still requested.
+//!    of acting. If a fatal line merely repeats, restarts are no longer requested, but other steps are.
 //! 7. If a restart did not renew a certificate but k3s has no other fault, k3s counts as healthy. The finding pages,
 //!    and other faults are still repaired.
 //! 8. An error line that is not a fatal line may select a rule that pages or vetoes, but never causes an action.
@@ -50,13 +50,13 @@ pub enum Withheld {
     OtherRun,
     /// The sample predates the exit, so it lacks the last error line.
     TooOld,
-    /// systemd does not report an exit.
+    /// The matching rule is for a crash, but systemd does not report one.
     NotEnded,
     /// The unit is neither running nor starting.
     NotRunning,
     /// The sample is incomplete, for this reason.
     Doubt(String),
-    /// Another systemd job is queued for the unit.
+    /// systemd already has a job queued for the unit.
     JobPending,
     /// k3s is still within its start-up grace period.
     Grace {
@@ -68,7 +68,7 @@ pub enum Withheld {
     FewLooks {
         /// Consecutive failed samples so far.
         seen: u32,
-        /// The number required.
+        /// How many consecutive samples must fail.
         wanted: u32,
     },
     /// The fault returned after a restart.
@@ -116,7 +116,7 @@ pub struct Finding {
     pub says: String,
     /// The observations that matched the rule.
     pub detail: String,
-    /// Set if the rule matched but is not acted on.
+    /// The reason, if the rule matched but is not acted on.
     pub withheld: Option<Withheld>,
     /// The cause that the repair step should remove, if known.
     lasting: Option<Cause>,
@@ -198,7 +198,7 @@ impl fmt::Display for Finding {
 #[derive(Clone, Copy, Debug)]
 pub struct Unit<'a> {
     pub state: &'a UnitState,
-    /// When the unit entered its current activity.
+    /// When the unit entered its current activity state, such as active or failed.
     pub since: Timestamp,
     /// How to interpret exit status 0.
     pub exit_zero: ExitZero,
@@ -216,7 +216,7 @@ pub struct Judge {
     needs_mounts: bool,
 }
 
-/// A matching rule, before the checks that can withhold it.
+/// A rule that matches the sample. Its finding may still be withheld if later checks find the evidence incomplete.
 struct Matched<'a> {
     row: &'a Row,
     /// Whether the rule applies only after the grace period and several consecutive failed samples.

@@ -16,9 +16,9 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 
 const QUERY_INTERVAL: Duration = Duration::from_mins(5);
-/// How long an answer stays valid.
+/// How long the clock status from `timedate1` stays valid.
 const MAX_AGE: Duration = Duration::from_mins(12);
-/// Time limit of a query, which may have to start the service.
+/// The time limit of one query. It includes the time that systemd may need to start `timedate1`.
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// Queries the clock status periodically in the background.

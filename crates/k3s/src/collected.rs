@@ -48,7 +48,7 @@ pub struct RootFacts {
     /// The invocation of k3s whose lines were searched in systemd's journal. `None` if k3s was never seen running or
     /// there was no search.
     pub run: Option<SeenRun>,
-    /// Whether the journal could be read.
+    /// Whether systemd's journal could be read.
     pub journal: bool,
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct RootDetails {
     pub(crate) unseen: Vec<String>,
 }
 
-/// Why a report is rejected.
+/// Why a report from the collector is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum Disbelief {
     #[error("the collector has published nothing; see `systemctl status zeta-bft-lookout`")]
@@ -115,7 +115,7 @@ struct Published {
     subject: String,
     /// The kernel's boot id, in hexadecimal.
     boot: String,
-    /// `CLOCK_BOOTTIME`, in nanoseconds.
+    /// When the sample was taken, in nanoseconds of `CLOCK_BOOTTIME`.
     taken_at: u64,
     run: Option<PublishedRun>,
     journal: bool,
@@ -175,7 +175,7 @@ pub fn publish(
 /// a newer collector, reject unknown fields in the report itself.
 #[derive(Serialize, Deserialize)]
 struct PublishedDetails {
-    /// `CLOCK_BOOTTIME`, in nanoseconds.
+    /// When the details were collected, in nanoseconds of `CLOCK_BOOTTIME`.
     taken_at: u64,
     details: RootDetails,
 }
@@ -201,7 +201,8 @@ pub struct CollectedFile {
 }
 
 impl CollectedFile {
-    /// `path` comes from [`zeta_bft_host::paths::Paths::lookout`].
+    /// Creates a reader for the collector's report on `subject`. [`zeta_bft_host::paths::Paths::lookout`] gives its
+    /// `path`.
     pub fn new(path: PathBuf, subject: SubjectName) -> Self {
         Self { path, subject, owner: 0 }
     }

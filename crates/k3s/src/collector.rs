@@ -6,9 +6,9 @@
 //! * It classifies nothing, takes no requests, and writes only its report.
 //! * k3s's files are checked every [`LOOK_EVERY`]. If a disk hangs, their state is reported as unknown and the
 //!   collector continues.
-//! * The journal is searched for a fatal line whenever k3s starts or exits. The first search runs at once, because
-//!   agents are about to classify the exit. Two more follow, because journald can lag. A failed query is retried with
-//!   backoff.
+//! * systemd's journal is searched for a fatal line whenever k3s starts or exits. The first search runs at once,
+//!   because agents are about to classify the exit. Two more follow, because journald can lag. A failed query is
+//!   retried with backoff.
 //! * k3s can start and exit between two checks. To catch that while k3s is down, the collector searches whenever any
 //!   unit starts or exits, and takes k3s's last invocation id from systemd's own log messages.
 //! * The collector also follows the error lines in the journal or in k3s's `--log` file, and reads k3s's configuration
@@ -43,7 +43,7 @@ use zeta_bft_host::rate::Sparing;
 pub const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Minimum time between checks for whether k3s has started or exited.
 const RUN_CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// The time limit for a file check, and for a journal query.
+/// The time limit for one check of k3s's files, and for one query of the systemd journal.
 const LIMIT: Duration = Duration::from_secs(2);
 /// While a unit runs, systemd keeps a symbolic link `invocation:UNIT` in this directory. The link's target is the
 /// unit's invocation id.
@@ -98,7 +98,7 @@ struct Watch {
     files: Worker<FileCheck, FileFacts>,
     journal: Journal,
     details: DetailsWatch,
-    /// The time limit for a file check, and for a journal query.
+    /// The time limit for one check of k3s's files, and for one query of the systemd journal.
     limit: Duration,
     schedule: Schedule,
     seen: Seen,
@@ -112,7 +112,7 @@ struct Seen {
     at: Timestamp,
     /// The facts to publish, without the error of the last journal query. The method [`Self::facts`] adds that error.
     facts: RootFacts,
-    /// The error of the last journal query.
+    /// Why the last query of systemd's journal failed, if it did.
     no_journal: Option<String>,
 }
 

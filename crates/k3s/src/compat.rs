@@ -58,7 +58,8 @@ impl Observer {
         Self::start(settings, None, None)
     }
 
-    /// An observer that gets files and the fatal line from the collector.
+    /// Creates an observer that relies on the collector for facts about k3s's files and for the error with which k3s
+    /// exited.
     pub fn with_lookout(settings: K3sSettings, lookout: CollectedFile) -> Result<Self, SettingsError> {
         Self::start(settings, Some(lookout), None)
     }
@@ -70,7 +71,8 @@ impl Observer {
 }
 
 impl CollectedFile {
-    /// As [`Self::believed`], but a rejected report gives empty facts with the reason in `unseen`.
+    /// Like [`Self::believed`], but never fails. If the collector's report is rejected, returns empty facts with the
+    /// reason in `files.unseen`.
     pub fn read(&self, now: Timestamp) -> RootFacts {
         let rejected = |error| RootFacts { files: FileFacts::unavailable(self.why(&error)), ..RootFacts::default() };
         self.believed(now).unwrap_or_else(rejected)
@@ -126,7 +128,7 @@ impl History {
     }
 }
 
-/// The inputs that conditions are evaluated against.
+/// The facts that the conditions of k3s rules are evaluated against.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts<'a> {
     pub look: &'a Look,
@@ -165,7 +167,7 @@ impl<'a> Facts<'a> {
         self.convert(|facts| facts.is_well())
     }
 
-    /// The fatal line that applies now.
+    /// The last fatal line that k3s logged, if it can explain the unit's current state.
     pub fn fatal(&self) -> Option<&'a str> {
         self.last_words.filter(|_| self.convert(|facts| facts.fatal().is_some())).map(|fatal| &*fatal.line)
     }

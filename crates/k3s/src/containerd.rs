@@ -1,7 +1,7 @@
 //! The state of the containerd that k3s starts, and a scanner that finds failures in its log.
 //!
 //! Damage to containerd's database shows in one of two ways. With a damaged header, containerd runs without its CRI
-//! service, and k3s waits for ever. With damaged pages, containerd panics, and k3s exits with it.
+//! service, and k3s waits for ever. With damaged database pages, containerd panics, and k3s exits with it.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -86,7 +86,7 @@ const DAMAGED_HEADER: [&str; 4] = ["invalid database", "checksum error", "versio
 enum Panic {
     #[default]
     Outside,
-    /// Before the stack of the goroutine that panicked.
+    /// In the panic message, before the stack trace of the goroutine that panicked.
     Message,
     /// In the panicking goroutine's stack, where all frames so far belong to Go's runtime.
     Top,
@@ -113,7 +113,7 @@ fn is_start(line: &str) -> bool {
     message(line, "info").is_some_and(|message| message.starts_with("starting containerd\""))
 }
 
-/// Whether this is the error with which containerd exits, and not k3s's report of that exit.
+/// Whether `line` is containerd's own fatal error. k3s's report of containerd's exit status or signal does not count.
 fn is_exit(line: &str) -> bool {
     line.strip_prefix("containerd: ").is_some_and(|why| !why.starts_with("exit status") && !why.starts_with("signal"))
 }

@@ -17,7 +17,7 @@ const STABLE: Duration = Duration::from_secs(10 * 60);
 const COMPACTION_OVERDUE: Duration = Duration::from_secs(15 * 60);
 
 impl Detected {
-    /// Whether the condition needs the grace period and several consecutive samples.
+    /// Whether the condition counts only after the grace period, and only if several consecutive samples show it.
     pub(super) const fn is_soft(self) -> bool {
         matches!(
             self,

@@ -1,7 +1,7 @@
 //! Runs the production rules on a saved log, for `zeta-bft diagnose k3s`.
 //!
-//! A log contains no probe results, so each [`State`] implies fixed results. Disks, clock and certificates are assumed
-//! to be fine.
+//! A log contains no probe results, so the caller names the [`State`] that k3s was in, and each state implies fixed
+//! results. Disks, clock and certificates are assumed to be fine.
 
 use super::classify::{Finding, Judge, Unit};
 use super::containerd::{self, Runtime};
@@ -46,7 +46,7 @@ impl State {
     }
 }
 
-/// The finding for a k3s that is in `state` and logged `runs`, oldest first.
+/// Diagnoses k3s from its `state` and its log. `runs` holds the log of each invocation, oldest first.
 pub fn diagnose(config: &K3sConfig, state: State, runs: &[Run]) -> Finding {
     let none = Run::default();
     let last = runs.last().unwrap_or(&none);

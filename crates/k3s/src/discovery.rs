@@ -54,9 +54,9 @@ pub struct Setup {
     /// `disable-kube-proxy` from its server, not from local files.
     pub kube_proxy: Option<SocketAddr>,
     pub data_dir: PathBuf,
-    /// `None` if there is no kubelet or the name is unknown.
+    /// The name of this node's Kubernetes Node object. `None` if there is no kubelet or the name is unknown.
     pub node_name: Option<String>,
-    /// The value of `--log`.
+    /// The log file named by k3s's `--log` option.
     #[serde(skip)]
     pub log_file: Option<PathBuf>,
     #[serde(skip)]
@@ -181,7 +181,7 @@ fn node_name(root: Root<'_>, flags: &Flags) -> Option<String> {
 }
 
 impl Setup {
-    /// The role that `node.toml` should name.
+    /// The k3s role to configure in `node.toml`.
     pub const fn role(&self) -> Role {
         if self.server { Role::Server } else { Role::Agent }
     }

@@ -1,7 +1,7 @@
 //! Sends HTTP probes to one port. Reuses one connection, and limits each response's time and size.
 //!
-//! * Requests share one connection. If it stays busy, a temporary second one is opened, so one hanging path does not
-//!   hide the others.
+//! * Requests share one connection. If it stays busy, a temporary second one is opened, so a request that hangs does
+//!   not block the probes of other URL paths.
 //! * The time limit runs from getting a connection to the last byte. An HTTP status that arrives in time is used even
 //!   if the body is incomplete.
 //! * A connection closed by the server is replaced at once and is not a fault. A connection is not reused after

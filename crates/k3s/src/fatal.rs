@@ -4,10 +4,10 @@
 //! the output to [`last_fatal`]. Only journald's own fields (`_…`) decide which process wrote a line. The text is untrusted,
 //! and secrets are masked before it is truncated.
 //!
-//! A line is fatal only if nothing follows it but stack traces and up to [`AFTERWORDS`] log records. If more follows,
-//! k3s was only quoting: it logs some HTTP responses line by line, and a response can start with `panic: `. A process
-//! can also be killed just after such a quotation, so the fatal line is ignored if systemd reports a kill
-//! ([`super::Observer`]).
+//! A line that looks fatal counts only if nothing follows it but stack traces and up to [`AFTERWORDS`] log records. If
+//! more follows, k3s kept running, so the line was only quoted text. For example, k3s logs some HTTP responses line by
+//! line, and a response can start with `panic: `. A process can also be killed just after such a quotation, so the
+//! fatal line is ignored if systemd reports a kill ([`super::Observer`]).
 //!
 //! Since late 2025, k3s shuts down cleanly when a component fails. It logs the cause once, as an error, and more output
 //! follows. That error line also counts as fatal ([`ENDS_IN_ORDER`]). If one process logs it twice, it is treated as a
@@ -41,7 +41,7 @@ const ENDS_IN_ORDER: &str = r#"level=error msg="Shutdown request received: "#;
 const MAX_SHUTDOWN_MICROS: u64 = 60_000_000;
 /// Maximum size of a journald entry, in bytes. Longer entries are skipped.
 const ENTRY_MAX: usize = 64 * 1024;
-/// Maximum bytes of the journal that are read, newest first.
+/// Maximum bytes to read from systemd's journal, starting with the newest entries.
 const READ_MAX: u64 = 32 * 1024 * 1024;
 
 /// The log line that explains why k3s exited.
@@ -325,7 +325,7 @@ mod tests {
 
     const NO_ROUTE: &str = r#"time="2026-01-02T03:04:05Z" level=error msg="Shutdown request received: \"failed to start networking: no default route found\"""#;
 
-    /// An orderly shutdown that takes `seconds`, with one log line per second.
+    /// The journal entries of an orderly k3s shutdown that takes `seconds`, with one log line per second.
     fn in_order(seconds: u64) -> String {
         let said = |second: u64, message: &str| said_at(second * 1_000_000, 7, "k3s.service", NOW, &message.into());
         let parts = (1..=seconds).rev().map(|second| said(100 + second, r#"time="x" level=info msg="Shutting down""#));

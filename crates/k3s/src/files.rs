@@ -1,4 +1,5 @@
-//! Checks the file systems: free space, certificates and empty keys. Every function here can block on a disk.
+//! Checks free disk space, reads k3s's certificates, and looks for zero-length key files. Every function here can block
+//! on a disk.
 //!
 //! Anything that an unprivileged caller cannot read is listed in [`FileFacts::unseen`], and does not count as a fault.
 

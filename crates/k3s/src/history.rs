@@ -8,9 +8,9 @@
 //!   exited ([`History::applicable_fatal`]).
 //! * A fatal line is recognised by its [`signature`]. It counts as repeated if another run logged the same signature.
 //! * A repair step counts as tried only when its effect is seen, because a hold, another repair or a missing vote may
-//!   have prevented a requested step. Empty files count as moved once they are gone. A planned restart counts once k3s
-//!   starts a new run without having failed. The agent cannot tell whether the first run that it sees began with a
-//!   planned restart ([`History::has_found`]).
+//!   have prevented a requested step. A step that moves empty files aside counts once those files are gone. A planned
+//!   restart counts once k3s starts a new run without having failed. The agent cannot tell whether the first run that
+//!   it sees began with a planned restart ([`History::has_found`]).
 //! * Fatal lines and tried steps are forgotten once k3s has been healthy for [`FORGET`]. A restart for an expiring
 //!   certificate is not forgotten, so one certificate never causes two restarts.
 
@@ -32,7 +32,7 @@ pub const FORGET: Duration = Duration::from_secs(30 * 60);
 pub(super) const CRASH_LOOP: usize = 5;
 /// Maximum number of remembered [`Cause`]s.
 const MAX_CAUSES: usize = 16;
-/// Maximum length of a signature, in characters.
+/// Maximum length of a log line's normalised form (see [`signature`]), in characters.
 const MAX_SIGNATURE: usize = 200;
 
 /// Consecutive samples that showed the same fault class, with no restart of k3s in between.
@@ -82,17 +82,17 @@ impl Repeated {
     }
 }
 
-/// A condition that a repair step should remove.
+/// The cause of a k3s fault, which a repair step is expected to remove.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
-    /// A certificate expires.
+    /// A certificate has expired or is close to expiry.
     Ends {
         /// The certificate's file, or the port that presented it.
         place: String,
         /// The expiry, in Unix seconds.
         not_after: u64,
     },
-    /// These files are empty.
+    /// These k3s files are empty, so the repair is to move them aside.
     Empty(Vec<PathBuf>),
 }
 
@@ -150,7 +150,8 @@ impl History {
         (self.streak, self.before) = (Streak::default(), Streak::default());
     }
 
-    /// The sample's fatal line, if it applies to the sampled invocation of k3s.
+    /// The sample's fatal log line, if it is still relevant. A line from an earlier invocation of k3s is relevant only
+    /// while the sampled invocation is younger than `FORGET` and has not yet been healthy.
     pub(crate) fn applicable_fatal<'a>(&self, sample: &'a Sample) -> Option<&'a Fatal> {
         let (fatal, run) = (sample.fatal.as_ref()?, sample.run?);
         let of_before = || self.well_in != Some(run) && sample.age.is_some_and(|age| age < FORGET);
@@ -220,7 +221,7 @@ impl History {
             }
     }
 
-    /// Counts a crash that only systemd's restart counter shows.
+    /// Counts a crash that no sample saw, but that raised systemd's restart counter.
     pub(crate) fn count_restarts(&mut self, unit: &UnitState, at: Timestamp) {
         self.crashes.note_counter(unit.incarnation, unit.restarts, at);
     }
@@ -284,13 +285,13 @@ impl History {
 pub struct Noted<'a> {
     /// Whether k3s is healthy.
     pub well: bool,
-    /// The fault class to count towards consecutive failures, if any.
+    /// The class of the fault that this sample shows, if the sample counts towards the run of consecutive failures.
     pub unwell: Option<FaultClass>,
     /// Whether systemd reports that k3s exited.
     pub ended: bool,
-    /// The cause that the requested repair step should remove.
+    /// If a repair step is requested, the cause of the fault that the step should fix.
     pub asked: Option<&'a Cause>,
-    /// A cause that its repair step failed to remove.
+    /// The cause of a fault, if it persists after the repair step that should have removed it.
     pub in_vain: Option<&'a Cause>,
 }
 

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 /// only a few lines are read. But any local user can open tens of thousands of them, and the wanted one may be the
 /// last, so the limit is high.
 const TABLE_MAX: u64 = 16 * 1024 * 1024;
-/// `TCP_LISTEN`, as the table prints it.
+/// The code for the `TCP_LISTEN` state in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
 
 /// The owner of a listening socket.
@@ -27,7 +27,7 @@ pub(super) enum Owner {
     Stranger(u32),
     /// The owner is unknown, because the socket table has too many listeners to search.
     Crowded,
-    /// The tables could not be read, or list no such socket.
+    /// The kernel's socket tables could not be read, or do not list the socket.
     Unknown(String),
 }
 
@@ -48,7 +48,7 @@ impl Listeners {
         Self { uid, net: "/proc/self/net".into(), turn: Arc::new(Semaphore::new(1)) }
     }
 
-    /// The owner of the listener at a loopback address.
+    /// Checks which user owns the socket that listens at this loopback address.
     pub(super) async fn owner(&self, address: SocketAddr) -> Owner {
         let turn = Arc::clone(&self.turn).acquire_owned().await.expect("the semaphore is never closed");
         let net = self.net.clone();

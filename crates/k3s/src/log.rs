@@ -3,7 +3,8 @@
 //! k3s mostly fails without a fatal line: it retries forever at info or error level, or exits after a klog `E` line. A [`Tally`]
 //! reads a run's log, oldest line first and in constant memory, and keeps each distinct error with its count and age.
 //!
-//! Pods can influence this text. It may explain a fault, page or veto a restart, but never causes an action.
+//! Pods can influence this text. It may therefore explain a fault, trigger a page or prevent a restart, but it never
+//! causes a repair.
 
 mod changes;
 pub mod input;
@@ -27,7 +28,7 @@ const MAX_LINE: usize = 4096;
 const RECURRING: u32 = 3;
 /// How long an error that is not recurring still counts as current ([`ErrorLine::is_current`]).
 const RECENT: Duration = Duration::from_secs(60);
-/// How long a recurring error stays current after its last occurrence.
+/// How long after its last occurrence a recurring error still counts as ongoing ([`ErrorLine::is_current`]).
 const WINDOW: Duration = Duration::from_secs(300);
 /// An error line is taken as the reason for an exit only if at most this many log records follow it, all within
 /// [`EXIT_DELAY`].
@@ -80,7 +81,7 @@ struct Seen {
     severity: Severity,
     count: u32,
     at: Duration,
-    /// Orders lines that have the same timestamp.
+    /// The line's number in reading order, used to order lines that have the same timestamp.
     position: u64,
 }
 
@@ -91,7 +92,7 @@ struct Candidate {
     at: Duration,
     pid: Option<u32>,
     records_after: usize,
-    /// When the same process last logged a record.
+    /// When the process that logged `line` last logged any record.
     last_record: Duration,
 }
 

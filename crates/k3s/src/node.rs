@@ -1,10 +1,10 @@
-//! The conditions of this node's Node object, and the warnings that follow from them.
+//! Reads the conditions of this node's Kubernetes Node object, and derives warnings from them.
 
 use serde::Deserialize;
 use zeta_bft_status::warnings::Warning;
 use zeta_bft_untrusted as untrusted;
 
-/// Maximum number of conditions that are kept besides Ready.
+/// The maximum number of Kubernetes node conditions that are kept, not counting `Ready`.
 const MAX_CONDITIONS: usize = 32;
 const DISK_PRESSURE: &str = "DiskPressure";
 const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";

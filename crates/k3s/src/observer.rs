@@ -1,12 +1,13 @@
-//! Takes one sample ([`Sample`]): files first, then all ports at once, within [`K3sSettings::longest_look`].
+//! Takes one [`Sample`] of k3s. It reads files first, then probes all ports at once, within
+//! [`K3sSettings::longest_look`].
 //!
 //! * The unit's invocation id is read before and after the sample. If k3s restarted in between, the sample is unusable.
 //! * Files are read on a separate thread, because a disk can hang. On a timeout the sample omits the files and uses the
 //!   CA that was read last. No second thread is started while the first is stuck.
 //! * Facts that only root can read come from the collector's report, if there is a collector. If the report lags behind
 //!   a start or exit of k3s, it is read again. If it still lags, [`Observer::is_behind`] is true.
-//! * If k3s was killed, the observer does not wait for a fatal line, because the last log line may only quote a pod's
-//!   response.
+//! * If a signal killed k3s, it logged no fatal line, so the observer does not wait for one. A last line that looks
+//!   fatal is ignored, because it may only quote a pod's response.
 //! * Other nodes are probed only after a sample that was unhealthy or showed a certificate near expiry, because a
 //!   repair then depends on their health. Healthy nodes do not probe each other.
 
@@ -82,7 +83,7 @@ pub struct Observer {
     /// The k3s options from `node.toml`, needed to update the probe addresses when the collector reports k3s's own
     /// configuration. With `None`, the addresses never change.
     config: Option<K3sConfig>,
-    /// The last configuration that the collector reported.
+    /// k3s's own configuration, as the collector last reported it.
     setup: Option<Setup>,
     /// The invocation id of the k3s that `setup` describes.
     setup_run: Option<String>,
@@ -341,7 +342,7 @@ impl Observer {
     }
 }
 
-/// The sources of a sample that can block on a disk.
+/// The inputs to a sample that are read from files, so reading them can block.
 struct Disk {
     collector: Option<CollectedFile>,
     files: Files,

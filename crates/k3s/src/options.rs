@@ -10,7 +10,7 @@ use std::time::Duration;
 /// The default time for which failing probes are ignored after k3s starts, and again after it becomes ready.
 pub const GRACE: Duration = Duration::from_secs(120);
 
-/// The default number of consecutive samples that must show a fault.
+/// The default number of consecutive samples that must show a fault before the agent reports it.
 pub const FAILED_LOOKS: u32 = 3;
 
 /// The configuration of one k3s subject. `None` selects the role's default.
@@ -36,7 +36,7 @@ pub struct K3sConfig {
     pub others: Vec<SocketAddr>,
     /// How long failing probes are ignored after k3s starts, and again after it becomes ready.
     pub grace: Duration,
-    /// How many consecutive samples must show a fault.
+    /// How many consecutive samples must show a fault before it counts.
     pub failed_looks: u32,
     /// When planned restarts may run; `None` for any time.
     pub window: Option<Window>,

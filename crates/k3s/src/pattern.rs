@@ -14,7 +14,7 @@ pub struct LinePattern {
     pub(super) exit: Option<Pattern>,
     /// The `log` pattern, matched against every current error line.
     pub(super) log: Option<Pattern>,
-    /// Whether `log` also applies while every probe passes.
+    /// Whether the `log` pattern applies even while k3s passes all its health probes.
     pub(super) even_if_healthy: bool,
 }
 

@@ -29,7 +29,7 @@ use zeta_bft_status::warnings::{Board, Cause};
 
 /// The entry of `pod_namespaces` that stands for every namespace.
 pub const ALL_NAMESPACES: &str = "*";
-/// Time between two reports.
+/// How often the report of failing pods is rebuilt and published.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 closed_set!(
@@ -118,7 +118,7 @@ pub struct Report {
     pub unreadable: Vec<Unreadable>,
     /// The namespaces that are being watched right now. It may hold [`ALL_NAMESPACES`].
     pub current: Vec<String>,
-    /// Whether every watch is running.
+    /// Whether every Kubernetes API watch is running.
     pub is_complete: bool,
     /// The number of this node's pods in the `current` namespaces.
     pub watched: usize,

@@ -4,8 +4,8 @@
 //!
 //! * The headroom is less than the threshold itself, and less than 5 % of the capacity. With k3s's defaults, that is below
 //!   10 % free.
-//! * The file system has filled during three periods in a row, and at the slowest of their rates the headroom will not
-//!   last long ([`FORECASTS`]). A single burst, such as an image pull, does not count.
+//! * Usage has grown in three measuring periods in a row, and even the slowest of those rates would soon use up the
+//!   headroom. [`FORECASTS`] sets the times. A single burst, such as an image pull, does not count.
 //!
 //! The use of memory and process ids rises and falls as pods come and go, so it is not forecast. They count as low once
 //! their headroom has stayed under [`Usage::margin`] for [`SPIKE`]. By default k3s sets no threshold for them; the
@@ -121,11 +121,11 @@ impl Usage {
 pub struct Rate {
     /// How much of the resource was used up per hour; 0 if the free amount has not shrunk.
     pub per_hour: u64,
-    /// The time over which it was measured.
+    /// The period over which the rate was measured.
     pub over: Duration,
 }
 
-/// A reading with its trend.
+/// The current usage of a resource, and how fast the resource is running out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Level {
     pub usage: Usage,
@@ -214,11 +214,11 @@ pub(crate) fn warnings(levels: &[Level], sees_conditions: bool) -> Option<Vec<Wa
 /// The recent readings of one resource.
 #[derive(Debug, Default)]
 struct Trend {
-    /// Time and free amount, oldest first.
+    /// Pairs of a time and the amount of the resource that was free then, oldest first.
     readings: VecDeque<(Timestamp, u64)>,
     capacity: u64,
     was_low: bool,
-    /// The last time that a forecast or a shortage called for a warning.
+    /// When the resource last warranted a warning, because it was low or was forecast to run low.
     due_at: Option<Timestamp>,
 }
 
@@ -233,7 +233,7 @@ impl Trend {
         self.readings.iter().rev().find(|(at, _)| now.saturating_since(*at) >= age).copied()
     }
 
-    /// The lowest rate of the last three periods.
+    /// The lowest fill rate, per hour, among the last three intervals of length `period`.
     fn sustained(&self, latest: (Timestamp, u64), period: Duration) -> Option<u64> {
         let [one, two, three] = [1, 2, 3].map(|periods| self.reading(latest.0, period * periods));
         let rates = [rate(three?, two?)?, rate(two?, one?)?, rate(one?, latest)?];

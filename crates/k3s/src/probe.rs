@@ -11,7 +11,8 @@ use zeta_bft_untrusted::plain;
 
 /// Maximum bytes read from a health endpoint's body.
 const BODY_MAX: usize = 16 * 1024;
-/// Maximum size of a Node object, which lists up to 50 images.
+/// Maximum size of a Kubernetes Node object, in bytes. The object can be large, because it lists up to 50 container
+/// images.
 const NODE_MAX: usize = 1024 * 1024;
 
 /// Probes a health endpoint over TLS.

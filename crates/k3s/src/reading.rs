@@ -1,9 +1,11 @@
 //! Converts a [`Finding`] into the class and reason that an agent signs.
 //!
-//! * The reason encodes the rule's repair step. The warden runs only a step that matches the signed reason.
+//! * The reason encodes the repair step of the rule that produced the finding. The warden runs only a step that matches
+//!   the signed reason.
 //! * If the fault's class allows a repair but its rule has no repair step, the operator is paged instead.
-//! * A damaged datastore is reported as ENVIRONMENT while k3s runs or starts, and is copied only after k3s has exited.
-//!   zeta-bft never stops k3s for a copy, because the error may predate the last start and be fixed by now.
+//! * A damaged datastore is reported as ENVIRONMENT while k3s runs or starts, and is backed up only after k3s has
+//!   exited. zeta-bft never stops k3s for that backup, because the error may predate the last start and be fixed by
+//!   now.
 
 use super::Sample;
 use super::classify::{Finding, Withheld};

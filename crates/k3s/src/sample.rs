@@ -41,7 +41,7 @@ impl Probe {
         matches!(self, Self::Status { code: 200, .. })
     }
 
-    /// Whether a verified server responded, with any status.
+    /// Whether the server passed the identity check and responded, with any HTTP status.
     pub fn answers(&self) -> bool {
         matches!(self, Self::Status { .. })
     }
@@ -112,9 +112,9 @@ pub struct Sample {
     pub livez: Probe,
     /// `https://…:6443/readyz`. Its body names the checks that fail: `[-]etcd failed: …`, and so on.
     pub readyz: Probe,
-    /// `http://127.0.0.1:10248/healthz`.
+    /// The result of probing the kubelet at `http://127.0.0.1:10248/healthz`.
     pub kubelet: Probe,
-    /// `http://127.0.0.1:10256/livez`.
+    /// The result of probing kube-proxy at `http://127.0.0.1:10256/livez`.
     pub kube_proxy: Probe,
     /// The Ready condition of this node's Kubernetes Node object.
     pub node_ready: Option<bool>,
@@ -180,7 +180,7 @@ impl Sample {
         self.runtime.as_ref()?.containers_run.map(|run| !run)
     }
 
-    /// The error lines, if the sampled invocation of k3s logged them.
+    /// The errors that k3s logged. `None` if there is no log, or it is from another invocation than the sampled one.
     pub(crate) fn run_log(&self) -> Option<&RunLog> {
         let (run, log) = self.log.as_ref()?;
         (self.run?.invocation == *run).then_some(log)

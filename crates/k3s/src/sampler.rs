@@ -33,7 +33,8 @@ use zeta_bft_status::warnings::{Board, Cause};
 /// Delay before an incomplete sample is retried, and the maximum number of consecutive retries.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 const MAX_RETRIES: u32 = 8;
-/// The placeholder rule name (`row`) that marks an `explain` entry as a plain fact about the node.
+/// Used in place of a rule name in an entry for `zeta-bft explain` that only states a fact about the node, such as
+/// containerd's state.
 pub const FACT_ROW: &str = "node-fact";
 
 /// What a [`Sampler`] needs from the agent that runs it.
@@ -49,7 +50,7 @@ pub trait Agent: Clone {
     fn show(&self, at: Timestamp, entries: Vec<LookView>);
     /// Updates the metrics from a new sample.
     fn measure(&self, sample: &Sample);
-    /// Where the warnings about the node go.
+    /// The store to which warnings about the node are reported.
     fn board(&self) -> &Board;
 }
 

@@ -20,7 +20,7 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// No offset.
+    /// The earliest turn: its offset (see [`Self::share`]) is always zero.
     pub(super) const FIRST: Self = Self { name: 0, after_servers: false };
 
     pub fn of(node: &str, role: Role) -> Self {
@@ -59,12 +59,13 @@ impl Window {
         (from != to).then_some(Self { from, length: Self::between(from, to) })
     }
 
-    /// Whether the Unix time `unix` is in the window and past this node's offset.
+    /// Whether the Unix time `unix` is in this node's part of the window. `turn` delays the start of that part, so that
+    /// nodes do not all restart at once.
     pub fn contains(self, unix: u64, turn: Turn) -> bool {
         (turn.share(self.length)..self.length).contains(&Self::between(self.from, unix % DAY))
     }
 
-    /// The time from one second of the day to another, wrapping at midnight.
+    /// The time from `from` to `to`, both in seconds since midnight. If `to` is smaller, it is on the next day.
     const fn between(from: u64, to: u64) -> Duration {
         Duration::from_secs((to + DAY - from) % DAY)
     }

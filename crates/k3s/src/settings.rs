@@ -33,10 +33,10 @@ pub enum Credential {
     },
 }
 
-/// The targets and limits of an [`super::Observer`].
+/// What an [`super::Observer`] probes, and the limits on its probes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct K3sSettings {
-    /// Selects which probes run.
+    /// Whether this node is a k3s server or a worker, which decides the probes that run.
     pub role: Role,
     /// The loopback address of the Kubernetes API. On a server it is `127.0.0.1:6443`. On a worker it is
     /// `127.0.0.1:6444`, k3s's load balancer to the servers, which is used only to query the API.
@@ -109,14 +109,14 @@ impl K3sSettings {
     /// `pkg/daemons/control/deps/deps.go`).
     const OWN_CERTIFICATES: [&str; 4] =
         ["client-controller.crt", "client-scheduler.crt", "client-kube-apiserver.crt", "serving-kube-apiserver.crt"];
-    /// How long a sample waits for files before it continues without them.
+    /// How long to wait for file reads while taking a sample. After that, the sample reports them as timed out.
     pub(super) const FILES_WAIT: Duration = Duration::from_millis(100);
 
     pub fn new(role: Role) -> Self {
         Self::with_data(role, Path::new(Self::DATA))
     }
 
-    /// The defaults of a role with this data directory.
+    /// The default settings for a node with this `role` whose k3s data directory is `data`.
     pub fn with_data(role: Role, data: &Path) -> Self {
         let loopback = |port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port);
         let (tls, agent_folder) = (data.join("server/tls"), data.join("agent"));

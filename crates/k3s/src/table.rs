@@ -4,8 +4,9 @@
 //!
 //! * The first rule whose conditions all hold wins. The operator's rules come first.
 //! * Built-in rules that recognise a cause in the log precede the `general` ones, which recognise only a symptom.
-//! * A `veto` rule overrides any rule that would act, so no custom rule can restart k3s on a full disk. A `frozen`
-//!   rule, which marks the host as unreliable, does not apply once systemd reports that k3s exited.
+//! * A `veto` rule overrides any rule that would act, so no custom rule can restart k3s on a full disk. A `frozen` rule
+//!   detects a host on which probe results are unreliable. It does not apply once systemd reports that k3s exited,
+//!   because an exit is known without probes.
 //! * A match is not yet a verdict: [`super::classify`] withholds it if the evidence is incomplete.
 
 pub mod parse;
@@ -43,7 +44,7 @@ pub struct Row {
     pub name: String,
     /// The conditions, all of which must hold.
     pub when: When,
-    /// `None` for a rule that means healthy.
+    /// The fault class that a match indicates. `None` if a match means that k3s is healthy.
     pub class: Option<FaultClass>,
     pub act: Act,
     pub page: bool,
@@ -67,7 +68,7 @@ impl Row {
     }
 }
 
-/// The keys that only built-in rules have.
+/// The settings that only built-in rules have.
 #[derive(Clone, Debug)]
 pub(crate) struct BuiltIn {
     detected: Option<Detected>,
@@ -100,7 +101,7 @@ impl Table {
         Self { rows: Arc::new(operators.into_iter().chain(kept).collect()), built_in }
     }
 
-    /// Frees the built-in patterns that were compiled during a fault.
+    /// Frees the memory of the built-in regular expressions that were compiled to diagnose a fault.
     pub(crate) fn release_patterns(&self) {
         for pattern in self.rows.iter().flat_map(|row| &row.when.fatal).flat_map(LinePattern::patterns) {
             pattern.release();

@@ -29,7 +29,7 @@ use zeta_bft_host::files::read_regular;
 
 /// Maximum size of a CA, certificate, key or token file, in bytes.
 const FILE_MAX: u64 = 256 * 1024;
-/// Maximum length of a token, in bytes.
+/// Maximum length of a bearer token, in bytes.
 const TOKEN_MAX: usize = 16 * 1024;
 
 /// A loaded CA and credential.
@@ -114,7 +114,7 @@ fn concerns_our_certificate(alert: AlertDescription) -> bool {
     )
 }
 
-/// Watches the CA and credential files.
+/// The pinned CA and the client credential, reloaded when their files change.
 pub(super) struct Pins {
     ca: PathBuf,
     credential: Credential,

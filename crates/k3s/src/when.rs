@@ -24,7 +24,7 @@ pub enum Checks {
     Only(Vec<String>),
     /// At least one check in this list fails.
     Any(Vec<String>),
-    /// The responses name no failed check.
+    /// The responses to k3s's health probes do not name any failed check.
     Unnamed,
 }
 
@@ -48,11 +48,11 @@ pub struct When {
     pub answered: Vec<Port>,
     /// A condition on the checks that `livez` and `readyz` report as failed.
     pub checks: Option<Checks>,
-    /// The node's Ready condition.
+    /// Matches if the Kubernetes node's Ready condition has this value.
     pub node_ready: Option<bool>,
     /// A pattern that a log line must match. Built from the rule's `fatal` and `log` keys.
     pub fatal: Option<LinePattern>,
-    /// Whether there is a fatal line at all.
+    /// Whether a fatal line (a log line that explains why k3s exited) must be present or absent, whatever its text.
     pub fatal_line: Option<bool>,
     /// At least this many invocations of k3s logged the same fatal line.
     pub same_fatal: Option<u32>,
@@ -74,14 +74,14 @@ pub struct When {
     pub ca_within: Option<Duration>,
     /// Whether the maintenance window is open.
     pub in_window: Option<bool>,
-    /// The clock is in one of these states.
+    /// The clock's synchronisation status is one of these.
     pub clock: Vec<ClockWord>,
     /// Whether there are empty key or certificate files.
     pub empty_files: Option<bool>,
     /// Matches if at least this percentage of the probed API servers on other nodes fail. Does not match if none was
     /// probed.
     pub others_failing: Option<u8>,
-    /// Whether none of the other probed API servers fails.
+    /// `true` matches if no probed API server on another node is failing. `false` matches if any is.
     pub others_well: Option<bool>,
     /// Whether there is evidence that the datastore works.
     pub datastore_well: Option<bool>,
@@ -95,13 +95,13 @@ pub(crate) struct Facts<'a> {
     pub role: Role,
     /// The fatal line, if it applies to the sampled invocation of k3s.
     pub last_words: Option<&'a Fatal>,
-    /// How many invocations of k3s logged the fatal line in `last_words`.
+    /// How many invocations of k3s logged the same fatal line as the `last_words` field holds.
     pub same_fatal: u32,
     /// How many times k3s has exited since it was last healthy.
     pub ended_runs: u32,
     /// Whether the maintenance window is open.
     pub in_window: bool,
-    /// This node's offset for planned restarts.
+    /// This node's time offset for planned restarts, which keeps nodes from restarting together.
     pub turn: Turn,
     /// For each port, the last invocation of k3s in which the port responded.
     pub answered: &'a BTreeMap<Port, Incarnation>,
@@ -142,7 +142,8 @@ impl<'a> Facts<'a> {
         self.sample.run_log()?.last_error.as_deref().filter(|_| self.unit.has_exited() && self.fatal().is_none())
     }
 
-    /// Whether k3s logged the fatal line before its latest start.
+    /// Whether the fatal line (the log line that explains an exit) comes from an earlier invocation of k3s than the
+    /// sampled one.
     pub fn is_of_before(&self) -> bool {
         self.last_words.is_some_and(|fatal| !self.is_own(fatal))
     }
@@ -181,7 +182,7 @@ impl<'a> Facts<'a> {
 }
 
 impl When {
-    /// Whether there is no condition other than the role.
+    /// Whether the rule sets no condition, apart from the node's k3s role (server or worker).
     pub fn is_empty(&self) -> bool {
         let lists = self.unit.is_empty() && self.clock.is_empty();
         let counted = [self.same_fatal, self.ended_runs].iter().all(Option::is_none);
@@ -202,7 +203,7 @@ impl When {
             || [self.node_ready, self.datastore_well].iter().any(Option::is_some)
     }
 
-    /// Whether a condition uses a log line.
+    /// Whether any condition depends on the fatal line in k3s's log.
     pub fn asks_last_words(&self) -> bool {
         self.fatal.is_some() || self.fatal_line == Some(true) || self.same_fatal.is_some()
     }
@@ -353,7 +354,8 @@ impl When {
         Some(())
     }
 
-    /// How soon a leaf certificate must expire for the rule to match on this node.
+    /// How close to expiry a leaf certificate must be for the rule to match. If the rule sets `in_window`, this is
+    /// shortened by a per-node offset, so that nodes do not restart together.
     fn leaf_within(&self, facts: &Facts<'_>) -> Option<Duration> {
         let within = self.certificate_within?;
         let others = if self.in_window == Some(true) { facts.turn.share(within) } else { Duration::ZERO };
@@ -366,7 +368,8 @@ impl When {
         Some(Cause::Ends { place: place.clone(), not_after: *not_after })
     }
 
-    /// Whether the certificate condition has been true for at least the duration `ago`.
+    /// Whether a certificate was already close enough to expiry to match this rule at an earlier time, `ago` before
+    /// now.
     pub(super) fn was_due(&self, facts: &Facts<'_>, ago: Duration) -> bool {
         let within = self.leaf_within(facts).and_then(|within| within.checked_sub(ago));
         within.is_some_and(|within| facts.ending(false, within).is_some())

@@ -8,7 +8,7 @@ closed_set!(
     Port {
         /// k3s's supervisor endpoint, `/ping`.
         Ping = "ping",
-        /// The API server's liveness, without its datastore.
+        /// The API server's liveness, excluding its datastore check.
         Livez = "livez",
         /// The API server's readiness.
         Readyz = "readyz",
@@ -37,27 +37,27 @@ impl Port {
 }
 
 closed_set!(
-    /// A keyword that matches probe results.
+    /// A keyword that a rule uses to match a probe's result.
     Answer {
         /// Status 200.
         Ok = "ok",
-        /// Any status.
+        /// The server responds, with any HTTP status.
         Answers = "answers",
         /// 401, 403 or 404: the server responds, but its health is unknown.
         Denied = "denied",
-        /// 500 or above.
+        /// The probe got an HTTP status of 500 or above.
         Error = "error",
         /// The port refuses connections.
         Refused = "refused",
         /// No answer in time.
         TimedOut = "timed-out",
-        /// `error`, `refused` or `timed-out`.
+        /// Matches any of `error`, `refused` and `timed-out`.
         Fails = "fails",
-        /// A server that is not verified as k3s.
+        /// The server on the port could not be verified as k3s.
         Stranger = "stranger",
         /// The probe could not run.
         Unable = "unable",
-        /// The probe is disabled, or the role has no such port.
+        /// The probe is disabled, or k3s does not serve this port in the node's role (server or worker).
         Off = "off",
     }
 );
@@ -80,7 +80,7 @@ impl Answer {
 }
 
 closed_set!(
-    /// A keyword for the unit's state.
+    /// A keyword with which a rule matches the state of k3s's unit.
     UnitWord {
         Active = "active",
         Activating = "activating",
@@ -140,7 +140,7 @@ closed_set!(
     }
 );
 
-/// A value of the `detected` condition of built-in rules.
+/// A situation that a built-in rule can match by naming it in its `detected` condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Detected {
@@ -150,7 +150,7 @@ pub(crate) enum Detected {
     ConfigMismatch,
     /// The API port refuses connections and has not answered since k3s last started.
     ApiNeverAnswered,
-    /// The query for this node's object failed.
+    /// The Kubernetes API query for this node's Node object failed.
     ApiQueryFailed,
     /// The node password file is empty.
     EmptyPassword,

@@ -8,7 +8,7 @@ pub(crate) enum Worker<W, R> {
     Idle(Box<W>),
     /// A job is running.
     Away(JoinHandle<(Box<W>, R)>),
-    /// A job panicked, and the state is gone.
+    /// A job panicked, so the state `W` that it held is lost.
     Lost,
 }
 

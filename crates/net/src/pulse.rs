@@ -9,9 +9,9 @@
 //! the event loop. Where the directory is on a disk, as under `up`, `pulse` is a link to a memfd.
 //!
 //! Format 1 consists of little-endian 64-bit words: the format number, the writer's pid, `CLOCK_BOOTTIME` in ns, a
-//! change counter, then [`MAX_READS`] words with the pids whose pulses the writer reads (0 if unused). An agent appends
-//! a length-delimited `Heartbeat` message with only `heads`, which identify the newest statement received from each
-//! peer.
+//! change counter, then [`MAX_READS`] words that list the pids whose pulses this writer reads (0 if unused). An agent
+//! appends a length-delimited `Heartbeat` message with only `heads`, which identify the newest statement received from
+//! each peer.
 
 use crate::v1;
 use prost::Message as _;
@@ -30,7 +30,7 @@ const MAX_READS: usize = 15;
 const HEADER_WORDS: usize = 4;
 const WORDS: usize = HEADER_WORDS + MAX_READS;
 const HEADS_OFFSET: u64 = WORDS as u64 * 8;
-/// Bytes reserved for all [`Head`]s (references to each peer's newest statement), at 256 per peer.
+/// Bytes reserved for all [`Head`]s, at 256 bytes per peer. A head identifies a peer's newest statement.
 const MAX_HEADS_BYTES: usize = MAX_READS * 256;
 
 /// One pulse: the timestamp and counters that a process keeps rewriting in a file to show that it is alive.

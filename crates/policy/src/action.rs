@@ -99,7 +99,7 @@ closed_set!(
         Stop = "stop",
         /// Move a configured file aside, then restart.
         MoveAside = "move-aside",
-        /// Copy a configured file aside.
+        /// Make a backup copy of a configured file.
         CopyAside = "copy-aside",
         /// Page the operator.
         Page = "page",

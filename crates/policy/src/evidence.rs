@@ -60,7 +60,7 @@ closed_set!(
 );
 
 impl FaultClass {
-    /// Whether an APPROVE vote may name this class.
+    /// Whether agents may vote to repair a fault of this class.
     pub const fn is_votable(self) -> bool {
         matches!(self, Self::Crash | Self::Hang | Self::Broken)
     }
@@ -145,7 +145,7 @@ closed_set!(
         DiskFull = "disk_full",
         /// The kernel killed a tick because memory ran out.
         OutOfMemory = "out_of_memory",
-        /// Probes fail.
+        /// The subject fails its health probes.
         ProbeFailed = "probe_failed",
         /// The agent cannot read the subject's state.
         CannotSee = "cannot_see",
@@ -161,7 +161,7 @@ closed_set!(
         CertificateEnds = "certificate_ends",
         /// The fault recurred after a repair.
         CameBack = "came_back",
-        /// The host's clock or network may be the cause.
+        /// The fault may be caused by the host's clock or network.
         HostInDoubt = "host_in_doubt",
         /// The cause is unknown or has no automatic repair, so the operator is paged.
         WantsHuman = "wants_human",

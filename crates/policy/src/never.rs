@@ -13,14 +13,14 @@ pub enum Never {
     /// Forbidden even with the operator's approval.
     #[error("`{what}` is not allowed in a repair step: {why}")]
     Always {
-        /// The text that matched.
+        /// The part of the step's command that needs approval.
         what: &'static str,
         why: &'static str,
     },
     /// Allowed only with the operator's approval.
     #[error("`{what}` needs operator approval because {why}: add consent = \"quorum+operator\"")]
     WithoutOperator {
-        /// The text that matched.
+        /// The forbidden text that was found in the step's command or path.
         what: &'static str,
         why: &'static str,
     },
@@ -88,7 +88,7 @@ pub fn check(rung: &RungPolicy, grounds: Grounds<'_>) -> Result<(), Never> {
     }
 }
 
-/// Checks the command of a `run` step.
+/// Rejects the command of a `run` step if it does something forbidden, such as flushing the packet filter.
 pub fn check_command(argv: &[String], operator_consents: bool) -> Result<(), Never> {
     // Normalise spaces, quotes and slashes, so that splitting or quoting an argument does not hide a match.
     let joined = argv.join(" ").replace(['"', '\'', '\\'], "").to_lowercase();
@@ -119,7 +119,7 @@ fn flushes(line: &str) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aside {
     Move,
-    /// A copy destroys no data, so the datastore may be copied too.
+    /// Copies the files. Unlike a move, this is also allowed for k3s's datastore, because it destroys no data.
     Copy,
 }
 

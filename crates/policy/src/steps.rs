@@ -1,7 +1,7 @@
 //! Names of the units that run repair steps: instances of `zeta-bft-rung@.service` and `zeta-bft-user-rung@.service`.
 //!
 //! A name holds only the subject and the step's number. Root looks the action up in its own configuration, so no
-//! message can choose the command (rule S7).
+//! message can choose the command (rule S7 in docs/protocol.md).
 
 use crate::action::{Action, RungPolicy};
 use crate::evidence::{Activity, ExitZero, UnitReading, UnitState, classify_unit};
@@ -28,12 +28,13 @@ pub enum PersonaStep<'a> {
 }
 
 impl<'a> PersonaStep<'a> {
-    /// The step that an action encodes, if any.
+    /// Decodes `action` as a step that runs as the persona's user. Returns `None` for any other action.
     pub fn of(action: &'a Action) -> Option<Self> {
         if let Action::Run { argv, .. } = action { Self::of_argv(argv) } else { None }
     }
 
-    /// The step that the `argv` of a `run` action encodes, if any.
+    /// Parses the `argv` of a `run` action. Returns `None` unless it starts with the marker `ROLLBACK` or `AS_PERSONA`
+    /// and has the right arguments for it.
     pub fn of_argv(argv: &'a [String]) -> Option<Self> {
         match argv {
             [word] if word == ROLLBACK => Some(Self::Rollback),

@@ -155,12 +155,12 @@ impl SubjectName {
         }
     }
 
-    /// The wrapper unit of a persona.
+    /// The subject name of a persona's wrapper.
     pub fn wrapper(persona: &PersonaId) -> Self {
         Self(persona.as_str().into())
     }
 
-    /// The sidecar unit of a persona.
+    /// The subject name of a persona's agent, such as `otto/agent`.
     pub fn agent(persona: &PersonaId) -> Self {
         Self(format!("{persona}/agent").into())
     }

@@ -13,7 +13,7 @@ pub struct Board {
     pub summary: Summary,
     pub posts: Vec<PostRow>,
     pub reserves: Vec<String>,
-    /// The held personas and posts whose ticks have all ended.
+    /// The personas and posts on which a hold has taken effect: none of their ticks is still running.
     #[serde(default)]
     pub on_hold: Vec<String>,
     pub next_rotation: Option<String>,
@@ -75,7 +75,7 @@ pub struct IncidentRow {
 pub struct UnsavedRow {
     pub persona: String,
     pub since: String,
-    /// One message for each file that was not saved.
+    /// One message for each of the persona's memory files that was not saved.
     pub notes: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Implements `zeta-bft posts`, and `hold` and `release` for guard posts.
+//! Implements the commands for guard posts, the services that schedule ticks: `zeta-bft posts`, `hold` and `release`.
 
 pub mod hold;
 pub mod memory;

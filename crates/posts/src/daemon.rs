@@ -126,7 +126,7 @@ impl<B: Backend> Post<B> {
         }
     }
 
-    /// Runs one round of the post's loop, and returns the longest pause before the next round.
+    /// Runs one iteration of the guard post's loop, and returns the longest time to wait before the next.
     async fn round(&mut self) -> io::Result<Duration> {
         let config = Arc::clone(&self.config);
         let plan = &config.posts.plan;

@@ -1,14 +1,15 @@
-//! A post's observations: the scheduler's input besides the plan and the shared state.
+//! The facts that a guard post has observed. The scheduler decides from these, the configured plan and the posts'
+//! shared state.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The key of a hold on all subjects.
+/// Stands in for the subject name in a hold that covers all subjects.
 pub const ALL: &str = "*";
 
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
-    /// Unix time in milliseconds.
+    /// The current time, in Unix milliseconds.
     pub now: u64,
     /// Posts with a fresh heartbeat.
     pub live_posts: BTreeSet<u32>,
@@ -18,7 +19,7 @@ pub struct Facts {
     pub running: BTreeSet<String>,
     /// When each running wrapper started, in Unix milliseconds.
     pub started: BTreeMap<String, u64>,
-    /// When the operator last released each persona, in Unix milliseconds.
+    /// When the operator last ran `zeta-bft release` for each persona, in Unix milliseconds.
     pub released: BTreeMap<String, u64>,
     /// `None` while the warden does not answer.
     pub committee: Option<Committee>,
@@ -39,7 +40,7 @@ pub struct Committee {
 /// The holds and quarantines from the warden's last report. They stay in force while the warden is down.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Orders {
-    /// When the warden was asked.
+    /// When the warden was asked for this report.
     pub seen_at: u64,
     /// When each hold expires (`None` for never), keyed by subject or [`ALL`].
     pub holds: BTreeMap<String, Option<u64>>,
@@ -58,8 +59,8 @@ pub struct SpentLadder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pause {
     Held,
-    /// The persona's unit is stopped, disabled, masked, frozen or removed.
+    /// The persona's unit is stopped, disabled, masked, removed, or frozen with `systemctl freeze`.
     Stopped,
-    /// systemd has not reported the persona's unit yet, so the unit may be stopped.
+    /// systemd has not reported the state of the persona's unit yet, so it is unknown whether the unit is stopped.
     Unseen,
 }

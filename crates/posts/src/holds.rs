@@ -1,5 +1,5 @@
-//! Files, written by root, that record two things which the warden does not report: holds on personas that have no
-//! wrapper of their own, and when the operator last released each persona.
+//! Files that give the scheduler two facts that the warden does not report. One is the holds on personas that have no
+//! wrapper of their own. The other is when the operator last released each persona. Root writes the files.
 
 use super::layout;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The names and paths of the posts.
+//! The unit names, user name and file paths of the guard posts.
 
 pub use zeta_bft_status::staffing::{MAX_POSTS, MIN_POSTS, count, subject, unit};
 

@@ -6,7 +6,7 @@
 //! | member | a roster entry: one vendor's user, login, wrapper, agent and vote. It never moves. |
 //! | persona | a name, prompt, preferences and memory. It moves between posts and members. |
 //! | post | a vendor-neutral process that owns one tick loop ([`daemon`]) |
-//! | placement | a model line, member, tier and harness that a persona accepts |
+//! | placement | where a tick can run: a vendor (*model line*), member, model tier and harness that the persona accepts |
 //! | instance | one tick, with its own id |
 //!
 //! [`plan`], [`catalogue`], [`facts`], [`state`], [`scheduler`] and [`board`] are pure: time and randomness are

@@ -1,8 +1,8 @@
 //! A persona's memory: a small set of text files that follows it from vendor to vendor.
 //!
-//! The guard posts keep the memory's [`history`]. For each tick the wrapper writes a private [`workspace`] and
-//! afterwards reports what changed. The wrapper runs as the same user as the vendor's CLI, so the post checks every
-//! change again ([`apply`]).
+//! The guard posts (docs/posts.md) keep the memory's [`history`]. For each tick the wrapper writes a private
+//! [`workspace`] and afterwards reports what changed. The wrapper runs as the same user as the vendor's CLI, so the
+//! post checks every change again ([`apply`]).
 //!
 //! If two ticks change the same file, the later write is kept as a *conflict copy*, `NAME.from-INSTANCE`. Conflict
 //! copies have a separate size limit, so they never crowd out the persona's files.
@@ -26,7 +26,7 @@ pub const MAX_COPY_BYTES: usize = 2 * MAX_TOTAL_BYTES;
 const MAX_HANDED_COPIES: usize = 8;
 const MAX_PATH_BYTES: usize = 160;
 const MAX_DEPTH: usize = 4;
-/// The most messages about unsaved files that are reported for one tick.
+/// The maximum number of messages per tick about memory files that could not be saved.
 pub const MAX_NOTES: usize = 8;
 
 /// File names that tools use for credentials or for hooks that they run.
@@ -34,16 +34,16 @@ const FORBIDDEN_NAMES: &[&str] =
     &["auth.json", "credentials", "credentials.json", "oauth_creds.json", "hooks", "hooks.json", "settings.json"];
 const FORBIDDEN_SUFFIXES: &[&str] = &[".pem", ".key", ".env", ".token"];
 
-/// The text of each memory file, by relative path.
+/// A persona's memory, the files that it keeps between ticks: the text of each file, by relative path.
 pub type Files = BTreeMap<String, String>;
 
 /// A tick's change to one file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub path: String,
-    /// `None` if the file was deleted.
+    /// The file's new content, or `None` if the file was deleted.
     pub text: Option<String>,
-    /// The [`digest`] of the text that the tick was given, if the file existed.
+    /// The [`digest`] of the file's text before the tick, or `None` if the file did not exist.
     pub base: Option<String>,
 }
 
@@ -57,7 +57,7 @@ pub struct Author<'a> {
     pub is_late: bool,
 }
 
-/// Why a file is not kept.
+/// Why a file that a tick wrote is not saved in the persona's memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error(
@@ -120,7 +120,8 @@ fn clean(text: &str) -> Result<String, Refusal> {
     if masked.len() > MAX_FILE_BYTES { Err(Refusal::TooLarge) } else { Ok(masked) }
 }
 
-/// Whether `path` is a conflict copy, which has the form `NAME.from-INSTANCE`.
+/// Whether `path` has the form `NAME.from-INSTANCE`. Such a conflict copy keeps the later write when two ticks change
+/// the same file.
 pub fn is_copy(path: &str) -> bool {
     path.rsplit_once(".from-").is_some_and(|(_, id)| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }

@@ -129,7 +129,7 @@ pub struct Failover {
     /// The wait before retrying a vendor after its first failure. It doubles with each failure, up to `retry_max`.
     pub retry: Duration,
     pub retry_max: Duration,
-    /// The minimum time between a persona's failover and its attempt to fail back.
+    /// How long a persona must wait after a failover before it tries to fail back.
     pub min_stay: Duration,
     /// If a rate limit resets within this time, the persona waits instead of failing over.
     pub wait_out: Duration,

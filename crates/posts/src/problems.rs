@@ -1,5 +1,5 @@
 //! Reports the guard posts' problems: a post without a persona, a failover, memory files that were not saved, or a
-//! prompt that cannot run on a vendor that its persona lists.
+//! persona's prompt that cannot run on one of that persona's vendors.
 
 use crate::board::{PostRow, UnsavedRow};
 use crate::layout::{self, MAX_POSTS, MIN_POSTS};

@@ -1,12 +1,15 @@
-//! The scheduler: pure functions of the plan, the facts and the shared state.
+//! Decides which persona's tick each guard post runs next, and in which wrapper (see docs/posts.md). Decisions are pure
+//! functions of the `[posts]` configuration, the observed facts and the state that the posts share.
 //!
 //! A post calls [`Scheduler::refresh`], then [`Scheduler::start`], runs the tick, and calls [`Scheduler::finish`].
 //!
-//! 1. A claim reserves one tick. Each persona, post and member (wrapper) has at most one. Only `finish` and `strand`
-//!    release it.
+//! 1. A *claim* reserves one tick. Each persona, post and wrapper has at most one claim. It is released only when the
+//!    tick ends (`finish`) or its wrapper has died (`strand`).
 //! 2. Post N runs the Nth persona of `State::order`. A spare persona (a *reserve*) replaces one that cannot work.
-//! 3. The persona runs with its most preferred wrapper, model tier and CLI that is usable now (`placing`).
-//! 4. When several personas want one member, that member's own persona alternates with the others (its *guests*).
+//! 3. The persona runs with its most preferred wrapper, model tier and CLI that is usable now (see the `placing`
+//!    module).
+//! 4. When several personas want one wrapper (a *member* in the code), that wrapper's own persona alternates with the
+//!    others (its *guests*).
 
 mod board;
 mod placing;
@@ -31,7 +34,7 @@ pub struct Scheduler<'a> {
     pub facts: &'a Facts,
 }
 
-/// A post's persona, and where that persona's next tick would run.
+/// The persona assigned to a guard post, and the wrapper, model and CLI that its next tick would use.
 struct Seat<'a> {
     post: u32,
     persona: &'a PersonaPlan,
@@ -122,7 +125,7 @@ impl<'a> Scheduler<'a> {
         self.facts.live_posts.contains(&post) && self.pause(state, layout::subject(post).as_str()).is_none()
     }
 
-    /// The persona at each post that is live and not paused.
+    /// Assigns personas to the guard posts that are running and not paused.
     fn seats(&self, state: &State) -> Vec<Seat<'a>> {
         let order = state.order.iter().filter_map(|name| self.plan.persona(name));
         let all = (1..).zip(order).map(|(post, persona)| Seat { post, persona, choice: self.choose(state, persona) });

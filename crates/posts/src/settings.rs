@@ -21,11 +21,11 @@ pub struct PostsConfig {
     pub presets: BTreeMap<String, Preset>,
     /// The uid that the guard posts run as. `None` under `--dir`, where one user runs everything.
     pub uid: Option<u32>,
-    /// Remarks for `check-config`.
+    /// Notes about these settings, which `zeta-bft check-config` prints.
     pub notes: Vec<String>,
 }
 
-/// The settings that a persona keeps whichever wrapper runs its tick.
+/// A persona's own settings, which apply even when a failover moves its tick to another wrapper.
 #[derive(Clone, Debug)]
 pub struct Profile {
     pub prompt: Option<String>,

@@ -1,4 +1,4 @@
-//! The state that the posts share, as stored in `state.json`. Times are Unix milliseconds unless noted.
+//! The scheduler state that all guard posts share, as stored in `state.json`. Times are Unix milliseconds unless noted.
 
 use super::facts::Orders;
 use super::plan::{Limits, PersonaPlan, Placement, millis};
@@ -19,14 +19,14 @@ pub struct State {
     pub owner_ran_last: BTreeSet<String>,
     pub usage: DailyUsage,
     pub orders: Orders,
-    /// The latest incident of each subject.
+    /// Each subject's latest incident: a fault for which no repair step was left.
     pub incidents: BTreeMap<String, Incident>,
     /// Present after the state file was lost, until every wrapper has reported which tick it is running.
     pub rebuild: Option<Rebuild>,
 }
 
 impl State {
-    /// The reservations of all ticks that may be running.
+    /// The scheduler's reservation for each tick that may still be running.
     pub fn claims(&self) -> impl Iterator<Item = &Claim> {
         self.personas.values().filter_map(|persona| persona.running.as_ref())
     }
@@ -45,7 +45,7 @@ pub struct PersonaState {
     /// and CLI pairs if the cause is `TickFailed`. An expired entry is kept so that the back-off can grow. A successful
     /// tick removes it.
     pub cooldowns: Vec<Cooldown>,
-    /// The number of consecutive short rate limits.
+    /// How many rate limits in a row were short enough that the persona waited instead of failing over.
     pub short_waits: u32,
     /// The number of consecutive ticks that a wrapper did not start, or that were interrupted.
     pub misses: u32,
@@ -53,7 +53,8 @@ pub struct PersonaState {
     /// Whether the latest finished tick succeeded.
     pub last_ok: Option<bool>,
     pub last_own_success: u64,
-    /// The id of the latest repair of the persona's wrapper that a tick has already tested.
+    /// The ID of the wrapper's latest repair after which a tick has run. The warden needs such a tick to tell whether
+    /// the repair helped.
     pub tested_repair: Option<String>,
     /// When rotation last chose each vendor, model tier and CLI. Keys have the form `/VENDOR`, `/VENDOR/TIER` or
     /// `/VENDOR/TIER/CLI`.
@@ -61,7 +62,7 @@ pub struct PersonaState {
     /// Messages about changes to the persona's memory files that could not be saved. Cleared when a successful tick
     /// saves all its changes.
     pub memory_notes: Vec<String>,
-    /// When `memory_notes` became non-empty.
+    /// When the persona's memory changes first failed to be saved, that is, when `memory_notes` became non-empty.
     #[serde(default)]
     pub memory_refused_at: u64,
     /// A multiplier for the persona's tick interval, taken from the latest tick's result. It exceeds 1 while the
@@ -71,7 +72,7 @@ pub struct PersonaState {
 }
 
 impl PersonaState {
-    /// The wait after the latest tick, if no cool-down applies.
+    /// The wait between the persona's latest tick and its next, in milliseconds, if no cool-down applies.
     pub fn interval(&self, persona: &PersonaPlan) -> u64 {
         millis(persona.interval).saturating_mul(self.slow_down.max(1).into())
     }
@@ -95,7 +96,7 @@ pub struct Claim {
     /// The wrapper refuses to start the tick after this time. Otherwise a guard post that stalled and then resumed
     /// could start a tick whose reservation was released meanwhile.
     pub start_by: Deadline,
-    /// The tick tests whether the persona can fail back to a wrapper, model or CLI that it prefers.
+    /// Whether this tick tests if the persona can return, after a failover, to its preferred wrapper, model or CLI.
     pub trial: bool,
     /// If this tick tests whether a repair of the wrapper worked, the id of that repair.
     pub repair: Option<String>,
@@ -197,7 +198,7 @@ impl Used {
     }
 }
 
-/// A subject with no repair step left.
+/// A fault for which no repair step is left, and which a model may be asked to diagnose.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Incident {
     pub episode: String,

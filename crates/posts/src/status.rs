@@ -1,4 +1,5 @@
-//! The files that each post publishes under `/run`: a small heartbeat, and the board with all assignments.
+//! The files that each guard post publishes under `/run`: a small heartbeat, and the *board*, a table of which persona
+//! runs at each post.
 //!
 //! Every post's board describes all posts. Readers use the board of the post with the newest heartbeat.
 
@@ -38,7 +39,7 @@ pub fn publish_heartbeat(paths: &Paths, post: u32, summary: Summary) -> io::Resu
     write(&layout::run_dir(paths, post).join(HEARTBEAT_FILE), &Heartbeat { at_ns: clock::now().as_nanos(), summary })
 }
 
-/// Marks a post as down at once.
+/// Removes a guard post's heartbeat file, so that the post counts as down at once.
 pub fn withdraw(paths: &Paths, post: u32) -> io::Result<()> {
     files::remove(&layout::run_dir(paths, post).join(HEARTBEAT_FILE))
 }

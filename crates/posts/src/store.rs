@@ -1,4 +1,5 @@
-//! Reads and updates `state.json` without a lock, because a frozen post could hold a lock forever.
+//! Reads and updates `state.json`, which the guard post processes share. It uses no lock, because a hung process could
+//! hold one forever.
 //!
 //! An update takes four steps:
 //!
@@ -8,8 +9,8 @@
 //! 4. rename the draft to `state.json`.
 //!
 //! When two updates overlap, the later one either reads the earlier one's result or deletes its draft. In the second
-//! case the earlier update's rename fails, and that update is retried. No update is lost, and a frozen writer delays
-//! the others only once, by [`PATIENCE`].
+//! case the earlier update's rename fails, and that update is retried. No update is lost, and a hung writer delays the
+//! others only once, by [`PATIENCE`].
 
 use super::state::State;
 use serde::{Deserialize, Serialize};

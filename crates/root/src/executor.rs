@@ -13,7 +13,8 @@
 //! * A request is refused unless the executor has a policy that matches the configuration files on disk.
 //! * In observe mode every request is refused.
 //! * If the warden already uses a newer `node.toml`, the executor exits once idle, and systemd restarts it.
-//! * The executor keeps no record of its actions. The warden's journal ensures that no step runs twice (rule S2).
+//! * The executor keeps no record of its actions. The warden's journal ensures that no step runs twice (rule S2 in
+//!   docs/protocol.md).
 
 pub(crate) mod act;
 

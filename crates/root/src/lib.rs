@@ -1,8 +1,8 @@
 //! All code that acts as root: the executor and the repair steps. The `zeta-bft-root` program contains nothing else.
 //!
 //! This crate parses only JSON: the warden's requests, and a [`policy`] that `zeta-bft` compiles from root's
-//! configuration (rule S7). A test limits the crate's dependencies and size. The crate is internal: only `zeta_bft::`
-//! paths are public API.
+//! configuration. Actions come only from that policy, never from a request (rule S7 in docs/protocol.md). A test limits
+//! the crate's dependencies and size. The crate is internal: only `zeta_bft::` paths are public API.
 #![forbid(unsafe_code)]
 
 pub mod executor;

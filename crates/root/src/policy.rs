@@ -58,7 +58,7 @@ pub struct Runbook {
     pub check: Vec<String>,
     pub check_limit: Duration,
     pub run: Vec<String>,
-    /// Empty if the runbook has no undo.
+    /// The undo command. Empty if the runbook has none.
     pub undo: Vec<String>,
     /// The time limit of the step, and of the undo.
     pub limit: Duration,
@@ -88,7 +88,7 @@ pub struct Subject {
     pub name: SubjectName,
     pub kind: Kind,
     pub unit: String,
-    /// The user that a persona's steps run as.
+    /// If the subject is a persona, the user that its repair steps run as.
     pub uid: Option<u32>,
     #[serde(with = "ExitZeroJson")]
     pub exit_zero: ExitZero,
@@ -97,7 +97,7 @@ pub struct Subject {
     pub ladder: Vec<Step>,
 }
 
-/// The kinds of subject that root treats differently.
+/// The kinds of subject that the executor and its repair steps need to tell apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
     Wrapper,

@@ -17,7 +17,8 @@ pub struct Entry {
     pub description: &'static str,
     /// The rules in `faults.toml` whose pages suggest this runbook. They do not affect whether it runs.
     pub rules: &'static [&'static str],
-    /// If set, the precondition holds only while there is a warning with this cause and key prefix.
+    /// Ties the runbook to a k3s warning, given as (cause, prefix of the warning's key). If set, the precondition holds
+    /// only while such a warning is active.
     pub(crate) warning: Option<(&'static str, &'static str)>,
     /// Whether the runbook has an undo command. If not, it must be harmless to repeat.
     pub(crate) has_undo: bool,

@@ -1,8 +1,8 @@
 //! Runs the preconditions of one subject's runbooks, for an agent or for the collector.
 //!
 //! A *call* is the warden's request for votes on a subject's runbooks. While the call is open, all preconditions are
-//! checked, at growing intervals. Otherwise only preventive runbooks are checked. A result counts only for the call
-//! under which its check started.
+//! checked, at growing intervals. Otherwise only preventive runbooks, which may run on a healthy subject, are checked.
+//! A result counts only for the call under which its check started.
 
 use crate::command::{self, Error};
 use crate::settings::{CHECK_LIMIT, RunbookSettings};
@@ -23,7 +23,7 @@ use zeta_bft_untrusted as untrusted;
 
 const FIRST_INTERVAL: Duration = Duration::from_secs(2);
 const LONGEST_INTERVAL: Duration = Duration::from_secs(30);
-/// The interval doubles after this many rounds.
+/// The interval between runs of the runbook checks doubles after this many runs.
 const ROUNDS_PER_INTERVAL: u32 = 4;
 const PREVENTIVE_INTERVAL: Duration = Duration::from_secs(45);
 /// Check results older than this are ignored.
@@ -34,7 +34,7 @@ const PRIVATE_DIRECTORIES: [&str; 2] = ["/tmp", "/var/tmp"];
 /// Limits the checks that run at once, so that they stay within the unit's `TasksMax=`.
 static SLOTS: Semaphore = Semaphore::const_new(4);
 
-/// The process that runs a check.
+/// The kind of process that runs a runbook's precondition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Runner {
     /// An agent under systemd, in its sandbox.
@@ -55,11 +55,11 @@ impl Runner {
 pub(crate) struct Round {
     pub(crate) nonce: String,
     pub(crate) open: bool,
-    /// `CLOCK_BOOTTIME`, in nanoseconds.
+    /// When the checks finished, in nanoseconds of `CLOCK_BOOTTIME`.
     pub(crate) ended_at: u64,
     /// Whether each precondition holds, by the runbook's index. A check that could not run is left out.
     pub(crate) checks: BTreeMap<usize, bool>,
-    /// The last lines of the subject's log, masked, oldest first.
+    /// The last lines of the subject's log, oldest first, with secrets masked.
     pub(crate) log: Vec<String>,
 }
 
@@ -70,7 +70,8 @@ impl Round {
     }
 }
 
-/// The runbooks whose preconditions must be checked for the warden's `call`, each with its index in `all`.
+/// The runbooks whose preconditions must be checked to answer `call`, the warden's request for ballots. Each comes with
+/// its index in `all`.
 pub(crate) fn wanted<'a>(
     all: &'a [RunbookSettings],
     call: &Call,

@@ -1,7 +1,9 @@
 //! The runbook collector, a root service that does the agents' privileged work.
 //!
-//! It runs the checks that have `check_as_root`, reads a failing unit's log for the models, and runs the `remember`
-//! commands. The warden's status controls only the timing. The commands themselves come from root's configuration.
+//! It runs the precondition checks of runbooks that set `check_as_root`, and reads a failing unit's log for the AI
+//! models that choose a runbook. It also runs the `remember` commands, which save a subject's healthy state for a
+//! runbook to restore later. The warden can influence only when commands run. The commands themselves come from root's
+//! configuration.
 
 use crate::checks::{self, Checker, Round, Runner};
 use crate::command;
@@ -37,7 +39,7 @@ pub(crate) fn file(paths: &Paths) -> PathBuf {
     paths.run().join("checks/rounds.json")
 }
 
-/// The collector's results for `call`, if it has published any.
+/// Reads the precondition results that the collector has published for `call`, the warden's request for runbook votes.
 pub(crate) fn read(paths: &Paths, call: &Call) -> Option<Round> {
     let bytes = files::read_regular(&file(paths), files::SMALL_FILE).ok()?;
     serde_json::from_slice::<Vec<Round>>(&bytes).ok()?.into_iter().find(|round| round.counts_for(call, clock::now()))

@@ -1,4 +1,4 @@
-//! Tells the operator which of the catalogue's runbooks fit a problem, and whether they are on.
+//! Tells the operator which built-in runbooks could fix a problem, and whether they are enabled.
 
 use crate::catalogue::{DISK_WARNING, ENTRIES, Entry, RESTART_WORKLOAD, ROLL_BACK, SCRIPT, split_workload};
 use crate::settings::RunbookSettings;

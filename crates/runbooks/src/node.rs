@@ -7,7 +7,7 @@ use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_host::paths::Paths;
 
-/// How often the warden's status file is read, and how often an agent renews its ballots.
+/// How often the warden's status file is read, and how often an agent renews its ballots (its votes on runbooks).
 pub(crate) const POLL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]

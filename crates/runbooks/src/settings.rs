@@ -42,7 +42,7 @@ pub struct RunbookSettings {
     pub warning: Option<(String, String)>,
 }
 
-/// What the catalogue needs to know about a k3s subject.
+/// The facts about a k3s subject that the built-in runbooks need.
 #[derive(Debug)]
 pub struct K3s<'a> {
     pub subject: &'a SubjectName,

@@ -1,10 +1,12 @@
 //! An agent's voting on runbooks.
 //!
-//! * The agent answers each of the warden's calls (requests for ballots on a subject), except those about its own
-//!   vendor.
-//! * It votes once every check has ended, so that a slow check cannot change which runbook goes first.
+//! * The agent answers each of the warden's calls (requests for ballots on a subject), except those about a persona of
+//!   its own vendor.
+//! * It votes only once every runbook's precondition check has ended, so that a slow check cannot change which runbook
+//!   goes first.
 //! * Each ballot has the agent's current verdict, and is renewed every second.
-//! * While a call is closed, the agent votes only if a preventive runbook's precondition holds.
+//! * If [`Call::open`] is false, the agent votes only when the precondition of a preventive runbook (one that needs no
+//!   fault) holds.
 
 mod consultation;
 #[cfg(test)]
@@ -42,7 +44,7 @@ const REFUSALS_TO_LOG: u32 = 5;
 pub trait Observer: Send + Sync {
     /// The current verdict on `subject`. `None` if the agent has none, or may not vote.
     fn verdict(&self, subject: &SubjectName) -> impl Future<Output = Option<Attestation>> + Send;
-    /// Evidence for the models, the most important first.
+    /// Evidence to show to the models that choose a runbook, the most important first.
     fn notes(&self, subject: &SubjectName) -> Vec<Note>;
 }
 
@@ -56,7 +58,7 @@ pub struct Voter<O> {
     pub observer: O,
 }
 
-/// The agent's state for one of the warden's calls for ballots.
+/// This agent's state in one open runbook vote.
 struct Case {
     checker: Checker,
     consultation: Option<Consultation>,
@@ -113,7 +115,7 @@ impl<O: Observer> Voter<O> {
         Case { checker, consultation: None, lacks_collector: false, refusals: 0 }
     }
 
-    /// The message for the warden, if the agent votes on `call` now.
+    /// Builds this agent's reply to `call`, the warden's request for ballots. `None` if the agent does not vote now.
     async fn report(&self, call: &Call, case: &mut Case) -> Option<Report> {
         let question = call.question.as_ref().filter(|_| call.asked.iter().any(|name| name == self.persona.as_str()));
         case.consultation = question.map(|question| {

@@ -32,7 +32,7 @@ impl From<Complaint> for ConfigError {
     }
 }
 
-/// The versions of table `F` from all configuration files, in merge order.
+/// One TOML table, parsed as `F`, as it appears in each configuration file. The files are in merge order.
 #[derive(Debug)]
 pub struct Merged<F> {
     files: Vec<(Arc<Source>, Option<F>)>,
@@ -53,7 +53,8 @@ impl<F> Merged<F> {
         self.files.iter().filter_map(|(source, table)| Some((source, table.as_ref()?)))
     }
 
-    /// Narrows each file to a nested table, or to a selection of keys.
+    /// Returns a merged view of one part of the settings. `select` picks that part from each file: a nested table, or a
+    /// group of keys.
     pub fn table<'a, T>(&'a self, select: impl Fn(&'a F) -> Option<T>) -> Merged<T> {
         let files = self.files.iter().map(|(source, table)| (source.clone(), table.as_ref().and_then(&select)));
         Merged { files: files.collect() }
@@ -119,7 +120,7 @@ impl Place {
         Err(self.complain(message).into())
     }
 
-    /// Like [`Self::refuse`], with a remark beside the caret.
+    /// Like [`Self::refuse`], but prints `remark` beside the caret that marks the offending text.
     pub fn refuse_with<R>(&self, message: impl Into<String>, remark: impl Into<String>) -> Result<R, ConfigError> {
         Err(self.complain_with(message, remark).into())
     }

@@ -80,7 +80,7 @@ impl Complaint {
         }
     }
 
-    /// The position, message and remark, without the excerpt.
+    /// Formats the error as `file:line:column: message (remark)`, without quoting the offending line.
     #[doc(hidden)]
     pub fn one_line(&self) -> String {
         let remark = self.remark.as_ref().map(|remark| format!(" ({remark})")).unwrap_or_default();
@@ -98,7 +98,7 @@ fn window(line: &str, at: usize) -> (String, usize) {
     (head.into_iter().chain(shown).chain(tail).collect(), indent)
 }
 
-/// `message` without control characters, and without its middle if it is too long.
+/// Makes `message` fit to print: replaces control characters, and cuts out the middle if it is too long.
 fn shorten(message: &str) -> String {
     let (length, chars) = (message.chars().count(), message.chars().map(printable));
     if length <= MAX_MESSAGE {

@@ -20,7 +20,7 @@ closed_set!(
         Failing = "failing",
         /// An external cause stops the subject from working: quota, login, vendor, network, disk or a dependency.
         Blocked = "blocked",
-        /// Stopped, masked, frozen or removed by the operator.
+        /// The operator stopped, masked, removed or froze (`systemctl freeze`) the unit.
         Stopped = "stopped",
         /// Too few vendors agree to form a quorum, or the persona has had no successful tick yet.
         Unknown = "unknown",
@@ -82,7 +82,7 @@ pub fn can_vote(agent: &PersonaView) -> bool {
     agent.live && !agent.quarantined && agent.policy_matches != Some(false)
 }
 
-/// The health that `threshold` vendors agree on, among the verdicts that `counts` accepts.
+/// The health that at least `threshold` vendors agree on. Verdicts for which `counts` returns false are ignored.
 pub fn tally(subject: &SubjectView, threshold: usize, counts: impl Fn(&VerdictView) -> bool) -> Assessment {
     let threshold = threshold.max(1);
     let reports: Vec<_> = subject.verdicts.iter().filter(|v| counts(v)).map(|v| (reported(subject, v), v)).collect();

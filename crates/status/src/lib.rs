@@ -1,4 +1,5 @@
-//! A node's status: health, wording, the list of problems, and the views of `inspect.proto`. No repair rule reads them.
+//! Builds a node's status for display: its health, its list of problems, and the status messages (*views*) defined in
+//! `inspect.proto`. None of this affects repairs.
 //!
 //! A view's `status` and `notes` fields derive from the list of problems. The status is `lost` when fewer than a quorum
 //! (q) of vendors are live, `degraded` when there is a warning or an error, and otherwise `healthy`. Times are RFC
@@ -43,7 +44,7 @@ closed_set!(
     }
 );
 
-/// The context that a view needs in addition to the warden's state.
+/// The inputs for building a status view, apart from the warden's state.
 #[derive(Clone, Copy, Debug)]
 pub struct Background<'a> {
     /// The agents that may vote.
@@ -89,7 +90,8 @@ pub fn keep_only(view: &mut v1::QuorumView, subject: Option<&SubjectName>) {
     view.subjects.retain(|shown| subject.is_none_or(|wanted| wanted.as_str() == shown.name));
 }
 
-/// Builds the view, but leaves its status and notes for [`Overview::new`] to set.
+/// Converts the warden's view to its protobuf form. The overall status and the notes are left for [`Overview::new`] to
+/// set.
 pub fn without_status(
     view: &WardenView,
     background: Background<'_>,

@@ -1,7 +1,8 @@
-//! A view with its list of problems, and the encoding of both in one `QuorumView`.
+//! Sends the warden's status report and its list of problems together in one `QuorumView` message.
 //!
-//! Released protobuf messages cannot gain a field, so the list travels as JSON in an extra note at the end. A client
-//! asks for the list by sending [`HEADER`], and a response that contains the list has the same header.
+//! Released protobuf messages cannot gain a field, so the list travels as JSON in an extra entry at the end of the
+//! message's `notes`. A client asks for the list by sending [`HEADER`], and a response that contains the list has the
+//! same header.
 
 use super::Status;
 use super::problems::{self, Kind, Problem, Severity};
@@ -95,7 +96,7 @@ impl Overview {
     }
 }
 
-/// Marks a request as wanting the list, or a response as containing it.
+/// Sets the header with which a request asks for the list of problems, or a response says that it contains the list.
 pub fn mark(metadata: &mut MetadataMap) {
     metadata.insert(HEADER, MetadataValue::from_static("1"));
 }

@@ -3,11 +3,12 @@
 //! The warden builds the list ([`crate::tracker`]) and derives the node's status from it. `status`, `quorum`, `doctor`, the status
 //! page, the fleet process and the metrics read the result. None of them changes it.
 //!
-//! # Adding a source
+//! # Adding a source of problems
 //!
-//! 1. Write `fn problems(&Node) -> Vec<Problem>`. Call it from [`survey`], or, if it needs a feature's crate, from the
-//!    sources that `zeta-bft warden` passes in. The warden calls it every second as its own unprivileged user. It may
-//!    read small files, usually one that a daemon publishes under `/run`, and must not connect to anything.
+//! 1. Write `fn problems(&Node) -> Vec<Problem>`. Call it from [`survey`]. If it needs another feature's crate, add it
+//!    instead to the sources that `zeta-bft warden` passes in. The warden calls it every second as its own unprivileged
+//!    user. It may read small files, usually one that a daemon publishes under `/run`, and must not connect to
+//!    anything.
 //! 2. Use a [`Kind`] that fits, or add one here and to the table in docs/commands.md.
 //! 3. Give a next step that is safe to follow as written: it must not start a unit that the operator stopped.
 //!
@@ -33,7 +34,7 @@ use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::wire::v1::UndeliveredPages;
 use zeta_bft_host::paths::Paths;
 
-/// The inputs available to a source of problems.
+/// The facts about a node that the checks for problems can read.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub paths: Paths,
@@ -46,7 +47,7 @@ closed_set!(
     /// How serious a problem is. The variants run from least to most severe.
     #[derive(Serialize, Deserialize)]
     Severity {
-        /// Listed, but the node still counts as healthy.
+        /// The problem is listed, but the node still counts as healthy.
         Notice = "notice",
         /// The node is degraded.
         Warning = "warning",
@@ -85,7 +86,7 @@ closed_set!(
         Agent = "agent",
         Stopped = "stopped",
         Unknown = "unknown",
-        /// A healthy subject whose repair is in progress or paused.
+        /// The subject is healthy now, but its repair is still in progress or is paused.
         Repair = "repair",
         TooFewVotes = "too_few_votes",
         Budget = "budget",
@@ -123,7 +124,7 @@ pub struct Problem {
     pub text: String,
     /// When the problem began, in Unix milliseconds.
     pub since_ms: Option<u64>,
-    /// Untrusted text from the subject or a page destination.
+    /// An error message from the subject or from a page destination. It is untrusted text.
     pub error: Option<String>,
     /// The repair state, as a sentence.
     pub repair: Option<String>,
@@ -160,7 +161,8 @@ impl Problem {
         Self { since_ms: self.since_ms.into_iter().chain(unix_ms).min(), ..self }
     }
 
-    /// If `is_normal` is true, the problem is reported as "starting" during the warden's first seconds.
+    /// Sets whether this problem is expected while the warden starts. During startup, all such problems are replaced by
+    /// one "starting" problem.
     pub fn normal_at_start(self, is_normal: bool) -> Self {
         Self { is_normal_at_start: is_normal, ..self }
     }

@@ -110,7 +110,8 @@ impl Receipts {
     }
 }
 
-/// The journal position of the newest runbook receipt that is on disk, or 0.
+/// The sequence number of the newest runbook receipt on disk, or 0 if there is none. `durable` is the number of the
+/// last synced record.
 pub fn newest_runbook_receipt(receipts: &Receipts, durable: u64) -> u64 {
     receipts.runbooks.range(..=durable).next_back().map_or(0, |(seq, _)| *seq)
 }

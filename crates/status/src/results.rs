@@ -103,7 +103,8 @@ fn words(outcome: &str, finding: Option<Finding>) -> &str {
     }
 }
 
-/// The journal positions of steps that were followed by another step in the same episode.
+/// The journal sequence numbers of repair steps that were followed by another step in the same episode, and so did not
+/// help.
 #[derive(Debug, Default)]
 pub struct Followed(BTreeSet<u64>);
 

@@ -1,4 +1,5 @@
-//! The file in which the warden publishes the state of the runbooks, and the wording for that state.
+//! Defines the file in which the warden publishes the runbooks' state, and describes that state in text for the
+//! operator.
 
 pub mod progress;
 pub mod record;
@@ -28,7 +29,7 @@ pub fn publish(paths: &Paths, status: &Status) -> io::Result<()> {
     std::fs::set_permissions(file(paths), std::fs::Permissions::from_mode(0o644))
 }
 
-/// Removes the file that an earlier warden may have left.
+/// Removes the runbook status file that an earlier warden may have left.
 pub fn withdraw(paths: &Paths) {
     let _ = files::remove(&file(paths));
 }

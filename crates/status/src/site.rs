@@ -10,7 +10,7 @@ use zeta_bft_host::paths::{Manager, Paths};
 pub struct Site {
     /// Whether systemd runs the node. False under `zeta-bft up`.
     pub on_systemd: bool,
-    /// How to start the executor, if it is down.
+    /// If the executor is down, the instructions that tell the operator how to start it.
     pub executor_down: Option<String>,
     /// Rollback instructions for each persona whose ticks have failed since its CLI changed.
     pub bad_updates: BTreeMap<String, String>,

@@ -1,5 +1,5 @@
-//! Counts a node's guard posts, and how many are staffed by a persona. The posts publish the data, and the warden pages
-//! if too few are staffed.
+//! Counts a node's guard posts (the services that schedule ticks). A post is *staffed* if it has a working persona. The
+//! posts publish this data, and the warden pages if too few are staffed.
 
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::policy::Policy;
@@ -31,9 +31,9 @@ pub fn count(policy: &Policy) -> u32 {
 pub struct Summary {
     pub count: u32,
     pub staffed: u32,
-    /// The number of distinct vendors whose models the staffed posts use.
+    /// The number of distinct vendors in use at the guard posts that are staffed by a persona.
     pub vendors_working: u32,
-    /// The number of posts that are unstaffed because of a hold.
+    /// The number of guard posts that run no persona because of a hold.
     pub held: u32,
     /// The number of staffed posts whose persona has failed over from its preferred vendor.
     pub failed_over: u32,

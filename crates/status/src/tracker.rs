@@ -1,5 +1,5 @@
-//! Builds the warden's list of problems, and remembers what a single view cannot show: when each problem began, whether the node is
-//! still starting, and whether repairs helped.
+//! Builds the warden's list of problems. It also tracks what one snapshot of the warden's state cannot show: when each
+//! problem began, whether the node is still starting, and whether repairs helped.
 
 use super::Background;
 use super::overview::Overview;
@@ -17,7 +17,7 @@ use zeta_bft_core::protocol::warden::WardenEvent;
 use zeta_bft_core::protocol::warden::gate::Alert;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 
-/// Maximum time for which missing agents and unknown health are reported as "starting".
+/// For at most this long after the warden starts, missing agents and unknown health are reported only as "starting".
 pub const START_LIMIT: Duration = Duration::from_secs(20);
 
 /// Keeps the state from which the node's list of current problems is built. Clones share that state.
@@ -66,7 +66,8 @@ impl Tracker {
         self.state().daily_limits = daily.map(|(name, spent)| (name.to_string(), spent)).collect();
     }
 
-    /// Stores the faults of the fleet layer, which the protocol core gets from the fleet process's reports.
+    /// Stores the fleet layer's current faults, each as an alert and its text. A fault with no alert means that the
+    /// fleet process has stopped reporting.
     pub fn set_fleet_faults(&self, faults: Vec<(Option<Alert>, String)>) {
         let mut state = self.state();
         let for_silence = if state.site.on_systemd {
@@ -95,7 +96,8 @@ impl Tracker {
         self.state().results.on_event(event);
     }
 
-    /// Adds the problem list and the status to `view`, which [`super::without_status`] made from `facts`.
+    /// Completes `view` with the node's problem list and overall status. `view` must be the result of
+    /// [`super::without_status`] for the same `facts`.
     pub fn overview(&self, view: QuorumView, facts: &WardenView, at: Background<'_>, unix_ms: u64) -> Overview {
         let mut state = self.state();
         let mut problems = committee::problems(&view, facts, at, &state.site);

@@ -5,7 +5,8 @@
 //!
 //! * Each agent collects its warnings on a [`Board`], and publishes them in its runtime directory.
 //! * The warden reads all agents' files ([`Reports`]). A warning counts once a quorum of vendors gives the same cause,
-//!   key and next step, so one agent can neither page nor dictate a command.
+//!   [`Warning::key`] and next step. One agent alone can therefore neither page nor choose the command that the
+//!   operator is told to run.
 //! * A quorum must also agree on the warning's text, although the numbers in it may differ. Otherwise the text is only
 //!   quoted, as one agent's report.
 //! * A warning has ended once a quorum has checked its cause without finding it. Missing reports do not end a warning.
@@ -28,7 +29,7 @@ use zeta_bft_untrusted as untrusted;
 /// Maximum number of warnings per cause.
 pub const MAX_WARNINGS: usize = 32;
 const MAX_BYTES: u64 = 256 * 1024;
-/// An unchanged file is rewritten this often, to show that its agent still checks.
+/// An agent rewrites its warnings file this often even if nothing changed, so that readers know that it is current.
 const REWRITE: Duration = Duration::from_secs(30);
 /// An agent's warnings file is ignored once it is older than this.
 const FRESH: Duration = Duration::from_secs(90);
@@ -75,7 +76,7 @@ pub struct Warning {
     pub text: String,
     /// The advice to the operator. It must not contain counts or ages, because agents have to agree on it exactly.
     pub next_step: String,
-    /// Untrusted text that explains the warning.
+    /// The error message behind the warning. It is untrusted text.
     pub error: Option<String>,
     /// Whether to page the operator. If false, the warning is only listed and the node still counts as healthy.
     pub page: bool,
@@ -110,7 +111,8 @@ struct Published {
     /// The warnings for each cause. `None` means that the agent could not check that cause. A cause that is absent from
     /// the map has no warnings.
     causes: BTreeMap<String, Option<Vec<Warning>>>,
-    /// For each cause that was only partly checked, the keys that the agent could not check.
+    /// For each cause that was only partly checked, the items that the agent could not check, named by
+    /// [`Warning::key`].
     #[serde(default)]
     unknown: BTreeMap<String, Vec<String>>,
 }
@@ -173,7 +175,8 @@ impl Board {
         }
     }
 
-    /// Sets the keys of `cause` that this agent could not check, so that their existing pages are not resolved.
+    /// Records which warnings of `cause` this agent could not check, identified by their keys. Existing pages for those
+    /// warnings are then not resolved.
     pub fn set_unknown(&self, cause: Cause, keys: Vec<String>) {
         let mut state = self.state();
         if state.published.unknown_keys(cause) != keys.as_slice() {
@@ -227,7 +230,7 @@ impl Reports {
         Self { files: files.collect(), quorum: roster.q() }
     }
 
-    /// Whether `test` accepts the files of a quorum of vendors.
+    /// Whether `test` is true of the warnings files from at least a quorum of distinct vendors.
     fn quorum_finds(&self, test: impl Fn(&Published) -> bool) -> bool {
         let agreeing = self.files.iter().filter(|(_, file)| test(file));
         agreeing.map(|(vendor, _)| vendor).collect::<BTreeSet<_>>().len() >= self.quorum
@@ -245,7 +248,8 @@ impl Reports {
         agreed
     }
 
-    /// Builds one warning from the agents' reports of it, if a quorum agrees on its next step and on paging.
+    /// Merges the agents' reports of one warning. Returns `None` unless a quorum of vendors agrees on the advice for
+    /// the operator (`next_step`) and on whether to page.
     fn merge(&self, cause: Cause, key: &str) -> Option<Warning> {
         let reports: Vec<_> =
             self.files.iter().filter_map(|(vendor, file)| Some((vendor, file.find(cause, key)?))).collect();

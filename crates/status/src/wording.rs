@@ -175,7 +175,7 @@ pub fn repair_state(subject: &SubjectView) -> &str {
     }
 }
 
-/// Describes a negative vote margin, such as "2 votes are missing".
+/// Says how many votes are missing for a quorum. For example, a `margin` of -2 gives "2 votes are missing".
 pub fn votes_missing(margin: i32) -> String {
     match margin.unsigned_abs() {
         1 => "one vote is missing".to_owned(),

@@ -6,7 +6,7 @@ pub use zeta_bft_host::text::{is_invisible, plain};
 
 /// Longest line that is shown, in characters.
 const MAX_LINE: usize = 300;
-/// How many characters are searched for secrets before a line is shortened.
+/// Only this many characters of the input are searched for secrets. The rest is dropped.
 const MAX_INPUT: usize = 16 * 1024;
 
 /// One line of at most 300 characters, with secrets masked and without control characters.

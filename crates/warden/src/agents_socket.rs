@@ -79,7 +79,7 @@ impl Allowances {
     }
 }
 
-/// A unit's statement stream and its rate limit.
+/// The stream on which one agent submits its signed statements, and that agent's rate limit.
 struct Submitter {
     admission: Admission,
     /// Dropping this sender ends the stream. It is dropped when the unit opens a newer stream.

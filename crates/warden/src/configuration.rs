@@ -20,7 +20,7 @@ const fn grace(fault: &ConfigFault) -> Duration {
     Duration::from_secs(if fault.awaits_apply { 600 } else { 10 })
 }
 
-/// Polls the configuration files until the task is aborted.
+/// Polls the configuration files, and pages if they stay invalid. Runs until the task is aborted.
 pub(super) async fn watch(settings: Arc<Settings>, pager: Pager) {
     let (mut paged, mut was_invalid, mut since) = (false, None, clock::now());
     let mut alarm = Alarm::new();

@@ -1,5 +1,5 @@
-//! In drill mode (for rehearsing failures), refills the repair budgets and shortens the cool-downs that were recovered
-//! from the journal.
+//! Drill mode is for rehearsing failures. In that mode, this module refills the repair budgets and shortens the
+//! cool-downs that the warden has read back from its journal.
 
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::record::LedgerEntry;

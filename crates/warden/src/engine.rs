@@ -55,7 +55,7 @@ const REFRESH: Duration = Duration::from_secs(3);
 /// safe, because votes on an outdated episode are ignored.
 const EPISODE_DELAY: Duration = Duration::from_millis(50);
 
-/// The engine's dependencies other than the core.
+/// Everything that the engine needs besides the warden's state machine.
 pub(super) struct Parts<B> {
     pub(super) committee: Committee,
     pub(super) backend: Arc<B>,
@@ -70,7 +70,8 @@ pub(super) struct Parts<B> {
     pub(super) health: Health,
     /// The channel on which the journal thread and spawned tasks return their results.
     pub(super) returns: (mpsc::UnboundedSender<WardenInput>, mpsc::UnboundedReceiver<WardenInput>),
-    /// Processes that the agents' socket refused.
+    /// Processes whose calls the warden recently refused. They may have missed a challenge, so their silence is no
+    /// evidence of a hang.
     pub(super) refusals: Refusals,
     pub(super) tracker: Tracker,
 }
@@ -85,16 +86,16 @@ pub(super) struct Engine<B> {
     waiting: BTreeMap<ReplyTo, oneshot::Sender<Answer>>,
     suspend: SuspendWatch,
     boot_record: Option<u64>,
-    /// Whether the boot record is on disk.
+    /// Whether the journal record of this warden's start has been synced to disk.
     booted: bool,
-    /// The subjects whose unit state systemd reports.
+    /// The subjects whose unit state is currently known from systemd. The warden is not ready while this is empty.
     seen: BTreeSet<SubjectName>,
     gauges_at: Timestamp,
     stepped_at: Timestamp,
     /// Whether the state changed since watchers were last notified.
     has_changed: bool,
     notified_at: Timestamp,
-    /// The deadline for sending the episode updates that are held back while a repair starts.
+    /// Episode updates to the agents are delayed while a repair starts. This is the deadline for sending them.
     episodes_due: Option<Timestamp>,
 }
 

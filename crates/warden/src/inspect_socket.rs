@@ -1,6 +1,7 @@
 //! The warden's `InspectService`: read-only, and open to every user of the node.
 //!
-//! * Queries run inside the engine, which has deadlines to keep. So each query is short, however much data there is.
+//! * Queries run inside the warden's event loop, which has deadlines to keep. So each query must finish quickly,
+//!   however much data there is.
 //! * Memory per reader is bounded, because a client can open many calls and read none.
 //! * A query is cancelled when its client disconnects.
 
@@ -24,7 +25,7 @@ use zeta_bft_status::overview::{self, Overview};
 use zeta_bft_status::tracker::Tracker;
 use zeta_bft_status::{self as inspect, Background};
 
-/// Minimum time between two views sent to one watcher.
+/// Minimum time between two status updates sent to one watching client.
 const WATCH_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of status updates queued for a client of the `Watch` stream. A slow client gets newer updates once it
 /// catches up.
@@ -262,7 +263,7 @@ async fn stream_history(
     }
 }
 
-/// Sends a view at once and after every change, until the watcher disconnects or the warden stops.
+/// Sends the node's status immediately and after every change, until the client disconnects or the warden stops.
 async fn stream_views(
     committee: Arc<Committee>,
     mailbox: Mailbox,

@@ -1,6 +1,6 @@
 //! The journal thread: appends records in order, calls fdatasync once per batch, then sends [`WardenInput::Synced`].
 //!
-//! After any error nothing is retried or written, and the process exits (safety rule S10).
+//! After any error nothing is retried or written, and the process exits (rule S10 in docs/protocol.md).
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -17,7 +17,7 @@ const BATCH: usize = 64;
 /// One record and its position in the hash chain.
 #[derive(Debug)]
 pub struct Append {
-    /// The previous record's sequence number plus one.
+    /// This record's sequence number, one higher than the previous record's.
     pub seq: u64,
     /// The chain hash of the previous record.
     pub previous: Digest,

@@ -2,7 +2,7 @@
 //!
 //! * One task owns the core (`engine`); sockets only queue inputs for it ([`mailbox`]).
 //! * The journal is opened and locked first, so a second warden in the same directory fails early. With a damaged
-//!   journal the warden runs and reports it, but repairs and writes nothing.
+//!   journal the warden runs and reports it, but makes no repairs and writes no records.
 //! * A failed write or sync ends the process ([`journal_thread`]), and the next warden treats the journal as damaged
 //!   until the operator clears it. After a full disk, the warden resumes automatically once there is space.
 //! * The warden is not a network client. It listens on Unix sockets and its metrics port, and reaches the service

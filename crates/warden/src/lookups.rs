@@ -1,4 +1,4 @@
-//! Limits how many queries to systemd for a caller's identity run at once.
+//! Limits the number of concurrent systemd queries that the warden makes to identify its callers.
 //!
 //! Any process can connect to the warden's socket, and each call needs such queries before its caller is known. D-Bus
 //! allows 128 pending replies per connection, and closes a connection that exceeds the limit. The warden needs the same
@@ -11,10 +11,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// The maximum number of concurrent caller lookups across all users. Each waits for at most three replies, so together
 /// they stay below D-Bus's limit of 128 pending replies.
 const MAX_TOTAL: usize = 24;
-/// Concurrent lookups per user, so that one user cannot starve the others.
+/// The maximum number of concurrent caller lookups per user, so that one user cannot starve the others.
 const MAX_PER_USER: usize = 4;
 
-/// The total and per-user concurrency limits.
+/// Limits how many lookups of callers' identities run at once, in total and per user.
 #[derive(Debug)]
 pub(super) struct Lookups {
     all: Arc<Semaphore>,
@@ -27,7 +27,7 @@ impl Default for Lookups {
     }
 }
 
-/// Permission for one lookup, released on drop.
+/// Permission to make one query to systemd for a caller's identity. It is released on drop.
 #[derive(Debug)]
 struct Permit {
     _of_all: OwnedSemaphorePermit,

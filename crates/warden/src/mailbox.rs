@@ -1,8 +1,9 @@
-//! Bounded queues from the sockets to the engine, one per kind of input so that no kind displaces another.
+//! Bounded queues from the warden's sockets to its event loop (the engine), one per kind of input so that no kind
+//! displaces another.
 //!
-//! The engine drains challenge answers first, then votes, then heartbeats and proofs, then calls. If a queue is full,
-//! its senders wait in turn, so a flood slows only its own connection. Only [`Mailbox::challenge_left`] drops its
-//! message.
+//! The engine drains challenge answers first, then votes, then heartbeats and proofs, then other requests. If a queue
+//! is full, its senders wait in turn, so a flood slows only its own connection. Only [`Mailbox::challenge_left`] drops
+//! its message instead of waiting.
 //!
 //! Read-only queries are open to every user and run inside the engine, so [`Visitors`] limits how many can wait.
 
@@ -47,7 +48,7 @@ pub struct Facts<'a> {
 type Query = Box<dyn FnOnce(&Facts<'_>) + Send>;
 type CoreCall = Box<dyn FnOnce(&mut Warden<Proto>) + Send>;
 
-/// A request to the engine.
+/// A request to the warden's event loop (`Engine`).
 pub(super) enum Call {
     /// An input that the core replies to.
     Ask { to: ReplyTo, input: WardenInput, answer: oneshot::Sender<Answer> },
@@ -57,11 +58,11 @@ pub(super) enum Call {
     Core(CoreCall),
     /// An agent subscribes to updates of the repair episodes.
     Watch { of: SubjectName, watcher: mpsc::Sender<Envelope> },
-    /// A unit's main process opens its challenge stream.
+    /// A unit's main process opens the stream on which it receives the warden's challenges.
     OpenChallenges { pid: u32, line: mpsc::Sender<Nonce> },
 }
 
-/// The engine's ends of the queues.
+/// The receiving ends of the warden's input queues, which its event loop reads.
 pub(super) struct Inbox {
     pub(super) answers: mpsc::Receiver<WardenInput>,
     pub(super) votes: mpsc::Receiver<WardenInput>,
@@ -112,7 +113,8 @@ impl Mailbox {
         self.votes.send(WardenInput::Submitted(vote)).await.map_err(|_| Stopping)
     }
 
-    /// Queues a heartbeat, a proof, or a receipt that an agent has stored.
+    /// Queues an agent's message for the warden: a heartbeat, a proof of equivocation, or the agent's saved copy of a
+    /// receipt.
     pub async fn statement(&self, input: WardenInput) -> Result<(), Stopping> {
         self.statements.send(input).await.map_err(|_| Stopping)
     }
@@ -144,14 +146,14 @@ impl Mailbox {
         answered.await.map_err(|_| Stopping)
     }
 
-    /// Subscribes the agent unit `of` to updates of the repair episodes.
+    /// Subscribes an agent to episode updates. `of` is that agent's subject name.
     pub async fn watch(&self, of: SubjectName) -> Result<mpsc::Receiver<Envelope>, Stopping> {
         let (watcher, heard) = mpsc::channel(super::subscribers::WATCHER_QUEUE);
         self.calls.send(Call::Watch { of, watcher }).await.map_err(|_| Stopping)?;
         Ok(heard)
     }
 
-    /// Opens the challenge stream of the main process `pid`.
+    /// Opens the stream on which the warden sends challenges to `pid`, the main process of a unit.
     pub async fn open_line(&self, pid: u32) -> Result<mpsc::Receiver<Nonce>, Stopping> {
         let (line, challenges) = mpsc::channel(4);
         self.calls.send(Call::OpenChallenges { pid, line }).await.map_err(|_| Stopping)?;

@@ -139,7 +139,7 @@ impl WardenMetrics {
         }
     }
 
-    /// Registers the subject's repair counters for action `run`, under which runbook steps are counted.
+    /// Registers the repair counters for this subject's runbooks. Runbooks are counted under the action label `run`.
     pub(crate) fn add_runbook_series(&self, subject: &SubjectName) {
         Outcome::ALL.iter().for_each(|outcome| self.repairs.add([subject.as_str(), "run", outcome.as_str()]));
     }

@@ -1,4 +1,4 @@
-//! Opens the journal at startup, and records a disk failure for the next warden process.
+//! Opens the journal at startup. Also records a disk failure, so that the warden still knows about it after a restart.
 
 use super::journal_thread::Failed;
 use super::succession::{self, SuccessionError};

@@ -26,7 +26,7 @@ const MAX_REASON: usize = 512;
 pub enum Obeyed {
     /// Only root.
     Root,
-    /// Root, and the user that runs the whole committee (`--dir`).
+    /// Root, and also the user that runs the committee when it was started with `--dir`.
     RootAnd { uid: u32 },
 }
 

@@ -1,12 +1,12 @@
 //! The task that delivers the warden's pages to their destinations.
 //!
-//! * [`alerts`] tracks each page's cause, so that a resolved notice is sent when it ends, and a change of reason can
-//!   page despite the hourly limit.
+//! * [`alerts`] tracks each page's cause, so that a resolved notice is sent when it ends. A cause normally pages at
+//!   most once an hour, but can page again sooner if its reason changes.
 //! * [`queue`] retries each destination separately. Delivery is at least once.
 //! * [`spool`] saves alerts and the queue across restarts. Delivery never waits for the disk.
 //! * [`heartbeat`] tells a dead man's switch that the warden works.
 //!
-//! `[page]` is read again for each page and at least once a minute, so a change needs no restart.
+//! The `[page]` configuration is read again for each page and at least once a minute, so a change needs no restart.
 
 mod alerts;
 mod heartbeat;
@@ -35,13 +35,14 @@ use zeta_bft_host::clock;
 use zeta_bft_net::v1::{PageResult, UndeliveredPages};
 use zeta_bft_status::warnings::{Cause, Reports};
 
-/// How often the causes of recent pages are checked.
+/// How often to check whether the problems behind recent pages still exist.
 const POLL: Duration = Duration::from_secs(2);
-/// How often `[page]` is reloaded while no page is raised, so that a newly configured heartbeat is noticed.
+/// How often the `[page]` settings are reloaded between pages. Otherwise a heartbeat newly configured there would not
+/// start until the next page.
 const RELOAD: Duration = Duration::from_secs(60);
-/// A lasting warning pages again after this time.
+/// A warning that is still unresolved is paged again after this time.
 const WARNING_REPEAT: Duration = Duration::from_hours(24);
-/// Longest wait for the disk, when reading `[page]` and when stopping.
+/// The timeout for disk access: reading the `[page]` configuration, and saving the pager's state at shutdown.
 const DISK_LIMIT: Duration = Duration::from_secs(2);
 
 pub(super) enum Event {
@@ -333,7 +334,7 @@ impl Task {
     }
 }
 
-/// Sends a test page to all destinations at once, and a heartbeat, without retries.
+/// Sends a test page to all destinations at once, and a heartbeat to the external monitor. Neither is retried.
 async fn test(
     pager: Pager,
     courier: Courier,

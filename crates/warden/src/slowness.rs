@@ -7,7 +7,8 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_status::problems::Problem;
 
 const CAUSE: &str = "too_slow";
-/// The page is sent once `Slowness::excess` reaches this, and resolved once it is back at zero.
+/// How much net slow time (`Slowness::excess`) triggers the page that the node is too slow. The page is resolved once
+/// that time is back at zero.
 const PAGE_AT: Duration = Duration::from_secs(180);
 
 pub(super) struct Slowness {
@@ -24,7 +25,7 @@ impl Slowness {
         Self { excess: Duration::ZERO, started_at: now, checked_at: now, is_paged: None }
     }
 
-    /// Takes the current `too_slow` problem, if there is one, and returns the event that the pager should get.
+    /// Decides whether to raise or end the page about a slow node. `problem` is the current `too_slow` problem, if any.
     pub(super) fn step(&mut self, now: Timestamp, problem: Option<&Problem>) -> Option<Event> {
         let passed = now.saturating_since(std::mem::replace(&mut self.checked_at, now));
         let Some(Problem { text, next_step, .. }) = problem else {

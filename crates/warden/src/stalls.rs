@@ -1,6 +1,7 @@
-//! Pages once when a persona stalls, and resolves the page when it makes progress.
+//! Pages once when a persona stops making progress (a stall, see docs/progress.md), and resolves the page when progress
+//! resumes.
 //!
-//! A stall is read from the status file that each wrapper writes (its notes). It never affects votes or repairs.
+//! Each wrapper reports stalls in its status file, called its notes. A stall never affects votes or repairs.
 
 use super::pager::{Event, Pager};
 use super::settings::Settings;

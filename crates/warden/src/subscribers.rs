@@ -3,14 +3,15 @@
 //! * A watcher gets every subject's current episode, then each change, and receipts once they are on disk. Its queue is
 //!   bounded; a slow watcher is disconnected and must reconnect.
 //! * Episode updates can be delayed while a repair starts. Receipts are always sent at once.
-//! * There is one watcher per configured unit and one challenge stream per main process. A new one replaces the old.
+//! * There is one watcher per configured unit and one challenge stream per main process. A new subscription replaces
+//!   the previous one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::mpsc;
 use zeta_bft_core::protocol::statement::Envelope;
 use zeta_bft_core::protocol::types::{Nonce, SubjectName};
 
-/// Maximum statements queued for one watcher.
+/// Maximum statements queued for one agent that subscribes to episode updates.
 pub const WATCHER_QUEUE: usize = 256;
 
 #[derive(Debug, Default)]
@@ -24,14 +25,16 @@ pub struct Subscribers {
 }
 
 impl Subscribers {
-    /// Subscribes the agent unit `of`, and sends it every subject's current episode.
+    /// Subscribes `watcher` to episode updates for the agent named by `of`, and sends it every subject's current
+    /// episode.
     pub fn watch(&mut self, of: SubjectName, watcher: mpsc::Sender<Envelope>) {
         if self.episodes.values().all(|episode| watcher.try_send(episode.clone()).is_ok()) {
             self.watchers.insert(of, watcher);
         }
     }
 
-    /// Sends a subject's new episode to all watchers, unless episodes are held back.
+    /// Sends a subject's new episode to all watchers. While updates are being delayed (`held_back`), marks it to be
+    /// sent later instead.
     pub fn publish(&mut self, subject: SubjectName, episode: Envelope) {
         match &mut self.held_back {
             Some(changed) => drop(changed.insert(subject.clone())),
@@ -72,7 +75,7 @@ impl Subscribers {
         });
     }
 
-    /// Registers the challenge stream of the main process `pid`.
+    /// Registers `line` as the stream that carries challenges to `pid`, a unit's main process.
     pub fn open_line(&mut self, pid: u32, line: mpsc::Sender<Nonce>) {
         self.challenge_streams.retain(|_, line| !line.is_closed());
         self.challenge_streams.insert(pid, line);

@@ -1,8 +1,8 @@
 //! Checks the configured roster against the rosters in the journal.
 //!
 //! * The journal holds every roster that a warden has used, so signatures by earlier warden keys can still be verified.
-//! * A successor of the journal's last roster is recorded before anything else is written. The chain must be complete:
-//!   rosters that no warden loaded are read from the files `roster.EPOCH`.
+//! * If the configured roster succeeds the journal's last one, it is recorded before anything else is written. No
+//!   roster in between may be missing, so those that no warden loaded are read from the files `roster.EPOCH`.
 //! * An older or unrelated roster is refused: it was rolled back or belongs to another journal.
 
 use zeta_bft_core::protocol::record::Record;
@@ -17,7 +17,7 @@ use zeta_bft_net::roster::{self, RosterFileError};
 /// Why the configured roster is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum SuccessionError {
-    /// The configured roster is not newer than the journal's.
+    /// The configured roster differs from the journal's last roster, but is not newer.
     #[error(
         "the roster was rolled back or replaced: the journal expects roster {known}, but the file holds a different \
          roster, number {given}"
@@ -25,7 +25,7 @@ pub enum SuccessionError {
     RolledBack {
         /// The epoch (version number) of the journal's last roster.
         known: u64,
-        /// The epoch of the roster in the file.
+        /// The epoch (version number) of the roster in the file.
         given: u64,
     },
     /// The configured roster does not descend from the journal's.
@@ -33,7 +33,7 @@ pub enum SuccessionError {
     Unlinked {
         /// The epoch (version number) of the journal's last roster.
         known: u64,
-        /// The epoch of the roster in the file.
+        /// The epoch (version number) of the roster in the file.
         given: u64,
     },
     /// The roster changes the warden's key, but a repair that was started under the old key has no recorded outcome

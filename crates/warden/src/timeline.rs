@@ -145,7 +145,8 @@ impl Timelines {
         }
     }
 
-    /// If the last state change was healthy to suspect, removes it and its votes and returns true.
+    /// If the subject's last state change was from healthy to suspect, removes that change and the related votes from
+    /// the timeline. Returns whether it did.
     fn forget_suspicion(&mut self, subject: &SubjectName) -> bool {
         let Some(entries) = self.subjects.get_mut(subject) else { return false };
         let mut changes = entries.iter().enumerate().rev().filter_map(|(at, entry)| Some((at, entry.change()?)));

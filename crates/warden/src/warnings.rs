@@ -1,4 +1,5 @@
-//! Lists and pages the agents' warnings about a k3s node. Nothing here reaches the protocol core, a vote or a repair.
+//! Lists the agents' warnings about a k3s node, and pages the operator about them. Warnings never reach the protocol
+//! core, so they cause no vote or repair.
 
 use super::pager::{Event, Pager};
 use super::settings::Settings;

@@ -5,7 +5,7 @@ use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_harness::Reading;
 use zeta_bft_host::backoff::Backoff;
 
-/// The share of a wait that is random, so that nodes on one account do not retry together.
+/// The fraction of a wait that is random, so that nodes that share a vendor account do not retry together.
 const JITTER: f64 = 0.2;
 /// The longest random delay added to the time at which the vendor says that its quota resets.
 const MAX_AFTER_RESET: Duration = Duration::from_secs(30);

@@ -87,7 +87,8 @@ impl Host {
 }
 
 impl TickLoop {
-    /// Runs accepted ticks until the wrapper is stopped or `socket` is removed.
+    /// Runs the ticks that this wrapper has accepted from guard posts, until the wrapper is stopped or `socket` is
+    /// removed.
     pub(super) async fn host(mut self, host: Arc<Host>, mut accepted: mpsc::Receiver<Accepted>, socket: SocketFile) {
         self.write_notes().await;
         let mut reporter = tokio::task::JoinSet::new();

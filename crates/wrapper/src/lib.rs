@@ -4,10 +4,11 @@
 //!   answer.
 //! * The wrapper is the subreaper of each tick, so no process of a tick outlives it ([`process_tree`]).
 //! * After a failure with no known cause, a [`probe`] checks whether the CLI still starts.
-//! * For ticks of its own persona, the wrapper also checks for work and progress, and tests an updated CLI
-//!   ([`own_tick`]).
+//! * For ticks of its own persona, the wrapper also checks that the model did some work and is making progress, and
+//!   whether an updated CLI still works ([`own_tick`]).
 //! * The warden's challenges are answered at once on a stream kept open for them ([`challenge`]).
-//! * With guard posts, the posts decide when and for which persona a tick runs ([`host`]).
+//! * If guard posts (the failover schedulers in docs/posts.md) are configured, they decide when and for which persona a
+//!   tick runs ([`host`]).
 //! * The persona's agent can ask the model to choose a runbook, even while a tick runs ([`question`]).
 //! * The wrapper exits 0 only after SIGTERM, SIGINT or its parent's exit.
 //! * If a tick removes the wrapper's socket, the wrapper exits before the next tick so that it is restarted.

@@ -1,4 +1,4 @@
-//! Reads a tick's output streams into its capture and forwards them to the log.
+//! Reads a tick's stdout and stderr, captures them for classification, and forwards them to the log.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -50,7 +50,7 @@ pub(super) async fn read_all(
     lines.end().await;
 }
 
-/// Passes a stream on line by line, without terminal escapes.
+/// Forwards an output stream line by line, with terminal escape sequences removed.
 struct Lines {
     relay: Relay,
     sink: Sink,

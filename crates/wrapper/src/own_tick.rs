@@ -1,5 +1,5 @@
-//! Runs a tick of the wrapper's own persona, with the checks for work and progress in [`super::work`]. After a CLI
-//! update, the tick's result also helps to decide whether the new version works.
+//! Runs a tick of the wrapper's own persona. [`super::work`] checks whether there is work to do and whether the tick
+//! made progress. After a CLI update, the tick's result also helps to decide whether the new version works.
 
 use super::process::Runner;
 use super::rollback::Evidence;

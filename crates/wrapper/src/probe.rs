@@ -1,5 +1,5 @@
-//! Runs the version probe, which checks that the CLI still starts. If the probe follows a tick that failed for no known
-//! reason, that tick counts as running until the probe ends.
+//! Runs the version probe, which checks that the CLI still starts. When a tick fails for no known reason and the probe
+//! runs after it, the tick is reported as still running until the probe ends.
 
 use super::process::{Limits, Runner};
 use std::time::Duration;

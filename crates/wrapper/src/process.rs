@@ -58,7 +58,7 @@ enum Scope {
     BesideTick,
 }
 
-/// The environment that a tick and its probe share.
+/// The environment in which both a tick and the CLI's version probe run.
 pub(super) struct Runner<'a> {
     pub persona: &'a PersonaId,
     pub working_dir: Option<&'a Path>,

@@ -47,7 +47,7 @@ fn spared() -> MutexGuard<'static, Vec<Pid>> {
     SPARED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// This process's children, except the spared ones.
+/// This process's children, except those that a [`Spared`] guard exempts from the clean-up after each tick.
 fn tick_children() -> Vec<Pid> {
     children_of(getpid()).unwrap_or_default().into_iter().filter(|pid| !spared().contains(pid)).collect()
 }

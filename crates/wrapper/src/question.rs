@@ -1,7 +1,8 @@
 //! The gRPC service through which the persona's agent asks its model to choose a runbook.
 //!
 //! * The question is taken from the warden's status file, and is asked once.
-//! * The model runs at once, even during a tick. The run does not count towards health, progress or daily limits.
+//! * The model is asked immediately, even while a tick is running. The run does not count towards health, progress or
+//!   daily limits.
 //! * Only the agent gets the answer. It is not logged, because other personas may be able to read the log.
 
 mod model;

@@ -10,7 +10,7 @@ use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
 
-/// Maximum time that a tick waits for the warden's answer.
+/// How long a tick waits for the warden to say which subject is under repair.
 const LIMIT: Duration = Duration::from_millis(200);
 /// The value of `ZETA_BFT_REPAIR` when no other subject is under repair, or the warden does not answer.
 const NONE: &str = "none";

@@ -1,11 +1,12 @@
 //! The last-known-good copy of a persona's CLI, and its restoration (docs/rollback.md).
 //!
 //! * Copying and restoring run as the persona's user. Root reads neither the copy nor its manifest.
-//! * An installation that differs from the copy is on [`trial`]: it must complete several good ticks. It then replaces
-//!   the copy, unless it changed between the start of its last good tick and the end of the copying.
+//! * An installation that differs from the copy is on [`trial`]: it must complete several good ticks. It is then saved
+//!   as the new copy. That copy is discarded if the installation has changed since its last good tick began.
 //! * A restore writes only paths that belong to this CLI alone. Dependencies that are installed beside its package
 //!   (hoisted) are restored inside the package.
-//! * A copy is valid once the manifest names it. Its checksum is verified before anything is replaced.
+//! * A copy is valid once the manifest file lists it. A restore verifies the copy's checksum before it replaces
+//!   anything.
 
 mod error;
 mod installation;

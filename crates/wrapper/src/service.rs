@@ -27,7 +27,7 @@ struct Reported {
     state: TickState,
     /// The number of state changes so far.
     changes: u64,
-    /// The error line of `state.last`.
+    /// The error line of the last tick (`state.last`).
     error_line: Option<String>,
     /// When the first of the consecutive failed ticks ended, in Unix milliseconds.
     failing_since_ms: Option<u64>,

@@ -21,7 +21,7 @@ use zeta_bft_untrusted as untrusted;
 const CHECK_LIMIT: Limits = Limits { total: Duration::from_secs(60), after_success: None };
 /// Once a persona counts as stalled, the wait between its ticks doubles after each tick, at most this many times.
 const MAX_DOUBLINGS: u32 = 4;
-/// Repeated answers are reported once this many in a row are identical.
+/// A persona is reported as repeating itself once this many ticks in a row give the same answer.
 const SAME_ANSWERS: u32 = 3;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
@@ -32,7 +32,7 @@ struct State {
     day: u64,
     used: Used,
     last_tick_failed: bool,
-    /// A digest of the progress command and its last output.
+    /// A digest of the persona's `progress` command and of its last output. A change in the output counts as progress.
     progress: Option<String>,
     progress_at_ms: u64,
     ticks_without_progress: u32,
@@ -52,7 +52,8 @@ pub(super) struct Work {
     must_retry: bool,
     when_error: Option<String>,
     progress_error: Option<String>,
-    /// The last tick's answer, if the tick called no tool, and how many ticks in a row gave that answer.
+    /// The model's answer in the last tick, and how many ticks in a row gave that same answer. Only ticks that called
+    /// no tool count.
     answer: (String, u32),
 }
 

@@ -1,8 +1,9 @@
-//! Applies and undoes adoptions. Either can be interrupted at any point and run again.
+//! Implements `zeta-bft adopt --apply` and `--undo`. Either can be interrupted at any point and run again.
 //!
 //! * The record that lists a persona's new files is written first and deleted last.
 //! * A unit is restarted only if it is running and its process differs from its `ExecStart=`.
-//! * A marker in `/run` says that the daemons have not loaded the changed configuration yet.
+//! * A marker file in `/run` exists until the daemons have loaded the changed configuration, so the next run knows to
+//!   restart them.
 
 use super::AdoptError;
 use super::generated::{self, NewFile};
@@ -43,7 +44,7 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 /// Applies and undoes adoptions. It holds a lock, so that only one `zeta-bft adopt` changes the node at a time.
 pub(crate) struct Changer<'a> {
     paths: &'a Paths,
-    /// Prints a line about each step.
+    /// Prints a progress message.
     say: &'a dyn Fn(&str),
     _lock: File,
 }

@@ -1,4 +1,4 @@
-//! The files that an adoption adds.
+//! The files that `zeta-bft adopt --apply` writes.
 
 use super::tick::{Run, Tick};
 use crate::admin::setup::activation::adoption_drop_in;
@@ -7,7 +7,7 @@ use zeta_bft_harness::Harness;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::Login;
 
-/// The binary of the Debian package.
+/// The path at which the Debian package installs `zeta-bft`.
 pub(crate) const PROGRAM: &str = "/usr/bin/zeta-bft";
 const HEADER: &str = "# Written by `zeta-bft adopt --apply`; removed by `zeta-bft adopt --undo`.\n";
 

@@ -12,7 +12,7 @@ pub(super) const SETUP: [&str; 12] =
     ["", "cd", "export", "readonly", "declare", "source", ".", "eval", "unset", "umask", "ulimit", "mkdir"];
 pub(super) const CONTROL: [&str; 11] =
     ["for", "case", "function", "select", "{", "}", "break", "continue", "return", "wait", "read"];
-/// Programs that start the command in their arguments.
+/// Programs, such as `env`, that run another command given in their arguments.
 pub(super) const LAUNCHERS: [&str; 12] =
     ["env", "timeout", "nice", "ionice", "stdbuf", "flock", "time", "command", "bun", "bunx", "npx", "mise"];
 

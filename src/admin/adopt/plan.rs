@@ -1,4 +1,4 @@
-//! Plans the adoption of each persona's unit.
+//! Plans how `zeta-bft adopt` takes over each persona's existing systemd unit.
 
 use super::generated::{self, NewFile};
 use super::root_access::KeptUnit;
@@ -25,9 +25,9 @@ pub(crate) use generated::PROGRAM;
 pub(crate) struct Request {
     /// The personas to adopt. Empty means all of them.
     pub(crate) personas: Vec<PersonaId>,
-    /// Replaces the loop's command, if not empty.
+    /// If not empty, the command to use instead of the one found in the adopted shell loop.
     pub(crate) command: Vec<String>,
-    /// Replaces the loop's `sleep`.
+    /// If set, the time between ticks, used instead of the `sleep` in the shell loop that is being adopted.
     pub(crate) interval: Option<Duration>,
 }
 
@@ -57,7 +57,7 @@ pub(crate) enum Step {
 }
 
 pub(crate) struct Adoption {
-    /// Labelled lines for the operator, without secrets.
+    /// A description of the adoption for the operator, as (label, text) pairs. It contains no secrets.
     pub(crate) details: Vec<(&'static str, String)>,
     pub(crate) files: Vec<NewFile>,
 }
@@ -139,7 +139,7 @@ pub(crate) fn make(paths: &Paths, default_node_toml: String, request: &Request) 
     Ok(Plan { personas, new_node_toml, shared_users, kept_users })
 }
 
-/// A unit that runs something other than the wrapper.
+/// A persona's unit that may be adopted, because it does not run the wrapper yet.
 struct Candidate<'a> {
     persona: &'a PersonaId,
     unit: &'a str,

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 const MAX_BYTES: u64 = 64 * 1024;
-/// The most steps to follow along a chain of scripts that each only start the next.
+/// A script may do nothing but start another script. This limits how many such hand-overs are followed.
 const MAX_CHAIN: usize = 4;
 
 /// A script and how it is started. The text may hold secrets, so this type is not `Debug`.

@@ -5,7 +5,7 @@
 use zeta_bft_untrusted::mask::mask;
 
 const SECRET_NAMES: [&str; 8] = ["key", "token", "secret", "pass", "auth", "cred", "header", "cookie"];
-/// A run of at least this many characters that mixes letters and digits is treated as a secret key.
+/// Text is treated as a secret key if it mixes letters and digits for at least this many characters in a row.
 const RANDOM_LENGTH: usize = 16;
 
 /// Whether the name of an option or variable suggests a secret value.

@@ -66,7 +66,7 @@ pub(super) struct Redirect {
     pub(super) target: Word,
 }
 
-/// A simple command.
+/// A simple command in the shell's grammar: its words and redirections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Command {
     /// The `&&`, `||` or `|` before this command; empty if it starts the statement.

@@ -39,7 +39,7 @@ pub(super) struct Tick {
     /// The working directory, from a `cd` to a constant path.
     pub(super) directory: Option<String>,
     pub(super) interval: Option<Duration>,
-    /// The time limit, from `timeout`.
+    /// The tick's time limit, if the script runs the CLI under `timeout(1)`.
     pub(super) limit: Option<Duration>,
     /// Changes in behaviour to tell the operator about; safe to print.
     pub(super) notes: Vec<String>,
@@ -90,7 +90,7 @@ struct Reader<'a> {
     directory: Option<String>,
     given_interval: Option<Duration>,
     slept: Option<Duration>,
-    /// How many `if`s are open.
+    /// The current nesting depth of shell `if` statements.
     depth: usize,
     notes: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! Follows a script's variables far enough to expand simple words.
+//! Tracks a shell script's variable assignments, so that simple references such as `$HOME/bin` can be expanded.
 
 use super::secrets::is_secret_name;
 use super::service::Environment;
@@ -73,7 +73,7 @@ impl<'a> Variables<'a> {
         })
     }
 
-    /// The value of `parts` without word splitting.
+    /// Expands the variables in `parts` and concatenates the result, without the shell's word splitting.
     pub(super) fn join(&self, parts: &[Part]) -> Option<Value> {
         let mut joined = Value { text: String::new(), public: true };
         for part in parts {

@@ -1,4 +1,4 @@
-//! Queries the running daemons to decide whether a change may begin, or must wait for a repair or a tick.
+//! Asks the running daemons whether a configuration change may begin now, or must wait for a repair or a tick to end.
 
 use super::draft::{Draft, Request};
 use super::roster::KeyOwner;

@@ -1,4 +1,5 @@
-//! Works out a request's new configuration, keys and roster in memory. Nothing is written until all of it is valid.
+//! Computes in memory the configuration, keys and roster that a requested change would produce. Nothing is written
+//! until all of them are valid.
 
 use super::accounts::{Accounts, is_nixos};
 use super::roster::{self, KeyOwner};
@@ -193,7 +194,7 @@ fn check_readable(paths: &Paths, sources: &[Source]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Edits `sources` and describes the edit.
+/// Applies `request` to the configuration files in `sources`, in memory. Returns a description of the edit.
 fn edit_for(
     request: &Request,
     sources: &mut [Source],

@@ -6,7 +6,8 @@
 //!   if this command is killed.
 //! * The order never leaves the executor in observe mode while the warden is in act mode, because the executor would
 //!   then refuse a repair and cause a page.
-//! * New units start before the warden expects them. Wrappers and posts come last, because they wait for ticks to end.
+//! * New units start before the warden expects them. Wrappers and guard posts (docs/posts.md) come last, because they
+//!   wait for ticks to end.
 
 use super::accounts::is_nixos;
 use super::committee::{self, Committee};

@@ -1,4 +1,5 @@
-//! Prepares the next roster with its new keys and TLS certificates, if the configuration or a rotation needs one.
+//! Prepares the next roster, with its new keys and TLS certificates, when a configuration change or key rotation
+//! requires it.
 
 use super::transaction::{FileWrite, previous_warden_key};
 use super::{Failure, Options, refusal};

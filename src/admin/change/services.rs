@@ -68,7 +68,7 @@ impl Services {
         Ok(Self { manager, paths: paths.clone(), policy: Arc::clone(&settings.policy), needs_runbook_collector })
     }
 
-    /// The daemon's name for its service manager.
+    /// The unit name by which the service manager knows the daemon.
     pub(super) fn unit(&self, daemon: &Daemon) -> String {
         let (subject, default) = match daemon {
             Daemon::Warden if self.manager == Manager::Up => return "warden".into(),

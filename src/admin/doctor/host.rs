@@ -16,7 +16,7 @@ const NEEDED_KERNEL: (u32, u32) = (5, 3);
 
 #[derive(Clone, Debug)]
 pub struct Clocks {
-    /// `CLOCK_BOOTTIME`.
+    /// The time since boot, including suspends (`CLOCK_BOOTTIME`).
     pub boottime: Duration,
     /// `CLOCK_MONOTONIC`, read just before `boottime`. On a correct system it is therefore never greater than
     /// `boottime`.

@@ -1,4 +1,4 @@
-//! Reports personas whose CLI is read-only, and members that share a model family.
+//! Reports personas whose CLI has only read-only permissions, and personas that run models of the same vendor.
 
 use super::finding::{Group, Section};
 use crate::admin::clis;

@@ -13,9 +13,9 @@ use zeta_bft_k3s::holders;
 pub struct Port {
     /// The configured listen address.
     pub address: SocketAddr,
-    /// The uids that listen on this address, in the agent's network namespace.
+    /// The uids that own a socket listening on `address`, in the agent's network namespace.
     pub holders: Result<Vec<u32>, Unread>,
-    /// The uid that serves the agent's Unix socket, if any.
+    /// The uid of the process that listens on the agent's Unix socket, if any.
     pub served_by: Option<u32>,
 }
 

@@ -105,7 +105,7 @@ pub(super) fn check_copy_directory(paths: &Paths, section: &mut Section) {
     }
 }
 
-/// Reports an unfinished `mode`, `apply`, `member` or `rotate-key`.
+/// Warns if a `zeta-bft mode`, `apply`, `member` or `rotate-key` command was started but has not finished.
 pub(super) fn check_unfinished_change(paths: &Paths, section: &mut Section) {
     // Ignore a read error. The change record is in the keys directory, and `check_keys` already reports if the caller
     // cannot read that directory.

@@ -1,6 +1,7 @@
 //! A user's sudo rights, as `sudo -l -U USER` lists them.
 //!
-//! This query needs root, but so would reading the sudoers files, and sudo also resolves aliases, netgroups and LDAP.
+//! Asking sudo is better than parsing the sudoers files, because sudo resolves aliases, netgroups and LDAP. Either way
+//! needs root.
 
 /// One command that a user may run through sudo.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -264,7 +264,7 @@ mod tests {
         assert_eq!(found(&settings, &roster, NOW), ["bob.crt", "eve.crt"].map(of));
     }
 
-    /// The findings when every agent's unit allows only `allowed`.
+    /// Returns the findings for a node where every agent's unit has `IPAddressAllow=` set to `allowed`.
     fn filtered(settings: &Settings, allowed: &str) -> Vec<(&'static str, String)> {
         let facts = |unit: &str| {
             let said = format!("Id={unit}\nIPAddressAllow={allowed}\nIPAddressDeny=0.0.0.0/0 ::/0\n");

@@ -1,4 +1,4 @@
-//! The request that each service expects for a notice.
+//! Builds the HTTP request that each paging service, such as Slack or Alertmanager, expects.
 //!
 //! A page quotes the output of a CLI, so each service is told to show it as plain text. Length limits are applied in
 //! bytes, which is safe even if the service counts characters.
@@ -225,7 +225,7 @@ fn query(url: &Url) -> impl Iterator<Item = &str> {
     url.query.trim_start_matches('?').split('&').filter(|pair| !pair.is_empty())
 }
 
-/// The `Authorization` header for a URL's login.
+/// Builds the HTTP Basic `Authorization` header from the `user:password` part of a URL.
 fn basic(login: &str) -> String {
     let mut bytes = percent_decoded(login);
     bytes.extend((!login.contains(':')).then_some(b':'));

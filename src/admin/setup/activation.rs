@@ -17,7 +17,7 @@ use zeta_bft_host::paths::Paths;
 
 const TARGET: &str = "zeta-bft.target";
 
-/// The units that `init` will enable, start or retire.
+/// The units that `init` will enable, start, or retire (disable and stop).
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Activation {
     /// Units to disable and stop, because their personas are no longer configured.
@@ -25,7 +25,7 @@ pub(crate) struct Activation {
     pub(crate) enable: Vec<String>,
     pub(crate) start: Vec<String>,
     pub(crate) missing: Vec<String>,
-    /// One line for each unit that is left as it is.
+    /// A message to the operator for each unit that is left unchanged, such as a masked one.
     pub(crate) notes: Vec<String>,
     /// The units that have been enabled before.
     pub(crate) known: BTreeSet<String>,

@@ -1,4 +1,4 @@
-//! Lets the agents execute the runbooks' checks, which their sandbox would otherwise forbid.
+//! Relaxes the agents' systemd sandbox so that they can execute the runbooks' precondition checks.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,11 +1,12 @@
-//! Issues the TLS certificates: the CA's, one per persona in the roster, and one per inspector.
+//! Issues the TLS certificates: the CA's, one per persona in the roster, and one per read-only remote client
+//! (inspector).
 //!
 //! * The CA's key is created once, with mode 0600, beside the operator key, and should be kept offline too. The CA
 //!   certificate is renewed near expiry with the same key and name, so issued certificates stay valid.
 //! * An agent's certificate is for its key in the roster, and is reissued on every run. The new certificate replaces
 //!   the old one atomically, and only if peers would accept it.
-//! * An inspector is a read-only remote client. Its key is created in a directory that the operator gives to that
-//!   client. The node keeps a copy of the certificate, and accepts only inspectors whose certificate it has (pinning).
+//! * An inspector's key is created in a directory that the operator gives to that client. The node keeps a copy of the
+//!   certificate, and accepts only inspectors whose certificate it has (pinning).
 
 use super::load_or_generate;
 use std::fs::DirBuilder;

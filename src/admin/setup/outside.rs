@@ -50,7 +50,7 @@ pub(crate) fn enabled_units() -> Vec<String> {
     links.filter_map(|link| link.file_name().into_string().ok()).collect()
 }
 
-/// The units to enable and start, with the target last.
+/// The units to enable and start. The systemd `.target` unit comes last.
 pub fn units(policy: &Policy) -> Vec<String> {
     let ours = ["zeta-bft-hand.socket", "zeta-bft-hand.service", "zeta-bft-warden.socket", "zeta-bft-warden.service"];
     // The collector is needed only for k3s.

@@ -1,7 +1,7 @@
 //! Signs the next roster, after personas or keys have changed.
 //!
-//! * The new roster has the next epoch and the previous roster's digest, so the warden can check it against its
-//!   journal.
+//! * The new roster has the next epoch (version number) and the previous roster's digest, so the warden can check it
+//!   against its journal.
 //! * The current operator key signs it. Using a different key, to replace a lost one, must be requested explicitly.
 //! * The previous roster is kept as `roster.EPOCH`, to verify older receipts.
 //! * A different cluster or node name needs a new set-up, not a new roster.
@@ -27,7 +27,7 @@ pub struct Succession {
 }
 
 impl Succession {
-    /// The changes, one sentence each.
+    /// The differences between the old and the new roster, one sentence each.
     pub fn differences(&self) -> Vec<String> {
         differences(&self.before, &self.after)
     }
@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(roster::load(&paths.roster(), &Proto).unwrap().epoch(), 2);
     }
 
-    /// Configures these personas, each with its own vendor and a key, and returns their agent ports.
+    /// Configures these personas, each with its own vendor and a key, and returns their agents' metrics ports.
     fn ports_of(paths: &Paths, personas: &[&str]) -> Vec<u16> {
         let mut text = "cluster = 'local'\nnode = 'local'\nmode = 'act'\n".to_owned();
         for (name, vendor) in personas.iter().zip(["anthropic", "openai", "mistral", "cohere", "deepseek"]) {

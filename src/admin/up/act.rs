@@ -1,8 +1,8 @@
 //! Runs the repair steps that the warden authorises, on the child processes and files of `up`.
 //!
-//! An action first locks the unit, and is refused if the unit has restarted since the vote (safety rule S3) or another
-//! action holds the lock. For a HANG the process gets SIGKILL at once, because a hung process would use up the whole
-//! stop timeout.
+//! An action first locks the unit, and is refused if the unit has restarted since the vote (rule S3 in
+//! docs/protocol.md) or another action holds the lock. For a HANG the process gets SIGKILL at once, because a hung
+//! process would use up the whole stop timeout.
 
 use super::pid1::{Pid1, Pid1Error, UnitName};
 use std::path::Path;

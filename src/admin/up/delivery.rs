@@ -1,4 +1,5 @@
-//! Runs `zeta-bft page` as a child of `up`, in place of the page unit.
+//! Sends pages under `zeta-bft up` by running `zeta-bft page` as a child process. An installed node uses a systemd unit
+//! instead.
 
 use super::pid1::Pid1;
 use std::path::Path;

@@ -88,7 +88,7 @@ async fn subscribe(paths: &Paths) -> Option<tonic::Streaming<QuorumView>> {
         .map(tonic::Response::into_inner)
 }
 
-/// An item whose state changes are reported.
+/// A part of the node's status whose changes `up` logs.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Topic {
     Quorum,
@@ -105,7 +105,7 @@ enum Topic {
 struct Reported {
     /// Repairs before this time belong to a previous run of `up`.
     since_ms: u64,
-    /// The journal position up to which runbook events have already been logged.
+    /// The journal sequence number up to which runbook events have already been logged.
     runbooks_until: u64,
     /// The subjects that have a runbook.
     with_runbooks: Vec<String>,
@@ -233,7 +233,7 @@ impl Reported {
         }
     }
 
-    /// Returns the topic to its normal state, and reports `line` if that is a change.
+    /// Marks `topic` as back to normal. Reports `line` unless the topic was already normal.
     fn leave(&mut self, topic: &Topic, line: String) {
         if self.states.remove(topic).is_some() {
             self.lines.push(line);

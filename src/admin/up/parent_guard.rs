@@ -26,7 +26,7 @@ pub enum End {
     Ended(WaitStatus),
     /// The parent exited, so the command and its descendants were killed.
     Cut {
-        /// The number of processes that survived.
+        /// The number of processes that survived the kill.
         left: usize,
     },
 }

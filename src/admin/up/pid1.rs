@@ -1,9 +1,10 @@
-//! The supervisor: starts, reaps and restarts units, and kills the processes that an exited unit leaves behind.
+//! The supervisor that stands in for systemd under `zeta-bft up`. It starts, reaps and restarts units, and kills the
+//! processes that an exited unit leaves behind.
 //!
 //! * One reaper handles all children (`waitpid(-1)` after SIGCHLD). Starting and reaping share a lock, so no exit is
 //!   missed.
 //! * Each start of a unit gets a random [`InvocationId`]. A repair names the invocation that was voted on, and is
-//!   refused if the unit has restarted since (safety rule S3).
+//!   refused if the unit has restarted since (rule S3 in docs/protocol.md).
 //! * The warden and agents restart automatically after [`RESTART_WAIT`]. The delay grows to [`RESTART_WAIT_MAX`] while
 //!   they exit within [`SHORT_LIFE`]. Wrappers and guard posts restart only on request.
 //! * This process is a subreaper, so orphans become its children. Before a unit restarts, all orphans are killed,

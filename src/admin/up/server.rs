@@ -1,4 +1,5 @@
-//! The supervisor's socket. [`zeta_bft_backend::process::protocol`] defines its messages.
+//! Serves the socket through which the daemons reach `zeta-bft up`, their supervisor.
+//! [`zeta_bft_backend::process::protocol`] defines the messages.
 
 use super::pid1::{Change, Pid1, UnitName};
 use super::{act, delivery, runbook};
@@ -27,7 +28,7 @@ const PAGE_DETAILS: Duration = Duration::from_millis(700);
 #[derive(Clone)]
 pub struct Served {
     pub pid1: Pid1,
-    /// The directory whose files may be moved or copied aside.
+    /// Repair steps may move or copy aside only the files below this directory.
     pub dir: PathBuf,
     pub page: Option<CommandSettings>,
 }

@@ -1,4 +1,4 @@
-//! Finds ladder steps and runbooks that would be refused at repair time, with the checks that the repair itself uses.
+//! Finds ladder steps and runbooks that would be refused at repair time. It applies the same checks as a real repair.
 
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;

@@ -13,7 +13,8 @@ const ROLLBACK: &str = "rollback";
 /// How the output of a successful rollback begins.
 const RESTORED: &str = "restored the last-known-good copy";
 
-/// Distinguishes rollbacks from other `run` steps.
+/// Names repair actions for display. Receipts record a rollback as `run`, so this uses the policy to tell the two
+/// apart.
 #[derive(Debug)]
 pub(crate) struct ActionNames(Option<Arc<Policy>>);
 

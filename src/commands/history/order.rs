@@ -1,4 +1,4 @@
-//! Operator commands as `history --operator` prints them and `verify` reads them.
+//! The record of an operator's command, which `history --operator` prints and `verify` reads.
 
 use crate::commands::ask::plain;
 use serde::{Deserialize, Serialize};

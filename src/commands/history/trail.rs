@@ -56,7 +56,8 @@ pub(crate) struct Trail {
     /// Every record up to this sequence number was read or reported as missing.
     covered: u64,
     last_receipt: u64,
-    /// The latest command of each kind per subject, to recognise the copies that compaction makes.
+    /// The latest operator command of each kind for each subject. Compaction copies commands into the new journal file,
+    /// and this is used to recognise those duplicates.
     last_orders: BTreeMap<(Kind, Option<String>), Vec<u8>>,
     open_intents: BTreeMap<u64, (Receipt, Envelope)>,
 }

@@ -67,7 +67,7 @@ async fn send(paths: &Paths, request: OrderRequest) -> Result<u64, Failure> {
     sent.await.map(|response| response.after).map_err(|silence| silence.into_failure().code(1))
 }
 
-/// Prints the commands, and fails if the order would not run now.
+/// Prints the runbook's commands, and fails if the operator's order would not run now.
 async fn dry_run(paths: &Paths, own: &RunbookSettings, request: OrderRequest) -> Result<(), Failure> {
     let (Runbook { name, subject, description, undo, .. }, terminal) = (&own.runbook, Terminal::stdout());
     let field = |label, text: &str| print(&terminal.field(label, &plain(text)));

@@ -1,4 +1,5 @@
-//! Finds when a problem began, in Unix milliseconds. systemd and the journal may know an earlier time than the warden.
+//! Finds when a problem began, in Unix milliseconds. systemd or the warden's journal may show an earlier time than the
+//! running warden reports.
 
 use crate::admin::setup::systemctl;
 use crate::commands::ask::PATIENCE;
@@ -18,7 +19,7 @@ pub(super) async fn subject_down(paths: &Paths, policy: Option<&Policy>, subject
     unit_down(&policy.subject(&policy.named(&subject.name).ok()?)?.unit).await
 }
 
-/// When a unit that is not active was last active, according to systemd.
+/// When the unit stopped being active, in Unix milliseconds, according to systemd. `None` if it is active now.
 pub(super) async fn unit_down(unit: &str) -> Option<u64> {
     let show = ["show", "--timestamp=unix", "--property=ActiveState,ActiveExitTimestamp", "--", unit];
     let shown = tokio::time::timeout(PATIENCE, systemctl::ask("systemctl", &show)).await.ok()?.ok()?;

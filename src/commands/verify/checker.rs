@@ -15,12 +15,13 @@ use zeta_bft_status::runbooks::record::RunbookRecord;
 const MAX_LISTED_FAULTS: usize = 100;
 
 pub(super) struct Checker<'a> {
-    /// The trusted roster, then its ancestors, newest first.
+    /// The trusted roster, followed by the earlier rosters that it replaced, newest first.
     rosters: Vec<Roster>,
     output: &'a mut dyn FnMut(String),
-    /// The number of lines that reported a fault.
+    /// The number of output lines that reported a fault.
     pub(super) faults: usize,
-    /// The number of faults in the current file, including those beyond [`MAX_LISTED_FAULTS`].
+    /// The number of verification errors in the current file, including those not printed because of
+    /// [`MAX_LISTED_FAULTS`].
     found: usize,
     /// The number of empty files.
     pub(super) empty: usize,
@@ -65,7 +66,8 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Reports how many faults were not listed, and resets the limit.
+    /// Finishes one file: reports how many of its faults were omitted because of `MAX_LISTED_FAULTS`, and resets the
+    /// count for the next file.
     pub(super) fn end_file(&mut self, name: &str) {
         let found = std::mem::take(&mut self.found);
         if found > MAX_LISTED_FAULTS {

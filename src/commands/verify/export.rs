@@ -140,7 +140,8 @@ fn runbook_matches(line: &[u8], entry: &HistoryEntry) -> bool {
     serde_json::from_slice(line).is_ok_and(matches)
 }
 
-/// The first plain-text field of a line that contradicts the line's signed receipts.
+/// Compares the unsigned fields of an exported history entry with its signed receipts. Returns the name of the first
+/// field that differs.
 fn differing_field(
     entry: &HistoryEntry,
     receipt: &CheckedReceipt,

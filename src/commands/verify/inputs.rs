@@ -18,7 +18,7 @@ use zeta_bft_journal::{MAGIC, MAX_FILE};
 /// The size limit in bytes for an input that is not a journal or an export.
 const MAX_STATEMENT: u64 = 1024 * 1024;
 
-/// An input that is not a journal.
+/// An input file of `zeta-bft verify` other than a journal.
 struct Document {
     name: String,
     start: Vec<u8>,

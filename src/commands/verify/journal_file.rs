@@ -29,7 +29,7 @@ pub(super) struct JournalFile {
     /// Whether a later journal file continues this one. If not, a receipt numbered past this file's last record means
     /// that the journal was rolled back or is an older copy.
     pub(super) continued: bool,
-    /// The receipts that compaction copied into this file, by their original number.
+    /// The digests of the receipts that compaction copied into this file, keyed by their original sequence number.
     carried: BTreeMap<u64, Digest>,
 }
 

@@ -1,9 +1,11 @@
-//! Checks receipts against their predecessors in bounded memory.
+//! Checks that each receipt is consistent with the earlier ones. Only recent receipts are remembered, to bound the
+//! memory use.
 
 use zeta_bft_core::protocol::certificate::{CheckedReceipt, ReceiptSequence, SequenceError};
 use zeta_bft_core::wire::Proto;
 
-/// The minimum number of earlier receipts that each receipt is compared with.
+/// Each receipt is checked against at least this many of the receipts before it, if that many exist. Older ones are
+/// forgotten to bound memory use.
 const WINDOW: usize = 8192;
 
 /// Checks each receipt against only the recent ones, to bound the memory use. `older` does the checking. `newer` gets

@@ -17,7 +17,7 @@ use zeta_bft_core::wire::encode_envelope;
 use zeta_bft_journal::{self as journal, Journal, Salt, compact};
 use zeta_bft_net::v1::HistoryEntry;
 
-/// The INTENT receipt for a restart of lior in `round`, with votes from `voters`.
+/// The start receipt (INTENT) for a restart of lior in `round`, with votes from `voters`.
 fn intent(roster: &Roster, head: JournalHead, round: u32, voters: &[&str]) -> Receipt {
     let run = Incarnation { boot: BootId([1; 16]), invocation: InvocationId([2; 16]) };
     let (cluster, node, at) = (roster.cluster().clone(), roster.node().clone(), Timestamp::from_nanos(9_000_000_000));

@@ -77,7 +77,7 @@ pub mod request {
             Self::of(zeta_bft_backend::systemd::request_for(permit, policy))
         }
 
-        /// Whether the request may still start at `now`.
+        /// Whether the request is still recent enough at `now` for its action to start.
         pub fn is_timely(&self, now: Timestamp) -> bool {
             self.current().is_timely(now)
         }

@@ -68,7 +68,7 @@ fn join_tags(mut specs: Vec<String>, part: &&str) -> Vec<String> {
     specs
 }
 
-/// A file name, and one logical line from that file.
+/// The name of a sudoers file, and one line from it with any continuation lines joined.
 type Line = (String, String);
 
 fn read_all(node: &Node, found: &mut SudoRights) -> Result<Vec<Line>, Unread> {

@@ -19,7 +19,7 @@ use zeta_bft_core::rate::Admission;
 pub(super) struct Change {
     /// Identifies the connection. Newer connections have higher numbers.
     pub(super) number: u64,
-    /// The new connection, or `None` if this connection and all older ones have closed.
+    /// The new connection, or `None` to report that connection `number` and all older ones have closed.
     pub(super) connection: Option<PeerConnection>,
 }
 
@@ -71,7 +71,8 @@ impl ChangeSender {
         Ok(number)
     }
 
-    /// Queues the close of a connection, unless a newer connection is already queued.
+    /// Queues a notice that connection `number` has closed, unless a change for a newer connection of this persona is
+    /// already queued.
     pub(super) fn down(&self, persona: PersonaId, number: u64) -> Result<(), Gone> {
         let mut waiting = self.0.waiting();
         if waiting.closed {
@@ -113,7 +114,7 @@ pub(super) struct ChangeLog(BTreeMap<PersonaId, (Option<Admission>, u64)>);
 impl ChangeLog {
     /// How many log lines about one peer are allowed in a burst. This is enough for a normal day's disconnects.
     const BURST: u32 = 60;
-    /// Time between log lines after the burst.
+    /// The minimum time between log lines about one peer, once it has used up `BURST`.
     const PAUSE: Duration = Duration::from_secs(60);
 
     /// Returns `Some` if a line about the peer may be logged now, with the number of lines suppressed since the last

@@ -1,7 +1,7 @@
 //! Briefly delays statements after a verdict changes, so that verifying them does not compete with a repair for CPU.
 //!
-//! A vote for the warden is never delayed, because it triggers the repair. Statements for peers are delayed. A
-//! heartbeat for the warden is delayed only if a vote has already told the warden the new verdict.
+//! A vote sent to the warden is never delayed, because it triggers the repair. Statements sent to peers are delayed. A
+//! heartbeat sent to the warden is delayed only if a vote has already told the warden the new verdict.
 
 use std::time::Duration;
 use zeta_bft_core::protocol::signing::Domain;
@@ -19,7 +19,7 @@ pub(super) struct Batch {
 pub(super) struct Delayed {
     delay: Duration,
     paused_until: Option<Timestamp>,
-    /// Whether a vote was sent during this pause.
+    /// Whether a vote was sent to the warden during the current delay, which ends at `paused_until`.
     has_voted: bool,
     waiting: Batch,
 }

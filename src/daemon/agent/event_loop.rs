@@ -39,7 +39,7 @@ pub(super) struct EventLoop<C: StatementCodec> {
     guardian: Guardian<C>,
     gossip: Arc<Gossip>,
     warden: Option<WardenConnection>,
-    /// Each peer's current connection and its number.
+    /// Each peer's current connection, with a serial number that is higher for newer connections.
     peers: BTreeMap<PersonaId, (u64, PeerConnection)>,
     change_log: ChangeLog,
     pulses: Option<Pulses>,

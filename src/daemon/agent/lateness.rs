@@ -1,4 +1,5 @@
-//! While this agent keeps running late, writes the delay of its timers to a file that `zeta-bft status` reads.
+//! Tells `zeta-bft status` that this agent is overloaded. While its timers keep firing late, the delay is written to a
+//! file.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -24,7 +24,7 @@ const LOCAL: usize = 256;
 /// Queue capacity for peers' votes.
 const VOTES: usize = 128;
 
-/// Queue capacity for peers' other messages.
+/// Queue capacity for peers' messages other than votes.
 const OTHERS: usize = 128;
 
 #[derive(Debug)]

@@ -1,4 +1,5 @@
-//! The part of the protocol core's state that decides how often the agent's other tasks contact a wrapper.
+//! Shares part of the agent's protocol state with its other tasks, which use it to decide how often to contact a
+//! wrapper.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -77,7 +77,8 @@ enum PeerError {
     Stopping,
 }
 
-/// A separate fetch limit for each peer, so that an unresponsive peer cannot block fetches from others.
+/// Limits how many statements are fetched from each peer at once. Each peer has its own limit, so an unresponsive one
+/// cannot block fetches from the others.
 #[derive(Debug)]
 pub(super) struct Fetches(BTreeMap<PersonaId, Semaphore>);
 

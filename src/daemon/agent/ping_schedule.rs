@@ -1,9 +1,10 @@
 //! Decides when each wrapper is pinged.
 //!
-//! A ping is due at every multiple of the ping interval on the node's clock, so a wrapper wakes once for all agents.
-//! A wrapper also shows that it is alive by rewriting a small file, its pulse. While the agent is idle and the pulse
-//! keeps advancing, the wrapper is pinged only once per `round`, a longer interval. If the pulse stops, the agent pings at
-//! once, so a HANG verdict is always based on unanswered pings. A wrapper that stays down is also pinged once per round.
+//! A ping is due at every multiple of the ping interval on the node's clock, so a wrapper wakes once for all agents. A
+//! wrapper also shows that it is alive by rewriting a small file, its pulse. While the agent is idle (see
+//! `Guardian::is_idle`) and the pulse keeps advancing, the wrapper is pinged only once per `round`, a longer interval.
+//! If the pulse stops, the agent pings at once, so a HANG verdict is always based on unanswered pings. A wrapper that
+//! stays down is also pinged at that longer interval.
 
 use super::pace::Pace;
 use std::path::Path;
@@ -15,7 +16,7 @@ use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_net::pulse::PulseReader;
 
-/// The factor by which the ping interval grows while this agent keeps running late.
+/// The ping interval is multiplied by this while this agent's timers keep firing late.
 const SLOW_INTERVALS: u32 = 8;
 
 /// The data from a wrapper's last ping response.
@@ -36,7 +37,7 @@ pub(super) struct Pings {
 struct Known {
     answered: Option<Answered>,
     pulse: PulseReader,
-    /// The time in the pulse at the previous check.
+    /// The timestamp that the wrapper's pulse file held at the previous check.
     pulse_at: Timestamp,
 }
 

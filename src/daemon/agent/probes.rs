@@ -1,6 +1,6 @@
-//! Runs the probe of a unit subject and reports each result to the protocol core.
+//! Runs the configured health probe of a watched systemd unit and reports each result to the protocol core.
 //!
-//! * A unit is probed only while it runs and the operator has not disabled or frozen it.
+//! * A unit is probed only while it runs and the operator has not disabled it or frozen it (`systemctl freeze`).
 //! * A probe that times out while the agent itself was stalled or suspended says nothing about the service.
 //! * When the warden challenges a vote, one more probe starts at once, with a time limit that fits the challenge.
 
@@ -41,7 +41,7 @@ pub(super) fn max_age(probe: &Probe) -> Duration {
     (probe.interval + probe.timeout + STALL) * 2
 }
 
-/// When a subject was last checked, and the entries for `explain`.
+/// When a subject was last probed, and the results as `zeta-bft explain` shows them.
 type Latest = (Timestamp, Vec<LookView>);
 
 /// The latest result of every probe and k3s sample, for `explain`. Cheap to clone.

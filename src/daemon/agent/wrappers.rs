@@ -34,12 +34,12 @@ use zeta_bft_net::grpc::{ERROR_LINE_HEADER, MAX_MESSAGE};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 
-/// Longest wait for one answer.
+/// The timeout for a wrapper's answer to a ping or a request for its tick state.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// The timeout for a wrapper's answer on an overloaded node. It is longer than `ANSWER_LIMIT`, because each timeout
 /// causes a reconnect, which adds to the load.
 const SLOW_ANSWER_LIMIT: Duration = Duration::from_secs(10);
-/// Time between two readings of a tick state that shows a fault.
+/// While a wrapper reports a fault, the agent rereads its tick state this often, to renew its vote.
 const READ_AGAIN: Duration = Duration::from_millis(500);
 /// Capacity of the ping queue. Further pings are dropped, but still count as unanswered.
 const UNREAD: usize = 16;
@@ -68,7 +68,7 @@ struct WrapperConnection {
     pings: mpsc::Sender<v1::PingRequest>,
     /// Pings without an answer, oldest first.
     open: VecDeque<(u64, Timestamp)>,
-    /// The wrapper's change counter when its tick state was last requested.
+    /// The wrapper's count of changes to its tick state, as of this agent's last request for that state.
     changes: Option<u64>,
     /// Whether the last tick state showed a fault.
     fault: bool,

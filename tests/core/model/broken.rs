@@ -1,7 +1,8 @@
 //! Deliberate defects, each of which disables one rule. The model checker must detect every one.
 //!
 //! A defect does not change the state machines' code. It alters their inputs, while the checker sees the original
-//! inputs. Other rules are disabled by giving the state machines a different policy or roster than the checker.
+//! inputs. For rules that no defect here covers, tests instead give the state machines a different policy or roster
+//! than the checker.
 
 use crate::agents::session_key;
 use crate::node::Node;

@@ -169,7 +169,7 @@ impl Exploration {
 pub struct Found {
     /// Violated rules, each with its counterexample and a description.
     pub broken: Vec<(&'static str, Vec<Move>, String)>,
-    /// The situations that had to be reachable but were never reached.
+    /// The situations that the search was expected to reach, but did not.
     pub missed: Vec<&'static str>,
 }
 

@@ -1,10 +1,11 @@
-//! The safety checker. It uses its own records and the model's real state, and trusts no state machine.
+//! The safety checker. It checks the rules of docs/protocol.md against its own records and the model's real state,
+//! without trusting the warden or the agents.
 //!
 //! | rule | is broken when |
 //! |---|---|
 //! | S1 | a certificate has fewer than q distinct eligible vendors, a vote not cast for its round, or no correct voter who saw the fault |
-//! | S2 | an attempt is carried out twice, or before its INTENT is on the disk |
-//! | S3 | a permit is issued for a run that is not current, or without a final check |
+//! | S2 | an attempt is carried out twice, or before its start receipt (INTENT) is on the disk |
+//! | S3 | a repair is permitted for a unit invocation that is not current, or without rereading the unit |
 //! | S4 | a counted vote is too old, from the future, from before an action on a persona, or superseded by its voter |
 //! | S5 | more than f subjects are under repair, which lasts from the INTENT until the subject runs or `act_timeout` passes |
 //! | S6 | a subject is repaired more often than its budget allows, or before its cool-down ends |
@@ -27,11 +28,11 @@ use zeta_bft::protocol::warden::{ActionPermit, Attempt};
 
 pub const RULES: [&str; 10] = ["S1", "S2", "S3", "S4", "S5", "S6", "S7", "S8", "S9", "S10"];
 
-/// A voter's latest position on a subject, from the statements that reached the warden.
+/// A voter's latest vote and reports on a subject, from the statements that reached the warden.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Latest {
     session: SessionIncarnation,
-    /// Sequence number of the latest APPROVE or WITHDRAW.
+    /// Sequence number of the voter's latest vote or withdrawal.
     seq: u64,
     /// The current vote; `None` after a WITHDRAW.
     vote: Option<Cast>,
@@ -59,7 +60,7 @@ struct Intent {
     at: Timestamp,
 }
 
-/// The checker's own records of one node.
+/// What has happened on one node, as recorded by the model checker to check the safety rules.
 #[derive(Clone, Debug, Default, Hash)]
 pub struct History {
     /// The faults that each unit invocation really had.
@@ -67,11 +68,11 @@ pub struct History {
     latest: BTreeMap<(PersonaId, SubjectName), Latest>,
     intents: BTreeMap<Attempt, Intent>,
     executed: BTreeSet<Attempt>,
-    /// Subjects under repair, with the time and record number of their INTENT.
+    /// Subjects under repair, each with the time and sequence number of the repair's start receipt (INTENT).
     slots: BTreeMap<SubjectName, (Timestamp, u64)>,
-    /// Per subject, the repair count and the time of the last INTENT, which starts the cool-down.
+    /// Per subject, the number of repairs and when the last one started. The cool-down runs from that time.
     spent: BTreeMap<SubjectName, (u32, Timestamp)>,
-    /// Subjects that the operator holds, with the number of the hold's record.
+    /// The subjects that the operator has put on hold, each with the sequence number of the hold's journal record.
     holds: BTreeMap<SubjectName, u64>,
     /// The unit invocation and repair step that the operator approved last.
     approved: BTreeMap<SubjectName, (Incarnation, Rung)>,
@@ -328,12 +329,12 @@ impl History {
     }
 }
 
-/// The real state at the time a permit is issued.
+/// The real state at the moment when the warden authorises a repair.
 pub struct Truth<'a> {
     /// The number of the last journal record that is synced to disk.
     pub durable: u64,
     pub damaged: bool,
-    /// The result of the warden's final check, if it made one.
+    /// The unit's state as the warden re-read it just before the repair. `None` if the warden did not re-read it.
     pub looked: Option<Option<UnitState>>,
     pub unit: &'a UnitState,
 }

@@ -1,5 +1,5 @@
-//! Model-checks the unmodified protocol. In each test every safety rule must hold, and the search must reach every
-//! listed situation.
+//! Model-checks the protocol with no deliberate defect (compare `broken.rs`). In each test every safety rule must hold,
+//! and the search must reach every situation that the test lists.
 
 use crate::explore::{explore, paths};
 use crate::moves::{ActionResult, Lie, Move, Order};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use zeta_bft::protocol::evidence::FaultClass::{self, Broken as Failing, Crash, Hang};
 use zeta_bft::protocol::policy::{Action, Consent};
 
-/// Extra moves to explore in each scope, from `ZETA_BFT_MODEL_DEPTH`.
+/// How many moves deeper than usual each scope is explored, from `ZETA_BFT_MODEL_DEPTH`.
 fn deeper() -> usize {
     std::env::var("ZETA_BFT_MODEL_DEPTH").ok().and_then(|text| text.parse().ok()).unwrap_or(0)
 }
@@ -266,7 +266,7 @@ fn two_personas_that_accuse_each_other_are_not_repaired_for_a_while() {
     holds(scope);
 }
 
-/// The ticks of all three wrappers fail at once, including the wrapper of the faulty agent's persona.
+/// Ticks fail in all three wrappers at once. That includes vera, whose agent is faulty.
 #[test]
 fn repairs_are_paused_when_most_subjects_are_reported_failing_at_once() {
     let mut scope = Scope::new("mass", 3, &["vera"]).with_policy(|policy| {

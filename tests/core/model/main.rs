@@ -1,18 +1,21 @@
-//! A bounded model checker that tries every order of moves, from a healthy node and from scripted starting points.
+//! A bounded model checker that tries every order of events (*moves*), from a healthy node and from scripted starting
+//! points.
 //!
 //! The states contain the real state machines: every move calls
 //! [`Warden::step`](zeta_bft::protocol::warden::Warden::step) or
-//! [`Guardian::step`](zeta_bft::protocol::guardian::Guardian::step). Statements are encoded, signed symbolically and
-//! verified, and a restarted warden uses the real `recover`. The environment has three or five vendors, of which one or
-//! two are faulty ([`moves::Lie`]); units that crash, hang, fail their ticks or are restarted externally; a network
-//! that loses, repeats and reorders; a disk that loses unsynced records; an operator; and time.
+//! [`Guardian::step`](zeta_bft::protocol::guardian::Guardian::step). Statements are encoded, signed with a cheap
+//! stand-in for Ed25519, and verified, and a restarted warden uses the real `recover`. The environment has three or
+//! five vendors, of which one or two are faulty ([`moves::Lie`]); units that crash, hang, fail their ticks or are
+//! restarted externally; a network that loses, repeats and reorders; a disk that loses unsynced records; an operator;
+//! and time.
 //!
-//! [`history`] checks the safety rules S1 to S10. Each scope in [`holds`] also lists situations that must be reachable.
-//! [`negative`] disables one rule at a time and expects exactly that violation, and prints the shortest path to it.
+//! [`history`] checks the safety rules S1 to S10 in docs/protocol.md. A *scope* is the parameters of one exploration.
+//! Each scope in [`holds`] also lists situations that must be reachable. [`negative`] disables one rule at a time and
+//! expects exactly that violation, and prints the shortest path to it.
 //!
 //! States are compared only by the data that affects future behaviour (`hash_future`), so signatures, hash chains and
-//! display data are ignored. Times and numbers are absolute and every exploration starts at the same second, so moves
-//! that commute lead to the same state.
+//! display data are ignored. Times and counters are absolute, and every exploration starts at the same second. So
+//! independent moves lead to the same state in either order.
 //!
 //! Limits:
 //! * An exploration is complete only up to its depth and its counts of faults, lies and crashes ([`scope::MovesLeft`]).

@@ -1,4 +1,4 @@
-//! The moves of the model.
+//! The events (moves) that take the model checker from one state to the next.
 
 use zeta_bft::protocol::evidence::FaultClass;
 use zeta_bft::protocol::types::{PersonaId, SubjectName};
@@ -51,7 +51,7 @@ pub enum Move {
     Spread,
     /// A second passes; nothing is delivered.
     Tick,
-    /// Everything pending completes in order, and a second passes.
+    /// All pending work completes in order, and the clock advances by one second.
     Calm,
 }
 
@@ -99,7 +99,7 @@ pub enum Lie {
     Twice(SubjectName, FaultClass),
     /// Like `Twice`, but one statement goes to the warden and the other to this peer.
     Apart(PersonaId, SubjectName, FaultClass),
-    /// An APPROVE with one wrong field.
+    /// An APPROVE vote with one wrong field, which the `Binding` selects.
     Forge(SubjectName, FaultClass, Binding),
 }
 
@@ -116,9 +116,9 @@ pub enum Binding {
     Past,
     /// The vote names another persona as its author.
     Author,
-    /// The vote's attestation says UP.
+    /// The verdict attached to the vote says UP.
     Attestation,
-    /// The vote's attestation names a different fault class.
+    /// The verdict inside the vote names a different fault class than the vote itself.
     Class,
     /// The vote's set epoch (a counter of persona repairs) is ahead of the warden's.
     Epoch,

@@ -9,7 +9,8 @@ use std::time::Duration;
 use zeta_bft::protocol::evidence::FaultClass::{Broken as Failing, Crash, Hang};
 use zeta_bft::protocol::policy::{Action, Consent, Policy};
 
-/// Explores the scope, and asserts that the only violation is of `rule` and mentions `why`.
+/// Runs the model checker on `scope`. Asserts that it finds exactly one violation, of `rule`, with a message that
+/// contains `why`.
 fn breaks(scope: Scope, rule: &'static str, why: &str) {
     let found = explore(&Arc::new(scope)).broken;
     let is_it = matches!(&found[..], [(broken, _, what)] if *broken == rule && what.contains(why));
@@ -146,7 +147,7 @@ fn the_checker_detects_a_vote_from_an_earlier_round() {
     breaks(scope, "S1", "lior voted for another round of otto");
 }
 
-/// The warden counts two honest personas of one vendor as two vendors.
+/// The deliberate defect: the warden counts two honest personas of one vendor as two vendors.
 #[test]
 fn the_checker_detects_a_vendor_counted_twice() {
     let members = [("lior", "google-gemini"), ("olga", "another"), ("otto", "anthropic"), ("vera", "openai")];

@@ -121,7 +121,7 @@ pub struct Node {
     pub seen: Vec<Envelope>,
     /// The newest episode of each subject, as this warden published it.
     pub published: BTreeMap<SubjectName, Envelope>,
-    /// Final checks that the warden is waiting for.
+    /// The warden's unanswered requests to read a unit's state one last time before a repair.
     pub rereads: Vec<(Attempt, SubjectName)>,
     pub pending_actions: Vec<PendingAction>,
     pub challenge: Option<(u32, Nonce)>,

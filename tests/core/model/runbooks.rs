@@ -1,4 +1,5 @@
-//! Tries every order of moves from each phase of a runbook's transaction, with one lying agent.
+//! Model-checks runbooks with one lying agent. Starting from each phase of a running runbook, it tries the events in
+//! `MOVES` in every order.
 
 #[path = "../sim/runbooks/node.rs"]
 mod node;

@@ -50,13 +50,13 @@ pub fn key(of: &str) -> SigningKey {
 /// How many moves of each kind remain. Together with the depth, this bounds the exploration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct MovesLeft {
-    /// Moves in which a unit crashes, hangs or starts failing its ticks.
+    /// How many more times a unit may crash, hang or start failing its ticks.
     pub harms: u8,
     /// Moves in which a unit recovers by itself or is restarted externally.
     pub mends: u8,
     /// Moves in which a faulty agent sends a statement.
     pub lies: u8,
-    /// Moves that replay a delivered vote.
+    /// How many more times a delivered vote may be replayed.
     pub replays: u8,
     /// Moves that crash the warden or an agent.
     pub crashes: u8,
@@ -64,7 +64,7 @@ pub struct MovesLeft {
     pub orders: u8,
     /// Moves that advance the clock by one second and deliver no messages.
     pub ticks: u8,
-    /// Moves that deliver all pending messages and advance the clock by one second.
+    /// The remaining number of moves that deliver all pending messages and advance the clock by one second.
     pub calms: u8,
 }
 
@@ -75,7 +75,7 @@ impl MovesLeft {
         Self { harms: 9, mends: 9, lies: 9, replays: 9, crashes: 9, orders: 9, ticks: 99, calms: 99 };
 }
 
-/// The parameters of one exploration.
+/// The parameters of one run of the model checker.
 pub struct Scope {
     pub name: &'static str,
     /// The roster that the warden and the agents use.
@@ -95,7 +95,7 @@ pub struct Scope {
     /// different roster or policy than the checker (`truth`).
     pub is_misled: bool,
     pub left: MovesLeft,
-    /// Whether to explore from the healthy initial state too, in addition to the scripts in `starts`.
+    /// Whether to search from the healthy initial state, as well as from the starting points in `starts`.
     pub from_rest: bool,
     /// Extra starting points for the search, each given as a list of moves from the initial state. If a list's last
     /// move produces a situation that `reaches` requires, that situation counts as reached.

@@ -10,7 +10,7 @@ use Change::{Becomes, Goes};
 pub enum Change {
     /// Replace the marked text with this expression.
     Becomes(&'static str),
-    /// Delete the statement.
+    /// Delete the source statement.
     Goes,
 }
 

@@ -1,4 +1,4 @@
-//! Inserts a file's mutants into its source, each behind a run-time switch.
+//! Inserts a file's mutants (deliberate bugs for mutation testing) into its source, each behind a run-time switch.
 
 use super::list::{Change, MUTANTS};
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,12 +8,13 @@ pub fn path(file: &str) -> String {
     format!("crates/core/src/protocol/{file}")
 }
 
-/// The files that have mutants.
+/// The source files that at least one mutant (a deliberate bug) changes.
 pub fn files() -> BTreeSet<&'static str> {
     MUTANTS.iter().map(|mutant| mutant.file).collect()
 }
 
-/// Splits a pattern into the text to find, the prefix before `⟦`, and the marked text.
+/// Splits a mutant's pattern, `before⟦piece⟧after`. Returns the whole text without the brackets, then `before`, then
+/// `piece`.
 pub fn parts(at: &str) -> (String, &str, &str) {
     let (before, rest) = at.split_once('⟦').expect("a mutant marks where it begins");
     let (piece, after) = rest.split_once('⟧').expect("and where it ends");

@@ -29,7 +29,7 @@ fn corpus() -> PathBuf {
     root().join("fuzz/corpus")
 }
 
-/// Every committed input, by target and name.
+/// Every input in the committed fuzz corpus, keyed by fuzz target and file name.
 fn inputs() -> BTreeMap<(String, String), Vec<u8>> {
     let mut found = BTreeMap::new();
     let name = |entry: &std::fs::DirEntry| entry.file_name().into_string().unwrap();
@@ -94,7 +94,7 @@ fn every_fuzz_target_has_seed_inputs_and_its_own_source_file() {
     }
 }
 
-/// Repeats each input to 4 and 16 KiB, which exposes superlinear costs.
+/// Repeats each input until it is 4 KiB long, then 16 KiB, to expose processing time that grows faster than the size.
 #[test]
 fn processing_time_is_linear_in_the_input_size() {
     for ((target, name), bytes) in inputs() {

@@ -12,7 +12,7 @@
 //! | `liar-up` | UP on everything, and WITHDRAW |
 //! | `both-sides` | reports DOWN to some receivers and UP to others, with distinct sequence numbers |
 //! | `vote-then-withdraw` | votes to repair a real fault, and withdraws the vote at once |
-//! | `starver` | tries to delay challenges and repair slots |
+//! | `starver` | tries to delay challenges and queued repairs |
 //! | `accomplice` | approves whatever a correct voter would |
 //! | `conspirator` | accuses the same subject of the same fault as its accomplices |
 //! | `equivocator` | signs two statements with the same sequence number, and shows the second to one peer |
@@ -140,7 +140,7 @@ pub fn kind(name: &str) -> &'static Kind {
 #[derive(Clone, Copy, Debug)]
 pub enum ActorChoice {
     Always(&'static Kind),
-    /// Switches between actors at random.
+    /// Switches between attacks at random.
     Chameleon,
 }
 

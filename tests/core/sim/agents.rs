@@ -36,7 +36,7 @@ pub struct AgentProcess {
     pub pinged: BTreeMap<SubjectName, (Timestamp, u32, TickState)>,
 }
 
-/// A process's single timer.
+/// The wake-up timer of a simulated process. Each process has only one.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Timer {
     pub seq: u64,
@@ -101,7 +101,7 @@ pub struct WardenProcess {
     pub began: u64,
     pub frozen: bool,
     pub backlog: VecDeque<(Option<Via>, WardenInput)>,
-    /// The challenges queued while the warden was frozen, each with its target's pid.
+    /// The challenges that could not be sent because the warden's process was suspended, each with its target's pid.
     pub unsent: Vec<(u32, Nonce)>,
     pub timer: Timer,
     /// The newest episode of each subject, for agents that connect later.

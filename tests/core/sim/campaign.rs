@@ -32,7 +32,7 @@ pub fn run(seed: u64, cut: &Cut) -> Run {
     run_to_end(seed, World::new(seed, Plan::hostile(seed).cut(cut)))
 }
 
-/// Runs a world to its end.
+/// Runs a simulation to its end.
 pub fn run_to_end(seed: u64, mut world: World) -> Run {
     world.settle();
     for line in world.log.iter().flatten() {
@@ -111,7 +111,7 @@ impl Totals {
         self.broken.extend(run.violation.map(|what| (run.seed, what)));
     }
 
-    /// A one-line summary of size and speed.
+    /// One line that says how much was simulated, and how fast.
     pub fn summary(&self) -> String {
         let (seconds, hours) = (self.took.as_secs_f64().max(0.001), self.virtual_ms as f64 / 3_600_000.0);
         format!(

@@ -191,7 +191,7 @@ fn wrappers_killed_at_once_are_each_repaired_exactly_once() {
     }
 }
 
-/// Every attack once, plus four agents that switch between attacks.
+/// The liar behaviours to test: each fixed attack once, then four runs in which the liar switches attacks at random.
 fn guises() -> impl Iterator<Item = ActorChoice> {
     actors::ALL.iter().map(ActorChoice::Always).chain([ActorChoice::Chameleon; 4])
 }

@@ -1,4 +1,5 @@
-//! Shrinks a failing seed: drops the faults, liars and network errors that do not matter, and ends the run early.
+//! Shrinks a failing simulation: drops the faults, faulty agents and network errors that the failure does not need, and
+//! ends the run early.
 
 use crate::campaign::{Run, run_catching_panics};
 use crate::network::Weather;
@@ -15,7 +16,7 @@ pub struct Cut {
     pub honest: bool,
     /// Remove network loss, duplication, reordering and long delays.
     pub calm: bool,
-    /// End the fault phase at this time, in milliseconds from the start.
+    /// Stop injecting faults at this time, in milliseconds from the start.
     pub heal_ms: Option<u64>,
 }
 
@@ -76,10 +77,10 @@ impl Plan {
     }
 }
 
-/// The maximum number of simulations used to shrink one seed.
+/// The maximum number of simulations spent on reducing a failing seed's plan to a smaller one that still fails.
 const TRIES: u32 = 200;
 
-/// Shrinks a seed's plan as far as [`TRIES`] simulations allow, so that it still breaks `rule`.
+/// Simplifies a failing seed's plan while keeping its violation of `rule`. Runs at most [`TRIES`] simulations.
 pub fn shrink(seed: u64, rule: &str) -> (Cut, Run) {
     shrink_with(Plan::hostile(seed), |cut| run_catching_panics(seed, cut), rule)
 }

@@ -78,7 +78,7 @@ pub struct Checker {
     voters: BTreeMap<PublicKey, VerifyingKey>,
     /// The sequence number and choice of the newest delivered vote, per key and subject.
     latest: BTreeMap<(PublicKey, SubjectName), (u64, Choice)>,
-    /// The newest heartbeat under each key that reached the warden.
+    /// For each signing key, the newest heartbeat that reached the warden.
     heartbeats: BTreeMap<PublicKey, Verified<Heartbeat>>,
     /// The time of the last page, per cause and subject.
     pages: BTreeMap<(&'static str, Option<SubjectName>), u64>,
@@ -86,7 +86,7 @@ pub struct Checker {
     /// The subject and kind of each action, in order.
     pub done: Vec<(SubjectName, &'static str)>,
     pub would_act: u32,
-    /// Actions aborted by the final check, counted by reason.
+    /// Actions aborted by the last check of the unit just before they would run, counted by reason.
     pub aborts: BTreeMap<String, u64>,
     /// Personas that the warden's journal quarantines.
     quarantined: BTreeSet<PersonaId>,

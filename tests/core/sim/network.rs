@@ -20,7 +20,6 @@ pub struct Weather {
     pub loss: u64,
     pub double: u64,
     pub reorder: u64,
-    /// Longest delay.
     pub delay: Duration,
 }
 

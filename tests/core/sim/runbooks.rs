@@ -1,4 +1,4 @@
-//! Runbooks under random schedules of faults, lies, crashes and operator commands.
+//! Tests runbooks under random schedules of faults, dishonest agents, crashes and operator commands.
 
 mod node;
 mod receipts;

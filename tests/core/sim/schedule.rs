@@ -34,7 +34,7 @@ pub fn signs_by_ed25519(seed: u64) -> bool {
 pub enum Liars {
     Nobody,
     One,
-    /// f agents are faulty, and all perform the same attack.
+    /// As many agents are faulty as the protocol tolerates (`f`), and all perform the same attack.
     League,
     /// All agents are faulty. The safety rules that do not rely on correct agents must still hold (see
     /// docs/protocol.md).
@@ -42,7 +42,7 @@ pub enum Liars {
 }
 
 impl Liars {
-    /// Whether this persona is faulty, in a committee that tolerates `f`.
+    /// Whether this persona is one of the liars. `f` is the number of faulty vendors that the committee tolerates.
     pub fn include(self, persona: &PersonaId, f: usize) -> bool {
         let liars = match self {
             Self::Nobody => 0..0,
@@ -73,7 +73,7 @@ pub struct Plan {
     /// How long the node may take to recover after the fault phase ends.
     pub recovery: Duration,
     pub auto_restart: Duration,
-    /// Whether to sign with Ed25519 instead of symbolically.
+    /// Whether to use real Ed25519 signatures, instead of the cheaper hash-based stand-in in `signatures.rs`.
     pub ed25519: bool,
     /// Whether agents show that they are alive through pulse files. With those files, an idle agent can skip
     /// heartbeats.

@@ -1,8 +1,8 @@
 //! The simulator's signature schemes: real Ed25519, or a symbolic stand-in at a fortieth of the cost.
 //!
 //! A symbolic signature is a hash of a per-seed secret, the signer's public key, the domain and the payload. It is
-//! verified through the same [`Envelope::open`](zeta_bft::protocol::statement::Envelope::open). No actor does
-//! cryptanalysis, so the hash need not be secure. This code is not part of the shipped binary.
+//! verified through the same [`Envelope::open`](zeta_bft::protocol::statement::Envelope::open). No simulated attacker
+//! tries to break the hash, so it need not be secure. This code is not part of the shipped binary.
 
 use std::any::Any;
 use std::cell::RefCell;

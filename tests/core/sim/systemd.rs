@@ -27,9 +27,9 @@ pub enum Responsiveness {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     Well,
-    /// The unit crashes soon after each of this many starts.
+    /// The unit crashes soon after starting, this many times in a row.
     CrashLoop(u32),
-    /// The unit hangs soon after each of this many starts.
+    /// The unit hangs soon after it starts. The number says how many more starts are affected.
     Hangs(u32),
 }
 
@@ -49,9 +49,9 @@ pub struct Unit {
     pub on_exit: OnExit,
     /// Incremented by every job, start and crash, to cancel earlier scheduled events.
     pub job: u64,
-    /// When the unit became active, on the world's clock.
+    /// When the unit became active, in simulated time.
     pub active_from: Option<u64>,
-    /// When the process was last unresponsive, on the world's clock.
+    /// When the process was last unresponsive, in simulated time.
     pub last_silent: Option<u64>,
     pub starved_since: Option<u64>,
     /// The total time of completed waits for a CPU.
@@ -60,7 +60,7 @@ pub struct Unit {
     pub unread: Option<(u32, Nonce)>,
     /// When the process finishes answering a challenge that was queued while it hung, on the world's clock.
     pub answers_until: u64,
-    /// When the answer to the latest challenge reaches the warden, on the world's clock.
+    /// When the answer to the latest challenge reaches the warden, on the simulation's global clock.
     pub answer_due: u64,
 }
 

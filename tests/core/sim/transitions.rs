@@ -12,7 +12,7 @@ type Transition = (StateName, StateName, &'static str);
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
     taken: BTreeMap<Transition, u64>,
-    /// How often an agent was quarantined or readmitted.
+    /// How often an agent was quarantined.
     quarantined: u64,
     readmitted: u64,
 }

@@ -90,7 +90,7 @@ pub struct World {
     pub fates: Fates,
     pub log: Option<Vec<String>>,
     pub trace: u64,
-    /// Whether the trace hashes all inputs and effects in full, instead of only times, counts and signatures.
+    /// Whether the `trace` hash covers all inputs and effects in full, instead of only times, counts and signatures.
     pub hash_debug_text: bool,
     pub steps: u64,
 }

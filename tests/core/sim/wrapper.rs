@@ -4,7 +4,7 @@ use std::time::Duration;
 use zeta_bft::protocol::evidence::{FaultClass, Reason, TickEnd, TickState};
 use zeta_bft::protocol::types::Timestamp;
 
-/// The result of a persona's ticks, which persists across restarts.
+/// Whether a simulated persona's ticks succeed or fail. This setting outlives any one wrapper process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
     Good,

@@ -39,7 +39,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Starts the proxy in a namespace.
+    /// Starts the proxy in the given network namespace.
     pub fn start(namespace: &str) -> Self {
         let rules = Arc::new(watch::Sender::new(Rules::default()));
         let passed = Arc::new(AtomicUsize::new(0));

@@ -10,7 +10,7 @@
 //!
 //! The k3s tests also need `micromamba`, which fetches kube-apiserver once ([`kube`]).
 //!
-//! Each test gets its own nodes, with no route out. At most three tests run at once.
+//! Each test gets its own nodes, with no internet access. At most three tests run at once.
 
 mod cases;
 mod driver;

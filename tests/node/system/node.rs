@@ -45,7 +45,7 @@ impl Config {
         Self { head: "mode = \"observe\"\n".into(), ..Self::acting() }
     }
 
-    /// A configuration in act mode, without repair budgets and cool-downs.
+    /// A configuration in act mode, with repair budgets and cool-downs disabled.
     pub fn drilling() -> Self {
         Self::acting().with("[policy.drill]\nenabled = true\n")
     }
@@ -228,7 +228,8 @@ impl Node {
         Unit(output.lines().filter_map(|line| line.split_once('=')).map(|(k, v)| (k.into(), v.into())).collect())
     }
 
-    /// How often a unit with a start counter was started since boot.
+    /// How many times `unit` has started since boot. Works only for test units that record their starts in
+    /// `/run/starts`.
     pub fn starts(&self, unit: &str) -> usize {
         fs::read_to_string(self.file(&format!("/run/starts/{unit}"))).unwrap_or_default().lines().count()
     }

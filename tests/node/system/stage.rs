@@ -1,4 +1,5 @@
-//! The starting points of the tests: a plain Debian, the package, and a disk with the package installed.
+//! What the system tests start from: a plain Debian image, zeta-bft's `.deb` package, and a disk with that package
+//! installed.
 
 use super::lab::{Lab, Layer, Machine, Release, Unavailable, run};
 use std::fs;
@@ -19,7 +20,7 @@ const PACKAGES: [&str; 10] = [
     "curl",
     "adduser",
 ];
-/// The path of the package in a machine.
+/// The path of the Debian package inside a test machine.
 pub const PACKAGE: &str = "/root/zeta-bft.deb";
 /// A drop-in that counts starts: each appends a line to `/run/starts/UNIT`.
 pub const COUNTED: &str =
@@ -82,7 +83,7 @@ impl Stage {
         self.with_committee_under(&[])
     }
 
-    /// Like [`Stage::with_committee`], with more layers on top.
+    /// Like [`Stage::with_committee`], with the disk layers in `above` stacked on top.
     pub fn with_committee_under(&'static self, above: &[&Layer]) -> Result<Machine<'static>, Unavailable> {
         let installed = self.installed.get_or_init(|| self.install()).as_ref().map_err(Unavailable::clone)?;
         self.lab.machine(&self.name(), &[above, &[installed, &self.debian]].concat())

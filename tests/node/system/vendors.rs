@@ -1,4 +1,4 @@
-//! The vendors' real CLIs as a layer of a machine's disk.
+//! Builds a disk layer that gives a test machine the vendors' real CLIs.
 //!
 //! Packages come from npm at pinned versions, without their install scripts. They run only in machines with no route
 //! out. The layer also has archives in [`ARCHIVES`] for reinstalling offline.

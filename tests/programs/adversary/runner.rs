@@ -10,7 +10,7 @@ pub type Claim = (&'static str, fn());
 /// How many committees run in parallel. Each has seven processes.
 const AT_ONCE: usize = 2;
 
-/// Runs the timing tests one at a time, then the others in parallel.
+/// Runs the timing tests (`alone`) one at a time, then the other tests (`beside`) in parallel.
 pub fn run(words: &[&str], alone: &'static [Claim], beside: &'static [Claim]) -> ExitCode {
     let (mut filters, mut skipped) = (Vec::new(), Vec::new());
     let (mut exact, mut list) = (false, false);

@@ -1,4 +1,4 @@
-//! `zeta-bft diagnose k3s` on the logs in `fixtures/k3s/logs.toml`, in every input format.
+//! Tests `zeta-bft diagnose k3s` on the logs in `fixtures/k3s/logs.toml`, in every input format.
 
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! `zeta-bft wrap` as a real process, queried over its socket.
+//! Tests `zeta-bft wrap` as a real process, by querying its socket.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;

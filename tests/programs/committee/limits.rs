@@ -1,4 +1,4 @@
-//! Tests the committee at its documented limits.
+//! Tests the committee at its documented limits, such as the maximum number of personas.
 
 use super::node::{Config, PATIENCE, PERSONAS, TestDir, tick};
 use super::process::{is_alive, kill};

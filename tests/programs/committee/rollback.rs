@@ -1,4 +1,5 @@
-//! Tests trials and rollbacks of a fake CLI's releases under `zeta-bft up`, with the default repair steps and budgets.
+//! Tests that a new release of a fake CLI is kept if it works and rolled back if it fails. The tests run under
+//! `zeta-bft up`, with the default repair steps and budgets.
 
 use super::node::{Config, Node, PATIENCE, TestDir, lines_in};
 use std::fs;

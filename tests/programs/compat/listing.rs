@@ -44,7 +44,7 @@ impl Listing {
         released.0.iter().filter_map(describe).collect()
     }
 
-    /// The items and facts that this listing has and `earlier` lacks.
+    /// The parts of the public interface added since `earlier`: new items, and new facts about existing items.
     pub fn beyond(&self, earlier: &Self) -> Self {
         let added = |(item, facts): (&String, &BTreeSet<String>)| match earlier.0.get(item) {
             Some(old) if facts.is_subset(old) => None,

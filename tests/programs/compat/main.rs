@@ -18,7 +18,7 @@ fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The recordings of one release, by their directory in `tests/fixtures`.
+/// An earlier release, identified by the directory in `tests/fixtures` that holds its recorded state and interfaces.
 #[derive(Clone, Copy, Debug)]
 struct Release(&'static str);
 

@@ -1,4 +1,4 @@
-//! Runs the current binary on a private copy of a release's state.
+//! Runs the current binary on a private copy of the state that an earlier release wrote.
 
 use crate::process::kill;
 use crate::{FIRST, SECOND};
@@ -32,7 +32,8 @@ impl Node {
         Self { dir, up: None, _etcd: None }
     }
 
-    /// A copy of the second release's node, which uses guard posts and belongs to a fleet.
+    /// A copy of the node fixture recorded with zeta-bft's second release. That node uses guard posts and belongs to a
+    /// fleet.
     pub fn with_features() -> Self {
         let (dir, etcd) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
         let tar = Command::new("tar").arg("-xpzf").arg(SECOND.path("node.tar.gz")).current_dir(&dir).status();

@@ -20,7 +20,7 @@ pub fn contains(today: &Value, released: &Value) -> bool {
     }
 }
 
-/// Checks that the history begins with the released entries, and returns the rest.
+/// Checks that the node's history begins with the entries that `release` recorded, and returns the entries after them.
 pub fn new_history(node: &Node, release: Release) -> Vec<Value> {
     let mut today = json_lines(&node.stdout("history --json")).into_iter();
     for released in json_lines(&release.read("history.jsonl")) {

@@ -1,4 +1,5 @@
-//! The service manager's socket: anyone may watch, and only the warden may act.
+//! Tests the socket of the supervisor in `zeta-bft up`: any client may watch units, but only the warden may request
+//! repairs or pages.
 
 use crate::process::kill;
 use crate::stage::{PATIENCE, Stage, order, shell, subject};

@@ -1,4 +1,4 @@
-//! A service manager with a temporary directory, whose units are shell scripts.
+//! Test fixture: the service manager of `zeta-bft up`, running shell scripts as units in a temporary directory.
 
 use crate::process::{kill, pids_in};
 use rustix::process::{Signal, WaitOptions};

@@ -1,4 +1,4 @@
-//! The warden's socket for agents, with a stub service manager that identifies the test as an agent.
+//! Tests the warden's socket for agents. A stub service manager identifies the test process as an agent.
 
 use crate::node::{Channel, LIMIT, Node, until};
 use std::sync::{Arc, Mutex};

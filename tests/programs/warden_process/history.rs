@@ -1,4 +1,4 @@
-//! `history` and `verify` across a compaction by a real warden.
+//! Tests the `history` and `verify` commands across a journal compaction by a real warden.
 
 use crate::node::Node;
 use zeta_bft::journal::Journal;

@@ -93,7 +93,7 @@ impl Node {
         Some(FullDisk { _shell: shell, starts, filler })
     }
 
-    /// Starts another daemon on this directory.
+    /// Starts another `zeta-bft` daemon with this node's `--dir`.
     pub fn start_other(&self, arguments: &[&str]) -> Process {
         let mut command = Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
         command.arg("--dir").arg(self.paths.dir().unwrap()).args(arguments);
@@ -190,7 +190,7 @@ impl Node {
     }
 }
 
-/// A warden's restart loop on a full disk.
+/// A shell loop that keeps restarting a warden whose disk is full.
 pub struct FullDisk {
     _shell: Process,
     starts: PathBuf,
@@ -198,7 +198,7 @@ pub struct FullDisk {
 }
 
 impl FullDisk {
-    /// How often the warden was started.
+    /// How many times the warden was started.
     pub fn starts(&self) -> usize {
         std::fs::read(&self.starts).unwrap().len()
     }

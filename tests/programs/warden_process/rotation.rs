@@ -1,4 +1,4 @@
-//! Roster changes with real wardens.
+//! Tests roster changes with real warden processes.
 
 use crate::node::Node;
 use std::os::unix::fs::PermissionsExt as _;

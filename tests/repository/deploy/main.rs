@@ -1,4 +1,4 @@
-//! The files in `deploy/`: unit dependencies and sandboxes, users, the package and its upgrade script.
+//! Tests the files in `deploy/`: unit dependencies and sandboxes, users, the package and its upgrade script.
 
 mod analyze;
 mod k3s_credential;

@@ -1,4 +1,4 @@
-//! The units' dependencies, sandboxes and users.
+//! Tests the systemd units' dependencies, sandboxes and users.
 
 use crate::shipped::{read, words};
 use crate::unit::Unit;

@@ -1,4 +1,4 @@
-//! The package's `postinst` on an upgrade, with shell scripts as stand-ins for systemd and the committee.
+//! Tests the package's `postinst` on an upgrade, with shell scripts as stand-ins for systemd and the committee.
 
 use crate::shipped::{read, text};
 use std::os::unix::fs::PermissionsExt as _;

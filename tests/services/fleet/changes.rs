@@ -1,4 +1,4 @@
-//! Failed etcd members, etcd alarms, and changes to a running fleet.
+//! Tests failed etcd members, etcd alarms, and changes to a running fleet.
 
 use crate::cluster::{Cluster, copy, member};
 use crate::node::{Node, Process, http_get, stays_true, wait_until};

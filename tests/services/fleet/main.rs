@@ -1,4 +1,5 @@
-//! The fleet layer against Debian's etcd on loopback. tests/node/system has the three-node test with real restarts.
+//! Tests the fleet layer against Debian's etcd on loopback. The three-node test with real restarts is in
+//! tests/node/system.
 
 mod changes;
 mod cluster;

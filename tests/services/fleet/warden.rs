@@ -19,7 +19,7 @@ pub struct State {
     pub restarts: u64,
     pub blocker: String,
     pub alerts: Vec<v1::FleetAlert>,
-    /// The alerts that the last report cleared.
+    /// The alerts that the fleet process's last report marked as cleared.
     pub cleared: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! The module's options: personas, assertions and the generated node.toml.
+//! Tests the NixOS module's options: personas, assertions and the generated node.toml.
 
 use crate::nix::{evaluate, nix_files, node, parse, root, strings};
 use std::collections::BTreeSet;

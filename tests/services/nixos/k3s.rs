@@ -1,4 +1,5 @@
-//! `zeta.bft.k3s`: the subject, the RBAC rules, the credential script and the agents' network access.
+//! Tests the NixOS option `zeta.bft.k3s`: the k3s subject, the RBAC rules, the credential script and the agents'
+//! network access.
 
 use crate::configuration::settings;
 use crate::nix::{Node, evaluate, node, strings};

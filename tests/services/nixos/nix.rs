@@ -1,4 +1,4 @@
-//! Evaluates the module with `nix-instantiate`.
+//! Evaluates the NixOS module with `nix-instantiate`.
 
 use serde_json::Value;
 use std::path::{Path, PathBuf};

@@ -150,7 +150,8 @@ impl Node {
         self.roll_out_at(OTTO, 60)
     }
 
-    /// Runs the rollout with these metrics addresses for otto, and `patience` seconds for ticks to end.
+    /// Runs `rollout.sh`. `otto` holds that persona's metrics addresses, and `patience` is how many seconds to wait for
+    /// running ticks to end.
     fn roll_out_at(&self, otto: &str, patience: u32) -> Output {
         let path = format!("{}:{}", self.path().join("bin").display(), std::env::var("PATH").unwrap());
         Command::new("bash")

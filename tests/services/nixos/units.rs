@@ -1,4 +1,4 @@
-//! The module's units, users and directories match those in `deploy/`, except for the known differences on NixOS.
+//! Tests that the NixOS module's units, users and directories match those in `deploy/`, apart from known differences.
 
 use crate::configuration::settings;
 use crate::nix::{Node, node, root, strings};
@@ -35,7 +35,7 @@ fn node_with_everything() -> Node {
 /// A parsed unit file: for each section and key, the values in order.
 type Unit = BTreeMap<String, BTreeMap<String, Vec<String>>>;
 
-/// Parses a unit file of the package, independently of the module's own parser.
+/// Parses a unit file from `deploy/systemd`, without relying on the NixOS module's parser.
 fn read(file: &str) -> Unit {
     let text = std::fs::read_to_string(root().join("deploy/systemd").join(file)).unwrap();
     let mut unit = Unit::new();

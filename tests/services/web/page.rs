@@ -1,4 +1,4 @@
-//! The content of the status page, in a browser.
+//! Tests the content of the status page in a browser.
 
 use crate::browser::Browser;
 use crate::etcd::Etcd;

@@ -1,4 +1,4 @@
-//! `zeta-bft targets`, `deploy/prometheus` and `deploy/grafana`, against Debian's Prometheus.
+//! Tests `zeta-bft targets`, `deploy/prometheus` and `deploy/grafana` against Debian's Prometheus.
 
 use crate::etcd::{Etcd, free_ports};
 use crate::node::{Node, Process, wait_until};

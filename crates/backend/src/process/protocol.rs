@@ -53,7 +53,7 @@ pub struct ActOrder {
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum ActionOrder {
     Restart,
-    /// Clears the start limit, then restarts.
+    /// Resets systemd's start rate limit, as `systemctl reset-failed` does, then restarts the unit.
     ResetFailed,
     Run {
         argv: Vec<String>,

@@ -1,5 +1,5 @@
-//! Checks the personas that have no wrapper or agent of their own, then passes `[posts]` and its related tables to the
-//! posts crate.
+//! Validates the configuration of guard posts. Personas that have no wrapper or agent of their own are checked here.
+//! The posts crate checks `[posts]` and its related tables.
 
 use super::personas::{RESERVED, harness_keys, has_no_member};
 use crate::fragments::PersonaFragment;

@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_settings::merged::{At, Merged, count, duration};
 use zeta_bft_settings::toml_source::Place;
 
-/// Longest `send` or `expect`, in bytes.
+/// The maximum length of a TCP probe's `send` or `expect` text, in bytes.
 const MAX_TEXT: usize = 1024;
 
 pub(super) fn from_inputs(
@@ -60,7 +60,7 @@ fn probe(keys: &Merged<&ProbeFragment>, name: &str, header: &Place, timing: &Tim
     })
 }
 
-/// The probe target from the last file that sets one.
+/// The probe's target (`http`, `tcp` or `exec`), from the last configuration file that sets any of the three.
 fn target(keys: &Merged<&ProbeFragment>, name: &str, header: &Place) -> Result<Target, ConfigError> {
     let (http, tcp, exec) = (keys.get(|p| &p.http), keys.get(|p| &p.tcp), keys.get(|p| &p.exec));
     let file = |place: &Place| keys.file_index(place);

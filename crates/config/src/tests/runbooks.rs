@@ -1,4 +1,4 @@
-//! Tests valid and invalid `[runbooks.NAME]` tables, and the k3s catalogue.
+//! Tests valid and invalid `[runbooks.NAME]` tables, and the catalogue of built-in k3s runbooks.
 
 use super::{complaint, paths, with};
 use crate::parse;

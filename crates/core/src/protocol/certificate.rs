@@ -69,14 +69,14 @@ pub enum CertificateError {
     VoteDiffers { persona: PersonaId, field: &'static str },
     #[error("{persona} voted on {subject}, which belongs to its own vendor {vendor}")]
     OwnVendor { persona: PersonaId, subject: SubjectName, vendor: VendorId },
-    /// An observation is too old, or is dated after the receipt.
+    /// The observation behind a vote is too old, or is dated after the receipt.
     #[error(
         "the observation by {persona} was made {} the receipt; it must be 0 to {} ms before it",
         age.map_or("after".to_owned(), |age| format!("{} ms before", age.as_millis())), MAX_AGE.as_millis()
     )]
     Stale {
         persona: PersonaId,
-        /// `None` if the observation is dated after the receipt.
+        /// How long before the receipt the observation was made. `None` if it is dated after the receipt.
         age: Option<Duration>,
     },
     #[error("{voted} of {eligible} eligible vendors voted, {required} are required")]

@@ -1,4 +1,5 @@
-//! A single trait bound for a codec of all statements and records.
+//! Defines [`StatementCodec`], a shorthand for the trait bounds needed to encode and decode every statement and journal
+//! record.
 
 use super::statement::{Codec, EpisodeStatement, Heartbeat, Receipt, Session, SessionRequest, Vote};
 use crate::protocol::record::Record;

@@ -1,7 +1,7 @@
 //! Uses scheduler statistics to decide whether an unresponsive process had a chance to answer.
 //!
 //! A timeout counts only against a process that could run. A process that waits for a CPU, the disk or a debugger may
-//! be healthy, so it is not repaired (rule S10: unknown is not unhealthy).
+//! be healthy, so it is not repaired (rule S10 in docs/protocol.md: unknown is not unhealthy).
 //!
 //! `schedstat` counts time spent waiting for a CPU only once the process runs again. A process that is still waiting
 //! therefore shows no delay. It can be recognised because it is runnable but has used no new CPU time.

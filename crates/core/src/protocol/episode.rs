@@ -2,20 +2,20 @@
 //!
 //! An episode lasts from a fault until the subject is Healthy or Held. A restart of the unit, or an abandoned or
 //! aborted repair, starts a new voting round, in which no earlier vote counts. Every state ends at a deadline or on an
-//! outside event (rule L2):
+//! outside event (rule L2 in docs/protocol.md):
 //!
 //! | state | ends by |
 //! |---|---|
 //! | Healthy | a DOWN verdict or a vote |
 //! | Suspect | a quorum, or the last DOWN verdict and vote expiring |
-//! | Challenged | the answer, losing the votes, or the challenge's deadline |
-//! | Certified | INTENT, losing the votes, or `act_timeout` + cool-down |
+//! | Challenged | the subject's answer, losing the votes, or the challenge's deadline |
+//! | Certified | the repair's start receipt (INTENT), losing the votes, or `act_timeout` + cool-down |
 //! | AwaitingApproval | the operator, the fault clearing, or `approval` |
 //! | Acting | the new process, or `act_timeout` |
 //! | Settling | a crash, an early quorum of verdicts (BROKEN only), or the class's `settle` |
 //! | Unconfirmed | a crash, q verdicts, or `unconfirmed_max` |
 //! | Reconciling | systemd's job ending or, for a start job, `act_timeout` (other repairs never wait longer than that) |
-//! | Held | the operator; a refill or a new day (budget spent); a long healthy period (ladder spent) |
+//! | Held | the operator; if the budget is spent, a refill or a new day; if the ladder is spent, a long healthy period |
 //! | Operator | a new incarnation, or the unit running again |
 
 use super::cpu::CpuReading;
@@ -40,7 +40,7 @@ pub enum Phase {
     /// The OUTCOME or ABORT record is being written. The repair no longer counts against the limit on concurrent
     /// repairs. The next voting round starts once the record is on disk.
     Closing {
-        /// The record's journal position.
+        /// The sequence number of the OUTCOME or ABORT record in the journal.
         record: u64,
         /// Whether the repair was aborted. If so, the subject returns to `Suspect` for a new vote, instead of entering
         /// `Settling` to see whether the repair helped.
@@ -51,14 +51,14 @@ pub enum Phase {
 /// An action under way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Acting {
-    /// Identifies the action, which may run at most once (rule S2).
+    /// Identifies the action, which may run at most once (rule S2 in docs/protocol.md).
     pub attempt: Attempt,
     /// The unit invocation that the agents voted to repair. No other invocation may be repaired (rule S3).
     pub incarnation: Incarnation,
     /// The fault that the quorum confirmed.
     pub class: FaultClass,
     pub phase: Phase,
-    /// The journal position of this repair's INTENT record.
+    /// The journal position of this repair's start receipt (INTENT).
     pub intent: u64,
     /// When the quorum was reached.
     pub certified_at: Timestamp,
@@ -77,7 +77,8 @@ pub struct Acting {
 }
 
 impl Acting {
-    /// The position of the journal record that the action is waiting for, or last waited for.
+    /// The sequence number of the journal record that must reach the disk before the action continues. If the action is
+    /// not waiting, this is the last record that it waited for.
     pub const fn waits_for(&self) -> u64 {
         match self.phase {
             Phase::Closing { record, .. } => record,
@@ -116,13 +117,15 @@ pub struct Challenged {
     pub nonce: Nonce,
     /// The main process of the subject's unit.
     pub pid: u32,
-    /// The deadline for the answer or, if `silent` is set, for the second CPU reading.
+    /// The deadline for the answer to the challenge. Once `silent` is set, it is the deadline for reading the process's
+    /// CPU use again, to check for CPU starvation.
     pub deadline: Timestamp,
     /// Time from the oldest observation in the quorum's votes until the quorum was reached.
     pub detection: Duration,
     /// For HANG, the process's CPU use before the challenge.
     pub cpu_before: Option<CpuReading>,
-    /// For HANG, true once the challenge has timed out and the second CPU reading is pending.
+    /// For HANG: the challenge has timed out, and the warden is waiting for a second CPU reading to compare with
+    /// `cpu_before`.
     pub silent: bool,
 }
 
@@ -153,10 +156,10 @@ pub enum State {
     },
     /// The warden has restarted, and is checking whether a repair that it began earlier was carried out.
     Reconciling {
-        /// The journal position of the unfinished repair's INTENT record.
+        /// The journal sequence number of the unfinished repair's start receipt (INTENT).
         intent: u64,
         attempt: Attempt,
-        /// The unit invocation that the INTENT targeted.
+        /// The unit invocation that the repair targeted, according to its start receipt (INTENT).
         before: Incarnation,
         class: FaultClass,
         action: ActionKind,
@@ -264,7 +267,7 @@ pub struct Asked {
     pub episode: EpisodeId,
     pub class: FaultClass,
     pub rung: Rung,
-    /// First set to the time of the request, and updated when the wait for approval ends.
+    /// When the wait for approval ended. While the wait lasts, this holds the time of the request.
     pub until: Timestamp,
 }
 
@@ -295,7 +298,7 @@ pub struct Accused {
     /// Why the last quorum led to no repair, when that happened, and how many quorums in a row ended for the same
     /// reason.
     pub fruitless: Option<(Fruitless, Timestamp, u32)>,
-    /// The total time reported down.
+    /// The total time for which the subject has been reported down.
     pub lasted: Duration,
     /// The part of `lasted` in which the reported fault was something other than failing ticks. This time leads to a
     /// page sooner. Failing ticks are given longer, because their repair must wait for the running tick to end.
@@ -325,7 +328,7 @@ pub struct Subject {
     /// The episode that votes must match. Its `state`, `challenge` and `budget` fields are set only in the copy that is
     /// published to the agents.
     pub episode: EpisodeStatement,
-    /// The last published statement and its signed envelope.
+    /// The episode as last published to the agents, and its signed envelope.
     pub published: Option<(EpisodeStatement, Envelope)>,
     /// The operator's approval of the current step, if any.
     pub approved: Option<Approved>,
@@ -368,7 +371,7 @@ impl Subject {
         accused.answered |= fruitless == Fruitless::Answer;
     }
 
-    /// In observe mode, marks this fault class as reported for the unit's current invocation.
+    /// Notes that observe mode has recorded a would-be repair of this fault class, for the unit's current invocation.
     pub fn would_have_acted(&mut self, class: FaultClass) {
         let run = self.episode.incarnation;
         self.would_have.retain(|(of, _)| *of == run);
@@ -406,7 +409,7 @@ impl Subject {
     }
 }
 
-/// Identifies one action, which may run at most once (rule S2).
+/// Identifies one action, which may run at most once (rule S2 in docs/protocol.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Attempt {
     pub episode: EpisodeId,

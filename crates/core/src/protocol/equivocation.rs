@@ -1,6 +1,6 @@
 //! Detects and proves equivocation: one session signing two different statements with the same sequence number.
 //!
-//! Rules (S8 and L3):
+//! Rules (S8 and L3 in docs/protocol.md):
 //! * Two different payloads with the same (cluster, node, session key, seq) are proof, whatever their type or content.
 //! * A correct agent never reuses a number and has a new key after each restart, so no crash can make it equivocate.
 //! * Skipped sequence numbers, duplicate statements and late arrivals are not equivocation.
@@ -74,7 +74,7 @@ pub enum Observed {
     Repeated,
     /// The statement is older than the stored history, so it cannot be compared and is no longer needed.
     TooOld,
-    /// A different statement has the same number, which proves equivocation.
+    /// The signer has signed a different statement with the same sequence number, which proves equivocation.
     Conflict(Box<EquivocationProof>),
 }
 
@@ -82,14 +82,14 @@ pub enum Observed {
 /// saves too little memory.
 const PACK_FROM: usize = 32;
 
-/// An [`Envelope`] with a packed payload.
+/// An [`Envelope`] whose payload may be compressed to save memory.
 #[derive(Debug)]
 struct Stored {
     /// The envelope's digest. It is cached because it is compared with the digests in each incoming heartbeat.
     digest: Digest,
     domain: Domain,
     payload: Packed,
-    /// The payload's size before packing.
+    /// The payload's size before compression.
     bytes: usize,
     signature: [u8; 64],
     key: PublicKey,
@@ -116,13 +116,13 @@ pub struct StatementWindow {
     /// Identifies the agent's current process by the first session number seen from it. Later processes have higher
     /// numbers.
     run: SessionIncarnation,
-    /// The agent's earlier processes that still have stored statements, each with its newest session.
+    /// The last session of each earlier process of the agent, for as long as `kept` holds statements from that process.
     ended: BTreeMap<SessionIncarnation, VerifiedSession>,
     /// The stored statements, keyed by agent process and sequence number.
     kept: BTreeMap<(SessionIncarnation, u64), Arc<Stored>>,
     packer: Packer,
     bytes: usize,
-    /// Statements with a key in `kept` below this one have been dropped.
+    /// The lower bound for keys in `kept`. Statements with a lower key have been dropped.
     floor: (SessionIncarnation, u64),
 }
 
@@ -286,7 +286,7 @@ impl StatementWindow {
         self.head_at(&session_key, seq)
     }
 
-    /// Session key and number of the newest statement.
+    /// The session key and sequence number of the newest statement.
     pub(super) fn newest_place(&self) -> Option<(PublicKey, u64)> {
         self.kept.last_key_value().map(|((_, seq), stored)| (stored.key, *seq))
     }
@@ -297,7 +297,7 @@ impl StatementWindow {
         Some(Head { persona: self.session.persona.clone(), session_key: *session_key, seq, digest })
     }
 
-    /// The session key and number of every stored statement, oldest first.
+    /// The session key and sequence number of every stored statement, oldest first.
     pub fn places(&self) -> impl Iterator<Item = (PublicKey, u64)> {
         self.kept.iter().map(|((_, seq), stored)| (stored.key, *seq))
     }
@@ -308,7 +308,7 @@ impl StatementWindow {
         self.find(session_key, seq).map(|stored| &**stored.unpacked.get_or_init(|| Box::new(stored.envelope())))
     }
 
-    /// Like [`Self::get`], but returns a copy and caches nothing, so the window uses no more memory.
+    /// Like [`Self::get`], but does not cache the rebuilt envelope, so memory use does not grow.
     pub(super) fn copy_of(&self, session_key: &PublicKey, seq: u64) -> Option<Envelope> {
         self.find(session_key, seq).map(|stored| stored.envelope())
     }
@@ -364,17 +364,17 @@ pub struct ProvenEquivocation {
     pub persona: PersonaId,
     pub vendor: VendorId,
     pub session_key: PublicKey,
-    /// The number of the session in the proof.
+    /// Which of the agent's sessions signed the two statements.
     pub incarnation: SessionIncarnation,
     /// The sequence number that was used twice.
     pub seq: u64,
-    /// Digest of one statement.
+    /// Digest of the first of the two conflicting statements.
     pub first: Digest,
     /// Digest of the conflicting statement.
     pub second: Digest,
 }
 
-/// Why a proof is invalid.
+/// Why a proof of equivocation is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProofError {
     #[error("invalid session in the proof: {0}")]

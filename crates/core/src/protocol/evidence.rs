@@ -64,7 +64,7 @@ impl Attestation {
         (self.verdict == Verdict::Down).then_some(self.class).flatten().filter(|class| class.is_votable())
     }
 
-    /// Whether the attestation reports failing ticks of a CLI that has changed since it last worked.
+    /// Whether the agent reports BROKEN ticks from a CLI that has been updated since it last worked.
     #[doc(hidden)]
     pub fn blames_update(&self) -> bool {
         self.class == Some(FaultClass::Broken) && self.resume_at == ON_TRIAL

@@ -13,8 +13,8 @@
 //!   after [`PROVEN`] responses), after a resume from suspend, and after the observer stalled. Time during which the
 //!   observer ran late is not counted.
 //! * A process that has never responded gets the longest timeout, because the observer may not have reached it yet.
-//! * The observer's health score follows Lifeguard (Dadgar et al., 2018): late timers raise it and punctual ones lower
-//!   it. At [`SelfHealth::LIMIT`] the observer stops reporting faults that depend on timing.
+//! * The observer's health score measures its overload, as in Lifeguard (Dadgar et al., 2018): late timers raise it and
+//!   punctual ones lower it. At [`SelfHealth::LIMIT`] the observer stops reporting faults that depend on timing.
 //! * An observer whose timers are late again and again is *slow*. Its timeouts then stay long even while some timers
 //!   are punctual.
 
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// Consecutive missed responses before a process can be reported silent.
 pub const MISSED: u32 = 2;
-/// The timeout grows to at most this multiple of the configured timeout.
+/// The adaptive hang timeout grows to at most this multiple of the configured timeout.
 pub const LONGEST: u32 = 8;
 /// After this many responses, a newly started process leaves its grace period early.
 pub const PROVEN: u32 = 4;
@@ -31,7 +31,7 @@ pub const PROVEN: u32 = 4;
 /// Whether a process is responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
-    /// The process has responded since its start or grace period began, and does not count as silent.
+    /// The process has responded since it started or was given a grace period, and has not become [`Self::Silent`].
     Answering,
     /// The process has not responded since its start or grace period began, but does not count as silent yet.
     Unheard,
@@ -71,7 +71,7 @@ impl HangDetector {
         Self::new(Source::Pings, every, patience)
     }
 
-    /// For a process that sends heartbeats at the interval `every`.
+    /// Creates a detector for a process that sends heartbeats. `every` is the time between two heartbeats.
     pub fn of_heartbeats(every: Duration, patience: Duration) -> Self {
         Self::new(Source::Heartbeats, every, patience)
     }
@@ -111,7 +111,8 @@ impl HangDetector {
         (self.source == Source::Heartbeats).then_some(now + self.every)
     }
 
-    /// Subtracts the observer's own `delay` from the time that the process has been silent.
+    /// Subtracts `delay`, the time for which the observer itself was stalled, from the time that the process has been
+    /// silent.
     pub fn forgive(&mut self, now: Timestamp, delay: Duration) {
         self.due = self.due.map(|due| if due < now { (due + delay).min(now) } else { due });
     }
@@ -164,7 +165,7 @@ impl HangDetector {
         Some(if self.responses < PROVEN || !self.fresh { deadline.max(self.quiet_until) } else { deadline })
     }
 
-    /// The start of the silence, given when the first missing response was `due`.
+    /// When the silence began. `due` is the time at which the first missing response was expected.
     fn silent_since(&self, due: Timestamp) -> Timestamp {
         match (self.source, self.heard_at.filter(|_| self.fresh)) {
             (Source::Pings, Some(heard)) => heard.clamp(due - self.every, due),
@@ -192,7 +193,7 @@ impl HangDetector {
     }
 }
 
-/// Smoothed mean and deviation of response delay, with the gains of RFC 6298.
+/// The smoothed mean and deviation of the response delay, weighted as in TCP's round-trip estimate (RFC 6298).
 #[derive(Clone, Copy, Debug, Default, Hash)]
 struct Lateness {
     mean: Duration,
@@ -224,12 +225,12 @@ pub struct SelfHealth {
 impl SelfHealth {
     /// At this score the agent is too slow to judge other processes, and stops reporting HANG and BROKEN.
     pub const LIMIT: u32 = 8;
-    /// A timer delay above this raises the score.
+    /// A timer that fires later than this raises the agent's overload score.
     pub const LATE: Duration = Duration::from_millis(100);
     /// If one of the agent's timers fires this late, the agent itself has stalled. Responses missed during a stall are
     /// not counted against other processes.
     pub const SLEPT: Duration = Duration::from_millis(400);
-    /// The score falls by one at most this often.
+    /// While the agent recovers, its overload score falls by at most one per this interval.
     const RECOVERY: Duration = Duration::from_millis(250);
     /// The amount that one late timer adds to `strain`. It is chosen so that three late timers in a row exceed `SLOW`,
     /// but a single stall does not.
@@ -237,10 +238,10 @@ impl SelfHealth {
     /// The agent counts as slow while `strain`, a penalty for late timers, exceeds this value. `strain` drains in real
     /// time and is capped at `2 * SLOW`, so recovery takes at most `SLOW` once timers are punctual again.
     const SLOW: Duration = Duration::from_secs(10);
-    /// The score cannot fall below this value while the agent counts as slow, which keeps its timeouts long.
+    /// The minimum overload score while the agent counts as slow. Timeouts grow with the score, so they stay long.
     const SLOW_SCORE: u32 = 2;
 
-    /// Records the delay of one of the observer's own timers.
+    /// Records how late one of this agent's own timers fired.
     pub fn note(&mut self, now: Timestamp, late: Duration) {
         let passed = now.saturating_since(self.lowered_at);
         if late > Self::LATE {
@@ -264,7 +265,7 @@ impl SelfHealth {
         }
     }
 
-    /// Whether the observer's timers have been late repeatedly.
+    /// Whether this agent's own timers have fired late repeatedly.
     pub(super) fn is_slow(&self) -> bool {
         self.strain > Self::SLOW
     }
@@ -274,12 +275,12 @@ impl SelfHealth {
         self.score
     }
 
-    /// The factor applied to timeouts.
+    /// The factor by which this agent lengthens its timeouts: 1 when healthy, more when overloaded.
     pub fn multiplier(&self) -> u32 {
         1 + self.score
     }
 
-    /// Whether the observer is too slow to report HANG or BROKEN reliably.
+    /// Whether this agent is itself running too slowly to report HANG or BROKEN reliably.
     pub fn is_unwell(&self) -> bool {
         self.score >= Self::LIMIT
     }

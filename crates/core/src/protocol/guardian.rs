@@ -7,10 +7,11 @@
 //!
 //! * The agent signs no heartbeat or vote without a session. Each agent process has one session key and one increasing
 //!   series of sequence numbers. A restarted warden opens a new session for the same key, so no number is used twice
-//!   (S8).
+//!   (rule S8 in docs/protocol.md).
 //! * The agent's verdicts come only from its own observations. It compares and displays its peers' reports ([`peers`]),
 //!   but never adopts them.
-//! * It votes only in the warden's published episode, and only if its roster and policy match the warden's (S1, S3).
+//! * It votes only in the warden's published episode, and only if its roster and policy match the warden's (rules S1
+//!   and S3).
 //! * When its own timers run late, the agent lengthens its timeouts, and eventually stops reporting HANG and BROKEN. It
 //!   still reports crashes, because they do not depend on timing and the warden confirms them with systemd.
 
@@ -136,7 +137,7 @@ pub enum GuardianEffect {
     ReceiptToWarden(Envelope),
     /// Send a statement to every connected peer.
     Broadcast(Envelope),
-    /// Send a proof to every connected peer.
+    /// Send a proof of equivocation to every connected peer.
     BroadcastProof(EquivocationProof),
     ProofToPeer(PersonaId, EquivocationProof),
     ToPeer(PersonaId, Envelope),
@@ -155,7 +156,7 @@ pub enum GuardianEffect {
         /// The nonce of the warden's challenge. Pass it back with the reading.
         challenge: Nonce,
     },
-    /// Keep this receipt across restarts.
+    /// Save this receipt from the warden, so that it survives a restart of the agent.
     KeepReceipt(Envelope),
     /// Log an event and count it in metrics.
     Event(GuardianEvent),
@@ -248,7 +249,7 @@ pub struct Guardian<C: StatementCodec> {
 /// Unless it is idle, the agent resends its session to its peers once per this many heartbeat intervals.
 const SESSION_REPEAT: u64 = 16;
 
-/// How many of its own statements the agent keeps.
+/// How many of its own recent statements the agent keeps, for peers that ask for them.
 const OWN_STATEMENTS_KEPT: usize = 64;
 /// Lateness below this is normal timer jitter.
 const TIMER_JITTER: Duration = Duration::from_millis(20);
@@ -300,7 +301,8 @@ impl<C: StatementCodec> Guardian<C> {
         agent
     }
 
-    /// From now on, `subject` is UP only with a passing [`GuardianInput::ServiceRead`] no older than `max_age`.
+    /// Makes `subject` count as UP only while it has a passing probe result ([`GuardianInput::ServiceRead`]) no older
+    /// than `max_age`.
     pub fn require_probe(&mut self, subject: &SubjectName, max_age: Duration) {
         self.observe(subject, |seen| seen.probe = Some(probe::Probed::new(max_age)));
     }

@@ -1,8 +1,8 @@
-//! A subject's repair budget, cool-down and position in its ladder of repair steps (rule S6).
+//! A subject's repair budget, cool-down and position in its ladder of repair steps (rule S6 in docs/protocol.md).
 //!
 //! Rules implemented here:
-//! * starting a repair (INTENT) spends one repair from the subject's budget and daily limit, and doubles the cool-down;
-//! * an aborted repair changed nothing, so it is refunded, but the cool-down doubles again;
+//! * starting a repair spends one repair from the subject's budget and daily limit, and doubles the cool-down;
+//! * an aborted repair changed nothing, so the budget gets that repair back, but the cool-down doubles again;
 //! * time that the subject runs without interruption (*active time*) earns repairs back, up to the budget's capacity;
 //! * a day is 24 h of uptime summed over all boots (`accumulated`), so neither a reboot nor a clock change starts a new
 //!   day;
@@ -15,10 +15,10 @@ use super::record::LedgerEntry;
 use super::types::{Rung, SubjectName};
 use std::time::Duration;
 
-/// The length of a budget day, measured as uptime summed over all boots.
+/// The period of the daily repair limits. It counts uptime across reboots, not wall-clock time.
 pub const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Minimum cool-down after an ABORT.
+/// Minimum cool-down after a repair was aborted.
 const MIN_COOL_DOWN_AFTER_ABORT: Duration = Duration::from_secs(1);
 
 /// Why the repair budgets allow no further repair.
@@ -38,7 +38,7 @@ pub enum BudgetSpent {
     Vendor {
         /// Repairs used today by all subjects of the vendor.
         spent: u32,
-        /// The node's limit divided by the number of vendors.
+        /// The node's daily repair limit divided by the number of vendors.
         share: u32,
     },
 }
@@ -60,7 +60,7 @@ impl BudgetSpent {
 pub struct Ledger {
     /// Repairs left in the budget.
     pub tokens: u32,
-    /// Repairs in the current day.
+    /// The number of repairs in the 24-hour period that started at `day_began`.
     spent_today: u32,
     day_began: Duration,
     /// The next repair step.
@@ -129,7 +129,8 @@ impl Ledger {
         }
     }
 
-    /// The number of repairs in the budget day that contains the uptime `accumulated`.
+    /// The number of repairs in the current budget day. `accumulated` is the current time, as uptime summed over all
+    /// boots.
     pub fn spent_today(&self, accumulated: Duration) -> u32 {
         if accumulated.saturating_sub(self.day_began) >= DAY { 0 } else { self.spent_today }
     }
@@ -276,7 +277,7 @@ impl Ledger {
         (self.rung, self.tried) = position;
     }
 
-    /// Starts a new day with no repairs spent.
+    /// Resets the count for the daily repair limit, and starts the next day at `accumulated`.
     pub fn begin_day(&mut self, accumulated: Duration) {
         self.day_began = accumulated;
         self.spent_today = 0;

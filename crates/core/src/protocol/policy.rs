@@ -1,6 +1,7 @@
 //! The repair policy: subjects, repair steps, budgets and deadlines, with their defaults.
 //!
-//! A policy comes only from root-owned configuration (rule S7). Messages carry its digest, never its content.
+//! A policy comes only from root-owned configuration (rule S7 in docs/protocol.md). Messages carry its digest, never
+//! its content.
 
 pub use zeta_bft_policy::action::{Action, ActionKind, Consent, RungPolicy};
 
@@ -60,14 +61,14 @@ impl SubjectKind {
     }
 }
 
-/// How often a subject may be repaired (rule S6).
+/// How often a subject may be repaired (rule S6 in docs/protocol.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BudgetPolicy {
-    /// The maximum number of unused repairs in the budget.
+    /// The number of repairs that a full budget holds.
     pub capacity: u32,
     /// How long the unit must run without interruption to earn one repair back.
     pub refill: Duration,
-    /// The maximum number of repairs per 24 h of uptime, summed over all boots.
+    /// The maximum number of repairs in 24 hours of uptime. Uptime keeps adding up across reboots.
     pub per_day: u32,
 }
 
@@ -113,7 +114,8 @@ impl SubjectPolicy {
         if self.kind == SubjectKind::Unit && class == FaultClass::Broken { S(120) } else { Duration::ZERO }
     }
 
-    /// Whether the verdict is about a plain unit that is running, but whose probe fails or has not passed yet.
+    /// Whether the verdict says that a plain unit (not k3s or a persona) is running, but that its probe fails or has
+    /// not passed yet.
     #[doc(hidden)]
     pub fn runs_without_pass(&self, word: &Attestation) -> bool {
         self.kind == SubjectKind::Unit
@@ -189,9 +191,9 @@ pub struct Timing {
     pub tick_limit: Duration,
     pub crash: ClassTiming,
     pub hang: ClassTiming,
-    /// Deadlines for a BROKEN persona.
+    /// The protocol's time limits for handling a persona's BROKEN fault.
     pub broken: ClassTiming,
-    /// Deadlines for a BROKEN k3s or probed unit.
+    /// Deadlines for a BROKEN fault of k3s, or of another unit that has a health probe.
     pub broken_k3s: ClassTiming,
 }
 
@@ -277,7 +279,7 @@ impl Policy {
         BudgetPolicy { capacity: 2, refill: Duration::from_secs(6 * 3600), per_day: 3 };
     /// Default daily repair limit of the node.
     pub const NODE_PER_DAY: u32 = 30;
-    /// Budget under `--drill`.
+    /// The repair budget under `zeta-bft up --drill`, which is practically unlimited.
     pub const DRILL_BUDGET: BudgetPolicy =
         BudgetPolicy { capacity: 1_000_000, refill: Duration::from_secs(60), per_day: 1_000_000 };
 

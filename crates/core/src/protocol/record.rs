@@ -44,7 +44,7 @@ pub enum Record {
 /// except any signed with the key that it was using when readmitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Forgiveness {
-    /// Statements from sessions before this one are forgiven.
+    /// Equivocations in sessions older than this one no longer count against the agent.
     pub before: SessionIncarnation,
     /// The session key that was proven to equivocate. Its equivocations are forgiven, but it can never open a session
     /// again.
@@ -91,9 +91,9 @@ pub struct LedgerEntry {
     pub subject: Option<SubjectName>,
     /// Repairs left in the budget.
     pub tokens: u32,
-    /// Repairs in the current day.
+    /// Repairs made in the current budget day, which starts at `day_began` and lasts 24 hours of uptime.
     pub spent_today: u32,
-    /// When the current budget day began, on the clock of `accumulated`.
+    /// When the current day of the daily repair limit began, as an uptime measured like `accumulated`.
     pub day_began: Duration,
     /// The uptime when this entry was written: `CLOCK_BOOTTIME` summed over all boots that the warden has seen.
     pub accumulated: Duration,
@@ -109,10 +109,11 @@ pub struct LedgerEntry {
     pub exhausted: bool,
 }
 
-/// An INTENT from before the warden's restart that has no matching OUTCOME or ABORT.
+/// A repair that the warden's restart interrupted: it has a start receipt (INTENT), but no end receipt (OUTCOME or
+/// ABORT).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenIntent {
-    /// The INTENT's journal position.
+    /// The journal sequence number of the repair's start receipt (INTENT).
     pub seq: u64,
     pub receipt: Envelope,
 }

@@ -3,7 +3,7 @@
 use super::evidence::closed_set;
 
 closed_set!(
-    /// The first check that a statement failed.
+    /// Why a statement was rejected: the first check that it failed.
     Rejection {
         /// Signed as a different statement type.
         WrongDomain = "wrong_domain",
@@ -37,7 +37,7 @@ closed_set!(
         UnknownSession = "unknown_session",
         /// The author has not presented a session yet.
         NoSession = "no_session",
-        /// The session is not newer than the known one.
+        /// The presented session is not newer than the one already known for this agent.
         StaleSession = "stale_session",
         /// The statement's session has ended.
         OldSession = "old_session",
@@ -47,7 +47,7 @@ closed_set!(
         PolicyMismatch = "policy_mismatch",
         /// The statement was already received.
         Replay = "replay",
-        /// The sequence number is older than the stored history.
+        /// The statement's sequence number is lower than the range that the receiver still stores for its author.
         TooOld = "too_old",
         /// A newer statement from the author was already received.
         Stale = "stale",
@@ -61,11 +61,11 @@ closed_set!(
         OtherIncarnation = "other_incarnation",
         /// The vote is for a different repair step.
         OtherRung = "other_rung",
-        /// The vote was cast before the latest repair of a persona, quarantine or readmission.
+        /// The vote is outdated: since it was cast, a persona was repaired, quarantined or readmitted.
         OtherSetEpoch = "other_set_epoch",
         /// The vote is for a fault class that is never repaired.
         NotVotable = "not_votable",
-        /// The vote does not match the observation that it carries.
+        /// The vote does not match the agent's own verdict, which it carries as evidence.
         Unsupported = "unsupported",
         /// The subject belongs to the voter's own vendor.
         OwnVendor = "own_vendor",
@@ -73,7 +73,7 @@ closed_set!(
         UnaskedAnswer = "unasked_answer",
         /// The session request came before the warden issued a nonce.
         NoNonce = "no_nonce",
-        /// The session request signs the wrong nonce.
+        /// The nonce in the session request is not the one that the warden issued.
         WrongNonce = "wrong_nonce",
         /// The requesting process is not in a configured unit.
         NoUnit = "no_unit",

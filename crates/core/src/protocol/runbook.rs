@@ -27,7 +27,7 @@ closed_set!(
     ChosenBy {
         /// The runbook runs as soon as a quorum finds its precondition true.
         Check = "check",
-        /// The models of q vendors must choose the runbook.
+        /// A quorum of vendors' models must choose the runbook.
         Models = "models",
         Operator = "operator",
     }

@@ -89,7 +89,7 @@ pub fn verify_request(
     Ok((request, key))
 }
 
-/// Checks a session and the request within it.
+/// Verifies a session's signature and fields, and the agent's signed request that the session contains.
 pub fn verify_session<C: Codec<Session> + Codec<SessionRequest>>(
     envelope: &Envelope,
     roster: &Roster,

@@ -26,7 +26,7 @@ pub enum Domain {
     Receipt,
     /// [`super::roster::Roster`]
     Roster,
-    /// The journal's last position and hash, signed at compaction.
+    /// The sequence number and hash of the journal's last record, signed at compaction.
     JournalHead,
 }
 

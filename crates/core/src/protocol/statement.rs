@@ -20,13 +20,13 @@ pub struct Header {
     pub node: NodeId,
     /// The boot that `observed_at` refers to.
     pub boot: BootId,
-    /// Epoch of the author's roster.
+    /// The version number (epoch) of the signer's roster.
     pub roster_epoch: u64,
     /// Digest of the author's roster.
     pub roster: Digest,
     /// Digest of the author's policy.
     pub policy: Digest,
-    /// The author.
+    /// The persona whose agent made this statement.
     pub persona: PersonaId,
     /// The number of the author's session, assigned by the warden.
     pub incarnation: SessionIncarnation,
@@ -62,7 +62,7 @@ impl Statement for SessionRequest {
 /// all older sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// The request, signed by the persona key.
+    /// The agent's request for this session, signed with the persona's key.
     pub request: Envelope,
     pub cluster: ClusterId,
     pub node: NodeId,
@@ -97,9 +97,9 @@ pub struct Head {
 /// A position in the warden's journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JournalHead {
-    /// Number of the record.
+    /// The record's sequence number.
     pub seq: u64,
-    /// Chain hash up to and including the record.
+    /// The value of the journal's hash chain, which covers this record and all earlier ones.
     pub hash: Digest,
 }
 
@@ -292,7 +292,7 @@ closed_set!(
 /// The evidence for an action. It can be verified offline with only the roster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActionCertificate {
-    /// The episode as published.
+    /// The signed episode statement, as the warden published it to the agents.
     pub episode: Envelope,
     /// The q votes of the quorum. Each vote includes the voter's observation.
     pub votes: Vec<Envelope>,
@@ -306,7 +306,7 @@ pub struct Receipt {
     pub cluster: ClusterId,
     pub node: NodeId,
     pub boot: BootId,
-    /// The warden instance that wrote the receipt.
+    /// The run of the warden that wrote the receipt. The number increases with each start.
     pub warden: WardenInstance,
     /// The record's sequence number in the journal.
     pub seq: u64,
@@ -330,7 +330,8 @@ pub struct Receipt {
     pub detail: String,
     /// The votes that authorised the action. Set only for INTENT and WOULD_ACT.
     pub certificate: Option<ActionCertificate>,
-    /// For OUTCOME and ABORT, the sequence number of the matching INTENT.
+    /// In a receipt that ends an action (OUTCOME or ABORT), the sequence number of that action's start receipt
+    /// (INTENT).
     pub intent: Option<u64>,
     /// When the receipt was written, on the boot clock.
     pub at: Timestamp,
@@ -352,7 +353,7 @@ impl Statement for Receipt {
 /// The proof needs no signature of its own, and can be verified with only the roster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EquivocationProof {
-    /// The session that signed both statements.
+    /// The session whose key signed both statements.
     pub session: Envelope,
     pub first: Envelope,
     pub second: Envelope,

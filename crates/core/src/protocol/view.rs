@@ -50,7 +50,7 @@ pub struct PersonaStatus {
     pub live: bool,
     /// Whether the agent was proven to equivocate and has not been readmitted.
     pub quarantined: bool,
-    /// The agent's self-reported health score.
+    /// How overloaded the agent reports itself to be; 0 is healthy.
     pub health: u32,
     /// Whether the agent's roster and policy match the warden's; `None` before its first statement.
     pub policy_matches: Option<bool>,
@@ -117,15 +117,15 @@ pub struct SubjectStatus {
 pub struct GuardianView {
     /// The agent's session, if one is open.
     pub session: Option<SessionIncarnation>,
-    /// The agent's own health score.
+    /// A score for how overloaded the agent is; higher is worse.
     pub health: u32,
     /// Why the agent abstains, if it does: `policy_mismatch`, `roster_mismatch`, `no_session`, `self_unwell`.
     pub abstains: Option<&'static str>,
     /// The agent's verdict on each subject, sorted by name.
     pub attestations: Vec<Attestation>,
-    /// Every wrapper's ticks as last read, by subject.
+    /// The tick state last read from each wrapper.
     pub ticks: Vec<(SubjectName, TickState)>,
-    /// The latest warden receipt that the agent has seen.
+    /// The sequence number and hash of the latest receipt that the agent has seen from the warden.
     pub receipt: JournalHead,
     /// The warden's newest episodes, by subject.
     pub episodes: Vec<EpisodeStatement>,
@@ -143,7 +143,7 @@ pub struct GuardianPeer {
     pub heartbeat_at: Option<Timestamp>,
     /// The verdicts in the peer's last heartbeat.
     pub attestations: Vec<Attestation>,
-    /// The health score in the peer's last heartbeat.
+    /// How overloaded the peer was, according to its last heartbeat. 0 is healthy.
     pub health: u32,
     /// Whether this agent currently quarantines the peer for equivocation.
     pub guilty: bool,

@@ -1,14 +1,14 @@
 //! Keeps each voter's latest vote, and counts votes by vendor.
 //!
-//! Rules implemented here:
+//! Rules implemented here (the numbers refer to docs/protocol.md):
 //! * **S1** votes count by distinct eligible vendor, for one fault class; a subject's own vendor never counts;
 //! * **S4** a vote counts only while it is its voter's latest vote, is not withdrawn, and its observation is within the
 //!   fault class's time limit;
 //! * only votes for the current episode, round, nonce, unit invocation and step are kept. HANG and BROKEN votes on
-//!   personas must also name the current voter-set epoch.
+//!   personas must also name the current voter-set epoch, a counter of persona repairs, quarantines and readmissions.
 //!
-//! A vote replaces the voter's earlier vote. A vote is removed by a WITHDRAW, even one for another round, and by a
-//! later heartbeat that no longer reports the fault. A new round removes all votes.
+//! A vote replaces the voter's earlier vote. A vote is removed when its voter sends a withdrawal, even for another
+//! round, or a later heartbeat that no longer reports the fault. A new round removes all votes.
 
 use super::evidence::{Attestation, FaultClass};
 use super::policy::SubjectKind;
@@ -64,12 +64,12 @@ impl VoteRejection {
 /// The episode and limits that a vote is checked against.
 #[derive(Clone, Copy, Debug)]
 pub struct Ballot<'a> {
-    /// The episode as published.
+    /// The episode, as the warden published it to the agents.
     pub episode: &'a EpisodeStatement,
     pub kind: &'a SubjectKind,
     /// The subject's own vendor, which may not vote.
     pub vendor: Option<&'a VendorId>,
-    /// How old an observation may be.
+    /// The maximum age of the observation on which a vote is based.
     pub ttl: Duration,
 }
 

@@ -4,14 +4,14 @@
 //! The warden trusts systemd, its own journal and the kernel's peer credentials. It trusts the agents only if a quorum
 //! of vendors agrees.
 //!
-//! The path to a repair, with the safety rules that each stage enforces:
+//! The path to a repair, with the safety rules from docs/protocol.md that each stage enforces:
 //!
 //! 1. [`super::vote_keeper`] admits and counts votes (S1, S4).
 //! 2. [`moves`] advances each subject's episode from the time, the unit's state and the agents' verdicts.
 //! 3. [`challenge`] re-checks a HANG with the accused process, and a BROKEN fault with the voters.
-//! 4. [`action`] writes INTENT with its certificate and waits until it is on disk (S2, S4, S5, S6).
+//! 4. [`action`] writes the start receipt (INTENT) with its certificate and waits until it is on disk (S2, S4, S5, S6).
 //! 5. The unit is read again and compared with the run that was voted on (S3). Only then is an [`ActionPermit`] made.
-//! 6. OUTCOME is on disk before its receipt or a new nonce is published (S2, S9).
+//! 6. The end receipt (OUTCOME) is on disk before it, or the nonce for the next vote, is published (S2, S9).
 //!
 //! This file handles unit changes and resume from suspend; [`orders`] handles operator commands, and [`runbooks`] the
 //! faults that no ladder step fixes. When in doubt, the warden takes no action, states the reason and pages (S10).
@@ -80,7 +80,7 @@ pub struct Warden<C: StatementCodec> {
     instance: WardenInstance,
     sessions_opened: u32,
     episodes_opened: u32,
-    /// The position and hash of the last appended journal record, which may not be on disk yet.
+    /// The sequence number and hash of the last appended journal record, which may not be on disk yet.
     head: JournalHead,
     /// Journal position of this instance's BOOT record. Nothing is published until the record is on disk.
     boot_record: u64,
@@ -101,7 +101,7 @@ pub struct Warden<C: StatementCodec> {
     agents: BTreeMap<PersonaId, Agent>,
     nonces: BTreeMap<u32, Nonce>,
     holds: BTreeMap<Option<SubjectName>, Hold>,
-    /// Effects that wait until the record at the given position is on disk.
+    /// Deferred effects, each with the position of the journal record that must be on disk first.
     after_sync: VecDeque<(u64, Deferred)>,
     /// When the pending journal writes last made progress; `None` if no write is pending. Used to detect a hung disk.
     unsynced: Option<Timestamp>,

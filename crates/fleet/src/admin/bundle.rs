@@ -140,7 +140,7 @@ fn etcd_environment(plan: &Plan, node: &str, host: &str) -> String {
     format!("{settings}{DATA_SUBDIRECTORY}={}\n", id.map(|id| format!("/{id}")).unwrap_or_default())
 }
 
-/// Checks that this is the bundle of `owner`, which is `CLUSTER/NODE`.
+/// Checks that the directory `bundle` holds the fleet files of the node `owner`, given as `CLUSTER/NODE`.
 pub fn check_owner(bundle: &Path, owner: &str) -> Result<(), SetupError> {
     if bundle.join(OWNER).try_exists().is_ok_and(|exists| !exists) || bundle.is_file() {
         let node = owner.rsplit('/').next().unwrap_or(owner);

@@ -1,8 +1,8 @@
 //! Changes a running fleet: adds, retires or replaces a node, or renews the certificates.
 //!
-//! All checks come first. Then etcd's membership changes, then the directory that `fleet init` wrote, and last the
-//! access rights and the signed node list. Each step can be repeated, so an interrupted change is finished by running
-//! it again.
+//! All checks run before anything is modified. The change is then applied in this order: to etcd's membership, to the
+//! directory that `fleet init` wrote, and last to the access rights and the signed node list. Each step can be
+//! repeated, so an interrupted change is finished by running it again.
 //!
 //! A departing node's repair slot (its permission to restart k3s) is freed only with `--unlock`, and only if that node
 //! has stopped reporting and has lost its etcd access.

@@ -38,13 +38,13 @@ pub struct Plan {
     /// The serial number of the signed node list; 0 if an older zeta-bft version wrote this file.
     #[serde(default)]
     pub serial: u64,
-    /// Nodes that have left.
+    /// The names of the nodes that were removed from the fleet.
     #[serde(default)]
     pub removed: BTreeSet<String>,
     /// The addresses of former etcd members.
     #[serde(default)]
     pub removed_hosts: BTreeSet<String>,
-    /// etcd's id, in hex, of each member that was added to the running etcd.
+    /// The etcd member IDs, in hex, of the members that were added after etcd was first set up.
     #[serde(default)]
     pub added: BTreeMap<String, String>,
 }
@@ -63,7 +63,7 @@ pub enum Change {
 pub struct Steps {
     /// The plan after the change.
     pub plan: Plan,
-    /// The node whose machine leaves the fleet.
+    /// The node that is retired or replaced.
     pub departs: Option<String>,
     /// The node that must run `fleet join`.
     pub joins: Option<String>,

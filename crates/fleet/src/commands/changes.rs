@@ -19,7 +19,8 @@ use zeta_bft_host::clock;
 use zeta_bft_net::grpc::tls::issue::LEAF_LIFE;
 use zeta_bft_untrusted as untrusted;
 
-/// How long to wait for a node to confirm a change, on top of two of its status intervals.
+/// The extra time that a node gets to confirm a change. The whole wait is this plus twice the interval at which the
+/// node publishes its status.
 const CONFIRM_SLACK: Duration = Duration::from_secs(10);
 
 pub async fn run(directory: &Path, change: &Change, unlock: bool) -> Result<ExitCode, Failure> {

@@ -1,4 +1,5 @@
-//! `fleet join`: installs a node's bundle, starts its units, and checks that its etcd member stays up.
+//! `fleet join`: installs the files that `fleet init` wrote for this node (its bundle), starts its units, and checks
+//! that its etcd member stays up.
 
 use crate::admin::bundle::{self, ETCD_UNIT};
 use crate::admin::membership::{Membership, Obstacle};

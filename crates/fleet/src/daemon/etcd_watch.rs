@@ -1,6 +1,6 @@
 //! Checks the health of etcd's members and reads its alarms. This runs only on nodes that host an etcd member and on
 //! monitors (nodes that page for the whole fleet). The probes run concurrently with the main loop, so an unresponsive
-//! etcd member never delays taking a repair slot.
+//! etcd member never delays this node in taking a repair slot, its permission to restart k3s.
 
 use super::alerts;
 use crate::etcd::PROBE_LIMIT;

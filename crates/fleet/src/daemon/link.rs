@@ -19,7 +19,7 @@ const LIMIT: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug)]
 pub(super) struct Local {
     pub(super) gate: Result<GateStatus, String>,
-    /// The serial of the fleet hold or release that the warden has saved to disk.
+    /// The serial number of the last fleet-wide hold or release that the warden has saved to disk.
     pub(super) hold_serial: u64,
     pub(super) view: Result<v1::QuorumView, String>,
 }
@@ -45,7 +45,7 @@ impl Link {
         Self { paths, gate: None, inspect: None }
     }
 
-    /// Sends a report without retrying, and reads the node's state.
+    /// Sends a report to the local warden, without retrying, and asks it for the node's state.
     pub(super) async fn exchange(&mut self, report: v1::FleetReport) -> Local {
         let send = async |channel| FleetGateServiceClient::new(channel).report(report).await;
         let gate = call(&mut self.gate, &self.paths.gate_socket(), send).await;

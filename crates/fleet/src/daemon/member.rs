@@ -45,7 +45,7 @@ pub(super) struct Member {
     /// The end of the grace period after this process starts, or after an etcd outage or restore. Until then no restart
     /// is granted, so that other nodes can publish their statuses and take their slots again.
     settled_at: Timestamp,
-    /// The earliest time to try for a repair slot again after a restart was refused as unsafe.
+    /// After a k3s restart was refused as unsafe, this node does not try to take a repair slot again before this time.
     retry_at: Timestamp,
     /// Why the pending k3s repair has not been given a repair slot.
     blocker: Option<String>,

@@ -1,4 +1,5 @@
-//! Saves a new node list or client certificate from etcd in the state directory. Both are verified at every use.
+//! Copies a newer node list or client certificate from etcd to the state directory. The saved copies are verified again
+//! each time they are used.
 
 use crate::etcd::store::Updates;
 use crate::identity::{self, CLIENT_CERTIFICATE, SIGNED_LIST, expiry};

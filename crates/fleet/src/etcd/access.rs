@@ -11,7 +11,7 @@ use super::connect::EtcdError;
 use super::store::Store;
 use tonic::Code;
 
-/// etcd's administrator, as a user and as a role.
+/// The name of etcd's administrator user, and of its role.
 pub const ADMIN: &str = "root";
 const USER_PREFIX: &str = "zeta-bft-node-";
 

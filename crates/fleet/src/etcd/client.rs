@@ -9,7 +9,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 use zeta_bft_untrusted as untrusted;
 
-/// Longest wait for one member, including the connection.
+/// The longest wait for a response from one etcd member, including the time to connect.
 const LIMIT: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]

@@ -1,10 +1,11 @@
-//! The fleet's data in etcd. Values are JSON, below `/zeta-bft/CLUSTER/`:
+//! The fleet's data in etcd. A *monitor* is a node that pages for the whole fleet. Values are JSON, below
+//! `/zeta-bft/CLUSTER/`:
 //!
 //! | key | value | read by |
 //! |---|---|---|
 //! | `status/NODE` | signed [`Status`](crate::status::Status) | monitors, a node about to restart, `zeta-bft fleet` |
-//! | `shared/hold`, `shared/breaker` | [`Switch`] | every node, every round |
-//! | `shared/slots/GROUP/N` | [`Claim`] | every node, every round |
+//! | `shared/hold`, `shared/breaker` | [`Switch`] | every node, at every poll |
+//! | `shared/slots/GROUP/N` | [`Claim`] | every node, at every poll |
 //! | `records/unlocked/NODE` | [`Unlock`] | that node |
 //! | `records/acknowledged` | [`Failures`] | any node that reads the statuses |
 //! | `authority/nodes` | signed [`NodeList`](crate::list::NodeList) | every node, after a change |
@@ -48,7 +49,7 @@ pub struct Shared {
     pub hold: Stored,
     pub breaker: Stored,
     pub slots: Vec<Held>,
-    /// The latest `fleet unlock` record for the node that read this state.
+    /// The record of the last time that `zeta-bft fleet unlock` freed this node's repair slot by force.
     pub unlock: Option<Unlock>,
     /// The etcd revision at which the node list or this node's certificate ([`Updates`]) last changed; 0 if neither
     /// exists.
@@ -145,7 +146,8 @@ impl Store {
         self.client.run(vec![delete(&self.key(&format!("status/{node}")))]).await.map(drop)
     }
 
-    /// Takes a repair slot, unless the slot, the hold or the breaker has changed since `seen`.
+    /// Takes a repair slot, the fleet's permission to restart k3s. Returns `false` if the slot, the fleet-wide hold or
+    /// the circuit breaker has changed in etcd since `seen` was read.
     pub async fn take(
         &mut self,
         slot: SlotId,
@@ -191,20 +193,22 @@ impl Store {
         self.client.swap(vec![has_revision(&key, seen.revision)], ops).await
     }
 
-    /// The failures that `fleet resume` acknowledged last.
+    /// The k3s failures that the operator acknowledged with the latest `fleet resume`.
     pub async fn acknowledged(&mut self) -> Result<Failures, EtcdError> {
         let response = self.client.run(vec![get(&self.key("records/acknowledged"))]).await?;
         Ok(entries(response).find_map(|entry| serde_json::from_slice(&entry.value).ok()).unwrap_or_default())
     }
 
-    /// The latest `fleet unlock` record for each node whose repair slot was freed by the operator.
+    /// The latest `fleet unlock` record of each node. The operator runs that command to free a node's repair slot (its
+    /// turn to restart k3s).
     pub async fn unlocks(&mut self) -> Result<Vec<Unlock>, EtcdError> {
         let mut unlocks = Vec::new();
         self.scan("records/unlocked/", |_, value| unlocks.extend(serde_json::from_slice::<Unlock>(value).ok())).await?;
         Ok(unlocks)
     }
 
-    /// Calls `visit` with the name and the unchecked value of every status.
+    /// Calls `visit` for each node status in etcd, with the node's name and the status's bytes. Signatures are not
+    /// verified.
     pub async fn statuses(&mut self, visit: impl FnMut(&str, &[u8])) -> Result<(), EtcdError> {
         self.scan("status/", visit).await
     }

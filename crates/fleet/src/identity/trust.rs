@@ -46,7 +46,8 @@ impl Anchor {
         (list.cluster == self.cluster && Enrolment::parse(&list.nodes).is_ok()).then_some(list)
     }
 
-    /// Whether `new` is a valid certificate of this CA for the name and key of `old`, and expires later.
+    /// Whether `new` is a renewal of the certificate `old`: valid, issued by this CA, with the same name and key, and a
+    /// later expiry.
     pub fn renews(&self, new: &[u8], old: &[u8]) -> bool {
         let (Some((der, parsed)), Some((_, old))) = (first_certificate(new), first_certificate(old)) else {
             return false;

@@ -1,4 +1,5 @@
-//! Seeded simulation of the slot protocol: real [`SlotKeeper`]s against a model of etcd and of the wardens.
+//! Seeded simulation of the repair slots, which limit how many nodes restart k3s at once. It runs real [`SlotKeeper`]s
+//! against a model of etcd and of the wardens.
 //!
 //! Every action is a separate event, so reads go stale, grants (permissions to restart k3s) arrive late, and writes
 //! that timed out commit much later or never. Fleet processes and wardens restart at any point. `ZETA_BFT_FLEET_SEED=N`
@@ -18,7 +19,7 @@ const NODES: usize = 4;
 /// A deliberate defect, to show that the simulation can find one.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Defect {
-    /// Slots expire, as a lease would.
+    /// A repair slot expires like a lease, instead of staying taken until it is released.
     Expiry,
     /// Releasing a slot ignores the etcd revision of its key.
     BlindRelease,
@@ -38,7 +39,8 @@ enum K3s {
     BrokenAgain,
 }
 
-/// Where a fleet process is in its round.
+/// How far a fleet process is in one pass of its loop: ask the warden, read the repair slots from etcd, then send a
+/// change.
 #[derive(Clone, Debug, Default)]
 enum Phase {
     #[default]
@@ -192,7 +194,7 @@ impl World {
         }
     }
 
-    /// etcd's compare-and-swap.
+    /// Applies `step` the way etcd's compare-and-swap would. Returns whether it succeeded.
     fn commit(&mut self, step: &Step) -> bool {
         match step {
             Step::Take { slot, replaces, claim, .. } if self.slots.get(slot) == replaces.as_ref() => {

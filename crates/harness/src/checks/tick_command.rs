@@ -1,7 +1,7 @@
-//! A persona's tick command: an explicit `command`, or a `harness` preset with its keys.
+//! A persona's tick command: an explicit `command`, or a `harness` preset and its settings.
 //!
-//! When `command` and `harness` are in different files, the later one replaces the other. In the same file, `command` is
-//! run and `harness` selects how its output is read.
+//! When `command` and `harness` are in different files, the later one replaces the other. When both are in the same
+//! file, `command` is run and `harness` only selects how its output is read.
 
 use super::PersonaKeys;
 use crate::settings::default_probe;

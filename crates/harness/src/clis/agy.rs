@@ -1,4 +1,4 @@
-//! Antigravity CLI. Sources: its release notes, and public bug reports and transcripts.
+//! The adapter for Antigravity CLI, based on its release notes and on public bug reports and transcripts.
 //!
 //! This preset has not been run against the real program.
 

@@ -1,4 +1,5 @@
-//! Gemini CLI (`@google/gemini-cli`). Sources: recordings and the error classes of 0.61.0.
+//! How to run Gemini CLI (`@google/gemini-cli`) and read its output. Based on recorded output and on the error classes
+//! in version 0.61.0.
 
 use crate::adapter::{Adapter, Format, HEALTH_PROMPT, Layout};
 use crate::pattern::{Pattern, rules};

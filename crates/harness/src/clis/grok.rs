@@ -1,4 +1,5 @@
-//! Grok Build (`@xai-official/grok`). Sources: recordings of 1.0.41 and public bug reports.
+//! The adapter for Grok Build (`@xai-official/grok`), based on the recorded output of version 1.0.41 and on public bug
+//! reports.
 
 use crate::adapter::{Adapter, Format, HEALTH_PROMPT, Layout};
 use crate::pattern::{Pattern, rules};

@@ -1,4 +1,5 @@
-//! Qwen Code (`@qwen-code/qwen-code`). Sources: recordings and the error classes of 0.24.4.
+//! The adapter for Qwen Code (`@qwen-code/qwen-code`), based on the recorded output and the error classes of version
+//! 0.24.4.
 
 use crate::adapter::{Adapter, Format, HEALTH_PROMPT, Layout};
 use crate::pattern::{Pattern, rules};

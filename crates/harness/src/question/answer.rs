@@ -1,4 +1,4 @@
-//! Reads a model's choice from its command's output.
+//! Reads which runbook a model chose from its CLI's output.
 
 use crate::Capture;
 use serde::Deserialize;
@@ -7,7 +7,7 @@ use zeta_bft_core::protocol::runbook::question::{NONE, Question};
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Choice {
-    /// An offered runbook, or [`NONE`].
+    /// The name of one of the runbooks offered to the model, or [`NONE`].
     pub runbook: String,
     /// The model's explanation of its choice. This text is untrusted.
     pub why: String,

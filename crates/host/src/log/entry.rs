@@ -1,4 +1,4 @@
-//! One log event as text, as JSON, and in journald's native protocol.
+//! Formats a log event as text, as JSON, or in journald's native protocol.
 
 use crate::{clock, text};
 use serde_json::Value;

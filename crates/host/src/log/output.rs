@@ -31,12 +31,12 @@ struct Queue {
     has_thread: bool,
 }
 
-/// The unwritten part of one entry.
+/// The part of one log entry that has not been written yet.
 #[derive(Debug)]
 struct Pending {
-    /// The entry in journald's native protocol, to be sent to the journal's socket.
+    /// The entry in journald's native protocol, to be sent to journald's socket.
     datagram: Option<String>,
-    /// The text for standard error, used if the datagram is absent or refused.
+    /// The entry as text for standard error. Used if `datagram` is `None` or journald's socket refuses it.
     line: Vec<u8>,
 }
 

@@ -139,7 +139,7 @@ impl Facts {
         self.sub_state == "auto-restart" && self.restart_mode == "direct" && self.job != 0
     }
 
-    /// Records the type of job `id`.
+    /// Remembers job `id` if it is a start job, for `has_leftover_job`.
     pub(super) fn set_job_type(&mut self, id: u32, job_type: &str) {
         self.start_job = (job_type == "start").then_some(id);
     }
@@ -210,7 +210,7 @@ impl Facts {
         InvocationId::from_slice(&self.invocation).unwrap_or_default()
     }
 
-    /// Whether a fresh read matches these properties, which means that no D-Bus signal was missed.
+    /// Whether the freshly read `glance` matches these cached properties. If so, no D-Bus signal was missed.
     pub(super) fn agrees(&self, glance: &Glance) -> bool {
         (self.invocation(), &self.active_state, &self.sub_state, self.job, &self.freezer_state)
             == (glance.invocation, &glance.active_state, &glance.sub_state, glance.job, &glance.freezer_state)
@@ -235,7 +235,7 @@ impl Facts {
         BUSY.contains(&self.active_state.as_str())
     }
 
-    /// Whether the unit is frozen, freezing or thawing.
+    /// Whether the unit's cgroup is frozen (`systemctl freeze`), or is being frozen or thawed.
     pub(super) fn is_frozen(&self) -> bool {
         !matches!(self.freezer_state.as_str(), "" | "running")
     }

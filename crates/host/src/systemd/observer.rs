@@ -38,12 +38,12 @@ const QUEUE: usize = 4096;
 /// The polling interval for units whose state can change without a D-Bus signal.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A handle to the current connection and its observer.
+/// A handle to the current D-Bus connection and to the task that tracks units over it.
 #[derive(Clone, Debug)]
 pub struct Live {
     pub connection: Connection,
     pub asks: mpsc::Sender<Ask>,
-    /// Subjects by their unit's object path.
+    /// Maps each unit's D-Bus object path to its subject.
     pub units: Arc<BTreeMap<String, SubjectName>>,
     /// The newest state of every unit.
     pub states: watch::Receiver<BTreeMap<SubjectName, Option<UnitState>>>,

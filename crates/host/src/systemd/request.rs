@@ -1,8 +1,8 @@
 //! The protocol between the warden and the executor: one JSON line per message.
 //!
 //! A request names a repair step and the unit invocation that the agents voted to repair. The executor looks the step's
-//! action up in root's configuration (safety rule S7). A request expires if it is not started promptly after its time
-//! of issue, or if the warden disconnects.
+//! action up in root's configuration (rule S7 in docs/protocol.md). A request expires if it is not started promptly
+//! after its time of issue, or if the warden disconnects.
 //!
 //! The executor sends `begun` before it changes anything, and that line arrives even if the executor then dies. If the
 //! connection closes without `begun`, nothing was changed.

@@ -1,9 +1,8 @@
 //! Tells whether a persona's unit runs `zeta-bft wrap` or something else, such as a shell loop.
 //!
-//! Only the wrapper answers pings, so any other program would look hung. It is not, and a restart would not help. Such
-//! a unit is reported as [`Enablement::NotFound`], so agents, the warden and the executor all leave it alone. The
-//! decision does not depend on whether the process ever answered a ping, so a wrapper that hangs at startup is still
-//! repaired.
+//! Only the wrapper answers pings, so any other program would look hung. Restarting it would not help. Such a unit is
+//! reported as [`Enablement::NotFound`], so agents, the warden and the executor all leave it alone. The decision does
+//! not depend on whether the process ever answered a ping, so a wrapper that hangs at startup is still repaired.
 //!
 //! * While the unit runs, the name of its main process decides. `ExecStart=` is unreliable then: it may name a launcher
 //!   script, or may have changed since the start.

@@ -1,7 +1,7 @@
 //! Tests against a faulty agent that embeds fake journal records in its statements.
 //!
-//! The agent knows everything except the salt: the file layout, the last record's position and hash, and the offset at
-//! which its statement will be stored.
+//! The agent knows everything except the file's secret salt. It knows the file layout, the last record's sequence
+//! number and hash, and the offset at which its statement will be stored.
 
 use super::super::layout::{Kind, file_header, record_bytes};
 use super::*;
@@ -18,7 +18,7 @@ use zeta_bft_core::wire::{Proto, max_payload};
 
 /// Size of the sector that a torn write can lose.
 const HOLE: usize = 64;
-/// The faulty agent's guess at the salt.
+/// The faulty agent's guess at the journal's salt, which it needs in order to forge a record.
 const GUESSED_SALT: Salt = Salt::new(*b"a liar's guess..");
 
 fn header() -> Header {

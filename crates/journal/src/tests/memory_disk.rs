@@ -70,7 +70,7 @@ impl Rng {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum DiskFault {
     None,
-    /// The power fails at this call, before or `after` it reaches the disk.
+    /// The power fails during this call. If `after` is true, the call reaches the disk first.
     PowerLoss {
         call: usize,
         after: bool,
@@ -84,7 +84,7 @@ pub(super) enum DiskFault {
 struct Model {
     file: Option<Inode>,
     temp_file: Option<Inode>,
-    /// The old file, which a power loss can bring back until the directory is synced.
+    /// The file that a rename replaced. A power loss can bring it back until the directory is synced.
     replaced: Option<Option<Inode>>,
     calls: usize,
     fault: DiskFault,

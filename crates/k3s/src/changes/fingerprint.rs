@@ -45,7 +45,7 @@ pub struct Generation {
 }
 
 impl Generation {
-    /// The shell command that activates this generation and makes it the boot default.
+    /// The shell command that activates this NixOS generation and makes it the boot default.
     pub(super) fn switch_command(&self) -> String {
         match self.number {
             Some(number) => format!(

@@ -1,5 +1,5 @@
-//! Stores the fingerprint of the last stable invocation of k3s in an agent's state directory, so that it survives a
-//! reboot.
+//! Records the fingerprint (binary and configuration) with which k3s last ran stably. The record is in an agent's state
+//! directory, so it survives a reboot.
 //!
 //! * The first healthy invocation is recorded at once. A later one replaces it after being healthy for [`STABLE`].
 //! * A marker file holds the boot id while the agent runs. A marker left from another boot shows an unclean shutdown.
@@ -13,7 +13,7 @@ use tracing::warn;
 use zeta_bft_core::protocol::types::{BootId, Timestamp};
 use zeta_bft_host::files;
 
-/// Maximum size of the record, in bytes.
+/// Maximum size of the file in which a [`Record`] is stored, in bytes.
 const MAX_RECORD: u64 = 256 * 1024;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,9 +23,9 @@ use zeta_bft_host::clock;
 /// How often the kubelet's eviction thresholds are read. One read is not enough, because k3s writes them some time
 /// after it starts.
 const THRESHOLDS_EVERY: Duration = Duration::from_secs(60);
-/// Time between two reads of the journal, unless k3s starts or exits.
+/// Time between two reads of systemd's journal, unless k3s starts or exits.
 const POLL_EVERY: Duration = Duration::from_secs(15);
-/// Time between two reads of the journal while its files appear unchanged.
+/// Time between two reads of systemd's journal while its files appear unchanged.
 const QUIET_POLL_EVERY: Duration = Duration::from_secs(60);
 
 /// Reads k3s's configuration, log file and disk usage. These reads may block, so they run on a background thread (see
@@ -139,7 +139,7 @@ fn uptime() -> Duration {
     clock::now().saturating_since(Timestamp::ZERO)
 }
 
-/// Collects the details of one k3s subject.
+/// Collects the facts for one k3s subject's `.details` file.
 pub(super) struct DetailsWatch {
     root: PathBuf,
     unit: String,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::{InvocationId, Timestamp};
 use zeta_bft_host::backoff::doubled;
 
-/// After k3s starts or exits, the journal is queried again at these delays, because journald can lag.
+/// After k3s starts or exits, systemd's journal is queried again after each of these delays, because journald can lag.
 const REPEAT_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 /// Minimum time between journald queries. This limits the load when k3s is in a fast crash loop.
 const MIN_QUERY_GAP: Duration = Duration::from_millis(500);
@@ -24,13 +24,13 @@ pub(super) struct Due {
 pub(super) struct Schedule {
     checked: Option<Timestamp>,
     asked: Option<Timestamp>,
-    /// The unit's invocation id at the last journal query.
+    /// The unit's invocation id when systemd's journal was last queried.
     run: Option<InvocationId>,
-    /// When k3s last started or exited, and how many repeat queries have followed.
+    /// When k3s last started or exited, and how many of the [`REPEAT_AFTER`] journal queries have run since.
     changed: Option<(Timestamp, usize)>,
-    /// Consecutive failed queries.
+    /// The number of consecutive journald queries that failed.
     failures: u32,
-    /// Whether k3s may have started and exited unseen since the last query.
+    /// Whether k3s may have started and exited, unnoticed, since systemd's journal was last queried.
     may_have_run: bool,
 }
 
@@ -68,7 +68,7 @@ impl Schedule {
         is_idle.then_some(LOOK_EVERY.saturating_sub(now.saturating_since(self.checked?)))
     }
 
-    /// Makes a journal query due, because k3s may have started and exited between two checks.
+    /// Schedules a read of systemd's journal, because k3s may have started and exited between two checks.
     pub(super) const fn note_possible_run(&mut self) {
         self.may_have_run = true;
     }

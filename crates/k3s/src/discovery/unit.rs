@@ -137,7 +137,7 @@ fn service_section(text: &str) -> Vec<(String, String)> {
     logical_lines(text).into_iter().filter(in_section).filter_map(|line| assignment(&line)).collect()
 }
 
-/// Lines without comments, joined where they end in a backslash.
+/// Splits `text` into lines and drops comments. A line that ends in a backslash is joined to the next.
 fn logical_lines(text: &str) -> Vec<String> {
     let mut lines = vec![String::new()];
     for line in text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])) {

@@ -4,7 +4,7 @@ use super::record::Record;
 use crate::changes::{Changes, Fingerprint, STABLE};
 use std::time::Duration;
 
-/// Tracks changes while a log is read, oldest line first.
+/// Detects a new k3s version, a new kernel or an unclean reboot while a log is read, oldest line first.
 #[derive(Debug, Default)]
 pub(crate) struct LogChanges {
     /// The baseline to compare with: the last stable invocation of k3s or, if none was stable, the first in the log.

@@ -17,7 +17,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::InvocationId;
 use zeta_bft_untrusted::{self as untrusted, plain};
 
-/// Maximum number of finished runs that are kept.
+/// How many ended invocations of k3s are kept.
 const MAX_RUNS: usize = 8;
 /// Maximum size of one `json-pretty` entry, in bytes.
 const MAX_PRETTY: usize = 256 * 1024;
@@ -85,7 +85,7 @@ pub struct Runs {
 
 #[derive(Default)]
 struct Reader {
-    /// The finished runs, each with the time of its last line.
+    /// The invocations of k3s that have ended, each with the time of its last log line.
     finished: VecDeque<(Run, Duration)>,
     tally: Tally,
     invocation: Option<InvocationId>,

@@ -49,7 +49,7 @@ impl Entry {
 pub(crate) struct NewEntries {
     /// Oldest first.
     pub(crate) entries: Vec<Entry>,
-    /// The journal cursor at which the next poll stops reading.
+    /// journald's cursor for the newest entry seen so far. The next poll reads backwards and stops there.
     pub(crate) cursor: Option<String>,
 }
 

@@ -74,7 +74,7 @@ async fn list_and_watch(
     }
 }
 
-/// Replaces the known pods, and returns the list's resource version.
+/// Lists the namespace's pods from the API server, replacing the stored ones. Returns the list's `resourceVersion`.
 async fn list(namespace: &Namespace, target: &Target) -> Result<String, ReadError> {
     #[derive(Deserialize)]
     struct List {

@@ -13,7 +13,7 @@ pub(super) const MAX_PODS: usize = 10_000;
 /// Maximum evicted pods that are remembered after their deletion.
 const MAX_DELETED: usize = 1000;
 
-/// Pods by uid.
+/// Pods, keyed by their Kubernetes UID.
 #[derive(Debug, Default)]
 pub(super) struct Pods(BTreeMap<String, Pod>);
 
@@ -74,12 +74,12 @@ impl Namespace {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a pod to a list that is still being read.
+    /// Adds a pod to `list`, which will replace the known pods once the API server's whole pod list has been read.
     pub(super) fn collect(&self, list: &mut Pods, object: &Object, times: Times) -> Result<(), ReadError> {
         list.insert(object, Pod::new(object, self.state().pods.0.get(&object.metadata.uid), times))
     }
 
-    /// Replaces all pods with a complete list.
+    /// Replaces the stored pods with `list`, a full listing of the namespace from the API server.
     pub(super) fn replace(&self, list: Pods, now: u64) {
         let mut state = self.state();
         let mut gone = std::mem::replace(&mut state.pods, list).0;

@@ -8,7 +8,7 @@ const MAX_OBJECT: usize = 4 * 1024 * 1024;
 /// Finds the objects at one nesting depth. It does not validate the JSON; the parser that gets each object does.
 #[derive(Debug, Default)]
 pub(super) struct Splitter {
-    /// The number of brackets around the wanted objects.
+    /// The nesting depth of the objects to extract: how many `{` and `[` enclose them.
     wanted: usize,
     depth: usize,
     in_string: bool,
@@ -25,12 +25,12 @@ impl Splitter {
         Self { wanted: 2, ..Self::default() }
     }
 
-    /// Finds the events of a watch, which follow each other at the top level.
+    /// Creates a splitter for a Kubernetes watch stream, in which each event is a top-level JSON object.
     pub(super) fn of_events() -> Self {
         Self::default()
     }
 
-    /// Calls `found` for each object that `bytes` completes.
+    /// Reads the next chunk of the stream, and calls `found` for each JSON object that ends in this chunk.
     pub(super) fn feed(
         &mut self,
         bytes: &[u8],

@@ -15,7 +15,7 @@ use zeta_bft_status::warnings::Warning;
 const FAILING: &str = include_str!("../../../../tests/fixtures/k3s/pods/failing.json");
 const EVICTED: &str = include_str!("../../../../tests/fixtures/k3s/pods/evicted.json");
 const CRASH_LOOP: &str = include_str!("../../../../tests/fixtures/k3s/pods/crash-loop.jsonl");
-/// When `FAILING` was recorded.
+/// The Unix time at which the `FAILING` fixture was recorded.
 const NOW: u64 = 1_798_316_515;
 const MINUTE: u64 = 60;
 const TIMES: Times = Times { now: NOW, boot: 0 };

@@ -77,7 +77,7 @@ fn the_start_of_evictions_warns_again_only_if_the_node_conditions_are_unknown() 
     assert_eq!(keys(false), ["/ bytes low", "/ bytes evicting"]);
 }
 
-/// Samples 16 GiB of memory every 5 s for an hour.
+/// Simulates an hour of memory samples, 5 s apart, on a node with 16 GiB. `free` gives the free bytes at each second.
 fn watch_memory(threshold: u64, setting: &str, free: impl Fn(u64) -> u64) -> Vec<(u64, Level)> {
     let mut trends = Trends::default();
     let sample = |second| {

@@ -59,7 +59,7 @@ impl Authority {
         self.leaf_of(hosts, (2020, 2096))
     }
 
-    /// A certificate that is valid from 1 January of one year to 1 January of another.
+    /// A certificate for `hosts`, valid from 1 January of `years.0` to 1 January of `years.1`.
     pub fn leaf_of(&self, hosts: &[&str], years: (i32, i32)) -> Leaf {
         let key = KeyPair::generate().unwrap();
         let certificate = params("k3s", hosts, years).signed_by(&key, &self.issuer).unwrap();

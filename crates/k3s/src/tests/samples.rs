@@ -1,4 +1,4 @@
-//! Tests of complete samples.
+//! Tests taking a whole k3s sample, which combines probe results with the collector's report.
 
 use super::super::collected::{CollectedFile, RootDetails, RootFacts, SeenRun, publish, publish_details};
 use super::super::discovery::Setup;
@@ -188,7 +188,8 @@ async fn an_exit_is_incomplete_until_the_collector_has_read_the_journal() {
     assert!(!alone.is_behind(), "there is no collector to wait for");
 }
 
-/// The last log line of a killed k3s may only quote a pod's response, so it must not count as fatal.
+/// If k3s was killed, a last line that looks fatal might just be a pod's response that k3s logged. It must not count as
+/// fatal.
 #[tokio::test]
 async fn a_killed_run_has_no_fatal_line() {
     let (_api, place, root) = watched().await;

@@ -73,7 +73,8 @@ pub fn config_for_clients(leaf: &Leaf, of: &Authority) -> ServerConfig {
     builder().with_client_cert_verifier(clients).with_single_cert(leaf.chain.clone(), leaf.key()).unwrap()
 }
 
-/// A configuration that presents a certificate without holding its key.
+/// A TLS server configuration that presents the certificate from `chain`, but signs with the unrelated private key from
+/// `key`.
 pub fn config_with_stolen(chain: &Leaf, key: &Leaf) -> ServerConfig {
     let key = provider().key_provider.load_private_key(key.key()).unwrap();
     let shown = SingleCertAndKey::from(CertifiedKey::new(chain.chain.clone(), key));

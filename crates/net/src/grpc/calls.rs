@@ -45,7 +45,7 @@ pub(super) const CALLS_PER_CONNECTION: u32 = 16;
 pub(super) const SMALL_MESSAGE: usize = 8 * 1024;
 /// Maximum bytes of complete messages buffered for one call.
 const UNREAD: usize = 16 * 1024;
-/// Bytes charged for each buffered message in addition to its length.
+/// Each buffered message counts against [`UNREAD`] as its length plus this many bytes.
 const OVERHEAD: usize = 64;
 /// HTTP/2 flow-control window of one call, in bytes.
 pub(super) const STREAM_WINDOW: u32 = 32 * 1024;

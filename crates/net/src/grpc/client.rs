@@ -22,7 +22,7 @@ pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(2);
 pub struct Connection {
     /// The channel for generated clients. It never reconnects.
     pub channel: Channel,
-    /// The listening process.
+    /// The server process at the other end of the socket.
     pub peer: Peer,
 }
 

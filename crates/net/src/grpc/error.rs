@@ -11,7 +11,7 @@ pub enum ServeError {
     #[error("{path} is in use by a running process{}", pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default())]
     InUse {
         path: PathBuf,
-        /// The listener's pid, if the kernel reports it.
+        /// The pid of the process that already listens on the socket, if the kernel reports it.
         pid: Option<u32>,
     },
     /// The path holds a file that is not a socket. The file is left in place.

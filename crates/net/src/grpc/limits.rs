@@ -34,7 +34,7 @@ pub struct Guests<K: Ord> {
 #[derive(Debug)]
 struct Held {
     connections: usize,
-    /// Permits for further calls.
+    /// Limits this client's concurrent calls. Each open call holds one permit.
     calls: Arc<Semaphore>,
 }
 
@@ -129,7 +129,7 @@ pub fn unit_users(policy: &Policy) -> Vec<u32> {
 /// Extra connections allowed per unit. A daemon needs up to two per socket, and a restarted daemon may connect before
 /// its old connections close.
 const CONNECTIONS_PER_UNIT: usize = 4;
-/// Calls added to the limits for each unit.
+/// Extra concurrent gRPC calls allowed per unit.
 const CALLS_PER_UNIT: usize = 8;
 
 /// File descriptors kept free for uses other than connections.

@@ -10,10 +10,10 @@ use zeta_bft_core::protocol::types::Timestamp;
 
 /// How long a refused process stays listed. A client that is not hung retries several times in this period.
 const KEPT_FOR: Duration = Duration::from_secs(10);
-/// Maximum number of listed processes.
+/// The maximum number of refused processes that are remembered.
 const MAX_LISTED: usize = 1024;
 
-/// A shared list of recent refusals.
+/// A shared list of the processes that the server refused recently.
 #[derive(Clone, Debug, Default)]
 pub struct Refusals(Arc<Mutex<List>>);
 

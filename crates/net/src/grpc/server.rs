@@ -1,4 +1,5 @@
-//! Unix socket servers with peer credentials, limits, health and reflection.
+//! gRPC servers on Unix sockets. They identify each caller, enforce limits, and offer the health and reflection
+//! services.
 //!
 //! * A stale socket file is replaced. A socket that a running process listens on is never taken over.
 //! * The connecting process is identified ([`peer`]) before anything is read. If that fails, the connection is closed.
@@ -56,7 +57,7 @@ impl SocketFile {
 }
 
 impl Server {
-    /// The committee's processes that this server refused recently.
+    /// The committee's processes whose requests this server recently refused.
     #[doc(hidden)]
     pub fn refusals(&self) -> Refusals {
         self.refusals.clone()

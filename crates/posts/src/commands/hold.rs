@@ -1,4 +1,5 @@
-//! `hold` and `release` for guard posts. Posts poll for holds, so `hold` waits until each running post has applied it.
+//! The `hold` and `release` commands for guard posts (docs/posts.md). Posts notice a hold only by polling, so the
+//! `hold` command waits until every running post has applied the hold.
 
 use crate::board::time;
 use crate::plan::Plan;

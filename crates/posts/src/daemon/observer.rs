@@ -24,11 +24,11 @@ use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_status::health::{Health, assess};
 use zeta_bft_status::problems::unix_ms;
 
-/// How long to wait for the warden.
+/// The timeout for one query to the warden or to systemd.
 const WARDEN_LIMIT: Duration = Duration::from_millis(400);
-/// How long the warden's answer is used if the warden announces no change.
+/// How long the warden's status report is cached, unless the warden announces a change sooner.
 const REPORT_LIFE: Duration = Duration::from_secs(30);
-/// How long a new post waits for the warden's list of holds before it starts ticks anyway.
+/// How long a newly started guard post waits for the warden's list of holds before it starts ticks anyway.
 const FIRST_REPORT_LIMIT: Duration = Duration::from_secs(10);
 /// Personas fail over once their wrapper has been crashed or hung for this long. Most such faults are repaired within a
 /// second.
@@ -48,7 +48,7 @@ pub(super) struct Observer<B> {
     /// Wakes whenever the warden announces a change. Its value says whether this guard post is currently subscribed to
     /// those announcements.
     announcements: watch::Receiver<bool>,
-    /// Whether a change was announced since the warden was last asked.
+    /// Whether the warden has announced a change since `report` was last requested.
     is_outdated: bool,
     asked_at: Timestamp,
     /// When this guard post started waiting for the warden's first report. `None` once the report has arrived.
@@ -90,7 +90,7 @@ impl<B: Backend> Observer<B> {
         }
     }
 
-    /// Whether asking the warden again would give the same facts.
+    /// Whether the warden's last report is still current, so that there is no need to ask again.
     fn is_report_current(&self) -> bool {
         // Keep polling while a wrapper is failing but is not yet in `committee.broken`. It must be added there after
         // `LASTING_FAILURE`, and the warden announces nothing when that time is up.
@@ -102,7 +102,7 @@ impl<B: Backend> Observer<B> {
             && clock::now().saturating_since(self.asked_at) < REPORT_LIFE
     }
 
-    /// The warden's latest answer, if it is answering.
+    /// The warden's latest status report, or `None` if the warden is not answering.
     pub fn view(&self) -> Option<Arc<QuorumView>> {
         self.report.as_ref().map(|(view, _)| Arc::clone(view))
     }

@@ -1,4 +1,5 @@
-//! A post's access to the shared state. File writes run on a thread, so a slow disk does not stall a tick's connection.
+//! A guard post's access to the scheduler state that all posts share. File writes run on a separate thread, so that a
+//! slow disk does not stall the connection to the wrapper that runs a tick.
 
 use crate::facts::{Facts, Orders};
 use crate::layout;
@@ -42,7 +43,8 @@ impl Shared {
         Deadline { boot: self.boot.clone(), nanos: (clock::now() + START_WINDOW).as_nanos() }
     }
 
-    /// The state after [`Scheduler::refresh`], and whether it differs from the file.
+    /// Loads the guard posts' shared state and applies [`Scheduler::refresh`]. Returns the result, and whether it
+    /// differs from the saved file.
     pub fn read(&self, facts: &Facts) -> io::Result<(State, bool)> {
         let loaded = self.store.load()?;
         let stored = if let Loaded::Intact(state) = &loaded { Some(State::clone(state)) } else { None };

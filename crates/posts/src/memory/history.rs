@@ -13,7 +13,7 @@ use zeta_bft_host::files;
 /// The size limit of a version file. It fits the largest memory even if every byte needs a JSON escape.
 const MAX_VERSION_BYTES: u64 = 4 * 1024 * 1024;
 
-/// How many of the latest versions are kept.
+/// How many of the latest versions of a persona's memory are kept.
 const RECENT: usize = 50;
 /// Suffix of a marker file. It marks the last version of a persona's memory from before the persona changed vendor.
 /// Marked versions are kept longer, so that the new vendor cannot push all earlier versions out of the history.
@@ -21,14 +21,15 @@ const HANDOVER: &str = ".handover";
 /// Suffix of the marker file for a version in which a conflicting edit was saved as a separate copy. Marked versions
 /// are kept longer, so that the edit can be recovered after its copy is deleted.
 const CONFLICT: &str = ".conflict";
-/// How many versions with each mark are kept in addition to [`RECENT`].
+/// Besides the [`RECENT`] newest versions, keep this many that are marked [`HANDOVER`] and this many that are marked
+/// [`CONFLICT`].
 const MARKED: usize = 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
     /// The version number, starting at 1. The empty memory before the first version has number 0.
     pub number: u64,
-    /// The model line (vendor) whose tick wrote this version, or `operator` for a revert.
+    /// The vendor whose tick wrote this version, or `operator` for a revert.
     pub written_by: String,
     pub instance: Option<String>,
     pub at_ms: u64,
@@ -82,7 +83,7 @@ impl History {
         Ok(notes)
     }
 
-    /// Stores the files of version `number` as a new version.
+    /// Reverts to version `number`, by storing its files as a new version.
     pub fn revert(&self, number: u64, at_ms: u64) -> io::Result<()> {
         let files = if number == 0 { Files::new() } else { self.version(number)?.files };
         let version = Version { number: 0, written_by: "operator".to_owned(), instance: None, at_ms, files };

@@ -19,7 +19,8 @@ use zeta_bft_host::{clock, files};
 
 /// The maximum number of entries scanned in the memory directory after a tick.
 const MAX_ENTRIES: usize = 1024;
-/// A power cut truncates an unsynced file to a multiple of this size, usually to zero.
+/// The kernel's page size, used to spot truncated files. A power cut truncates an unsynced file to a multiple of this
+/// size, usually to zero.
 const PAGE_BYTES: usize = 4096;
 
 #[derive(Clone, Debug)]
@@ -31,7 +32,7 @@ pub struct Workspace {
 #[derive(Debug, Default)]
 pub struct Changes {
     pub changes: Vec<Change>,
-    /// One message for each file that was left out.
+    /// One message for each file that was left out of `changes`.
     pub notes: Vec<String>,
 }
 
@@ -77,7 +78,7 @@ impl Workspace {
         std::fs::write(self.base(), serde_json::to_vec(&base)?)
     }
 
-    /// Compares the memory directory with what the tick was given.
+    /// Finds the tick's changes to the persona's memory files, by comparing them with the files that it started with.
     pub fn changes(&self) -> Changes {
         let mut found = Changes::default();
         let base = read_text(&self.base()).ok().and_then(|text| serde_json::from_str(&text).ok());

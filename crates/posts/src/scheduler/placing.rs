@@ -1,8 +1,9 @@
 //! Chooses the wrapper, model tier and CLI of a persona's next tick, including failover and fail-back.
 //!
-//! A persona fails over from a wrapper if its ticks fail there, the ticks of that wrapper's own persona fail, the
-//! warden reports a problem, the operator pauses the wrapper, or the vendor's daily limit is reached. If a visiting
-//! persona's tick fails, only the visitor fails over, so it cannot drive other personas off a working vendor.
+//! A persona's ticks can run in another persona's wrapper, as a visitor. A persona fails over from a wrapper if its
+//! ticks fail there, the ticks of that wrapper's own persona fail, the warden reports a problem, the operator pauses
+//! the wrapper, or the vendor's daily limit is reached. If a visiting persona's tick fails, only the visitor fails
+//! over, so it cannot drive other personas off a working vendor.
 
 use super::{Scheduler, of};
 use crate::facts::Pause;
@@ -41,7 +42,8 @@ pub(super) enum Blocker {
     NoVendor,
     /// The named wrapper is not running. The persona waits for it, because a short outage is no reason to fail over.
     MemberDown(String),
-    /// The persona has an unfinished tick in the named wrapper, which is stopped or frozen.
+    /// The persona has an unfinished tick in the named wrapper, which the operator stopped or froze (`systemctl
+    /// freeze`).
     MemberStopped(String),
     Rebuilding,
 }

@@ -1,4 +1,5 @@
-//! Records how a tick ended: cool-downs, fail-back, cost and the next due time.
+//! Updates the scheduler's state when a tick ends: cool-downs, the return from a failover, cost, and when the next tick
+//! is due.
 
 use super::Scheduler;
 use super::placing::ranked;
@@ -9,7 +10,7 @@ use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::Reading;
 use zeta_bft_host::backoff::doubled;
 
-/// The wait after a tick that the wrapper did not start, or that was interrupted.
+/// The delay before the next attempt, if a tick did not start or was interrupted.
 pub(super) const AFTER_MISS_MS: u64 = 1000;
 /// A persona waits out this many short rate limits in a row. The next one starts a cool-down, which lets it fail over.
 const MAX_SHORT_WAITS: u32 = 3;

@@ -1,4 +1,4 @@
-//! Rotates personas, vendors, model tiers and CLIs. Rotation affects only future ticks, never a running tick.
+//! Rotation: changes which persona, vendor, model tier and CLI the next ticks use. A running tick is never affected.
 
 use super::Scheduler;
 use super::placing::ranked;
@@ -6,7 +6,7 @@ use crate::plan::{Dimension, PersonaPlan, Placement, Rotation, RotationPolicy, T
 use crate::state::{PersonaState, State};
 use zeta_bft_core::protocol::types::Digest;
 
-/// The properties of a tick that can rotate, in the order in which they are chosen.
+/// The settings that rotation can change for a persona's ticks, in the order in which their new values are chosen.
 const PLACEMENT_DIMENSIONS: [Dimension; 3] = [Dimension::ModelLine, Dimension::Tier, Dimension::Harness];
 
 impl Scheduler<'_> {

@@ -1,4 +1,4 @@
-//! Brings the shared state up to date with the plan, the clock and the warden.
+//! Updates the guard posts' shared state to match the configuration, the current time and the warden's reports.
 
 use super::Scheduler;
 use super::results::AFTER_MISS_MS;
@@ -48,7 +48,8 @@ impl Scheduler<'_> {
         }
     }
 
-    /// Resets daily usage at midnight UTC, and caps waits after the clock was set back.
+    /// Resets daily usage at midnight UTC. If the clock was set back, also pulls in saved times that now lie too far in
+    /// the future.
     fn follow_clock(&self, state: &mut State) {
         let now = self.facts.now;
         let limit = |time: &mut u64, longest_wait: u64| {

@@ -1,4 +1,4 @@
-//! `[posts]`: the number of posts, rotation and failover.
+//! Validates the `[posts]` settings: the number of guard posts, rotation and failover.
 
 mod lines;
 mod persona;

@@ -26,7 +26,7 @@ pub struct PersonaKeys<'a> {
     pub identity: &'a Option<IdentityFragment>,
 }
 
-/// `[posts]`
+/// The `[posts]` table of the configuration.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PostsFragment {

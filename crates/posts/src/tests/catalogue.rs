@@ -1,4 +1,4 @@
-//! Tests which wrapper, model tier and CLI a persona's preferences allow.
+//! Tests how a persona's preferences limit and order the wrappers, model tiers and CLIs that may run its ticks.
 
 use super::world::{catalogue, lines};
 use crate::catalogue::Preferences;

@@ -1,4 +1,4 @@
-//! Tests the shared state file and the personas' memory on a real file system.
+//! Tests the scheduler's shared state file and the personas' memory files on a real file system.
 
 use crate::memory::history::History;
 use crate::memory::workspace::Workspace;

@@ -27,7 +27,8 @@ fn fails_on(line: &'static str, reading: Reading) -> impl Fn(&Claim, u64) -> Rea
     move |claim, _| if claim.placement.model_line == line { reading } else { Reading::GOOD }
 }
 
-/// The start times of `persona`'s ticks on the vendor `line`, in seconds since the simulation began.
+/// The start times of `persona`'s ticks, in seconds since the simulation began. `line` names a vendor; only ticks that
+/// it ran are included.
 fn starts(ticks: &[Tick], persona: &str, line: &str) -> Vec<u64> {
     let matching = ticks.iter().filter(|tick| tick.claim.persona == persona && tick.claim.placement.model_line == line);
     matching.map(|tick| (tick.began - START) / SECOND).collect()

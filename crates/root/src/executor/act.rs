@@ -2,8 +2,8 @@
 //!
 //! * Jobs use mode `fail`, so systemd refuses ours if the operator has one queued. The one exception is a stop, which
 //!   replaces the start job that `RestartMode=direct` keeps after a crash.
-//! * The unit is read again just before each action (rule S3), once all pending D-Bus signals are handled. The action
-//!   is cancelled if the unit has restarted, has a pending job, or was stopped by the operator.
+//! * The unit is read again just before each action (rule S3 in docs/protocol.md), once all pending D-Bus signals are
+//!   handled. The action is cancelled if the unit has restarted, has a pending job, or was stopped by the operator.
 //! * A hung process is killed first, because a normal stop would use the whole stop timeout. The executor then waits
 //!   for systemd to notice the exit, to avoid restarting a unit that systemd also restarts. The executor restarts the
 //!   unit only if [`classify_unit`] now reports a crash.
@@ -33,7 +33,7 @@ use zeta_bft_policy::evidence::{Activity, FaultClass, Reason, UnitReading, UnitS
 use zeta_bft_policy::types::Incarnation;
 use zeta_bft_policy::{never, steps};
 
-/// How long to wait for systemd to notice a killed process.
+/// How long to wait for systemd to notice that a killed process has exited.
 const DEATH_LIMIT: Duration = Duration::from_secs(5);
 /// How long to wait for a systemd job.
 const JOB_LIMIT: Duration = Duration::from_secs(120);
@@ -152,7 +152,7 @@ impl Execution<'_> {
         Ok(ActReport::default())
     }
 
-    /// Queues a job, after a final check that the unit is still in the state that was voted on.
+    /// Queues a systemd job, after a final check that the unit is still in the state that was voted on.
     async fn order(&mut self, job: Job) -> Result<String, BackendError> {
         let (subject, run) = (self.subject.clone(), self.request.run);
         let only_down = matches!(self.action, Action::CopyAside { .. }) && subject.kind == Kind::K3s;
@@ -380,7 +380,8 @@ fn final_check(
     }
 }
 
-/// Checks that the unit has not restarted since the vote, and that no job or operator has taken it over.
+/// Checks that the unit has not restarted since the vote, and that neither a systemd job nor the operator has
+/// intervened.
 fn check(state: &UnitState, subject: &Subject, wanted: Incarnation) -> Result<(), BackendError> {
     let unit = &subject.unit;
     if state.incarnation != wanted {

@@ -46,7 +46,7 @@ fn save(paths: &Paths, compiled: &Compiled) {
     chmod(&paths.root_policy(), 0o600);
 }
 
-/// A node whose `node.toml` says `old`, with a saved policy.
+/// A temporary node directory with a `node.toml` that contains the text `old`, and a saved policy compiled from it.
 fn node() -> (tempfile::TempDir, Paths) {
     let dir = tempfile::tempdir().unwrap();
     let paths = Paths::below(dir.path());

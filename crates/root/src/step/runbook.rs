@@ -1,7 +1,8 @@
 //! Runs a runbook's step or undo, in the systemd unit that the executor started for it.
 //!
 //! * A lock file lets only one step or undo run at a time, even if the executor or the warden restarts meanwhile.
-//! * A step runs only if its precondition holds and its undo command also passes the safety checks.
+//! * A step runs only if its precondition holds. Its undo command is validated first, so that no step runs whose undo
+//!   would be refused.
 //! * Success is reported only once the changes are on disk.
 
 use super::{check_argv, persona, plain_command, run};
@@ -31,7 +32,7 @@ const FILE_TOOLS: [&str; 8] = ["[", "cmp", "grep", "mv", "rm", "stat", "test", "
 /// The ID of the user `nobody`, and of its group.
 const NOBODY: u32 = 65534;
 
-/// A runbook's step or its undo.
+/// A runbook's `run` command or its `undo` command.
 pub(crate) struct Task<'a> {
     pub(crate) runbook: &'a Runbook,
     subject: &'a Subject,
@@ -55,7 +56,8 @@ impl<'a> Task<'a> {
         sync(usual.chain(named).chain([&*home, &*self.subject.k3s_data])).map(|()| output)
     }
 
-    /// Takes the lock, and makes every check that comes before the command.
+    /// Takes the runbook lock and builds the command to run. Unless this is an undo, also validates the undo command
+    /// and runs the runbook's precondition check.
     async fn prepare(&self, paths: &Paths) -> Result<(File, Command), Box<dyn Error>> {
         let Runbook { check, check_limit, run: step, undo, limit, .. } = self.runbook;
         if self.undo {

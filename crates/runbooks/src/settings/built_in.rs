@@ -1,4 +1,4 @@
-//! Turns a `[runbooks.NAME]` table without `run` into the catalogue's runbook of that name.
+//! Reads a `[runbooks.NAME]` table that has no `run` key. Such a table selects the built-in runbook called NAME.
 
 use super::{K3s, RunbookFragment, RunbookSettings, limit, verify};
 use crate::catalogue::{ENTRIES, Entry, RESTART_WORKLOAD, SCRIPT, split_workload};
@@ -70,7 +70,7 @@ pub(super) fn read(
     Ok(all)
 }
 
-/// The position of a key that is allowed only in custom runbooks, if `table` has such a key.
+/// Finds a key in `table` that only custom runbooks may set, and returns its location in the configuration file.
 fn custom_key(table: &Merged<&RunbookFragment>) -> Option<Place> {
     let places = [
         table.get(|it| &it.description).map(|at| at.place),

@@ -14,7 +14,8 @@ use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::runbook_v1::question_service_client::QuestionServiceClient;
 use zeta_bft_net::runbook_v1::{Answer, AskRequest};
 
-/// How long the wrapper may be unreachable before the agent reports that there is no answer.
+/// The agent asks its persona's model through the wrapper. If the wrapper is unreachable for this long, the agent
+/// reports that the model gave no answer.
 const PATIENCE: Duration = Duration::from_secs(30);
 const MAX_RESPONSE: usize = 16 * 1024;
 

@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, files};
 
-/// How often a slow agent rewrites its file.
+/// How often an agent whose timers run late rewrites its report, `late.json`.
 pub const REWRITE: Duration = Duration::from_secs(5);
 /// An agent's report of running late is ignored once it is older than this.
 const FRESH: Duration = Duration::from_secs(30);

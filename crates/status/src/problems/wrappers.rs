@@ -1,4 +1,5 @@
-//! Reports problems from the wrappers' status files (notes): a changed CLI, a stall, skipped ticks.
+//! Reports problems found in the wrappers' status files: a changed CLI, a persona that makes no progress, or skipped
+//! ticks.
 
 use super::{Kind, Node, Problem, Severity};
 use crate::wrapper_notes::{CliChange, Idle, Notes, Stage, Stall};

@@ -84,7 +84,7 @@ pub const PAGES: &[&str] = &[
 
 const OTHER: &str = "other";
 
-/// Returns `word` if it is in `set`, otherwise `other`.
+/// Returns `word` if it is in `set`, otherwise the label value `"other"`.
 pub(super) fn closed(set: &[&'static str], word: &str) -> &'static str {
     set.iter().copied().find(|member| *member == word).unwrap_or(OTHER)
 }

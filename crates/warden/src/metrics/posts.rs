@@ -4,7 +4,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use zeta_bft_status::staffing::Summary;
 
-/// The page causes that guard posts add to the labels of `zeta_bft_pages_total`.
+/// The extra page causes that `zeta_bft_pages_total` is labelled with when `[posts]` is configured.
 pub(super) const PAGES: &[&str] = &["posts_unstaffed", "few_vendors"];
 
 #[derive(Clone, Debug, Default)]

@@ -1,5 +1,5 @@
-//! Tracks the topics (a page's cause, subject and reason) that have paged recently, and decides when each topic is
-//! resolved.
+//! Tracks recent pages and decides when they are resolved. Pages with the same cause, subject and reason form one
+//! *topic*.
 //!
 //! A topic is resolved once its cause has been absent for [`CALM`]. Each recurrence within `page_interval` multiplies
 //! that wait by six, up to `page_interval`. A flapping cause thus pages at most five times in its first hour, then
@@ -36,7 +36,7 @@ struct Alert {
     paged_at: Timestamp,
     refreshed_at: Timestamp,
     calm: Duration,
-    /// When the cause ended, on the node's clock and in Unix milliseconds.
+    /// When the problem behind the alert ended: as `CLOCK_BOOTTIME`, and as Unix time in milliseconds.
     over_since: Option<(Timestamp, u64)>,
     resolved_at: Option<Timestamp>,
 }
@@ -77,7 +77,7 @@ impl Alerts {
         self.all.iter().map(|alert| alert.message.topic.clone()).collect()
     }
 
-    /// When the topic last paged, if it is still open.
+    /// When the last page on `topic` was raised. `None` if the topic has no unresolved alert.
     pub(super) fn paged_at(&mut self, topic: &Topic) -> Option<Timestamp> {
         self.open(topic).map(|alert| alert.paged_at)
     }
@@ -112,7 +112,7 @@ impl Alerts {
         self.end(now, ended_ms, topic)
     }
 
-    /// Resolves a topic, if it is open.
+    /// Marks the open alert for `topic` as resolved, and returns its message. `None` if no such alert is open.
     pub(super) fn end(&mut self, now: Timestamp, ended_ms: u64, topic: &Topic) -> Option<Message> {
         let alert = self.open(topic)?;
         (alert.resolved_at, alert.refreshed_at) = (Some(now), now);

@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::PageBacklog;
 
-/// How often to check whether the warden works again, while it sends no heartbeats because of a problem.
+/// The warden withholds heartbeats while it cannot do its job. This is how often to check whether they can resume.
 const RECHECK: Duration = Duration::from_secs(5);
 /// The wait after the first failed request. It is long enough to respect the Healthchecks service's limit of five
 /// requests a minute.
@@ -38,7 +38,7 @@ impl Outcome {
     }
 }
 
-/// When the next heartbeat is due.
+/// Tracks when to send the next heartbeat, the request that tells an external monitor that this node is alive.
 #[derive(Debug, Default)]
 pub(super) struct Heartbeat {
     started_at: Timestamp,
@@ -63,7 +63,7 @@ impl Heartbeat {
         Some(self.started_at + wait)
     }
 
-    /// If an attempt is due, marks it as started and returns true.
+    /// If a heartbeat is due to be sent, marks it as started and returns true.
     pub(super) fn take_due(&mut self, now: Timestamp, interval: Option<Duration>) -> bool {
         let is_due = self.due(interval).is_some_and(|due| due <= now);
         if is_due {

@@ -1,4 +1,4 @@
-//! The queue of undelivered notices, with their retry times.
+//! The queue of undelivered pages and other notices, with their retry times.
 //!
 //! Destinations do not affect each other. Notices with the same topic and destination go out in order. A failing notice
 //! does not delay notices on other topics.

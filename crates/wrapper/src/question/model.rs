@@ -1,4 +1,4 @@
-//! Runs a persona's CLI, or its own command, on one question.
+//! Asks a persona's model which runbook to run, through the vendor's CLI or a command configured for the persona.
 
 use crate::WrapperConfig;
 use crate::process::{Limits, Run, Runner, describe_silent_failure};

@@ -1,4 +1,4 @@
-//! Why a copy was not saved or restored.
+//! Why a CLI's last-known-good copy was not saved or restored.
 
 use std::io;
 use std::path::{Path, PathBuf};

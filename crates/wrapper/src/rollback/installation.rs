@@ -31,7 +31,8 @@ const LAUNCHERS: &[&str] = &[
     "volta-shim",
     "zsh",
 ];
-/// Pairs of an npm package's launcher script and the binary that it starts, relative to the user's home.
+/// CLIs whose npm package launches a binary stored elsewhere. Each pair is the end of the launcher script's path, and
+/// the binary's path relative to the user's home.
 const HOME_BINARIES: &[(&str, &str)] = &[("@xai-official/grok/bin/grok", ".grok/bin/grok")];
 /// Each CLI that runs helper programs from its own directory, with their names.
 const COMPANIONS: &[(&str, &[&str])] = &[("kiro-cli", &["kiro-cli-chat", "kiro-cli-term"])];
@@ -47,7 +48,7 @@ struct Layout {
     package: Option<Package>,
 }
 
-/// An installation as it is on disk now.
+/// A vendor CLI's installed files, as they are on disk now.
 pub(super) struct Installation {
     /// The file that the program resolves to.
     pub executable: PathBuf,

@@ -1,4 +1,5 @@
-//! Identifies the installed CLI before each tick. After the tick, counts the result for or against a CLI update.
+//! Identifies the installed CLI before each tick. After the tick, records the result as evidence of whether an updated
+//! CLI works.
 //!
 //! File access runs on one detached thread at a time, so a slow disk delays neither pings nor shutdown.
 
@@ -43,7 +44,7 @@ pub struct Keeper {
     /// Whether the `rollback` step needs the operator's approval. Such a rollback is never undone automatically.
     needs_approval: bool,
     trial: Trial,
-    /// The installation that runs the current tick.
+    /// A scan of the CLI installation that the current tick uses.
     before: Option<Scan>,
 }
 
@@ -114,7 +115,7 @@ impl Keeper {
         self.before.as_ref().is_some_and(|scan| scan.record.release(&scan.installed.id).is_none())
     }
 
-    /// Records the result and output of the version probe.
+    /// Records the result and output of asking the CLI for its version.
     pub(crate) fn set_version(&mut self, probe: Probe, output: &str) {
         let Some(Scan { installed, .. }) = &mut self.before else { return };
         installed.starts = probe != Probe::Fails;

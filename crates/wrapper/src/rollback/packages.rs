@@ -12,7 +12,8 @@ use std::io::Read as _;
 use std::path::{Component, Path, PathBuf};
 
 const MODULES: &str = "node_modules";
-/// Where hoisted dependencies go, relative to the package's `node_modules`.
+/// Where the saved copy keeps dependencies that were installed beside the package (hoisted). Relative to the package's
+/// `node_modules`.
 const PRIVATE: &str = ".zeta-bft/node_modules";
 const PACKAGE_JSON_MAX: u64 = 4 << 20;
 
@@ -24,7 +25,7 @@ pub(super) struct Package {
 }
 
 impl Package {
-    /// The outermost package that contains a file.
+    /// The outermost npm package that contains `file`.
     pub fn containing(file: &Path) -> Option<Self> {
         let modules = file.ancestors().filter(|dir| dir.ends_with(MODULES)).last()?;
         let below = file.strip_prefix(modules).ok()?;
@@ -33,7 +34,8 @@ impl Package {
         dir.join("package.json").is_file().then(|| Self { dir, modules: modules.to_owned() })
     }
 
-    /// Adds the hoisted dependencies to the package's tree.
+    /// Adds the package's hoisted dependencies (those installed beside it) to `tree`, in a private `node_modules`
+    /// inside the package.
     pub fn add_hoisted(&self, tree: &mut Tree) -> Result<(), RollbackError> {
         for name in self.hoisted()? {
             let private = Path::new(PRIVATE).join(&name);

@@ -1,4 +1,5 @@
-//! `trial.json`, stored beside the CLI's saved copy: the versions of recent installations, and the last rollback.
+//! Reads and writes `trial.json`, which records the CLI's recently installed versions and its last rollback. The file
+//! is stored beside the saved copy of the CLI.
 
 use super::error::{AtPath as _, RollbackError};
 use super::release::{Release, UNREADABLE};
@@ -18,7 +19,7 @@ const MAX_RELEASES: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Record {
-    /// The recent installations, oldest first.
+    /// The recently installed releases of the CLI, oldest first.
     releases: Vec<Release>,
     pub rollback: Option<Rollback>,
     /// The id of the CLI update that failed in the latest tick. A `rollback` step does nothing if another update has
@@ -29,7 +30,7 @@ pub(super) struct Record {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Rollback {
     pub at_ms: u64,
-    /// The id of the installation that was replaced.
+    /// The id of the CLI update that was rolled back.
     pub replaced: String,
     /// The restored version's consecutive failed ticks. Only failures that a CLI release can cause are counted.
     pub failures: u32,

@@ -1,4 +1,4 @@
-//! How an installation is identified and named.
+//! Derives the ID and version number of an installed CLI release.
 
 use super::packages;
 use serde::{Deserialize, Serialize};
@@ -13,11 +13,11 @@ pub(super) struct Release {
     /// A digest of the installation's paths and contents.
     pub id: String,
     pub version: Option<String>,
-    /// False if the version probe failed.
+    /// False if running the CLI to ask for its version failed.
     pub starts: bool,
 }
 
-/// The id of an installation whose parts have these checksums.
+/// Computes [`Release::id`]. `parts` lists each top-level path of the installed CLI with the checksum of its content.
 pub(super) fn id_of(parts: &[(PathBuf, String)]) -> String {
     let bytes = parts.iter().flat_map(|(root, checksum)| [root.as_os_str().as_encoded_bytes(), checksum.as_bytes()]);
     Digest::of(&bytes.collect::<Vec<_>>().join(&0)).to_string()

@@ -1,4 +1,5 @@
-//! Puts the last-known-good copy back. The copy is only read, so an interrupted restore can be run again.
+//! Restores a CLI from its last-known-good copy. The copy is never modified, so an interrupted restore can be run
+//! again.
 
 use super::error::{AtPath as _, RollbackError};
 use super::installation::{Installation, check_scope};

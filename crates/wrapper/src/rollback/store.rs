@@ -17,7 +17,7 @@ use zeta_bft_host::files;
 
 const VERSION: u32 = 1;
 const MANIFEST: &str = "manifest.json";
-/// Bytes that must remain free after a copy and a later restore.
+/// The disk space, in bytes, that must remain free after saving a copy of the CLI and later restoring it.
 const RESERVE: u64 = 64 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -30,7 +30,7 @@ pub(super) struct Cli {
 #[derive(Clone, Debug)]
 pub struct Target {
     pub(super) cli: Cli,
-    /// The user who owns the installation and the copy.
+    /// The user who owns the installed CLI and its last-known-good copy.
     pub uid: u32,
     pub(super) home: Option<PathBuf>,
     /// The directory that holds the CLI's last-known-good copy.
@@ -43,7 +43,8 @@ pub struct Target {
 }
 
 impl Target {
-    /// The target of a configured persona, whose program is looked up in `search_path`.
+    /// Works out where a persona's CLI is installed and where its copy for rollback is kept. The CLI is looked up in
+    /// `search_path`.
     pub fn new(members: Members<'_>, persona: &PersonaId, search_path: &OsStr) -> Result<Self, RollbackError> {
         let uid_of = |id| members.policy.subject(&SubjectName::wrapper(id)).and_then(|subject| subject.uid);
         let cli_of = |id: &PersonaId| {

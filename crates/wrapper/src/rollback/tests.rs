@@ -176,7 +176,7 @@ impl<'a> Wrapper<'a> {
         Self(home, Keeper::of(home.target.clone(), Some(("NO_UPDATE", "1"))))
     }
 
-    /// Saves version 1.0, then installs `update`.
+    /// Runs a good tick on CLI version 1.0, so that it is saved for rollback. Then installs `update`.
     async fn updated(home: &'a Home, update: &str) -> Self {
         let mut wrapper = Self::start(home);
         home.write("bin/cli", "1.0");

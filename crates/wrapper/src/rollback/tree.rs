@@ -54,13 +54,13 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    /// Lists part of an installation, without credentials.
+    /// Lists the files at `root`, one of the paths that make up an installed CLI. Credential files are skipped.
     pub fn of_installed(root: &Path) -> Result<Self, RollbackError> {
         let mut tree = Self { skips_credentials: true, ..Self::default() };
         tree.add(root, Path::new("")).map(|()| tree)
     }
 
-    /// Lists a saved copy, skipping nothing.
+    /// Lists every file of a saved copy. Unlike `of_installed`, this does not skip credential files.
     pub fn of_copy(root: &Path) -> Result<Self, RollbackError> {
         let mut tree = Self::default();
         tree.add(root, Path::new("")).map(|()| tree)

@@ -3,8 +3,8 @@
 //! * An updated CLI is on trial until it completes [`GOOD_TICKS`] good ticks with no suspect failure between them.
 //! * A suspect failure is one that a bad CLI release can cause. During a trial it counts as BROKEN and asks for a
 //!   rollback.
-//! * If the restored version also has suspect failures before any good tick, the update was probably not the cause. The
-//!   update is then not blamed again while that rollback is remembered, unless it cannot even start.
+//! * If the restored version also has suspect failures before any good tick, the update was probably not the cause.
+//!   While that rollback is remembered, the same update is blamed again only if the updated CLI cannot even start.
 
 use super::record::Record;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
@@ -13,7 +13,7 @@ use zeta_bft_status::wrapper_notes::{CliChange, Stage};
 
 pub(super) const GOOD_TICKS: u32 = 3;
 
-/// A tick's result, as evidence about the installation that ran it.
+/// What a tick's result says about whether the installed CLI works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Evidence {
     Good,
@@ -42,7 +42,7 @@ impl Evidence {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Trial {
     pub installed: String,
-    /// The id of the saved copy.
+    /// The id of the CLI's saved last-known-good copy, if there is one.
     pub saved: Option<String>,
     pub record: Record,
     good_ticks: u32,
@@ -75,7 +75,7 @@ impl Trial {
         self.record.release(replaced).is_none_or(|release| release.starts).then_some(replaced)
     }
 
-    /// Whether the update should be installed again, because the old version is no better.
+    /// Whether a CLI update that was rolled back should be installed again, because the old version fails too.
     pub fn wants_update_back(&self) -> bool {
         self.is_saved() && self.cleared().is_some()
     }

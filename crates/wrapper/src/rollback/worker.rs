@@ -1,4 +1,4 @@
-//! File access for the rollback keeper: scans the installation, saves a copy, and updates `trial.json`.
+//! File access for CLI rollback: scans the installed CLI, saves a copy to roll back to, and updates `trial.json`.
 
 use super::error::RollbackError;
 use super::installation::Installation;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 
-/// How long to wait before retrying a failed save, unless the installation changes first.
+/// How long to wait before trying again to save a copy of the CLI, unless the installed CLI changes first.
 const RETRY: Duration = Duration::from_mins(10);
 /// How long to wait before verifying the saved copy's checksums again, while the installation is unchanged.
 const VERIFY: Duration = Duration::from_hours(24);
@@ -23,7 +23,7 @@ type Fingerprint = Vec<(PathBuf, String)>;
 #[derive(Debug)]
 pub(super) struct Scan {
     pub installed: Release,
-    /// The id of the saved copy.
+    /// The id of the copy of the CLI that is saved for rollback, if there is one.
     pub saved: Option<String>,
     pub record: Record,
     fingerprint: Result<Fingerprint, RollbackError>,

@@ -3,7 +3,7 @@
 use super::{Cast, Role};
 use zeta_bft_core::protocol::types::PersonaId;
 
-/// These users and root, in the format of `/etc/passwd`.
+/// Root and the three test users, in the format of `/etc/passwd`.
 pub(crate) const PASSWD: &str = "root:x:0:0\nzeta-bft-warden:x:900:900\nzeta-bft-otto:x:901:901\nzeta-otto:x:902:902\n";
 
 pub(crate) fn cast() -> Cast {

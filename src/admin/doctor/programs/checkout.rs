@@ -1,5 +1,5 @@
-//! Checks that personas can commit to their git checkouts. Two cases are checked: a persona whose ticks a guard post
-//! may move to another member's wrapper, and a checkout shared by several users.
+//! Checks that personas can commit to their git checkouts. Two cases are checked: a persona whose ticks may fail over
+//! to another persona's wrapper (see docs/posts.md), and a checkout shared by several users.
 //!
 //! git is never run, because a persona controls the checkout's configuration and `doctor` runs as root.
 
@@ -20,7 +20,7 @@ const FIX: &str = "follow \"Share a checkout\" in docs/posts.md";
 const SETGID: u32 = 0o2000;
 const GROUP_WRITE: u32 = 0o020;
 
-/// The checkout in which a member's ticks run, and the user that runs them.
+/// The git checkout in which a wrapper runs its ticks, and the user that runs them.
 struct Workplace {
     /// The top directory of the git checkout, if the member works in one.
     checkout: Option<PathBuf>,

@@ -9,7 +9,7 @@ const NIX_CONF: &str = "/etc/nix/nix.conf";
 /// The maximum number of configuration files to read, because `include` lines may form a cycle.
 const MAX_FILES: usize = 32;
 
-/// Reports a user that the Nix daemon trusts.
+/// Reports the account if it is one of the Nix daemon's `trusted-users`.
 pub(super) fn check(node: &Node, account: &Account, accounts: &Accounts, section: &mut Section) {
     let mut config = Config::default();
     if let Err(why) = config.read(node, Path::new(NIX_CONF)) {

@@ -1,4 +1,4 @@
-//! Errors of the supervisor.
+//! Errors of the service manager that `zeta-bft up` runs in place of systemd.
 
 use super::{STOP_LIMIT, SWEEP_LIMIT, UnitName};
 use zeta_bft_core::protocol::types::Incarnation;
@@ -7,7 +7,7 @@ use zeta_bft_core::protocol::types::Incarnation;
 pub enum Pid1Error {
     #[error("unknown unit `{0}`")]
     NoSuchUnit(String),
-    /// The unit has restarted since the vote, so the repair is refused (safety rule S3).
+    /// The unit has restarted since the vote, so the repair is refused (rule S3 in docs/protocol.md).
     #[error("`{unit}` has restarted since the vote (invocation {current}, expected {wanted})")]
     OtherRun { unit: UnitName, current: Incarnation, wanted: Incarnation },
     #[error("another action on `{0}` is in progress")]

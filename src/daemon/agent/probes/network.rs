@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use zeta_bft_net::http_client::{Connection, MAX_HEAD};
 
-/// Maximum bytes of a TCP reply that are searched.
+/// How many bytes of a TCP reply are searched for the expected text.
 const MAX_REPLY: u64 = 4096;
 
 /// Runs an HTTP probe, which passes if the status is 200 to 399. Redirects are not followed, and the body is ignored.

@@ -25,7 +25,7 @@ const LIMIT: Duration = Duration::from_secs(2);
 const MAX_REPAIRS: usize = 50;
 const MAX_FLEET_BYTES: u64 = 256 * 1024;
 
-/// All inputs of the document, except the guard posts' files.
+/// Everything that the status page shows, except the data read from the guard posts' files.
 pub(super) struct Facts {
     pub(super) paths: Paths,
     pub(super) policy: Arc<Policy>,

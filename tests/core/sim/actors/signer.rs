@@ -16,7 +16,7 @@ use zeta_bft::protocol::types::{
     BootId, Digest, Nonce, PersonaId, PublicKey, SessionIncarnation, SubjectName, Timestamp,
 };
 
-/// How many envelopes a signer remembers.
+/// How many signed statements a [`Signer`] remembers.
 const MEMORY: usize = 96;
 
 /// The keys and state with which a faulty agent builds and signs statements.

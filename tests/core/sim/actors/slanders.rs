@@ -29,7 +29,7 @@ impl Actor for Down {
     }
 }
 
-/// Reports every subject UP, and votes WITHDRAW.
+/// A faulty agent that reports every subject UP and only ever withdraws votes.
 pub struct Up;
 
 impl Actor for Up {

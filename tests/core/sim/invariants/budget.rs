@@ -1,5 +1,6 @@
-//! Checks S6 (bounded harm) against systemd's real state, with a token bucket per subject and a count for the node. An
-//! action uses up budget even if its result is unknown, but not if systemd refused it.
+//! Checks that repairs stay within their budgets (rule S6 in docs/protocol.md), judging by the simulated systemd's
+//! state. It keeps a token bucket per subject and a repair count for the node. An action uses up budget even if its
+//! result is unknown, but not if systemd refused it.
 
 use super::Truth;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +14,7 @@ struct Bucket {
     /// the operator releases the subject.
     spent: u32,
     day: u64,
-    /// The budget tokens that the unit has earned since it last became active.
+    /// How many repairs have been added back to the budget since the unit last became active.
     credited: u64,
     period: Option<u64>,
 }
@@ -69,7 +70,7 @@ impl Budget {
         Ok(())
     }
 
-    /// Refunds the last repair of `subject`, which systemd refused.
+    /// Returns the last repair of `subject` to the budget, because systemd refused to carry it out.
     pub fn give_back(&mut self, policy: &Policy, subject: &SubjectName) {
         let (Some(bucket), Some(policy)) = (self.buckets.get_mut(subject), policy.subject(subject)) else { return };
         bucket.tokens = (bucket.tokens + 1).min(policy.budget.capacity.into());

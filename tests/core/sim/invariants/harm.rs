@@ -1,5 +1,5 @@
-//! Checks rule L4 against the simulation's real state: every repaired subject had the fault, and the repair step suits
-//! that fault.
+//! Checks that every repaired subject really had the fault in the simulation, and that the repair step suits that fault
+//! (rule L4 in docs/protocol.md).
 
 use super::{Checker, SECOND, Truth};
 use crate::schedule::Liars;
@@ -18,7 +18,8 @@ pub(super) struct PendingChallenge {
 }
 
 impl Checker {
-    /// Records a challenge to a unit's process, and when the challenge was sent.
+    /// Records a challenge to a unit's process. `left` is the simulation time at which it was sent, or `None` if it
+    /// could not be sent.
     pub fn asked(&mut self, nonce: Nonce, run: Incarnation, left: Option<u64>) {
         self.challenges.insert(nonce, PendingChallenge { run, left });
     }

@@ -1,5 +1,5 @@
-//! Checks S1 (authorisation) and S4 (freshness) by comparing each receipt's certificate with the votes that were
-//! delivered.
+//! Compares each receipt's certificate with the votes that were delivered. This checks rules S1 (authorisation) and S4
+//! (freshness) in docs/protocol.md.
 
 use super::{Checker, Truth};
 use std::collections::btree_map::Entry;

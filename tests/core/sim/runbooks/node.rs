@@ -30,7 +30,7 @@ use zeta_bft_policy::steps::RunbookStep;
 const CODEC: Scheme = Scheme::Symbolic([3; 32]);
 pub const VERIFY: Duration = Duration::from_secs(4);
 
-/// What a runbook's step really does.
+/// What running a runbook does to the simulated node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     Fixes,
@@ -90,7 +90,7 @@ impl Setup {
         Self { policy, runbooks, fault: Some(FaultClass::Environment), answers: [Some("r0"); 3], in_fleet: false }
     }
 
-    /// Shortens the cool-downs and the wait for verdicts.
+    /// Shortens the cool-downs, and the warden's wait to learn whether a repair helped.
     pub fn quick(mut self) -> Self {
         self.policy.timing.cool_down_max = Duration::from_secs(1);
         self.policy.timing.unconfirmed_max = Duration::from_secs(20);
@@ -397,7 +397,7 @@ impl Node {
         }
     }
 
-    /// A hash of everything that affects the node's future.
+    /// A hash of all state that can affect the simulated node's later behaviour.
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         self.warden.0.hash_future(&mut hasher);

@@ -219,7 +219,7 @@ impl World {
         }
     }
 
-    /// A subject's actual fault.
+    /// The fault that the subject really has in the simulation, whatever the agents report.
     pub fn fault_of(&self, subject: &SubjectName) -> Option<FaultClass> {
         true_fault(&self.systemd, &self.work, self.ailment, &self.wrappers, subject)
     }

@@ -1,4 +1,5 @@
-//! Simulates pulses: the files through which idle agents show that they are alive.
+//! Simulates pulses: the files through which agents show that they are alive while they are idle, that is, sending
+//! fewer heartbeats.
 //!
 //! Peers can read a pulse file even if their connection loses messages. A faulty agent's pulse always looks fresh, to
 //! keep the other agents idle.

@@ -22,7 +22,7 @@ use zeta_bft::wire::Proto;
 pub(super) enum CrashPoint {
     /// Crash while the warden handles an input, after this many more of its effects have been applied.
     AfterEffects(u32),
-    /// Crash around the time that the journal record announcing the next repair reaches the disk.
+    /// Crash just before or after the next repair's start receipt (INTENT) reaches the disk.
     Intent,
     /// Crash while the next repair action is running.
     Act,

@@ -34,7 +34,7 @@ fn the_collector_publishes_root_only_facts_and_can_write_nowhere_else(
     Ok(())
 }
 
-/// Reads the collector's report as an agent.
+/// Reads the collector's report with an agent's user account.
 fn report(kube: &Kube) -> Value {
     let read = kube.exec_as(AGENT, &["cat", "/run/zeta-bft/lookout/k3s.json"]);
     serde_json::from_str(read.expect_ok()).expect("JSON")

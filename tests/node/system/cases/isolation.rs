@@ -1,4 +1,4 @@
-//! The permissions of agents, personas and the warden.
+//! Tests the permissions of agents, personas and the warden.
 
 use crate::lab::Unavailable;
 use crate::node::{Config, Node, PERSONAS};

@@ -1,4 +1,5 @@
-//! Checks the k3s stand-in without a committee: what a real API server and etcd report when healthy and when broken.
+//! Tests the stand-in for k3s, a real API server and etcd, without a committee. It checks what they report when healthy
+//! and when broken.
 
 use crate::kube::{Client, KUBELET_KEY, Kube, SERVING_KEY};
 use crate::lab::Unavailable;

@@ -58,7 +58,7 @@ pub fn all() -> impl Iterator<Item = Test> {
     cpu_heavy().chain(light.into_iter().flatten().copied())
 }
 
-/// The tests that run real CLIs, an API server, many units or a flood.
+/// The CPU-heavy tests: those that run real CLIs, an API server or many units, or that flood a daemon.
 fn cpu_heavy() -> impl Iterator<Item = Test> {
     let areas = [
         bad_releases::TESTS,

@@ -163,18 +163,20 @@ const RACES: u64 = 100;
 /// The results of racing `systemctl stop` against repairs.
 pub struct RaceResults {
     rounds: u64,
-    /// The delay between kill and stop, for each round in which a repair briefly restarted the stopped unit.
+    /// The delay between kill and stop, for each trial in which a repair briefly restarted the stopped unit.
     revived: Vec<String>,
-    /// The state and detail of each stop that was mistaken for a failed repair.
+    /// One entry for each `systemctl stop` that was mistaken for a failed repair: the subject's state, and the `detail`
+    /// of the last history entry.
     misjudged: Vec<(String, String)>,
     /// The sorted times from the executor's last check until systemd accepted the job, in microseconds.
     windows: Vec<u64>,
-    /// The longest time for one kill and stop.
+    /// The duration of the slowest round of killing and then stopping the unit.
     longest: Duration,
 }
 
 impl RaceResults {
-    /// Fails if more than `max_revived` stops were briefly undone, or if any was mistaken for a failed repair.
+    /// Checks the races between a repair and `systemctl stop`. Fails if the repair briefly restarted the stopped unit
+    /// in more than `max_revived` races, or if any stop was mistaken for a failed repair.
     #[track_caller]
     pub fn assert_the_operator_won(&self, max_revived: usize) {
         assert!(self.revived.len() <= max_revived, "too many stops were briefly undone: {self}");

@@ -1,4 +1,4 @@
-//! `RestartSteps=` and `RestartMode=direct`, which systemd has had since 254.
+//! Tests units with `RestartSteps=` or `RestartMode=direct`, which need systemd 254 or newer.
 
 use crate::lab::Unavailable;
 use crate::node::{Config, Node, WATCH};

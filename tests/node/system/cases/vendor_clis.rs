@@ -1,6 +1,7 @@
 //! Tests the real CLIs with an explicit `command`, plain-text output and a custom repair ladder.
 //!
-//! The node has no route out, so the only API is the mock. Presets and rollback are tested in `vendor_presets`.
+//! The node has no internet access, so the CLIs can reach only the mock vendor API. Presets and rollback are tested in
+//! `vendor_presets`.
 
 use crate::lab::Unavailable;
 use crate::node::{Node, PERSONAS};

@@ -8,7 +8,7 @@ use std::time::Duration;
 const FAILING: &str = include_str!("../../../fixtures/k3s/pods/failing.json");
 const EVICTED: &str = include_str!("../../../fixtures/k3s/pods/evicted.json");
 
-/// A copy of the first recorded pod whose name starts with `recorded`, under a new name.
+/// Copies the first fixture pod whose name starts with `recorded`, and gives the copy a new namespace and name.
 pub fn recorded_pod(recorded: &str, namespace: &str, name: &str) -> Value {
     let lists = [FAILING, EVICTED].map(|list| serde_json::from_str::<Value>(list).expect("a list of pods"));
     let mut pods = lists.iter().flat_map(|list| list["items"].as_array().expect("items"));

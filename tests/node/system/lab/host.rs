@@ -1,4 +1,4 @@
-//! Checks the host, and owns the directory and cgroup of one test run.
+//! Checks that the host can run test machines, and manages the directory and cgroup of one test run.
 
 use super::command::{await_true, must, run};
 use super::image::{Layer, Release};

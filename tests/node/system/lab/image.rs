@@ -1,4 +1,5 @@
-//! Disk layers: a base from `debootstrap`, and the disks of earlier machines.
+//! The disk layers that test machines are built from: a Debian base from `debootstrap`, and the saved disks of earlier
+//! machines.
 
 use super::Unavailable;
 use super::command::{fetch, must};

@@ -9,7 +9,7 @@ use std::fs;
 const SERVER: &str = include_str!("../../../fixtures/vendor/vendor.mjs");
 /// The CLI settings for the mock API. `record.mjs` reads the same file, so the recordings and these tests match.
 const SETTINGS: &str = include_str!("../../../fixtures/vendor/mock-settings.json");
-/// The port in [`SETTINGS`].
+/// The mock API's port. It must match the one in [`SETTINGS`].
 const PORT: u16 = 8999;
 const MODE_FILE: &str = "/run/vendor-mode";
 

@@ -1,4 +1,4 @@
-//! Kills, freezes and damaged state never make a persona run twice or lose its memory.
+//! Tests that killed or suspended processes and damaged state never make a persona run twice or lose its memory.
 
 use super::*;
 use crate::node::Frozen;

@@ -1,4 +1,4 @@
-//! Finds every path by which a caller can name an item.
+//! Finds every public Rust path to each item of a crate, including paths through re-exports.
 
 use super::json::{Crate, id, tagged, text};
 use serde_json::Value;

@@ -8,7 +8,7 @@ pub struct Renderer<'a> {
     pub krate: &'a Crate,
     /// The canonical path of each public item, by item id.
     pub names: &'a BTreeMap<u64, &'a str>,
-    /// The item that is printed as `Self`.
+    /// The id of the item whose name is printed as `Self`.
     pub own: u64,
 }
 

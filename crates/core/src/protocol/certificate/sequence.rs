@@ -2,8 +2,8 @@
 //!
 //! The checks implement rules S2 and S9 of docs/protocol.md:
 //! * Adjacent receipts form a hash chain, and no two receipts share a journal position.
-//! * No repair attempt has two INTENT receipts.
-//! * Each INTENT is completed by at most one OUTCOME or ABORT.
+//! * No repair attempt has two start receipts (INTENT).
+//! * Each INTENT is completed by at most one end receipt (OUTCOME or ABORT).
 
 use super::{CheckedReceipt, first_wrong};
 use crate::protocol::record::{Record, chain_hash};
@@ -22,7 +22,8 @@ pub enum SequenceError {
     Unchained { seq: u64 },
     #[error("receipt {seq} is out of order: it comes after receipt {last}")]
     OutOfOrder { seq: u64, last: u64 },
-    /// Two INTENT receipts name the same repair attempt, which rule S2 forbids.
+    /// Two start receipts (INTENT) name the same repair attempt. An attempt may run at most once (rule S2 in
+    /// docs/protocol.md).
     #[error("episode {episode}, rung {}, round {} was started twice, in receipts {first} and {second}", rung.0, round.0)]
     BegunTwice { episode: EpisodeId, rung: Rung, round: Round, first: u64, second: u64 },
     #[error("receipt {seq} completes INTENT {intent}, which is missing")]

@@ -11,17 +11,18 @@ use std::sync::Arc;
 /// Payloads above this size are stored uncompressed. A compressed payload keeps an earlier payload (its base) in
 /// memory, plus its differences from that base. This limit keeps their combined size below the maximum statement size.
 const MAX_PACKED: usize = 8 * 1024;
-/// The shortest run of equal bytes that is copied from the base.
+/// The minimum length of a match with the base payload. Shorter matches are stored as literal bytes.
 const MIN_COPY: usize = 8;
 const MAX_RUN: usize = u8::MAX as usize;
-/// A base is replaced once the differences from it add up to this many times its size.
+/// Controls how long one payload serves as the compression base. It is replaced once the differences stored against it
+/// total this many times its size.
 const BASE_LIFE: usize = 4;
 const INDEX_BITS: u32 = 11;
 
 #[derive(Debug)]
 pub(super) struct Packed {
     base: Arc<[u8]>,
-    /// Empty if the payload is the base itself.
+    /// The instructions that rebuild the payload from `base`. Empty if the payload equals `base`.
     steps: Box<[u8]>,
 }
 
@@ -45,14 +46,14 @@ impl Packed {
     }
 }
 
-/// Packs the payloads of one author.
+/// Compresses one author's statements, by storing each payload as its differences from an earlier one, `base`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Packer {
     base: Arc<[u8]>,
     /// A hash table for finding bytes that a payload shares with `base`. It maps the hash of [`MIN_COPY`] consecutive
     /// bytes to their offset in `base`.
     index: Vec<u16>,
-    /// The total size of the differences from this base.
+    /// The total size, in bytes, of all differences encoded against the current `base`.
     written: usize,
 }
 

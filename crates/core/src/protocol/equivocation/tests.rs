@@ -4,7 +4,7 @@ use super::super::types::{BootId, InvocationId, NodeId, Nonce, SubjectName, Time
 use super::*;
 use crate::wire::Proto;
 
-/// A session request from otto that names the session key of `session_of`.
+/// A session request from otto. `session_of` names the persona whose session key the request contains.
 fn request(session_of: &str) -> SessionRequest {
     SessionRequest {
         cluster: cluster(),

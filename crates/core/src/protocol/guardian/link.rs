@@ -4,7 +4,7 @@
 //! * Only the newest episode and round of each subject is accepted. An episode with a different roster or policy is
 //!   displayed, but the agent does not vote in it.
 //! * The agent saves the latest receipt across restarts and sends it to the warden in each new session. The warden can
-//!   then detect that its journal was rolled back (rule S9).
+//!   then detect that its journal was rolled back (rule S9 in docs/protocol.md).
 
 use super::super::codec::StatementCodec;
 use super::super::evidence::FaultClass;
@@ -20,7 +20,8 @@ use super::observation::KnownBroken;
 use super::peers::reject;
 use super::{Guardian, GuardianEffect, GuardianEvent, Link, Published};
 
-/// Once this many episodes are stored, new episodes of subjects that this agent does not know are ignored.
+/// Bounds memory use if a warden with a different policy names subjects that this agent does not know. Their episodes
+/// are ignored once this many episodes are stored.
 const MAX_EPISODES: usize = 256;
 
 impl<C: StatementCodec> Guardian<C> {

@@ -9,8 +9,8 @@
 //!    BROKEN.
 //! 5. Otherwise UP. Waiting between ticks and a long tick are both healthy.
 //!
-//! After a vote or repair for BROKEN, a single tick decides the verdict. After such a repair, the verdict is UNKNOWN
-//! until the next tick ends.
+//! After a vote or repair for BROKEN, one failed tick is enough for DOWN BROKEN. After such a repair, the verdict is
+//! UNKNOWN until the next tick ends.
 //!
 //! [`super::service`] decides the verdict on k3s, unless the operator stopped k3s. [`super::probe`] decides the verdict
 //! on a running unit that has a probe. Liveness (pings, heartbeats) and progress (ticks) are tracked independently.
@@ -72,7 +72,8 @@ pub(super) struct Observation {
     /// request to check a fault again.
     challenge_met: Option<Nonce>,
     pub(super) broken: Option<KnownBroken>,
-    /// Digest of the raw inputs, recomputed only when they change.
+    /// Digest of the facts behind the verdict: the unit's state, the ticks, and the latest sample or probe. Recomputed
+    /// only when they change.
     raw: Digest,
     attestation: Attestation,
 }

@@ -11,9 +11,9 @@
 //!   or more by default; unrelated to voting rounds). A busy agent sends to both every interval. A changed verdict is
 //!   sent at once, but a slow agent does so only for a change to or from DOWN.
 //! * An idle round gets longer with more peers, so that an idle agent's CPU use does not grow with the roster.
-//! * Equivocation is still detected while idle (rule L3). A pulse lists the digest of each peer's newest statement, and
-//!   readers compare these with their own copies. Only heartbeats list the digests of older statements, so the agent
-//!   skips no heartbeat while any is waiting to be listed.
+//! * Equivocation is still detected while idle (rule L3 in docs/protocol.md). A pulse lists the digest of each peer's
+//!   newest statement, and readers compare these with their own copies. Only heartbeats list the digests of older
+//!   statements, so the agent skips no heartbeat while such a digest is waiting to be listed.
 //! * A pulse counts as a sign of life only if the same peer process has sent a signed heartbeat within two idle rounds.
 //!   A pulse is never evidence of a fault, and never reaches the warden.
 
@@ -24,7 +24,7 @@ use super::peers::Peer;
 use super::{Guardian, GuardianEffect, GuardianInput};
 use std::time::Duration;
 
-/// How many heartbeat intervals the agent stays at the full rate after an event.
+/// How many heartbeat intervals the agent keeps sending at the full rate after a change, such as a new verdict.
 const BUSY_INTERVALS: u32 = 8;
 /// An idle agent sends the warden one heartbeat per this many intervals. It must be less than four, because the warden
 /// discards verdicts after four intervals.
@@ -103,7 +103,8 @@ impl<C: StatementCodec> Guardian<C> {
         self.pace.pulse_is_read && (now >= self.pace.busy_until || self.is_slow())
     }
 
-    /// Whether this agent's timers have been late repeatedly, so that it sends less and waits longer.
+    /// Whether this agent's timers have fired late repeatedly. Such an agent sends fewer messages and uses longer
+    /// timeouts.
     #[doc(hidden)]
     pub fn is_slow(&self) -> bool {
         self.health.is_slow()

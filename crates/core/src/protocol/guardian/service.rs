@@ -52,7 +52,8 @@ impl Service {
         self.latest.as_ref().map(|latest| latest.reading.digest)
     }
 
-    /// The verdict, given systemd's `reading` of the unit, which must not be `Operator`.
+    /// Decides the verdict on this service. `reading` classifies the unit's systemd state; the caller must not pass
+    /// `UnitReading::Operator`.
     pub(super) fn assess(
         &self,
         now: Timestamp,

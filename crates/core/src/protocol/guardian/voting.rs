@@ -3,9 +3,10 @@
 //! * The agent votes APPROVE as soon as it sees a repairable fault in the unit invocation that the episode names. This
 //!   needs an open session, a subject of another vendor, and the same roster and policy as the warden.
 //! * The agent votes again when the episode changes, and every quarter of `vote_ttl` if there is a newer observation.
-//!   Crashes and hangs are observed continuously, while failing ticks need a new reading of the tick state.
-//! * An idle agent sends renewals to the warden only. Unless it is also slow, it renews CRASH and HANG votes half as
-//!   often.
+//!   For a crash or hang there always is one. For failing ticks, the agent must first read the wrapper's tick state
+//!   again.
+//! * While idle (see `is_idle`), the agent sends these renewals to the warden only. It also renews CRASH and HANG votes
+//!   half as often, unless its timers are firing late.
 //! * The agent neither casts nor renews a BROKEN vote while a tick runs. When the warden challenges a BROKEN vote, the
 //!   agent must read the tick state again before it answers.
 //! * The agent sends one WITHDRAW as soon as its verdict differs from its vote.
@@ -85,7 +86,7 @@ fn decide(observation: &Observation, episode: &EpisodeStatement, vote: Option<&O
 }
 
 impl<C: StatementCodec> Guardian<C> {
-    /// Casts, renews or withdraws votes to match the current attestations.
+    /// Casts, renews or withdraws votes to match this agent's current verdicts.
     pub(super) fn vote(&mut self, now: Timestamp, out: &mut Vec<GuardianEffect>) {
         if !self.link_is_open() {
             return;

@@ -12,13 +12,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const DST_BALLOT: &str = "zeta-bft/v1/runbook-ballot";
-/// A ballot counts for this long after it was signed (rule S4).
+/// A ballot counts for this long after it was signed (rule S4 in docs/protocol.md).
 pub const BALLOT_TTL: Duration = Duration::from_secs(3);
 /// The maximum size of a signed ballot as JSON, in bytes. It is small enough for one ballot per vendor to fit in a
 /// receipt.
 const MAX_BYTES: usize = 2560;
 
-/// The warden's request for ballots on one subject.
+/// The warden's request that agents send ballots (their votes on runbooks) for one subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Call {
     #[serde(with = "super::subject_name")]
@@ -33,7 +33,7 @@ pub struct Call {
     /// Whether a quorum sees the subject working, and the warden is not still verifying a runbook's effect on it.
     pub healthy: bool,
     pub question: Option<Question>,
-    /// The personas whose models are asked the question.
+    /// The personas whose models are asked to choose a runbook.
     pub asked: Vec<String>,
 }
 
@@ -44,7 +44,8 @@ pub struct Ballot {
     #[serde(with = "super::subject_name")]
     pub subject: SubjectName,
     pub episode: String,
-    /// Repeats [`Call::nonce`].
+    /// The [`Call::nonce`] of the warden's request that this ballot answers. It keeps stale precondition results from
+    /// counting.
     pub nonce: String,
     /// The boot and the invocation of the subject's unit that the agent observed.
     pub incarnation: String,
@@ -58,7 +59,8 @@ pub struct Ballot {
 }
 
 impl Ballot {
-    /// A ballot with the agent's current `verdict` on the subject, and no checks or answer yet.
+    /// Creates a ballot from the agent's current `verdict` on the subject. It has no precondition results or model
+    /// answer yet.
     pub fn new(call: &Call, policy: Digest, verdict: &Attestation, now: Timestamp) -> Self {
         Self {
             policy: policy.to_string(),
@@ -73,7 +75,7 @@ impl Ballot {
         }
     }
 
-    /// Signs with the persona's key, so that the roster alone can verify the ballot.
+    /// Signs the ballot with the persona's key, not a session key, so that verifying it needs only the roster.
     pub fn sign(&self, persona: &PersonaId, key: &SigningKey) -> SignedBallot {
         let payload = to_json(self);
         let signature = BASE64.encode(&key.sign_tagged(DST_BALLOT, payload.as_bytes()));
@@ -142,7 +144,7 @@ pub struct SignedBallot {
     pub persona: String,
     /// The [`Ballot`] as JSON, exactly as it was signed.
     pub payload: String,
-    /// In base64.
+    /// The ballot's signature, in base64.
     pub signature: String,
 }
 
@@ -157,10 +159,10 @@ impl SignedBallot {
     }
 }
 
-/// An agent's message to the warden about one subject.
+/// An agent's ballot on one subject's runbooks, with its evidence, as sent to the warden.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub ballot: SignedBallot,
-    /// Evidence for the models, of at most [`Note::MAX_PER_AGENT`] bytes as JSON.
+    /// Evidence for the models that choose a runbook. Its JSON may be at most [`Note::MAX_PER_AGENT`] bytes long.
     pub notes: Vec<Note>,
 }

@@ -3,8 +3,8 @@
 //! An [`Entry`] is JSON in protobuf field 100, at the start of the receipt's signed payload. Earlier releases skip that
 //! field. Every entry holds the warden's whole [`Saved`] state, so the newest one is enough to recover.
 //!
-//! Running a runbook (its *step*) and undoing it each write an INTENT, then an OUTCOME or ABORT. Other events are an
-//! OUTCOME without an INTENT.
+//! Running a runbook (its *step*) writes a start receipt (INTENT), then an end receipt (OUTCOME or ABORT). So does
+//! undoing it. Every other event writes only an OUTCOME.
 
 use super::ballot::{SignedBallot, Terms};
 use super::question::{ModelAnswer, Question};
@@ -13,7 +13,8 @@ use crate::protocol::statement::Envelope;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The protobuf tag of field 100, with the length-delimited wire type.
+/// The bytes that introduce an [`Entry`] in a receipt: the protobuf tag of field 100, with the length-delimited wire
+/// type.
 const TAG: [u8; 2] = [0xa2, 0x06];
 pub const VERSION: u32 = 1;
 
@@ -23,7 +24,7 @@ pub struct Entry {
     /// The name of the runbook that the event is about, if any.
     pub runbook: Option<String>,
     pub event: Event,
-    /// The state after the event.
+    /// The warden's runbook state after the event.
     pub saved: Saved,
 }
 
@@ -37,7 +38,7 @@ pub enum Event {
         answers: BTreeMap<String, Option<ModelAnswer>>,
         agreed: Option<String>,
     },
-    /// The runbook is about to run or, in a WOULD_ACT receipt, would have run.
+    /// The runbook is about to run. In observe mode (a WOULD_ACT receipt), it only would have run.
     Started {
         runbook: Box<Runbook>,
         authority: Authority,
@@ -53,7 +54,7 @@ pub enum Event {
     UndoStarted(Option<Order>),
     /// The attempt to undo the runbook has ended. The receipt's `outcome` says how.
     UndoRan,
-    /// The operator's order could not start in time.
+    /// The operator asked to run or undo a runbook, but the request expired before it could start.
     Expired(Order),
     /// The entry exists only to record [`Entry::saved`].
     Checkpoint,
@@ -75,7 +76,7 @@ pub struct Order {
     pub reason: String,
 }
 
-/// The state that survives a restart of the warden.
+/// The runbook state that survives a restart of the warden.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Saved {
     /// The runbooks that must not start automatically, by name, each with the reason.
@@ -135,7 +136,7 @@ impl Entry {
         serde_json::from_slice(rest.get(..length)?).ok().filter(|entry: &Self| entry.version == VERSION)
     }
 
-    /// The bytes that go in front of the encoded receipt.
+    /// Encodes this entry as a protobuf field that holds JSON. The result is prepended to the encoded receipt.
     pub fn encode(&self) -> Vec<u8> {
         let (json, mut bytes) = (to_json(self), TAG.to_vec());
         let mut length = json.len();

@@ -15,7 +15,7 @@ pub const NONE: &str = "none";
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Question {
     pub subject: String,
-    /// `persona`, `agent`, `k3s` or `unit`.
+    /// The kind of subject: `persona`, `agent`, `k3s` or `unit`.
     pub kind: String,
     pub unit: String,
     pub episode: String,
@@ -63,7 +63,7 @@ pub struct Note {
 pub enum NoteKind {
     /// A probe's result, or the agent's diagnosis.
     Probe,
-    /// A difference from the subject's last healthy run.
+    /// Something that has changed since the subject last ran healthily.
     Change,
     Log,
 }

@@ -12,7 +12,7 @@ pub struct Status {
     pub policy: String,
     /// The status of each runbook, in the order of the node's runbook list.
     pub runbooks: Vec<RunbookStatus>,
-    /// The warden's requests for ballots, one for each subject that has runbooks.
+    /// The warden's requests for the agents to vote on runbooks, one for each subject that has runbooks.
     pub calls: Vec<Call>,
     pub transaction: Option<Transaction>,
 }

@@ -1,9 +1,9 @@
 //! Decides whether the change that a runbook made (its *step*) is kept or undone.
 //!
-//! * The step is kept once a quorum has seen the subject healthy for `verify`. A fault resets the healthy time to zero.
-//!   Missing evidence only pauses the count.
+//! * The step is kept once a quorum has seen the subject healthy for the duration `verify`. A fault resets the healthy
+//!   time to zero. Missing evidence only pauses the count.
 //! * The step is undone if the subject stays down or keeps failing, or if a subject that was healthy now fails.
-//! * The step is also undone after `patience` without lasting health, even if no fault is reported.
+//! * The step is also undone if the time limit `patience` passes without lasting health, even if no fault is reported.
 //! * While the operator has held, stopped, disabled or masked the subject, nothing counts against the step.
 
 use crate::protocol::types::Timestamp;
@@ -12,7 +12,8 @@ use std::time::Duration;
 /// How long the subject must keep failing, at least, before a runbook is undone. Agents' verdicts lag behind the unit's
 /// state, so a shorter fault may just be a stale verdict.
 const MIN_FAULT: Duration = Duration::from_secs(5);
-/// The maximum time that a previously healthy subject may fail before the runbook is undone.
+/// If a subject was healthy before a runbook ran and fails afterwards, the runbook is undone after at most this much
+/// time spent failing.
 const MAX_WORSE: Duration = Duration::from_secs(30);
 /// Verification is abandoned once the operator has held, stopped, disabled or masked the subject for this long, so that
 /// other runbooks can start.
@@ -23,7 +24,7 @@ const MAX_SAMPLE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Health {
-    /// A quorum sees the subject work.
+    /// A quorum reports that the subject works.
     Healthy,
     Unknown,
     /// A quorum reports a fault.

@@ -16,7 +16,7 @@ pub struct Envelope {
     pub domain: Domain,
     /// The statement as its author encoded it.
     pub payload: Arc<[u8]>,
-    /// The Ed25519 signature over the domain's tag and the payload.
+    /// The Ed25519 signature. It covers the payload and a tag for the statement type (`domain`).
     pub signature: [u8; 64],
     /// The public key of the alleged signer. It only selects the key to verify with, and proves nothing.
     pub key: PublicKey,

@@ -1,15 +1,15 @@
-//! Executes the repair of a confirmed fault, from the INTENT record to the final receipt. Every ladder step takes this
-//! path.
+//! Executes the repair of a confirmed fault, from its start receipt (INTENT) to its end receipt (OUTCOME, or ABORT if
+//! it is cancelled). Every ladder step takes this path.
 //!
-//! Rules implemented here:
+//! This module implements these rules of docs/protocol.md:
 //! * **S1, S4** the certificate is built from the votes that are valid at the moment INTENT is appended;
 //! * **S2** nothing happens before INTENT is on disk. Each (episode, step, round) gets at most one INTENT, because a
 //!   new round starts after every OUTCOME and ABORT;
 //! * **S3** the unit's state, pending job and invocation ID, and any hold, are checked again after INTENT is on disk.
 //!   Any change causes an ABORT;
-//! * **S6** the repair is charged to the budget in the journal before INTENT. An ABORT refunds the repair and doubles
+//! * **S6** the repair is charged to the budget in the journal before INTENT. An ABORT refunds that charge and doubles
 //!   the cool-down;
-//! * **S9** OUTCOME or ABORT is on disk before its receipt or a new nonce is published.
+//! * **S9** OUTCOME or ABORT is on disk before its receipt or the next round's nonce is published.
 
 use super::api::NotDone;
 use super::permit::ActionPermit;
@@ -286,7 +286,7 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Starts waiting for verdicts on the repair, once its OUTCOME is on disk.
+    /// Starts waiting for the agents to report whether the repair helped, once its end receipt (OUTCOME) is on disk.
     fn settle(&mut self, name: &SubjectName, attempt: Attempt, class: FaultClass) {
         self.follow_incarnation(name);
         let kind = &self.subjects[name].policy.kind;
@@ -446,7 +446,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Appends the OUTCOME for an INTENT that was written before the warden restarted.
+    /// Appends the end receipt (OUTCOME) for a repair whose start receipt (INTENT) was written before the warden
+    /// restarted.
     fn append_end(&mut self, intent: u64, action: ActionKind, outcome: Outcome, detail: &str, blank: Receipt) -> u64 {
         let (outcome, intent, detail) = (Some(outcome), Some(intent), truncate_detail(detail));
         self.append_receipt(Receipt { action, outcome, intent, detail, ..blank })

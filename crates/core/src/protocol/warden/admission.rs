@@ -1,17 +1,17 @@
 //! Opens agents' sessions and validates their statements.
 //!
 //! Rules implemented here:
-//! * a session is opened only for the main process of the persona's agent unit, as checked twice with the kernel and
-//!   systemd. The request must be signed by the persona's key, over a nonce issued to that process. A new session ends
-//!   the previous one;
+//! * a session is opened only for the main process of the persona's agent unit, which the warden checks twice with the
+//!   kernel and systemd. The request must be signed by the persona's key, over a nonce issued to that process. A new
+//!   session ends the previous one;
 //! * a statement counts only in its author's newest session. An agent that signs two conflicting statements loses its
 //!   vote until the operator readmits it;
 //! * a faulty agent may send the warden and its peers different versions of a statement. The digests in the peers'
 //!   heartbeats reveal the conflict, whether they arrive before or after the warden's version. The warden then
-//!   broadcasts its version;
+//!   broadcasts its version, so that an agent with the other one can prove equivocation;
 //! * an agent with a different roster or policy is displayed but not counted;
 //! * a receipt that this warden signed but the journal lacks proves a rollback of the journal, and all repairs pause
-//!   (S9).
+//!   (rule S9 in docs/protocol.md).
 
 use super::{Answer, PeerFacts, Recovered, ReplyTo, Warden, WardenEffect, WardenEvent};
 use crate::protocol::codec::StatementCodec;
@@ -51,7 +51,7 @@ pub(super) struct Agent {
     /// Session keys that are banned from opening a session, because they were used to equivocate. The list only grows
     /// until the operator readmits the agent, since dropping a key would lift its ban.
     burnt: Vec<PublicKey>,
-    /// The equivocations that the last readmission forgave.
+    /// The equivocations that were forgiven when the operator last readmitted this agent.
     pub(super) forgiven: Forgiveness,
     /// The session keys in use since the operator last readmitted this agent, newest last. A readmission forgives
     /// equivocations in earlier sessions, but not those signed with these keys. Otherwise a faulty agent could reuse an
@@ -116,7 +116,8 @@ impl Agent {
         self.burnt.contains(&proven.session_key) || earlier
     }
 
-    /// Records that this key has a session and can vote, so that its equivocations are not forgiven.
+    /// Records that this key has a session and can vote. Readmitting an agent forgives equivocations from its earlier
+    /// runs, but not those signed by a key recorded here.
     fn note_voting_key(&mut self, key: PublicKey) {
         self.answered.retain(|known| *known != key);
         self.answered.push_back(key);
@@ -166,7 +167,7 @@ const MAX_BURNT_KEYS: usize = 64;
 /// arrives within milliseconds, while it takes minutes of agent restarts to use this many keys.
 const MAX_VOTING_KEYS: usize = 64;
 
-/// How many processes may hold an unused nonce at once.
+/// A process needs a nonce from the warden to request a session. At most this many processes may hold an unused one.
 const MAX_NONCES: usize = 64;
 
 /// The maximum length of an agent's `unseen` list: the statement digests that it has reported, for which the warden has
@@ -381,7 +382,8 @@ impl<C: StatementCodec> Warden<C> {
         remembered.drain(..remembered.len().saturating_sub(MAX_UNSEEN_HEADS));
     }
 
-    /// Whether another agent has already reported a different digest for this sequence number.
+    /// Whether another agent has reported seeing a different statement from `author` with the same session key and
+    /// sequence number. That would suggest equivocation.
     fn has_conflicting_digest(&self, author: &PersonaId, header: &Header, envelope: &Envelope) -> bool {
         let others = self.agents.iter().filter(|(persona, _)| *persona != author);
         let mut named = others.flat_map(|(_, agent)| &agent.unseen);

@@ -34,13 +34,13 @@ pub struct WardenConfig<C: StatementCodec> {
 /// The state that a starting warden reads from its journal.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
-    /// The last record's position and chain hash.
+    /// The sequence number and chain hash of the last journal record.
     pub head: JournalHead,
     /// The previous warden's instance number. The starting warden uses the next number.
     pub instance: WardenInstance,
     /// The boot ID under which the previous warden ran, if there was one.
     pub boot: Option<BootId>,
-    /// The newest ledger entry of each subject, and of the node.
+    /// The last recorded repair budget and ladder position of each subject, and the node's own budget.
     pub ledgers: Vec<LedgerEntry>,
     /// Unfinished repairs: INTENT records with no OUTCOME or ABORT.
     pub open_intents: Vec<OpenIntent>,
@@ -84,7 +84,7 @@ pub struct PeerFacts {
     /// The unit that the process belongs to, or `None` if that is not a configured unit. It is looked up twice, as
     /// `before` and `after`, to detect a restart in between.
     pub before: Option<PeerUnit>,
-    /// The result of the second lookup, which must equal `before`.
+    /// The process's unit, looked up a second time. It must equal `before`.
     pub after: Option<PeerUnit>,
 }
 
@@ -127,17 +127,17 @@ pub enum WardenInput {
     NonceWanted { peer: PeerFacts, reply: ReplyTo },
     /// An agent asks for a session.
     SessionWanted { peer: PeerFacts, request: Envelope, reply: ReplyTo },
-    /// A heartbeat or a vote.
+    /// An agent submitted a heartbeat or a vote.
     Submitted(Envelope),
     /// A proof of equivocation.
     ProofSubmitted(EquivocationProof),
-    /// A receipt of this warden that an agent kept, used to detect a rolled-back journal.
+    /// An agent sent back a receipt that it had saved. The warden uses it to detect that its journal was rolled back.
     ReceiptShown(Envelope),
     /// The daemon has just sent the challenge to the process that is reported as hung.
     ChallengeLeft { pid: u32, nonce: Nonce },
     /// A challenge was answered. `pid` is from the connection's peer credentials.
     ChallengeAnswered { pid: u32, nonce: Nonce },
-    /// The scheduler's statistics for a challenged process.
+    /// The kernel's CPU scheduling statistics for a process that the warden challenged.
     CpuRead {
         /// Identifies the challenge.
         nonce: Nonce,
@@ -178,7 +178,7 @@ pub enum WardenInput {
 /// [`crate::protocol::policy::Timing::page_interval`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// A label from a fixed set, also used in metrics.
+    /// The reason for the page, from a fixed set of names. Also used as a metric label.
     pub cause: &'static str,
     /// `None` means the whole node.
     pub subject: Option<SubjectName>,
@@ -200,7 +200,7 @@ pub enum WardenEffect {
     /// Send a subject's current episode to every agent. Keep the newest per subject for agents that connect later.
     Publish {
         subject: SubjectName,
-        /// The signed statement.
+        /// The episode's state, signed by the warden.
         episode: Envelope,
     },
     /// Send every agent this receipt, which is now on disk.
@@ -221,7 +221,8 @@ pub enum WardenEffect {
         pid: u32,
         /// Identifies the challenge.
         nonce: Nonce,
-        /// If true, first deliver all pending input, which may include the challenge's answer.
+        /// If true, pass all queued inputs to the warden before replying, because the challenge's answer may be among
+        /// them.
         hear_out: bool,
     },
     /// Read a unit's state from systemd, then reply with [`WardenInput::Reread`].
@@ -243,7 +244,7 @@ pub enum Answer {
     /// The command succeeded; the text is for the operator.
     Done(String),
     Refused {
-        /// A label from a fixed set.
+        /// Why the request was refused, as a label from a fixed set.
         reason: &'static str,
         /// The message for the operator.
         text: String,

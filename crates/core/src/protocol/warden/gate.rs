@@ -1,8 +1,10 @@
 //! The fleet gate limits k3s restarts across nodes. With `[fleet]` configured, the repair of a running k3s needs a slot
-//! from the fleet process as well as a quorum.
+//! as well as a quorum. A slot is one of the fleet's limited permissions to restart, and the fleet process passes it to
+//! the warden as a [`Grant`].
 //!
-//! * The gate is the last check before INTENT, and can only delay a repair. Votes are counted again when it opens.
-//! * The gate starts closed. A grant names one episode, expires within [`GRANT_LIFE`] and allows one INTENT.
+//! * The gate is the last check before the repair's start receipt (INTENT) is written, and can only delay a repair.
+//!   Votes are counted again when it opens.
+//! * The gate starts closed. A grant names one episode, expires within [`GRANT_LIFE`] and allows one repair to start.
 //! * A crashed k3s and all other subjects bypass the gate, and never queue behind a k3s that waits for a slot.
 //! * Only the operator can open the gate without a slot. That override is journaled.
 //!
@@ -20,16 +22,18 @@ use crate::protocol::statement::{Codec, Receipt, ReceiptKind};
 use crate::protocol::types::{EpisodeId, SubjectName, Timestamp};
 use std::time::Duration;
 
-/// The maximum lifetime of a [`Grant`], counted from just before the fleet process writes the slot to etcd.
+/// How long a permission to restart k3s ([`Grant`]) stays valid at most. The time counts from just before the fleet
+/// process claims the repair slot in etcd.
 pub const GRANT_LIFE: Duration = Duration::from_secs(5);
-/// How long `zeta-bft fleet override` stays valid while the warden waits for fresh votes.
+/// `zeta-bft fleet override` lets a k3s repair run without a fleet slot. The repair still needs fresh votes, and the
+/// override expires after this long.
 const OVERRIDE_TTL: Duration = Duration::from_secs(600);
 /// How long the fleet process may be silent before a page.
 const PAGE_AFTER_SILENCE: Duration = Duration::from_secs(60);
 /// How long the fleet process may be silent, or unable to reach etcd, before the node counts as degraded.
 const DEGRADED_AFTER: Duration = Duration::from_secs(15);
 const SILENT_MESSAGE: &str = "the fleet process is silent, so a running k3s cannot be restarted";
-/// The status reason of a k3s that waits for a fleet slot.
+/// The reason shown in the status while k3s waits for the fleet's permission to restart (a slot).
 pub const WAITS_FOR_SLOT: &str = "fleet_slot";
 /// The uid shown for a fleet-wide hold in status views. No real user has this uid, so the hold cannot be mistaken for a
 /// local operator's.
@@ -42,7 +46,7 @@ closed_set!(
         Unreachable = "fleet_unreachable",
         /// The fleet's circuit breaker has tripped, so no running k3s is restarted until `zeta-bft fleet resume`.
         Breaker = "fleet_breaker",
-        /// A slot has been held for too long.
+        /// A node has kept its repair slot, the fleet's permission to restart k3s, for too long.
         StuckSlot = "fleet_slot_stuck",
         /// A node of the fleet has stopped reporting.
         Stale = "fleet_stale",
@@ -69,7 +73,7 @@ pub struct FleetReport {
     /// Why the fleet has not granted this node a repair slot, the permission to restart k3s. The text is used in pages.
     pub blocker: Option<String>,
     pub alerts: Vec<(Alert, String)>,
-    /// Alerts that the fleet process has checked and found not to apply.
+    /// Alerts whose condition the fleet process has checked and found absent.
     pub cleared: Vec<Alert>,
 }
 
@@ -80,7 +84,7 @@ pub struct GateStatus {
     /// expired by then.
     pub at: Timestamp,
     pub episode: EpisodeId,
-    /// A repair is ready and waits only for a fleet slot.
+    /// A k3s repair is ready, and waits only for the fleet's permission to restart (a slot).
     pub wants_slot: bool,
     /// A repair that needed a fleet slot is in progress.
     pub acting: bool,
@@ -105,9 +109,9 @@ pub(super) struct Gate {
     blocker: Option<String>,
     /// The alerts that do not apply, according to the fleet process's latest report. `None` before its first report.
     cleared: Option<Vec<Alert>>,
-    /// The alerts of the latest report, for display.
+    /// The alerts in the fleet process's latest report, for display.
     alerts: Vec<(Alert, String)>,
-    /// When a report last said that etcd answers.
+    /// When the fleet process last reported that etcd is reachable.
     reachable_at: Timestamp,
     hold: Option<Hold>,
 }
@@ -243,7 +247,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// The transition that marks an otherwise ready subject as waiting for a fleet slot.
+    /// Returns the transition that marks the subject as waiting for this node's turn to restart k3s (a fleet slot), or
+    /// `None` if it is already waiting.
     pub(super) fn gated_move(&self, subject: &Subject) -> Option<Move> {
         (!self.awaits_slot(subject)).then(|| Move::To(subject.state.clone(), WAITS_FOR_SLOT))
     }

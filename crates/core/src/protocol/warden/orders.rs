@@ -20,7 +20,8 @@ pub(super) struct Hold {
     pub(super) reason: String,
     /// The end time shown to the operator, in seconds of Unix time; `None` means until released.
     pub(super) until: Option<u64>,
-    /// The end time on the boot clock, because the wall clock may be changed during the hold.
+    /// When the hold ends, on `CLOCK_BOOTTIME`. That clock is used because the wall clock may be changed during the
+    /// hold.
     pub(super) ends: Option<Timestamp>,
     /// Whether the hold was restored from the journal or set by the fleet. Such a hold also ends when the wall clock
     /// reaches `until`, because only that clock counts the time that the node was off. The clock is read at every
@@ -308,7 +309,7 @@ impl<C: StatementCodec> Warden<C> {
         subject.asked = Some(Asked { episode, class, rung, until: now });
     }
 
-    /// The equivocations that the command forgives, if it is a readmission.
+    /// If `order` readmits a quarantined agent, returns which of its past equivocations stop counting.
     fn forgiveness(&self, order: &OperatorOrder) -> Option<Forgiveness> {
         let OperatorOrder::Readmit { persona } = order else { return None };
         let next = SessionIncarnation::new(self.instance, self.sessions_opened.saturating_add(1));

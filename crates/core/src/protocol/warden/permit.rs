@@ -22,7 +22,8 @@ pub struct ActionPermit {
 }
 
 impl ActionPermit {
-    /// Call this only after INTENT is on disk and the final check has passed.
+    /// Call this only after the repair's start receipt (INTENT) is on disk and the unit's state has passed its final
+    /// check.
     pub(super) fn mint(acting: &Acting, subject: &Subject, action: Action) -> Self {
         Self {
             attempt: acting.attempt,

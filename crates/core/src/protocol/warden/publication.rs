@@ -1,4 +1,5 @@
-//! Publishes each subject's episode, with its ID and nonce, so that agents can vote as soon as a fault occurs.
+//! Sends the agents each subject's episode ID and nonce, which a vote must include. They are sent even while the
+//! subject is healthy, so that agents can vote as soon as a fault occurs.
 
 use super::{State, Subject, Warden, WardenEffect};
 use crate::protocol::codec::StatementCodec;

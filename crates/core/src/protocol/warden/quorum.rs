@@ -77,7 +77,7 @@ impl<C: StatementCodec> Warden<C> {
         self.quorum_reports(subject, is_up)
     }
 
-    /// Whether a quorum reports that the subject's work succeeds.
+    /// Whether a quorum reports that the subject works: it is UP and, if it is a persona, its last tick succeeded.
     pub(super) fn quorum_reports_working(&self, subject: &Subject) -> bool {
         self.quorum_reports(subject, |verdict| subject.policy.says_it_works(verdict))
     }
@@ -111,7 +111,8 @@ impl<C: StatementCodec> Warden<C> {
         self.quorum_reports(subject, is_down)
     }
 
-    /// In observe mode, whether this unit invocation and fault class already have a WOULD_ACT receipt.
+    /// True in observe mode if the warden has already recorded that it would repair this fault class in this unit
+    /// invocation (a WOULD_ACT receipt).
     pub(super) fn is_already_recorded(&self, subject: &Subject, class: FaultClass) -> bool {
         self.policy.mode == Mode::Observe && subject.would_have.contains(&(subject.episode.incarnation, class))
     }

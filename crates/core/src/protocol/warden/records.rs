@@ -43,12 +43,13 @@ impl<C: StatementCodec> Warden<C> {
         seq
     }
 
-    /// Sets a receipt's position in the chain, signs it and appends it.
+    /// Chains a receipt to the last journal record, then signs and appends it. Returns its sequence number.
     pub(super) fn append_receipt(&mut self, receipt: Receipt) -> u64 {
         self.append_extended_receipt(Vec::new(), receipt)
     }
 
-    /// Like [`Self::append_receipt`], but the signed payload starts with the encoded fields in `payload`.
+    /// Like [`Self::append_receipt`], but also signs `payload`: extra encoded fields, such as a runbook entry, that go
+    /// before the receipt's own.
     pub(super) fn append_extended_receipt(&mut self, mut payload: Vec<u8>, receipt: Receipt) -> u64 {
         let receipt = Receipt { seq: self.head.seq + 1, previous: self.head.hash, ..receipt };
         payload.extend(self.codec.encode(&receipt));
@@ -101,7 +102,7 @@ impl<C: StatementCodec> Warden<C> {
             && !VOTABLE.iter().any(|class| self.quorum_reports_down(subject, *class))
     }
 
-    /// Remembers whether a persona's latest confirmed fault was failing ticks.
+    /// Records in `broken` whether a wrapper's latest confirmed fault was BROKEN, which means that its ticks fail.
     pub(super) fn note_fault(&mut self, name: &SubjectName, class: FaultClass) {
         let has_ticks = self.policy.subject(name).is_some_and(|policy| matches!(policy.kind, SubjectKind::Wrapper(_)));
         if has_ticks && class == FaultClass::Broken {

@@ -5,8 +5,9 @@
 //! * If votes blame an update again after a successful rollback, the CLI must have been updated again. The rollback may
 //!   then be repeated, within the budget. A rollback that a reboot interrupted may be repeated too, because votes that
 //!   still blame the update show that it had no effect.
-//! * **S7** A detour needs q vendors to start, and is called off only when no vote blames the update or the rollback
-//!   may not be repeated. A single vendor can neither start nor end a detour.
+//! * **S7** (docs/protocol.md) A detour needs q vendors to start. It is called off only when no vote blames the update
+//!   any more, or when the rollback has already run and may not be repeated. A single vendor can neither start nor end
+//!   a detour.
 
 use super::moves::Move;
 use super::{State, Subject, Warden};
@@ -22,7 +23,7 @@ impl Subject {
         self.episode.rung != self.ledger.rung && self.policy.rollback_step() == Some(self.episode.rung)
     }
 
-    /// Whether the rollback has run since the last ladder reset.
+    /// Whether the rollback step has run since the subject's ladder was last reset to its first step.
     pub(super) fn has_rolled_back(&self) -> bool {
         self.policy.rollback_step().is_some_and(|step| self.ledger.has_tried(step))
     }

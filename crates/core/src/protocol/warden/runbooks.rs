@@ -1,7 +1,9 @@
 //! The warden's runbooks: their state, their inputs and their journal entries.
 //!
-//! 1. [`evidence`] tells whether a subject has a problem that the ladder will not fix, and counts the ballots.
-//! 2. [`choice`] picks a runbook, with the help of [`models`], and checks budgets, holds and slots.
+//! 1. [`evidence`] tells whether a subject has a problem that the ladder will not fix, and counts the agents' ballots
+//!    (votes on runbooks).
+//! 2. [`choice`] picks a runbook, with the help of [`models`], and checks budgets, holds and the limits on concurrent
+//!    repairs.
 //! 3. [`transaction`] runs the step, verifies it and undoes it. The subject's ladder waits meanwhile.
 //!
 //! The methods that take input only record it. The caller must call [`Warden::step`] afterwards.
@@ -36,11 +38,12 @@ pub(super) struct Runbooks {
     saved: Saved,
     /// `saved` as it was last written to the journal.
     journaled: Saved,
-    /// How many receipts have followed the last runbook entry.
+    /// How many receipts have been written since the last one that recorded the runbook state.
     pub(super) receipts_since: usize,
-    /// For each runbook in `saved.marks` whose problem is gone, the time at which the problem ended.
+    /// For each runbook that is barred from starting automatically (`saved.marks`), the time since which its problem
+    /// has been gone.
     solved_since: BTreeMap<String, Timestamp>,
-    /// The operator's order, and when it expires.
+    /// The operator's request to run or undo a runbook, and when the request expires.
     order: Option<(Order, Timestamp)>,
     /// The run or undo of a runbook that is under way.
     action: Option<transaction::Action>,
@@ -50,13 +53,14 @@ pub(super) struct Runbooks {
     /// Until this time, a runbook action that a warden restart interrupted still counts towards the limit on concurrent
     /// repairs. Its command may still be starting.
     interrupted_until: Timestamp,
-    /// How many actions in a row did not start.
+    /// How many runbook steps or undos in a row were aborted before they started.
     aborts: u32,
-    /// The subject whose runbook is ready to start and is waiting only for a fleet slot.
+    /// The subject whose runbook is ready to start and waits only for a repair slot, the fleet's permission to restart
+    /// k3s.
     pub(super) wants_slot: Option<SubjectName>,
 }
 
-/// The voting on one subject's runbooks.
+/// The state of the vote on which runbook to run for one subject.
 #[derive(Clone, Debug, Default, Hash)]
 struct Case {
     nonce: Nonce,
@@ -69,11 +73,11 @@ struct Case {
     /// Each agent's latest ballot.
     ballots: BTreeMap<PersonaId, Cast>,
     poll: Option<models::Poll>,
-    /// Why the runbooks were left to the operator, as text for the page.
+    /// Why no runbook was chosen automatically, so that the operator must decide. This text is added to the page.
     declined_because: Option<String>,
 }
 
-/// A verified ballot.
+/// An agent's vote on runbooks (its ballot), after verification.
 #[derive(Clone, Debug, Hash)]
 struct Cast {
     ballot: Ballot,
@@ -122,7 +126,8 @@ impl Runbooks {
         });
     }
 
-    /// Lets the runbooks that pass `test` start automatically again, unless the operator undid them.
+    /// Allows the runbooks selected by the predicate `test` to start automatically again, except those that the
+    /// operator undid.
     fn start_over(&mut self, test: impl Fn(&Runbook) -> bool) {
         for runbook in self.list.iter().filter(|runbook| test(runbook)) {
             self.saved.marks.retain(|name, mark| *name != runbook.name || *mark == Mark::Undone);
@@ -148,7 +153,8 @@ impl<C: StatementCodec> Warden<C> {
         (self.runbooks.list, self.runbooks.quote) = (list.into(), Some(quote));
     }
 
-    /// Stores the ballot that process `pid` sent, which must be the main process of the signer's agent.
+    /// Stores a ballot (an agent's vote on runbooks). Its sender, `pid`, must be the main process of the agent that
+    /// signed it.
     #[doc(hidden)]
     pub fn take_runbook_report(&mut self, now: Timestamp, pid: u32, report: Report) -> Result<(), &'static str> {
         let (member, ballot) = report.ballot.open(&self.roster).ok_or("the ballot is invalid")?;
@@ -214,7 +220,7 @@ impl<C: StatementCodec> Warden<C> {
         Receipt { action: ActionKind::Run, ..self.blank_receipt(name, kind, attempt, class, before) }
     }
 
-    /// Journals an event that neither starts nor ends an action.
+    /// Writes a runbook event to the journal. Not for the start or end of an action.
     fn journal_event(&mut self, name: &SubjectName, runbook: Option<&str>, event: Event, outcome: Outcome, why: &str) {
         let index = runbook.and_then(|runbook| self.runbooks.index_of(runbook)).unwrap_or_default();
         let step = RunbookStep { index, undo: false };
@@ -223,7 +229,8 @@ impl<C: StatementCodec> Warden<C> {
         self.journal_entry(Receipt { outcome: Some(outcome), detail, ..blank }, runbook, event);
     }
 
-    /// Appends `receipt` with the event and the saved state, and returns its position.
+    /// Appends `receipt` to the journal, together with `event` and the runbooks' persistent state. Returns the record's
+    /// sequence number.
     fn journal_entry(&mut self, receipt: Receipt, runbook: Option<&str>, event: Event) -> u64 {
         let saved = self.runbooks.saved.clone();
         let entry = Entry { version: VERSION, runbook: runbook.map(str::to_owned), event, saved };

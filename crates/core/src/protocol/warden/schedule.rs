@@ -1,14 +1,15 @@
 //! Limits shared by all subjects: repair slots, node and vendor budgets, and freezes.
 //!
-//! Rules implemented here:
-//! * **S5** at most f subjects on the node hold a repair slot. Subjects queue in the order their faults were confirmed.
-//!   Each vendor has one place in the queue, so that its subjects cannot crowd out another vendor's;
+//! Rules implemented here (S5 and S6 are defined in docs/protocol.md):
+//! * **S5** at most f subjects on the node are under repair at once; each holds a *repair slot*. Subjects queue in the
+//!   order their faults were confirmed. Each vendor has one place in the queue, so that its subjects cannot crowd out
+//!   another vendor's;
 //! * **S6** the node has a daily repair limit, and each vendor gets a share of it;
 //! * during a *freeze*, HANG and BROKEN reports are ignored, but CRASH reports still count. A freeze applies after a
 //!   resume from suspend, and while a quorum blames the host;
-//! * a freeze of at most `pair_freeze` applies to two vendors that report each other BROKEN, and while q vendors report
-//!   most of the node down. "Most" leaves out the subjects of any f vendors, since f vendors may fail on a healthy
-//!   host.
+//! * a freeze of at most `pair_freeze` applies to two vendors that report each other BROKEN. It also applies while q
+//!   vendors report most of the node's subjects down. "Most" leaves out the subjects of any f vendors, since f vendors
+//!   may fail on a healthy host.
 
 use super::{State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
@@ -53,7 +54,8 @@ impl<C: StatementCodec> Warden<C> {
         !ready_before && self.slots_free()
     }
 
-    /// Adds each vendor's earliest confirmed fault to the queue for a repair slot.
+    /// Queues subjects with a confirmed fault for repair, oldest fault first. Each vendor may have only one subject in
+    /// the queue.
     pub(super) fn assign_queue_places(&mut self) {
         let has_place = |subject: &Subject| match &subject.state {
             State::Certified(certified) => certified.place.is_some(),
@@ -146,14 +148,15 @@ impl<C: StatementCodec> Warden<C> {
             || subject.policy.vendor.as_ref().is_some_and(disputed)
     }
 
-    /// If most of the node is reported down now, the latest time at which the resulting pause of repairs ends.
+    /// Repairs pause for a limited time while most subjects are reported down. Returns when that limit expires, or
+    /// `None` if there is no such pause now.
     pub(super) fn mass_freeze(&self) -> Option<Timestamp> {
         let mass = self.mass_accusation.filter(|mass| mass.seen == self.now)?;
         let until = mass.since + self.policy.timing.pair_freeze;
         (self.now < until).then_some(until)
     }
 
-    /// Whether a quorum blames the host rather than the subject.
+    /// Whether a quorum reports that the host's clock or network may be causing the subject's fault.
     pub(super) fn host_is_in_doubt(&self, subject: &Subject) -> bool {
         let blames_host = |verdict: &Attestation| verdict.reason == Reason::HostInDoubt;
         self.quorum_reports(subject, blames_host)

@@ -3,7 +3,7 @@
 //! A read normally fetches only a few properties ([`bus::glance`]). If they match the D-Bus signals received so far, no
 //! signal was missed. Otherwise the whole unit is read again.
 //!
-//! A timeout or a lost connection before a job is sent leaves the unit unchanged.
+//! If a request times out or loses the connection before its job is sent to systemd, the unit is left unchanged.
 
 use super::super::bus;
 use super::super::proxy::FAIL;
@@ -27,14 +27,14 @@ pub enum Ask {
     /// Read a unit's state and, if it passes the [`Order`]'s check, queue a systemd job at once. The reply is the job's
     /// D-Bus object path.
     Order(Order, oneshot::Sender<Result<String, BackendError>>),
-    /// Wait for the result of the job with this object path.
+    /// Wait for the result of the systemd job with this D-Bus object path.
     Job(String, oneshot::Sender<String>),
 }
 
 /// Checks whether a unit's state allows a job.
 pub type Check = Box<dyn Fn(&UnitState) -> Result<(), BackendError> + Send>;
 
-/// A job for one unit.
+/// A request to queue a systemd job for one unit.
 pub struct Order {
     pub subject: SubjectName,
     /// The unit invocation that the agents voted to repair.
@@ -50,14 +50,14 @@ impl std::fmt::Debug for Order {
     }
 }
 
-/// A job request for which the unit's state was just read and found acceptable.
+/// A request for a systemd job that may go ahead, because the unit's state was just read and allows it.
 struct Allowed {
-    /// The unit's object path.
+    /// The unit's D-Bus object path.
     path: String,
     unit: String,
     run: Incarnation,
     job: Job,
-    /// When the final check began.
+    /// When the last check of the unit's state, just before the action, began.
     began: Timestamp,
 }
 

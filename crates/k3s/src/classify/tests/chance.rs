@@ -1,4 +1,4 @@
-//! Properties that must hold for random samples.
+//! Property tests of the k3s classifier, on randomly generated samples.
 
 use super::super::*;
 use super::bench::*;
@@ -66,7 +66,7 @@ fn any_state() -> impl Strategy<Value = UnitState> {
     })
 }
 
-/// A classifier with operator rules that restart on any sample.
+/// A classifier with operator-defined rules that call for a restart whatever the sample shows.
 fn reckless() -> Arc<Judge> {
     static JUDGE: LazyLock<Arc<Judge>> = LazyLock::new(|| judge_with(RECKLESS).into());
     JUDGE.clone()

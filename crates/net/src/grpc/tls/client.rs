@@ -1,4 +1,4 @@
-//! The TLS client: one connection to one certificate holder.
+//! The TLS client, which opens one connection to a server that is identified by its certificate.
 
 use super::identity::Identity;
 use super::{Holder, Wanted};

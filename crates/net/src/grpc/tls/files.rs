@@ -16,7 +16,7 @@ use zeta_bft_core::protocol::types::{PersonaId, PublicKey};
 use zeta_bft_core::wire::{Proto, decode_envelope};
 use zeta_bft_host::paths::Paths;
 
-/// Maximum file size, in bytes.
+/// Maximum size of a certificate or other TLS file, in bytes.
 const MAX_BYTES: u64 = 128 * 1024;
 const MAX_INSPECTORS: usize = 64;
 /// The DER bytes that precede a 32-byte Ed25519 public key in a SubjectPublicKeyInfo (RFC 8410).
@@ -32,7 +32,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// The files of a persona's agent.
+    /// The paths of the TLS files that a persona's agent uses.
     pub fn of_agent(paths: &Paths, persona: &PersonaId) -> Self {
         Self {
             ca: paths.tls_ca(),
@@ -62,10 +62,10 @@ pub enum MaterialError {
     /// The roster file cannot be decoded.
     #[error("{} is not a valid roster", path.display())]
     NoRoster { path: PathBuf },
-    /// A certificate does not match its owner's key.
+    /// The public key in this endpoint's certificate is not the endpoint's own key.
     #[error("certificate {} does not match its owner's key; reissue it with `zeta-bft certify`", path.display())]
     OtherKey { path: PathBuf },
-    /// Two holders have the same key.
+    /// Two certificate holders share a public key.
     #[error("{}: {first} and {second} share a key; each needs its own", path.display())]
     DuplicateKey {
         /// The certificate file of the second holder of the key.
@@ -202,7 +202,7 @@ impl Material {
         self.ends.1
     }
 
-    /// One error for each inspector file that was ignored because it is invalid.
+    /// One error for each invalid, and therefore ignored, file of an inspector (a remote user with read-only access).
     pub fn pins_nobody(&self) -> &[MaterialError] {
         &self.pins_nobody
     }

@@ -1,4 +1,5 @@
-//! A TLS endpoint's identity: its key, its current files, and the verifier built from them.
+//! A TLS endpoint's identity: its key, its loaded certificate files, and the verifier that checks peers against those
+//! files.
 
 use super::files::{Files, Material, MaterialError, Place};
 use super::judge::{PinnedClients, PinnedServer, Verifier, client_verifier, provider};

@@ -1,7 +1,8 @@
 //! Creates the node's CA and issues certificates.
 //!
 //! All keys are Ed25519. An agent's certificate is issued for the public key in the roster, so renewal needs neither
-//! the agent nor its private key. An inspector's certificate is valid for client authentication only.
+//! the agent nor its private key. The certificate of an inspector (a read-only client) is valid for client
+//! authentication only.
 
 use super::InspectorName;
 use rcgen::{
@@ -114,7 +115,7 @@ impl<'a> Authority<'a> {
         self.leaf("agent", persona.as_str(), key, &uses, validity)
     }
 
-    /// A certificate for an inspector, in PEM.
+    /// Issues a PEM certificate for an inspector, a remote user with read-only access.
     pub fn inspector(&self, name: &InspectorName, key: PublicKey, validity: Validity) -> Result<String, IssueError> {
         self.leaf("inspector", name.as_str(), key, &[ExtendedKeyUsagePurpose::ClientAuth], validity)
     }

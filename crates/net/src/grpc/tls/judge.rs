@@ -21,7 +21,7 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::clone(&PROVIDER)
 }
 
-/// A verifier of client certificates that checks only the CA, not the pins.
+/// A verifier that checks a client certificate against the CA, but not against the pinned keys.
 pub(super) fn client_verifier(roots: &Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, Error> {
     WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider())
         .build()

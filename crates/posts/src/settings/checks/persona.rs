@@ -1,4 +1,4 @@
-//! The tables of `[personas.NAME]` that the posts use: preferences, compatibility, identity and limits.
+//! Validates the tables of `[personas.NAME]` that guard posts use: preferences, compatibility, identity and limits.
 
 use super::lines::{check_line, harness_list, line_list};
 use super::prompts;

@@ -1,4 +1,5 @@
-//! Prevents a persona from using another persona's wrapper if that wrapper could not run the visiting persona's prompt.
+//! With guard posts, a persona's tick can run on another persona's wrapper. This check rules out the wrappers that
+//! could not run its prompt.
 
 use crate::command_line::CommandLine;
 use crate::plan::{Placement, RefusedPlacement};

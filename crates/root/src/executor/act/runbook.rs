@@ -1,6 +1,7 @@
 //! Carries out a runbook's step or undo through systemd.
 //!
-//! * A step gets the same final check as a ladder step (rule S3). An undo runs whatever the unit's state is.
+//! * Just before a step, the unit's state is checked again, as for a ladder step (rule S3 in docs/protocol.md). An undo
+//!   runs whatever the unit's state is.
 //! * Afterwards the unit's current state decides whether it is started: see [`FollowUp`]. A unit that does not start is
 //!   not a failure here, because the warden judges whether the subject recovers.
 
@@ -17,7 +18,8 @@ use zeta_bft_policy::evidence::{Activity, FaultClass, UnitState};
 use zeta_bft_policy::steps::{FollowUp, RunbookStep};
 use zeta_bft_policy::types::Timestamp;
 
-/// How long to wait after the command for a unit that is changing state, or for systemd to finish a reload.
+/// After a runbook's command ends, how long to wait for the unit to finish changing state, or for systemd to finish a
+/// reload.
 const SETTLE_LIMIT: Duration = Duration::from_secs(20);
 
 pub(super) async fn act(

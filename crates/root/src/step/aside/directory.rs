@@ -1,4 +1,5 @@
-//! Directory steps: moves the k3s agent's empty keys aside, and copies a datastore.
+//! Repair steps that work on a directory: moving aside the empty key files in the `agent` directory of k3s, and copying
+//! a datastore.
 //!
 //! Every file is opened relative to an open directory and no link is followed, so a user who swaps a file during the step
 //! cannot redirect root elsewhere.
@@ -83,7 +84,7 @@ fn free(folder: &OwnedFd) -> io::Result<u64> {
     Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
 }
 
-/// Opens and measures the directory, and checks the free space.
+/// Opens the directory and measures its contents. Fails if a copy would use more than half of the free disk space.
 fn fits(place: &Place, free: impl Fn(&OwnedFd) -> io::Result<u64>) -> Result<(OwnedFd, Content), RungError> {
     let failed = |error| place.failed(error);
     let source = open(&place.folder, &place.name).map_err(failed)?;

@@ -1,4 +1,5 @@
-//! The scripted agents. Once a second, each sends a heartbeat, a vote if the subject has crashed, and a ballot.
+//! The scripted agents. Once a second, each sends a heartbeat and a runbook ballot. If the subject has crashed, each
+//! also votes to repair it.
 
 use super::{CODEC, Node};
 use std::sync::Arc;

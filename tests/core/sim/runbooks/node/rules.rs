@@ -19,7 +19,8 @@ pub struct History {
     pub violation: Option<&'static str>,
     /// The steps and undos that the executor ran, such as `undo r0`.
     pub executed: Vec<String>,
-    /// How the transactions ended, and other events that tests expect to be reachable.
+    /// Labels for what has happened so far, such as how each runbook ended. Tests use them to check that an event can
+    /// be reached.
     pub facts: BTreeSet<&'static str>,
     /// The number of operator orders that the warden has accepted but not yet started.
     pub(super) orders: u32,
@@ -87,7 +88,7 @@ impl Node {
         }
     }
 
-    /// Checks a record when it reaches the disk.
+    /// Checks a journal record against the safety rules, at the moment it reaches the disk.
     pub(super) fn check_stored(&mut self, record: &Record) {
         let history = &mut self.history;
         let envelope = match record {

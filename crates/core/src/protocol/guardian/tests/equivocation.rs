@@ -298,7 +298,8 @@ fn an_old_proof_goes_to_the_warden_without_quarantining_a_later_run() {
     }
 }
 
-/// A peer can invent digests, so one heartbeat may cause at most one fetch per persona.
+/// An agent fetches a statement when a peer's heartbeat reports a conflicting digest for it. A peer can invent digests,
+/// so such fetches must be limited.
 #[test]
 fn a_heartbeat_full_of_forged_digests_causes_only_one_statement_request_per_persona() {
     let mut alone = Alone::healthy();

@@ -1,13 +1,15 @@
 //! Decides which runbook starts, and when.
 //!
-//! * The operator's order goes first, then runbooks that need only their check, then the models' choice.
+//! * A runbook that the operator requested goes first, then runbooks that need only their precondition check, then the
+//!   one that the models chose.
 //! * One runbook runs at a time. At most [`MAX_PER_EPISODE`] start automatically in an episode, each only once.
 //!   Preventive runbooks are counted separately, so that they cannot use up the attempts that a fault needs.
-//! * Budgets, cool-downs, freezes, holds, repair slots and fleet slots apply as they do to a ladder step (rules S5 and
-//!   S6). The operator's orders are exempt from budgets, cool-downs and freezes.
+//! * The limits on a ladder step also apply: budgets, cool-downs, automatic pauses, holds, and the caps on concurrent
+//!   repairs per node and per fleet (rules S5 and S6 in docs/protocol.md). The operator's requests are exempt from
+//!   budgets, cool-downs and automatic pauses.
 //! * A runbook starts automatically only if the subject's budget has a repair left. It does not spend that repair, and
-//!   counts only against the daily limits. If it also spent the budget, the one repair left after a default ladder
-//!   would allow only one runbook.
+//!   counts only against the daily limits. The default ladder leaves just one repair in the budget, so spending it
+//!   would let only one runbook run.
 
 use super::super::{Subject, Warden};
 use super::Case;
@@ -28,7 +30,7 @@ const EPISODE_END: Duration = Duration::from_secs(60);
 /// A hang must last this long before a runbook starts. Before a ladder step, the warden challenges the process to rule
 /// out that it only lacked CPU time. It does not do so before a runbook.
 const MIN_HANG: Duration = Duration::from_secs(30);
-/// How long the operator's order may wait for a slot.
+/// An operator's order to run or undo a runbook expires if it cannot start within this time.
 const ORDER_TTL: Duration = Duration::from_secs(60);
 /// The expected delay between authorising a runbook step and the executor starting it.
 const START_TIME: Duration = Duration::from_secs(2);
@@ -169,7 +171,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Checks that the executor could start a step now.
+    /// Checks that a runbook could start on the subject now: its unit is not busy or about to restart, and this node
+    /// holds a fleet repair slot if it needs one.
     pub(super) fn check_slots(&self, subject: &Subject) -> Result<(), Blocker> {
         let is_running = Self::may_be_unwell(subject, self.reading(subject));
         // Do not start a runbook just before systemd's automatic restart is due. The unit would restart first, and the
@@ -203,7 +206,7 @@ impl<C: StatementCodec> Warden<C> {
         Ok(self.head.seq)
     }
 
-    /// Returns the index and the subject of the ordered runbook, or why the order is refused.
+    /// Checks an operator's order for a runbook. Returns the runbook's index and subject, or why the order is refused.
     fn check_runbook_order(&self, order: &Order) -> Result<(usize, &Subject), String> {
         let name = &order.runbook;
         let index = self.runbooks.index_of(name);

@@ -1,4 +1,4 @@
-//! Queries on the verdicts and ballots that concern runbooks. Nothing here changes the warden's state.
+//! Queries on the agents' verdicts and on their runbook votes (ballots). Nothing here changes the warden's state.
 
 use super::super::{State, Subject, Warden};
 use super::Cast;
@@ -52,7 +52,8 @@ impl<C: StatementCodec> Warden<C> {
         })
     }
 
-    /// Whether the precondition of runbook `index` holds, and the subject's state calls for that runbook.
+    /// Whether runbook `index` applies now. Its precondition must hold, and the subject must have a fault that the
+    /// ladder cannot repair. A preventive runbook also applies to a healthy subject.
     pub(super) fn applies(&self, subject: &Subject, index: usize) -> bool {
         let is_idle = matches!(subject.state, State::Healthy | State::Suspect | State::Held(_));
         let may_prevent = || self.runbooks.list[index].preventive && is_idle && self.health(subject) == Health::Healthy;
@@ -91,7 +92,8 @@ impl<C: StatementCodec> Warden<C> {
         counted.collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// The ballots that authorise runbook `index` now, if there are enough (rules S1 and S4).
+    /// The ballots that authorise runbook `index` now, if a quorum of vendors has cast fresh ones (rules S1 and S4 in
+    /// docs/protocol.md).
     pub(super) fn quorum_for(&self, subject: &Subject, index: usize) -> Option<Authority> {
         let (runbook, case) = (&self.runbooks.list[index], self.runbooks.cases.get(&subject.name)?);
         let poll = case.poll.as_ref().filter(|poll| poll.agreed.as_ref() == Some(&runbook.name));

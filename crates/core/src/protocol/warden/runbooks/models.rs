@@ -1,6 +1,6 @@
 //! Asks the models of different vendors which runbook should run.
 //!
-//! * One healthy member of each vendor is asked, except the subject's own vendor. Only its first answer counts.
+//! * The warden asks one healthy persona from each vendor other than the subject's own. Only its first answer counts.
 //! * The answers are written to the journal, where others can read them, only after the warden has stopped accepting
 //!   answers.
 //! * Unless q vendors choose the same runbook, only the operator can start the offered runbooks in this episode.
@@ -24,7 +24,7 @@ const STRAGGLER_WAIT: Duration = Duration::from_secs(30);
 /// is truncated at 1024 bytes.
 const PAGE_SPACE: usize = 450;
 
-/// A question and the answers to it.
+/// The question that asks the models to choose a runbook, and their answers.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Poll {
     pub(super) question: Question,
@@ -52,7 +52,8 @@ impl Poll {
         self.answers.get(persona.as_str())?.as_ref()?.runbook.as_ref()
     }
 
-    /// The runbook that `q` members chose, unless `q` others agree on a different answer.
+    /// The runbook that at least `q` personas' models chose. `None` if there is none, or if another `q` agree on a
+    /// different answer.
     fn winner(&self, q: usize) -> Option<String> {
         let choices = || self.answers.values().flatten().filter_map(|answer| answer.runbook.as_ref());
         let mut agreed = choices().filter(|choice| choices().filter(|other| other == choice).count() >= q);

@@ -19,7 +19,8 @@ pub(super) const UNDO_FAILED: &str = "runbook_undo_failed";
 
 /// How long to delay the page about a fault while the agents check the runbooks' preconditions.
 const CHECK_WAIT: Duration = Duration::from_secs(20);
-/// How long to delay the page about a fault while a runbook whose precondition holds has yet to start.
+/// How long to delay the page about a fault while waiting for a runbook to start. This applies only if the runbook's
+/// precondition holds.
 const START_WAIT: Duration = Duration::from_secs(360);
 
 impl<C: StatementCodec> Warden<C> {

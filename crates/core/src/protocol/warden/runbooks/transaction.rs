@@ -2,20 +2,21 @@
 //!
 //! | phase | event | next |
 //! |---|---|---|
-//! | Running | the step did not start | ended, and refunded |
+//! | Running | the step did not start | ended; the repair budget is refunded |
 //! | Running | the step succeeded, or the warden restarted | Verifying |
 //! | Running | the step failed or timed out | UndoDue |
 //! | Verifying | the subject recovered | ended: kept |
-//! | Verifying | it did not, or another subject got worse | UndoDue |
-//! | UndoDue | a repair slot is free | Undoing; if there is no undo, ended: left in place |
+//! | Verifying | the subject did not recover, or another subject got worse | UndoDue |
+//! | UndoDue | the limit on concurrent repairs allows it | Undoing; if there is no undo, ended: left in place |
 //! | Verifying, UndoDue | the subject was held or stopped for an hour | ended: left in place |
 //! | UndoDue | the operator holds or stops the subject | Verifying |
 //! | Undoing | the undo did not start | UndoDue; after `MAX_ABORTS` in a row, ended: the subject is held |
 //! | Undoing | the undo succeeded | ended: undone |
-//! | Undoing | it failed or timed out, or the warden restarted | ended: the subject is held |
+//! | Undoing | the undo failed or timed out, or the warden restarted | ended: the subject is held |
 //!
-//! The step and the undo each run only after their INTENT is on disk, and never twice (rule S2). The step's INTENT
-//! holds the undo command. The executor checks the incarnation (rule S3) and the precondition just before the step.
+//! The step and the undo each run only after their start receipt (INTENT) is on disk, and never twice (rule S2 in
+//! docs/protocol.md). The step's INTENT holds the undo command. Just before the step, the executor checks that the unit
+//! has not restarted (rule S3) and that the precondition still holds.
 
 use super::super::action::truncate_detail;
 use super::super::{ActionPermit, Attempt, NotDone, State, Subject, Warden, WardenEffect, WardenEvent};
@@ -41,11 +42,11 @@ const MAX_ABORTS: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 const BY_OPERATOR: &str = "the operator ordered the undo";
 
-/// A step or an undo, from its INTENT until its result.
+/// A runbook's step or undo in progress: from its start receipt (INTENT) until its result arrives.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Action {
     attempt: Attempt,
-    /// The journal position of the INTENT.
+    /// The journal position of this action's start receipt (INTENT).
     intent: u64,
     incarnation: Incarnation,
     class: FaultClass,
@@ -77,13 +78,13 @@ impl Runbooks {
         self.is_working_on(subject) && (may_undo || self.action.is_some())
     }
 
-    /// The state to display for a subject that has an open transaction.
+    /// The state to display for a subject whose runbook has started but has not yet been kept or undone.
     pub(in super::super) fn state_of(&self, subject: &SubjectName) -> Option<StateName> {
         let state = if self.action.is_some() { StateName::Acting } else { StateName::Settling };
         self.is_working_on(subject).then_some(state)
     }
 
-    /// Whether an action occupies a repair slot (rule S5).
+    /// Whether a runbook action currently counts against the limit on concurrent repairs (rule S5 in docs/protocol.md).
     pub(in super::super) fn holds_slot(&self, now: Timestamp, act_timeout: Duration) -> bool {
         now < self.interrupted_until || self.action.as_ref().is_some_and(|action| now < action.started_at + act_timeout)
     }
@@ -167,7 +168,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Issues the permit once the INTENT is on disk, unless the conditions have changed since.
+    /// Lets the executor run the pending runbook step or undo once its start receipt (INTENT) is on disk, unless
+    /// conditions changed during the write.
     pub(in super::super) fn continue_runbook(&mut self, head: JournalHead) {
         let action = self.runbooks.action.as_ref().filter(|action| !action.is_sent && action.intent <= head.seq);
         let Some((action, open)) = action.zip(self.runbooks.saved.transaction.as_ref()) else { return };
@@ -208,7 +210,8 @@ impl<C: StatementCodec> Warden<C> {
         self.end_action(Outcome::Unconfirmed, "the warden was restarted before it learned the result");
     }
 
-    /// Advances the transaction to its next phase, and writes the action's OUTCOME or ABORT.
+    /// Ends the runbook's running command or undo. Advances the transaction to its next phase, and writes the end
+    /// receipt (OUTCOME or ABORT).
     fn end_action(&mut self, outcome: Outcome, detail: &str) {
         let action = self.runbooks.action.take().filter(|_| self.damage.is_none());
         let Some((action, open)) = action.zip(self.runbooks.saved.transaction.clone()) else { return };
@@ -386,7 +389,7 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Ends the transaction with the step in place, although it is not known to have helped.
+    /// Ends a runbook's run without undoing its step, and pages. The step is not known to have helped.
     fn leave(&mut self, open: &Transaction, because: &str) {
         let Runbook { name, subject, .. } = &open.runbook;
         self.runbooks.saved.transaction = None;

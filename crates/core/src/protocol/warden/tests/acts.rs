@@ -1,4 +1,5 @@
-//! Tests that a repair runs at most once, only on the unit invocation that was voted on, and within the slot limit.
+//! Tests that a repair runs at most once and only on the unit invocation that was voted on, and that concurrent repairs
+//! are limited.
 
 use super::bench::*;
 use super::*;

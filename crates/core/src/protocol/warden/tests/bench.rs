@@ -434,7 +434,7 @@ impl Bench {
         receipts.filter(|receipt| receipt.kind == kind).collect()
     }
 
-    /// The newest entry of each ledger, as a restarted warden would read them.
+    /// The newest record of each repair budget ledger, as a restarted warden would read them.
     pub(super) fn ledgers(&self) -> Vec<LedgerEntry> {
         let written = self.records.iter().filter_map(|(_, record)| match record {
             Record::Ledger(entry) => Some((entry.subject.clone(), entry.clone())),
@@ -443,7 +443,8 @@ impl Bench {
         written.collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// The last receipt, as an unfinished INTENT for a restarted warden.
+    /// Returns the last receipt as the start receipt (INTENT) of an unfinished repair, as a restarted warden would
+    /// recover it.
     pub(super) fn open_intent(&self) -> OpenIntent {
         let (seq, receipt) = self.last_receipt();
         OpenIntent { seq, receipt }
@@ -475,7 +476,7 @@ impl Bench {
         self.answers.pop().expect("an answer")
     }
 
-    /// Makes every vendor except the subject's own vote to repair the subject.
+    /// Casts a vote to repair the subject from every vendor except the subject's own.
     pub(super) fn accuse(&mut self, about: &str, class: FaultClass) {
         for (voter, _) in PERSONAS.iter().filter(|(who, _)| !about.starts_with(who)) {
             self.vote(voter, about, class);

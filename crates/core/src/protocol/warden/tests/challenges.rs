@@ -1,4 +1,4 @@
-//! Tests how the warden re-checks a fault with a silent process or with the voters, and how it reads the result.
+//! Tests the challenges with which the warden re-checks a fault, by asking either the silent process or the voters.
 
 use super::bench::*;
 use super::*;
@@ -29,7 +29,7 @@ fn an_answered_challenge_cancels_the_repair_and_delays_the_next_challenge() {
     assert_eq!(bench.challenges.len(), 2);
 }
 
-/// Lets a challenge to otto's wrapper time out, with `after` as the second CPU reading.
+/// Lets a challenge to otto's wrapper time out. `after` is the CPU reading that the warden gets at the timeout.
 fn silent(bench: &mut Bench, after: Option<CpuReading>) {
     let before = bench.cpu;
     bench.accuse("otto", FaultClass::Hang);

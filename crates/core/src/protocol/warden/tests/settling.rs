@@ -178,7 +178,8 @@ fn a_subject_that_stays_broken_gets_every_step_and_is_then_held_with_a_page() {
     assert_eq!(bench.acts.len(), 3);
 }
 
-/// A subject can recover without a repair, for example when a vendor or network outage ends.
+/// A subject that is held after failed repairs can recover by itself, for example when an outage ends. Its next fault
+/// must then be repaired.
 #[test]
 fn a_held_subject_is_repaired_again_after_a_long_healthy_period() {
     let mut bench = Bench::with(|policy| policy.subjects.get_mut(&subject("otto")).unwrap().ladder.truncate(1));
@@ -556,7 +557,7 @@ fn a_crash_during_a_long_tick_is_repaired_without_a_page() {
     assert_eq!((bench.acts.len(), bench.pages.as_slice()), (1, [].as_slice()));
 }
 
-/// Every systemd daemon-reload makes unit states briefly unreadable.
+/// This matters because every `systemctl daemon-reload` makes unit states briefly unreadable.
 #[test]
 fn a_briefly_unreadable_unit_state_does_not_interrupt_the_subjects_healthy_time() {
     for blind in 0..3 {
