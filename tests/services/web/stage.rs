@@ -20,7 +20,7 @@ pub fn committee(tables: &str) -> Node {
     node.started()
 }
 
-/// Like [`committee`], with guard posts and a fleet, so that every metric and page section exists.
+/// Like [`committee`], with guard posts and a fleet, so that all metrics and all parts of the status page appear.
 pub fn full_committee(etcd: &Etcd) -> Node {
     committee(&format!("[posts]\n[fleet]\nendpoints = ['{}']\ninterval = '2s'\n", etcd.url))
 }

@@ -133,7 +133,8 @@ pub struct Challenged {
 pub enum State {
     /// Nothing is wrong.
     Healthy,
-    /// An agent reports DOWN, but no quorum confirms it yet. Repairs of other subjects proceed.
+    /// An agent reports DOWN. The warden waits for a quorum, for systemd to confirm a crash, or until it may send a
+    /// challenge. Repairs of other subjects proceed.
     Suspect,
     /// A quorum voted HANG or BROKEN, and the warden is re-checking the fault.
     Challenged(Challenged),

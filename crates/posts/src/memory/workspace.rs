@@ -100,8 +100,8 @@ impl Workspace {
                 Ok(Some(text)) => {
                     bytes += text.len();
                     // A power cut can truncate a file to a whole number of pages, so distrust such a size after a
-                    // reboot. Without `base` (the version that was edited), the change is stored as a conflict copy and
-                    // does not replace the saved text.
+                    // reboot. Drop `base` (the version that was edited), so that the change is stored as a conflict
+                    // copy and does not replace the saved text.
                     let may_be_truncated = has_rebooted && text.len().is_multiple_of(PAGE_BYTES);
                     let base = base.get(&path).filter(|_| !may_be_truncated).cloned();
                     found.changes.push(Change { base, path, text: Some(text) });

@@ -1,9 +1,9 @@
-//! Moves or copies a file to a new name in the same directory, without following symbolic links.
+//! Moves or copies a file or directory to a new name beside it, without following symbolic links.
 //!
 //! * Nothing is deleted or overwritten: the new name ends in `.aside-` and a timestamp.
-//! * The resolved path must be one that the configuration is allowed to name ([`never`]).
-//! * In the k3s agent directory only empty key files are moved, never the directory itself ([`directory`]).
-//! * A directory is copied completely or not at all, and only root can read the copy.
+//! * The resolved path must pass the same checks as a path in the configuration (module [`never`]).
+//! * Given k3s's `agent` directory, a move renames only the empty keys, certificates and kubeconfigs in it ([`directory`]).
+//! * A directory's copy lacks links and special files, and only root can read it. A failed copy is removed.
 
 use super::RungError;
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, ResolveFlags};

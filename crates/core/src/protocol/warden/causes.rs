@@ -77,6 +77,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Whether all disputes are over. A dispute is two vendors reporting each other BROKEN, which pauses repairs.
     /// `disputes` need not be empty: it keeps ended ones, so that the same vendors cannot cause another pause at once.
+    /// Always false during an [`Self::outage`].
     fn disputes_have_ended(&self) -> bool {
         let accuses = |accuser: &VendorId, accused: &VendorId| {
             self.subjects.values().filter(|subject| subject.policy.vendor.as_ref() == Some(accused)).any(|subject| {

@@ -2,10 +2,10 @@
 //!
 //! | phase | event | next |
 //! |---|---|---|
-//! | Running | the step did not start | ended; the repair budget is refunded |
+//! | Running | the step did not start | ended; it does not count towards the daily limits |
 //! | Running | the step succeeded, or the warden restarted | Verifying |
 //! | Running | the step failed or timed out | UndoDue |
-//! | Verifying | the subject recovered | ended: kept |
+//! | Verifying | the subject recovered | ended: kept, or left in place if an undo had been due |
 //! | Verifying | the subject did not recover, or another subject got worse | UndoDue |
 //! | UndoDue | the limit on concurrent repairs allows it | Undoing; if there is no undo, ended: left in place |
 //! | Verifying, UndoDue | the subject was held or stopped for an hour | ended: left in place |
