@@ -181,8 +181,10 @@ impl Context<'_> {
 fn interpreter(script: &str) -> Option<&str> {
     let mut words = script.strip_prefix("#!")?.split('\n').next()?.split([' ', '\t']).filter(|word| !word.is_empty());
     match words.next()? {
-        // Skip an `env` line with options or assignments, because they can change which program is found.
-        env if env.ends_with("/env") => words.find(|word| *word != "-S").filter(|word| !word.contains(['=', '-'])),
+        // Skip an `env` line with an assignment or an option other than `-S`, which can change the program it finds.
+        env if env.ends_with("/env") => {
+            words.find(|word| *word != "-S").filter(|word| !word.starts_with('-') && !word.contains('='))
+        }
         program => Some(program),
     }
 }
@@ -231,6 +233,7 @@ mod tests {
         assert_eq!(found(&installed("").gone(CLI).link(CLI, "/gone"), UNIT).await, ["cli-missing"]);
         assert_eq!(found(&installed("").mode(CLI, 0o644), UNIT).await, ["cli-not-executable"]);
         assert_eq!(found(&installed("").mode("/home/zeta", 0o700), UNIT).await, ["cli-forbidden"]);
+        assert_eq!(found(&installed("#!/usr/bin/env ts-node\n"), UNIT).await, ["cli-missing"]);
         for line in ["#!/usr/bin/env node\n", "#! /usr/bin/env -S node --no-warnings\n", "#!/usr/bin/node\n"] {
             let tree = installed(line);
             assert_eq!(found(&tree, UNIT).await, ["cli-missing"], "{line}");
