@@ -27,7 +27,7 @@ await() {
     local deadline=$((SECONDS + limit))
     until quietly "${@:2}"; do
         ((SECONDS < deadline)) || fail "not within $limit s: $1"
-        sleep 2
+        sleep 4
     done
 }
 
@@ -42,6 +42,7 @@ boot() {
     local options='root=/dev/vda rw console=ttyS0 quiet sysctl.vm.dirty_writeback_centisecs=0'
     # These only save time. With random addresses, QEMU would translate each program again for every process.
     options+=' norandmaps mitigations=off no_timer_check cryptomgr.notests'
+    options+=$(printf ' systemd.mask=%s' systemd-udev{d,-trigger}.service modprobe@.service sys-kernel-{debug,tracing}.mount)
     qemu-system-x86_64 -accel tcg -m 1024 -smp 1 -nodefaults -nic none -display none -no-reboot \
         -kernel "$VM_IMAGE/kernel" -initrd "$VM_IMAGE/initrd" \
         -append "$options" \
