@@ -83,7 +83,7 @@ fn last_line(output: &str) -> String {
 fn start(argv: &[String], trusted: Option<&[String]>) -> Result<(Running, Output), Error> {
     std::fs::metadata(&argv[0]).map_err(other)?;
     // Refuse a program that a non-root user can replace. Every agent runs it, and it can read that agent's signing key.
-    // Whoever replaced it would thus control all votes.
+    // A user who can replace it would thus control all votes.
     if let Some(trusted) = trusted {
         check_argv(&Node::this(), trusted)
             .map_err(|error| match error {
