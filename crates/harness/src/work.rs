@@ -1,7 +1,8 @@
 //! Decides whether a tick that reported success did any work.
 //!
-//! A failed tool call counts as work, and so does an answer without tool calls. Even good ticks often contain a failed
-//! call, so most wrappers end up compiling the regexes for failed calls. Those regexes are ASCII-only to save memory.
+//! A tool call that ran and failed counts as work, and so does an answer without tool calls. A call that was denied or
+//! could not start does not count. The regexes that recognise such calls are ASCII-only to save memory: most wrappers
+//! compile them, because even good ticks often contain a failed call.
 
 use super::activity::{Activity, Summary};
 use super::adapter::Format;

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Incarnation;
 
-/// A condition on the checks that a failing `livez` or `readyz` names. A name that ends in `*` matches by prefix.
+/// A condition on which checks `livez` or `readyz` reports as failed. A name that ends in `*` matches by prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Checks {
     /// At least one check fails, and all that fail are in this list.

@@ -39,7 +39,7 @@ use zeta_bft_host::service_manager::{notify, set_status};
 /// status has changed for [`QUIET_AFTER`].
 const POLL_WHEN_QUIET: Duration = Duration::from_secs(2);
 const QUIET_AFTER: Duration = Duration::from_secs(6);
-/// The longest pause between two rounds of the loop, unless [`POLL_WHEN_QUIET`] applies.
+/// The longest pause between iterations of the main loop, unless [`POLL_WHEN_QUIET`] applies.
 const POLL: Duration = Duration::from_millis(500);
 /// The pause between iterations of the main loop while a tick is due but cannot start, for example because its wrapper
 /// is running another tick.

@@ -96,7 +96,7 @@ pub(super) async fn watch(settings: Arc<Settings>, pager: Pager, metrics: Warden
     }
     let starting_until = (settings.paths.manager() == Manager::Systemd).then(|| clock::now() + START_GRACE);
     let mut alarm = Alarm { since: clock::now(), starting_until, ..Alarm::default() };
-    // Before a restart, the warden may have paged about either shortfall. Assume that it did, so that those pages are
+    // The previous warden may have paged about either shortfall. Assume that it did, so that those pages are
     // resolved once the shortfall is over.
     let mut unresolved = std::collections::BTreeSet::from([Shortfall::Vendors, Shortfall::Posts]);
     let mut timer = zeta_bft_backend::alarm::Alarm::new();

@@ -6,9 +6,10 @@
 //!   heartbeat updates the peer's state, but every statement enters the [`StatementWindow`], which detects conflicts.
 //! * Our heartbeats list the *head* (sequence number and digest) of each statement received from a peer, oldest first.
 //!   Each head is listed once, and again when a peer or the warden connects.
-//! * If a peer lists a head that differs from ours, we fetch the peer's copy of the statement, at most one per persona.
-//!   The warden compares heads too, and sends us its copy. All sessions of a key are compared together, because a
-//!   faulty agent may hide a session from us.
+//! * If a peer lists a head that differs from ours, we fetch the peer's copy of the statement, at most one per author
+//!   and heartbeat. The warden compares heads too, and sends us its copy.
+//! * One key can have several sessions, and a faulty agent may hide one from us. Statements are therefore matched by
+//!   key and sequence number, whatever their session.
 //! * A proof is fully verified and then broadcast once. The equivocating agent is ignored until the warden issues it a
 //!   newer session. Until then, every peer that connects is sent the proof.
 //! * After the equivocating agent restarts, we accept its statements again, and the warden decides whether it may vote.

@@ -64,7 +64,7 @@ pub(super) struct Runbooks {
 #[derive(Clone, Debug, Default, Hash)]
 struct Case {
     nonce: Nonce,
-    /// When the subject's problem began, or when the last step for it ended. `None` without a problem.
+    /// When the subject's problem was first seen, or when the latest runbook step ended. `None` if no vote is open.
     opened_at: Option<Timestamp>,
     /// When the problem was last seen.
     seen_at: Timestamp,

@@ -72,7 +72,7 @@ fn a_successful_tick_during_a_challenge_withdraws_the_vote() {
 }
 
 /// Once an agent has voted BROKEN, it votes again after one failed tick instead of three. A successful tick must
-/// restore the threshold of three at once. Waiting for the next episode could take days if no repair runs.
+/// restore the threshold of three at once. If only a new episode restored it, it could stay at one for days.
 #[test]
 fn after_a_successful_tick_a_down_verdict_needs_three_failed_ticks_again() {
     let mut alone = Alone::healthy();
