@@ -8,6 +8,7 @@ mod call;
 mod observer;
 mod settle;
 mod shared;
+mod warden;
 
 pub use brief::Evidence;
 

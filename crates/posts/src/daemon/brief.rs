@@ -2,7 +2,7 @@
 //! which repairs were tried and what is on hold.
 
 use super::PostConfig;
-use super::observer::connect_to_warden;
+use super::warden::connect_to_warden;
 use crate::memory::history::Version;
 use crate::memory::is_copy;
 use crate::state::Claim;

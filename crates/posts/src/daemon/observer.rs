@@ -1,6 +1,7 @@
 //! Gathers the scheduler's [`Facts`] from systemd, the warden and the other posts' heartbeats.
 
 use super::PostConfig;
+use super::warden::{ViewQuery, follow_warden};
 use crate::facts::{ALL, Committee, Facts, Orders, Pause, SpentLadder};
 use crate::plan::millis;
 use crate::{holds, status};
@@ -8,23 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tonic::transport::Channel;
 use zeta_bft_backend::{Backend, BackendEvent};
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, Reason, UnitReading, UnitState, classify_unit};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::gate::FLEET_HOLD_UID;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
-use zeta_bft_host::{clock, paths::Paths};
-use zeta_bft_net::grpc::MAX_MESSAGE;
-use zeta_bft_net::grpc::client::{Backoff, connect_quietly};
-use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
-use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
+use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_status::health::{Health, assess};
 use zeta_bft_status::problems::unix_ms;
 
-/// The timeout for one query to the warden or to systemd.
+/// How long the post's main loop waits for one answer from the warden or from systemd.
 const WARDEN_LIMIT: Duration = Duration::from_millis(400);
 /// How long the warden's status report is cached, unless the warden announces a change sooner.
 const REPORT_LIFE: Duration = Duration::from_secs(30);
@@ -44,7 +41,7 @@ pub(super) struct Observer<B> {
     pub backend: B,
     config: Arc<PostConfig>,
     units: watch::Receiver<Units>,
-    warden: Option<InspectServiceClient<Channel>>,
+    query: ViewQuery,
     /// Wakes whenever the warden announces a change. Its value says whether this guard post is currently subscribed to
     /// those announcements.
     announcements: watch::Receiver<bool>,
@@ -69,7 +66,7 @@ impl<B: Backend> Observer<B> {
             backend,
             config,
             units,
-            warden: None,
+            query: ViewQuery::default(),
             announcements,
             is_outdated: true,
             asked_at: Timestamp::ZERO,
@@ -118,25 +115,27 @@ impl<B: Backend> Observer<B> {
     }
 
     /// Gathers the facts that the scheduler needs. The warden's last answer is reused if it is younger than `max_age`,
-    /// or if nothing suggests that it has changed. A `max_age` of zero forces a new query.
+    /// or if nothing suggests that it has changed. A `max_age` of zero always waits for an answer.
     pub async fn facts(&mut self, max_age: Duration) -> Facts {
         if clock::now().saturating_since(self.frozen_read_at) >= FREEZE_POLL {
             let _ = tokio::time::timeout(WARDEN_LIMIT, self.read_frozen()).await;
         }
         if max_age.is_zero() || (clock::now().saturating_since(self.asked_at) >= max_age && !self.is_report_current()) {
-            self.announcements.mark_unchanged();
-            self.is_outdated = false;
-            let seen_at = clock::unix_ms();
-            let view = tokio::time::timeout(WARDEN_LIMIT, self.ask_warden()).await.ok().flatten();
+            if self.query.start(&self.config.paths) {
+                self.announcements.mark_unchanged();
+                self.is_outdated = false;
+            }
+            let view = self.query.answer(WARDEN_LIMIT).await;
             // A warden with a damaged journal may not know all holds. Ignore its view, so that the holds seen earlier
             // stay in force.
-            let view = view.filter(|view| !view.subjects.iter().any(|subject| is_held_by(subject, HeldBy::Journal)));
+            let view =
+                view.filter(|(view, _)| !view.subjects.iter().any(|subject| is_held_by(subject, HeldBy::Journal)));
             // A wrapper paused with `systemctl freeze` looks hung. So, besides the periodic check above, ask systemd
             // about this while any wrapper is failing, and just before a tick starts (`max_age` is zero).
             if max_age.is_zero() || !self.failing_since.is_empty() {
                 let _ = tokio::time::timeout(WARDEN_LIMIT, self.read_frozen()).await;
             }
-            self.report = view.map(|view| {
+            self.report = view.map(|(view, seen_at)| {
                 let committee = self.read_view(&view, seen_at);
                 (Arc::new(view), committee)
             });
@@ -188,17 +187,6 @@ impl<B: Backend> Observer<B> {
         }
     }
 
-    async fn ask_warden(&mut self) -> Option<QuorumView> {
-        // Keep the client only if the warden answers, so that the next call replaces a broken connection.
-        let mut client = match self.warden.take() {
-            Some(client) => client,
-            None => connect_to_warden(&self.config.paths).await?,
-        };
-        let view = client.quorum(QuorumRequest::default()).await.ok()?.into_inner();
-        self.warden = Some(client);
-        Some(view)
-    }
-
     fn read_view(&mut self, view: &QuorumView, seen_at: u64) -> Committee {
         // Ignore a fleet-wide hold. It comes unsigned from etcd, so it is trusted only to pause repairs, not to stop
         // ticks.
@@ -246,32 +234,8 @@ impl<B: Backend> Observer<B> {
     }
 }
 
-pub(super) async fn connect_to_warden(paths: &Paths) -> Option<InspectServiceClient<Channel>> {
-    let channel = connect_quietly(&paths.inspect_socket()).await.ok()?.channel;
-    Some(InspectServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
-}
-
 fn is_held_by(subject: &SubjectView, by: HeldBy) -> bool {
     subject.held_by.as_deref() == Some(by.as_str())
-}
-
-/// Sends `true` whenever the warden's view changes, and `false` when the connection ends.
-///
-/// The streamed views are discarded, and the receiver requests a fresh one instead. It needs the time of that request:
-/// guard posts compare those times to decide whose list of holds is the newest.
-async fn follow_warden(paths: Paths, announcements: watch::Sender<bool>) {
-    let mut backoff = Backoff::new();
-    loop {
-        if let Some(mut client) = connect_to_warden(&paths).await
-            && let Ok(mut views) = client.watch(QuorumRequest::default()).await
-        {
-            while let Ok(Some(_)) = views.get_mut().message().await {
-                announcements.send_replace(true);
-            }
-            announcements.send_replace(false);
-        }
-        tokio::time::sleep(backoff.next_delay()).await;
-    }
 }
 
 /// Forwards unit states from systemd to `units`. While systemd cannot be reached, each unit keeps its last known state.

@@ -3,6 +3,9 @@
 use super::*;
 use crate::process::kill;
 use rustix::process::Signal;
+use std::io::{Read as _, Write as _};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::time::Duration;
 
 /// Waits for the current tick of `persona` to end, then asserts that it starts no new one during three ticks of lior.
 fn assert_stops(node: &Node, persona: &str) {
@@ -33,6 +36,48 @@ fn operator_holds_and_stops_apply_to_guard_posts_and_to_personas_on_a_fallback_v
     assert_stops(&node, "otto");
     assert_eq!((node.unit("post-3").main_pid, node.receipts().len()), (None, 0));
     assert_exclusive_and_remembered(&node, "otto");
+}
+
+/// Replaces `socket` with a proxy that delays everything that the server sends. Existing connections are unaffected.
+fn delay_answers(socket: &str, delay: Duration) {
+    let moved = std::path::Path::new(socket).with_extension("real");
+    std::fs::rename(socket, &moved).unwrap();
+    let listener = UnixListener::bind(socket).unwrap();
+    let forward = |from: &UnixStream, to: &UnixStream, delay| {
+        let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+        std::thread::spawn(move || {
+            let mut bytes = vec![0; 1 << 20];
+            while let Ok(length @ 1..) = from.read(&mut bytes) {
+                std::thread::sleep(delay);
+                let _ = to.write_all(&bytes[..length]);
+            }
+            to.shutdown(std::net::Shutdown::Both)
+        });
+    };
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let Ok(server) = UnixStream::connect(&moved) else { return };
+            forward(&client, &server, Duration::ZERO);
+            forward(&server, &client, delay);
+        }
+    });
+}
+
+#[test]
+fn a_hold_and_a_release_reach_the_guard_posts_from_a_warden_that_always_answers_late() {
+    let node = start("");
+    delay_answers(&node.file("run/warden/inspect.sock"), Duration::from_millis(500));
+    for post in ["post-1", "post-2", "post-3"] {
+        let old = node.unit(post).incarnation;
+        kill(node.pid(post), Signal::KILL);
+        node.wait_until(PATIENCE, "the post is restarted", || node.unit(post).incarnation != old);
+    }
+    await_tick(&node, "lior", "google-gemini");
+    node.ask(&["hold", "otto", "--reason", "test"]);
+    await_row(&node, "otto", "why", "otto is held by the operator");
+    assert_stops(&node, "otto");
+    node.ask(&["release", "otto"]);
+    await_tick(&node, "otto", "anthropic");
 }
 
 #[test]
