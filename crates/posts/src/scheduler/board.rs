@@ -88,6 +88,12 @@ impl Scheduler<'_> {
         let assigned = away.filter(|_| step == Step::Trial).map_or(placement, |away| &away.placement);
         let preferred = ranked(persona, entry)[0];
         let failing = entry.cooldowns.iter().find(|cooldown| cooldown.covers(assigned)).map(|cooldown| cooldown.cause);
+        // A `Broken` cool-down stays until the next successful tick. If the wrapper only crashed or hung between two
+        // ticks, and the warden no longer reports it, the post works again before then.
+        let is_repaired = away.is_none()
+            && entry.last_ok == Some(true)
+            && self.facts.committee.as_ref().is_some_and(|committee| !committee.broken.contains(&assigned.member));
+        let failing = failing.filter(|cause| !(*cause == Cause::Broken && is_repaired));
         let cause = if let Step::Leave(cause) = step { Some(cause) } else { away.map(|away| away.cause) };
         let is_home_post = state.order.iter().zip(1..).any(|(name, post)| *name == persona.name && post == seat.post);
         let is_under_way = claim.is_some() && self.facts.now > entry.last_started.saturating_add(UNDER_WAY_MS);

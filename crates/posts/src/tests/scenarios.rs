@@ -156,6 +156,20 @@ fn failed_ticks_cause_failover_only_once_a_quorum_finds_the_wrapper_broken() {
 }
 
 #[test]
+fn after_a_slow_repair_a_post_is_staffed_before_its_next_tick_unless_its_last_tick_failed() {
+    for (last_tick, staffed) in [(Reading::GOOD, 3), (BROKEN, 2)] {
+        let mut world = World::new(plan(&catalogue(), &[]));
+        world.run(20 * SECOND, fails_on("anthropic", last_tick));
+        world.committee().broken.insert("otto".into());
+        world.run(5 * SECOND, good);
+        assert_eq!(world.board().summary.staffed, 2);
+        world.committee().broken.clear();
+        assert!(world.run(5 * SECOND, good).is_empty());
+        assert_eq!(world.board().summary.staffed, staffed);
+    }
+}
+
+#[test]
 fn a_persona_leaves_its_own_wrapper_that_starts_no_ticks_only_if_a_quorum_finds_it_broken() {
     let mut world = otto_may_use_openai();
     let refuse_at_home = |world: &mut World, seconds| {
