@@ -171,7 +171,6 @@ pub async fn run<B: Backend>(
     monitors.spawn(staffing::watch(Arc::clone(&settings), pager.clone(), metrics.clone()));
     monitors.spawn(warnings::watch(Arc::clone(&settings), Arc::clone(&roster), pager.clone(), tracker.clone()));
     monitors.spawn(stalls::watch(Arc::clone(&settings), pager.clone()));
-    monitors.spawn(configuration::watch(Arc::clone(&settings), pager.clone()));
     monitors.spawn(runbooks::publish(Arc::clone(&settings), mailbox.clone()));
     let paging = pager::run(Arc::clone(&settings), pager.clone(), mailbox, page_events, ended(stop.subscribe()));
     let paging = tokio::spawn(paging);

@@ -1,9 +1,10 @@
 //! Periodically collects the node's problems for `zeta-bft status`. The results never affect votes or repairs.
 
+use super::configuration::ConfigCheck;
 use super::pager::{Event, Pager};
 use super::settings::Settings;
 use super::slowness::Slowness;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_host::clock;
@@ -16,11 +17,13 @@ const POLL_AT_START: Duration = Duration::from_secs(1);
 pub(super) async fn run(settings: Arc<Settings>, pager: Pager, tracker: Tracker) {
     let (mut alarm, quick_until) = (Alarm::new(), clock::now() + START_LIMIT);
     let mut slowness = Slowness::new(clock::monotonic());
+    let config_check = Arc::new(Mutex::new(ConfigCheck::default()));
     loop {
         let (paths, policy, settings) = (settings.paths.clone(), Arc::clone(&settings.policy), Arc::clone(&settings));
         let node = Node { paths, policy, undelivered: pager.undelivered() };
+        let (check, config_pager) = (Arc::clone(&config_check), pager.clone());
         let surveyed = tokio::task::spawn_blocking(move || {
-            let configuration = (settings.sources.config_fault)(&node.paths).map(|fault| fault.problem);
+            let configuration = check.lock().unwrap_or_else(PoisonError::into_inner).run(&settings, &config_pager);
             let configuration = configuration.or_else(|| (settings.sources.unapplied_edit)(&node));
             configuration.into_iter().chain((settings.sources.post_problems)(&node)).chain(survey(&node)).collect()
         })
