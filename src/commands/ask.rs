@@ -119,7 +119,9 @@ where
     let keep_alive = if is_slow() { SLOW_PATIENCE } else { PATIENCE };
     let mut query = pin!(async { ask_over(connect_with(socket, keep_alive).await?.channel, question).await });
     match within(PATIENCE, &mut query).await {
-        Err(Silence::TimedOut(_)) if is_slow() => within(SLOW_PATIENCE, query).await,
+        Err(Silence::TimedOut(_)) if is_slow() => {
+            tokio::time::timeout(SLOW_PATIENCE, query).await.unwrap_or(Err(Silence::TimedOut(PATIENCE + SLOW_PATIENCE)))
+        }
         answer => answer,
     }
 }

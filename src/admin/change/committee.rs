@@ -3,7 +3,7 @@
 use super::draft::{Draft, Request};
 use super::roster::KeyOwner;
 use super::services::{Services, State};
-use super::wait::{block_on, patience, wait_until};
+use super::wait::{block_on, patience, wait_for_daemons, wait_until};
 use super::{Failure, Options, refusal};
 use crate::admin::client;
 use std::time::Duration;
@@ -65,7 +65,7 @@ impl Committee<'_> {
             return Ok(());
         }
         let mut problem = None;
-        wait_until(patience(self.paths, SETTLE), || {
+        wait_for_daemons(self.paths, SETTLE, || {
             problem = self.shortage(draft, request, resumed, new_units)?;
             Ok(problem.as_ref().is_none_or(|(_, may_pass)| !may_pass))
         })?;
@@ -127,8 +127,23 @@ impl Committee<'_> {
         let (next, acts) = (&draft.roster, draft.settings.policy.mode == Mode::Act);
         // On a slow node, a warden that does not answer may still be running a repair. A change to observe mode is
         // urgent, so it does not wait for such a warden.
-        let may_be_late = || acts && slowness::is_reported(self.paths.run());
-        let Some(first) = view(self.paths).or_else(|| may_be_late().then(QuorumView::default)) else { return Ok(()) };
+        let may_be_late = || -> Result<bool, Failure> {
+            Ok(acts
+                && slowness::is_reported(self.paths.run())
+                && self.services.state(&Daemon::Warden)? != State::Stopped)
+        };
+        let mut first = None;
+        let is_known = wait_until(self.options.wait, || {
+            first = view(self.paths);
+            Ok(first.is_some() || !may_be_late()?)
+        })?;
+        if !is_known && !self.options.force {
+            return Err(refusal(
+                "this node is too slow: the warden does not say whether a repair is running",
+                "reduce the load, then run the same command again",
+            ));
+        }
+        let Some(first) = first else { return Ok(()) };
         let files = [self.paths.roster_of(first.roster_epoch), self.paths.roster()];
         let running = files.iter().find_map(|file| zeta_bft_config::roster::load(file, &Proto).ok());
         let has_new_key = running.is_some_and(|running| running.statement().warden != next.statement().warden);
@@ -152,7 +167,7 @@ impl Committee<'_> {
         let mut announced = false;
         let ended = wait_until(self.options.wait, || {
             let subjects = match view(self.paths) {
-                None if may_be_late() && self.services.state(&Daemon::Warden)? != State::Stopped => return Ok(false),
+                None if may_be_late()? => return Ok(false),
                 view => view.unwrap_or_default().subjects,
             };
             let subject = subjects.into_iter().find(|subject| is_open(&subject.state)).map(|subject| subject.name);

@@ -5,7 +5,7 @@ use super::draft::Draft;
 use super::plan::{Plan, Step};
 use super::services::State;
 use super::transaction::previous_warden_key;
-use super::wait::{patience, wait_until};
+use super::wait::{wait_for_daemons, wait_until};
 use super::{Failure, cannot, refusal};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -87,7 +87,7 @@ impl Rollout<'_> {
         let epoch_before = committee::view(paths).map(|view| view.roster_epoch);
         let has_warden = services.state(&Daemon::Warden)? != State::Stopped;
         let (mut replaced, mut old_session, mut stopped) = (None, None, false);
-        let is_back = wait_until(patience(paths, COME_BACK), || {
+        let is_back = wait_for_daemons(paths, COME_BACK, || {
             let pid = match services.state(daemon)? {
                 State::Running { pid } => pid,
                 State::Changing => return Ok(false),
@@ -145,7 +145,7 @@ impl Rollout<'_> {
     /// frozen by systemd. If `voting` is set, each agent's policy digest must also match the warden's.
     fn await_agents(&self, voting: bool) -> Result<(), Failure> {
         let mut missing = None;
-        wait_until(patience(self.committee.paths, COME_BACK), || {
+        wait_for_daemons(self.committee.paths, COME_BACK, || {
             let view = committee::view(self.committee.paths).unwrap_or_default();
             let differs = |name| committee::persona(&view, name).is_some_and(|seen| seen.policy_matches == Some(false));
             missing = None;

@@ -36,3 +36,43 @@ pub(super) fn wait_until(limit: Duration, mut done: impl FnMut() -> Result<bool,
     }
     Ok(true)
 }
+
+/// Like [`wait_until`], but extends the wait to [`patience`] if the node is too slow at any time before `limit`.
+pub(super) fn wait_for_daemons(
+    paths: &Paths,
+    limit: Duration,
+    mut done: impl FnMut() -> Result<bool, Failure>,
+) -> Result<bool, Failure> {
+    let mut longest = limit;
+    let is_done = wait_until(limit, || {
+        longest = longest.max(patience(paths, limit));
+        done()
+    })?;
+    Ok(is_done || (longest > limit && wait_until(longest - limit, done)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zeta_bft_core::protocol::types::PersonaId;
+
+    #[test]
+    fn a_wait_is_extended_only_if_the_node_becomes_slow_during_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let (paths, limit) = (Paths::below(dir.path()), Duration::from_secs(2));
+        let succeeds = |lateness| {
+            let ready_at = clock::now() + limit * 4;
+            let done = || {
+                for name in ["otto", "lior"] {
+                    let file = slowness::file(&paths, &PersonaId::new(name).unwrap());
+                    std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+                    slowness::publish(&file, lateness).unwrap();
+                }
+                Ok(clock::now() >= ready_at)
+            };
+            wait_for_daemons(&paths, limit, done).unwrap()
+        };
+        assert!(!succeeds(None));
+        assert!(succeeds(Some(Duration::from_secs(1))));
+    }
+}

@@ -141,18 +141,17 @@ pub fn check(
     }
     match view {
         Ok(view) => sessions(view, paths, &mut section),
+        // The socket check has already reported an unreachable warden.
+        Err(_) if !daemons.iter().any(|daemon| daemon.role == Role::Warden && daemon.connected.is_ok()) => {}
         Err(why) if slowness::is_reported(paths.run()) => {
             section.error("warden-silent", "warden", format!("{why}; this node is too slow"), slowness::NEXT_STEP);
         }
-        Err(why) if daemons.iter().any(|daemon| daemon.role == Role::Warden && daemon.connected.is_ok()) => section
-            .error(
-                "warden-silent",
-                "warden",
-                format!("accepts connections but does not respond: {why}"),
-                "check `journalctl -u zeta-bft-warden`, then run `systemctl restart zeta-bft-warden`",
-            ),
-        // The socket check has already reported the unreachable warden.
-        Err(_) => {}
+        Err(why) => section.error(
+            "warden-silent",
+            "warden",
+            format!("accepts connections but does not respond: {why}"),
+            "check `journalctl -u zeta-bft-warden`, then run `systemctl restart zeta-bft-warden`",
+        ),
     }
     section.summed_up(format!(
         "{} daemons respond, all agents are connected to the warden, all metrics ports respond",
@@ -319,6 +318,26 @@ mod tests {
     #[test]
     fn a_responsive_committee_has_no_findings() {
         assert_eq!(found(&tree(), &daemons(), &Ok(view())), []);
+    }
+
+    #[test]
+    fn slowness_is_blamed_for_a_silent_warden_but_not_for_a_stopped_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths::below(dir.path());
+        for name in ["otto", "lior"] {
+            let file = slowness::file(&paths, &PersonaId::new(name).unwrap());
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            slowness::publish(&file, Some(Duration::from_secs(1))).unwrap();
+        }
+        let blames_slowness = |connected| {
+            let mut daemons = daemons();
+            daemons[0].connected = connected;
+            let (cast, accounts) = (Cast { names: [].into() }, Accounts::parse("", ""));
+            let section = check(&tree().node(), &paths, &daemons, &Err("no answer".into()), (&cast, &accounts));
+            format!("{:?}", section.findings).contains("too slow")
+        };
+        assert!(blames_slowness(Ok(())));
+        assert!(!blames_slowness(Err(Unread::Absent)));
     }
 
     #[test]
