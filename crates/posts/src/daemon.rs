@@ -5,6 +5,7 @@
 
 mod brief;
 mod call;
+mod frozen;
 mod observer;
 mod settle;
 mod shared;

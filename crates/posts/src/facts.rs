@@ -30,6 +30,8 @@ pub struct Committee {
     pub orders: Orders,
     /// The members (wrappers) that a quorum of agents reports as broken.
     pub broken: BTreeSet<String>,
+    /// The members that a quorum of agents reports as up. A member of unknown health is neither `up` nor `broken`.
+    pub up: BTreeSet<String>,
     /// The members (wrappers) that were just repaired and need a tick to confirm the repair, each with that repair's
     /// id.
     pub repairs: BTreeMap<String, String>,

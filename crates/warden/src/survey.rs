@@ -1,4 +1,5 @@
-//! Periodically collects the node's problems for `zeta-bft status`. The results never affect votes or repairs.
+//! Periodically collects the node's problems for `zeta-bft status`, and pages about an invalid configuration or a slow
+//! node. The results never affect votes or repairs.
 
 use super::configuration::ConfigCheck;
 use super::pager::{Event, Pager};

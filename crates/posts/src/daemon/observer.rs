@@ -1,11 +1,12 @@
 //! Gathers the scheduler's [`Facts`] from systemd, the warden and the other posts' heartbeats.
 
 use super::PostConfig;
+use super::frozen::FrozenWrappers;
 use super::warden::{ViewQuery, follow_warden};
 use crate::facts::{ALL, Committee, Facts, Orders, Pause, SpentLadder};
 use crate::plan::millis;
 use crate::{holds, status};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -18,11 +19,11 @@ use zeta_bft_core::protocol::warden::gate::FLEET_HOLD_UID;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
-use zeta_bft_status::health::{Health, assess};
+use zeta_bft_status::health::{Assessment, FirstTick, Health, assess};
 use zeta_bft_status::problems::unix_ms;
 
 /// How long the post's main loop waits for one answer from the warden or from systemd.
-const WARDEN_LIMIT: Duration = Duration::from_millis(400);
+const ANSWER_WAIT: Duration = Duration::from_millis(400);
 /// How long the warden's status report is cached, unless the warden announces a change sooner.
 const REPORT_LIFE: Duration = Duration::from_secs(30);
 /// How long a newly started guard post waits for the warden's list of holds before it starts ticks anyway.
@@ -38,7 +39,7 @@ const FREEZE_POLL: Duration = Duration::from_millis(3500);
 type Units = BTreeMap<String, UnitState>;
 
 pub(super) struct Observer<B> {
-    pub backend: B,
+    pub backend: Arc<B>,
     config: Arc<PostConfig>,
     units: watch::Receiver<Units>,
     query: ViewQuery,
@@ -52,7 +53,7 @@ pub(super) struct Observer<B> {
     unanswered_since: Option<Timestamp>,
     report: Option<(Arc<QuorumView>, Committee)>,
     failing_since: BTreeMap<String, Timestamp>,
-    frozen: BTreeSet<String>,
+    frozen: FrozenWrappers,
     frozen_read_at: Timestamp,
 }
 
@@ -63,7 +64,7 @@ impl<B: Backend> Observer<B> {
         let (sender, announcements) = watch::channel(false);
         tokio::spawn(follow_warden(config.paths.clone(), sender));
         Self {
-            backend,
+            backend: Arc::new(backend),
             config,
             units,
             query: ViewQuery::default(),
@@ -73,7 +74,7 @@ impl<B: Backend> Observer<B> {
             unanswered_since: Some(clock::now()),
             report: None,
             failing_since: BTreeMap::new(),
-            frozen: BTreeSet::new(),
+            frozen: FrozenWrappers::default(),
             frozen_read_at: Timestamp::ZERO,
         }
     }
@@ -94,6 +95,7 @@ impl<B: Backend> Observer<B> {
         let is_settled =
             |(_, committee): &(_, Committee)| self.failing_since.keys().all(|name| committee.broken.contains(name));
         !self.is_outdated
+            && !self.query.is_pending()
             && *self.announcements.borrow()
             && self.report.as_ref().is_some_and(is_settled)
             && clock::now().saturating_since(self.asked_at) < REPORT_LIFE
@@ -118,14 +120,14 @@ impl<B: Backend> Observer<B> {
     /// or if nothing suggests that it has changed. A `max_age` of zero always waits for an answer.
     pub async fn facts(&mut self, max_age: Duration) -> Facts {
         if clock::now().saturating_since(self.frozen_read_at) >= FREEZE_POLL {
-            let _ = tokio::time::timeout(WARDEN_LIMIT, self.read_frozen()).await;
+            self.read_frozen().await;
         }
         if max_age.is_zero() || (clock::now().saturating_since(self.asked_at) >= max_age && !self.is_report_current()) {
             if self.query.start(&self.config.paths) {
                 self.announcements.mark_unchanged();
                 self.is_outdated = false;
             }
-            let view = self.query.answer(WARDEN_LIMIT).await;
+            let view = self.query.answer(ANSWER_WAIT).await;
             // A warden with a damaged journal may not know all holds. Ignore its view, so that the holds seen earlier
             // stay in force.
             let view =
@@ -133,12 +135,15 @@ impl<B: Backend> Observer<B> {
             // A wrapper paused with `systemctl freeze` looks hung. So, besides the periodic check above, ask systemd
             // about this while any wrapper is failing, and just before a tick starts (`max_age` is zero).
             if max_age.is_zero() || !self.failing_since.is_empty() {
-                let _ = tokio::time::timeout(WARDEN_LIMIT, self.read_frozen()).await;
+                self.read_frozen().await;
             }
-            self.report = view.map(|(view, seen_at)| {
-                let committee = self.read_view(&view, seen_at);
-                (Arc::new(view), committee)
-            });
+            // Keep the previous report while the warden may still answer.
+            if !self.query.is_pending() {
+                self.report = view.map(|(view, seen_at)| {
+                    let committee = self.read_view(&view, seen_at);
+                    (Arc::new(view), committee)
+                });
+            }
             self.asked_at = clock::now();
             if self.report.is_some() {
                 self.unanswered_since = None;
@@ -176,15 +181,19 @@ impl<B: Backend> Observer<B> {
     /// up`, which cannot freeze units.
     async fn read_frozen(&mut self) {
         self.frozen_read_at = clock::now();
-        let config = Arc::clone(&self.config);
-        for member in config.posts.catalogue.members.iter().filter(|_| config.paths.manager() == Manager::Systemd) {
-            let Ok(subject) = SubjectName::new(&member.name) else { continue };
-            match self.backend.read(&subject).await.map(|unit| unit.frozen) {
-                Ok(true) => _ = self.frozen.insert(member.name.clone()),
-                Ok(false) => _ = self.frozen.remove(&member.name),
-                Err(_) => {}
-            }
+        let PostConfig { paths, posts, .. } = &*self.config;
+        if paths.manager() != Manager::Systemd {
+            return;
         }
+        let mut queries = Vec::new();
+        for member in &posts.catalogue.members {
+            let (backend, name) = (Arc::clone(&self.backend), member.name.clone());
+            queries.push(async move {
+                let unit = backend.read(&SubjectName::new(&name).ok()?).await.ok()?;
+                Some((name, unit.frozen))
+            });
+        }
+        self.frozen.update(ANSWER_WAIT, queries).await;
     }
 
     fn read_view(&mut self, view: &QuorumView, seen_at: u64) -> Committee {
@@ -211,8 +220,11 @@ impl<B: Backend> Observer<B> {
                 let repair = format!("{} {} {} {}", subject.episode, subject.round, subject.rung, subject.incarnation);
                 committee.repairs.insert(name.clone(), repair);
             }
-            if self.is_broken(view, subject) || awaits_tick {
+            let found = assess(view, subject);
+            if self.is_broken(name, &found) || awaits_tick {
                 committee.broken.insert(name.clone());
+            } else if found.health == Health::Ok || found.first_tick == Some(FirstTick::Running) {
+                committee.up.insert(name.clone());
             }
         }
         committee
@@ -221,14 +233,14 @@ impl<B: Backend> Observer<B> {
     /// Whether personas should fail over from the wrapper `member`, because a quorum of agents report it as failing.
     /// Tick and CLI faults count at once, other faults after [`LASTING_FAILURE`]. A unit suspended with `systemctl
     /// freeze` never counts.
-    fn is_broken(&mut self, view: &QuorumView, member: &SubjectView) -> bool {
+    fn is_broken(&mut self, member: &str, found: &Assessment) -> bool {
         use Reason::{CliBroken, TickFailed, TickHollow, TickNotStarted, TickTimeout};
-        let (found, now) = (assess(view, member), clock::now());
-        if found.health != Health::Failing || self.frozen.contains(&member.name) {
-            self.failing_since.remove(&member.name);
+        let now = clock::now();
+        if found.health != Health::Failing || self.frozen.contains(member) {
+            self.failing_since.remove(member);
             return false;
         }
-        let since = *self.failing_since.entry(member.name.clone()).or_insert(now);
+        let since = *self.failing_since.entry(member.to_owned()).or_insert(now);
         matches!(found.reason, Some(TickFailed | TickHollow | TickTimeout | TickNotStarted | CliBroken))
             || now.saturating_since(since) >= LASTING_FAILURE
     }

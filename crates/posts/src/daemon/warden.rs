@@ -24,9 +24,14 @@ pub(super) struct ViewQuery {
 }
 
 impl ViewQuery {
-    /// Sends a query, unless an earlier one has yet to be collected with [`Self::answer`]. Returns whether it sent one.
+    /// Whether a query's result has yet to be collected with [`Self::answer`].
+    pub fn is_pending(&self) -> bool {
+        !self.running.is_empty()
+    }
+
+    /// Sends a query, unless one is pending. Returns whether it sent one.
     pub fn start(&mut self, paths: &Paths) -> bool {
-        if !self.running.is_empty() {
+        if self.is_pending() {
             return false;
         }
         let (client, paths) = (self.client.take(), paths.clone());

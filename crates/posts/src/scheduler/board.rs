@@ -89,10 +89,10 @@ impl Scheduler<'_> {
         let preferred = ranked(persona, entry)[0];
         let failing = entry.cooldowns.iter().find(|cooldown| cooldown.covers(assigned)).map(|cooldown| cooldown.cause);
         // A `Broken` cool-down stays until the next successful tick. If the wrapper only crashed or hung between two
-        // ticks, and the warden no longer reports it, the post works again before then.
+        // ticks, and a quorum sees it up, the post works again before then.
         let is_repaired = away.is_none()
             && entry.last_ok == Some(true)
-            && self.facts.committee.as_ref().is_some_and(|committee| !committee.broken.contains(&assigned.member));
+            && self.facts.committee.as_ref().is_some_and(|committee| committee.up.contains(&assigned.member));
         let failing = failing.filter(|cause| !(*cause == Cause::Broken && is_repaired));
         let cause = if let Step::Leave(cause) = step { Some(cause) } else { away.map(|away| away.cause) };
         let is_home_post = state.order.iter().zip(1..).any(|(name, post)| *name == persona.name && post == seat.post);

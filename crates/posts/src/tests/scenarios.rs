@@ -164,6 +164,8 @@ fn after_a_slow_repair_a_post_is_staffed_before_its_next_tick_unless_its_last_ti
         world.run(5 * SECOND, good);
         assert_eq!(world.board().summary.staffed, 2);
         world.committee().broken.clear();
+        assert_eq!(world.board().summary.staffed, 2, "unknown health is not enough");
+        world.committee().up.insert("otto".into());
         assert!(world.run(5 * SECOND, good).is_empty());
         assert_eq!(world.board().summary.staffed, staffed);
     }
