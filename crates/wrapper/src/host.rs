@@ -172,8 +172,7 @@ impl TickLoop {
             self.publish(finished.end.clone(), &finished.report);
             return Some(Tick::Ran(Box::new(finished)));
         }
-        let inspect = self.config.paths.inspect_socket();
-        let under_repair = repair::subject_under_repair(&inspect, self.config.persona.as_str()).await;
+        let under_repair = repair::subject_under_repair(&self.config.paths, self.config.persona.as_str()).await;
         // If a rollback has turned off the CLI's self-update, keep it off for every persona's tick, because all ticks
         // in this wrapper share the CLI's installation.
         let env: Vec<_> = command.env.iter().cloned().chain(self.keeper.update_hold().await).collect();

@@ -5,19 +5,24 @@ use std::path::Path;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
 use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
+use zeta_bft_status::problems::slowness;
 
 /// How long a tick waits for the warden to say which subject is under repair.
 const LIMIT: Duration = Duration::from_millis(200);
+/// Replaces [`LIMIT`] on a slow node, and for the question whether a repair is allowed.
+const LONG_LIMIT: Duration = Duration::from_secs(2);
 /// The value of `ZETA_BFT_REPAIR` when no other subject is under repair, or the warden does not answer.
 const NONE: &str = "none";
 
 /// Asks the warden which subject is under repair. `own` is the caller's subject, which is never reported.
-pub async fn subject_under_repair(inspect: &Path, own: &str) -> String {
-    match tokio::time::timeout(LIMIT, ask(inspect)).await {
+pub async fn subject_under_repair(paths: &Paths, own: &str) -> String {
+    let limit = if slowness::is_reported(paths.run()) { LONG_LIMIT } else { LIMIT };
+    match tokio::time::timeout(limit, ask(&paths.inspect_socket())).await {
         Ok(Some(view)) => most_relevant(&view, own).map_or(NONE, |subject| &subject.name).to_owned(),
         Ok(None) | Err(_) => NONE.to_owned(),
     }
@@ -26,7 +31,7 @@ pub async fn subject_under_repair(inspect: &Path, own: &str) -> String {
 /// Whether the caller may repair its own subject, `own`: the warden must be in act mode, and no hold may cover that
 /// subject. False if the warden does not answer.
 pub async fn is_allowed(inspect: &Path, own: &str) -> bool {
-    let view = tokio::time::timeout(LIMIT * 10, ask(inspect)).await.ok().flatten();
+    let view = tokio::time::timeout(LONG_LIMIT, ask(inspect)).await.ok().flatten();
     view.is_some_and(|view| {
         view.mode == Mode::Act.as_str()
             && view.holds.iter().all(|hold| hold.subject.as_ref().is_some_and(|held| held != own))
@@ -51,6 +56,22 @@ fn most_relevant<'a>(view: &'a QuorumView, own: &str) -> Option<&'a SubjectView>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn on_a_slow_node_a_tick_waits_longer_for_the_warden() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths::below(dir.path());
+        for name in ["otto", "lior"] {
+            let file = slowness::file(&paths, &zeta_bft_core::protocol::types::PersonaId::new(name).unwrap());
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            slowness::publish(&file, Some(LIMIT)).unwrap();
+        }
+        std::fs::create_dir_all(paths.inspect_socket().parent().unwrap()).unwrap();
+        let _silent_warden = std::os::unix::net::UnixListener::bind(paths.inspect_socket()).unwrap();
+        let began = zeta_bft_host::clock::now();
+        assert_eq!(subject_under_repair(&paths, "otto").await, NONE);
+        assert!(zeta_bft_host::clock::now() >= began + LIMIT * 5);
+    }
 
     #[test]
     fn k3s_is_reported_before_personas_and_the_callers_own_repair_is_not_reported() {

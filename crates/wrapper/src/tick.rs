@@ -107,7 +107,7 @@ impl TickLoop {
             stopped: &stopped,
         };
         while socket.is_there() {
-            let under_repair = repair::subject_under_repair(&paths.inspect_socket(), persona.as_str()).await;
+            let under_repair = repair::subject_under_repair(&paths, persona.as_str()).await;
             let reading = match self.own_tick(&job, &under_repair).await {
                 Some(Tick::Ran(finished)) => finished.report.reading,
                 Some(Tick::Skipped) => Reading::GOOD,
