@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::v1::{PersonaView, QuorumView};
+use zeta_bft_net::v1::{PersonaView, QuorumView, SubjectView};
 use zeta_bft_posts::{layout, status};
 use zeta_bft_status::problems::slowness;
 
@@ -127,32 +127,21 @@ impl Committee<'_> {
         let (next, acts) = (&draft.roster, draft.settings.policy.mode == Mode::Act);
         // On a slow node, a warden that does not answer may still be running a repair. A change to observe mode is
         // urgent, so it does not wait for such a warden.
-        let may_be_late = || -> Result<bool, Failure> {
-            Ok(acts
-                && slowness::is_reported(self.paths.run())
-                && self.services.state(&Daemon::Warden)? != State::Stopped)
-        };
-        let mut first = None;
-        let is_known = wait_until(self.options.wait, || {
-            first = view(self.paths);
-            Ok(first.is_some() || !may_be_late()?)
-        })?;
-        if !is_known && !self.options.force {
-            return Err(refusal(
-                "this node is too slow: the warden does not say whether a repair is running",
-                "reduce the load, then run the same command again",
-            ));
-        }
-        let Some(first) = first else { return Ok(()) };
+        let may_be_late = || acts && slowness::is_reported(self.paths.run());
+        let Some(first) = view(self.paths).or_else(|| may_be_late().then(QuorumView::default)) else { return Ok(()) };
         let files = [self.paths.roster_of(first.roster_epoch), self.paths.roster()];
         let running = files.iter().find_map(|file| zeta_bft_config::roster::load(file, &Proto).ok());
         let has_new_key = running.is_some_and(|running| running.statement().warden != next.statement().warden);
-        if has_new_key && first.subjects.iter().any(|subject| subject.held_by.as_deref() == Some("journal")) {
-            return Err(refusal(
-                "the warden's key cannot be replaced while its journal has a problem",
-                "see `zeta-bft quorum`, and repair the journal as recovery.md describes",
-            ));
-        }
+        let check_journal = |subjects: &[SubjectView]| {
+            if has_new_key && subjects.iter().any(|subject| subject.held_by.as_deref() == Some("journal")) {
+                return Err(refusal(
+                    "the warden's key cannot be replaced while its journal has a problem",
+                    "see `zeta-bft quorum`, and repair the journal as recovery.md describes",
+                ));
+            }
+            Ok(())
+        };
+        check_journal(&first.subjects)?;
         let is_open = |state: &str| {
             match state {
                 "acting" => true,
@@ -167,9 +156,10 @@ impl Committee<'_> {
         let mut announced = false;
         let ended = wait_until(self.options.wait, || {
             let subjects = match view(self.paths) {
-                None if may_be_late()? => return Ok(false),
+                None if may_be_late() && self.services.state(&Daemon::Warden)? != State::Stopped => return Ok(false),
                 view => view.unwrap_or_default().subjects,
             };
+            check_journal(&subjects)?;
             let subject = subjects.into_iter().find(|subject| is_open(&subject.state)).map(|subject| subject.name);
             let repair = subject.map(|name| format!("the repair of {name}"));
             let repair = repair.or_else(|| self.services.runs_repair_step().then(|| "a repair step".to_owned()));

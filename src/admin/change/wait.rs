@@ -45,8 +45,9 @@ pub(super) fn wait_for_daemons(
 ) -> Result<bool, Failure> {
     let mut longest = limit;
     let is_done = wait_until(limit, || {
+        let is_done = done();
         longest = longest.max(patience(paths, limit));
-        done()
+        is_done
     })?;
     Ok(is_done || (longest > limit && wait_until(longest - limit, done)?))
 }
