@@ -79,6 +79,8 @@ pub(super) struct Parts<B> {
 pub(super) struct Engine<B> {
     core: Warden<Proto>,
     parts: Parts<B>,
+    /// The records among the effects that are being carried out. They go to the journal thread together.
+    unwritten: Vec<Append>,
     subscribers: Subscribers,
     timelines: Timelines,
     /// The event in the newest receipt, if that receipt is about a runbook.
@@ -106,6 +108,7 @@ impl<B: Backend> Engine<B> {
             core,
             timelines: Timelines::new(parts.committee.policy.subjects.keys().cloned()),
             parts,
+            unwritten: Vec::new(),
             subscribers: Subscribers::default(),
             waiting: BTreeMap::new(),
             suspend: SuspendWatch::begin(),
@@ -119,11 +122,7 @@ impl<B: Backend> Engine<B> {
             notified_at: Timestamp::ZERO,
             episodes_due: None,
         };
-        let mut next = VecDeque::new();
-        for effect in initial_effects {
-            next.extend(engine.carry_out(effect));
-        }
-        for input in next {
+        for input in engine.carry_out_all(initial_effects) {
             engine.step(input);
         }
         engine
@@ -237,9 +236,7 @@ impl<B: Backend> Engine<B> {
             let heard = self.core.heartbeat_news();
             let effects = self.core.step(self.stepped_at, clock::unix_ms(), input);
             self.has_changed |= !routine || !effects.is_empty() || heard != self.core.heartbeat_news();
-            for effect in effects {
-                next.extend(self.carry_out(effect));
-            }
+            next.extend(self.carry_out_all(effects));
         }
     }
 
@@ -270,6 +267,14 @@ impl<B: Backend> Engine<B> {
         } else {
             self.parts.health.ready();
         }
+    }
+
+    fn carry_out_all(&mut self, effects: Vec<WardenEffect>) -> Vec<WardenInput> {
+        let inputs = effects.into_iter().filter_map(|effect| self.carry_out(effect)).collect();
+        if let Some(journal) = &self.parts.journal {
+            journal.append_all(std::mem::take(&mut self.unwritten));
+        }
+        inputs
     }
 
     /// Carries out an effect. Returns the resulting input, if it is available at once.
@@ -334,17 +339,13 @@ impl<B: Backend> Engine<B> {
             }
             _ => {}
         }
-        match &self.parts.journal {
-            Some(journal) => {
-                let encoded = Proto.encode(record);
-                self.parts.bytes_until_compaction =
-                    self.parts.bytes_until_compaction.saturating_sub(encoded.len() as u64);
-                journal.append(Append { seq, previous, encoded });
-            }
-            // Without a journal the record is never reported as synced, so the core never runs an effect that depends
-            // on it.
-            None => error!(seq, "record not written: the journal is damaged"),
+        if self.parts.journal.is_none() {
+            // The record is never reported as synced, so the core never runs an effect that depends on it.
+            return error!(seq, "record not written: the journal is damaged");
         }
+        let encoded = Proto.encode(record);
+        self.parts.bytes_until_compaction = self.parts.bytes_until_compaction.saturating_sub(encoded.len() as u64);
+        self.unwritten.push(Append { seq, previous, encoded });
     }
 
     fn act(&mut self, permit: ActionPermit) {

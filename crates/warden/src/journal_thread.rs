@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_core::protocol::warden::WardenInput;
 use zeta_bft_journal::{Journal, JournalError};
 
-/// Maximum number of records per fdatasync.
+/// Maximum number of queued groups of records per fdatasync.
 const BATCH: usize = 64;
 
 /// One record and its position in the hash chain.
@@ -65,7 +65,7 @@ pub enum Failed<E: std::error::Error + 'static> {
 /// The engine's handle to the journal thread.
 #[derive(Debug)]
 pub struct JournalThread {
-    records: Sender<Append>,
+    records: Sender<Vec<Append>>,
     thread: JoinHandle<()>,
 }
 
@@ -89,7 +89,13 @@ impl JournalThread {
 
     /// Queues a record. [`WardenInput::Synced`] follows once it is on disk.
     pub fn append(&self, append: Append) {
-        if self.records.send(append).is_err() {
+        self.append_all(vec![append]);
+    }
+
+    /// Queues records that share one fdatasync. If they were queued one by one, the thread could start to sync the
+    /// first, and the others would wait for a second sync.
+    pub(crate) fn append_all(&self, records: Vec<Append>) {
+        if !records.is_empty() && self.records.send(records).is_err() {
             tracing::error!("the journal thread has exited; no more records are written");
         }
     }
@@ -105,12 +111,11 @@ impl JournalThread {
 
 fn write<J: Durable>(
     mut journal: J,
-    queue: &Receiver<Append>,
+    queue: &Receiver<Vec<Append>>,
     synced: &UnboundedSender<WardenInput>,
 ) -> Result<(), J::Error> {
     while let Ok(first) = queue.recv() {
-        journal.append(&first)?;
-        for append in queue.try_iter().take(BATCH - 1) {
+        for append in first.into_iter().chain(queue.try_iter().take(BATCH - 1).flatten()) {
             journal.append(&append)?;
         }
         let head = journal.sync()?;
@@ -175,6 +180,17 @@ mod tests {
             last = head.seq;
         }
         assert_eq!(last, 200);
+    }
+
+    #[test]
+    fn records_that_are_queued_together_share_one_sync() {
+        let (synced, mut heard) = unbounded_channel();
+        let thread = JournalThread::start(Fake::default(), synced, |error| panic!("{error}")).unwrap();
+        thread.append_all((1..=200).map(record).collect());
+        assert!(matches!(heard.blocking_recv(), Some(WardenInput::Synced(JournalHead { seq: 200, .. }))));
+        thread.append_all(Vec::new());
+        thread.finish();
+        assert!(heard.try_recv().is_err(), "an empty group needs no sync");
     }
 
     #[test]
