@@ -7,6 +7,7 @@ use super::process::kill;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -253,4 +254,17 @@ fn configuration_changes_reach_guard_posts() {
     assert_eq!(node.history().len(), 0);
     edit(&node, "[posts]\ncount = 4\n", "");
     assert!(refused(&node, &["apply"]).contains("guard posts cannot be turned off while the committee runs"));
+}
+
+#[test]
+fn even_force_does_not_replace_the_wardens_key_while_its_journal_is_damaged() {
+    let node = start(|_| Config::default());
+    // Add later records, so that damage to the first one cannot be mistaken for a torn final write.
+    node.replace_warden();
+    let journal = std::fs::OpenOptions::new().write(true).open(node.paths.journal()).unwrap();
+    journal.write_all_at(&[0xff; 4], 64).unwrap();
+    kill(node.warden().unwrap(), Signal::KILL);
+    node.wait_until(PATIENCE, "repairs are paused", || node.quorum().view["subjects"][0]["held_by"] == "journal");
+    let error = refused(&node, &["rotate-key", "warden", "--force"]);
+    assert!(error.contains("while its journal has a problem"), "{error}");
 }

@@ -1,7 +1,7 @@
 //! Tests that a persona's ticks move to another vendor when its own vendor or wrapper fails.
 
 use super::*;
-use crate::node::lines_in;
+use crate::node::{Frozen, lines_in};
 use std::time::Duration;
 
 #[test]
@@ -95,4 +95,23 @@ fn a_model_of_another_vendor_diagnoses_a_persona_whose_repairs_all_failed() {
         assert!(asked.concat().contains(part), "{part} is missing in {asked:?}");
     }
     assert_eq!(node.intents("otto").len(), 1);
+}
+
+#[test]
+fn a_post_is_staffed_again_before_its_next_tick_once_its_wrapper_recovers() {
+    let folder = TestDir::new();
+    let options = format!("{}working_dir = '{}'\n", tick(SCRIPT, "1h"), folder.path().display());
+    let node = folder.up(&Config::default().all_personas(&options).observing().with("[posts]\n"), &[]);
+    let await_staffed = |count: usize| {
+        let staffed = || board(&node)["posts"].as_array().unwrap().iter().filter(|row| row["staffed"] == true).count();
+        node.wait_until(PATIENCE, &format!("{count} posts are staffed"), || staffed() == count);
+    };
+    node.wait_until(PATIENCE, "lior ticks", || !ticks(&node, "lior").is_empty());
+    assert_exclusive_and_remembered(&node, "lior");
+    await_staffed(3);
+    let hung = Frozen::new(&[node.pid("lior")]);
+    await_staffed(2);
+    drop(hung);
+    await_staffed(3);
+    assert_eq!(ticks(&node, "lior").len(), 1);
 }
