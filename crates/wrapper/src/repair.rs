@@ -61,11 +61,7 @@ mod tests {
     async fn on_a_slow_node_a_tick_waits_longer_for_the_warden() {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::below(dir.path());
-        for name in ["otto", "lior"] {
-            let file = slowness::file(&paths, &zeta_bft_core::protocol::types::PersonaId::new(name).unwrap());
-            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-            slowness::publish(&file, Some(LIMIT)).unwrap();
-        }
+        slowness::simulate(&paths, Some(LIMIT)).unwrap();
         std::fs::create_dir_all(paths.inspect_socket().parent().unwrap()).unwrap();
         let _silent_warden = std::os::unix::net::UnixListener::bind(paths.inspect_socket()).unwrap();
         let began = zeta_bft_host::clock::now();

@@ -55,7 +55,6 @@ pub(super) fn wait_for_daemons(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zeta_bft_core::protocol::types::PersonaId;
 
     #[test]
     fn a_wait_is_extended_only_if_the_node_becomes_slow_during_it() {
@@ -64,11 +63,7 @@ mod tests {
         let succeeds = |lateness| {
             let ready_at = clock::now() + limit * 4;
             let done = || {
-                for name in ["otto", "lior"] {
-                    let file = slowness::file(&paths, &PersonaId::new(name).unwrap());
-                    std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-                    slowness::publish(&file, lateness).unwrap();
-                }
+                slowness::simulate(&paths, lateness).unwrap();
                 Ok(clock::now() >= ready_at)
             };
             wait_for_daemons(&paths, limit, done).unwrap()

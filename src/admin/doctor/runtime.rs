@@ -324,11 +324,7 @@ mod tests {
     fn slowness_is_blamed_for_a_silent_warden_but_not_for_a_stopped_one() {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::below(dir.path());
-        for name in ["otto", "lior"] {
-            let file = slowness::file(&paths, &PersonaId::new(name).unwrap());
-            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-            slowness::publish(&file, Some(Duration::from_secs(1))).unwrap();
-        }
+        slowness::simulate(&paths, Some(Duration::from_secs(1))).unwrap();
         let blames_slowness = |connected| {
             let mut daemons = daemons();
             daemons[0].connected = connected;

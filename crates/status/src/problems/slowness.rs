@@ -41,6 +41,15 @@ pub fn publish(file: &Path, delay: Option<Duration>) -> io::Result<()> {
     files::replace(file, &serde_json::to_vec(&report)?, 0o644)
 }
 
+/// For tests: makes two agents report `delay`, which is enough for the node to count as slow.
+pub fn simulate(paths: &Paths, delay: Option<Duration>) -> io::Result<()> {
+    ["agent-otto", "agent-lior"].iter().try_for_each(|agent| {
+        let directory = paths.run().join(agent);
+        std::fs::create_dir_all(&directory)?;
+        publish(&directory.join(FILE), delay)
+    })
+}
+
 fn read(file: &Path) -> Option<Duration> {
     let bytes = files::read_limited(files::open_plain(file).ok()?, MAX_BYTES).ok()?;
     let Report { at_ns, late_ms } = serde_json::from_slice(&bytes).ok()?;
