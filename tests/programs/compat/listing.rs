@@ -7,6 +7,7 @@
 use crate::RELEASES;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::PathBuf;
 
 const SEPARATOR: &str = " | ";
 
@@ -54,14 +55,20 @@ impl Listing {
         Self(self.0.iter().filter_map(added).collect())
     }
 
-    /// Fails unless this listing has every item and fact recorded for earlier releases. If `ZETA_BFT_RECORD` is set and
-    /// the latest release has no recording, writes that recording first.
-    pub fn assert_keeps(&self, name: &str) {
-        let latest = RELEASES[RELEASES.len() - 1].path(&file(name));
+    /// Writes the latest release's additions, if `ZETA_BFT_RECORD` is set and they have not been recorded.
+    pub fn record(name: &str, additions: &str) {
+        let latest = latest_file(name);
         if std::env::var_os("ZETA_BFT_RECORD").is_some() && !latest.exists() {
             std::fs::create_dir_all(latest.parent().unwrap()).unwrap();
-            std::fs::write(&latest, self.beyond(&Self::released(name)).to_string()).unwrap();
+            std::fs::write(&latest, additions).unwrap();
         }
+    }
+
+    /// Fails unless this listing has every item and fact recorded for earlier releases. Calls [`Self::record`] first.
+    pub fn assert_keeps(&self, name: &str) {
+        Self::record(name, &self.beyond(&Self::released(name)).to_string());
+
+        let latest = latest_file(name);
         let released = Self::released(name);
         assert!(latest.exists() && !released.0.is_empty(), "{} was not recorded", latest.display());
         let breaks = self.breaks(&released);
@@ -76,6 +83,10 @@ impl fmt::Display for Listing {
         };
         self.0.iter().map(line).try_for_each(|line| writeln!(f, "{line}"))
     }
+}
+
+fn latest_file(name: &str) -> PathBuf {
+    RELEASES[RELEASES.len() - 1].path(&file(name))
 }
 
 fn file(name: &str) -> String {

@@ -6,9 +6,11 @@ mod declared;
 mod features;
 mod listing;
 mod node;
+mod node_list;
 mod observed;
 #[path = "../../support/process.rs"]
 mod process;
+mod runbooks;
 mod rust_api;
 mod state;
 
@@ -25,8 +27,9 @@ struct Release(&'static str);
 /// The first release, commit `c119645`.
 const FIRST: Release = Release("released");
 const SECOND: Release = Release("released-33b396c");
+const THIRD: Release = Release("released-229dd16");
 /// All releases, oldest first.
-const RELEASES: [Release; 2] = [FIRST, SECOND];
+const RELEASES: [Release; 3] = [FIRST, SECOND, THIRD];
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {
@@ -52,8 +55,11 @@ mod full_suite {
         files.sort_by_key(|file| !file.ends_with("zeta_bft.json"));
         let workspace = rust_api::merge(&files.iter().map(|file| std::fs::read(file).unwrap()).collect::<Vec<_>>());
         let released = Listing::released("rust-api");
-        rust_api::list(&workspace, &released).assert_keeps("rust-api");
+        let today = rust_api::list(&workspace, &released);
         let added = rust_api::additions(workspace, &released).join("\n");
+        // Unlike `today`, `added` has no `#[doc(hidden)]` items, which a later release may change.
+        Listing::record("rust-api", &added);
+        today.assert_keeps("rust-api");
         assert!(
             added.is_empty(),
             "the public Rust API has grown; make these `pub(crate)` or `#[doc(hidden)]`:\n{added}"

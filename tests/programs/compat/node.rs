@@ -1,7 +1,7 @@
 //! Runs the current binary on a private copy of the state that an earlier release wrote.
 
 use crate::process::kill;
-use crate::{FIRST, SECOND};
+use crate::{FIRST, Release, SECOND, THIRD};
 use rustix::process::Signal;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -35,15 +35,23 @@ impl Node {
     /// A copy of the node fixture recorded with zeta-bft's second release. That node uses guard posts and belongs to a
     /// fleet.
     pub fn with_features() -> Self {
-        let (dir, etcd) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
-        let tar = Command::new("tar").arg("-xpzf").arg(SECOND.path("node.tar.gz")).current_dir(&dir).status();
-        assert!(tar.unwrap().success());
+        let dir = unpack(SECOND);
+        let etcd = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = etcd.local_addr().unwrap().to_string();
         let node = Self { dir, up: None, _etcd: Some(etcd) };
         for file in ["state/rollback/lior/manifest.json", "etc/keys/pending-change.json"] {
             node.replace(file, "/tmp/zeta-bft-recording", node.dir.path().to_str().unwrap());
         }
         node.replace("etc/conf.d/50-fleet.toml", "127.0.0.1:24790", &address);
+        node
+    }
+
+    /// A copy of the third release's node, whose runbook `unlock-otto` is in `phase`: `running` or `verifying`.
+    pub fn with_open_runbook(phase: &str) -> Self {
+        let node = Self { dir: unpack(THIRD), up: None, _etcd: None };
+        for part in ["state", "faults"] {
+            fs::rename(node.path(&format!("phases/{phase}/{part}")), node.path(part)).unwrap();
+        }
         node
     }
 
@@ -57,11 +65,16 @@ impl Node {
         fs::write(self.path(name), text.replace(old, new)).unwrap();
     }
 
-    /// Runs `up` and waits until a quorum reports every subject up.
-    pub fn start(&mut self) {
+    /// Runs `up` and waits for its agents.
+    pub fn start_agents(&mut self) {
         let log = File::create(self.path("up.log")).unwrap();
         self.up = Some(self.command("up").stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
         self.wait_for("three live vendors", |view| view["vendors_live"] == 3);
+    }
+
+    /// Runs `up` and waits until a quorum reports every subject up.
+    pub fn start(&mut self) {
+        self.start_agents();
         self.wait_for("every subject is up", |view| {
             items(&view["subjects"]).iter().all(|subject| {
                 items(&subject["verdicts"]).iter().filter(|verdict| verdict["verdict"] == "UP").count() >= 2
@@ -143,6 +156,13 @@ impl Drop for Node {
             eprintln!("{}", fs::read_to_string(self.path("up.log")).unwrap_or_default());
         }
     }
+}
+
+fn unpack(release: Release) -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    let tar = Command::new("tar").arg("-xpzf").arg(release.path("node.tar.gz")).current_dir(&dir).status();
+    assert!(tar.unwrap().success());
+    dir
 }
 
 pub fn subject<'a>(view: &'a Value, name: &str) -> &'a Value {

@@ -133,6 +133,29 @@ fn json_fields_metrics_and_exit_codes_of_posts_pages_and_the_fleet_are_kept() {
     codes.assert_keeps("features-exit-codes");
 }
 
+#[test]
+fn json_fields_and_exit_codes_of_runbooks_are_kept() {
+    let mut listing = Listing::default();
+    let mut run = |node: &Node, situation: &str, lines: &[&str]| {
+        for line in lines {
+            let output = node.run(line);
+            listing.add(&format!("{situation}: {line}"), [output.status.code().unwrap().to_string()]);
+            for value in serde_json::Deserializer::from_slice(&output.stdout).into_iter().map_while(Result::ok) {
+                add_fields(&mut listing, &format!("{situation}: {line}: $"), &value);
+            }
+        }
+    };
+    let mut node = Node::with_open_runbook("verifying");
+    run(&node, "stopped", &["runbooks", "runbooks --json undo unlock-lior"]);
+
+    // The hold keeps the transaction open.
+    node.start_agents();
+    node.stdout("hold otto --reason test");
+    node.wait_for("the list of runbooks", |_| node.stdout("runbooks").contains("unlock-otto"));
+    run(&node, "open", &["runbooks --json", "history --json", "runbooks run unknown --reason test"]);
+    listing.assert_keeps("runbooks");
+}
+
 fn scrape(node: &Node, daemon: &str) -> String {
     let file = format!("run/{daemon}/metrics");
     node.wait_for("the metrics address", |_| !node.read(&file).is_empty());
