@@ -76,6 +76,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         k3s,
         tcp: tcp::from_inputs(inputs, &personas)?,
         personas,
+        default_limits: subjects::default_limits(inputs, subjects.keys()),
         policy: Arc::new(Policy {
             digest: super::digest::of(&subjects, node_per_day, &probes, &runbooks),
             mode,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use zeta_bft_core::protocol::policy::{Policy, Timing};
+use zeta_bft_core::protocol::policy::{DefaultLimits, Policy, Timing};
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId, SubjectName};
 use zeta_bft_fleet::settings::FleetSettings;
 use zeta_bft_harness::settings::PersonaSettings;
@@ -39,6 +39,7 @@ pub struct Settings {
     pub tcp: BTreeMap<PersonaId, TcpSettings>,
     /// Subjects, ladders, budgets and timeouts.
     pub policy: Arc<Policy>,
+    pub default_limits: DefaultLimits,
     pub probes: BTreeMap<SubjectName, Probe>,
     /// The runbooks, in the order in which they are tried.
     pub runbooks: Vec<RunbookSettings>,

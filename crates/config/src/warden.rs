@@ -11,7 +11,17 @@ use zeta_bft_warden::courier::{Courier, Routes};
 use zeta_bft_warden::settings::{ConfigFault, FleetGate, Settings, Sources};
 
 pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
-    let crate::Settings { paths, policy, isolation, warden_metrics: metrics, fleet, page, runbooks, .. } = node;
+    let crate::Settings {
+        paths,
+        policy,
+        default_limits,
+        isolation,
+        warden_metrics: metrics,
+        fleet,
+        page,
+        runbooks,
+        ..
+    } = node;
     let runbooks = runbooks.into_iter().map(|settings| settings.runbook).collect();
     let files = FleetPaths(paths.clone());
     let fleet = fleet.map(|fleet| FleetGate {
@@ -28,7 +38,18 @@ pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
         staffing: zeta_bft_posts::status::summary,
         post_problems: zeta_bft_posts::problems::problems,
     };
-    Settings { paths, policy, isolation, metrics, fleet, runbooks, routes: routes(&page), courier, sources }
+    Settings {
+        paths,
+        policy,
+        default_limits,
+        isolation,
+        metrics,
+        fleet,
+        runbooks,
+        routes: routes(&page),
+        courier,
+        sources,
+    }
 }
 
 fn routes(page: &PageSettings) -> Routes {

@@ -6,6 +6,7 @@
 pub mod certificate;
 pub mod codec;
 pub mod cpu;
+mod crash_loop;
 pub mod episode;
 pub mod equivocation;
 pub mod evidence;

@@ -90,8 +90,8 @@ fn log_unit(node: &Node, call: &Call) -> Option<String> {
 }
 
 /// When each runbook's `remember` command is next due, by runbook index. That command saves a healthy state for the
-/// runbook to restore later. It first runs once the subject has been healthy for the runbook's `verify` time, with no
-/// runbook running.
+/// runbook to restore later. It first runs once the subject has been healthy for the runbook's `verify` time, and no
+/// repair of it is being verified.
 #[derive(Default)]
 pub(crate) struct Schedule(BTreeMap<usize, Timestamp>);
 
@@ -99,7 +99,7 @@ impl Schedule {
     pub(crate) fn update(&mut self, runbooks: &[RunbookSettings], status: &Status, now: Timestamp) {
         for (index, RunbookSettings { runbook, remember, .. }) in runbooks.iter().enumerate() {
             let is_healthy = status.calls.iter().any(|call| call.subject == runbook.subject && call.healthy);
-            if is_healthy && status.transaction.is_none() && !remember.is_empty() {
+            if is_healthy && !remember.is_empty() {
                 self.0.entry(index).or_insert(now + runbook.verify);
             } else {
                 self.0.remove(&index);

@@ -103,6 +103,9 @@ fn for_failing(view: &QuorumView, subject: &SubjectView, site: &Site) -> String 
         (Some(_), _, Some("budget_node" | "budget_vendor")) => {
             format!("Fix the cause (see {log}). {RESET_DAILY_LIMITS}")
         }
+        (Some(_), ..) if subject.deadline_ms.is_some() => {
+            format!("Fix the cause (see {log}). To try again at once, run `zeta-bft release {name}`.")
+        }
         (Some(_), ..) => format!("Fix the cause (see {log}), then run `zeta-bft release {name}`."),
         _ if site.executor_down.is_some() => {
             format!(

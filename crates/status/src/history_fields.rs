@@ -15,7 +15,8 @@ pub fn outcome(outcome: &str) -> &str {
         "would_act" => "not run (observe mode)",
         "ok" => "ran",
         "kept" => "helped and was kept",
-        "left" => "left in place without a recovery",
+        "kept_together" => "kept together with a later runbook",
+        "left" => "left in place, not confirmed to have helped",
         other => other,
     }
 }

@@ -121,10 +121,19 @@ pub fn repair_at(view: &QuorumView, subject: &SubjectView, site: &Site) -> Optio
 /// to report. Set `is_rollback` if the subject's current step is a rollback.
 pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, is_rollback: bool) -> Option<String> {
     let name = &subject.name;
-    let step = if is_rollback { "the rollback".to_owned() } else { format!("step {}", subject.rung.saturating_add(1)) };
+    let step = if is_rollback {
+        "the rollback".to_owned()
+    } else if subject.held_by.is_some() {
+        "a retry".to_owned()
+    } else {
+        format!("step {}", subject.rung.saturating_add(1))
+    };
     let class = subject.fault_class.as_deref().unwrap_or("a fault");
     let left = subject.deadline_ms.map(|ms| format!(" ({} left)", span(Duration::from_millis(ms)))).unwrap_or_default();
-    let release = format!("`zeta-bft release {name} --reason ...`");
+    let outlook = match subject.deadline_ms {
+        Some(ms) => format!("If {name} stays down, it is tried again in {}", span(Duration::from_millis(ms))),
+        None => format!("A person must act unless {name} recovers"),
+    };
     Some(match StateName::from_word(&subject.state)? {
         _ if progress::is_under_way(subject) => "a runbook is in progress. See `zeta-bft runbooks`".to_owned(),
         StateName::Healthy | StateName::Operator => return None,
@@ -146,10 +155,8 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, is_rollb
         StateName::Reconciling => format!("the warden restarted during a repair and is checking its result{left}"),
         StateName::Frozen => "only crashes are repaired for now, because the host itself may be at fault".to_owned(),
         StateName::Held => match subject.held_by.as_deref() {
-            Some("ladder") => format!("repairs paused: no repair step is left. Resume with {release}"),
-            Some("budget") => {
-                format!("repairs paused: the budget is spent. It refills while {name} runs, or resume with {release}")
-            }
+            Some("ladder") => format!("repairs paused: no repair step is left. {outlook}"),
+            Some("budget") => format!("repairs paused: the budget is spent. {outlook}"),
             Some("journal") => "repairs paused: the warden's journal is unusable".to_owned(),
             Some(_) => "repairs paused by an operator's hold".to_owned(),
             None => "repairs paused".to_owned(),

@@ -194,6 +194,7 @@ pub async fn run<B: Backend>(
     let (policy, recovered) = (Arc::clone(policy), open.recovered);
     let config = WardenConfig { key, roster, policy, boot, codec: Proto, entropy: entropy()?, recovered };
     let (mut core, initial_effects) = Warden::new(config, clock::now(), clock::unix_ms());
+    core.use_default_limits(settings.default_limits.clone());
     core.use_runbooks(settings.runbooks.clone(), zeta_bft_untrusted::quoted);
     if let Some(fleet) = fleet {
         fleet_socket::install_gate(&mut core, fleet, last_restart);

@@ -12,7 +12,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use zeta_bft_core::protocol::evidence::Verdict;
 use zeta_bft_core::protocol::policy::{Mode, Policy};
-use zeta_bft_core::protocol::statement::{Outcome, StateName};
+use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::WardenEvent;
 use zeta_bft_net::exposition::Exposition;
@@ -189,7 +189,7 @@ impl WardenMetrics {
             }
             self.budget.set([name], subject.budget.into());
             let hold = view.holds.iter().any(|hold| hold.subject.as_deref().is_none_or(|held| held == name));
-            self.held.set([name], (hold || subject.state == StateName::Held.as_str()).into());
+            self.held.set([name], (hold || subject.held_by.is_some()).into());
         }
         let now = zeta_bft_host::clock::unix().as_secs_f64();
         for persona in &view.personas {

@@ -88,7 +88,7 @@ pub(super) async fn publish(settings: Arc<Settings>, mailbox: Mailbox) {
     let (mut published, mut warnings) = (None, Sparing::default());
     while let Ok(status) = mailbox.with_core(|core| core.runbook_status()).await {
         mailbox.tracker.set_runbooks(status.clone());
-        if status.runbooks.is_empty() && status.transaction.is_none() {
+        if status.runbooks.is_empty() && status.transactions.is_empty() {
             return runbooks::withdraw(&settings.paths);
         }
         if published.as_ref() != Some(&status) {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft_core::protocol::policy::Policy;
+use zeta_bft_core::protocol::policy::{DefaultLimits, Policy};
 use zeta_bft_core::protocol::runbook::Runbook;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::paths::Paths;
@@ -15,6 +15,7 @@ use zeta_bft_status::staffing::Summary;
 pub struct Settings {
     pub paths: Paths,
     pub policy: Arc<Policy>,
+    pub default_limits: DefaultLimits,
     /// Whether every wrapper and agent runs as its own user.
     pub isolation: bool,
     /// The metrics address, unless systemd passes in a socket.

@@ -102,13 +102,15 @@ pub(super) fn print(node: &Node<'_>, json: bool) -> Result<(), Failure> {
 /// Returns a runbook's state and the reason for that state. `as_root` is the runbook's `check_as_root` setting.
 fn assess(node: &Node<'_>, it: &RunbookStatus, as_root: bool) -> (State, String) {
     let (Node { view, status, .. }, Runbook { name, subject, .. }) = (node, &it.runbook);
-    match &status.transaction {
-        Some(open) if open.runbook.name == *name => return (State::InProgress, progress::phase(open)),
-        Some(open) if open.runbook.subject == *subject => {
-            return (State::Idle, format!("runbook {} has not finished", open.runbook.name));
-        }
-        _ if it.applies => return assess_applicable(node, it),
-        _ => {}
+    if let Some(open) = status.transactions.iter().find(|open| open.runbook.name == *name) {
+        return (State::InProgress, progress::phase(open));
+    }
+    let mut on_subject = status.transactions.iter().filter(|open| open.runbook.subject == *subject);
+    if let Some(open) = on_subject.find(|open| !open.runbook.preventive && open.failure.is_none()) {
+        return (State::Idle, format!("runbook {} has not finished", open.runbook.name));
+    }
+    if it.applies {
+        return assess_applicable(node, it);
     }
     let shown = view.subjects.iter().find(|shown| shown.name == subject.as_str());
     let is_healthy = shown.is_some_and(|shown| health::assess(view, shown).health == Health::Ok);

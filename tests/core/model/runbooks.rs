@@ -11,9 +11,9 @@ use std::hash::{Hash, Hasher};
 use zeta_bft_core::protocol::runbook::ChosenBy;
 
 #[rustfmt::skip]
-const MOVES: [Move; 18] = [
+const MOVES: [Move; 19] = [
     Second, Run(7), Sync, SyncOne, Execute, Refuse, KillWarden, PowerCut, Break, Heal, Restart, Stop, Hold, Release, Lie,
-    Silence, OrderRun(0), OrderUndo(0),
+    Silence, Lose, OrderRun(0), OrderUndo(0),
 ];
 
 #[derive(Clone)]
@@ -66,7 +66,11 @@ impl Model for Transactions {
             node.play(&[Lie]).play(moves);
             State { node, moves_left }
         };
-        starts.map(start).into()
+        // Start with a second runbook permitted, on top of one that did not help alone.
+        let mut node = Node::new(Setup::new(ChosenBy::Check, &[Effect::Half, Effect::Half]).quick());
+        node.play(&[Lie, Break, Run(6), Second, Second, Second, Sync]);
+        assert!(node.history.facts.contains("chained"));
+        starts.map(start).into_iter().chain([State { node, moves_left }]).collect()
     }
 
     fn actions(&self, state: &State, moves: &mut Vec<Move>) {

@@ -1,5 +1,6 @@
 //! Tests runbooks under random schedules of faults, dishonest agents, crashes and operator commands.
 
+mod chains;
 mod node;
 mod receipts;
 mod scenarios;
@@ -13,7 +14,8 @@ use zeta_bft_core::protocol::runbook::ChosenBy;
 
 fn random_setup(rng: &mut Rng) -> Setup {
     use Effect::*;
-    let effects = [(); 4].map(|()| *rng.pick(&[Fixes, Nothing, Nothing, Fails, Harms, Sticks, Inapplicable]));
+    let effects =
+        [(); 4].map(|()| *rng.pick(&[Fixes, Nothing, Nothing, Half, Half, Fails, Harms, Sticks, Inapplicable]));
     let mut setup = Setup::new(ChosenBy::Check, &effects).quick();
     setup.fault = *rng.pick(&[Some(FaultClass::Crash), Some(FaultClass::Environment), None]);
     setup.answers = [(); 3].map(|()| *rng.pick(&[Some("r0"), Some("r0"), Some("r0"), Some("r2"), Some("none")]));
@@ -30,7 +32,7 @@ fn random_move(rng: &mut Rng) -> Move {
     use Move::*;
     let (index, seconds) = (rng.index(4), rng.below(8) as u32);
     let rare = [Heal, Stop, Hold, Lie, Silence, OrderRun(index), OrderUndo(index)];
-    let disruptions = [Refuse, KillWarden, PowerCut, Break, Restart, Release, *rng.pick(&rare), *rng.pick(&rare)];
+    let disruptions = [Refuse, Lose, KillWarden, PowerCut, Break, Restart, Release, *rng.pick(&rare), *rng.pick(&rare)];
     let common =
         [Second, Second, Sync, SyncOne, Execute, Run(seconds), *rng.pick(&disruptions), *rng.pick(&disruptions)];
     *rng.pick(&common)
@@ -47,7 +49,7 @@ fn run(seed: u64) -> Node {
         assert_eq!(node.history.violation, None, "ZETA_BFT_SEED={seed}: {moves:?}");
         assert!(node.is_in_known_state(), "ZETA_BFT_SEED={seed}: {moves:?}");
     }
-    let ends = (0..120).any(|_| node.play(&[Move::Run(1)]).warden.0.runbook_status().transaction.is_none());
+    let ends = (0..300).any(|_| node.play(&[Move::Run(1)]).warden.0.runbook_status().transactions.is_empty());
     assert!(ends && node.is_in_known_state() && node.history.violation.is_none(), "ZETA_BFT_SEED={seed}");
     node
 }
@@ -62,7 +64,7 @@ fn hostile_schedules_end_every_runbook_in_a_known_state() {
     let seeds = crate::number("ZETA_BFT_SEEDS").unwrap_or(crate::SEEDS).div_ceil(50);
     let facts: BTreeSet<_> = (0..seeds).flat_map(|seed| run(seed).history.facts).collect();
     println!("runbook seeds 0 to {} reached {facts:?}", seeds - 1);
-    for fact in ["would run", "aborted", "interrupted", "kept", "left", "undone", "held", "no agreement"] {
+    for fact in ["would run", "aborted", "interrupted", "kept", "left", "undone", "held", "no agreement", "chained"] {
         assert!(seeds < crate::FULL / 50 || facts.contains(fact), "no seed reached `{fact}`");
     }
 }

@@ -11,7 +11,9 @@ use std::path::Path;
 use std::time::Duration;
 use toml::Spanned;
 use zeta_bft_core::protocol::evidence::ExitZero;
-use zeta_bft_core::protocol::policy::{Action, BudgetPolicy, Consent, Policy, RungPolicy, SubjectKind, SubjectPolicy};
+use zeta_bft_core::protocol::policy::{
+    Action, BudgetPolicy, Consent, DefaultLimits, Policy, RungPolicy, SubjectKind, SubjectPolicy,
+};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, VendorId};
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::Paths;
@@ -293,4 +295,24 @@ fn budget<'a>(
         capacity: count("capacity", table.get(|budget| &budget.capacity), default.capacity, 1000)?,
         per_day: count("per_day", table.get(|budget| &budget.per_day), default.per_day, 1000)?,
     })
+}
+
+pub(super) fn default_limits<'a>(inputs: &Inputs, subjects: impl Iterator<Item = &'a SubjectName>) -> DefaultLimits {
+    let node_per_day = inputs.last(|file| file.policy.node_per_day.as_ref()).is_none();
+    let mut defaults = DefaultLimits { node_per_day, ..DefaultLimits::default() };
+    for subject in subjects {
+        let name = subject.as_str();
+        let table = inputs.table(|file| {
+            let of_persona = file.personas.get(name).map(|persona| &persona.budget);
+            of_persona.or(file.subjects.get(name).map(|subject| &subject.budget))
+        });
+        if table.get(|budget| &budget.per_day).is_some() {
+            continue;
+        }
+        defaults.per_day.insert(subject.clone());
+        if table.get(|budget| &budget.capacity).is_none() && table.get(|budget| &budget.refill).is_none() {
+            defaults.budgets.insert(subject.clone());
+        }
+    }
+    defaults
 }

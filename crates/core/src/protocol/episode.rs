@@ -15,7 +15,7 @@
 //! | Settling | a crash, an early quorum of verdicts (BROKEN only), or the class's `settle` |
 //! | Unconfirmed | a crash, q verdicts, or `unconfirmed_max` |
 //! | Reconciling | systemd's job ending or, for a start job, `act_timeout` (other repairs never wait longer than that) |
-//! | Held | the operator; if the budget is spent, a refill or a new day; if the ladder is spent, a long healthy period |
+//! | Held | a recovery, a retry, a bad CLI update or the operator; if the budget is spent, a refill or a new day |
 //! | Operator | a new incarnation, or the unit running again |
 
 use super::cpu::CpuReading;

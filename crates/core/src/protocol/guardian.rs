@@ -15,7 +15,6 @@
 //! * When its own timers run late, the agent lengthens its timeouts, and eventually stops reporting HANG and BROKEN. It
 //!   still reports crashes, because they do not depend on timing and the warden confirms them with systemd.
 
-mod crash_loop;
 mod exploration;
 mod link;
 mod observation;

@@ -3,10 +3,11 @@
 //! Rules implemented here:
 //! * starting a repair spends one repair from the subject's budget and daily limit, and doubles the cool-down;
 //! * an aborted repair changed nothing, so the budget gets that repair back, but the cool-down doubles again;
-//! * time that the subject runs without interruption (*active time*) earns repairs back, up to the budget's capacity;
+//! * time that the subject runs without interruption (*active time*) earns repairs back, up to the budget's capacity.
+//!   Unless the budget is a hard cap, all uptime does;
 //! * a day is 24 h of uptime summed over all boots (`accumulated`), so neither a reboot nor a clock change starts a new
 //!   day;
-//! * the ladder resets after `ladder_reset` of active time, or when successful work confirms a repair for BROKEN.
+//! * the ladder and the cool-down reset after `ladder_reset` of active time, or sooner if the warden sees a recovery.
 //!
 //! This state survives restarts of the warden and of the node, as a [`LedgerEntry`] in the journal.
 
@@ -24,7 +25,7 @@ const MIN_COOL_DOWN_AFTER_ABORT: Duration = Duration::from_secs(1);
 /// Why the repair budgets allow no further repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BudgetSpent {
-    #[error("its budget of {capacity} repairs is spent; it regains one per {} min of running time", refill.as_secs() / 60)]
+    #[error("its budget of {capacity} repairs is spent")]
     Subject {
         capacity: u32,
         /// How long the subject must run without interruption to earn one repair back.
@@ -69,8 +70,7 @@ pub struct Ledger {
     tried: u32,
     cool_down: Duration,
     cool_down_from: Duration,
-    /// Whether every repair step has failed. Cleared by `zeta-bft release`, or once the subject has run healthily for
-    /// `ladder_reset`.
+    /// Whether every repair step has failed. Cleared by `zeta-bft release`, or once the subject has recovered.
     pub exhausted: bool,
     /// The start of the current healthy period, which counts towards the next refill of the repair budget. The clock
     /// used is the node's uptime, summed over all boots.
@@ -78,6 +78,8 @@ pub struct Ledger {
     /// When the subject last became healthy, in node uptime summed over all boots. Once it has stayed healthy for
     /// `ladder_reset`, the ladder returns to its first step.
     steady_from: Option<Duration>,
+    /// Whether the budget refills only while the subject is healthy.
+    is_hard_cap: bool,
 }
 
 impl Ledger {
@@ -94,6 +96,7 @@ impl Ledger {
             exhausted: false,
             active_from: None,
             steady_from: None,
+            is_hard_cap: true,
         }
     }
 
@@ -110,7 +113,16 @@ impl Ledger {
             exhausted: entry.exhausted,
             active_from: None,
             steady_from: None,
+            is_hard_cap: true,
         }
+    }
+
+    pub(crate) fn refill_with_uptime(&mut self) {
+        self.is_hard_cap = false;
+    }
+
+    pub(crate) fn is_hard_cap(&self) -> bool {
+        self.is_hard_cap
     }
 
     /// The journal entry for this ledger.
@@ -137,10 +149,14 @@ impl Ledger {
 
     /// Checks that the budget and the daily limit allow one more repair.
     pub fn allows(&self, budget: &BudgetPolicy, accumulated: Duration) -> Result<(), BudgetSpent> {
-        let spent = self.spent_today(accumulated);
         if self.tokens == 0 {
             return Err(BudgetSpent::Subject { capacity: budget.capacity, refill: budget.refill });
         }
+        self.allows_today(budget, accumulated)
+    }
+
+    pub(crate) fn allows_today(&self, budget: &BudgetPolicy, accumulated: Duration) -> Result<(), BudgetSpent> {
+        let spent = self.spent_today(accumulated);
         if spent >= budget.per_day {
             return Err(BudgetSpent::Day { spent, per_day: budget.per_day });
         }
@@ -149,17 +165,29 @@ impl Ledger {
 
     /// Takes one repair from the budget and starts a cool-down twice as long as the last.
     pub fn charge(&mut self, timing: &Timing, accumulated: Duration) {
-        self.begin_day_if_due(accumulated);
-        self.tokens = self.tokens.saturating_sub(1);
-        self.spent_today = self.spent_today.saturating_add(1);
+        self.take_repair();
+        self.count_today(accumulated);
         self.lengthen_cool_down(timing, accumulated);
         self.inactive();
+    }
+
+    pub(crate) fn take_repair(&mut self) {
+        self.tokens = self.tokens.saturating_sub(1);
+    }
+
+    pub(crate) fn count_today(&mut self, accumulated: Duration) {
+        self.begin_day_if_due(accumulated);
+        self.spent_today = self.spent_today.saturating_add(1);
     }
 
     /// Refunds the repair charged at `charged_at`, after an ABORT. The budget never exceeds its capacity.
     pub fn give_back(&mut self, budget: &BudgetPolicy, charged_at: Duration) {
         self.tokens = self.tokens.saturating_add(1).min(budget.capacity);
-        // Refund today's count only if the repair was charged today.
+        self.uncount_today(charged_at);
+    }
+
+    /// Takes a repair off today's count, if it was charged today.
+    pub(crate) fn uncount_today(&mut self, charged_at: Duration) {
         if charged_at >= self.day_began {
             self.spent_today = self.spent_today.saturating_sub(1);
         }
@@ -200,26 +228,20 @@ impl Ledger {
         }
     }
 
-    /// Notes that the subject is stopped or unhealthy. The healthy time counted so far, towards refilling the repair
-    /// budget or resetting the ladder, is discarded.
+    /// Notes that the subject is stopped or unhealthy. The healthy time counted so far, towards refilling a hard cap
+    /// or resetting the ladder, is discarded.
     pub fn inactive(&mut self) {
-        self.active_from = None;
+        if self.is_hard_cap {
+            self.active_from = None;
+        }
         self.steady_from = None;
     }
 
     /// Records that the subject is running and healthy. Enough healthy time adds one repair to its budget or resets its
     /// ladder. Returns true if either happened; the caller must then write the ledger to the journal.
     pub fn active(&mut self, budget: &BudgetPolicy, timing: &Timing, accumulated: Duration) -> bool {
-        let from = *self.active_from.get_or_insert(accumulated);
         let steady = *self.steady_from.get_or_insert(accumulated);
-        let mut earned = false;
-        if self.tokens >= budget.capacity {
-            self.active_from = Some(accumulated);
-        } else if accumulated.saturating_sub(from) >= budget.refill {
-            self.tokens += 1;
-            self.active_from = Some(from + budget.refill);
-            earned = true;
-        }
+        let mut earned = self.refill(budget, accumulated);
         if self.needs_reset() && accumulated.saturating_sub(steady) >= timing.ladder_reset {
             self.reset_ladder();
             earned = true;
@@ -227,11 +249,27 @@ impl Ledger {
         earned
     }
 
+    /// Adds one repair to the budget if it is due. Returns whether it was.
+    pub(crate) fn refill(&mut self, budget: &BudgetPolicy, accumulated: Duration) -> bool {
+        let from = *self.active_from.get_or_insert(accumulated);
+        if self.tokens >= budget.capacity {
+            self.active_from = Some(accumulated);
+        } else if accumulated.saturating_sub(from) >= budget.refill {
+            self.tokens += 1;
+            self.active_from = Some(from + budget.refill);
+            return true;
+        }
+        false
+    }
+
+    pub(crate) fn refills_at(&self, budget: &BudgetPolicy) -> Option<Duration> {
+        self.active_from.filter(|_| self.tokens < budget.capacity).map(|from| from + budget.refill)
+    }
+
     /// When the next budget refill or ladder reset is due, measured as uptime summed over all boots.
     pub fn earns_at(&self, budget: &BudgetPolicy, timing: &Timing) -> Option<Duration> {
-        let refill = self.active_from.filter(|_| self.tokens < budget.capacity).map(|from| from + budget.refill);
         let reset = self.steady_from.filter(|_| self.needs_reset()).map(|from| from + timing.ladder_reset);
-        refill.into_iter().chain(reset).min()
+        self.refills_at(budget).into_iter().chain(reset).min()
     }
 
     /// Whether a ladder reset would change anything.

@@ -7,7 +7,7 @@ pub use zeta_bft_policy::action::{Action, ActionKind, Consent, RungPolicy};
 
 use super::evidence::{Attestation, ExitZero, FaultClass, Reason, UnitReading, UnitState, Verdict, is_starting};
 use super::types::{Digest, PersonaId, Rung, SubjectName, VendorId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_policy::steps::has_unit;
 
@@ -70,6 +70,16 @@ pub struct BudgetPolicy {
     pub refill: Duration,
     /// The maximum number of repairs in 24 hours of uptime. Uptime keeps adding up across reboots.
     pub per_day: u32,
+}
+
+/// The limits that the configuration leaves at their defaults. A limit that the operator wrote covers every repair.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DefaultLimits {
+    /// The subjects for which no `budget` key is written.
+    pub budgets: BTreeSet<SubjectName>,
+    /// The subjects for which `budget.per_day` is not written.
+    pub per_day: BTreeSet<SubjectName>,
+    pub node_per_day: bool,
 }
 
 /// One subject, as configured.

@@ -6,6 +6,7 @@
 pub mod ballot;
 pub mod entry;
 pub mod question;
+mod saved;
 pub mod status;
 pub mod verification;
 
@@ -19,6 +20,8 @@ use std::time::Duration;
 pub const MAX_RUNBOOKS: usize = 32;
 /// The maximum number of runbooks that start automatically in one episode.
 pub const MAX_PER_EPISODE: usize = 3;
+/// How often each preventive runbook may start automatically in 24 hours of uptime.
+pub const PREVENTIVE_PER_DAY: u32 = 3;
 
 closed_set!(
     /// Who chooses to run a runbook, once a quorum finds its precondition true.
@@ -68,6 +71,11 @@ pub fn fault_in(verdict: &Attestation) -> Option<FaultClass> {
         Verdict::Unknown => (verdict.reason == Reason::WantsHuman).then_some(FaultClass::Unknown),
         Verdict::Up => None,
     }
+}
+
+/// Like [`fault_in`], but a unit that systemd keeps restarting counts as crashed.
+pub fn fault_or_crash_loop_in(verdict: &Attestation) -> Option<FaultClass> {
+    fault_in(verdict).or((verdict.reason == Reason::AutoRestart).then_some(FaultClass::Crash))
 }
 
 /// Encodes one of this module's types.

@@ -104,6 +104,7 @@ pub struct SubjectStatus {
     pub votes: Vec<Vote>,
     /// Repairs left in the subject's budget.
     pub budget: u32,
+    /// When the state ends. If the ladder or budget is spent: the next automatic attempt, if there will be one.
     pub deadline: Option<Timestamp>,
     /// How many more vendors can stop voting before too few remain to repair this subject. Negative if too few remain
     /// already.

@@ -13,23 +13,30 @@
 //! 5. The unit is read again and compared with the run that was voted on (S3). Only then is an [`ActionPermit`] made.
 //! 6. The end receipt (OUTCOME) is on disk before it, or the nonce for the next vote, is published (S2, S9).
 //!
-//! This file handles unit changes and resume from suspend; [`orders`] handles operator commands, and [`runbooks`] the
-//! faults that no ladder step fixes. When in doubt, the warden takes no action, states the reason and pages (S10).
+//! This file handles unit changes and resume from suspend; [`orders`] handles operator commands. [`runbooks`] and
+//! [`retries`] handle the faults that no ladder step fixes, and [`downtime`] follows each fault to its end.
+//!
+//! When in doubt, the warden takes no action, states the reason and pages (S10).
 
 mod action;
 mod admission;
 mod api;
+mod budgets;
 pub mod causes;
 mod challenge;
+mod downtime;
 mod exploration;
+mod futility;
 pub mod gate;
 mod moves;
 mod orders;
 mod pages;
+mod pages_while_down;
 mod permit;
 mod publication;
 mod quorum;
 mod records;
+mod retries;
 mod rollback;
 mod runbooks;
 mod schedule;
@@ -46,9 +53,9 @@ pub use permit::ActionPermit;
 
 use super::codec::StatementCodec;
 use super::episode::{State, Subject};
-use super::evidence::{FaultClass, UnitState};
+use super::evidence::{FaultClass, Reason, UnitState};
 use super::ladder::Ledger;
-use super::policy::{BudgetPolicy, Mode, Policy, SubjectKind};
+use super::policy::{BudgetPolicy, DefaultLimits, Mode, Policy, SubjectKind};
 use super::record::Record;
 use super::roster::Roster;
 use super::signing::SigningKey;
@@ -73,6 +80,7 @@ pub struct Warden<C: StatementCodec> {
     key: Arc<SigningKey>,
     roster: Arc<Roster>,
     policy: Arc<Policy>,
+    default_limits: Arc<DefaultLimits>,
     boot: BootId,
     codec: C,
     entropy: [u8; 32],
@@ -97,6 +105,9 @@ pub struct Warden<C: StatementCodec> {
     certified: u64,
     places: u64,
     subjects: BTreeMap<SubjectName, Subject>,
+    /// One entry for each subject.
+    downtimes: BTreeMap<SubjectName, downtime::Downtime>,
+    retries: BTreeMap<SubjectName, retries::Retries>,
     node: Ledger,
     agents: BTreeMap<PersonaId, Agent>,
     nonces: BTreeMap<u32, Nonce>,
@@ -118,6 +129,8 @@ pub struct Warden<C: StatementCodec> {
     broken: BTreeSet<SubjectName>,
     /// Personas whose last rollback ran without an error, or was interrupted by a reboot.
     restored: BTreeSet<SubjectName>,
+    /// Subjects that systemd or the operator has restarted since their last step, which then gets no credit.
+    restarted_since_step: BTreeSet<SubjectName>,
     /// Makes k3s repairs wait for a slot from the fleet layer, which limits restarts across nodes. `None` if `[fleet]`
     /// is not configured.
     gate: Option<gate::Gate>,
@@ -157,6 +170,9 @@ impl<C: StatementCodec> Warden<C> {
             certified: 0,
             places: 0,
             subjects: BTreeMap::new(),
+            downtimes: BTreeMap::new(),
+            retries: BTreeMap::new(),
+            default_limits: Arc::default(),
             node: Ledger::full(&node_budget(&policy), accumulated),
             agents: admission::agents(&roster, &recovered, now),
             nonces: BTreeMap::new(),
@@ -171,6 +187,7 @@ impl<C: StatementCodec> Warden<C> {
             disputes: BTreeMap::new(),
             broken: BTreeSet::new(),
             restored: BTreeSet::new(),
+            restarted_since_step: BTreeSet::new(),
             gate: None,
             runbooks: runbooks::Runbooks::default(),
             heartbeat_news: 0,
@@ -195,6 +212,7 @@ impl<C: StatementCodec> Warden<C> {
             warden.known_from = warden.known_receipts.front().map_or(0, |(seq, _)| *seq);
         }
         warden.recover_runbooks(&recovered);
+        warden.recover_downtimes();
         if warden.damage.is_none() {
             let record = Record::Boot { instance: warden.instance, boot, at: now };
             warden.boot_record = warden.append(record);
@@ -232,10 +250,21 @@ impl<C: StatementCodec> Warden<C> {
         self.finish()
     }
 
+    /// Like [`Self::step`] with [`WardenInput::Acted`], for an action that may or may not have run. The action is not
+    /// repeated; the subject's health decides what follows.
+    #[doc(hidden)]
+    pub fn result_lost(&mut self, now: Timestamp, wall_ms: u64, attempt: Attempt, why: &str) -> Vec<WardenEffect> {
+        self.now = self.now.max(now);
+        self.wall_ms = wall_ms;
+        self.handle_lost_result(attempt, why);
+        self.finish()
+    }
+
     /// Applies all pending state changes, publishes them, and returns the effects.
     fn finish(&mut self) -> Vec<WardenEffect> {
         self.credit_active_time();
         self.reset_ladders_after_good_ticks();
+        self.track_downtimes();
         self.extend_approvals();
         self.detect_disputes();
         self.extend_wait_for_slot();
@@ -257,6 +286,7 @@ impl<C: StatementCodec> Warden<C> {
             }
         }
         self.advance_runbooks();
+        self.schedule_retries();
         self.update_gate();
         self.save_clock();
         self.count_accusations();
@@ -289,8 +319,21 @@ impl<C: StatementCodec> Warden<C> {
         let Some(subject) = self.subjects.get_mut(name) else { return };
         subject.unit = state;
         let Some(unit) = state else { return };
+        self.downtimes.entry(name.clone()).or_default().crash_loop.count(self.now, unit.restarts);
         if unit.incarnation != subject.episode.incarnation && !subject.state.is_committed() {
+            // Reports of a crash loop are about all its invocations, which may be shorter than a heartbeat.
+            let mut loop_reports = std::mem::take(&mut subject.words);
+            let is_looping = self.downtimes[name].crash_loop.is_looping(self.now);
+            loop_reports.retain(|_, latest| {
+                is_looping
+                    && subject.policy.kind == SubjectKind::Unit
+                    && latest.attestation.reason == Reason::AutoRestart
+            });
             subject.follow(unit.incarnation, self.soft_from);
+            subject.words = loop_reports;
+            if matches!(subject.state, State::Settling { .. } | State::Unconfirmed { .. }) {
+                self.restarted_since_step.insert(name.clone());
+            }
             subject.ledger.inactive();
             self.new_round(name);
             if self.subjects[name].state.is_open() {
@@ -345,6 +388,9 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn advance_ladder(&mut self, name: &SubjectName, reason: &'static str) {
+        if self.is_retrying(name) {
+            return self.end_retry(name, reason);
+        }
         if self.policy.mode == Mode::Observe {
             self.new_round(name);
             self.enter(name, State::Suspect, reason);
@@ -381,9 +427,15 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Ends the episode after a successful repair.
+    /// Ends the episode, because the fault is gone after a repair. The reason says whether the repair has earned the
+    /// credit.
     fn recover(&mut self, name: &SubjectName) {
         let subject = &self.subjects[name];
+        let reason = match subject.state.class() {
+            Some(FaultClass::Broken) if !self.quorum_reports_working(subject) => "blocked",
+            _ if self.restarted_since_step.contains(name) => "new_incarnation",
+            _ => "recovered",
+        };
         // After a BROKEN fault, reset the ladder only if a quorum reports that the subject does its work again. A
         // running process is not enough.
         if subject.state.class() == Some(FaultClass::Broken) && self.quorum_reports_working(subject) {
@@ -391,7 +443,7 @@ impl<C: StatementCodec> Warden<C> {
             self.journal_ledger(name);
         }
         self.new_episode(name);
-        self.enter(name, State::Healthy, "recovered");
+        self.enter(name, State::Healthy, reason);
     }
 
     /// Ends the episode when the unit runs but no quorum can tell whether the repair helped.

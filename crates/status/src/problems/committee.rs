@@ -140,14 +140,16 @@ fn of_subject(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<P
 /// The warning that a subject has used up its repair budget. `None` in observe mode. Also `None` if the subject is
 /// held, because the subject's own problem entry already says why repairs are paused.
 pub fn of_budget(view: &QuorumView, subject: &SubjectView, spent: BudgetSpent) -> Option<Problem> {
-    if view.mode == Mode::Observe.as_str() || subject.state == StateName::Held.as_str() {
+    if view.mode == Mode::Observe.as_str() || subject.held_by.is_some() {
         return None;
     }
     let name = &subject.name;
     let next_step = match spent {
-        BudgetSpent::Subject { .. } => format!("Wait for the refill. `zeta-bft history {name}` shows what used it up."),
+        BudgetSpent::Subject { .. } => format!(
+            "`zeta-bft history {name}` shows what used it up. To allow one more repair now, run `zeta-bft release {name}`."
+        ),
         _ => advice::RESET_DAILY_LIMITS.to_owned(),
     };
-    let text = format!("the next fault of {name} will not be repaired: {spent}");
+    let text = format!("the next fault of {name} will page, and may not be repaired: {spent}");
     Some(Problem::new(Kind::Budget, Severity::Warning, text, next_step).about(name))
 }

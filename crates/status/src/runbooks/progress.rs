@@ -23,6 +23,10 @@ pub fn phase(Transaction { runbook, phase, failure, .. }: &Transaction) -> Strin
     let because = failure.as_ref().map(|why| format!(", because {why}")).unwrap_or_default();
     match phase {
         Phase::Running => format!("runbook {name} is running"),
+        Phase::Verifying if failure.is_some() => {
+            format!("runbook {name} has not helped{because}; it stays in place while {subject} may still recover")
+        }
+        Phase::UndoLost => format!("the undo of runbook {name} was interrupted; checking whether {subject} works"),
         Phase::Verifying => {
             format!("runbook {name} ran; it is kept once {subject} has been healthy for {}", span(runbook.verify))
         }
@@ -47,7 +51,7 @@ fn offered<'a>(status: &'a Status, view: &QuorumView, subject: &'a SubjectView) 
 /// `None` otherwise.
 pub fn repair(status: &Status, view: &QuorumView, subject: &SubjectView) -> Option<String> {
     if is_under_way(subject) {
-        return status.transaction.as_ref().filter(|open| open.runbook.subject.as_str() == subject.name).map(phase);
+        return status.transactions.iter().rfind(|open| open.runbook.subject.as_str() == subject.name).map(phase);
     }
     match &offered(status, view, subject)[..] {
         [] => is_asking(status, &subject.name).then(|| "the models were asked to choose a runbook".to_owned()),

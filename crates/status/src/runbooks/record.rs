@@ -85,9 +85,11 @@ impl RunbookRecord {
             Event::Kept => Self { event: Kind::Kept, ..blank },
             Event::Left => Self { event: Kind::Left, ..blank },
             Event::UndoStarted(Some(order)) => Self { event: Kind::Undo, operator: operator(order), ..blank },
-            Event::UndoStarted(None) | Event::UndoRan => {
-                Self { event: Kind::Undo, undone_because: saved.transaction.and_then(|open| open.failure), ..blank }
-            }
+            Event::UndoStarted(None) | Event::UndoRan => Self {
+                event: Kind::Undo,
+                undone_because: saved.acting().and_then(|open| open.failure.clone()),
+                ..blank
+            },
             Event::Expired(order) => Self { event: Kind::Expired, operator: operator(order), ..blank },
             Event::Checkpoint => Self { event: Kind::Checkpoint, ..blank },
         })
@@ -111,6 +113,9 @@ impl RunbookRecord {
         let (name, outcome) = (self.name.as_ref()?, self.receipt.outcome.map_or("started", |outcome| outcome.as_str()));
         match self.event {
             Kind::Step => Some((format!("runbook {name}"), outcome)),
+            Kind::Kept if self.receipt.outcome != Some(Outcome::Ok) => {
+                Some((format!("runbook {name}"), "kept_together"))
+            }
             Kind::Kept => Some((format!("runbook {name}"), "kept")),
             Kind::Left => Some((format!("runbook {name}"), "left")),
             Kind::Undo => Some((format!("undo of runbook {name}"), outcome)),

@@ -60,6 +60,8 @@ pub const PAGES: &[&str] = &[
     "budget_spent",
     "ladder_page",
     "ladder_spent",
+    "crash_loop",
+    "still_down",
     "unconfirmed",
     "environment",
     "failing",

@@ -14,7 +14,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, UnitState};
-use zeta_bft_core::protocol::policy::{Action, Consent, Policy, RungPolicy, SubjectKind, SubjectPolicy};
+use zeta_bft_core::protocol::policy::{Action, Consent, DefaultLimits, Policy, RungPolicy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::record::{OperatorOrder, chain_hash};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::roster::fixture::{PERSONAS, key, persona, roster, subject};
@@ -34,6 +34,8 @@ pub const VERIFY: Duration = Duration::from_secs(4);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     Fixes,
+    /// Fixes one of two faults: `tunnel` works while two such steps are in place.
+    Half,
     Nothing,
     /// The command exits with an error.
     Fails,
@@ -55,6 +57,7 @@ pub struct Setup {
     /// The runbook that each persona's model chooses; `None` if the model never answers.
     pub answers: [Option<&'static str>; 3],
     pub in_fleet: bool,
+    pub default_limits: DefaultLimits,
 }
 
 impl Setup {
@@ -87,7 +90,16 @@ impl Setup {
             preventive: false,
         };
         let runbooks = (0..).map(runbook).zip(effects.iter().copied()).collect();
-        Self { policy, runbooks, fault: Some(FaultClass::Environment), answers: [Some("r0"); 3], in_fleet: false }
+        let all = || policy.subjects.keys().cloned().collect();
+        let default_limits = DefaultLimits { budgets: all(), per_day: all(), node_per_day: true };
+        Self {
+            policy,
+            runbooks,
+            fault: Some(FaultClass::Environment),
+            answers: [Some("r0"); 3],
+            in_fleet: false,
+            default_limits,
+        }
     }
 
     /// Shortens the cool-downs, and the warden's wait to learn whether a repair helped.
@@ -110,6 +122,8 @@ pub enum Move {
     Execute,
     /// The executor refuses the pending request.
     Refuse,
+    /// The executor runs the pending request, but its result is lost.
+    Lose,
     /// The warden restarts. Its unsynced records reach the disk, and the executor still runs a pending request.
     KillWarden,
     /// The node reboots, and loses unsynced records and pending requests.
@@ -136,7 +150,7 @@ pub struct Truth {
     pub is_broken: bool,
     /// The indexes of the runbooks whose step has run and is not undone.
     pub in_place: Vec<usize>,
-    is_web_broken: bool,
+    pub is_web_broken: bool,
     is_held: bool,
     is_stopped: bool,
     lies: bool,
@@ -163,7 +177,7 @@ pub struct Node {
     pub pages: Vec<Page>,
     pub roster: Arc<Roster>,
     agents: Vec<agents::Agent>,
-    units: BTreeMap<SubjectName, UnitState>,
+    pub units: BTreeMap<SubjectName, UnitState>,
     episode: Option<EpisodeStatement>,
     records: Vec<Arc<StoredRecord>>,
     synced: usize,
@@ -222,6 +236,13 @@ impl Node {
                     self.step(WardenInput::Acted { attempt, result, output: String::new() });
                 }
             }
+            Move::Lose => {
+                for (attempt, incarnation) in std::mem::take(&mut self.requests) {
+                    let _ = self.execute(attempt, incarnation);
+                    let effects = self.warden.0.result_lost(self.now, 0, attempt, "the connection was lost");
+                    self.carry_out(effects);
+                }
+            }
             Move::KillWarden => {
                 self.flush(self.records.len());
                 self.start_warden();
@@ -274,6 +295,7 @@ impl Node {
         let (mut warden, effects) =
             Warden::new(config(&self.setup, &self.roster, &self.records, self.truth.boots), self.now, 0);
         warden.use_runbooks(self.setup.runbooks.iter().map(|(runbook, _)| runbook.clone()).collect(), str::to_owned);
+        warden.use_default_limits(self.setup.default_limits.clone());
         if self.setup.in_fleet {
             warden.join_fleet(Duration::from_secs(30), 0);
         }
@@ -338,7 +360,9 @@ impl Node {
     }
 
     fn execute(&mut self, attempt: Attempt, incarnation: Incarnation) -> Result<(), NotDone> {
-        let (step, unit) = (RunbookStep::of(attempt.rung.0 as usize), self.units[&subject("tunnel")]);
+        let step = RunbookStep::of(attempt.rung.0 as usize);
+        let name = step.map_or(subject("tunnel"), |step| self.setup.runbooks[step.index].0.subject.clone());
+        let unit = self.units[&name];
         let is_as_voted = unit.incarnation == incarnation && !self.truth.is_stopped;
         if !step.map_or(is_as_voted, |step| step.undo || (is_as_voted && self.precondition(step.index))) {
             return Err(NotDone::Untouched("the final check failed".into()));
@@ -354,6 +378,10 @@ impl Node {
             match effect {
                 Effect::Fails if !undo => return Err(NotDone::Failed("exit status 1".into())),
                 Effect::Fixes => self.truth.is_broken = undo,
+                Effect::Half => {
+                    let halves = self.truth.in_place.iter().filter(|at| self.setup.runbooks[**at].1 == Effect::Half);
+                    self.truth.is_broken = halves.count() < 2;
+                }
                 Effect::Harms => (self.truth.is_broken, self.truth.is_web_broken) = (undo, !undo),
                 _ => {}
             }
@@ -384,7 +412,7 @@ impl Node {
         }
     }
 
-    fn set_unit(&mut self, unit: UnitState) {
+    pub fn set_unit(&mut self, unit: UnitState) {
         self.units.insert(subject("tunnel"), unit);
         self.step(WardenInput::UnitChanged { subject: subject("tunnel"), state: Some(unit) });
     }

@@ -9,9 +9,11 @@ use zeta_bft_core::protocol::certificate::check_receipt;
 use zeta_bft_core::protocol::evidence::Verdict;
 use zeta_bft_core::protocol::roster::fixture::{key, persona, roster, subject};
 use zeta_bft_core::protocol::runbook::ballot::{Ballot, Call, SignedBallot, Terms};
-use zeta_bft_core::protocol::runbook::entry::{Authority, Entry, Event, Mark, Phase, Saved, Transaction, VERSION};
+use zeta_bft_core::protocol::runbook::entry::{
+    Authority, Entry, Event, MAX_OPEN_BYTES, Mark, Phase, PreventiveRuns, Saved, Transaction, VERSION,
+};
 use zeta_bft_core::protocol::runbook::question::ModelAnswer;
-use zeta_bft_core::protocol::runbook::{ChosenBy, MAX_RUNBOOKS, Runbook};
+use zeta_bft_core::protocol::runbook::{ChosenBy, MAX_RUNBOOKS, Runbook, to_json};
 use zeta_bft_core::protocol::signing::Domain;
 use zeta_bft_core::protocol::statement::{Codec, Envelope, Receipt, ReceiptKind};
 use zeta_bft_core::protocol::types::{Digest, Incarnation, Rung};
@@ -38,7 +40,12 @@ fn ballot(voter: &str, change: impl Fn(&mut Ballot)) -> SignedBallot {
 }
 
 fn sealed(runbook: Runbook, ballots: Vec<SignedBallot>, saved: Saved) -> Envelope {
-    let terms = Terms { policy: Digest::default().to_string(), nonce: "nonce".into(), question: Some("digest".into()) };
+    let terms = Terms {
+        policy: Digest::default().to_string(),
+        nonce: "nonce".into(),
+        question: Some("digest".into()),
+        crash_loop: false,
+    };
     let event = Event::Started { runbook: Box::new(runbook), authority: Authority::Quorum { terms, ballots } };
     let entry = Entry { version: VERSION, runbook: Some("r0".into()), event, saved };
     let (payload, warden) = ([entry.encode(), Proto.encode(&intent())].concat(), key("warden"));
@@ -88,9 +95,14 @@ fn the_largest_runbook_receipt_fits_the_size_limit() {
     let transaction =
         Transaction { runbook: runbook.clone(), phase: Phase::Running, healthy_before, charged: true, failure: None };
     let marks = names(MAX_RUNBOOKS).map(|name| (name, Mark::Declined)).collect();
-    let saved = Saved { marks, applied: names(MAX_RUNBOOKS).collect(), transaction: Some(transaction) };
+    let counts = names(MAX_RUNBOOKS).map(|name| (name, 3)).collect();
+    let preventive_runs = PreventiveRuns { day_began: Duration::MAX, counts };
+    let saved =
+        Saved { marks, applied: names(MAX_RUNBOOKS).collect(), transactions: vec![transaction], preventive_runs };
+    assert!(!saved.has_space_for(&runbook, []));
+    let unused = MAX_OPEN_BYTES - to_json(&saved.transactions).len();
     let receipt = sealed(runbook, vec![largest; MAX_GUARDIANS], saved.clone());
-    assert!(receipt.payload.len() + Receipt::MAX_DETAIL < MAX_PAYLOAD, "{} bytes", receipt.payload.len());
+    assert!(receipt.payload.len() + unused + Receipt::MAX_DETAIL < MAX_PAYLOAD, "{} bytes", receipt.payload.len());
     assert_eq!(Entry::of(&receipt).unwrap().saved, saved);
 }
 

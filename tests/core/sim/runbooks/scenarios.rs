@@ -10,14 +10,14 @@ use zeta_bft_core::protocol::roster::fixture::{PERSONAS, subject, vendor};
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_core::protocol::warden::gate::{FleetReport, GRANT_LIFE, GateStatus, Grant};
 
-fn by_check(effects: &[Effect]) -> Setup {
+pub(super) fn by_check(effects: &[Effect]) -> Setup {
     Setup::new(ChosenBy::Check, effects).quick()
 }
 
 impl Node {
     /// Plays `moves`, and checks what the executor ran meanwhile.
     #[track_caller]
-    fn expect(&mut self, moves: &[Move], executed: &[&str]) -> &mut Self {
+    pub(super) fn expect(&mut self, moves: &[Move], executed: &[&str]) -> &mut Self {
         self.history.executed.clear();
         self.play(moves);
         assert_eq!(self.history.violation, None);
@@ -26,7 +26,7 @@ impl Node {
     }
 
     #[track_caller]
-    fn page(&self, cause: &str) -> &str {
+    pub(super) fn page(&self, cause: &str) -> &str {
         &self.pages.iter().rfind(|page| page.cause == cause).unwrap_or_else(|| panic!("{:?}", self.pages)).text
     }
 
@@ -50,7 +50,7 @@ fn a_runbook_follows_the_default_ladder_twice_in_a_row_without_a_page() {
 fn at_most_three_runbooks_are_tried_once_each_even_across_reboots() {
     let setup = Setup { fault: Some(FaultClass::Crash), ..by_check(&[Nothing, Fails, Nothing, Fixes]) };
     let mut node = Node::new(setup);
-    node.expect(&[Break, Run(60)], &["run r0", "undo r0", "run r1", "undo r1", "run r2", "undo r2"]);
+    node.expect(&[Break, Run(60)], &["run r0", "run r1", "undo r1", "run r2", "undo r2", "undo r0"]);
     node.expect(&[PowerCut, Run(90)], &[]);
     assert!(node.page("runbook_approval").contains("`zeta-bft runbooks run r3`"));
     node.expect(&[OrderRun(3), Run(10)], &["run r3"]);
@@ -79,10 +79,10 @@ fn a_short_gap_in_the_verdicts_undoes_nothing_but_a_long_one_does() {
 
 #[test]
 fn a_failed_undo_holds_the_subject_and_a_release_does_not_repeat_the_step() {
-    let mut node = Node::new(by_check(&[Sticks, Fixes]));
-    node.expect(&[Break, Run(20), PowerCut, Run(20)], &["run r0", "undo r0"]);
+    let mut node = Node::new(by_check(&[Nothing, Sticks]));
+    node.expect(&[Break, Run(20), PowerCut, Run(20)], &["run r0", "run r1", "undo r1"]);
     assert!(node.page("runbook_undo_failed").contains("tunnel is held"));
-    node.expect(&[Release, Run(20)], &["run r1"]);
+    node.expect(&[Release, Run(20)], &["undo r0"]);
 }
 
 #[test]
@@ -141,9 +141,11 @@ fn the_subjects_own_vendor_is_not_asked_and_its_answer_does_not_count() {
 
 #[test]
 fn a_preventive_runbook_helps_only_if_its_precondition_turns_false() {
-    let mut setup = Setup { fault: None, ..by_check(&[Nothing, Fixes]) };
-    setup.runbooks.iter_mut().for_each(|(runbook, _)| runbook.preventive = true);
-    Node::new(setup).expect(&[Run(10)], &[]).expect(&[Break, Run(60)], &["run r0", "undo r0", "run r1"]);
+    for (effect, executed) in [(Nothing, &["run r0", "undo r0"][..]), (Fixes, &["run r0"])] {
+        let mut setup = Setup { fault: None, ..by_check(&[effect]) };
+        setup.runbooks[0].0.preventive = true;
+        Node::new(setup).expect(&[Run(10)], &[]).expect(&[Break, Run(60)], executed);
+    }
 }
 
 #[test]

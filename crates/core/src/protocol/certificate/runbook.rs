@@ -20,7 +20,7 @@ pub(super) fn check(receipt: &Verified<Receipt>, roster: &Roster) -> Result<Opti
     }
     let RunbookStep { index, undo } = RunbookStep::of(receipt.rung.0 as usize).ok_or(misshapen("rung"))?;
     let (runbook, terms, ballots) = match &entry.event {
-        Event::UndoStarted(_) if undo && entry.saved.transaction.is_some() => return Ok(None),
+        Event::UndoStarted(_) if undo && entry.saved.acting().is_some() => return Ok(None),
         Event::Started { runbook, authority } if !undo && runbook.subject == receipt.subject => match authority {
             Authority::Operator(_) => return Ok(None),
             Authority::Quorum { terms, ballots } => (runbook, terms, ballots),

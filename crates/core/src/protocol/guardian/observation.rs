@@ -15,6 +15,7 @@
 //! [`super::service`] decides the verdict on k3s, unless the operator stopped k3s. [`super::probe`] decides the verdict
 //! on a running unit that has a probe. Liveness (pings, heartbeats) and progress (ticks) are tracked independently.
 
+use super::super::crash_loop::CrashLoop;
 use super::super::evidence::{
     Attestation, Evidence, ExitZero, FaultClass, ON_TRIAL, Reason, ServiceReading, TickState, UnitReading, UnitState,
     Verdict, classify_unit,
@@ -22,7 +23,6 @@ use super::super::evidence::{
 use super::super::failure_detector::{HangDetector, Liveness, SelfHealth};
 use super::super::policy::{SubjectKind, SubjectPolicy, Timing};
 use super::super::types::{BootId, Digest, Incarnation, InvocationId, Nonce, PersonaId, SubjectName, Timestamp};
-use super::crash_loop::CrashLoop;
 use super::probe::Probed;
 use super::service::{Assessment, Service};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! An agent's signed vote on the runbooks of one subject.
 
 use super::question::{ModelAnswer, Note, Question};
-use super::{ChosenBy, Runbook, fault_in, to_json};
+use super::{ChosenBy, Runbook, fault_or_crash_loop_in, to_json};
 use crate::protocol::evidence::{Attestation, FaultClass};
 use crate::protocol::roster::{Member, Roster};
 use crate::protocol::signing::SigningKey;
@@ -68,7 +68,7 @@ impl Ballot {
             episode: call.episode.clone(),
             nonce: call.nonce.clone(),
             incarnation: incarnation_text(verdict.incarnation),
-            fault: fault_in(verdict).map(|class| class.to_string()),
+            fault: fault_or_crash_loop_in(verdict).map(|class| class.to_string()),
             signed_at: now.as_nanos(),
             checks: BTreeMap::new(),
             answer: None,
@@ -98,12 +98,17 @@ impl Ballot {
             ChosenBy::Models => self.answer.as_ref().is_some_and(chose),
             ChosenBy::Operator => false,
         };
+        let is_same_run = if terms.crash_loop && motion.class == FaultClass::Crash {
+            self.incarnation.starts_with(&format!("{}/", motion.incarnation.boot))
+        } else {
+            self.incarnation == incarnation_text(motion.incarnation)
+        };
         let fields = [
             (self.policy == terms.policy, "policy"),
             (self.subject == runbook.subject, "subject"),
             (self.episode == motion.episode.to_string(), "episode"),
             (self.nonce == terms.nonce, "nonce"),
-            (self.incarnation == incarnation_text(motion.incarnation), "incarnation"),
+            (is_same_run, "incarnation"),
             (runbook.preventive || self.fault.as_deref() == Some(motion.class.as_str()), "fault"),
             (self.is_fresh(motion.at), "signed_at"),
             (self.checks.get(&motion.index) == Some(&true), "checks"),
@@ -137,6 +142,9 @@ pub struct Terms {
     pub nonce: String,
     /// The digest of the question that the models answered, if they were asked.
     pub question: Option<String>,
+    /// systemd keeps restarting the unit, so a ballot may name any invocation of this boot.
+    #[serde(default)]
+    pub crash_loop: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

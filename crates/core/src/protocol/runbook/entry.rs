@@ -6,6 +6,8 @@
 //! Running a runbook (its *step*) writes a start receipt (INTENT), then an end receipt (OUTCOME or ABORT). So does
 //! undoing it. Every other event writes only an OUTCOME.
 
+pub use super::saved::{MAX_OPEN_BYTES, Mark, Phase, PreventiveRuns, Saved, Transaction};
+
 use super::ballot::{SignedBallot, Terms};
 use super::question::{ModelAnswer, Question};
 use super::{Runbook, to_json};
@@ -16,7 +18,8 @@ use std::collections::BTreeMap;
 /// The bytes that introduce an [`Entry`] in a receipt: the protobuf tag of field 100, with the length-delimited wire
 /// type.
 const TAG: [u8; 2] = [0xa2, 0x06];
-pub const VERSION: u32 = 1;
+/// The version that is written. Version 1 is still read.
+pub const VERSION: u32 = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
@@ -45,7 +48,8 @@ pub enum Event {
     },
     /// The attempt to run the runbook has ended. The receipt's `outcome` says how.
     Ran,
-    /// The subject has recovered, so the runbook's change is kept.
+    /// The subject has recovered, so the runbook's change is kept. The outcome is `unconfirmed` if the subject
+    /// recovered only after a later runbook.
     Kept,
     /// The runbook's change is left in place, although it is not known to have helped.
     Left,
@@ -76,51 +80,6 @@ pub struct Order {
     pub reason: String,
 }
 
-/// The runbook state that survives a restart of the warden.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Saved {
-    /// The runbooks that must not start automatically, by name, each with the reason.
-    pub marks: BTreeMap<String, Mark>,
-    /// The names of the runbooks whose change is still in effect and can be undone.
-    pub applied: Vec<String>,
-    pub transaction: Option<Transaction>,
-}
-
-/// Why a runbook does not start automatically. Every mark except `Undone` is cleared when the episode ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Mark {
-    Tried,
-    /// In observe mode, the warden has already recorded that the runbook would have run.
-    Observed,
-    /// The models did not agree on the runbook, or the executor kept refusing to run it.
-    Declined,
-    /// The operator undid the runbook. It does not start automatically until the operator has run it again.
-    Undone,
-}
-
-/// A runbook that has started and is not yet kept or undone.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Transaction {
-    pub runbook: Runbook,
-    pub phase: Phase,
-    /// The subjects that were healthy before the runbook ran. If one of them now fails, the runbook counts as harmful.
-    pub healthy_before: Vec<String>,
-    /// Whether this run was charged to the repair budgets. A run that the operator ordered is not charged.
-    pub charged: bool,
-    /// Why the runbook must be undone, once that is decided.
-    pub failure: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Phase {
-    Running,
-    Verifying,
-    UndoDue,
-    Undoing,
-}
-
 impl Entry {
     /// Whether a receipt has a runbook part, even one that this version cannot read.
     pub fn is_in(receipt: &Envelope) -> bool {
@@ -133,7 +92,7 @@ impl Entry {
         let field = receipt.payload.strip_prefix(&TAG)?;
         let (varint, rest) = field.split_at(field.iter().take(3).position(|byte| *byte < 0x80)? + 1);
         let length = varint.iter().rev().fold(0, |length, byte| length << 7 | usize::from(byte & 0x7f));
-        serde_json::from_slice(rest.get(..length)?).ok().filter(|entry: &Self| entry.version == VERSION)
+        serde_json::from_slice(rest.get(..length)?).ok().filter(|entry: &Self| (1..=VERSION).contains(&entry.version))
     }
 
     /// Encodes this entry as a protobuf field that holds JSON. The result is prepended to the encoded receipt.

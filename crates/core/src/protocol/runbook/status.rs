@@ -14,7 +14,9 @@ pub struct Status {
     pub runbooks: Vec<RunbookStatus>,
     /// The warden's requests for the agents to vote on runbooks, one for each subject that has runbooks.
     pub calls: Vec<Call>,
-    pub transaction: Option<Transaction>,
+    /// The runbooks that have started and not ended, oldest first.
+    #[serde(default)]
+    pub transactions: Vec<Transaction>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,8 +12,9 @@
 //! * **S9** OUTCOME or ABORT is on disk before its receipt or the next round's nonce is published.
 
 use super::api::NotDone;
+use super::budgets::Cost;
 use super::permit::ActionPermit;
-use super::{State, Subject, Warden, WardenEffect, WardenEvent, node_budget};
+use super::{State, Subject, Warden, WardenEffect, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, Attempt, Fruitless, Phase};
 use crate::protocol::evidence::{Activity, FaultClass, LastExit, UnitReading, UnitState, classify_unit};
@@ -32,15 +33,22 @@ impl<C: StatementCodec> Warden<C> {
         let Some(certificate) = self.certificate(&self.subjects[name], certified.class) else { return };
         let accumulated = self.accumulated();
         let timing = self.policy.timing;
+        let is_retry = self.is_retrying(name);
+        if !self.subjects[name].is_ladder_spent() {
+            // If this ladder fails too, page at once, however recently the last one did.
+            self.lift_page_limit("ladder_spent", Some(name));
+        }
         let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
-        subject.ledger.try_rung(subject.episode.rung);
+        if !is_retry {
+            subject.ledger.try_rung(subject.episode.rung);
+        }
         subject.acted = true;
         let (attempt, incarnation, class) = (subject.attempt(), subject.episode.incarnation, certified.class);
         let on_persona = subject.policy.kind.persona().is_some();
         let rung = subject.policy.ladder.get(attempt.rung.0 as usize);
         let time_limit = rung.map_or(Duration::ZERO, |rung| subject.policy.longest(&rung.action));
         let time_limit = time_limit + subject.policy.time_to_stop(class);
-        self.charge(name);
+        self.charge(name, self.step_cost(name));
 
         let blank = self.blank_receipt(name, ReceiptKind::Intent, attempt, class, incarnation);
         let intent = self.append_receipt(Receipt { certificate: Some(certificate), ..blank });
@@ -63,25 +71,8 @@ impl<C: StatementCodec> Warden<C> {
         self.enter(name, State::Acting(acting), "intent");
     }
 
-    /// Takes one repair from the budgets of the subject and the node, and journals both.
-    pub(super) fn charge(&mut self, name: &SubjectName) {
-        let (accumulated, timing) = (self.accumulated(), self.policy.timing);
-        let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
-        subject.ledger.charge(&subject.policy.paced(&timing), accumulated);
-        self.node.charge(&timing, accumulated);
-        self.journal_ledger(name);
-        self.journal_node();
-    }
-
-    /// Refunds an aborted repair to the budgets of the subject and the node, and lengthens the cool-down.
-    pub(super) fn refund(&mut self, name: &SubjectName, charged_at: Duration) {
-        let (accumulated, timing) = (self.accumulated(), self.policy.timing);
-        let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
-        subject.ledger.give_back(&subject.policy.budget, charged_at);
-        subject.ledger.wait_after_abort(&subject.policy.paced(&timing), accumulated);
-        self.node.give_back(&node_budget(&self.policy), charged_at);
-        self.journal_ledger(name);
-        self.journal_node();
+    fn step_cost(&self, name: &SubjectName) -> Cost {
+        if self.is_retrying(name) { Self::retry_cost(&self.subjects[name]) } else { Cost::STEP }
     }
 
     /// Continues an action whose record has now reached the disk.
@@ -168,6 +159,12 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Handles the executor's result.
     pub(super) fn handle_result(&mut self, attempt: Attempt, result: Result<(), NotDone>, output: &str) {
+        // A shutdown cancels jobs and kills commands, so a failure then says nothing about the action.
+        if let Err(NotDone::Failed(why)) = &result
+            && self.stopping
+        {
+            return self.handle_lost_result(attempt, &format!("the system is shutting down: {why}"));
+        }
         let Some(name) = self.subject_of(attempt, &Phase::Executing) else {
             return self.runbook_acted(attempt, &result, output);
         };
@@ -188,6 +185,13 @@ impl<C: StatementCodec> Warden<C> {
                 }
                 self.close_if_complete(&name);
             }
+        }
+    }
+
+    pub(super) fn handle_lost_result(&mut self, attempt: Attempt, why: &str) {
+        match self.subject_of(attempt, &Phase::Executing) {
+            Some(name) => self.close(&name, Outcome::Unconfirmed, why),
+            None => self.runbook_ended(attempt, Outcome::Unconfirmed, why),
         }
     }
 
@@ -224,6 +228,9 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn time_out(&mut self, name: &SubjectName) {
         match &self.subjects[name].state {
             State::Acting(acting) if acting.phase == Phase::Rereading => self.abort(name, "too_late", "too_late"),
+            _ if self.subjects[name].unit.is_none() => {
+                self.close(name, Outcome::Unconfirmed, "no result within act_timeout, and the unit's state is unknown");
+            }
             _ => self.close(name, Outcome::Failed, "no new process within act_timeout"),
         }
     }
@@ -237,6 +244,9 @@ impl<C: StatementCodec> Warden<C> {
                 let text = match outcome {
                     Outcome::Ok => {
                         format!("{name} is stopped. Restore its datastore, then start it. Copy saved: {detail}")
+                    }
+                    Outcome::Unconfirmed => {
+                        format!("{name} may be stopped; check its unit, and whether its datastore was copied: {detail}")
                     }
                     _ => {
                         format!("{name} may be stopped; check its unit. Copying its datastore failed: {detail}")
@@ -269,10 +279,15 @@ impl<C: StatementCodec> Warden<C> {
 
     fn abort(&mut self, name: &SubjectName, why: &'static str, detail: &str) {
         let State::Acting(acting) = self.subjects[name].state.clone() else { return };
+        let is_retry = self.is_retrying(name);
+        let accumulated = self.accumulated();
         let subject = self.subjects.get_mut(name).expect("it is acting");
-        subject.ledger.untry_rung(acting.attempt.rung);
+        if !is_retry {
+            subject.ledger.untry_rung(acting.attempt.rung);
+        }
+        subject.ledger.wait_after_abort(&subject.policy.paced(&self.policy.timing), accumulated);
         subject.came_to(Fruitless::Abort, self.now);
-        self.refund(name, acting.charged_at);
+        self.refund(name, self.step_cost(name), acting.charged_at);
         let blank = self.blank_receipt(name, ReceiptKind::Abort, acting.attempt, acting.class, acting.incarnation);
         let (outcome, intent, detail) = (Some(Outcome::Aborted), Some(acting.intent), truncate_detail(detail));
         let seq = self.append_receipt(Receipt { outcome, intent, detail, ..blank });
@@ -289,6 +304,8 @@ impl<C: StatementCodec> Warden<C> {
     /// Starts waiting for the agents to report whether the repair helped, once its end receipt (OUTCOME) is on disk.
     fn settle(&mut self, name: &SubjectName, attempt: Attempt, class: FaultClass) {
         self.follow_incarnation(name);
+        self.restarted_since_step.remove(name);
+        self.count_retry(name);
         let kind = &self.subjects[name].policy.kind;
         let timing = &self.policy.timing;
         let settle = timing.settle(class, kind);
@@ -387,7 +404,7 @@ impl<C: StatementCodec> Warden<C> {
             return;
         };
         if Entry::is_in(&open.receipt) {
-            return self.reconcile_runbook(&receipt);
+            return self.reconcile_runbook(&receipt, Entry::of(&open.receipt));
         }
         let until = self.now + self.policy.timing.act_timeout;
         let attempt = Attempt { episode: receipt.episode, rung: receipt.rung, round: receipt.round };

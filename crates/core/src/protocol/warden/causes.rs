@@ -6,7 +6,7 @@
 use super::gate::Alert;
 use super::{State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{FaultClass, Reason, UnitReading};
+use crate::protocol::evidence::{FaultClass, Reason};
 use crate::protocol::types::{SubjectName, VendorId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,8 +93,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn is_working(&self, subject: &Subject) -> bool {
-        matches!(subject.state, State::Healthy | State::Suspect)
-            && self.reading(subject) == Some(UnitReading::Running)
-            && self.quorum_reports_working(subject)
+        (matches!(subject.state, State::Healthy | State::Suspect) || self.has_recovered(&subject.name))
+            && self.works_steadily(subject)
     }
 }

@@ -97,6 +97,9 @@ impl<C: StatementCodec> Warden<C> {
         subject.soft_from = now + patience * ((1 << subject.answered) - 1);
         subject.words.clear();
         subject.came_to(Fruitless::Answer, now);
+        if !self.broken.contains(&name) {
+            self.downtime_mut(&name).since = None;
+        }
         self.report_refusal(&name, "challenge_answered");
         self.enter(&name, State::Healthy, "challenge_answered");
     }

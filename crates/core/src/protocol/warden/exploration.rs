@@ -17,6 +17,10 @@ impl<C: StatementCodec + Clone> Warden<C> {
             codec: self.codec.clone(),
             damage: self.damage.clone(),
             subjects: self.subjects.clone(),
+            default_limits: self.default_limits.clone(),
+            downtimes: self.downtimes.clone(),
+            retries: self.retries.clone(),
+            restarted_since_step: self.restarted_since_step.clone(),
             node: self.node.clone(),
             agents: self.agents.clone(),
             nonces: self.nonces.clone(),
@@ -42,6 +46,8 @@ impl<C: StatementCodec + Clone> Warden<C> {
             key: _,
             roster: _,
             policy: _,
+            default_limits: _,
+            restarted_since_step: _,
             codec: _,
             entropy: _,
             heartbeat_news: _,
@@ -64,6 +70,8 @@ impl<C: StatementCodec + Clone> Warden<C> {
             certified,
             places,
             subjects,
+            downtimes,
+            retries,
             node,
             agents,
             nonces,
@@ -86,7 +94,7 @@ impl<C: StatementCodec + Clone> Warden<C> {
         (boot_record, booted, damage.is_some(), stopping, started_at, accumulated_before, accumulated_saved).hash(into);
         (now, wall_ms, set_epoch, certified, places, node, nonces, holds, known_from).hash(into);
         (soft_from, mass_accusation, disputes, broken).hash(into);
-        (restored, runbooks).hash(into);
+        (restored, runbooks, downtimes, retries).hash(into);
         gate.iter().for_each(|gate| gate.hash(into));
         subjects.values().for_each(|subject| hash_subject(subject, into));
         for (persona, agent) in agents {

@@ -51,6 +51,12 @@ pub(super) enum Move {
     Rung(usize, &'static str),
     /// Runs this repair step out of order, in a new round. The saved position in the ladder does not change.
     Detour(Rung, &'static str),
+    /// The current step cannot change anything; go to the next one.
+    Skip,
+    /// Asks for votes on this restart step, although the ladder or the budget is spent.
+    Retry(Rung),
+    /// Returns to Held after a retry, or calls one off.
+    EndRetry,
     /// The repair helped: the episode ends.
     Recover,
     /// The subject hung before a tick showed whether the repair helped. Handle the hang first.
@@ -79,7 +85,11 @@ impl<C: StatementCodec> Warden<C> {
         }
         let timing = &self.policy.timing;
         match &subject.state {
-            State::Healthy | State::Held(_) if self.runbooks.is_working_on(&subject.name) => None,
+            State::Healthy | State::Operator(_) if self.is_retrying(&subject.name) => Some(Move::EndRetry),
+            State::Suspect if self.is_retrying(&subject.name) && !self.quorum_wants_retry(subject) => {
+                Some(Move::EndRetry)
+            }
+            State::Healthy | State::Held(_) if self.runbooks.blocks_ladder(&subject.name) => None,
             State::Healthy => {
                 let held = self.hold_on(&subject.name).is_some();
                 (!held && self.is_accused(subject)).then_some(Move::To(State::Suspect, "accused"))
@@ -170,15 +180,12 @@ impl<C: StatementCodec> Warden<C> {
                     Outcome::Abandoned
                 }))
             }
-            State::Held(HeldBy::Budget) => {
-                self.budget_allows(subject).is_ok().then_some(Move::NewRound(State::Healthy, "budget_refilled"))
+            State::Held(HeldBy::Budget) if self.budget_allows(subject).is_ok() => {
+                Some(Move::NewRound(State::Healthy, "budget_refilled"))
             }
-            // Repairs were paused because every step failed. The fault may still end by itself, as a network outage
-            // does. Resume once a long healthy period has reset the ladder.
-            State::Held(_) => {
-                let was_reset = !subject.ledger.exhausted && subject.ledger.rung == Rung(0);
-                was_reset.then_some(Move::NewRound(State::Healthy, "well_again"))
-            }
+            State::Held(HeldBy::Budget) => self.retry_move(subject),
+            State::Held(_) if !subject.is_ladder_spent() => Some(Move::NewRound(State::Healthy, "well_again")),
+            State::Held(_) => self.late_rollback_move(subject).or_else(|| self.retry_move(subject)),
             State::Operator(stopped) => {
                 let restarted = subject.episode.incarnation != *stopped;
                 let running = matches!(reading, Some(UnitReading::Running));
@@ -236,6 +243,11 @@ impl<C: StatementCodec> Warden<C> {
         if self.now >= certified.deadline {
             return Some(Move::NewRound(State::Suspect, "waited_too_long"));
         }
+        if self.is_retrying(&subject.name) {
+            let is_wanted = self.count_vendors(&tally, |seen| subject.is_worth_a_retry(seen)) >= self.roster.q();
+            let may_run = is_wanted && self.budget_allows_retry(subject).is_ok();
+            return if may_run { self.start_move(subject, certified) } else { Some(Move::EndRetry) };
+        }
         if let Some(detour) = self.rollback_move(subject, &tally) {
             return Some(detour);
         }
@@ -255,6 +267,9 @@ impl<C: StatementCodec> Warden<C> {
         if class == FaultClass::Broken && subject.unjudged == Some(subject.episode.rung) {
             return Some(Move::NextStep("not_helped"));
         }
+        if self.is_futile(subject, subject.episode.rung, &tally) {
+            return Some(Move::Skip);
+        }
         if rung.action == Action::Page {
             return Some(Move::Page);
         }
@@ -265,6 +280,12 @@ impl<C: StatementCodec> Warden<C> {
         if let Err(spent) = self.budget_allows(subject) {
             return Some(Move::OutOfBudget(spent));
         }
+        self.start_move(subject, certified)
+    }
+
+    /// Starts an authorised repair once its cool-down is over and it has the slots that it needs.
+    fn start_move(&self, subject: &Subject, certified: &Certified) -> Option<Move> {
+        let cooled_down = subject.ledger.cool_down_left(self.accumulated()).is_zero();
         if cooled_down && self.is_gated(subject) {
             return self.gated_move(subject);
         }
@@ -275,7 +296,7 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn apply_move(&mut self, name: &SubjectName, next: Move) {
         match next {
             Move::To(state, reason) => {
-                if let State::Unconfirmed { .. } = state {
+                if matches!(state, State::Unconfirmed { .. }) && !self.is_retrying(name) {
                     self.page(
                         "unconfirmed",
                         Some(name),
@@ -337,6 +358,12 @@ impl<C: StatementCodec> Warden<C> {
             Move::NextStep(reason) => self.advance_ladder(name, reason),
             Move::Rung(rung, reason) => self.go_to_step(name, rung, reason),
             Move::Detour(rung, reason) => self.detour(name, rung, reason),
+            Move::Skip => {
+                self.await_auto_restart(name);
+                self.advance_ladder(name, "futile_step");
+            }
+            Move::Retry(step) => self.start_retry(name, step),
+            Move::EndRetry => self.end_retry(name, "retry_ended"),
             Move::Recover => self.recover(name),
             Move::DeferJudgement => {
                 let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
@@ -375,6 +402,7 @@ impl<C: StatementCodec> Warden<C> {
         let ladder = &subject.policy.ladder;
         let serves =
             |(number, rung): (u32, &RungPolicy)| rung.action.serves(*remedy) && !subject.ledger.has_tried(Rung(number));
-        Some((0..).zip(ladder).position(serves).unwrap_or(ladder.len()))
+        let is_useful = |(number, rung)| serves((number, rung)) && !self.is_futile(subject, Rung(number), tally);
+        Some((0..).zip(ladder).position(is_useful).unwrap_or(ladder.len()))
     }
 }

@@ -176,11 +176,16 @@ impl<C: StatementCodec> Warden<C> {
             if own_hold.is_some_and(|hold| hold.is_in_force(self.now, self.wall_ms)) {
                 still_held.push(name.as_str());
             }
+            let subject = &self.subjects[name];
+            // A subject that has recovered is no longer Held, but its budget may still be spent.
+            let lacks_budget =
+                subject.state == State::Healthy && subject.ledger.allows(&subject.policy.budget, accumulated).is_err();
+            let paused_by = self.paused_by(subject).or(lacks_budget.then_some(HeldBy::Budget));
+            let held = paused_by.is_some() && still_held.last() != Some(&name.as_str());
             let subject = self.subjects.get_mut(name).expect("the name was just listed");
-            let held = matches!(subject.state, State::Held(_)) && still_held.last() != Some(&name.as_str());
             if held {
-                match subject.state {
-                    State::Held(HeldBy::Budget) => subject.ledger.release_budget(accumulated),
+                match paused_by {
+                    Some(HeldBy::Budget) => subject.ledger.release_budget(accumulated),
                     _ => subject.ledger.release(accumulated),
                 }
                 subject.unjudged = None;
@@ -193,7 +198,9 @@ impl<C: StatementCodec> Warden<C> {
                 continue;
             }
             self.journal_ledger(name);
-            if held {
+            // A retry that has begun is finished first.
+            if held && !self.subjects[name].state.is_committed() {
+                self.retries.remove(name);
                 self.new_episode(name);
                 self.enter(name, State::Healthy, "released");
             }

@@ -11,7 +11,6 @@ use crate::protocol::episode::{Accused, Fruitless};
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading};
 use crate::protocol::policy::{Mode, SubjectKind};
 use crate::protocol::types::{PersonaId, SubjectName};
-use crate::protocol::view::HeldBy;
 use std::time::Duration;
 
 /// How long voters may disagree before the operator is paged. Brief disagreement is normal, because a voter may probe
@@ -27,7 +26,7 @@ pub(super) const FORGET_REPORTS_AFTER: Duration = Duration::from_secs(60);
 const MAX_FRUITLESS_QUORUMS: u32 = 3;
 
 /// A page's cause, subject and text.
-type Problem = (&'static str, SubjectName, String);
+pub(super) type Problem = (&'static str, SubjectName, String);
 
 impl<C: StatementCodec> Warden<C> {
     /// Pages, at most once per `page_interval` for each cause and subject.
@@ -56,9 +55,13 @@ impl<C: StatementCodec> Warden<C> {
         }
         let problems: Vec<_> = self.ongoing_problems().collect();
         for ((cause, name, text), _) in problems {
-            let waits = !matches!(cause, "equivocation" | "no_vote") && self.expects_runbook(&name);
-            if self.local_hold_on(&name).is_none() && !waits {
+            if self.local_hold_on(&name).is_some() {
+                continue;
+            }
+            if matches!(cause, "equivocation" | "no_vote") || !self.expects_runbook(&name) {
                 self.page(cause, Some(&name), &text);
+            } else if self.is_overdue(&name) {
+                self.page(cause, Some(&name), &format!("{text}. {}", self.runbook_progress(&name)));
             }
         }
     }
@@ -71,7 +74,14 @@ impl<C: StatementCodec> Warden<C> {
             .chain(self.faults_without_quorum())
             .chain(self.observe_mode_faults())
             .chain(self.runbook_offers());
-        problems.map(|problem| (problem, None)).chain(self.unrepairable_faults())
+        let mut problems: Vec<_> = problems.map(|problem| (problem, None)).chain(self.unrepairable_faults()).collect();
+
+        for subject in self.subjects.values() {
+            if problems.iter().all(|((_, name, _), _)| *name != subject.name) {
+                problems.extend(self.lasting_downtime(subject).map(|problem| (problem, None)));
+            }
+        }
+        problems.into_iter()
     }
 
     /// Why the journal cannot be written, or `None` if it can. No repair runs while the journal is unwritable.
@@ -93,23 +103,9 @@ impl<C: StatementCodec> Warden<C> {
         let stopped = |subject: &&Subject| matches!(self.reading(subject), Some(UnitReading::Operator(_)));
         self.subjects.values().filter(move |subject| !stopped(subject)).filter_map(|subject| {
             let name = &subject.name;
-            let (cause, text) = match subject.state {
-                State::Held(HeldBy::Ladder) => {
-                    let text =
-                        format!("repairs of {name} are paused: no repair step is left. See `zeta-bft explain {name}`");
-                    ("ladder_spent", text)
-                }
-                State::Held(HeldBy::Budget) => {
-                    let spent = self.budget_allows(subject).err()?;
-                    ("budget_spent", format!("repairs of {name} are paused: {spent}"))
-                }
-                State::AwaitingApproval { .. } => (
-                    "approval_wanted",
-                    format!("the repair of {name} needs approval: zeta-bft approve {}", subject.episode.id),
-                ),
-                _ => return None,
-            };
-            Some((cause, name.clone(), text))
+            let State::AwaitingApproval { .. } = subject.state else { return self.paused_repairs(subject) };
+            let text = format!("the repair of {name} needs approval: zeta-bft approve {}", subject.episode.id);
+            Some(("approval_wanted", name.clone(), text))
         })
     }
 
@@ -222,7 +218,7 @@ impl<C: StatementCodec> Warden<C> {
             let (name, accused) = (&subject.name, subject.accused?);
             let patience = MAX_DISAGREEMENT + subject.ledger.cool_down();
             let lasts = accused.at_once >= patience || accused.lasted >= patience + self.policy.timing.tick_limit;
-            if accused.until != self.now || !lasts || self.awaits_slot(subject) {
+            if accused.until != self.now || !lasts || self.awaits_slot(subject) || self.is_retrying(name) {
                 return None;
             }
             let recent = accused.fruitless.filter(|(_, at, _)| self.now.saturating_since(*at) < patience);
@@ -269,7 +265,10 @@ impl<C: StatementCodec> Warden<C> {
                     .iter()
                     .find(|why| agreed_on(&|verdict| is_environment(verdict) && verdict.reason == **why));
                 let named = why.map_or("agents report different causes".to_owned(), ToString::to_string);
-                let text = format!("{name} is blocked ({named}) and will not be restarted");
+                let mut text = format!("{name} is blocked ({named}) and will not be restarted");
+                if matches!(self.reading(subject), Some(UnitReading::Crashed(_))) && subject.auto_restart().is_none() {
+                    text += ". A person must act: fix the cause, then start it";
+                }
                 (("environment", name.clone(), text), why.copied())
             });
             let has_quorum = |why: &&Reason| {

@@ -2,7 +2,7 @@
 
 use super::{Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Attestation, FaultClass};
+use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading};
 use crate::protocol::policy::Mode;
 use crate::protocol::types::{Nonce, Timestamp, VendorId};
 use crate::protocol::vote_keeper::{Ballot, Tally};
@@ -80,6 +80,15 @@ impl<C: StatementCodec> Warden<C> {
     /// Whether a quorum reports that the subject works: it is UP and, if it is a persona, its last tick succeeded.
     pub(super) fn quorum_reports_working(&self, subject: &Subject) -> bool {
         self.quorum_reports(subject, |verdict| subject.policy.says_it_works(verdict))
+    }
+
+    /// Whether the unit runs, a quorum reports that it works, and it is not between two crashes of a crash loop.
+    pub(super) fn works_steadily(&self, subject: &Subject) -> bool {
+        let works =
+            |verdict: &Attestation| subject.policy.says_it_works(verdict) && verdict.reason != Reason::AutoRestart;
+        self.reading(subject) == Some(UnitReading::Running)
+            && !self.is_crash_looping(subject)
+            && self.quorum_reports(subject, works)
     }
 
     /// Whether a quorum of the voters has observed the fault again in answer to this challenge.

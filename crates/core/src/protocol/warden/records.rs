@@ -84,7 +84,7 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn clock_due(&self) -> Option<Duration> {
         let mut ledgers = self.subjects.values().map(|subject| &subject.ledger).chain([&self.node]);
         let counted = ledgers.any(|ledger| ledger.spent_today(self.accumulated_saved) > 0);
-        counted.then(|| self.accumulated_saved + CLOCK_SAVE_INTERVAL)
+        (counted || self.runbooks.has_preventive_runs()).then(|| self.accumulated_saved + CLOCK_SAVE_INTERVAL)
     }
 
     pub(super) fn save_clock(&mut self) {
@@ -98,6 +98,7 @@ impl<C: StatementCodec> Warden<C> {
     /// reports it down. A single DOWN verdict does not matter.
     fn is_healthy(&self, subject: &Subject) -> bool {
         matches!(subject.state, State::Healthy | State::Suspect | State::Held(_))
+            && !self.is_retrying(&subject.name)
             && subject.unit.as_ref().is_some_and(UnitState::is_running)
             && !VOTABLE.iter().any(|class| self.quorum_reports_down(subject, *class))
     }
@@ -161,6 +162,9 @@ impl<C: StatementCodec> Warden<C> {
             }
             if !healthy {
                 subject.ledger.inactive();
+                if !subject.ledger.is_hard_cap() && subject.ledger.refill(&subject.policy.budget, accumulated) {
+                    earned.push(name.clone());
+                }
             } else if subject.ledger.active(&subject.policy.budget, &self.policy.timing, accumulated) {
                 subject.episode.rung = subject.ledger.rung;
                 earned.push(name.clone());

@@ -13,6 +13,7 @@ use super::moves::Move;
 use super::{State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::Attestation;
+use crate::protocol::policy::Mode;
 use crate::protocol::statement::Outcome;
 use crate::protocol::types::{Rung, SubjectName};
 use crate::protocol::vote_keeper::Tally;
@@ -40,7 +41,7 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn rollback_move(&self, subject: &Subject, tally: &Tally<'_>) -> Option<Move> {
         let step = subject.policy.rollback_step()?;
         let vendors = self.count_vendors(tally, Attestation::blames_update);
-        let may_run = !subject.has_rolled_back() || self.restored.contains(&subject.name);
+        let may_run = self.may_roll_back(subject);
         if subject.is_on_detour() {
             (vendors == 0 || !may_run).then_some(Move::Detour(subject.ledger.rung, "ladder_continues"))
         } else {
@@ -49,8 +50,22 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
+    /// Starts a rollback although the ladder is spent, because a bad update is a new fault.
+    pub(super) fn late_rollback_move(&self, subject: &Subject) -> Option<Move> {
+        let step = subject.policy.rollback_step()?;
+        let is_due = self.policy.mode == Mode::Act
+            && self.may_roll_back(subject)
+            && self.quorum_reports(subject, |verdict| verdict.blames_update() && verdict.repairable_fault().is_some())
+            && !self.is_with_operator(subject);
+        is_due.then_some(Move::Detour(step, "rollback_first"))
+    }
+
+    fn may_roll_back(&self, subject: &Subject) -> bool {
+        !subject.has_rolled_back() || self.restored.contains(&subject.name)
+    }
+
     pub(super) fn note_rollback(&mut self, name: &SubjectName, outcome: Outcome) {
-        if matches!(outcome, Outcome::Ok | Outcome::Inferred) {
+        if matches!(outcome, Outcome::Ok | Outcome::Inferred | Outcome::Unconfirmed) {
             self.restored.insert(name.clone());
         } else {
             self.restored.remove(name);

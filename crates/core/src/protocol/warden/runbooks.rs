@@ -2,14 +2,16 @@
 //!
 //! 1. [`evidence`] tells whether a subject has a problem that the ladder will not fix, and counts the agents' ballots
 //!    (votes on runbooks).
-//! 2. [`choice`] picks a runbook, with the help of [`models`], and checks budgets, holds and the limits on concurrent
-//!    repairs.
-//! 3. [`transaction`] runs the step, verifies it and undoes it. The subject's ladder waits meanwhile.
+//! 2. [`choice`] picks a runbook, with the help of [`models`], and [`limits`] says whether it may start.
+//! 3. [`transaction`] runs its step or its undo.
+//! 4. [`judgement`] verifies the step, and decides whether it is kept or undone. The subject's ladder waits meanwhile.
 //!
 //! The methods that take input only record it. The caller must call [`Warden::step`] afterwards.
 
 mod choice;
 mod evidence;
+mod judgement;
+mod limits;
 mod models;
 mod reporting;
 mod transaction;
@@ -20,7 +22,7 @@ use crate::protocol::evidence::FaultClass;
 use crate::protocol::policy::Mode;
 use crate::protocol::runbook::Runbook;
 use crate::protocol::runbook::ballot::{Ballot, Report, SignedBallot};
-use crate::protocol::runbook::entry::{Entry, Event, Mark, Order, Saved, VERSION};
+use crate::protocol::runbook::entry::{Entry, Event, Mark, Order, PreventiveRuns, Saved, VERSION};
 use crate::protocol::runbook::question::Note;
 use crate::protocol::runbook::verification::Verification;
 use crate::protocol::statement::{ActionKind, Outcome, Receipt, ReceiptKind};
@@ -47,14 +49,15 @@ pub(super) struct Runbooks {
     order: Option<(Order, Timestamp)>,
     /// The run or undo of a runbook that is under way.
     action: Option<transaction::Action>,
-    verification: Verification,
-    /// The earliest time for the next attempt to undo.
-    undo_from: Timestamp,
-    /// Until this time, a runbook action that a warden restart interrupted still counts towards the limit on concurrent
+    /// What has been seen since each open runbook's step, by name.
+    verifications: BTreeMap<String, Verification>,
+    /// After an abort, the earliest time for an undo, or for a step that has no cool-down.
+    retry_from: Timestamp,
+    /// Until this time, a runbook action whose result was lost still counts towards the limit on concurrent
     /// repairs. Its command may still be starting.
     interrupted_until: Timestamp,
-    /// How many runbook steps or undos in a row were aborted before they started.
-    aborts: u32,
+    /// How many times in a row each runbook's step or undo was aborted before it started.
+    aborts: BTreeMap<String, u32>,
     /// The subject whose runbook is ready to start and waits only for a repair slot, the fleet's permission to restart
     /// k3s.
     pub(super) wants_slot: Option<SubjectName>,
@@ -70,6 +73,8 @@ struct Case {
     seen_at: Timestamp,
     /// The start of the unbroken period in which a quorum has reported the subject as hung.
     hung_since: Option<Timestamp>,
+    /// When each runbook last applied, by index. In a crash loop, a runbook applies only part of the time.
+    applied_at: BTreeMap<usize, Timestamp>,
     /// Each agent's latest ballot.
     ballots: BTreeMap<PersonaId, Cast>,
     poll: Option<models::Poll>,
@@ -102,12 +107,16 @@ impl Runbooks {
     /// Whether a runbook is in progress or an operator's order is pending. The warden must then wake on a timer, so
     /// that the work advances even if no agent sends anything.
     pub(super) fn needs_timer(&self) -> bool {
-        self.saved.transaction.is_some() || self.order.is_some()
+        !self.saved.transactions.is_empty() || self.order.is_some()
+    }
+
+    pub(super) fn has_preventive_runs(&self) -> bool {
+        !self.saved.preventive_runs.counts.is_empty()
     }
 
     /// The runbook whose command is running for `subject`, or for any subject if that is `None`.
     pub(super) fn running(&self, subject: Option<&SubjectName>) -> Option<&Runbook> {
-        let open = self.saved.transaction.as_ref().filter(|_| self.action.is_some())?;
+        let open = self.saved.acting().filter(|_| self.action.is_some())?;
         subject.is_none_or(|subject| *subject == open.runbook.subject).then_some(&open.runbook)
     }
 
@@ -118,19 +127,24 @@ impl Runbooks {
     /// Applies `zeta-bft release`: lets the runbooks of one subject, or of all, start automatically again. Excludes a
     /// runbook that was tried and not undone, because a second run could overwrite the files that its undo needs.
     pub(super) fn release(&mut self, subject: Option<&SubjectName>) {
-        let Saved { marks, applied, transaction } = self.saved.clone();
+        if subject.is_none() {
+            self.saved.preventive_runs = PreventiveRuns::default();
+        }
+        let before = self.saved.clone();
         self.start_over(|runbook| {
             subject.is_none_or(|subject| *subject == runbook.subject)
-                && !(applied.contains(&runbook.name) && marks.get(&runbook.name) == Some(&Mark::Tried))
-                && transaction.as_ref().is_none_or(|open| open.runbook.subject != runbook.subject)
+                && !(before.applied.contains(&runbook.name) && before.marks.get(&runbook.name) == Some(&Mark::Tried))
+                && before.chain(&runbook.subject).next().is_none()
         });
     }
 
-    /// Allows the runbooks selected by the predicate `test` to start automatically again, except those that the
-    /// operator undid.
+    /// Allows the runbooks selected by the predicate `test` to start automatically again, except those that have
+    /// not ended or that the operator undid.
     fn start_over(&mut self, test: impl Fn(&Runbook) -> bool) {
         for runbook in self.list.iter().filter(|runbook| test(runbook)) {
-            self.saved.marks.retain(|name, mark| *name != runbook.name || *mark == Mark::Undone);
+            if self.saved.open(&runbook.name).is_none() {
+                self.saved.marks.retain(|name, mark| *name != runbook.name || *mark == Mark::Undone);
+            }
         }
     }
 }
@@ -144,6 +158,7 @@ impl<C: StatementCodec> Warden<C> {
         let acts = self.policy.mode == Mode::Act;
         self.runbooks.saved.marks.retain(|name, mark| is_listed(name) && !(acts && *mark == Mark::Observed));
         self.runbooks.saved.applied.retain(is_listed);
+        self.runbooks.saved.preventive_runs.counts.retain(|name, _| is_listed(name));
         for runbook in &list {
             if self.subjects.contains_key(&runbook.subject) {
                 let case = Case { nonce: self.next_nonce(), ..Case::default() };
@@ -187,14 +202,17 @@ impl<C: StatementCodec> Warden<C> {
         self.runbooks = Runbooks { journaled: saved.clone(), saved, receipts_since: age, ..Runbooks::default() };
     }
 
-    /// Advances the runbook in progress, or chooses the next one. Called at the end of each [`Warden::step`].
+    /// Advances the runbooks in progress, and chooses the next one. Called at the end of each [`Warden::step`].
     pub(super) fn advance_runbooks(&mut self) {
         self.runbooks.wants_slot = None;
         if self.damage.is_some() || !self.booted {
             return;
         }
+        let accumulated = self.accumulated();
+        self.runbooks.saved.preventive_runs.end_day_if_due(accumulated);
         self.follow_order();
-        self.advance_transaction();
+        self.time_out_runbook();
+        self.judge_transactions();
         for name in self.runbooks.cases.keys().cloned().collect::<Vec<_>>() {
             self.update_case(&name);
             self.choose_runbook(&name);

@@ -1,10 +1,9 @@
-//! Limits shared by all subjects: repair slots, node and vendor budgets, and freezes.
+//! Limits shared by all subjects: repair slots and freezes.
 //!
-//! Rules implemented here (S5 and S6 are defined in docs/protocol.md):
+//! Rules implemented here (S5 is defined in docs/protocol.md):
 //! * **S5** at most f subjects on the node are under repair at once; each holds a *repair slot*. Subjects queue in the
 //!   order their faults were confirmed. Each vendor has one place in the queue, so that its subjects cannot crowd out
 //!   another vendor's;
-//! * **S6** the node has a daily repair limit, and each vendor gets a share of it;
 //! * during a *freeze*, HANG and BROKEN reports are ignored, but CRASH reports still count. A freeze applies after a
 //!   resume from suspend, and while a quorum blames the host;
 //! * a freeze of at most `pair_freeze` applies to two vendors that report each other BROKEN. It also applies while q
@@ -15,7 +14,6 @@ use super::{State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Certified;
 use crate::protocol::evidence::{Attestation, Evidence, FaultClass, Reason};
-use crate::protocol::ladder::BudgetSpent;
 use crate::protocol::types::{Nonce, SubjectName, Timestamp, VendorId};
 use crate::protocol::view::HeldBy;
 use std::cmp::Reverse;
@@ -87,29 +85,6 @@ impl<C: StatementCodec> Warden<C> {
                 certified.place = Some(self.places);
             }
         }
-    }
-
-    /// Checks that the subject, its vendor and the node each have a repair left in their budget.
-    pub(super) fn budget_allows(&self, subject: &Subject) -> Result<(), BudgetSpent> {
-        let accumulated = self.accumulated();
-        subject.ledger.allows(&subject.policy.budget, accumulated)?;
-        let per_day = self.policy.node_per_day;
-        let spent = self.node.spent_today(accumulated);
-        if spent >= per_day {
-            return Err(BudgetSpent::Node { spent, per_day });
-        }
-        if let Some(vendor) = &subject.policy.vendor {
-            let vendors = u32::try_from(self.roster.vendors().len()).unwrap_or(u32::MAX).max(1);
-            // Split the node's daily repair limit evenly among the vendors, rounding down to no less than 1. The node's
-            // total was checked above.
-            let share = (per_day / vendors).max(1);
-            let of_vendor = self.subjects.values().filter(|other| other.policy.vendor.as_ref() == Some(vendor));
-            let spent = of_vendor.map(|other| other.ledger.spent_today(accumulated)).sum();
-            if spent >= share {
-                return Err(BudgetSpent::Vendor { spent, share });
-            }
-        }
-        Ok(())
     }
 
     pub(super) fn certify(

@@ -8,6 +8,7 @@ mod challenges;
 mod gate;
 mod journal;
 mod k3s;
+mod lasting;
 mod liars;
 mod operator;
 mod rollback;

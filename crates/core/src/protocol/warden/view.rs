@@ -1,5 +1,6 @@
 //! Builds the warden's status view.
 
+use super::retries::Outlook;
 use super::{Agent, State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Word;
@@ -21,7 +22,9 @@ impl<C: StatementCodec> Warden<C> {
         if !subject.state.is_committed() && self.hold_on(&subject.name).is_some() {
             return StateName::Held;
         }
-        if let Some(state) = self.runbooks.state_of(&subject.name).filter(|_| own != StateName::Operator) {
+        if let Some(state) =
+            self.runbooks.state_of(&subject.name, &subject.state).filter(|_| own != StateName::Operator)
+        {
             return state;
         }
         let soft = subject
@@ -39,10 +42,8 @@ impl<C: StatementCodec> Warden<C> {
             Some(HeldBy::Journal)
         } else if !subject.state.is_committed() && self.hold_on(&subject.name).is_some() {
             Some(HeldBy::Operator)
-        } else if let State::Held(by) = subject.state {
-            (!self.runbooks.is_working_on(&subject.name)).then_some(by)
         } else {
-            None
+            self.paused_by(subject).filter(|_| !self.runbooks.blocks_ladder(&subject.name))
         }
     }
 
@@ -118,7 +119,10 @@ impl<C: StatementCodec> Warden<C> {
             reason: match self.held_by(subject) {
                 Some(HeldBy::Operator) => "hold",
                 Some(HeldBy::Journal) => "journal",
-                None if self.runbooks.is_working_on(&subject.name) => "runbook",
+                None if self.runbooks.state_of(&subject.name, &subject.state).is_some() => "runbook",
+                Some(_) if matches!(subject.state, State::Held(_)) => {
+                    self.limit_in_the_way(subject).map_or(subject.reason, |spent| spent.as_str())
+                }
                 Some(HeldBy::Ladder | HeldBy::Budget) | None => subject.reason,
             },
             episode: subject.episode.id,
@@ -134,9 +138,22 @@ impl<C: StatementCodec> Warden<C> {
                 .collect(),
             votes,
             budget: subject.ledger.tokens,
-            deadline: subject.state.deadline(),
+            deadline: match (&subject.state, self.held_by(subject)) {
+                (State::Held(_), Some(HeldBy::Ladder | HeldBy::Budget)) if !self.is_with_operator(subject) => {
+                    self.outlook(subject).next_attempt()
+                }
+                (state, _) => state.deadline(),
+            },
             margin,
             since: subject.since,
+        }
+    }
+
+    /// The limit that keeps a Held subject from its next step or retry.
+    fn limit_in_the_way(&self, subject: &Subject) -> Option<BudgetSpent> {
+        match self.outlook(subject) {
+            Outlook::NoBudget(spent) => Some(spent),
+            _ => self.budget_allows(subject).err().filter(|_| subject.state == State::Held(HeldBy::Budget)),
         }
     }
 

@@ -4,9 +4,9 @@
 use super::{CODEC, Node};
 use std::sync::Arc;
 use zeta_bft_core::fixture::said;
-use zeta_bft_core::protocol::evidence::{Attestation, FaultClass, Verdict};
+use zeta_bft_core::protocol::evidence::{Activity, Attestation, FaultClass, Verdict};
 use zeta_bft_core::protocol::roster::fixture::{PERSONAS, cluster, key, node, persona, subject};
-use zeta_bft_core::protocol::runbook::ballot::{Ballot, Report};
+use zeta_bft_core::protocol::runbook::ballot::{Ballot, Call, Report};
 use zeta_bft_core::protocol::runbook::question::ModelAnswer;
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::statement::{
@@ -81,7 +81,9 @@ impl Node {
                 Heartbeat { header, attestations, health: 0, heads: Vec::new(), receipt: Default::default() };
             self.step(WardenInput::Submitted(Envelope::seal(&heartbeat, &self.agents[index].key, &CODEC)));
             let verdict = self.verdict(&subject("tunnel"), lies);
-            self.cast_ballot(index, &verdict, lies);
+            for call in self.warden.0.runbook_status().calls {
+                self.cast_ballot(index, call, lies);
+            }
             if verdict.class == Some(FaultClass::Crash) {
                 self.vote(index, verdict);
             }
@@ -90,6 +92,7 @@ impl Node {
 
     fn verdict(&self, name: &SubjectName, lies: bool) -> Attestation {
         let class = match (self.real_fault(name), lies) {
+            (None, false) if self.units[name].activity == Activity::Failed => Some(FaultClass::Crash),
             (None, true) => self.setup.fault,
             (_, true) => None,
             (fault, false) => fault,
@@ -129,12 +132,11 @@ impl Node {
         self.step(WardenInput::Submitted(Envelope::seal(&vote, &self.agents[index].key, &CODEC)));
     }
 
-    fn cast_ballot(&mut self, index: usize, verdict: &Attestation, lies: bool) {
-        let Some(call) = self.warden.0.runbook_status().calls.pop() else { return };
+    fn cast_ballot(&mut self, index: usize, call: Call, lies: bool) {
         if !call.open && !lies && !self.truth.is_broken {
             return;
         }
-        let mut ballot = Ballot::new(&call, self.setup.policy.digest, verdict, self.now);
+        let mut ballot = Ballot::new(&call, self.setup.policy.digest, &self.verdict(&call.subject, lies), self.now);
         ballot.checks = (0..self.setup.runbooks.len()).map(|at| (at, lies || self.precondition(at))).collect();
         let choice = if lies { Some("r1") } else { self.setup.answers[index] };
         ballot.answer = call.question.zip(choice).map(|(question, choice)| ModelAnswer {

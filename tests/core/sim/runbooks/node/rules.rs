@@ -1,7 +1,7 @@
 //! Checks the warden's decisions against the node's real condition.
 
 use super::{CODEC, Effect, Node, VERIFY};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_core::protocol::certificate::check_receipt;
 use zeta_bft_core::protocol::policy::Mode;
@@ -28,8 +28,10 @@ pub struct History {
     /// `bool` is true if the attempt is an undo that the operator ordered.
     unused_intent: Option<(Attempt, bool)>,
     attempts: BTreeSet<Attempt>,
-    /// The index of the runbook in progress: the journal records its start, but no outcome yet.
-    open: Option<usize>,
+    /// The indexes of the runbooks in progress, oldest first: the journal records their start, but no end yet.
+    open: Vec<usize>,
+    /// Whether a runbook's step or undo has an INTENT and no end receipt.
+    is_acting: bool,
     /// The runbooks whose step may stay applied: the journal says that the step was kept or left in place, or that the
     /// runbook ended with a hold.
     accounted_for: BTreeSet<usize>,
@@ -37,8 +39,8 @@ pub struct History {
     tried: Vec<usize>,
     /// When the correct agents last saw the subject broken.
     seen_broken: Timestamp,
-    /// How long the correct agents have seen the subject healthy since the last step began.
-    seen_healthy: Duration,
+    /// How long the correct agents have seen the subject healthy since each runbook's step began.
+    seen_healthy: BTreeMap<String, Duration>,
     has_hold: bool,
 }
 
@@ -53,7 +55,7 @@ impl Node {
         match (self.truth.is_silent, self.truth.is_broken) {
             (true, _) => {}
             (false, true) => self.history.seen_broken = self.now,
-            (false, false) => self.history.seen_healthy += Duration::from_secs(1),
+            (false, false) => self.history.seen_healthy.values_mut().for_each(|time| *time += Duration::from_secs(1)),
         }
         if self.now >= self.history.seen_broken + Duration::from_secs(55) {
             self.history.tried.clear();
@@ -83,7 +85,10 @@ impl Node {
             // A runbook is kept only after the subject was healthy for `VERIFY`. `seen_healthy` may be just half of
             // that: it counts one second per report, but the warden can credit two, because a verdict stays valid for
             // another second.
-            Some(Event::Kept) => history.require(history.seen_healthy * 2 >= VERIFY, "S10: kept without health"),
+            Some(Event::Kept) => {
+                let name = Entry::of(envelope).and_then(|entry| entry.runbook).unwrap();
+                history.require(history.seen_healthy[&name] * 2 >= VERIFY, "S10: kept without health");
+            }
             _ => {}
         }
     }
@@ -107,38 +112,57 @@ impl Node {
         if receipt.kind == ReceiptKind::Intent {
             let is_new = history.attempts.insert(attempt);
             history.require(is_new, "S2: two INTENTs for one attempt");
-            history.require(entry.is_some() || history.open.is_none(), "S5: a ladder step during a runbook");
+            let only_prevents = history.open.iter().all(|index| self.setup.runbooks[*index].0.preventive);
+            history.require(entry.is_some() || only_prevents, "S5: a ladder step during a runbook");
             history.unused_intent =
                 Some((attempt, matches!(entry, Some(Entry { event: Event::UndoStarted(Some(_)), .. }))));
         }
         let Some((entry, RunbookStep { index, .. })) = entry.zip(RunbookStep::of(attempt.rung.0 as usize)) else {
             return;
         };
+        if receipt.kind == ReceiptKind::Intent {
+            history.require(!history.is_acting, "S5: two runbook commands at once");
+        }
+        history.is_acting = receipt.kind == ReceiptKind::Intent || (history.is_acting && receipt.intent.is_none());
+        let own = &self.setup.runbooks[index].0;
+        let is_in_chain = |other: &usize| {
+            let other = &self.setup.runbooks[*other].0;
+            other.subject == own.subject && !other.preventive && !own.preventive
+        };
+        let newest_in_chain = history.open.iter().copied().rfind(is_in_chain);
+        let is_open = history.open.contains(&index);
+
         let fact = match (entry.event, receipt.outcome) {
             (Event::Started { .. }, Some(_)) => "would run",
             (Event::Started { runbook, authority }, None) => {
-                history.require(history.open.is_none(), "S5: two runbooks at once");
+                history.require(!is_open, "S2: a runbook started before its last run ended");
+                history.facts.extend(newest_in_chain.map(|_| "chained"));
                 history.require(runbook.undo == self.setup.runbooks[index].0.undo, "the undo is not journaled");
-                let is_allowed = !history.tried.contains(&index) && history.tried.len() < MAX_PER_EPISODE;
+                let is_allowed =
+                    !history.tried.contains(&index) && (own.preventive || history.tried.len() < MAX_PER_EPISODE);
                 history.require(is_allowed || matches!(authority, Authority::Operator(_)), "S6: too many attempts");
                 history.tried.extend(matches!(authority, Authority::Quorum { .. }).then_some(index));
-                (history.open, history.seen_healthy) = (Some(index), Duration::ZERO);
+                history.open.push(index);
+                history.seen_healthy.insert(own.name.clone(), Duration::ZERO);
                 "started"
             }
-            (Event::UndoStarted(None), _) => return history.require(history.open == Some(index), "S2: a stray undo"),
+            (Event::UndoStarted(None), _) => {
+                history.require(is_open, "S2: a stray undo");
+                return history.require(newest_in_chain.is_none_or(|newest| newest == index), "an undo out of order");
+            }
             (Event::UndoStarted(Some(_)), _) => return history.tried.retain(|tried| *tried != index),
             (Event::Ran, Some(Outcome::Aborted)) => {
                 history.tried.retain(|tried| *tried != index);
                 "aborted"
             }
-            (Event::Ran, Some(Outcome::Unconfirmed)) => "interrupted",
+            (Event::Ran | Event::UndoRan, Some(Outcome::Unconfirmed)) => "interrupted",
             (Event::Kept, _) => {
                 history.tried.clear();
                 "kept"
             }
             (Event::Left, _) => "left",
             (Event::UndoRan, Some(Outcome::Ok)) => "undone",
-            (Event::UndoRan, Some(Outcome::Aborted)) if entry.saved.transaction.is_some() || history.open.is_none() => {
+            (Event::UndoRan, Some(Outcome::Aborted)) if entry.saved.open(&own.name).is_some() || !is_open => {
                 return;
             }
             (Event::UndoRan, _) => {
@@ -151,8 +175,10 @@ impl Node {
         history.facts.insert(fact);
         history.accounted_for.retain(|other| (fact, *other) != ("undone", index));
         history.accounted_for.extend(matches!(fact, "kept" | "left" | "held").then_some(index));
-        history.open.take_if(|_| matches!(fact, "aborted" | "kept" | "left" | "undone" | "held"));
-        history.require(history.open.is_none() || entry.saved.transaction.is_some(), "a transaction was forgotten");
+        let has_ended = matches!(fact, "aborted" | "kept" | "left" | "undone" | "held");
+        history.open.retain(|other| !has_ended || *other != index);
+        let is_saved = |index: &usize| entry.saved.open(&self.setup.runbooks[*index].0.name).is_some();
+        history.require(history.open.iter().all(is_saved), "a transaction was forgotten");
     }
 
     pub(super) fn check_permit(&mut self, permit: &ActionPermit) {
@@ -161,8 +187,8 @@ impl Node {
         history.require(intent.is_some(), "S2: a permit without an unused INTENT on disk");
         history.require(self.setup.policy.mode == Mode::Act, "an action in observe mode");
         let is_ordered_undo = intent.is_some_and(|(_, is_ordered_undo)| is_ordered_undo);
-        history
-            .require(is_ordered_undo || !(self.truth.is_held || self.truth.is_stopped), "the operator was overridden");
+        let is_with_operator = permit.subject().as_str() == "tunnel" && (self.truth.is_held || self.truth.is_stopped);
+        history.require(is_ordered_undo || !is_with_operator, "the operator was overridden");
         let is_undo = RunbookStep::of(permit.attempt().rung.0 as usize).is_some_and(|step| step.undo);
         let is_current = permit.incarnation() == self.units[permit.subject()].incarnation;
         history.require(is_undo || is_current, "S3: a permit for another incarnation");
@@ -172,6 +198,6 @@ impl Node {
     /// in progress or listed in `accounted_for`.
     pub fn is_in_known_state(&self) -> bool {
         let History { open, accounted_for, .. } = &self.history;
-        self.truth.in_place.iter().all(|index| *open == Some(*index) || accounted_for.contains(index))
+        self.truth.in_place.iter().all(|index| open.contains(index) || accounted_for.contains(index))
     }
 }

@@ -2,20 +2,14 @@
 //!
 //! * A runbook that the operator requested goes first, then runbooks that need only their precondition check, then the
 //!   one that the models chose.
-//! * One runbook runs at a time. At most [`MAX_PER_EPISODE`] start automatically in an episode, each only once.
-//!   Preventive runbooks are counted separately, so that they cannot use up the attempts that a fault needs.
-//! * The limits on a ladder step also apply: budgets, cool-downs, automatic pauses, holds, and the caps on concurrent
-//!   repairs per node and per fleet (rules S5 and S6 in docs/protocol.md). The operator's requests are exempt from
-//!   budgets, cool-downs and automatic pauses.
-//! * A runbook starts automatically only if the subject's budget has a repair left. It does not spend that repair, and
-//!   counts only against the daily limits. The default ladder leaves just one repair in the budget, so spending it
-//!   would let only one runbook run.
+//! * At most [`MAX_PER_EPISODE`] runbooks start automatically in an episode, each only once.
+//!   Preventive runbooks are not counted, so that they cannot use up the attempts that a fault needs.
 
 use super::super::{Subject, Warden};
 use super::Case;
+use super::limits::Blocker;
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Activity, FaultClass, UnitReading};
-use crate::protocol::ladder::BudgetSpent;
+use crate::protocol::evidence::{FaultClass, UnitReading};
 use crate::protocol::policy::{Mode, SubjectKind};
 use crate::protocol::runbook::entry::{Authority, Event, Mark, Order};
 use crate::protocol::runbook::verification::Health;
@@ -32,29 +26,6 @@ const EPISODE_END: Duration = Duration::from_secs(60);
 const MIN_HANG: Duration = Duration::from_secs(30);
 /// An operator's order to run or undo a runbook expires if it cannot start within this time.
 const ORDER_TTL: Duration = Duration::from_secs(60);
-/// The expected delay between authorising a runbook step and the executor starting it.
-const START_TIME: Duration = Duration::from_secs(2);
-
-/// Why a runbook cannot start now.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Blocker {
-    #[error("{0} is held, or its unit is stopped, disabled or masked")]
-    Operator(SubjectName),
-    #[error("runbook {0} has not finished")]
-    Transaction(String),
-    #[error("repairs are frozen because the host may be at fault")]
-    Frozen,
-    #[error(transparent)]
-    Budget(#[from] BudgetSpent),
-    #[error("today's last repair is kept for a fault")]
-    LastRepair,
-    #[error("the cool-down after the last repair has not ended")]
-    CoolDown,
-    #[error("another repair is running, or the unit is starting or stopping")]
-    Busy,
-    #[error("it needs a fleet slot")]
-    FleetSlot,
-}
 
 impl<C: StatementCodec> Warden<C> {
     /// Opens or closes the voting on a subject's runbooks. Lets a runbook start automatically again once its problem
@@ -62,11 +33,13 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn update_case(&mut self, name: &SubjectName) {
         let (subject, now) = (&self.subjects[name], self.now);
         let has_fault = self.is_beyond_ladder(subject);
-        let has_problem = has_fault || self.runbooks.of(name).any(|(index, _)| self.applies(subject, index));
+        let indexes = self.runbooks.of(name).map(|(index, _)| index);
+        let applicable: Vec<_> = indexes.filter(|index| self.applies(subject, *index)).collect();
+        let has_problem = has_fault || !applicable.is_empty();
         let is_healthy = self.health(subject) == Health::Healthy;
         let hangs = self.agreed_fault(subject) == Some(FaultClass::Hang);
         let solved = self.runbooks.of(name).map(|(index, runbook)| {
-            let is_marked = self.runbooks.mark(runbook).is_some() && !self.runbooks.is_working_on(name);
+            let is_marked = self.runbooks.mark(runbook).is_some() && !self.runbooks.blocks_ladder(name);
             (runbook.name.clone(), is_marked && self.is_solved(subject, index))
         });
         for (runbook, is_solved) in solved.collect::<Vec<_>>() {
@@ -77,6 +50,7 @@ impl<C: StatementCodec> Warden<C> {
             }
         }
         let Some(case) = self.runbooks.cases.get_mut(name) else { return };
+        case.applied_at.extend(applicable.into_iter().map(|index| (index, now)));
         case.hung_since = hangs.then(|| case.hung_since.unwrap_or(now));
         match case.opened_at {
             None if has_problem => self.renew_case(name, true),
@@ -109,7 +83,7 @@ impl<C: StatementCodec> Warden<C> {
         runbook.chosen_by != ChosenBy::Operator
             && !self.subjects.get(&runbook.subject).is_some_and(is_doubtful)
             && self.runbooks.mark(runbook).is_none()
-            && marked(Mark::Tried) < MAX_PER_EPISODE
+            && (runbook.preventive || marked(Mark::Tried) < MAX_PER_EPISODE)
             // Observe mode only records what would have run. Stop after one runbook per fault, because really running
             // it might have fixed the fault.
             && (runbook.preventive || marked(Mark::Observed) == 0)
@@ -135,61 +109,18 @@ impl<C: StatementCodec> Warden<C> {
         let subject = &self.subjects[name];
         for index in [ChosenBy::Check, ChosenBy::Models].map(|by| self.candidates(subject, by)).concat() {
             let Some(authority) = self.quorum_for(subject, index) else { continue };
-            match self.check_limits(subject).and_then(|()| self.check_slots(subject)) {
+            let runbook = &self.runbooks.list[index];
+            // One runbook's limit need not stop the next, because preventive ones have their own.
+            if self.check_limits(subject, runbook).is_err() {
+                continue;
+            }
+            match self.check_start(subject, runbook) {
                 Ok(()) => self.start_runbook(index, authority),
                 Err(Blocker::FleetSlot) => self.runbooks.wants_slot = Some(name.clone()),
                 Err(_) => {}
             }
             return;
         }
-    }
-
-    /// Checks the limits on runbooks that start automatically.
-    pub(super) fn check_limits(&self, subject: &Subject) -> Result<(), Blocker> {
-        self.check_free(subject)?;
-        if self.is_frozen(subject) && !self.has_crashed(subject) {
-            return Err(Blocker::Frozen);
-        }
-        if self.policy.mode == Mode::Observe {
-            return Ok(());
-        }
-        self.budget_allows(subject)?;
-        let left_today = subject.policy.budget.per_day.saturating_sub(subject.ledger.spent_today(self.accumulated()));
-        if self.health(subject) == Health::Healthy && left_today == 1 {
-            return Err(Blocker::LastRepair);
-        }
-        if subject.ledger.cool_down_left(self.accumulated()).is_zero() { Ok(()) } else { Err(Blocker::CoolDown) }
-    }
-
-    /// Checks that no runbook is in progress, and that the operator has not held, stopped, disabled or masked the
-    /// subject.
-    fn check_free(&self, subject: &Subject) -> Result<(), Blocker> {
-        match &self.runbooks.saved.transaction {
-            Some(transaction) => Err(Blocker::Transaction(transaction.runbook.name.clone())),
-            None if self.is_with_operator(subject) => Err(Blocker::Operator(subject.name.clone())),
-            None => Ok(()),
-        }
-    }
-
-    /// Checks that a runbook could start on the subject now: its unit is not busy or about to restart, and this node
-    /// holds a fleet repair slot if it needs one.
-    pub(super) fn check_slots(&self, subject: &Subject) -> Result<(), Blocker> {
-        let is_running = Self::may_be_unwell(subject, self.reading(subject));
-        // Do not start a runbook just before systemd's automatic restart is due. The unit would restart first, and the
-        // executor's final check would then reject the runbook.
-        let restarts_soon = matches!(subject.unit.map(|unit| unit.activity),
-            Some(Activity::AutoRestart { due, wait }) if due.saturating_since(self.now) < (wait / 2).min(START_TIME));
-        if self.is_busy(subject) || restarts_soon || !(is_running || self.has_crashed(subject)) {
-            Err(Blocker::Busy)
-        } else if is_running && self.policy.mode == Mode::Act && self.lacks_grant(subject) {
-            Err(Blocker::FleetSlot)
-        } else {
-            Ok(())
-        }
-    }
-
-    pub(super) fn is_busy(&self, subject: &Subject) -> bool {
-        self.stopping || !self.slots_free() || subject.state.is_committed() || self.runbooks.action.is_some()
     }
 
     /// Accepts the operator's order, or with `dry_run` only checks it. Returns the journal's last position: the
@@ -224,13 +155,9 @@ impl<C: StatementCodec> Warden<C> {
         if order.undo && !self.runbooks.saved.applied.contains(name) {
             return Err(format!("there is nothing to undo: runbook {name} has not run, or is already undone"));
         }
-        match self.check_free(subject) {
-            // Allow an undo on a held subject, because a failed undo places a hold and the operator must be able to
-            // retry.
-            Err(Blocker::Operator(_)) if order.undo => {}
-            Err(Blocker::Transaction(open)) if order.undo && open == *name => {}
-            other => other.map_err(|blocker| blocker.to_string())?,
-        }
+        let runbook = &self.runbooks.list[index];
+        let free = if order.undo { self.check_free_for_undo(runbook) } else { self.check_free(subject, runbook) };
+        free.map_err(|blocker| blocker.to_string())?;
         Ok((index, subject))
     }
 
@@ -244,10 +171,12 @@ impl<C: StatementCodec> Warden<C> {
                 let name = subject.name.clone();
                 // An undo need not wait for the fleet's permission to repair (a slot) in two cases: the runbook in
                 // progress still holds a slot, or the unit is not running anyway.
-                let is_exempt =
-                    self.runbooks.is_working_on(&name) || self.reading(subject) != Some(UnitReading::Running);
-                let slots =
-                    if order.undo && is_exempt && !self.is_busy(subject) { Ok(()) } else { self.check_slots(subject) };
+                let is_exempt = self.runbooks.may_act_on(&name) || self.reading(subject) != Some(UnitReading::Running);
+                let slots = match order.undo {
+                    true if is_exempt && !self.is_busy(subject) => Ok(()),
+                    true => self.check_slots(subject),
+                    false => self.check_start(subject, &self.runbooks.list[index]),
+                };
                 match slots {
                     Ok(()) if order.undo => return self.start_undo(index, Some(order)),
                     Ok(()) => return self.start_runbook(index, Authority::Operator(order)),

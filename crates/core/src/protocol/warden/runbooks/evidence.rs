@@ -7,16 +7,25 @@ use crate::protocol::evidence::{Activity, Attestation, FaultClass, UnitReading};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::runbook::ballot::{Motion, Terms};
 use crate::protocol::runbook::entry::Authority;
-use crate::protocol::runbook::fault_in;
 use crate::protocol::runbook::verification::Health;
+use crate::protocol::runbook::{fault_in, fault_or_crash_loop_in};
 use crate::protocol::types::PersonaId;
 use std::collections::BTreeMap;
 
 impl<C: StatementCodec> Warden<C> {
-    /// The fault that a quorum reports. A crash counts only if systemd confirms it.
+    /// The fault that a quorum reports. A crash counts only if systemd confirms it, and a crash loop as soon as
+    /// systemd shows it; [`Self::quorum_for`] still needs a quorum to see it.
     pub(super) fn agreed_fault(&self, subject: &Subject) -> Option<FaultClass> {
+        if self.is_looping_service(subject) {
+            return Some(FaultClass::Crash);
+        }
         let possible = FaultClass::ALL.iter().filter(|class| **class != FaultClass::Crash || self.has_crashed(subject));
         possible.copied().find(|class| self.quorum_reports(subject, |verdict| fault_in(verdict) == Some(*class)))
+    }
+
+    /// Whether the subject is in a crash loop that the agents can report, which they do for plain units.
+    pub(super) fn is_looping_service(&self, subject: &Subject) -> bool {
+        subject.policy.kind == SubjectKind::Unit && !subject.is_failed() && self.is_crash_looping(subject)
     }
 
     pub(super) fn has_crashed(&self, subject: &Subject) -> bool {
@@ -24,20 +33,19 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Whether the subject is held, or its unit is stopped, disabled or masked.
-    pub(super) fn is_with_operator(&self, subject: &Subject) -> bool {
+    pub(in super::super) fn is_with_operator(&self, subject: &Subject) -> bool {
         self.hold_on(&subject.name).is_some() || matches!(self.reading(subject), Some(UnitReading::Operator(_)))
     }
 
     pub(super) fn health(&self, subject: &Subject) -> Health {
         let will_restart = subject.unit.is_some_and(|unit| matches!(unit.activity, Activity::AutoRestart { .. }));
-        let is_running = self.reading(subject) == Some(UnitReading::Running);
         match self.agreed_fault(subject) {
             _ if self.has_crashed(subject) && !will_restart => Health::Dead,
             // A persona's ENVIRONMENT verdict changes only at its next tick, which may come long after the runbook
             // fixed the cause. The verdict may be stale, so report `Unknown` instead of `Failing`.
             Some(FaultClass::Environment) if matches!(subject.policy.kind, SubjectKind::Wrapper(_)) => Health::Unknown,
             Some(_) => Health::Failing,
-            None if is_running && self.quorum_reports_working(subject) => Health::Healthy,
+            None if self.works_steadily(subject) => Health::Healthy,
             None => Health::Unknown,
         }
     }
@@ -47,7 +55,13 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn is_beyond_ladder(&self, subject: &Subject) -> bool {
         self.agreed_fault(subject).is_some_and(|class| match subject.state {
             State::Held(_) => true,
-            State::Healthy | State::Suspect => !class.is_votable() || self.is_already_recorded(subject, class),
+            State::Healthy | State::Suspect => {
+                !class.is_votable()
+                    || self.is_already_recorded(subject, class)
+                    || self.is_looping_service(subject)
+                    || self.runbooks.saved.chain(&subject.name).any(|open| open.charged)
+            }
+            State::Unconfirmed { .. } => !class.is_votable(),
             _ => false,
         })
     }
@@ -98,13 +112,16 @@ impl<C: StatementCodec> Warden<C> {
         let (runbook, case) = (&self.runbooks.list[index], self.runbooks.cases.get(&subject.name)?);
         let poll = case.poll.as_ref().filter(|poll| poll.agreed.as_ref() == Some(&runbook.name));
         let question = poll.map(|poll| poll.digest.clone());
-        let terms = Terms { policy: self.policy.digest.to_string(), nonce: case.nonce.to_string(), question };
+        let crash_loop = self.is_looping_service(subject);
+        let terms =
+            Terms { policy: self.policy.digest.to_string(), nonce: case.nonce.to_string(), question, crash_loop };
         let (episode, incarnation, class) = (subject.episode.id, subject.episode.incarnation, self.class_of(subject));
         let motion = Motion { runbook, index, terms: &terms, episode, incarnation, class, at: self.now };
         let ballots = self.ballots(subject, |persona, cast, verdict| {
+            let fault = if crash_loop { fault_or_crash_loop_in(verdict) } else { fault_in(verdict) };
             cast.ballot.mismatch(&motion).is_none()
-                && verdict.incarnation == incarnation
-                && (runbook.preventive || fault_in(verdict) == Some(class))
+                && (crash_loop || verdict.incarnation == incarnation)
+                && (runbook.preventive || fault == Some(class))
                 && poll.is_none_or(|poll| poll.choice_of(persona) == Some(&runbook.name))
         });
         let ballots: Vec<_> = ballots.into_iter().map(|cast| cast.signed.clone()).collect();

@@ -6,7 +6,7 @@
 //! * Unless q vendors choose the same runbook, only the operator can start the offered runbooks in this episode.
 
 use super::super::{Subject, Warden};
-use super::choice::Blocker;
+use super::limits::Blocker;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{LastExit, Reason, Verdict};
 use crate::protocol::runbook::ChosenBy;
@@ -95,8 +95,10 @@ impl<C: StatementCodec> Warden<C> {
     fn ask_models(&mut self, name: &SubjectName) {
         let subject = &self.subjects[name];
         let offered = self.candidates(subject, ChosenBy::Models);
-        let could_start = || matches!(self.check_limits(subject), Ok(()) | Err(Blocker::CoolDown));
-        if offered.is_empty() || !self.candidates(subject, ChosenBy::Check).is_empty() || !could_start() {
+        let could_start = |index: &usize| {
+            matches!(self.check_limits(subject, &self.runbooks.list[*index]), Ok(()) | Err(Blocker::CoolDown))
+        };
+        if !offered.iter().any(could_start) || self.candidates(subject, ChosenBy::Check).iter().any(could_start) {
             return;
         }
         let (members, q) = (self.members_to_ask(subject), self.roster.q());

@@ -1,11 +1,11 @@
 //! Tells the agents and the operator about the runbooks. Nothing here changes the warden's state.
 
 use super::super::{Subject, Warden};
-use super::choice::Blocker;
+use super::limits::Blocker;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::policy::Mode;
 use crate::protocol::runbook::ballot::Call;
-use crate::protocol::runbook::entry::Mark;
+use crate::protocol::runbook::entry::{Mark, Phase};
 use crate::protocol::runbook::status::{RunbookStatus, Status};
 use crate::protocol::runbook::verification::Health;
 use crate::protocol::runbook::{ChosenBy, Runbook};
@@ -17,10 +17,9 @@ pub(super) const APPROVAL: &str = "runbook_approval";
 pub(super) const FAILED: &str = "runbook_failed";
 pub(super) const UNDO_FAILED: &str = "runbook_undo_failed";
 
-/// How long to delay the page about a fault while the agents check the runbooks' preconditions.
+/// How long a page or an undo waits for the agents to check the runbooks' preconditions.
 const CHECK_WAIT: Duration = Duration::from_secs(20);
-/// How long to delay the page about a fault while waiting for a runbook to start. This applies only if the runbook's
-/// precondition holds.
+/// How long a page or an undo waits for a runbook that applies to start.
 const START_WAIT: Duration = Duration::from_secs(360);
 
 impl<C: StatementCodec> Warden<C> {
@@ -28,7 +27,7 @@ impl<C: StatementCodec> Warden<C> {
     pub fn runbook_status(&self) -> Status {
         let status = |(index, runbook): (usize, &Runbook)| {
             let subject = self.subjects.get(&runbook.subject)?;
-            let blocker = self.check_limits(subject).and_then(|()| self.check_slots(subject)).err();
+            let blocker = self.check_limits(subject, runbook).and_then(|()| self.check_start(subject, runbook)).err();
             Some(RunbookStatus {
                 runbook: runbook.clone(),
                 precondition: self.precondition(subject, index),
@@ -50,7 +49,7 @@ impl<C: StatementCodec> Warden<C> {
                 episode: self.subjects[name].episode.id.to_string(),
                 nonce: case.nonce.to_string(),
                 open: self.has_runbook_case(name) || self.runbooks.of(name).any(awaits_end),
-                healthy: self.health(&self.subjects[name]) == Health::Healthy && !self.runbooks.is_working_on(name),
+                healthy: self.health(&self.subjects[name]) == Health::Healthy && !self.runbooks.blocks_ladder(name),
                 question: case.poll.as_ref().map(|poll| poll.question.clone()),
                 asked: case.poll.iter().flat_map(|poll| poll.answers.keys().cloned()).collect(),
             }
@@ -59,7 +58,7 @@ impl<C: StatementCodec> Warden<C> {
             policy: self.policy.digest.to_string(),
             runbooks: self.runbooks.list.iter().enumerate().filter_map(status).collect(),
             calls: calls.collect(),
-            transaction: self.runbooks.saved.transaction.clone(),
+            transactions: self.runbooks.saved.transactions.clone(),
         }
     }
 
@@ -71,28 +70,54 @@ impl<C: StatementCodec> Warden<C> {
     /// Whether runbook `index` applies, has not been tried, and will not start by itself.
     fn needs_operator(&self, subject: &Subject, index: usize) -> bool {
         let runbook = &self.runbooks.list[index];
-        let lacks_budget = || matches!(self.check_limits(subject), Err(Blocker::Budget(_) | Blocker::LastRepair));
+        let lacks_budget = || self.check_limits(subject, runbook).is_err_and(|blocker| blocker.is_limit());
         self.applies(subject, index)
-            && !self.runbooks.is_working_on(&subject.name)
+            && !self.runbooks.blocks_ladder(&subject.name)
             && self.runbooks.mark(runbook) != Some(Mark::Tried)
             && (!self.is_automatic(runbook) || lacks_budget())
     }
 
     /// Whether a runbook is expected to fix the subject soon without the operator. If so, pages about the subject's
-    /// fault are delayed.
+    /// fault wait until it is overdue.
     pub(in super::super) fn expects_runbook(&self, name: &SubjectName) -> bool {
-        if self.runbooks.is_working_on(name) {
+        if self.runbooks.saved.open_on(name).any(|open| open.blocks_ladder() || open.had_fault()) {
             return self.fleet_hold().is_none();
         }
-        let Some(opened_at) = self.runbooks.cases.get(name).and_then(|case| case.opened_at) else { return false };
-        let (subject, waited) = (&self.subjects[name], self.now.saturating_since(opened_at));
-        let may_start = |(index, runbook): (usize, &Runbook)| {
-            let limit = self.precondition(subject, index).map_or(CHECK_WAIT, |holds| START_WAIT * u32::from(holds));
-            waited < limit && self.is_automatic(runbook)
+        self.runbook_may_start(name)
+    }
+
+    /// Whether one more runbook is likely to start by itself.
+    pub(super) fn runbook_may_start(&self, name: &SubjectName) -> bool {
+        let Some(case) = self.runbooks.cases.get(name) else { return false };
+        let Some(opened_at) = case.opened_at else { return false };
+        let subject = &self.subjects[name];
+
+        let may_apply = |index: usize| match case.applied_at.get(&index) {
+            Some(at) => self.now < (*at + CHECK_WAIT).min(opened_at + START_WAIT),
+            None => self.now < opened_at + CHECK_WAIT && self.precondition(subject, index) != Some(false),
         };
-        self.policy.mode == Mode::Act
-            && matches!(self.check_limits(subject), Ok(()) | Err(Blocker::CoolDown | Blocker::Frozen))
-            && self.runbooks.of(name).any(may_start)
+        let may_start = |(index, runbook): (usize, &Runbook)| {
+            may_apply(index)
+                && self.is_automatic(runbook)
+                && matches!(self.check_limits(subject, runbook), Ok(()) | Err(Blocker::CoolDown | Blocker::Frozen))
+        };
+        self.policy.mode == Mode::Act && self.runbooks.of(name).any(may_start)
+    }
+
+    /// A sentence for a page on what the subject's runbooks are doing.
+    pub(in super::super) fn runbook_progress(&self, name: &SubjectName) -> String {
+        let Some(open) = self.runbooks.saved.open_on(name).next_back() else {
+            let by_check = self.candidates(&self.subjects[name], ChosenBy::Check);
+            return by_check.first().map_or("A runbook is being chosen".to_owned(), |index| {
+                format!("Runbook {} is waiting to start", self.runbooks.list[*index].name)
+            });
+        };
+        let progress = match open.phase {
+            Phase::Running => "is running",
+            Phase::Verifying => "ran, and is being verified",
+            Phase::UndoDue | Phase::Undoing | Phase::UndoLost => "is being undone",
+        };
+        format!("Runbook {} {progress}", open.runbook.name)
     }
 
     /// Builds the pages that tell the operator about a runbook that applies but will not start by itself. Each item is
@@ -111,8 +136,9 @@ impl<C: StatementCodec> Warden<C> {
                 [one] => format!("{name}: runbook {one} needs approval: `zeta-bft runbooks run {one}`"),
                 _ => format!("{name}: approve one of {} with `zeta-bft runbooks run NAME`", names.join(", ")),
             };
-            let blocker = self.check_limits(subject).err().filter(|_| offered[0].chosen_by != ChosenBy::Operator);
-            let blocker = blocker.filter(|blocker| matches!(blocker, Blocker::Budget(_) | Blocker::LastRepair));
+            let blocker =
+                self.check_limits(subject, offered[0]).err().filter(|_| offered[0].chosen_by != ChosenBy::Operator);
+            let blocker = blocker.filter(Blocker::is_limit);
             if let Some(why) = case.declined_because.clone().or(blocker.map(|blocker| format!("Reason: {blocker}"))) {
                 text = format!("{text}. {why}");
             }

@@ -28,6 +28,8 @@ pub(super) struct Bench {
     pub(super) records: Vec<(u64, Record)>,
     pub(super) acts: Vec<(SubjectName, Attempt, Incarnation)>,
     pub(super) pages: Vec<&'static str>,
+    /// The text of the newest of `pages`.
+    pub(super) page_text: String,
     /// The subjects of `no_vote` pages, which report an agent that cannot vote. These pages are kept out of `pages`,
     /// because many unrelated tests leave an agent silent.
     pub(super) voteless: Vec<SubjectName>,
@@ -123,6 +125,7 @@ impl Bench {
             records: Vec::new(),
             acts: Vec::new(),
             pages: Vec::new(),
+            page_text: String::new(),
             voteless: Vec::new(),
             answers: Vec::new(),
             events: Vec::new(),
@@ -156,7 +159,7 @@ impl Bench {
         self.carry_out(effects);
     }
 
-    fn carry_out(&mut self, effects: Vec<WardenEffect>) {
+    pub(super) fn carry_out(&mut self, effects: Vec<WardenEffect>) {
         for effect in effects {
             match effect {
                 WardenEffect::Append { seq, previous, record } => {
@@ -192,7 +195,10 @@ impl Bench {
                     }
                 }
                 WardenEffect::Page(Page { cause: "no_vote", subject, .. }) => self.voteless.extend(subject),
-                WardenEffect::Page(page) => self.pages.push(page.cause),
+                WardenEffect::Page(page) => {
+                    self.pages.push(page.cause);
+                    self.page_text = page.text;
+                }
                 WardenEffect::Event(event) => self.events.push(event),
                 WardenEffect::Show(statement) => self.shown.push(statement),
                 WardenEffect::ReadCpu { .. } | WardenEffect::PublishReceipt(_) => {}

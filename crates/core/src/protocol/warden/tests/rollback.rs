@@ -56,13 +56,13 @@ fn each_bad_cli_update_is_fixed_by_a_single_rollback() {
 }
 
 #[test]
-fn after_a_rollback_that_did_not_help_every_other_step_runs_once() {
+fn after_a_rollback_that_did_not_help_the_ladder_continues() {
     let mut bench = with_rollback(|_| {});
     for blaming in [&BOTH[..], &[], &[], &[]] {
         vote_broken(&mut bench, blaming);
         ticks_still_fail(&mut bench);
     }
-    assert_eq!((steps(&bench), bench.state("otto")), (vec![2, 0, 1], StateName::Held));
+    assert_eq!((steps(&bench), bench.state("otto")), (vec![2, 0], StateName::Held));
 }
 
 #[test]
@@ -98,14 +98,14 @@ fn a_rollback_that_a_reboot_interrupted_is_repeated_only_if_the_update_is_still_
 }
 
 #[test]
-fn without_a_quorum_that_blames_the_update_the_ladder_runs_in_order() {
-    for blaming in [&[][..], &["lior"]] {
+fn one_vendor_can_neither_bring_the_rollback_forward_nor_skip_it() {
+    for (blaming, expected) in [(&[][..], &[0][..]), (&["lior"], &[0, 2])] {
         let mut bench = with_rollback(|_| {});
         for _ in 0..3 {
             vote_broken(&mut bench, blaming);
             ticks_still_fail(&mut bench);
         }
-        assert_eq!(steps(&bench), [0, 1, 2], "{blaming:?}");
+        assert_eq!(steps(&bench), expected, "{blaming:?}");
     }
 }
 
@@ -130,13 +130,40 @@ fn observe_mode_records_the_cli_rollback_that_it_would_have_run() {
 #[test]
 fn releasing_a_subject_with_a_spent_budget_keeps_its_position_in_the_ladder() {
     let mut bench = with_rollback(|policy| policy.subjects.get_mut(&subject("otto")).unwrap().budget.capacity = 1);
-    for _ in 0..3 {
+    for _ in 0..2 {
         for _ in 0..2 {
-            vote_broken(&mut bench, &[]);
+            vote_broken(&mut bench, &["lior"]);
             ticks_still_fail(&mut bench);
         }
         assert_eq!(bench.state("otto"), StateName::Held);
         bench.order(OperatorOrder::Release { subject: Some(subject("otto")) });
     }
-    assert_eq!(steps(&bench), [0, 1, 2]);
+    assert_eq!(steps(&bench), [0, 2]);
+}
+
+#[test]
+fn a_bad_update_is_rolled_back_after_another_fault_has_spent_the_ladder() {
+    let mut bench = with_rollback(|_| {});
+    for _ in 0..4 {
+        vote_broken(&mut bench, &[]);
+        ticks_still_fail(&mut bench);
+    }
+    assert_eq!((steps(&bench), bench.state("otto")), (vec![0], StateName::Held));
+    assert_eq!(bench.warden.subjects[&subject("otto")].ledger.tokens, 4, "skipped steps cost nothing");
+
+    let blames = Attestation { resume_at: ON_TRIAL, ..bench.attestation("otto", Some(FaultClass::Broken)) };
+    BOTH.iter().for_each(|voter| bench.beat(voter, vec![blames.clone()], Vec::new()));
+    vote_broken(&mut bench, &BOTH);
+    assert_eq!(steps(&bench), [0, 2]);
+}
+
+#[test]
+fn a_rollback_has_helped_only_if_a_tick_succeeds() {
+    for (class, reason) in [(None, Reason::TickOk), (Some(FaultClass::Environment), Reason::Quota)] {
+        let mut bench = with_rollback(|_| {});
+        vote_broken(&mut bench, &BOTH);
+        a_tick_ends(&mut bench, class, reason);
+        let helped = |event: &WardenEvent| matches!(event, WardenEvent::StateChanged { reason: "recovered", .. });
+        assert_eq!((bench.state("otto"), bench.events.iter().any(helped)), (StateName::Healthy, class.is_none()));
+    }
 }

@@ -3,9 +3,14 @@
 use super::bench::*;
 use super::*;
 
+/// Makes otto's second step one that also runs on a unit that is not failed.
+fn with_two_restarts() -> Bench {
+    Bench::with(|policy| policy.subjects.get_mut(&subject("otto")).unwrap().ladder[1].action = Action::Restart)
+}
+
 #[test]
 fn the_ladder_advances_if_a_subject_hangs_right_after_its_crash_was_repaired() {
-    let mut bench = Bench::new();
+    let mut bench = with_two_restarts();
     bench.crash_and_certify("otto");
     bench.pass_saying(6 * S, &[("otto", FaultClass::Hang)]);
     assert_eq!(bench.state("otto"), StateName::Suspect);
@@ -103,7 +108,7 @@ fn a_brief_hang_before_the_first_tick_does_not_fail_a_repair() {
 
 #[test]
 fn the_ladder_advances_if_ticks_fail_after_a_repair_even_with_a_brief_hang_in_between() {
-    let mut bench = Bench::new();
+    let mut bench = with_two_restarts();
     let broken = |bench: &mut Bench| {
         for _ in 0..2 {
             bench.accuse("otto", FaultClass::Broken);
@@ -159,7 +164,7 @@ fn a_release_resets_the_ladder_even_after_a_brief_hang() {
 
 #[test]
 fn a_subject_that_stays_broken_gets_every_step_and_is_then_held_with_a_page() {
-    let mut bench = Bench::new();
+    let mut bench = with_two_restarts();
     for _ in 0..12 {
         for _ in 0..2 {
             for voter in ["lior", "vera"] {
@@ -171,7 +176,7 @@ fn a_subject_that_stays_broken_gets_every_step_and_is_then_held_with_a_page() {
         bench.pass_saying(2 * S, &[("otto", FaultClass::Broken)]);
     }
     assert_eq!(bench.state("otto"), StateName::Held);
-    assert_eq!(bench.acts.len(), 2, "restart, reset-failed, then a page");
+    assert_eq!(bench.acts.len(), 2, "two restarts, then a page");
     assert!(bench.pages.contains(&"ladder_spent"));
     // Pausing otto's repairs does not block the repair of vera.
     bench.crash_and_certify("vera");
@@ -181,18 +186,18 @@ fn a_subject_that_stays_broken_gets_every_step_and_is_then_held_with_a_page() {
 /// A subject that is held after failed repairs can recover by itself, for example when an outage ends. Its next fault
 /// must then be repaired.
 #[test]
-fn a_held_subject_is_repaired_again_after_a_long_healthy_period() {
+fn a_held_subject_is_repaired_again_after_ten_seconds_of_health() {
     let mut bench = Bench::with(|policy| policy.subjects.get_mut(&subject("otto")).unwrap().ladder.truncate(1));
     bench.crash_and_certify("otto");
     bench.kill("otto");
     bench.tick(S);
     assert_eq!(bench.state("otto"), StateName::Held);
-    bench.pass_saying(1860 * S, &[("otto", FaultClass::Crash)]);
+    bench.pass_saying(30 * S, &[("otto", FaultClass::Crash)]);
     assert_eq!(bench.state("otto"), StateName::Held, "it is down");
     bench.start("otto");
-    bench.pass(1790 * S);
+    bench.pass(9 * S);
     assert_eq!(bench.state("otto"), StateName::Held);
-    bench.pass(20 * S);
+    bench.pass(2 * S);
     assert_eq!(bench.state("otto"), StateName::Healthy);
     bench.crash_and_certify("otto");
     assert_eq!(bench.acts.len(), 2);
@@ -489,7 +494,7 @@ fn the_operator_is_paged_if_repairs_are_aborted_repeatedly() {
         }
     }
     assert!(refused > 3, "{refused}");
-    assert_eq!(bench.pages, ["aborted"]);
+    assert_eq!(bench.pages, ["still_down", "aborted"]);
 }
 
 /// otto has crashed, but one vendor reports BROKEN instead, so neither class has a quorum. The `no_quorum` page comes

@@ -1,8 +1,8 @@
 //! Detects a unit that systemd keeps restarting, so that it is not shown as healthy between two crashes.
 //!
-//! A crash loop changes only the reason shown with a verdict. It never leads to a vote.
+//! A crash loop gets no ladder step, because systemd's restarts have not helped. It gets runbooks and a page.
 
-use super::super::types::Timestamp;
+use super::types::Timestamp;
 use std::time::Duration;
 
 /// This many automatic restarts within [`WINDOW`] are a crash loop.
@@ -28,9 +28,18 @@ impl CrashLoop {
                 self.restarts.rotate_left(1);
                 self.restarts[RESTARTS - 1] = Some(now);
             }
-            Some(before) if counter < before => self.restarts = Default::default(),
+            Some(before) if counter < before => self.forget(),
             _ => {}
         }
+    }
+
+    /// Forgets the restarts so far, because something has changed that may have ended the loop.
+    pub(super) fn forget(&mut self) {
+        self.restarts = Default::default();
+    }
+
+    pub(super) fn last_restart(&self) -> Option<Timestamp> {
+        self.restarts[RESTARTS - 1]
     }
 
     pub(super) fn is_looping(&self, now: Timestamp) -> bool {

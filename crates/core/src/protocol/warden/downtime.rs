@@ -1,0 +1,185 @@
+//! Follows each fault from the moment a quorum sees it until the subject recovers, whatever repairs run meanwhile.
+//!
+//! * A subject has *recovered* once a quorum has seen one invocation work for [`RECOVERY`]. Its next fault then gets a
+//!   new ladder. The budget is not refunded (rule S6).
+//! * A subject that has not recovered after [`PAGE_AFTER`] is *overdue*: its page no longer waits for any repair.
+//! * A crash loop counts as down, although the unit runs between crashes.
+
+use super::{State, Subject, Warden};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::crash_loop::CrashLoop;
+use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading};
+use crate::protocol::policy::SubjectKind;
+use crate::protocol::runbook::fault_in;
+use crate::protocol::types::{Incarnation, Rung, SubjectName, Timestamp};
+use crate::protocol::view::HeldBy;
+use std::time::Duration;
+
+const RECOVERY: Duration = Duration::from_secs(10);
+const PAGE_AFTER: Duration = Duration::from_secs(300);
+/// Replaces [`PAGE_AFTER`] for a fault that was already under repair when the warden started.
+const PAGE_AFTER_RESTART: Duration = Duration::from_secs(60);
+/// How long systemd's own restarts may try to fix a unit before a page.
+const AUTO_RESTART_GRACE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Downtime {
+    pub(super) crash_loop: CrashLoop,
+    /// When a quorum first saw the fault. `None` after a recovery, and while the operator has the subject.
+    pub(super) since: Option<Timestamp>,
+    /// Since when a quorum has seen this invocation work. Tracked only while a recovery would change something.
+    up_since: Option<(Timestamp, Incarnation)>,
+    predates_warden: bool,
+    /// Until then a spent ladder does not page.
+    pub(super) quiet_until: Timestamp,
+}
+
+impl Subject {
+    /// Whether the next fault would find steps missing. k3s keeps the steps that it has tried until `ladder_reset`,
+    /// unless none is left, because a fault that returns after its restart should page.
+    fn needs_new_ladder(&self) -> bool {
+        self.is_ladder_spent() || (self.ledger.rung != Rung(0) && self.policy.kind != SubjectKind::K3s)
+    }
+}
+
+impl<C: StatementCodec> Warden<C> {
+    pub(super) fn recover_downtimes(&mut self) {
+        for (name, subject) in &self.subjects {
+            let predates_warden = subject.needs_new_ladder() || self.runbooks.blocks_ladder(name);
+            self.downtimes.insert(name.clone(), Downtime { predates_warden, ..Downtime::default() });
+        }
+    }
+
+    pub(super) fn downtime_mut(&mut self, name: &SubjectName) -> &mut Downtime {
+        self.downtimes.get_mut(name).expect("callers pass a configured subject")
+    }
+
+    /// Whether systemd keeps restarting the unit. k3s's crash loops are left to its fault table, which knows their
+    /// causes, and an agent's to the `no_vote` page.
+    pub(super) fn is_crash_looping(&self, subject: &Subject) -> bool {
+        matches!(subject.policy.kind, SubjectKind::Unit | SubjectKind::Wrapper(_))
+            && self.downtimes[&subject.name].crash_loop.is_looping(self.now)
+            && !matches!(self.reading(subject), Some(UnitReading::Operator(_)))
+    }
+
+    pub(super) fn has_lasting_crash_loop(&self, subject: &Subject) -> bool {
+        let Downtime { crash_loop, since, .. } = &self.downtimes[&subject.name];
+        since.is_some_and(|since| crash_loop.last_restart() >= Some(since + AUTO_RESTART_GRACE))
+            && self.is_crash_looping(subject)
+    }
+
+    /// Gives systemd's own restart time to work, so that skipping futile steps does not page for a brief fault.
+    pub(super) fn await_auto_restart(&mut self, name: &SubjectName) {
+        if self.subjects[name].auto_restart().is_some() {
+            self.downtime_mut(name).quiet_until = self.now + AUTO_RESTART_GRACE;
+        }
+    }
+
+    pub(super) fn lacks_dependency(&self, subject: &Subject) -> bool {
+        self.reading(subject) == Some(UnitReading::Operator(Reason::Dependency))
+    }
+
+    pub(super) fn has_recovered(&self, name: &SubjectName) -> bool {
+        self.downtimes[name].up_since.is_some_and(|(since, _)| self.now >= since + RECOVERY)
+    }
+
+    pub(super) fn is_overdue(&self, name: &SubjectName) -> bool {
+        let Some(downtime) = self.downtimes.get(name) else { return false };
+        let patience = if downtime.predates_warden { PAGE_AFTER_RESTART } else { PAGE_AFTER };
+        downtime.since.is_some_and(|since| self.now >= since + patience)
+            && (downtime.up_since.is_none() || self.is_down(&self.subjects[name]))
+    }
+
+    fn is_down(&self, subject: &Subject) -> bool {
+        // A planned restart for a certificate is voted on as a fault, although k3s works.
+        let is_fault = |verdict: &Attestation| fault_in(verdict).is_some() && verdict.reason != Reason::CertificateEnds;
+        self.quorum_reports(subject, is_fault) || self.is_crash_looping(subject) || self.lacks_dependency(subject)
+    }
+
+    /// Whether a quorum sees that the fault which the ladder worked on is gone.
+    fn is_up(&self, subject: &Subject) -> bool {
+        let needs_good_tick = self.broken.contains(&subject.name);
+        let is_up = |verdict: &Attestation| match (verdict.class, verdict.reason) {
+            (_, Reason::AutoRestart | Reason::TickFailed | Reason::TickNotStarted) => false,
+            _ if needs_good_tick => subject.policy.says_it_works(verdict),
+            (Some(FaultClass::Environment), _) => subject.policy.kind.persona().is_some(),
+            _ => verdict.counts_as_up(),
+        };
+        self.reading(subject) == Some(UnitReading::Running)
+            && !self.is_crash_looping(subject)
+            && self.quorum_reports(subject, is_up)
+            && !self.quorum_reports(subject, |verdict| verdict.repairable_fault().is_some())
+    }
+
+    pub(super) fn track_downtimes(&mut self) {
+        if self.damage.is_some() || !self.booted {
+            return;
+        }
+        let is_followed = |(subject, downtime): &(&Subject, &Downtime)| {
+            downtime.since.is_some()
+                || downtime.up_since.is_some()
+                || self.awaits_recovery(subject, downtime)
+                || self.is_down(subject)
+        };
+        let followed = self.subjects.values().zip(self.downtimes.values()).filter(is_followed);
+        for name in followed.map(|(subject, _)| subject.name.clone()).collect::<Vec<_>>() {
+            self.track_downtime(&name);
+        }
+    }
+
+    fn awaits_recovery(&self, subject: &Subject, downtime: &Downtime) -> bool {
+        downtime.predates_warden || subject.needs_new_ladder() || self.retries.contains_key(&subject.name)
+    }
+
+    fn track_downtime(&mut self, name: &SubjectName) {
+        let now = self.now;
+        let subject = &self.subjects[name];
+        let run = subject.episode.incarnation;
+        let is_up = self.is_up(subject);
+        let is_down = self.is_down(subject);
+        // A unit that a failed dependency keeps down is left alone too, but the operator did not ask for that.
+        let is_stopped =
+            matches!(self.reading(subject), Some(UnitReading::Operator(_))) && !self.lacks_dependency(subject);
+        let is_excused = is_stopped || self.local_hold_on(name).is_some();
+
+        let downtime = self.downtime_mut(name);
+        let same_run = downtime.up_since.filter(|(_, seen)| *seen == run);
+        downtime.up_since = is_up.then(|| same_run.unwrap_or((now, run)));
+        downtime.since = downtime.since.or(is_down.then_some(now)).filter(|_| !is_excused);
+        if !self.has_recovered(name) {
+            return;
+        }
+
+        self.downtime_mut(name).predates_warden = false;
+        self.renew_ladder(name);
+        // A persona that runs again may still be blocked, say by its quota.
+        if !is_down {
+            let is_done = !self.awaits_recovery(&self.subjects[name], &self.downtimes[name]);
+            let downtime = self.downtime_mut(name);
+            downtime.since = None;
+            downtime.up_since.take_if(|_| is_done);
+            self.lift_page_limit("still_down", Some(name));
+        }
+    }
+
+    /// Gives a subject that has recovered a new ladder, once no repair of it is being judged.
+    fn renew_ladder(&mut self, name: &SubjectName) {
+        let subject = &self.subjects[name];
+        let is_idle = matches!(subject.state, State::Healthy | State::Suspect | State::Held(_));
+        if !is_idle || self.is_retrying(name) || self.runbooks.blocks_ladder(name) {
+            return;
+        }
+        self.retries.remove(name);
+        if !subject.needs_new_ladder() && subject.state != State::Held(HeldBy::Budget) {
+            return;
+        }
+
+        let subject = self.subjects.get_mut(name).expect("it was just read");
+        if subject.needs_new_ladder() {
+            subject.ledger.reset_ladder();
+            self.journal_ledger(name);
+        }
+        self.new_episode(name);
+        self.enter(name, State::Healthy, "well_again");
+    }
+}

@@ -1,0 +1,39 @@
+//! Finds the ladder steps that cannot change anything. They are skipped, and cost no budget.
+//!
+//! Only systemd's state or a quorum's votes make a step futile, so no single vendor can skip one (rule S7).
+
+use super::{Subject, Warden};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::evidence::Activity;
+use crate::protocol::policy::Action;
+use crate::protocol::types::Rung;
+use crate::protocol::vote_keeper::Tally;
+
+impl Subject {
+    pub(super) fn is_failed(&self) -> bool {
+        self.unit.is_some_and(|unit| unit.activity == Activity::Failed)
+    }
+
+    /// Whether the last action that ran before `step` was a plain restart.
+    fn follows_a_restart(&self, step: Rung) -> bool {
+        let earlier = (0..step.0).map(Rung).zip(&self.policy.ladder);
+        let mut ran = earlier.filter(|(number, it)| self.ledger.has_tried(*number) && it.action != Action::Page);
+        ran.next_back().is_some_and(|(_, it)| it.action.kind().is_restart())
+    }
+}
+
+impl<C: StatementCodec> Warden<C> {
+    pub(super) fn is_futile(&self, subject: &Subject, step: Rung, tally: &Tally<'_>) -> bool {
+        match subject.policy.ladder.get(step.0 as usize).map(|step| &step.action) {
+            // With nothing to reset, it would only repeat the restart that did not help.
+            Some(Action::ResetFailed) => !subject.is_failed() && subject.follows_a_restart(step),
+            // Votes blame an update whenever a copy exists and the failing CLI differs from it.
+            Some(action) if action.is_rollback() => {
+                let blaming = self.count_vendors(tally, |seen| seen.blames_update());
+                let not_blaming = self.count_vendors(tally, |seen| !seen.blames_update());
+                blaming < self.roster.q() && not_blaming >= self.roster.q()
+            }
+            _ => false,
+        }
+    }
+}

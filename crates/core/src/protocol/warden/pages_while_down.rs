@@ -1,0 +1,89 @@
+//! The pages about a subject that stays down. Each says what is being tried, or that a person must act.
+
+use super::pages::Problem;
+use super::retries::Outlook;
+use super::{State, Subject, Warden};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::ladder::BudgetSpent;
+use crate::protocol::policy::Mode;
+use crate::protocol::view::HeldBy;
+
+impl<C: StatementCodec> Warden<C> {
+    /// The page about a spent ladder or budget.
+    pub(super) fn paused_repairs(&self, subject: &Subject) -> Option<Problem> {
+        let name = &subject.name;
+        let paused_by = self.paused_by(subject)?;
+        if self.has_recovered(name) || self.now < self.downtimes[name].quiet_until {
+            return None;
+        }
+        let spent = self.budget_allows(subject).err();
+        let (cause, why) = match paused_by {
+            HeldBy::Budget => ("budget_spent", spent?.to_string()),
+            _ => ("ladder_spent", "no repair step is left".to_owned()),
+        };
+
+        let must_act = |spent| {
+            let is_shared = matches!(spent, Some(BudgetSpent::Node { .. } | BudgetSpent::Vendor { .. }));
+            let which = if is_shared { "--all" } else { name.as_str() };
+            format!("A person must act: fix the cause, then run `zeta-bft release {which}`. ")
+        };
+        let next = match self.outlook(subject) {
+            _ if self.expects_runbook(name) => String::new(),
+            Outlook::Retry(_) => "A restart is retried at growing intervals of up to an hour. ".to_owned(),
+            Outlook::SystemdRestarts(_) => "systemd keeps restarting it. ".to_owned(),
+            Outlook::Refill(_) => "Repairs continue at the next refill. ".to_owned(),
+            Outlook::NoBudget(limit) if paused_by == HeldBy::Ladder || Some(limit) != spent => {
+                format!("No restart is retried: {limit}. {}", must_act(Some(limit)))
+            }
+            Outlook::NoBudget(_) | Outlook::NeedsOperator => must_act(spent),
+        };
+        Some((cause, name.clone(), format!("repairs of {name} are paused: {why}. {next}See `zeta-bft explain {name}`")))
+    }
+
+    /// The page about a subject that stays down, for when no other page covers it.
+    pub(super) fn lasting_downtime(&self, subject: &Subject) -> Option<Problem> {
+        let name = &subject.name;
+        let since = self.downtimes[name].since?;
+        let (cause, text) = if self.has_lasting_crash_loop(subject) {
+            let restarts = subject.unit?.restarts;
+            ("crash_loop", format!("{name} is in a crash loop: systemd has restarted it {restarts} times"))
+        } else if self.is_overdue(name) {
+            let minutes = self.now.saturating_since(since).as_secs() / 60;
+            let progress = self.progress(subject).map(|text| format!(". {text}")).unwrap_or_default();
+            ("still_down", format!("{name} has not recovered for {minutes} min{progress}"))
+        } else {
+            return None;
+        };
+
+        // A problem that shows only between two restarts is paged again a little late, hence the extra interval.
+        let is_covered = self.pages.iter().any(|((other, about), at)| {
+            *other != cause
+                && about.as_ref() == Some(name)
+                && *at >= since
+                && self.now < *at + self.policy.timing.page_interval * 2
+        });
+        (!is_covered).then(|| (cause, name.clone(), format!("{text}. See `zeta-bft explain {name}`")))
+    }
+
+    /// What the ladder is doing about the subject. `None` if a runbook has taken over.
+    fn progress(&self, subject: &Subject) -> Option<String> {
+        let step =
+            subject.policy.ladder.get(subject.episode.rung.0 as usize).map_or("repair", |step| {
+                if step.action.is_rollback() { "rollback" } else { step.action.kind().as_str() }
+            });
+        Some(match subject.state {
+            _ if self.lacks_dependency(subject) => {
+                "A dependency or condition of its unit failed. A person must act: fix that, then start it".to_owned()
+            }
+            _ if self.expects_runbook(&subject.name) => return None,
+            _ if self.policy.mode == Mode::Observe => "This node is in observe mode. A person must act".to_owned(),
+            _ if self.fleet_hold().is_some() => "The fleet is on hold. A person must act".to_owned(),
+            _ if self.awaits_slot(subject) => "Its repair is waiting for a fleet slot".to_owned(),
+            State::Certified(_) => format!("A {step} step is waiting for the cool-down or for another repair"),
+            State::Acting(_) | State::Reconciling { .. } => format!("A {step} step is running"),
+            State::Settling { .. } | State::Unconfirmed { .. } => format!("A {step} step ran, and may still help"),
+            State::Suspect | State::Challenged(_) => format!("A {step} step is waiting for votes"),
+            _ => "No repair applies now. A person must act if this lasts".to_owned(),
+        })
+    }
+}

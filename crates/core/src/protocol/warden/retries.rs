@@ -1,0 +1,213 @@
+//! Keeps restarting a crashed or hung subject after its ladder or budget is spent, because the cause may go away.
+//!
+//! * A retry takes the same path as a ladder step: fresh votes, challenge, freezes, slots and the final check. It does
+//!   not move the ladder, and the subject returns to Held unless it recovers.
+//! * The first retry is due after [`FIRST_INTERVAL`]. The interval then triples, up to [`MAX_INTERVAL`]. It starts over
+//!   when the subject recovers or the warden restarts; [`super::budgets`] bounds the total.
+//! * A retry runs one of the ladder's own restart steps, and never one that needs approval (rule S7).
+
+use super::budgets::Cost;
+use super::moves::Move;
+use super::{State, Subject, Warden};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::evidence::{Activity, Attestation, FaultClass, Reason, Remedy};
+use crate::protocol::ladder::BudgetSpent;
+use crate::protocol::policy::{Action, Consent, Mode, SubjectKind};
+use crate::protocol::runbook::fault_in;
+use crate::protocol::types::{Rung, SubjectName, Timestamp};
+use crate::protocol::view::HeldBy;
+use std::time::Duration;
+
+const FIRST_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_INTERVAL: Duration = Duration::from_secs(3600);
+/// The wait after a retry that was called off before it ran.
+const POSTPONEMENT: Duration = Duration::from_secs(10);
+/// A unit that systemd restarts at least this often needs no retries.
+const MAX_AUTO_RESTART: Duration = Duration::from_secs(300);
+
+/// One subject's retries since it last recovered.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) struct Retries {
+    due: Timestamp,
+    interval: Duration,
+    is_under_way: bool,
+    had_budget: bool,
+    /// A quorum has reported a damaged datastore, which another start could damage further.
+    has_damaged_datastore: bool,
+}
+
+/// What happens next to a subject whose ladder or budget is spent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outlook {
+    Retry(Timestamp),
+    SystemdRestarts(Timestamp),
+    Refill(Timestamp),
+    /// A retry would follow, but a limit forbids it.
+    NoBudget(BudgetSpent),
+    NeedsOperator,
+}
+
+impl Outlook {
+    pub(super) const fn next_attempt(self) -> Option<Timestamp> {
+        match self {
+            Self::Retry(at) | Self::SystemdRestarts(at) | Self::Refill(at) => Some(at),
+            Self::NoBudget(_) | Self::NeedsOperator => None,
+        }
+    }
+}
+
+impl Subject {
+    pub(super) fn is_ladder_spent(&self) -> bool {
+        self.ledger.exhausted || self.ledger.rung.0 as usize >= self.policy.ladder.len()
+    }
+
+    /// Whether the verdict reports a fault that a later restart may fix. A service that hangs is seen only as a failing
+    /// probe. A persona whose ticks fail needs no retry, because each tick starts its CLI again.
+    pub(super) fn is_worth_a_retry(&self, verdict: &Attestation) -> bool {
+        let is_down = match verdict.repairable_fault() {
+            Some(FaultClass::Broken) => self.policy.kind.persona().is_none(),
+            fault => fault.is_some(),
+        };
+        is_down && verdict.reason.remedy() == Remedy::Restart && verdict.reason != Reason::CertificateEnds
+    }
+
+    /// When systemd will restart the unit, if it does so often enough by itself.
+    pub(super) fn auto_restart(&self) -> Option<Timestamp> {
+        match self.unit?.activity {
+            Activity::AutoRestart { due, wait } if wait <= MAX_AUTO_RESTART => Some(due),
+            _ => None,
+        }
+    }
+
+    /// The ladder step that a retry runs. `None` if there is none, or if a step has stopped the unit on purpose.
+    fn retry_step(&self) -> Option<Rung> {
+        let steps = || (0..).map(Rung).zip(&self.policy.ladder);
+        let stops = |action: &Action| match action {
+            Action::CopyAside { .. } => self.policy.kind == SubjectKind::K3s,
+            other => *other == Action::Stop,
+        };
+        if steps().any(|(number, step)| stops(&step.action) && self.ledger.has_tried(number)) {
+            return None;
+        }
+
+        // A failed unit may have hit its start limit, which only `reset-failed` clears.
+        let preferred = if self.is_failed() { Action::ResetFailed } else { Action::Restart };
+        steps()
+            .take_while(|(number, step)| step.consent == Consent::Quorum || *number < self.ledger.rung)
+            .filter(|(_, step)| step.consent == Consent::Quorum && step.action.kind().is_restart())
+            .min_by_key(|(_, step)| step.action != preferred)
+            .map(|(number, _)| number)
+    }
+}
+
+impl<C: StatementCodec> Warden<C> {
+    pub(super) fn is_retrying(&self, name: &SubjectName) -> bool {
+        self.retries.get(name).is_some_and(|retries| retries.is_under_way)
+    }
+
+    /// Whether the subject's ladder is paused, and by what. It stays paused during a retry.
+    pub(super) fn paused_by(&self, subject: &Subject) -> Option<HeldBy> {
+        match subject.state {
+            State::Held(by) => Some(by),
+            _ if !self.is_retrying(&subject.name) => None,
+            _ if subject.is_ladder_spent() => Some(HeldBy::Ladder),
+            _ => self.budget_allows(subject).is_err().then_some(HeldBy::Budget),
+        }
+    }
+
+    pub(super) fn outlook(&self, subject: &Subject) -> Outlook {
+        let retry = self.retries.get(&subject.name).filter(|retries| self.can_retry(subject, retries));
+        match (retry, subject.auto_restart(), self.budget_allows_retry(subject)) {
+            (Some(_), Some(due), _) => Outlook::SystemdRestarts(due),
+            (Some(retries), None, Ok(())) => {
+                Outlook::Retry(retries.due.max(self.now + subject.ledger.cool_down_left(self.accumulated())))
+            }
+            (Some(_), None, Err(spent)) => Outlook::NoBudget(spent),
+            (None, ..) => self.refill_while_down(subject).map_or(Outlook::NeedsOperator, Outlook::Refill),
+        }
+    }
+
+    fn can_retry(&self, subject: &Subject, retries: &Retries) -> bool {
+        // Just after a restart there are no verdicts yet, so the fault is taken to be the same as before.
+        let has_other_fault =
+            self.broken.contains(&subject.name) || self.quorum_reports(subject, |verdict| fault_in(verdict).is_some());
+        self.policy.mode == Mode::Act
+            && !retries.has_damaged_datastore
+            && subject.retry_step().is_some()
+            && (self.quorum_wants_retry(subject) || !has_other_fault)
+    }
+
+    pub(super) fn quorum_wants_retry(&self, subject: &Subject) -> bool {
+        self.quorum_reports(subject, |verdict| subject.is_worth_a_retry(verdict))
+    }
+
+    /// When a refill lets the ladder continue even though the subject is down.
+    fn refill_while_down(&self, subject: &Subject) -> Option<Timestamp> {
+        let continues =
+            !subject.ledger.is_hard_cap() && !subject.is_ladder_spent() && self.can_pay(subject, Cost::RUNBOOK).is_ok();
+        let due = subject.ledger.refills_at(&subject.policy.budget).filter(|_| continues)?;
+        Some(self.now + due.saturating_sub(self.accumulated()))
+    }
+
+    /// Starts a retry of a Held subject, if one is due.
+    pub(super) fn retry_move(&self, subject: &Subject) -> Option<Move> {
+        let is_due = matches!(self.outlook(subject), Outlook::Retry(due) if due <= self.now)
+            && self.quorum_wants_retry(subject)
+            && !self.is_with_operator(subject)
+            && !self.expects_runbook(&subject.name);
+        subject.retry_step().filter(|_| is_due).map(Move::Retry)
+    }
+
+    /// Schedules the first retry of each Held subject, and notes what rules out further ones.
+    pub(super) fn schedule_retries(&mut self) {
+        let held = self.subjects.values().filter(|subject| matches!(subject.state, State::Held(_)));
+        for name in held.map(|subject| subject.name.clone()).collect::<Vec<_>>() {
+            let subject = &self.subjects[&name];
+            let has_budget = self.budget_allows_retry(subject).is_ok();
+            let wants_retry = self.quorum_wants_retry(subject);
+            let has_damaged_datastore = self.quorum_reports(subject, |verdict| verdict.reason == Reason::Datastore);
+
+            let retries = self.retries.entry(name.clone()).or_insert(Retries {
+                due: self.now + FIRST_INTERVAL,
+                interval: FIRST_INTERVAL,
+                is_under_way: false,
+                had_budget: has_budget,
+                has_damaged_datastore,
+            });
+            retries.has_damaged_datastore |= has_damaged_datastore;
+            if wants_retry && std::mem::replace(&mut retries.had_budget, has_budget) && !has_budget {
+                // The last page promised retries, so the operator must hear that they have stopped.
+                self.lift_page_limit("ladder_spent", Some(&name));
+                self.lift_page_limit("budget_spent", Some(&name));
+            }
+        }
+    }
+
+    pub(super) fn start_retry(&mut self, name: &SubjectName, step: Rung) {
+        if let Some(retries) = self.retries.get_mut(name) {
+            retries.is_under_way = true;
+        }
+        self.detour(name, step, "retry");
+    }
+
+    /// Lengthens the interval, if the repair that has just run was a retry.
+    pub(super) fn count_retry(&mut self, name: &SubjectName) {
+        if let Some(retries) = self.retries.get_mut(name).filter(|retries| retries.is_under_way) {
+            retries.interval = (retries.interval * 3).min(MAX_INTERVAL);
+            retries.due = self.now + retries.interval;
+        }
+    }
+
+    pub(super) fn end_retry(&mut self, name: &SubjectName, reason: &'static str) {
+        let state = self.paused_by(&self.subjects[name]).map_or(State::Healthy, State::Held);
+        if let Some(retries) = self.retries.get_mut(name) {
+            retries.is_under_way = false;
+            retries.due = retries.due.max(self.now + POSTPONEMENT);
+        }
+
+        self.new_round(name);
+        let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
+        subject.episode.rung = subject.ledger.rung;
+        self.enter(name, state, reason);
+    }
+}

@@ -1,0 +1,279 @@
+//! Verifies each runbook that has run, and then keeps it, undoes it or leaves it in place.
+//!
+//! A subject may have two faults, so a step that did not help stays in place while the other applicable runbooks run.
+//! Such steps form a *chain*, of which only the newest is judged. If it is kept, all are. Otherwise they are undone one
+//! by one, newest first. A preventive runbook is judged by itself.
+//!
+//! | phase | event | next |
+//! |---|---|---|
+//! | Verifying | the subject recovered | ended: kept, or left in place if the step had already failed to help |
+//! | Verifying | the subject worked, then failed although the precondition is false | ended: left in place |
+//! | Verifying | the subject did not recover, and no other runbook will start | UndoDue |
+//! | Verifying | another subject got worse | UndoDue |
+//! | UndoDue | the limit on concurrent repairs allows it | Undoing; if there is no undo, ended: left in place |
+//! | UndoDue | the operator holds, stops or restarts the subject | Verifying |
+//! | UndoLost | the subject recovered | ended: left as it is |
+//! | UndoLost | the subject did not recover | ended: the subject is held |
+//! | any of these | the subject was held or stopped for an hour | ended: left in place |
+
+use super::super::{State, Subject, Warden};
+use super::reporting::FAILED;
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::evidence::{Activity, FaultClass};
+use crate::protocol::policy::{Mode, SubjectKind};
+use crate::protocol::runbook::entry::{Event, Phase, Transaction};
+use crate::protocol::runbook::verification::{Decision, Health, MAX_PAUSE, Sample};
+use crate::protocol::runbook::{ChosenBy, Runbook};
+use crate::protocol::statement::{ActionKind, Outcome};
+use crate::protocol::types::{Rung, SubjectName};
+use std::time::Duration;
+
+/// Another subject's fault is blamed on a step only if it begins this soon after it.
+const BLAME_WINDOW: Duration = Duration::from_secs(60);
+
+impl<C: StatementCodec> Warden<C> {
+    pub(super) fn judge_transactions(&mut self) {
+        let newest_first = self.runbooks.saved.transactions.iter().rev();
+        for name in newest_first.map(|open| open.runbook.name.clone()).collect::<Vec<_>>() {
+            self.judge(&name);
+        }
+    }
+
+    fn judge(&mut self, runbook: &str) {
+        let Some(open) = self.runbooks.saved.open(runbook).cloned() else { return };
+        let name = &open.runbook.subject;
+        if self.runbooks.running(Some(name)).is_some() || self.runbooks.saved.later_in_chain(&open).is_some() {
+            return;
+        }
+        let Some(subject) = self.subjects.get(name) else {
+            return self.leave(&open, "its subject is no longer configured");
+        };
+
+        let worse = self.worse_subject(&open);
+        let sample = self.sample(subject, &open.runbook, worse.is_some());
+        let is_stuck_starting = self.is_stuck_starting(subject);
+        let patience = self.patience(subject);
+        let verification = self.runbooks.verifications.entry(runbook.to_owned()).or_default();
+        let decision = verification.step(self.now, sample, open.runbook.verify, patience);
+        let verification = *verification;
+
+        if verification.paused >= MAX_PAUSE {
+            return self.leave(&open, "the subject has been held or stopped for an hour");
+        }
+        if open.phase == Phase::UndoDue {
+            if !sample.is_paused && decision != Some(Decision::Restarted) {
+                return self.undo_when_possible(&open);
+            }
+            // The operator may be fixing the subject by hand, so check its health again first.
+            self.runbooks.verifications.remove(runbook);
+            return self.runbooks.enter(runbook, Phase::Verifying, open.failure);
+        }
+        if verification.elapsed >= BLAME_WINDOW {
+            self.clear_healthy_subjects(&open);
+        }
+        if verification.has_worked && sample.is_failing() && self.is_new_fault(&open) {
+            let why = format!("{name} worked after it, and now has a fault that its precondition does not cover");
+            return self.end_chain(&open, Event::Left, Outcome::Unconfirmed, &why);
+        }
+
+        let failure = match decision {
+            Some(Decision::Keep) if open.failure.is_some() => {
+                return self.leave(&open, "the subject has recovered since");
+            }
+            Some(Decision::Keep) => return self.end_chain(&open, Event::Kept, Outcome::Ok, ""),
+            Some(Decision::Worse) => format!("{} began to fail after it", worse.unwrap_or_default()),
+            Some(Decision::Unconfirmed) => "no quorum confirmed that it helped".to_owned(),
+            Some(Decision::NotHelped) => format!("{name} did not recover"),
+            Some(Decision::Restarted) => {
+                return self.handle_failure(&open, format!("{name} still failed when it was restarted by hand"), None);
+            }
+            None if verification.has_new_run() && self.has_quorum_for_another(&open) => {
+                format!("{name} still fails, and another runbook applies")
+            }
+            None if sample.is_paused || !sample.is_failing() => return,
+            None if is_stuck_starting => format!("{name} did not finish starting"),
+            None if verification.keeps_crashing() => format!("{name} kept crashing"),
+            None => return,
+        };
+        self.handle_failure(&open, failure, decision);
+    }
+
+    /// Records that a step has not helped, which lets the next runbook start. With a `decision`, its undo is due too.
+    fn handle_failure(&mut self, open: &Transaction, failure: String, decision: Option<Decision>) {
+        let Runbook { name, subject, preventive, .. } = &open.runbook;
+        if open.failure.is_none() {
+            self.runbooks.enter(name, open.phase, Some(failure.clone()));
+            self.renew_case(subject, true);
+        }
+        let Some(decision) = decision else { return };
+        if open.phase == Phase::UndoLost {
+            return self.give_up_undo(open, &format!("its result was lost, and {failure}"));
+        }
+
+        let may_be_followed = decision != Decision::Worse && open.charged && !preventive;
+        if !(may_be_followed && self.runbook_may_start(subject)) {
+            self.runbooks.enter(name, Phase::UndoDue, Some(failure));
+            self.judge(name);
+        }
+    }
+
+    fn has_quorum_for_another(&self, open: &Transaction) -> bool {
+        let subject = &self.subjects[&open.runbook.subject];
+        let mut others = self.candidates(subject, ChosenBy::Check).into_iter();
+        !open.runbook.preventive
+            && others.any(|index| !self.runbooks.list[index].preventive && self.quorum_for(subject, index).is_some())
+    }
+
+    /// How long to wait for a quorum to confirm a recovery.
+    fn patience(&self, subject: &Subject) -> Duration {
+        let timing = &self.policy.timing;
+        let has_ticks = matches!(subject.policy.kind, SubjectKind::Wrapper(_));
+        timing.unconfirmed_max + if has_ticks { timing.tick_limit } else { Duration::ZERO }
+    }
+
+    fn sample(&self, subject: &Subject, runbook: &Runbook, is_worse: bool) -> Sample {
+        let is_solved = || self.runbooks.index_of(&runbook.name).is_none_or(|index| self.is_solved(subject, index));
+        // While k3s starts, the agents still report its crash loop from before the step. After a lost result, the
+        // step's command may still be running.
+        let is_too_early = self.now < self.runbooks.interrupted_until
+            || subject.unit.is_some_and(|unit| unit.activity == Activity::Activating || unit.job_pending);
+        let health = match self.health(subject) {
+            _ if self.is_stuck_starting(subject) => Health::Failing,
+            Health::Healthy if !is_solved() => Health::Unknown,
+            Health::Failing | Health::Dead if is_too_early => Health::Unknown,
+            health => health,
+        };
+        let is_paused = self.stopping || self.is_with_operator(subject);
+        Sample {
+            health,
+            restarts: subject.unit.map(|unit| unit.restarts),
+            run: subject.episode.incarnation,
+            is_worse,
+            is_paused,
+        }
+    }
+
+    /// Whether the unit has been starting for longer than k3s, the slowest subject, gets after a repair.
+    fn is_stuck_starting(&self, subject: &Subject) -> bool {
+        let limit = self.policy.timing.settle(FaultClass::Broken, &SubjectKind::K3s);
+        let began_at = subject.unit.filter(|unit| unit.activity == Activity::Activating).and_then(|unit| unit.began_at);
+        began_at.is_some_and(|began| self.now >= began + limit)
+    }
+
+    /// Whether what the step fixed is still fixed. An undo would then only add the old fault to the new one.
+    fn is_new_fault(&self, open: &Transaction) -> bool {
+        let subject = &self.subjects[&open.runbook.subject];
+        let index = self.runbooks.index_of(&open.runbook.name);
+        open.had_fault() && index.is_some_and(|index| self.precondition(subject, index) == Some(false))
+    }
+
+    /// A subject that was healthy before the step and fails now.
+    fn worse_subject(&self, open: &Transaction) -> Option<String> {
+        // For a k3s runbook, ignore failing personas. They run outside k3s, so their failures must not undo a step that
+        // fixed k3s.
+        let is_for_k3s = self.subjects[&open.runbook.subject].policy.kind == SubjectKind::K3s;
+        let fails = |subject: &&Subject| {
+            !(is_for_k3s && subject.policy.kind.persona().is_some())
+                && matches!(self.health(subject), Health::Failing | Health::Dead)
+                && !self.is_with_operator(subject)
+        };
+        let mut failing = self.subjects.values().filter(fails).map(|subject| subject.name.to_string());
+        failing.find(|name| open.healthy_before.contains(name))
+    }
+
+    /// Stops watching the other subjects that the step has not harmed.
+    fn clear_healthy_subjects(&mut self, open: &Transaction) {
+        let others = self.subjects.values().filter(|other| other.name != open.runbook.subject);
+        let healthy = others.filter(|other| self.health(other) == Health::Healthy);
+        let healthy: Vec<_> = healthy.map(|other| other.name.as_str()).collect();
+        if let Some(open) = self.runbooks.saved.open_mut(&open.runbook.name) {
+            open.healthy_before.retain(|name| !healthy.contains(&name.as_str()));
+        }
+    }
+
+    fn undo_when_possible(&mut self, open: &Transaction) {
+        let Runbook { name, subject, undo, .. } = &open.runbook;
+        if self.is_busy(&self.subjects[subject]) || self.now < self.runbooks.retry_from {
+            return;
+        }
+
+        let is_same = |runbook: &Runbook| (&runbook.name, &runbook.subject, &runbook.undo) == (name, subject, undo);
+        match self.runbooks.list.iter().position(is_same) {
+            _ if undo.is_empty() => self.leave(open, "it has no undo"),
+            _ if self.policy.mode == Mode::Observe => self.leave(open, "the node is now in observe mode"),
+            Some(index) => self.start_undo(index, None),
+            None => {
+                self.give_up_undo(
+                    open,
+                    &format!("the configuration no longer has its undo command: {}", undo.join(" ")),
+                );
+            }
+        }
+    }
+
+    fn give_up_undo(&mut self, open: &Transaction, why: &str) {
+        self.fail_undo(open, why);
+        self.journal_event(&open.runbook.subject, Some(&open.runbook.name), Event::UndoRan, Outcome::Failed, why);
+    }
+
+    /// Ends a runbook's run without undoing its step, and pages. The step is not known to have helped.
+    fn leave(&mut self, open: &Transaction, because: &str) {
+        let Runbook { name, subject, preventive, .. } = &open.runbook;
+        let verification = self.runbooks.close(name);
+        // Nothing has changed on the node, so what was seen counts for the previous step too.
+        if let Some(previous) = self.runbooks.saved.chain(subject).next_back().filter(|_| !preventive) {
+            self.runbooks.verifications.insert(previous.runbook.name.clone(), verification);
+        }
+
+        let outcome = if open.failure.is_some() { Outcome::Failed } else { Outcome::Unconfirmed };
+        let why = open.failure.as_ref().map_or(because.to_owned(), |failure| format!("{failure}, and {because}"));
+        self.journal_event(subject, Some(name), Event::Left, outcome, &why);
+        let result = match open.phase {
+            Phase::UndoLost => format!("Its undo was interrupted. Nothing more is done, because {because}"),
+            _ => format!("It was not undone, because {because}"),
+        };
+        self.page_failure(FAILED, open, &result);
+    }
+
+    /// Ends a runbook after which the subject worked, and the earlier ones of its chain. Those end first, so that a
+    /// power cut in between leaves the newest one to be verified again.
+    fn end_chain(&mut self, open: &Transaction, event: Event, outcome: Outcome, why: &str) {
+        let Runbook { name, subject, preventive, .. } = &open.runbook;
+        let chain = self.runbooks.saved.chain(subject).map(|other| other.runbook.name.clone());
+        for earlier in chain.filter(|other| other != name && !preventive).collect::<Vec<_>>() {
+            self.runbooks.close(&earlier);
+            let why = format!("{subject} recovered only after runbook {name}");
+            self.journal_event(subject, Some(&earlier), event.clone(), Outcome::Unconfirmed, &why);
+        }
+
+        self.runbooks.close(name);
+        self.runbooks.start_over(|other| {
+            other.name == *name || (open.had_fault() && other.subject == *subject && !other.preventive)
+        });
+        self.journal_event(subject, Some(name), event, outcome, why);
+        self.renew_case(subject, false);
+
+        // A ladder step may be under way beside a preventive runbook.
+        if self.subjects[subject].state.class().is_none() {
+            if open.had_fault() {
+                self.refund_ladder(subject);
+            }
+            self.new_episode(subject);
+        }
+    }
+
+    /// Resets the ladder, and refunds its failed steps to the subject's budget. Otherwise, if the fault returned, the
+    /// ladder would use up the budget before the runbook could run again. They still count towards the daily limits.
+    fn refund_ladder(&mut self, name: &SubjectName) {
+        let subject = self.subjects.get_mut(name).expect("the subject was just verified");
+        let steps = (0..).zip(&subject.policy.ladder).filter(|(_, step)| step.action.kind() != ActionKind::Page);
+        let failed: u32 = steps.map(|(number, _)| u32::from(subject.ledger.has_tried(Rung(number)))).sum();
+        subject.ledger.tokens = (subject.ledger.tokens + failed).min(subject.policy.budget.capacity);
+        subject.ledger.reset_ladder();
+        subject.unjudged = None;
+
+        self.retries.remove(name);
+        self.enter(name, State::Healthy, "runbook_helped");
+        self.journal_ledger(name);
+    }
+}

@@ -1,0 +1,251 @@
+//! Tests faults that outlast the ladder: retries, recoveries and their pages.
+
+use super::bench::*;
+use super::k3s::{k3s_policy, ladder};
+use super::*;
+use crate::protocol::warden::causes::CauseState;
+
+const MIN: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Adds the unit `tunnel`, with a budget that counts as written.
+fn with_hard_cap(change: impl FnOnce(&mut SubjectPolicy)) -> Bench {
+    let mut bench = Bench::with(|policy| {
+        let mut tunnel =
+            SubjectPolicy { kind: SubjectKind::Unit, vendor: None, ..policy.subjects[&subject("otto")].clone() };
+        change(&mut tunnel);
+        policy.subjects.insert(subject("tunnel"), tunnel);
+    });
+    bench.on_act = crashes_again;
+    bench
+}
+
+fn with_defaults(change: impl FnOnce(&mut SubjectPolicy)) -> Bench {
+    let mut bench = with_hard_cap(change);
+    let budgets = bench.policy.subjects.keys().cloned().collect();
+    bench.warden.use_default_limits(DefaultLimits { budgets, ..DefaultLimits::default() });
+    bench
+}
+
+fn crashes_again(bench: &mut Bench, name: &SubjectName) {
+    bench.start(name.as_str());
+    bench.kill(name.as_str());
+}
+
+fn starts(bench: &mut Bench, name: &SubjectName) {
+    bench.start(name.as_str());
+}
+
+/// Lets `time` pass in strides, while two agents report and vote on the crash of `name` for as long as it lasts.
+fn stays_crashed(bench: &mut Bench, name: &str, time: Duration, stride: Duration) {
+    let until = bench.now + time;
+    while bench.now < until && !bench.units[&subject(name)].is_running() {
+        bench.tick(stride);
+        for voter in ["lior", "vera"] {
+            bench.heartbeat(voter, &[(name, FaultClass::Crash)]);
+        }
+        if bench.state(name) != StateName::Held {
+            ["lior", "vera"].iter().for_each(|voter| bench.vote(voter, name, FaultClass::Crash));
+        }
+    }
+}
+
+fn spend_ladder(bench: &mut Bench, name: &str) {
+    bench.kill(name);
+    stays_crashed(bench, name, 20 * S, S);
+    assert_eq!(bench.state(name), StateName::Held);
+    bench.acts.clear();
+}
+
+fn has_ended(bench: &Bench, cause: &str, name: &str) -> bool {
+    bench.warden.cause_state(cause, Some(&subject(name))) == CauseState::Ended
+}
+
+#[test]
+fn a_crashed_unit_is_retried_at_growing_intervals_until_it_recovers() {
+    let mut bench = with_defaults(|_| {});
+    spend_ladder(&mut bench, "tunnel");
+    stays_crashed(&mut bench, "tunnel", 50 * MIN, MIN);
+    assert_eq!(bench.pages, ["ladder_spent"]);
+    assert!(bench.page_text.contains("A restart is retried"), "{}", bench.page_text);
+
+    stays_crashed(&mut bench, "tunnel", HOUR, MIN);
+    bench.on_act = starts;
+    stays_crashed(&mut bench, "tunnel", HOUR, MIN);
+    let intents = bench.receipts(ReceiptKind::Intent);
+    let minutes: Vec<_> =
+        intents[1..].windows(2).map(|it| it[1].at.saturating_since(it[0].at).as_secs() / 60).collect();
+    assert_eq!(minutes, [1, 3, 9, 27, 60, 60]);
+
+    bench.pass(11 * S);
+    assert_eq!(bench.state("tunnel"), StateName::Healthy);
+    assert!(has_ended(&bench, "ladder_spent", "tunnel"));
+}
+
+#[test]
+fn a_fault_that_lasts_a_day_leaves_repairs_for_others_and_is_retried_the_next_day() {
+    let mut bench = with_defaults(|_| {});
+    spend_ladder(&mut bench, "tunnel");
+    stays_crashed(&mut bench, "tunnel", 23 * HOUR, 10 * MIN);
+    assert_eq!(bench.receipts(ReceiptKind::Intent).len(), 24);
+    assert!(bench.page_text.contains("A person must act"), "{}", bench.page_text);
+
+    bench.on_act = starts;
+    bench.crash_and_certify("otto");
+    assert!(bench.units[&subject("otto")].is_running());
+    stays_crashed(&mut bench, "tunnel", 2 * HOUR, 10 * MIN);
+    assert!(bench.units[&subject("tunnel")].is_running());
+}
+
+#[test]
+fn retries_stop_at_a_written_budget_with_a_page_that_says_so() {
+    let mut bench = with_hard_cap(|_| {});
+    spend_ladder(&mut bench, "tunnel");
+    stays_crashed(&mut bench, "tunnel", 20 * MIN, MIN);
+    assert_eq!(bench.pages, ["ladder_spent"; 2]);
+    assert!(bench.page_text.contains("A person must act"), "{}", bench.page_text);
+    stays_crashed(&mut bench, "tunnel", 5 * HOUR, 10 * MIN);
+    assert_eq!(bench.receipts(ReceiptKind::Intent).len(), 5);
+}
+
+#[test]
+fn a_default_budget_refills_while_the_subject_is_down() {
+    let mut bench = with_defaults(|_| {});
+    spend_ladder(&mut bench, "tunnel");
+    stays_crashed(&mut bench, "tunnel", 31 * MIN, MIN);
+    assert_eq!(bench.warden.subjects[&subject("tunnel")].ledger.tokens, 4);
+}
+
+#[test]
+fn no_retry_follows_a_hold_or_a_stop_or_competes_with_systemd() {
+    let cases: [fn(&mut Bench); 3] = [
+        |bench| drop(bench.order(OperatorOrder::Hold { subject: None, until: None })),
+        |bench| bench.set("tunnel", |unit| unit.stop_requested = true),
+        |bench| {
+            let due = bench.now + HOUR;
+            bench.set("tunnel", |unit| unit.activity = Activity::AutoRestart { due, wait: 30 * S });
+        },
+    ];
+    for change in cases {
+        let mut bench = with_defaults(|_| {});
+        spend_ladder(&mut bench, "tunnel");
+        change(&mut bench);
+        stays_crashed(&mut bench, "tunnel", 20 * MIN, MIN);
+        assert_eq!(bench.acts, []);
+    }
+}
+
+#[test]
+fn no_retry_follows_a_stop_step_or_a_ladder_without_a_restart() {
+    let changes: [fn(&mut SubjectPolicy); 2] =
+        [|tunnel| tunnel.ladder[1].action = Action::Stop, |tunnel| drop(tunnel.ladder.drain(..2))];
+    for change in changes {
+        let mut bench = with_defaults(change);
+        spend_ladder(&mut bench, "tunnel");
+        stays_crashed(&mut bench, "tunnel", 20 * MIN, MIN);
+        assert_eq!(bench.acts, []);
+        assert!(bench.page_text.contains("A person must act"), "{}", bench.page_text);
+    }
+}
+
+#[test]
+fn an_approved_restart_is_not_retried() {
+    let mut bench = with_defaults(|tunnel| {
+        tunnel.ladder = vec![RungPolicy { action: Action::Restart, consent: Consent::QuorumAndOperator }];
+    });
+    bench.crash_and_certify("tunnel");
+    bench.order(OperatorOrder::Approve { episode: bench.episodes[&subject("tunnel")].id });
+    bench.accuse("tunnel", FaultClass::Crash);
+    stays_crashed(&mut bench, "tunnel", 20 * MIN, MIN);
+    assert_eq!((bench.acts.len(), bench.state("tunnel")), (1, StateName::Held));
+}
+
+#[test]
+fn k3s_is_retried_within_its_budget_unless_its_datastore_is_damaged() {
+    for (reason, retries) in [(Reason::Exited, 1), (Reason::Datastore, 0)] {
+        let mut bench = Bench::recovered(k3s_policy(Mode::Act, ladder()), Recovered::default());
+        bench.warden.use_default_limits(DefaultLimits { budgets: [subject("k3s")].into(), ..Default::default() });
+        bench.on_act = crashes_again;
+        spend_ladder(&mut bench, "k3s");
+        for voter in ["lior", "vera"] {
+            bench.send_verdicts(voter, &[("k3s", Verdict::Down, Some(FaultClass::Crash), reason)]);
+        }
+        stays_crashed(&mut bench, "k3s", 8 * HOUR, 10 * MIN);
+        assert_eq!(bench.acts.len(), retries, "{reason}");
+    }
+}
+
+#[test]
+fn a_recovery_resolves_the_page_and_the_next_fault_gets_a_new_ladder_and_page() {
+    let mut bench = with_defaults(|_| {});
+    spend_ladder(&mut bench, "otto");
+    bench.start("otto");
+    bench.pass(11 * S);
+    assert!(has_ended(&bench, "ladder_spent", "otto"));
+
+    spend_ladder(&mut bench, "otto");
+    let steps: Vec<_> = bench.receipts(ReceiptKind::Intent).iter().map(|intent| intent.rung.0).collect();
+    assert_eq!((steps, bench.pages), (vec![0, 1, 0, 1], vec!["ladder_spent"; 2]));
+}
+
+#[test]
+fn a_crash_loop_that_systemd_hides_pages_once_and_resolves_when_it_ends() {
+    let mut bench = with_defaults(|_| {});
+    for restarts in 1..=30 {
+        bench.set("tunnel", |unit| {
+            unit.restarts = restarts;
+            unit.incarnation.invocation = InvocationId([100 + restarts as u8; 16]);
+        });
+        bench.pass(3 * S);
+    }
+    assert_eq!((&bench.pages[..], bench.acts.len()), (&["crash_loop"][..], 0));
+    assert!(!has_ended(&bench, "crash_loop", "tunnel"));
+    bench.pass(10 * S);
+    assert!(has_ended(&bench, "crash_loop", "tunnel"));
+}
+
+#[test]
+fn a_long_ladder_pages_after_five_minutes_with_the_step_that_is_next() {
+    let mut bench = with_defaults(|tunnel| {
+        tunnel.ladder = vec![tunnel.ladder[1].clone(); 8];
+        tunnel.budget.capacity = 8;
+    });
+    bench.kill("tunnel");
+    stays_crashed(&mut bench, "tunnel", 300 * S, 5 * S);
+    assert_eq!(bench.pages, [""; 0]);
+    stays_crashed(&mut bench, "tunnel", 5 * S, 5 * S);
+    assert_eq!(bench.pages, ["still_down"]);
+    assert!(bench.page_text.contains("5 min. A reset-failed step is waiting"), "{}", bench.page_text);
+}
+
+#[test]
+fn a_unit_that_a_failed_dependency_keeps_down_pages() {
+    let mut bench = with_defaults(|_| {});
+    bench.kill("tunnel");
+    bench.set("tunnel", |unit| unit.last_exit = LastExit::Dependency);
+    bench.tick(5 * MIN);
+    assert_eq!(bench.pages, ["still_down"]);
+    assert!(bench.page_text.contains("A person must act"), "{}", bench.page_text);
+}
+
+#[test]
+fn a_step_whose_result_is_lost_or_cut_short_by_a_shutdown_is_unconfirmed() {
+    for is_shutdown in [false, true] {
+        let mut bench = with_defaults(|tunnel| tunnel.ladder[0].action = Action::Run { argv: Vec::new(), limit: S });
+        bench.on_act = starts;
+        bench.acts_return = false;
+        bench.crash_and_certify("tunnel");
+        let attempt = bench.acts[0].1;
+        if is_shutdown {
+            bench.step(WardenInput::SystemStopping(true));
+            let result = Err(NotDone::Failed("cancelled".into()));
+            bench.step(WardenInput::Acted { attempt, result, output: String::new() });
+        } else {
+            let effects = bench.warden.result_lost(bench.now, bench.wall_ms, attempt, "connection lost");
+            bench.carry_out(effects);
+        }
+        bench.pass(6 * S);
+        assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Unconfirmed));
+        assert_eq!((bench.state("tunnel"), bench.acts.len()), (StateName::Healthy, 1));
+    }
+}
