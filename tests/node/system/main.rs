@@ -17,6 +17,7 @@ mod driver;
 mod kube;
 mod lab;
 mod node;
+mod outcomes;
 mod stage;
 mod vendors;
 

@@ -22,6 +22,7 @@ mod limits;
 mod logs;
 mod machines;
 mod operator;
+mod outcomes;
 mod posts;
 mod probes;
 mod released;
@@ -55,7 +56,7 @@ pub fn all() -> impl Iterator<Item = Test> {
         runbooks::TESTS,
         machines::TESTS,
     ];
-    cpu_heavy().chain(light.into_iter().flatten().copied())
+    outcomes::TESTS.iter().copied().chain(cpu_heavy()).chain(light.into_iter().flatten().copied())
 }
 
 /// The CPU-heavy tests: those that run real CLIs, an API server or many units, or that flood a daemon.

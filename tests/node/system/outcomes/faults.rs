@@ -1,0 +1,98 @@
+//! The table of faults.
+//!
+//! The scripts run as root in the subject's directory, with `$NAME`, `$UNIT` and the functions of `guest/functions.sh`.
+
+use super::subjects::Subject;
+
+#[derive(Debug)]
+pub struct Fault {
+    pub name: &'static str,
+    pub applies_to: fn(&Subject) -> bool,
+    pub cause: Cause,
+    pub inject: &'static str,
+    /// Removes the cause and starts nothing. It must be safe when the cause is already gone.
+    pub remove: &'static str,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A restart, a rollback or a runbook removes it, so the subject must come back with no other help.
+    Repairable,
+    /// No repair helps until the test removes it.
+    External,
+}
+
+pub static FAULTS: &[Fault] = &[
+    Fault { name: "crash", applies_to: |_| true, cause: Cause::Repairable, inject: "crash", remove: "" },
+    Fault {
+        name: "hang",
+        // Without a probe, a hung service cannot be told from an idle one.
+        applies_to: |subject| !subject.is_service() || subject.has_probe(),
+        cause: Cause::Repairable,
+        inject: "hang",
+        remove: "",
+    },
+    Fault {
+        name: "crash loop",
+        applies_to: Subject::is_service,
+        cause: Cause::External,
+        inject: "touch crash-loop",
+        remove: "rm -f crash-loop",
+    },
+    Fault {
+        name: "bad release",
+        applies_to: Subject::is_persona,
+        cause: Cause::Repairable,
+        inject: "install_release bad",
+        remove: "install_release good",
+    },
+    Fault {
+        name: "damaged file",
+        applies_to: Subject::is_service,
+        cause: Cause::Repairable,
+        inject: ": >token",
+        remove: "echo valid >token",
+    },
+    Fault {
+        name: "two damaged files",
+        applies_to: Subject::is_service,
+        cause: Cause::Repairable,
+        inject: ": >token; : >certificate",
+        remove: "echo valid >token; echo valid >certificate",
+    },
+    Fault {
+        name: "full disk",
+        applies_to: Subject::is_workload,
+        cause: Cause::External,
+        inject: "fill_disk",
+        remove: "rm -f data/filler",
+    },
+    Fault {
+        name: "quota",
+        applies_to: Subject::is_persona,
+        cause: Cause::External,
+        inject: "touch no-quota",
+        remove: "rm -f no-quota",
+    },
+    Fault {
+        name: "lost dependency",
+        applies_to: Subject::is_workload,
+        cause: Cause::External,
+        inject: "touch no-dependency",
+        remove: "rm -f no-dependency",
+    },
+    Fault {
+        name: "lost backend",
+        applies_to: Subject::has_probe,
+        cause: Cause::External,
+        inject: "touch no-backend",
+        remove: "rm -f no-backend",
+    },
+    Fault {
+        name: "lost home",
+        applies_to: Subject::is_persona,
+        cause: Cause::External,
+        inject: "chmod 0 /var/lib/zeta/$NAME; crash",
+        remove: "chmod 700 /var/lib/zeta/$NAME",
+    },
+];

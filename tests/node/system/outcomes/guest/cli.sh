@@ -1,0 +1,36 @@
+#!/bin/sh
+# A stand-in for a vendor's CLI, which replays the real one's recorded output. `install_release` fills in these values.
+NAME=@NAME@
+version=@VERSION@
+quality=@QUALITY@
+# shellcheck source=tests/node/system/outcomes/guest/functions.sh
+. /opt/outcomes/functions.sh
+cd "/srv/$NAME" || exit
+
+replay() {
+    cat "$1.stdout"
+    cat "$1.stderr" >&2
+    exit "$(cat "$1.exit")"
+}
+
+if [ "$1" = --version ]; then
+    [ "$quality" = good ] || kill -SEGV $$
+    echo "1.0.$version"
+elif [ "$quality" = bad ]; then
+    record fails bad release
+    kill -SEGV $$
+elif ! cp version data/session; then
+    record fails full disk
+    exit 1
+else
+    rm data/session
+    if [ -e no-dependency ]; then
+        record fails vendor outage
+        replay overloaded
+    elif [ -e no-quota ]; then
+        record fails quota
+        replay quota
+    fi
+    record works "$version"
+    replay ok
+fi

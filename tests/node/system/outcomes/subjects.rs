@@ -1,0 +1,85 @@
+//! The subjects on the test node.
+
+#[derive(Debug)]
+pub struct Subject {
+    pub name: &'static str,
+    pub unit: &'static str,
+    pub kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Kind {
+    /// A guarded unit that runs `guest/service.pl`.
+    Service {
+        restart: Restart,
+        probe_port: Option<u16>,
+    },
+    /// A persona whose CLI is `guest/cli.sh`, which replays the recordings of this version of the real one.
+    Persona {
+        cli: &'static str,
+        version: &'static str,
+    },
+    Agent,
+}
+
+/// When systemd restarts a service.
+#[derive(Clone, Copy, Debug)]
+pub enum Restart {
+    Never,
+    /// `Restart=always` with systemd's defaults: after 100 ms, until it has started five times in 10 s.
+    UntilStartLimit,
+    /// `Restart=always` after 5 s, with no start limit.
+    Forever,
+}
+
+pub static SUBJECTS: &[Subject] = &[
+    Subject {
+        name: "tunnel",
+        unit: "tunnel.service",
+        kind: Kind::Service { restart: Restart::Never, probe_port: None },
+    },
+    Subject {
+        name: "web",
+        unit: "web.service",
+        kind: Kind::Service { restart: Restart::Never, probe_port: Some(8001) },
+    },
+    Subject {
+        name: "worker",
+        unit: "worker.service",
+        kind: Kind::Service { restart: Restart::UntilStartLimit, probe_port: None },
+    },
+    Subject {
+        name: "api",
+        unit: "api.service",
+        kind: Kind::Service { restart: Restart::Forever, probe_port: Some(8002) },
+    },
+    Subject { name: "otto", unit: "zeta-otto.service", kind: Kind::Persona { cli: "claude", version: "2.1.330" } },
+    Subject { name: "lior", unit: "zeta-lior.service", kind: Kind::Persona { cli: "gemini", version: "0.61.0" } },
+    Subject { name: "vera", unit: "zeta-vera.service", kind: Kind::Persona { cli: "codex", version: "0.169.0" } },
+    Subject { name: "otto/agent", unit: "zeta-bft-agent@otto.service", kind: Kind::Agent },
+    Subject { name: "lior/agent", unit: "zeta-bft-agent@lior.service", kind: Kind::Agent },
+    Subject { name: "vera/agent", unit: "zeta-bft-agent@vera.service", kind: Kind::Agent },
+];
+
+impl Subject {
+    pub fn is_service(&self) -> bool {
+        matches!(self.kind, Kind::Service { .. })
+    }
+
+    pub fn is_persona(&self) -> bool {
+        matches!(self.kind, Kind::Persona { .. })
+    }
+
+    /// Whether it is a service or a persona, rather than a part of zeta-bft.
+    pub fn is_workload(&self) -> bool {
+        !matches!(self.kind, Kind::Agent)
+    }
+
+    pub fn has_probe(&self) -> bool {
+        matches!(self.kind, Kind::Service { probe_port: Some(_), .. })
+    }
+
+    pub fn is_restarted_by_systemd(&self) -> bool {
+        !matches!(self.kind, Kind::Service { restart: Restart::Never, .. })
+    }
+}
