@@ -1,6 +1,9 @@
 # shellcheck shell=bash disable=SC2154 # ../runbook sets the shared variables.
 # Deletes a stale flannel.1, which flannel creates again when k3s starts. If k3s does not get that far, the undo rebuilds
 # the link with its routes, so that running pods reach other nodes again.
+#
+# Only flannel before v0.14 refuses a link with extra addresses. flannel itself replaces a link whose source address is
+# out of date (ensureLink in its pkg/backend/vxlan).
 
 link=flannel.1
 
@@ -10,15 +13,15 @@ addresses() { ip -4 -oneline address show "$@" | sed -E 's/.* inet ([^ ]+).*/\1/
 settings() { for name; do [[ ! $details =~ \ $name\ [^\ ]+ ]] || printf %s "${BASH_REMATCH[0]}"; done; }
 
 check() {
-    local own all origin
+    local count log
     details=$(describe_link)
     [[ -n $details ]] || does_not_apply "there is no $link"
-    own=$(addresses dev "$link" | wc -l)
-    all=$(addresses | cut -d/ -f1)
-    origin=$(settings local)
-    if ((own <= 1)) && { [[ -z $origin ]] || grep -qxF "${origin##* }" <<<"$all"; }; then
-        does_not_apply "$link has no extra address, and sends from an address of this node"
-    fi
+
+    count=$(addresses dev "$link" | wc -l)
+    ((count > 1)) || does_not_apply "$link has no extra address"
+
+    log=$(journalctl --quiet --unit "$unit" --lines 2000 --output cat)
+    [[ $log == *"link has incompatible addresses"* ]] || does_not_apply "flannel has not refused the addresses of $link"
 }
 
 run() {
@@ -44,7 +47,11 @@ undo() {
     details=$(describe_link)
     if [[ -z $details ]]; then
         touch "$record.begun"
-        head -1 "$record" | ip -batch -
+        # This fails if flannel was faster, or if the operator has replaced the uplink.
+        if ! head -1 "$record" | ip -batch -; then
+            echo "did not rebuild $link; flannel creates it when k3s starts"
+            rm "$record.begun"
+        fi
     fi
     # Finish a link that an undo has begun, but leave one that flannel has made.
     if [[ -f $record.begun ]]; then

@@ -67,8 +67,4 @@ run() {
     set_aside containerd
 }
 
-undo() {
-    enter "$data/agent" && exists containerd.zeta-bft-aside || return 0
-    ! has_containers || die "containers are running from the new state; the old one stays in $PWD/containerd.zeta-bft-aside"
-    put_back containerd
-}
+undo() { ! enter "$data/agent" || put_back containerd; }

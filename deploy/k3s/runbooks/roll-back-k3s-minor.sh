@@ -1,10 +1,15 @@
 # shellcheck shell=bash disable=SC2154 # ../runbook sets the shared variables.
-# Like roll-back-k3s, but across a minor version. The newer k3s may have migrated the datastore, so the operator decides.
+# Like roll-back-k3s, but across a minor version of k3s or etcd. The datastore may have been migrated, so the operator
+# decides.
 
 # shellcheck source=/dev/null
 source "$entries/roll-back-k3s.sh"
 
 check() {
+    local risk
     require_changed_binary
-    ! is_same_minor || does_not_apply "the minor version is the same; see roll-back-k3s"
+    require_tried_binary
+    risk=$(datastore_risk)
+    [[ -n $risk ]] || does_not_apply "the minor version is the same; see roll-back-k3s"
+    echo "the datastore may not survive this rollback: $risk"
 }

@@ -1,8 +1,11 @@
 # shellcheck shell=bash disable=SC2154 # ../runbook sets the shared variables.
-# Goes back to the last healthy k3s binary of the same minor version.
+# Goes back to the last healthy k3s binary if both have the same minor version of k3s, and of embedded etcd.
 #
 # An ordinary binary is replaced with a copy. The Nix store is read-only, so there a drop-in starts the old store path,
 # until the next reboot or the next change to the unit.
+
+# shellcheck source=/dev/null
+source "$entries/unpacked-release.sh"
 
 healthy=$state/k3s
 drop_in=/run/systemd/system/$unit.d/zz-zeta-bft-roll-back.conf
@@ -10,7 +13,10 @@ drop_in=/run/systemd/system/$unit.d/zz-zeta-bft-roll-back.conf
 property() { systemctl show --timestamp=us+utc --value --property "$1" -- "$unit"; }
 is_in_store() { [[ $1 == /nix/store/* ]]; }
 checksum() { sha256sum <"$1"; }
-minor_version() { timeout 5 "$1" --version 2>/dev/null | sed -En 's/^.* version (v[0-9]+\.[0-9]+)\..*k3s.*/\1/p' || true; }
+# Unlike a stamp, this survives a rename.
+identity() { stat -c '%i %.9Y' -- "$1"; }
+version() { timeout 5 "$1" --version 2>/dev/null | sed -En 's/^.* version (v[0-9]+\.[0-9]+\.[0-9]+).*k3s.*/\1/p' || true; }
+minor_version() { version "$1" | cut -d. -f1,2; }
 
 # Sets `program` to the file that the unit starts. Fails unless that is k3s itself.
 find_program() {
@@ -20,9 +26,10 @@ find_program() {
 }
 
 # Whether the unit was started after the program was installed. Otherwise k3s's health says nothing about the program.
+# Sets `started`, in microseconds.
 has_started_program() {
-    local started installed
-    started=$(property InactiveExitTimestamp) && [[ -n $started ]] && started=$(date -d "$started" +%s%6N) || return 1
+    local installed
+    started=$(property ExecMainStartTimestamp) && [[ -n $started ]] && started=$(date -d "$started" +%s%6N) || return 1
     installed=$(stat -c %.6Z "$program" "$(readlink -f "$program")" | sort -n | tail -1)
     ((started > ${installed/./}))
 }
@@ -49,29 +56,81 @@ remember() {
 require_changed_binary() {
     [[ -f $healthy.stamp && -f $healthy ]] || does_not_apply "no healthy binary has been kept"
     find_program || does_not_apply "$unit does not start a k3s binary directly"
+    rejected=$(stamp "$program")
     if is_remembered || cmp -s "$program" "$healthy"; then does_not_apply "$program is the last healthy binary"; fi
     if is_in_store "$program" && [[ ! -L $healthy ]]; then does_not_apply "the last healthy binary was not from Nix"; fi
-    has_started_program || does_not_apply "the new $program has not been started"
 }
 
-is_same_minor() { [[ -s $healthy.minor && $(<"$healthy.minor") == "$(minor_version "$program")" ]]; }
+# The agents judge whether k3s fails. This makes sure that they have judged the new program, and not the one before it.
+require_tried_binary() {
+    local record=$state/$entry.started seen='' restarts_then=0 restarts start_time=10
+    has_started_program || does_not_apply "the new $program has not been started"
+    restarts=$(property NRestarts)
+
+    [[ ! -s $record ]] || read -r restarts_then seen <"$record"
+    if [[ $seen != "$rejected" ]] || ((restarts < restarts_then)); then
+        # If the unit names another file now, that file's age does not show whether it has run.
+        if [[ $(<"$healthy.stamp") != "$program "* && $(property ExecStart) == *' pid=0 '* ]]; then
+            does_not_apply "the new $program has not been started"
+        fi
+        restarts_then=$restarts
+        echo "$restarts $rejected" >"$record"
+    fi
+
+    if ((restarts > restarts_then)) || [[ $(property MainPID) == 0 ]]; then return; fi
+    [[ $(property ActiveState) == active ]] || start_time=120
+    ((EPOCHSECONDS - started / 1000000 >= start_time)) || does_not_apply "the new $program is still starting"
+}
+
+# Prints why the datastore may not survive the rollback, or nothing if it will.
+datastore_risk() {
+    local new old_etcd new_etcd
+    new=$(version "$program")
+    if [[ ! -s $healthy.minor || $(<"$healthy.minor") != "${new%.*}" ]]; then
+        echo "the minor version differs or is unknown"
+        return
+    fi
+
+    # k3s uses embedded etcd if this directory exists (IsInitialized in its pkg/etcd).
+    [[ -d $data/server/db/etcd/member/wal ]] || return 0
+    old_etcd=$(etcd_version_of "$healthy")
+    new_etcd=$(etcd_version_of "$program")
+    if [[ -n $old_etcd && -n $new_etcd ]]; then
+        [[ $old_etcd == "$new_etcd" ]] || echo "it would take etcd from $new_etcd to $old_etcd"
+    # By k3s's release notes, these still have etcd 3.6, with which their minor versions began.
+    elif [[ $new != v1.34.[0-9] && $new != v1.35.[0-6] ]]; then
+        echo "the version of etcd is unknown"
+    fi
+}
 
 check() {
+    local risk
     require_changed_binary
-    is_same_minor || does_not_apply "the minor version differs or is unknown; see roll-back-k3s-minor"
+    require_tried_binary
+    risk=$(datastore_risk)
+    [[ -z $risk ]] || does_not_apply "$risk; see roll-back-k3s-minor"
 }
 
 run() {
+    local release
+    release=$(release_of "$healthy")
     if is_in_store "$program"; then override_unit; else replace_program; fi
+    select_release "$release"
     echo "$unit now starts the last healthy binary"
 }
 
 replace_program() {
     install -T -m 755 "$healthy" "$program.zeta-bft-new"
+    identity "$program.zeta-bft-new" | write "$healthy.identity"
     checksum "$program.zeta-bft-new" | write "$healthy.installed"
+    sync "$program.zeta-bft-new"
+    if [[ $(stamp "$program") != "$rejected" ]]; then
+        rm "$program.zeta-bft-new" "$begun"
+        does_not_apply "$program was replaced during the rollback"
+    fi
+
     # A hard link keeps the rejected binary without a moment in which the unit has no program.
     ln -PfT "$program" "$program.zeta-bft-aside"
-    sync "$program.zeta-bft-new"
     mv -T "$program.zeta-bft-new" "$program"
     sync "${program%/*}"
 }
@@ -105,11 +164,19 @@ remove_override() {
 # Runs before each start under the drop-in, so that the drop-in never overrides the operator's next version or flags.
 expire() { [[ -f $healthy.unit && $(unit_text | sha256sum) == "$(<"$healthy.unit")" ]] || remove_override; }
 
+# Whether the program is still the file that the step installed. The operator may have installed the same version since.
+is_our_copy() {
+    [[ -f $healthy.installed && $(checksum "$program") == "$(<"$healthy.installed")" ]] || return 1
+    # zeta-bft 0.2 recorded only the checksum.
+    [[ ! -f $healthy.identity || $(identity "$program") == "$(<"$healthy.identity")" ]]
+}
+
 undo() {
     remove_override
-    find_program && exists "$program.zeta-bft-aside" && [[ -f $healthy.installed ]] || return 0
-    # Leave a binary that the operator has installed since.
-    [[ $(checksum "$program") == "$(<"$healthy.installed")" ]] || return 0
-    mv -T "$program.zeta-bft-aside" "$program"
-    sync "${program%/*}"
+    find_program || return 0
+    if exists "$program.zeta-bft-aside" && is_our_copy; then
+        mv -T "$program.zeta-bft-aside" "$program"
+        sync "${program%/*}"
+    fi
+    select_release "$(release_of "$program")"
 }

@@ -72,6 +72,19 @@ done
 echo "time=\"$(date -Is)\" level=info msg=\"Starting k3s\""
 journalctl --sync || :
 
+# Constructed after k3s's issues 5423 and 14220: an empty token is fatal, and with an empty certificate cache k3s never gets ready.
+token=/var/lib/rancher/k3s/server/token
+[ -e "$token" ] || echo K10stand-in::server:secret >"$token"
+if [ ! -s "$token" ]; then
+    echo "time=\"$(date -Is)\" level=fatal msg=\"starting kubernetes: preparing server: failed to normalize token\""
+    exit 1
+fi
+[ -e "$tls/dynamic-cert.json" ] || echo '{}' >"$tls/dynamic-cert.json"
+while [ ! -s "$tls/dynamic-cert.json" ]; do
+    echo "time=\"$(date -Is)\" level=error msg=\"dynamiclistener [::]:6443: failed to update cert with connection local address: EOF\""
+    sleep 1
+done
+
 exec kube-apiserver \
     --advertise-address=192.0.2.1 --bind-address=127.0.0.1 --secure-port="${K3S_PORT:-6443}" --allow-privileged=true --anonymous-auth=false \
     --authorization-mode=Node,RBAC --enable-admission-plugins=NodeRestriction --profiling=false \

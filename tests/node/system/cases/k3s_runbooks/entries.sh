@@ -30,13 +30,48 @@ roll_back_k3s() {
     starts_as v1.34.1
     undo_twice
     starts_as v1.34.2
+    # A step of zeta-bft 0.2 can still be undone.
     runbook run
-    release bin/k3s v1.34.3
+    rm "/var/lib/zeta-bft-runbooks/$unit/k3s.identity"
     runbook undo
-    starts_as v1.34.3
+    starts_as v1.34.2
+    # The undo leaves the operator's binary, even one of the version that the step installed.
+    for version in v1.34.1 v1.34.3; do
+        release bin/k3s v1.34.2
+        starts_as v1.34.2
+        runbook run
+        release bin/k3s "$version"
+        runbook undo
+        starts_as "$version"
+    done
     runbook remember
     left_alone "is the last healthy"
+    roll_back_only_what_has_failed
     roll_back_in_the_nix_store
+}
+
+roll_back_only_what_has_failed() {
+    restart_after() { define_unit "$data/bin/k3s" $'server\nRestart=on-failure\nRestartSec='"$1"; }
+    start_slowly() { rm started && systemctl restart --no-block "$unit" && await test -s started; }
+    echo 'exec sleep infinity' >behaviour
+    restart_after 1h
+    start_slowly
+    # The old binary crashes after the new one was installed.
+    release bin/k3s v1.34.4
+    systemctl kill --signal KILL "$unit"
+    await unit_has SubState=auto-restart
+    left_alone "has not been started"
+    start_slowly
+    left_alone "still starting"
+    restart_after 0
+    systemctl kill --signal KILL --kill-who main "$unit"
+    await runbook check
+    # The operator installs a fix between the vote and the step.
+    release bin/k3s v1.34.5
+    left_alone "has not been started"
+    start_slowly
+    left_alone "still starting"
+    rm behaviour
 }
 
 roll_back_in_the_nix_store() {
@@ -49,6 +84,7 @@ roll_back_in_the_nix_store() {
     runbook remember
     [[ $(readlink "/var/lib/zeta-bft-runbooks/$unit/k3s.gc-root") == /nix/store/5-k3s ]]
     define_unit /nix/store/6-k3s/bin/k3s "server 'a b'"
+    left_alone "has not been started"
     starts_as v1.34.6
     repairs
     starts_as "v1.34.5 2 server a b"
@@ -72,6 +108,35 @@ roll_back_k3s_minor() {
     starts_as v1.3.9
     runbook undo
     starts_as v1.34.0
+    roll_back_with_embedded_etcd
+}
+
+roll_back_with_embedded_etcd() {
+    upgrade() { release bin/k3s "$1" && starts_as "$1"; }
+    upgrade v1.33.4
+    unpack v1.33.4 3.5.21
+    runbook remember
+    upgrade v1.33.13
+    entry=roll-back-k3s runbook check
+    mkdir -p server/db/etcd/member/wal
+    entry=roll-back-k3s left_alone "etcd is unknown"
+    unpack v1.33.13 3.6.12
+    entry=roll-back-k3s left_alone "etcd from 3.6 to 3.5"
+    ln -s /opt/cni/bin/own data/cni/own
+    repairs
+    links_point_at v1.33.4
+    undo_twice
+    links_point_at v1.33.13
+    [[ $(readlink data/cni/own) == /opt/cni/bin/own ]]
+    upgrade v1.33.7
+    unpack v1.33.7 3.5.26
+    left_alone "is the same"
+    entry=roll-back-k3s repairs
+    links_point_at v1.33.4
+    # The version can also be read from a real Go program.
+    ln -sf /usr/local/bin/kube-apiserver "data/$(hash_of v1.33.7)/bin/k3s"
+    upgrade v1.33.7
+    entry=roll-back-k3s left_alone "etcd from 3.6 to 3.5"
 }
 
 reset_containerd() {
@@ -94,15 +159,19 @@ reset_containerd() {
     echo '{"app.tar":{}}' >agent/images/.cache.json
     repairs
     [[ ! -s agent/images/.cache.json ]]
+    undo_twice
+    cmp "$database" damaged
+    # The undo leaves the state that containerd has made since.
+    runbook run
     start_containerd
     start_shim
-    exits_with 2 runbook undo
+    left_alone "containers are running"
+    runbook undo
     systemctl stop shim
     systemctl stop "$unit"
-    await runbook undo
     runbook undo
-    cmp "$database" damaged
-    [[ -s ${database/containerd/containerd.~1~} ]]
+    fails cmp -s "$database" damaged
+    cmp "${database/containerd/containerd.zeta-bft-aside}" damaged
 }
 
 restore_token() {
@@ -149,15 +218,17 @@ reset_certificate_cache() {
         repairs
         [[ ! -e $file ]]
     done
-    echo "$valid" >"$file"
     undo_twice
-    [[ $(<"$file") == "$damaged" && $(<"$file.~1~") == "$valid" ]]
-    # The undo of a refused step does not revert the step before it.
+    [[ $(<"$file") == "$damaged" ]]
+    # The undo leaves a file that the operator has restored.
     runbook run
     echo "$valid" >"$file"
+    undo_twice
     left_alone "valid JSON"
+    # The undo of that refused step does not revert the step before it.
+    rm "$file"
     runbook undo
-    [[ $(<"$file") == "$valid" ]]
+    [[ ! -e $file ]]
 }
 
 delete_flannel_link() {
@@ -173,6 +244,8 @@ delete_flannel_link() {
     runbook undo
     left_alone "no extra address"
     ip address add 203.0.113.5/24 dev flannel.1
+    left_alone "has not refused"
+    systemd-run --quiet --wait --unit "$unit" sh -c 'echo "link has incompatible addresses"; journalctl --sync'
     before=$(show)
     repairs
     fails ip link show flannel.1
@@ -183,8 +256,11 @@ delete_flannel_link() {
     "${add[@]}"
     runbook undo
     left_alone "no extra address"
-    ip address flush dev lan
+    # The undo does not fail if the operator has removed the uplink.
+    for host in 5 6; do ip address add "203.0.113.$host/24" dev flannel.1; done
     repairs
+    ip link delete lan
+    undo_twice
 }
 
 clear_cni_cache() {

@@ -48,17 +48,35 @@ await() {
     done
 }
 
-# Installs a constructed k3s binary, which records its version and arguments when started.
+hash_of() { sha256sum <<<"$1" | cut -c1-64; }
+
+# Installs a constructed k3s binary of version $2, which records its version and arguments when started. It then runs the
+# script `behaviour`, if there is one.
 release() {
     mkdir -p "${1%/*}"
     rm -f "$1"
     cat >"$1" <<END
 #!/bin/sh
+# $(hash_of "$2").tar.zst
 [ "\$1" != --version ] || exec echo "k3s version $2+k3s1 (0)"
 echo "$2 \$# \$*" >$data/started
+[ ! -f $data/behaviour ] || . $data/behaviour
 END
     chmod +x "$1"
 }
+
+# Does what k3s $1 does at its first start. Its constructed list of Go modules has etcd $2.
+unpack() {
+    local directory
+    directory=$data/data/$(hash_of "$1")
+    mkdir -p "$directory/bin" data/cni
+    printf '\0\ndep\tgo.etcd.io/etcd/server/v3\tv3.5.0\n=>\tgithub.com/k3s-io/etcd/server/v3\tv%s-k3s1\th1:\n' "$2" >"$directory/bin/k3s"
+    rm -r data/current
+    ln -s "$directory" data/current
+    ln -sf "$directory/bin/cni" data/cni/bridge
+}
+links_point_at() { [[ $(readlink data/current) == */$(hash_of "$1") && $(readlink data/cni/bridge) == */$(hash_of "$1")/bin/cni ]]; }
+unit_has() { [[ $(systemctl show --property "${1%=*}" "$unit") == "$1" ]]; }
 
 define_unit() {
     printf '[Unit]\nStartLimitIntervalSec=0\n[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=%s \\\n  %s\n' "$1" "$2" \
