@@ -12,7 +12,8 @@
 //!    * Probe rules and BROKEN wait for the start-up grace and for enough consecutive samples.
 //!
 //!    A withheld finding is UNKNOWN and does not page.
-//! 5. The fatal line of an earlier run never causes a vote, because its cause may have been fixed.
+//! 5. The fatal line of an earlier run never causes a vote, because its cause may have been fixed. After the
+//!    start-up grace, it gives way to a cause that the current run logs.
 //! 6. If a fault returns after its repair step was tried, the fault class is unchanged, but the finding pages instead
 //!    of acting. If a fatal line merely repeats, restarts are no longer requested, but other steps are.
 //! 7. If a restart did not renew a certificate but k3s has no other fault, k3s counts as healthy. The finding pages,
@@ -122,6 +123,8 @@ pub struct Finding {
     lasting: Option<Cause>,
     /// Whether systemd reports that k3s exited.
     ended: bool,
+    /// Whether the rule matched only because of how earlier runs ended.
+    pub(crate) is_inherited: bool,
     /// Consecutive failing samples are counted per fault class. This is the class that this sample counts towards, if
     /// any.
     counts: Option<FaultClass>,
@@ -154,6 +157,7 @@ impl Finding {
             withheld: None,
             lasting: None,
             ended: false,
+            is_inherited: false,
             counts: None,
             log_line: None,
             exit_line: None,
@@ -364,6 +368,10 @@ impl Judge {
             let at_exit = rows().find(|(row, _, quote)| self.table.is_specific(row) && !before_exit(*quote));
             first = at_exit.filter(|(row, ..)| !row.moves()).unwrap_or(first);
         }
+        let is_old = |quote: Option<Quote<'_>>| matches!(quote, Some(Quote::Fatal(_))) && facts.is_of_before();
+        if is_old(first.2) && first.0.act == Act::None && sample.age.is_some_and(|age| age >= self.grace) {
+            first = rows().find(|(row, _, quote)| self.table.is_specific(row) && !is_old(*quote)).unwrap_or(first);
+        }
         let yields = first.0.moves();
         let (row, mut detail, quote) = rows().find(|(row, ..)| yields && row.veto).unwrap_or(first);
         let lasting = match row.act {
@@ -396,6 +404,8 @@ impl Judge {
             detail: detail.join("; "),
             lasting,
             ended,
+            is_inherited: !ended
+                && (is_old(quote) || detected == Some(Detected::CrashLoop) || row.when.ended_runs.is_some()),
             log_line: log_line.map(str::to_owned),
             exit_line: exit_line.map(str::to_owned),
             ..Finding::unknown()

@@ -8,6 +8,7 @@
 //!   unknown and never a fault.
 //! * Anything that could not be checked is `None` or [`Probe::Off`], and is not a fault either.
 
+mod blame;
 mod causes;
 pub mod certificates;
 pub mod changes;

@@ -9,6 +9,7 @@
 //! * Facts that only root can read come from the collector. If its report lags behind systemd, the sample counts as
 //!   unknown and is repeated soon.
 
+use crate::blame::Blame;
 use crate::changes::{self, record::Record};
 use crate::classify::{Finding, Judge, Unit};
 use crate::collected::CollectedFile;
@@ -48,6 +49,8 @@ pub trait Agent: Clone {
     /// Stores the entries that `zeta-bft explain` shows for the sample taken `at`: any [`changes`], then facts about
     /// the node, then the finding. The finding must be last, because older clients read only the last entry.
     fn show(&self, at: Timestamp, entries: Vec<LookView>);
+    /// Tells the runbook voter which built-in rule matched, if any, and whether `run` itself has failed.
+    fn diagnose(&self, run: Incarnation, rule: Option<&str>, has_failed: bool);
     /// Updates the metrics from a new sample.
     fn measure(&self, sample: &Sample);
     /// The store to which warnings about the node are reported.
@@ -61,6 +64,7 @@ pub struct Sampler {
     observer: Observer,
     judge: Judge,
     history: History,
+    blame: Blame,
     record: Option<Record>,
     /// Tells the pod watcher where and how to connect.
     target: watch::Sender<Option<Target>>,
@@ -100,6 +104,7 @@ impl Sampler {
             observer: Observer::start(settings, collector, Some(config.clone()))?,
             judge: Judge::new(config),
             history: History::default(),
+            blame: Blame::default(),
             record,
             target: watch::Sender::new(None),
             unit: None,
@@ -248,6 +253,11 @@ impl Sampler {
             sample.at,
             changes.into_iter().chain(facts(sample)).chain([view(&finding, self.observer.unseen())]).collect(),
         );
+
+        let rule = Some(finding.row.as_str()).filter(|name| self.judge.table().is_built_in(name));
+        self.blame.note(&state);
+        agent.diagnose(state.incarnation, rule, self.blame.has_failed(&finding, &state));
+
         agent.report(reading(&finding, sample, &state, self.exit_zero, now), challenge).await;
         Some(finding)
     }

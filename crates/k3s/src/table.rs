@@ -112,6 +112,10 @@ impl Table {
         self.built_in.get(&row.name)?.detected
     }
 
+    pub(crate) fn is_built_in(&self, name: &str) -> bool {
+        self.built_in.contains_key(name)
+    }
+
     pub(crate) fn is_general(&self, row: &Row) -> bool {
         self.built_in.get(&row.name).is_some_and(|keys| keys.general)
     }

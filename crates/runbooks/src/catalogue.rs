@@ -1,6 +1,8 @@
 //! The built-in runbooks for k3s. Their commands are in `deploy/k3s/runbooks`, one file per entry.
 
-use zeta_bft_policy::evidence::Reason;
+mod symptoms;
+
+use symptoms::{API, BAD_RELEASE, CONTAINERD, EXITS, NODE, STUCK_START};
 
 /// The program that every entry's commands call.
 pub const SCRIPT: &str = "/usr/share/zeta-bft/k3s/runbook";
@@ -15,8 +17,10 @@ pub(crate) const DISK_WARNING: (&str, &str) = ("eviction_near", "/");
 pub struct Entry {
     pub name: &'static str,
     pub description: &'static str,
-    /// The rules in `faults.toml` whose pages suggest this runbook. They do not affect whether it runs.
+    /// The rules in `faults.toml` that name the fault which this runbook fixes. Their pages suggest it.
     pub rules: &'static [&'static str],
+    /// Groups of other rules under which that fault can appear. There the precondition alone identifies it.
+    symptoms: &'static [&'static [&'static str]],
     /// Ties the runbook to a k3s warning, given as (cause, prefix of the warning's key). If set, the precondition holds
     /// only while such a warning is active.
     pub(crate) warning: Option<(&'static str, &'static str)>,
@@ -28,11 +32,26 @@ pub struct Entry {
     pub(crate) needs_operator: bool,
 }
 
+impl Entry {
+    /// The rules under which this runbook may start on a failing k3s.
+    pub fn fixable_rules(&self) -> impl Iterator<Item = &'static str> {
+        self.rules.iter().chain(self.symptoms.iter().copied().flatten()).copied()
+    }
+
+    pub(crate) fn can_fix(&self, rule: &str) -> bool {
+        self.fixable_rules().any(|fixable| fixable == rule)
+    }
+}
+
+/// A bad release can break any part of k3s.
+const ANY_PART: &[&[&str]] = &[BAD_RELEASE, EXITS, STUCK_START, API, CONTAINERD, NODE];
+
 /// Defaults for a runbook that repairs a failing k3s.
 const REPAIR: Entry = Entry {
     name: "",
     description: "",
     rules: &[],
+    symptoms: &[],
     warning: None,
     has_undo: true,
     remembers: false,
@@ -50,6 +69,7 @@ pub const ENTRIES: &[Entry] = &[
     Entry {
         name: ROLL_BACK,
         description: "Go back to the last healthy k3s binary, within one minor version.",
+        symptoms: ANY_PART,
         remembers: true,
         ..REPAIR
     },
@@ -57,6 +77,7 @@ pub const ENTRIES: &[Entry] = &[
         name: "roll-back-k3s-minor",
         description: "Go back to the last healthy k3s binary, from another minor or an unknown version.",
         rules: &["binary-cannot-run"],
+        symptoms: ANY_PART,
         remembers: true,
         needs_operator: true,
         ..REPAIR
@@ -65,12 +86,14 @@ pub const ENTRIES: &[Entry] = &[
         name: "reset-containerd",
         description: "Set containerd's state aside if its database is damaged. Images are pulled again.",
         rules: &["containerd-database-damaged"],
+        symptoms: &[EXITS, STUCK_START, CONTAINERD],
         ..REPAIR
     },
     Entry {
         name: "restore-token",
         description: "Restore an empty server token.",
         rules: &["token-malformed"],
+        symptoms: &[EXITS],
         ..RESTORE
     },
     Entry {
@@ -83,6 +106,7 @@ pub const ENTRIES: &[Entry] = &[
         name: "reset-certificate-cache",
         description: "Set a damaged dynamic-cert.json aside. k3s creates it again.",
         rules: &["certificate-cache-damaged"],
+        symptoms: &[EXITS, STUCK_START, API],
         ..REPAIR
     },
     Entry {
@@ -94,18 +118,21 @@ pub const ENTRIES: &[Entry] = &[
     Entry {
         name: "clear-cni-cache",
         description: "Set aside empty CNI cache files, which leave pods stuck.",
+        symptoms: &[NODE],
         ..PREVENT
     },
     Entry {
         name: "raise-inotify-limits",
         description: "Double an inotify limit that is nearly used up, until the next reboot.",
         rules: &["inotify-limit", "inotify-instances"],
+        symptoms: &[EXITS, CONTAINERD, NODE],
         ..PREVENT
     },
     Entry {
         name: "prune-images",
         description: "Delete unused images that came from a registry, when the disk fills up.",
         rules: &["disk-full", "inodes-used-up"],
+        symptoms: &[&["disk-was-full"], NODE],
         warning: Some(DISK_WARNING),
         has_undo: false,
         ..PREVENT
@@ -114,6 +141,7 @@ pub const ENTRIES: &[Entry] = &[
         name: "vacuum-journal",
         description: "Shrink systemd's archived journal to 256 MiB, when the disk fills up.",
         rules: &["disk-full"],
+        symptoms: &[&["disk-was-full"], NODE],
         warning: Some(DISK_WARNING),
         has_undo: false,
         ..PREVENT
@@ -121,6 +149,7 @@ pub const ENTRIES: &[Entry] = &[
     Entry {
         name: RESTART_WORKLOAD,
         description: "Delete a listed workload's crash-looping pods on this node.",
+        symptoms: &[&["cni-not-ready", "node-not-ready"]],
         warning: Some(("workload", "")),
         has_undo: false,
         ..PREVENT
@@ -138,10 +167,4 @@ pub(crate) fn split_workload(text: &str) -> Option<[&str; 3]> {
     let [namespace, kind, name] = text.split('/').collect::<Vec<_>>()[..] else { return None };
     (is_name(namespace) && matches!(kind, "Deployment" | "DaemonSet" | "StatefulSet") && is_name(name))
         .then_some([namespace, kind, name])
-}
-
-/// Whether `runbook` might fix a fault with this `reason`. False only for a k3s rollback when the cause is the disk,
-/// the network or the host, because an older binary cannot fix those.
-pub(crate) fn can_fix(runbook: &str, reason: Reason) -> bool {
-    runbook != ROLL_BACK || !matches!(reason, Reason::DiskFull | Reason::NetworkDown | Reason::HostInDoubt)
 }

@@ -10,17 +10,17 @@ impl Entry {
         configured.iter().any(|settings| self.is_source_of(settings))
     }
 
-    fn is_source_of(&self, settings: &RunbookSettings) -> bool {
+    pub(crate) fn is_source_of(&self, settings: &RunbookSettings) -> bool {
         matches!(&settings.run[..], [program, _, entry, ..] if program == SCRIPT && entry == self.name)
     }
 }
 
 /// Suggests the built-in runbooks for a k3s fault that matched `rule`. If there are none and the k3s binary has
-/// changed, suggests a rollback.
+/// changed, suggests a rollback where that can help.
 pub fn hint_for_fault(rule: &str, binary_changed: bool, configured: &[RunbookSettings]) -> Option<String> {
     let mut fitting: Vec<_> = ENTRIES.iter().filter(|entry| entry.rules.contains(&rule)).collect();
     if fitting.is_empty() && binary_changed {
-        fitting.extend(ENTRIES.iter().filter(|entry| entry.name == ROLL_BACK));
+        fitting.extend(ENTRIES.iter().filter(|entry| entry.name == ROLL_BACK && entry.can_fix(rule)));
     }
     hint(fitting.into_iter(), configured)
 }

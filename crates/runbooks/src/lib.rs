@@ -5,6 +5,7 @@ pub mod catalogue;
 mod checks;
 pub mod collector;
 pub mod command;
+pub mod diagnosis;
 pub mod hints;
 pub mod node;
 pub mod settings;

@@ -13,9 +13,10 @@ mod consultation;
 mod tests;
 
 use crate::checks::{self, Checker, Round, Runner};
+use crate::collector;
+use crate::diagnosis::Diagnosis;
 use crate::node::{Node, POLL};
 use crate::settings::RunbookSettings;
-use crate::{catalogue, collector};
 use consultation::Consultation;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,6 +45,8 @@ const REFUSALS_TO_LOG: u32 = 5;
 pub trait Observer: Send + Sync {
     /// The current verdict on `subject`. `None` if the agent has none, or may not vote.
     fn verdict(&self, subject: &SubjectName) -> impl Future<Output = Option<Attestation>> + Send;
+    /// The latest diagnosis of a k3s subject. `None` for other subjects.
+    fn diagnosis(&self, subject: &SubjectName) -> Option<Diagnosis>;
     /// Evidence to show to the models that choose a runbook, the most important first.
     fn notes(&self, subject: &SubjectName) -> Vec<Note>;
 }
@@ -138,14 +141,14 @@ impl<O: Observer> Voter<O> {
             return None;
         }
         let verdict = self.observer.verdict(&call.subject).await?;
-        for (index, holds) in &mut preconditions {
-            *holds &= catalogue::can_fix(&self.node.runbooks[*index].runbook.name, verdict.reason);
-        }
-        let ballot = Ballot {
+        let mut ballot = Ballot {
             checks: preconditions,
             answer: case.consultation.as_ref().and_then(Consultation::answer),
             ..Ballot::new(call, self.node.policy.digest, &verdict, clock::now())
         };
+        if let Some(diagnosis) = self.observer.diagnosis(&call.subject) {
+            diagnosis.restrict(&mut ballot, &verdict, &self.node.runbooks);
+        }
         let notes = if is_for_models { evidence(self.observer.notes(&call.subject), log) } else { Vec::new() };
         Some(Report { ballot: ballot.sign(&self.persona, &self.key), notes })
     }

@@ -7,9 +7,10 @@ use crate::daemon::agent::metrics::AgentMetrics;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::evidence::{ServiceReading, UnitState};
 use zeta_bft_core::protocol::guardian::GuardianInput;
-use zeta_bft_core::protocol::types::{Nonce, SubjectName, Timestamp};
+use zeta_bft_core::protocol::types::{Incarnation, Nonce, SubjectName, Timestamp};
 use zeta_bft_core::wire::v1::LookView;
 use zeta_bft_k3s::{Sample, pods, sampler};
+use zeta_bft_runbooks::diagnosis::Diagnosis;
 use zeta_bft_status::warnings::Board;
 
 #[derive(Clone)]
@@ -41,6 +42,11 @@ impl sampler::Agent for Link {
 
     fn show(&self, at: Timestamp, entries: Vec<LookView>) {
         self.results.lock().insert(self.subject.clone(), (at, entries));
+    }
+
+    fn diagnose(&self, run: Incarnation, rule: Option<&str>, has_failed: bool) {
+        let diagnosis = Diagnosis { run, rule: rule.map(str::to_owned), has_failed };
+        self.results.diagnoses().insert(self.subject.clone(), diagnosis);
     }
 
     fn measure(&self, sample: &Sample) {

@@ -28,6 +28,7 @@ use zeta_bft_core::protocol::policy::ClassTiming;
 use zeta_bft_core::protocol::types::{Digest, Incarnation, Nonce, PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::LookView;
+use zeta_bft_runbooks::diagnosis::Diagnosis;
 use zeta_bft_untrusted as untrusted;
 
 /// The probe interval after a unit starts, until the probe first passes. A shorter configured interval takes
@@ -44,13 +45,20 @@ pub(super) fn max_age(probe: &Probe) -> Duration {
 /// When a subject was last probed, and the results as `zeta-bft explain` shows them.
 type Latest = (Timestamp, Vec<LookView>);
 
-/// The latest result of every probe and k3s sample, for `explain`. Cheap to clone.
+/// The latest result of every probe and k3s sample, for `explain` and the runbook voter. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ProbeResults(Arc<Mutex<BTreeMap<SubjectName, Latest>>>);
+pub(super) struct ProbeResults {
+    latest: Arc<Mutex<BTreeMap<SubjectName, Latest>>>,
+    diagnoses: Arc<Mutex<BTreeMap<SubjectName, Diagnosis>>>,
+}
 
 impl ProbeResults {
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<SubjectName, Latest>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn diagnoses(&self) -> MutexGuard<'_, BTreeMap<SubjectName, Diagnosis>> {
+        self.diagnoses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn views(&self, subject: &SubjectName, me: &PersonaId) -> Vec<LookView> {

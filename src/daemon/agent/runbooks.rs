@@ -7,6 +7,7 @@ use zeta_bft_core::protocol::evidence::Attestation;
 use zeta_bft_core::protocol::runbook::question::{Note, NoteKind};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_k3s::changes;
+use zeta_bft_runbooks::diagnosis::Diagnosis;
 use zeta_bft_runbooks::voter::Observer;
 
 pub(super) struct Observations {
@@ -19,6 +20,10 @@ impl Observer for Observations {
     async fn verdict(&self, subject: &SubjectName) -> Option<Attestation> {
         let view = self.sender.ask(Message::View).await.ok().filter(|view| view.abstains.is_none())?;
         view.attestations.into_iter().find(|verdict| verdict.subject == *subject)
+    }
+
+    fn diagnosis(&self, subject: &SubjectName) -> Option<Diagnosis> {
+        self.results.diagnoses().get(subject).cloned()
     }
 
     fn notes(&self, subject: &SubjectName) -> Vec<Note> {

@@ -35,7 +35,7 @@ fn each_catalogue_entry_matches_its_script_and_the_fault_table() {
         let script = std::fs::read_to_string(file).unwrap();
         assert_eq!(script.contains("\nundo()"), !settings.runbook.undo.is_empty(), "{name}");
         assert_eq!(script.contains("\nremember()"), !settings.remember.is_empty(), "{name}");
-        assert!(entry.rules.iter().all(|rule| Table::built_in().row(rule).is_some()), "{name}");
+        assert!(entry.fixable_rules().all(|rule| Table::built_in().row(rule).is_some()), "{name}");
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests the classifier with fixtures, sequences of samples and random input.
 
 pub(crate) mod bench;
+mod blame;
 mod bounds;
 mod causes;
 mod chance;

@@ -16,6 +16,10 @@ impl Observer for Crashed {
         Some(fixture::said(subject.as_str(), Verdict::Down, Some(FaultClass::Crash)))
     }
 
+    fn diagnosis(&self, _: &SubjectName) -> Option<Diagnosis> {
+        None
+    }
+
     fn notes(&self, _: &SubjectName) -> Vec<Note> {
         Vec::new()
     }

@@ -1,15 +1,19 @@
-//! Tests the catalogue of k3s runbooks. One test runs each runbook's commands against a real fault, and the other lets
-//! a committee run the rollback runbook.
+//! Tests the catalogue of k3s runbooks. One test runs each runbook's commands against a real fault, and the others let
+//! a committee choose among them.
+
+mod overlap;
 
 use crate::kube::{Kube, recorded_pod, subject};
 use crate::lab::{Unavailable, run};
 use crate::node::{Config, PATIENCE};
 use crate::stage::Stage;
+use overlap::k3s_runbooks_run_only_for_their_own_faults_and_repair_two_at_once;
 use zeta_bft_runbooks::catalogue::ENTRIES;
 
 super::tests! {
     each_k3s_runbook_fixes_its_fault_and_leaves_a_healthy_node_alone,
     a_k3s_runbook_rolls_back_a_bad_patch_release_but_leaves_an_unknown_one_to_the_operator,
+    k3s_runbooks_run_only_for_their_own_faults_and_repair_two_at_once,
 }
 
 fn each_k3s_runbook_fixes_its_fault_and_leaves_a_healthy_node_alone(stage: &'static Stage) -> Result<(), Unavailable> {

@@ -13,7 +13,7 @@ mod seen;
 
 pub use faults::{KUBELET_KEY, SERVING_KEY};
 pub use pods::recorded_pod;
-pub use seen::subject;
+pub use seen::{subject, subject_with_budgets};
 
 use crate::lab::{Lab, Layer, Unavailable, await_true, run};
 use crate::node::{Config, Node, PATIENCE};

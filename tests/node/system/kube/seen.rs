@@ -11,9 +11,15 @@ use serde_json::Value;
 /// The clock rules are ignored because the host's clock may be unsynchronised. `more` is appended to the subject's
 /// table.
 pub fn subject(more: &str) -> String {
+    let policy = "[policy]\nladder_reset = \"1s\"\n[policy.drill]\nenabled = true\n\
+                  [policy.broken_k3s]\nvote_ttl = \"8s\"\nsettle = \"20s\"\n";
+    format!("{policy}{}", subject_with_budgets(more))
+}
+
+/// Like [`subject`], but with the default `[policy]`, so that budgets and cool-downs apply.
+pub fn subject_with_budgets(more: &str) -> String {
     format!(
-        "[policy]\nladder_reset = \"1s\"\n[policy.drill]\nenabled = true\n[policy.broken_k3s]\nvote_ttl = \"8s\"\nsettle = \"20s\"\n\
-         [subjects.k3s]\nkind = \"k3s\"\nca = \"{CREDENTIAL}/ca.crt\"\n\
+        "[subjects.k3s]\nkind = \"k3s\"\nca = \"{CREDENTIAL}/ca.crt\"\n\
          credential = {{ certificate = \"{CREDENTIAL}/client.crt\", key = \"{CREDENTIAL}/client.key\" }}\n\
          grace = \"10s\"\nfailed_looks = 2\nkube_proxy = false\n\
          ignored_faults = [\"clock-unsynchronised\", \"clock-unsynchronised-but-well\"]\n{more}\n"

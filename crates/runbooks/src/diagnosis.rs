@@ -1,0 +1,79 @@
+//! Limits an agent's ballot on a failing k3s to the runbooks that its diagnosis supports.
+//!
+//! * A catalogue entry applies only under a rule that it can fix. A rule that the operator wrote says nothing about the
+//!   catalogue, so there the precondition decides, unless the rule blames the disk, the network or the host.
+//! * Until the current run of k3s has failed, the ballot names no fault. It then authorises only preventive runbooks.
+
+use crate::catalogue::{ENTRIES, Entry};
+use crate::settings::RunbookSettings;
+use zeta_bft_core::protocol::evidence::{Attestation, Reason};
+use zeta_bft_core::protocol::runbook::ballot::Ballot;
+use zeta_bft_core::protocol::types::Incarnation;
+
+/// What an agent concluded from its latest sample of k3s.
+#[derive(Clone, Debug)]
+pub struct Diagnosis {
+    pub run: Incarnation,
+    /// The rule that matched, if it is built in.
+    pub rule: Option<String>,
+    /// Whether `run` itself has failed. Otherwise any evidence is from earlier runs, and may predate a fix.
+    pub has_failed: bool,
+}
+
+impl Diagnosis {
+    pub(crate) fn restrict(&self, ballot: &mut Ballot, verdict: &Attestation, runbooks: &[RunbookSettings]) {
+        if ballot.fault.is_none() {
+            return;
+        }
+
+        for (index, holds) in &mut ballot.checks {
+            let entry = ENTRIES.iter().find(|entry| entry.is_source_of(&runbooks[*index]));
+            *holds &= entry.is_none_or(|entry| self.supports(entry, verdict.reason));
+        }
+
+        if !self.has_failed || self.run != verdict.incarnation {
+            ballot.fault = None;
+        }
+    }
+
+    fn supports(&self, entry: &Entry, reason: Reason) -> bool {
+        match (&self.rule, reason) {
+            (Some(rule), _) => entry.can_fix(rule),
+            (None, Reason::DiskFull) => entry.can_fix("disk-full"),
+            (None, Reason::NetworkDown | Reason::HostInDoubt) => false,
+            (None, _) => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn supported(rule: Option<&str>, reason: Reason) -> Vec<&'static str> {
+        let diagnosis = Diagnosis { run: Incarnation::default(), rule: rule.map(str::to_owned), has_failed: true };
+        ENTRIES.iter().filter(|entry| diagnosis.supports(entry, reason)).map(|entry| entry.name).collect()
+    }
+
+    #[test]
+    fn a_known_cause_gets_only_the_entries_that_fix_it() {
+        for (rule, entries) in [
+            ("datastore-refuses", &[][..]),
+            ("etcd-damaged", &[]),
+            ("port-taken", &[]),
+            ("token-malformed", &["restore-token"]),
+            ("flannel-link-stale", &["delete-flannel-link"]),
+            ("disk-full", &["prune-images", "vacuum-journal"]),
+            ("configuration-refused", &["roll-back-k3s", "roll-back-k3s-minor"]),
+        ] {
+            assert_eq!(supported(Some(rule), Reason::ProbeFailed), entries, "{rule}");
+        }
+    }
+
+    #[test]
+    fn an_operators_rule_excludes_entries_only_by_its_reason() {
+        assert_eq!(supported(None, Reason::ProbeFailed).len(), ENTRIES.len());
+        assert_eq!(supported(None, Reason::DiskFull), ["prune-images", "vacuum-journal"]);
+        assert!(supported(None, Reason::NetworkDown).is_empty());
+    }
+}
