@@ -25,8 +25,8 @@ etcd_version_of() {
     release=$(release_of "$1")
     [[ -z $release ]] || program=$release/bin/k3s
 
-    modules=$(grep -saF -m1 -A1 $'dep\tgo.etcd.io/etcd/server/v3\t' -- "$program") || return 0
-    sed -En 's|.*/etcd/server/v3\tv([0-9]+\.[0-9]+)\..*|\1|p' <<<"$modules" | tail -1
+    modules=$(grep -saF -m1 -A1 $'dep\tgo.etcd.io/etcd/api/v3\t' -- "$program") || return 0
+    sed -En 's|.*/etcd/api/v3\tv([0-9]+\.[0-9]+)\..*|\1|p' <<<"$modules" | tail -1
 }
 
 relink() {

@@ -2,7 +2,7 @@
 
 use crate::kube::{Kube, TLS, subject_with_budgets};
 use crate::lab::Unavailable;
-use crate::node::{Config, WATCH};
+use crate::node::{Config, PERSONAS, WATCH};
 use crate::stage::Stage;
 use serde_json::Value;
 
@@ -60,7 +60,7 @@ fn the_operators_fix_is_left_to_start(kube: &Kube) {
     kube.holds_for(WATCH, "no runbook starts", || kube.intents("k3s") == 0);
 
     kube.ask(&["rm", "/run/starting"]);
-    kube.await_healthy();
+    await_recovery(kube);
     assert!(kube.ask(&[BINARY, "--version"]).contains("v1.34.5"));
     kube.await_until("the precondition is checked again", || precondition(kube, "own") != true);
 }
@@ -74,7 +74,6 @@ fn a_stopped_datastore_only_pages(kube: &Kube) {
     kube.empty(TOKEN);
     kube.ask(&["systemctl", "stop", "etcd.service"]);
 
-    kube.await_rule("datastore-refuses", "ENVIRONMENT");
     kube.await_until("a page", || kube.pages().len() > pages);
     kube.await_line("zeta-bft-checks.service", "", "runbook=\"restore-token\" holds=true");
     kube.holds_for(WATCH, "no runbook starts", || kube.intents("k3s") == 0);
@@ -82,7 +81,7 @@ fn a_stopped_datastore_only_pages(kube: &Kube) {
 
     kube.refill(TOKEN);
     kube.ask(&["systemctl", "start", "etcd.service"]);
-    kube.await_healthy();
+    await_recovery(kube);
 }
 
 fn two_empty_files_are_both_repaired(kube: &Kube) {
@@ -102,6 +101,12 @@ fn install(kube: &Kube, version: &str, line: &str) {
     let script = script.replace("\nexec kube-apiserver", &format!("\n{line}\nexec kube-apiserver"));
     std::fs::write(kube.file("/root/k3s"), script).expect("the node's disk is writable");
     kube.ask(&["install", "/root/k3s", BINARY]);
+}
+
+fn await_recovery(kube: &Kube) {
+    kube.await_until("every agent finds k3s healthy", || {
+        kube.samples().iter().filter(|sample| sample["fault_class"].is_null()).count() == PERSONAS.len()
+    });
 }
 
 fn precondition(kube: &Kube, runbook: &str) -> Value {

@@ -70,7 +70,7 @@ unpack() {
     local directory
     directory=$data/data/$(hash_of "$1")
     mkdir -p "$directory/bin" data/cni
-    printf '\0\ndep\tgo.etcd.io/etcd/server/v3\tv3.5.0\n=>\tgithub.com/k3s-io/etcd/server/v3\tv%s-k3s1\th1:\n' "$2" >"$directory/bin/k3s"
+    printf '\0\ndep\tgo.etcd.io/etcd/api/v3\tv3.5.0\n=>\tgithub.com/k3s-io/etcd/api/v3\tv%s-k3s1\th1:\n' "$2" >"$directory/bin/k3s"
     rm -r data/current
     ln -s "$directory" data/current
     ln -sf "$directory/bin/cni" data/cni/bridge
