@@ -3,12 +3,16 @@
 use crate::lab::Unavailable;
 use crate::node::{Node, PATIENCE};
 use crate::stage::{self, Stage};
+use zeta_bft_root::policy::Compiled;
 
 super::tests! {
     units_adopted_by_the_previous_release_still_run_and_can_be_restored,
+    k3s_runbooks_restore_the_copies_and_undo_the_steps_of_the_previous_release,
+    a_cli_trial_and_the_last_valid_configuration_of_the_previous_release_are_used,
 }
 
 const RECORDING: &[u8] = include_bytes!("../../../fixtures/released-33b396c/adoption.tar.gz");
+const INSTALLED: &[u8] = include_bytes!("../../../fixtures/released-229dd16/installed.tar.gz");
 
 fn units_adopted_by_the_previous_release_still_run_and_can_be_restored(
     stage: &'static Stage,
@@ -32,5 +36,75 @@ fn units_adopted_by_the_previous_release_still_run_and_can_be_restored(
     node.exec_within(PATIENCE * 3, &["zeta-bft", "adopt", "--undo"]).expect_ok();
     both_tick(&["sh", "lior-loop"]);
     assert_eq!(node.sh("find /etc/zeta-bft /etc/systemd/system -name '*adopt*'").expect_ok(), "");
+    Ok(())
+}
+
+/// A node with today's package and the files of [`INSTALLED`]. Its committee is stopped.
+fn upgraded(stage: &'static Stage) -> Result<Node, Unavailable> {
+    let node = Node::on(stage.with_package()?);
+    stage::install(&node)?;
+    std::fs::write(node.file("/root/installed.tar.gz"), INSTALLED)?;
+    node.sh("tar -xpzf /root/installed.tar.gz -C / && systemctl daemon-reload").expect_ok();
+    Ok(node)
+}
+
+fn k3s_runbooks_restore_the_copies_and_undo_the_steps_of_the_previous_release(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let node = upgraded(stage)?;
+    let runbook =
+        |verb, entry, unit| node.ask(&["/usr/share/zeta-bft/k3s/runbook", verb, entry, unit, "/var/lib/rancher/k3s"]);
+    let read = |file| node.ask(&["cat", file]);
+
+    for (entry, file) in [
+        ("restore-token", "/var/lib/rancher/k3s/server/token"),
+        ("restore-node-password", "/etc/rancher/node/password"),
+    ] {
+        let secret = read(file);
+        std::fs::write(node.file(file), "")?;
+        runbook("run", entry, "k3s.service");
+        assert_eq!(read(file), secret);
+    }
+
+    let healthy = read("/usr/local/bin/k3s");
+    node.sh("sed -i 's/v1.34.3/v1.34.4/; s/exec sleep.*/exit 1/' /usr/local/bin/k3s && systemctl start k3s")
+        .expect_ok();
+    node.await_until("the bad release fails", || node.unit("k3s.service").get("ActiveState") == "failed");
+    runbook("run", "roll-back-k3s", "k3s.service");
+    assert_eq!(read("/usr/local/bin/k3s"), healthy);
+
+    runbook("undo", "reset-certificate-cache", "k3s.service");
+    assert_eq!(read("/var/lib/rancher/k3s/server/tls/dynamic-cert.json"), "{\"damaged");
+    runbook("undo", "clear-cni-cache", "k3s.service");
+    assert!(node.file("/var/lib/cni/results/stale").exists());
+    runbook("undo", "roll-back-k3s", "k3s-agent.service");
+    assert!(read("/usr/local/bin/k3s-agent").contains("v1.34.4"));
+    Ok(())
+}
+
+fn a_cli_trial_and_the_last_valid_configuration_of_the_previous_release_are_used(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let node = upgraded(stage)?;
+    let root_policy = || {
+        let text = node.ask(&["cat", "/var/lib/zeta-bft-config/root-policy.json"]);
+        serde_json::from_str::<Compiled>(&text).expect("a compiled policy")
+    };
+    let released = root_policy();
+
+    // From here on, only the last valid configuration names otto's CLI and allows repairs.
+    node.sh("echo '[' | tee /etc/zeta-bft/node.toml >/etc/zeta-bft/conf.d/50-recording.toml").expect_ok();
+    node.ask(&["systemctl", "start", "zeta-bft.target"]);
+    node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
+    node.await_until("root's policy is compiled again", || root_policy().inputs != released.inputs);
+    assert_eq!(root_policy().policy, released.policy);
+
+    // Only the trial's record has the version of the saved copy.
+    node.ask(&["zeta-bft", "release", "otto", "--reason", "upgraded"]);
+    let is_rollback = |detail: &str| detail.contains("1.0.0 replaces 1.0.1");
+    node.await_until("the rollback", || node.receipts_of("otto").iter().any(|receipt| is_rollback(&receipt.detail)));
+    node.await_state("otto", "healthy");
+    assert_eq!(node.intents("otto"), 1);
+    node.verify();
     Ok(())
 }
