@@ -31,6 +31,12 @@ pub(crate) fn of_settings(settings: &Settings) -> RootPolicy {
     RootPolicy { runbooks, ..of_policy(&settings.policy, |subject| settings.grounds(subject).k3s.to_owned()) }
 }
 
+/// The systemd units that run the runbooks' commands, each with its subject.
+pub(crate) fn runbook_units(settings: &Settings) -> Vec<(SubjectName, String)> {
+    let runbooks = settings.runbooks.iter().map(of_runbook);
+    runbooks.flat_map(|runbook| runbook.units().map(|unit| (runbook.subject.clone(), unit))).collect()
+}
+
 fn of_runbook(settings: &RunbookSettings) -> Runbook {
     let RunbookSettings { runbook, check, run, as_persona, restart, .. } = settings.clone();
     Runbook {

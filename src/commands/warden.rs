@@ -50,7 +50,9 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             let courier = Courier::new(backend.clone(), |up, notice| async move { up.deliver(notice).await });
             warden::run(config::warden::settings(settings, courier), roster, key, journal, backend, shutdown).await
         } else {
-            let backend = SystemdBackend::new(policy, paths.clone());
+            let backend = SystemdBackend::new(policy, paths.clone())
+                .with_runbook_units(crate::admin::root_policy::runbook_units(&settings))
+                .remembering_stops();
             let courier = Courier::new(backend.clone(), |unit, notice| async move { unit.deliver(&notice).await });
             warden::run(config::warden::settings(settings, courier), roster, key, journal, backend, shutdown).await
         };

@@ -13,7 +13,7 @@ pub mod suspend;
 pub mod systemd;
 pub mod watchdog;
 
-pub use zeta_bft_host::systemd::{ActReport, BackendError, BackendEvent};
+pub use zeta_bft_host::systemd::{ActReport, BackendError, BackendEvent, is_lost};
 
 use std::future::Future;
 use zeta_bft_core::protocol::evidence::UnitState;
@@ -35,6 +35,7 @@ pub trait Backend: Send + Sync + 'static {
     /// Performs the permitted action, unless the unit has restarted since the agents voted. A hung process is killed
     /// first.
     ///
-    /// Returns once the new process has started, which may be before it is healthy.
+    /// Returns once the new process has started, which may be before it is healthy. After an error for which
+    /// [`is_lost`] is true, the action may have succeeded.
     fn act(&self, permit: ActionPermit) -> impl Future<Output = Result<ActReport, BackendError>> + Send;
 }

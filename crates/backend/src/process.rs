@@ -7,6 +7,7 @@ use super::{ActReport, Backend, BackendError, BackendEvent};
 use crate::notice::{DeliveryRequest, Notice};
 use protocol::{Answer, LineError, Request};
 use runbook::{Commands, NotDone, RunbookRequest};
+use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -63,25 +64,28 @@ impl ProcessBackend {
         let unknown = || BackendError::Untouched(format!("the configuration has no runbook {}", step.index));
         let runbook = self.runbooks.get(step.index).ok_or_else(unknown)?.clone();
         let request = RunbookRequest { runbook, undo: step.undo, order: permit.into() };
-        match self.exchange::<Result<String, NotDone>>(&request).await? {
+        match self.request_action::<Result<String, NotDone>>(&request).await? {
             Ok(output) => Ok(ActReport { output }),
             Err(NotDone::Untouched(why)) => Err(BackendError::Untouched(why)),
             Err(NotDone::Failed(why)) => Err(BackendError::Refused(why)),
+            Err(NotDone::Interrupted) => Err(interrupted()),
         }
     }
 
+    /// Sends a request that changes something. If it cannot be sent, nothing was changed.
+    async fn request_action<T: DeserializeOwned>(&self, request: &impl serde::Serialize) -> Result<T, BackendError> {
+        let stream = self.open(request).await.map_err(|error| BackendError::Untouched(error.to_string()))?;
+        self.reply(stream).await
+    }
+
     async fn ask(&self, request: &impl serde::Serialize) -> Result<Answer, BackendError> {
-        match self.exchange(request).await? {
+        match self.reply(self.open(request).await?).await? {
             Answer::Refused { why } => Err(BackendError::Refused(why)),
             answer => Ok(answer),
         }
     }
 
-    async fn exchange<T: serde::de::DeserializeOwned>(
-        &self,
-        request: &impl serde::Serialize,
-    ) -> Result<T, BackendError> {
-        let mut stream = self.open(request).await?;
+    async fn reply<T: DeserializeOwned>(&self, mut stream: BufReader<UnixStream>) -> Result<T, BackendError> {
         match protocol::read_line::<T, _>(&mut stream).await {
             Ok(Some(answer)) => Ok(answer),
             Ok(None) => Err(self.unreachable("connection closed without a reply")),
@@ -120,6 +124,10 @@ fn nonsense(error: LineError) -> BackendError {
     BackendError::Nonsense(error.to_string())
 }
 
+fn interrupted() -> BackendError {
+    BackendError::Nonsense("`up` was stopped during the action".into())
+}
+
 fn unexpected(answer: &Answer) -> BackendError {
     BackendError::Nonsense(format!("{answer:?}"))
 }
@@ -155,8 +163,10 @@ impl Backend for ProcessBackend {
         if let Some(step) = RunbookStep::of(permit.attempt().rung.0 as usize) {
             return self.run_runbook(&permit, step).await;
         }
-        match self.ask(&Request::Act((&permit).into())).await? {
+        match self.request_action(&Request::Act((&permit).into())).await? {
             Answer::Done { output } => Ok(ActReport { output }),
+            Answer::Refused { why } => Err(BackendError::Refused(why)),
+            Answer::Stopping => Err(interrupted()),
             other => Err(unexpected(&other)),
         }
     }

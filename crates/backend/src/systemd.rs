@@ -1,12 +1,15 @@
 //! The systemd backend. It watches units over D-Bus, and asks the executor to act on them.
 
 mod pages;
+mod stops;
 
 pub use zeta_bft_host::systemd::wrapper;
 
 use super::{ActReport, Backend, BackendError, BackendEvent};
 use crate::notice::Notice;
+use std::path::PathBuf;
 use std::sync::Arc;
+use stops::Stops;
 use tokio::sync::mpsc;
 use zbus::fdo::PropertiesProxy;
 use zbus::proxy::CacheProperties;
@@ -26,12 +29,26 @@ pub struct SystemdBackend {
     pub policy: Arc<Policy>,
     pub paths: Paths,
     pub client: Client,
+    stops_file: Option<PathBuf>,
+    runbook_units: Vec<(SubjectName, String)>,
 }
 
 impl SystemdBackend {
     /// Creates a backend for the policy's subjects. Reads fail until [`Backend::watch`] has connected it.
     pub fn new(policy: Arc<Policy>, paths: Paths) -> Self {
-        Self { policy, paths, client: Client::default() }
+        Self { policy, paths, client: Client::default(), stops_file: None, runbook_units: Vec::new() }
+    }
+
+    /// Shows a pending job on a subject while one of these units runs a runbook's command for it.
+    #[must_use]
+    pub fn with_runbook_units(self, runbook_units: Vec<(SubjectName, String)>) -> Self {
+        Self { runbook_units, ..self }
+    }
+
+    /// Makes the operator's stop of a failed unit outlive this process. Only the warden can write the file.
+    #[must_use]
+    pub fn remembering_stops(self) -> Self {
+        Self { stops_file: Some(self.paths.journal().with_file_name("stops.json")), ..self }
     }
 
     /// Delivers a notice through the page unit, and waits for the result.
@@ -53,10 +70,21 @@ pub fn request_for(permit: &ActionPermit, policy: Digest) -> ActionRequest {
 
 impl Backend for SystemdBackend {
     fn watch(&self) -> mpsc::Receiver<BackendEvent> {
+        let stops = self.stops_file.as_deref().map(Stops::read).unwrap_or_default();
         let wanted = self.policy.subjects.iter().map(|(name, subject)| {
-            Wanted::new(name, &subject.unit, matches!(subject.kind, SubjectKind::Wrapper(_)), subject.ladder.iter())
+            let is_persona = matches!(subject.kind, SubjectKind::Wrapper(_));
+            let mut wanted = Wanted::new(name, &subject.unit, is_persona, subject.ladder.iter());
+            let runbook_units = self.runbook_units.iter().filter(|(subject, _)| subject == name);
+            wanted.rungs.extend(runbook_units.map(|(_, unit)| unit.clone()));
+            wanted.stopped = stops.of(name);
+            wanted
         });
-        self.client.watch(wanted.collect())
+
+        let events = self.client.watch(wanted.collect());
+        match &self.stops_file {
+            Some(file) => stops.follow(events, file.clone()),
+            None => events,
+        }
     }
 
     async fn read(&self, subject: &SubjectName) -> Result<UnitState, BackendError> {

@@ -32,6 +32,8 @@ const RECONNECT: Backoff = Backoff::new(Duration::from_millis(20), Duration::fro
 const EVENTS: usize = 256;
 /// Capacity of the request queue of the observer, the task that watches the units over D-Bus.
 const ASKS: usize = 64;
+/// The errors with which the bus answers in place of a systemd that is late or has disconnected.
+const UNANSWERED: [&str; 4] = [".NoReply", ".TimedOut", ".NameHasNoOwner", ".ServiceUnknown"];
 
 /// A request to the service manager failed.
 #[derive(Debug, thiserror::Error)]
@@ -52,9 +54,14 @@ pub enum BackendError {
     /// Nothing was changed: the executor is unreachable, or refuses to act until the operator fixes its configuration.
     #[error("the executor cannot act: {0}")]
     NotAsked(String),
-    /// The reply was malformed or unexpected.
-    #[error("invalid reply: {0}")]
+    /// The reply was missing, malformed or unexpected.
+    #[error("no usable reply: {0}")]
     Nonsense(String),
+}
+
+/// Whether `error` leaves it unknown what the request did. It may have succeeded.
+pub fn is_lost(error: &BackendError) -> bool {
+    matches!(error, BackendError::Unreachable { .. } | BackendError::Nonsense(_))
 }
 
 /// A change that the service manager reports.
@@ -115,7 +122,7 @@ pub fn gone() -> BackendError {
 /// The error for a failed D-Bus call.
 pub fn refused(error: zbus::Error) -> BackendError {
     match error {
-        zbus::Error::MethodError(name, text, _) => {
+        zbus::Error::MethodError(name, text, _) if !UNANSWERED.iter().any(|error| name.ends_with(error)) => {
             BackendError::Refused(format!("{} ({name})", text.unwrap_or_else(|| "no reason given".into())))
         }
         other => BackendError::Unreachable { place: "the system bus".into(), why: other.to_string() },

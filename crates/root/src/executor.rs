@@ -18,7 +18,7 @@
 
 pub(crate) mod act;
 
-use crate::policy::{Compiled, Kind, RootPolicy, Store};
+use crate::policy::{Compiled, Kind, RootPolicy, Runbook, Store};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,11 +93,12 @@ impl Executor {
             let ladder = subject.ladder.iter().map(|step| &step.0);
             let mut wanted = Wanted::new(&subject.name, &subject.unit, subject.kind == Kind::Wrapper, ladder);
             let runbooks = self.policy.runbooks.iter().filter(|runbook| runbook.subject == subject.name);
-            wanted.rungs.extend(runbooks.flat_map(|runbook| [runbook.unit(false), runbook.unit(true)]));
+            wanted.rungs.extend(runbooks.flat_map(Runbook::units));
             wanted
         });
         let mut changes = self.systemd.watch(wanted.collect());
         let executor = Arc::new(self);
+        tokio::spawn(Arc::clone(&executor).resume_runbook());
         let (free, refusals) = (Arc::new(Semaphore::new(MAX_ACTIONS as usize)), Arc::new(Semaphore::new(MAX_REFUSALS)));
         let mut warnings = Sparing::default();
         let (failed, mut failures) = mpsc::channel::<io::Error>(1);
@@ -141,6 +142,12 @@ impl Executor {
         }
     }
 
+    async fn resume_runbook(self: Arc<Self>) {
+        if let Some(Err(error)) = act::runbook::resume(&self).await {
+            warn!(%error, "cannot start the subject of a runbook that outlived the previous executor");
+        }
+    }
+
     /// Carries out a requested action. The future `begin` tells the warden that the action is starting, and returns
     /// whether the warden is still connected.
     pub async fn perform(
@@ -169,7 +176,7 @@ impl Executor {
         if !begin.await {
             return Err(BackendError::Untouched("the warden disconnected before the action began".into()));
         }
-        act::act(&live, self, request).await
+        act::act(live, self, request).await
     }
 
     /// Whether this executor's configuration is outdated: the request's policy digest differs from the executor's, but

@@ -77,6 +77,11 @@ impl Runbook {
         format!("{}.{}", self.name, if undo { "undo" } else { "run" })
     }
 
+    /// The systemd units of the step and of the undo.
+    pub fn units(&self) -> [String; 2] {
+        [self.unit(false), self.unit(true)]
+    }
+
     pub(crate) fn unit(&self, undo: bool) -> String {
         format!("zeta-bft-{}@{}.service", if self.as_persona { "user-rung" } else { "runbook" }, self.instance(undo))
     }

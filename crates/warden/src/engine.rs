@@ -16,17 +16,18 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
 use tracing::{debug, error, info, warn};
 use zeta_bft_backend::notice::Topic;
 use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_backend::watchdog::Watchdog;
-use zeta_bft_backend::{Backend, BackendError, BackendEvent, cpu};
+use zeta_bft_backend::{ActReport, Backend, BackendError, BackendEvent, cpu, is_lost};
 use zeta_bft_core::protocol::record::Record;
 use zeta_bft_core::protocol::statement::{Codec as _, JournalHead, StateName};
 use zeta_bft_core::protocol::types::{Digest, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::causes::CauseState;
 use zeta_bft_core::protocol::warden::{
-    ActionPermit, Answer, NotDone, Page, ReplyTo, Warden, WardenEffect, WardenEvent, WardenInput,
+    ActionPermit, Answer, Attempt, NotDone, Page, ReplyTo, Warden, WardenEffect, WardenEvent, WardenInput,
 };
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
@@ -81,6 +82,8 @@ pub(super) struct Engine<B> {
     parts: Parts<B>,
     /// The records among the effects that are being carried out. They go to the journal thread together.
     unwritten: Vec<Append>,
+    /// The repairs whose result has not arrived yet.
+    actions: JoinSet<(Attempt, Result<ActReport, BackendError>)>,
     subscribers: Subscribers,
     timelines: Timelines,
     /// The event in the newest receipt, if that receipt is about a runbook.
@@ -109,6 +112,7 @@ impl<B: Backend> Engine<B> {
             timelines: Timelines::new(parts.committee.policy.subjects.keys().cloned()),
             parts,
             unwritten: Vec::new(),
+            actions: JoinSet::new(),
             subscribers: Subscribers::default(),
             waiting: BTreeMap::new(),
             suspend: SuspendWatch::begin(),
@@ -151,6 +155,7 @@ impl<B: Backend> Engine<B> {
                     first = answers_before(&input, &mut inbox.answers);
                     Some(input)
                 }
+                Some(Ok((attempt, result))) = self.actions.join_next() => self.take_result(attempt, result),
                 event = units.recv() => match event {
                     Some(BackendEvent::Unit(subject, state)) => {
                         self.track_unit(&subject, state.is_some());
@@ -168,10 +173,7 @@ impl<B: Backend> Engine<B> {
                     Some(WardenInput::Timer)
                 }
             };
-            if self.suspend.resumed() {
-                info!("the node resumed from suspend");
-                self.step(WardenInput::Resumed);
-            }
+            self.notice_resume();
             for input in first.into_iter().chain(input) {
                 self.step(input);
             }
@@ -191,6 +193,14 @@ impl<B: Backend> Engine<B> {
             journal.finish();
         }
         ended
+    }
+
+    /// Tells the core about a suspend, before it sees the time that has passed.
+    fn notice_resume(&mut self) {
+        if self.suspend.resumed() {
+            info!("the node resumed from suspend");
+            self.step(WardenInput::Resumed);
+        }
     }
 
     /// Whether no repair is running or about to start.
@@ -354,22 +364,41 @@ impl<B: Backend> Engine<B> {
         let (subject, action) = (permit.subject().clone(), permit.action().kind());
         info!(%subject, episode = %attempt.episode, rung = attempt.rung.0, round = attempt.round.0, %action, "acting");
         let backend = Arc::clone(&self.parts.backend);
-        self.spawn(async move {
-            let (result, output) = match backend.act(permit).await {
-                Ok(report) => (Ok(()), report.output),
-                Err(error) => {
-                    warn!(%subject, %action, %error, "the action failed");
-                    let text = error.to_string();
-                    let not_done = match error {
-                        BackendError::Untouched(_) => NotDone::Untouched(text),
-                        BackendError::NotAsked(_) => NotDone::NotAsked(text),
-                        _ => NotDone::Failed(text),
-                    };
-                    (Err(not_done), String::new())
-                }
-            };
-            WardenInput::Acted { attempt, result, output }
+        self.actions.spawn(async move {
+            let result = backend.act(permit).await;
+            match &result {
+                Err(error) if is_lost(error) => warn!(%subject, %action, %error, "the action's result is unknown"),
+                Err(error) => warn!(%subject, %action, %error, "the action failed"),
+                Ok(_) => {}
+            }
+            (attempt, result)
         });
+    }
+
+    /// Turns a repair's result into an input. A lost result has no input, and goes straight to the core.
+    fn take_result(&mut self, attempt: Attempt, result: Result<ActReport, BackendError>) -> Option<WardenInput> {
+        let not_done = match result {
+            Ok(ActReport { output }) => return Some(WardenInput::Acted { attempt, result: Ok(()), output }),
+            Err(error) if is_lost(&error) => {
+                self.result_lost(attempt, &error.to_string());
+                return None;
+            }
+            Err(error @ BackendError::Untouched(_)) => NotDone::Untouched(error.to_string()),
+            Err(error @ BackendError::NotAsked(_)) => NotDone::NotAsked(error.to_string()),
+            Err(error) => NotDone::Failed(error.to_string()),
+        };
+        Some(WardenInput::Acted { attempt, result: Err(not_done), output: String::new() })
+    }
+
+    fn result_lost(&mut self, attempt: Attempt, why: &str) {
+        self.notice_resume();
+        self.stepped_at = clock::now();
+        self.has_changed = true;
+
+        let effects = self.core.result_lost(self.stepped_at, clock::unix_ms(), attempt, why);
+        for input in self.carry_out_all(effects) {
+            self.step(input);
+        }
     }
 
     fn page(&mut self, page: &Page) {

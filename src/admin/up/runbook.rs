@@ -38,6 +38,9 @@ pub(super) async fn act(pid1: &Pid1, dir: &Path, request: &RunbookRequest) -> Re
     tracing::info!(unit = %claim.unit, ?argv, undo, "running a runbook");
     let command = plain_command(argv).map_err(|error| NotDone::Untouched(error.to_string()))?;
     let ran = run_command(pid1, &command, runbook.limit).await;
+    if ran.is_err() && pid1.is_stopping() {
+        return Err(NotDone::Interrupted);
+    }
     let mut output = ran.map_err(|error| NotDone::Failed(describe(&error)))?;
 
     let paths: Vec<_> = argv.iter().map(PathBuf::from).chain([dir.to_owned()]).chain(std::env::home_dir()).collect();

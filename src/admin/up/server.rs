@@ -134,12 +134,14 @@ async fn handle_connection(
         }
         Request::Act(order) => {
             // Use a separate task, so that the action finishes even if the warden disconnects.
-            let served = Arc::clone(served);
-            let acting = tokio::spawn(async move { act::act(&served.pid1, &served.dir, &order).await });
+            let shared = Arc::clone(served);
+            let acting = tokio::spawn(async move { act::act(&shared.pid1, &shared.dir, &order).await });
             match acting.await {
                 Ok(Ok(output)) => Answer::Done { output },
+                Ok(Err(_)) if served.pid1.is_stopping() => Answer::Stopping,
                 Ok(Err(error)) => refused(&error),
-                Err(_) => Answer::Refused { why: "the action was interrupted".into() },
+                // Close the connection without a reply, because the result is unknown.
+                Err(_) => return Ok(()),
             }
         }
         Request::Page(page) => {

@@ -138,7 +138,7 @@ impl Node {
         });
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub fn command(&self, line: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
         command.arg("--dir").arg(self.dir.path()).args(line.split(' '));
         // Point D-Bus at a missing socket, so that `doctor` does not depend on the host's systemd.

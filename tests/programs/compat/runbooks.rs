@@ -59,6 +59,27 @@ fn an_open_runbook_that_did_not_help_is_undone() {
 }
 
 #[test]
+fn a_step_that_worked_is_kept_if_up_is_stopped_while_it_runs() {
+    let mut node = Node::with_open_runbook("verifying");
+    node.start();
+    await_kept(&node);
+
+    for file in ["wait", "faults/lior.lock"] {
+        fs::write(node.path(file), "").unwrap();
+    }
+    let mut order = node.command("runbooks run unlock-lior --reason test").spawn().unwrap();
+    node.wait_for("the step", |_| !node.path("faults/lior.lock").exists());
+    node.stop();
+    order.kill().unwrap();
+    order.wait().unwrap();
+
+    node.start();
+    node.wait_for("it is kept again", |_| node.stdout("history lior").matches("was kept").count() == 2);
+    assert_eq!(node.read("commands"), "run lior\n");
+    verify(node);
+}
+
+#[test]
 fn a_kept_runbook_can_still_be_undone_and_an_undone_one_stays_off() {
     let mut node = Node::with_open_runbook("verifying");
     node.start();

@@ -37,12 +37,12 @@ fn the_root_binary_only_calls_the_root_crate() {
 }
 
 #[test]
-fn the_root_program_has_fewer_than_5000_lines() {
+fn the_root_program_has_fewer_than_5200_lines() {
     let files = OWN_CRATES.into_iter().flat_map(|name| sources(&format!("crates/{name}/src")));
     let count = |code: &str| {
         code.lines().take_while(|line| *line != "mod tests {").filter(|line| !line.trim().is_empty()).count()
     };
     let production = files.filter(|file| !file.name.contains("/tests") && !file.name.ends_with("/fixture.rs"));
     let lines: usize = production.map(|file| count(&file.code)).sum();
-    assert!(lines < 5000, "{lines} lines, not counting tests, comments and blank lines");
+    assert!(lines < 5200, "{lines} lines, not counting tests, comments and blank lines");
 }

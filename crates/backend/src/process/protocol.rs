@@ -3,6 +3,7 @@
 //! Each connection carries one request, as newline-delimited JSON. The client writes one [`Request`] line; the server
 //! writes one [`Answer`] line and closes. Only [`Request::Watch`] stays open: it gets [`Answer::Units`] with all units, then
 //! one [`Answer::Unit`] per change. After [`Answer::Stopping`] no unit is started.
+//! It is also the reply to an action that the stop has cut short, and whose result is therefore unknown.
 //!
 //! Any process that can open the socket may read. [`Request::Act`] and [`Request::Page`] are accepted only from the
 //! process that the server started as the warden, identified by `SO_PEERCRED`.

@@ -37,4 +37,6 @@ pub enum NotDone {
     Untouched(String),
     /// The runbook failed, and its command may already have changed something.
     Failed(String),
+    /// `up` is stopping and has killed the command, which may have done its work by then.
+    Interrupted,
 }

@@ -122,7 +122,8 @@ impl Observer {
             if one_by_one {
                 bus::follow_unit(&calls, &path, &named.unit).await?;
             }
-            let memory = memories.get(&wanted.subject).copied().unwrap_or_default();
+            let initial = Memory { stopped: wanted.stopped, ..Memory::default() };
+            let memory = memories.get(&wanted.subject).copied().unwrap_or(initial);
             observer.units.insert(path, Watched::new(&named, memory));
             for rung in &wanted.rungs {
                 let path = bus::object_of(rung);

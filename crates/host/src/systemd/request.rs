@@ -5,7 +5,7 @@
 //! after its time of issue, or if the warden disconnects.
 //!
 //! The executor sends `begun` before it changes anything, and that line arrives even if the executor then dies. If the
-//! connection closes without `begun`, nothing was changed.
+//! connection closes without `begun`, nothing was changed. If it closes after `begun`, the result is unknown.
 
 use crate::systemd::{ActReport, BackendError};
 use data_encoding::HEXLOWER;
@@ -78,6 +78,10 @@ enum Reply {
     Failed {
         why: String,
     },
+    /// The action began, but its result is unknown. A warden before 0.3.0 cannot parse this and records a failure.
+    Lost {
+        why: String,
+    },
 }
 
 impl ActionRequest {
@@ -137,7 +141,7 @@ pub async fn ask(socket: &Path, request: &ActionRequest) -> Result<ActReport, Ba
 ///
 /// # Errors
 /// [`BackendError::Untouched`] if nothing was changed. [`BackendError::NotAsked`] if the executor is unreachable or
-/// refuses all requests.
+/// refuses all requests. [`BackendError::Nonsense`] if the result is unknown.
 pub async fn answer(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<ActReport, BackendError> {
     let mut reply = read_reply(stream).await;
     if reply.is_none() {
@@ -152,6 +156,7 @@ pub async fn answer(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<ActRepor
         Some(Reply::Unwilling { why }) => Err(BackendError::NotAsked(why)),
         Some(Reply::Untouched { why }) => Err(BackendError::Untouched(why)),
         Some(Reply::Failed { why }) => Err(BackendError::Refused(why)),
+        Some(Reply::Lost { why }) => Err(BackendError::Nonsense(why)),
         Some(Reply::Begun {}) | None => {
             Err(BackendError::Nonsense("the executor started the action but reported no result".into()))
         }
@@ -185,7 +190,8 @@ pub async fn tell(stream: &mut (impl AsyncWrite + Unpin), result: Result<ActRepo
         Err(BackendError::NotAsked(why)) => Reply::Unwilling { why },
         Err(BackendError::Untouched(why)) => Reply::Untouched { why },
         Err(BackendError::Refused(why)) => Reply::Failed { why },
-        Err(error) => Reply::Failed { why: error.to_string() },
+        Err(BackendError::Nonsense(why)) => Reply::Lost { why },
+        Err(error @ BackendError::Unreachable { .. }) => Reply::Lost { why: error.to_string() },
     };
     write_reply(stream, &reply).await
 }
@@ -204,6 +210,7 @@ async fn line(stream: &mut (impl AsyncBufRead + Unpin)) -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::systemd::{gone, is_lost};
 
     fn request() -> ActionRequest {
         ActionRequest {
@@ -245,6 +252,19 @@ mod tests {
         drop(caller);
         hand.get_ref().readable().await.unwrap();
         assert!(!begin(&mut hand).await);
+    }
+
+    #[tokio::test]
+    async fn the_warden_can_tell_a_lost_result_from_a_failure() {
+        for sent in [gone(), BackendError::Nonsense("cancelled".into()), BackendError::Refused("status 1".into())] {
+            let was_lost = is_lost(&sent);
+            let mut lines = Vec::new();
+            write_reply(&mut lines, &Reply::Begun {}).await.unwrap();
+            tell(&mut lines, Err(sent)).await.unwrap();
+
+            let received = answer(&mut lines.as_slice()).await.unwrap_err();
+            assert_eq!(is_lost(&received), was_lost, "{received}");
+        }
     }
 
     /// Returns the error that the warden gets when the executor sends `lines` and then disconnects.

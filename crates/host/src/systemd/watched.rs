@@ -134,6 +134,8 @@ pub struct Wanted {
     pub rungs: Vec<String>,
     /// Whether the unit is expected to run the wrapper of the persona named `subject`.
     pub(super) is_persona: bool,
+    /// The failed invocation that the operator is known to have stopped before the watch began.
+    pub stopped: Option<InvocationId>,
 }
 
 impl Wanted {
@@ -145,7 +147,7 @@ impl Wanted {
     ) -> Self {
         let steps = ladder.enumerate().filter(|(_, step)| steps::has_unit(&step.action));
         let rungs = steps.map(|(number, step)| steps::unit_for(subject, number, &step.action)).collect();
-        Self { subject: subject.clone(), unit: unit.to_owned(), rungs, is_persona }
+        Self { subject: subject.clone(), unit: unit.to_owned(), rungs, is_persona, stopped: None }
     }
 }
 
@@ -165,7 +167,7 @@ mod tests {
     /// A unit with `Restart=` that failed at `at` microseconds.
     fn failed(at: u64) -> Watched {
         let subject = SubjectName::new("worker").unwrap();
-        let wanted = Wanted { subject, unit: "worker.service".into(), rungs: Vec::new(), is_persona: false };
+        let wanted = Wanted::new(&subject, "worker.service", false, [].iter());
         let mut watched = Watched::new(&wanted, Memory::default());
         for (name, text) in [
             ("LoadState", "loaded"),

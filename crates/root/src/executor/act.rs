@@ -13,8 +13,11 @@
 //!   share its cgroup.
 //! * `run`, `move-aside` and `copy-aside` steps run in a separate systemd unit. That unit gets only the step's name,
 //!   and looks the action up in root's configuration.
+//! * A lost D-Bus connection or a shutdown is never reported as a failure. The executor reconnects and asks how the
+//!   step's unit ended. If it cannot find out, it reports a lost result, and the warden verifies the subject.
 
-mod runbook;
+pub(super) mod runbook;
+mod step_unit;
 
 use crate::executor::Executor;
 use crate::policy::{Compiled, Kind, RootPolicy, Step, Store, Subject};
@@ -25,9 +28,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use zeta_bft_host::clock;
 use zeta_bft_host::systemd::bus::manager;
-use zeta_bft_host::systemd::proxy::FAIL;
 use zeta_bft_host::systemd::request::{ActionRequest, EXPIRED};
-use zeta_bft_host::systemd::{ActReport, Ask, BackendError, Job, Live, Order, gone, refused};
+use zeta_bft_host::systemd::{ActReport, Ask, BackendError, Job, Live, Order, gone, is_lost, refused};
 use zeta_bft_policy::action::{Action, Consent, RungPolicy};
 use zeta_bft_policy::evidence::{Activity, FaultClass, Reason, UnitReading, UnitState, classify_unit, is_starting};
 use zeta_bft_policy::types::Incarnation;
@@ -40,18 +42,20 @@ const JOB_LIMIT: Duration = Duration::from_secs(120);
 /// How long to wait for the file system when checking the source of a copy.
 const STAT_LIMIT: Duration = Duration::from_secs(1);
 const COPY_LIMIT: Duration = Duration::from_secs(600);
-/// The maximum number of bytes to read from a step's output.
-const OUTPUT_MAX: u64 = 4096;
+/// The pause between two queries while the executor waits for a unit.
+const POLL: Duration = Duration::from_millis(50);
 
 /// Performs the requested step.
-pub(super) async fn act(live: &Live, executor: &Executor, request: &ActionRequest) -> Result<ActReport, BackendError> {
+pub(super) async fn act(live: Live, executor: &Executor, request: &ActionRequest) -> Result<ActReport, BackendError> {
     if let Some(step) = steps::RunbookStep::of(request.rung) {
         return runbook::act(live, executor, request, step).await;
     }
     let (subject, RungPolicy { action, .. }) = allowed(&executor.policy, request)?;
     let mut execution = Execution { live, executor, subject, action, request, begun: false };
-    let result = execution.take_step().await;
-    result.map_err(|error| if execution.begun { failed(error) } else { error })
+    match execution.take_step().await {
+        Err(error) if execution.begun => Err(execution.unfinished(error).await),
+        result => result,
+    }
 }
 
 /// Looks up the requested step, and checks that root may run it.
@@ -110,7 +114,8 @@ pub(crate) fn unchanged(current: Compiled, request: &ActionRequest) -> Result<()
 }
 
 struct Execution<'a> {
-    live: &'a Live,
+    /// The connection that this action used last.
+    live: Live,
     executor: &'a Executor,
     subject: &'a Subject,
     action: &'a Action,
@@ -150,6 +155,23 @@ impl Execution<'_> {
             Action::Page => {}
         }
         Ok(ActReport::default())
+    }
+
+    /// Corrects an error that means "nothing changed", once an earlier part of the action has changed something. If the
+    /// unit cannot be read, a shutdown or a lost connection cut the action short, so it is not known to have failed.
+    async fn unfinished(&self, error: BackendError) -> BackendError {
+        let (BackendError::Untouched(why) | BackendError::NotAsked(why)) = error else { return error };
+        match self.live.read(&self.request.subject).await {
+            Ok(_) => BackendError::Refused(why),
+            Err(_) => BackendError::Nonsense(why),
+        }
+    }
+
+    /// Switches to the newest connection, in case D-Bus or systemd has restarted.
+    fn reconnect(&mut self) {
+        if let Ok(live) = self.executor.systemd.live() {
+            self.live = live;
+        }
     }
 
     /// Queues a systemd job, after a final check that the unit is still in the state that was voted on.
@@ -239,7 +261,11 @@ impl Execution<'_> {
             let manager = manager(&self.live.connection).await.map_err(refused)?;
             manager.kill_unit(unit, "all", Signal::KILL.as_raw()).await.map_err(refused)?;
         }
-        self.done(job, JOB_LIMIT, || format!("stop of {unit}")).await
+        let deadline = clock::deadline(JOB_LIMIT);
+        match self.done(job, JOB_LIMIT, || format!("stop of {unit}")).await {
+            Err(error) if is_lost(&error) => self.wait_until_down(unit, deadline).await.map(drop).ok_or(error),
+            result => result,
+        }
     }
 
     /// Kills a hung process and waits for systemd to notice. Returns true if the caller must restart the unit, or false
@@ -269,9 +295,7 @@ impl Execution<'_> {
                     None => Err(BackendError::Nonsense(format!("the state of {unit} is unknown after it was killed"))),
                 }
             }
-            Ok(Err(_)) => {
-                Err(BackendError::Unreachable { place: "the system bus".into(), why: "connection lost".into() })
-            }
+            Ok(Err(_)) => Err(gone()),
             Err(_) => {
                 Err(BackendError::Refused(format!("{unit} did not exit within {} s of SIGKILL", DEATH_LIMIT.as_secs())))
             }
@@ -304,21 +328,6 @@ impl Execution<'_> {
         self.start_unit(&steps::unit_for(subject, number, self.action), &steps::instance(subject, number), limit).await
     }
 
-    async fn start_unit(&mut self, unit: &str, instance: &str, limit: Duration) -> Result<ActReport, BackendError> {
-        let manager = manager(&self.live.connection).await.map_err(refused)?;
-        let job = manager.start_unit(unit, FAIL).await.map_err(refused)?;
-        self.begun = true;
-        let ended = self.done(job.to_string(), limit, || unit.to_owned()).await;
-        let output = output(&self.executor.store.paths.rung_output(instance));
-        match ended {
-            Ok(()) => Ok(ActReport { output }),
-            Err(BackendError::Refused(why) | BackendError::Untouched(why)) => {
-                Err(BackendError::Refused(format!("{why}: {output}")))
-            }
-            Err(error) => Err(error),
-        }
-    }
-
     /// Waits up to `limit` for a systemd job, and fails unless it succeeds. `what` describes the job in errors.
     async fn done(&self, job: String, limit: Duration, what: impl Fn() -> String) -> Result<(), BackendError> {
         let (answer, ended) = oneshot::channel();
@@ -344,15 +353,6 @@ enum Death {
     Crashed,
     Restarted,
     Operator(Reason),
-}
-
-/// Turns an error that means "nothing changed" into a failed repair. Use it once an earlier part of the action has
-/// changed something, which makes that claim false.
-fn failed(error: BackendError) -> BackendError {
-    match error {
-        BackendError::Untouched(why) | BackendError::NotAsked(why) => BackendError::Refused(why),
-        other => other,
-    }
 }
 
 /// Turns a lost connection to systemd into `Untouched`, which means that nothing was changed. Use this only before any
@@ -405,17 +405,6 @@ fn check(state: &UnitState, subject: &Subject, wanted: Incarnation) -> Result<()
             Err(BackendError::Untouched(format!("the state of {unit} is unknown ({reason})")))
         }
         UnitReading::Running | UnitReading::Crashed(_) => Ok(()),
-    }
-}
-
-/// Reads a step's saved output, which may be missing.
-fn output(path: &Path) -> String {
-    use std::io::Read as _;
-    let mut bytes = Vec::new();
-    let read = zeta_bft_host::files::open_plain(path).and_then(|file| file.take(OUTPUT_MAX).read_to_end(&mut bytes));
-    match read {
-        Ok(_) => String::from_utf8_lossy(&bytes).into_owned(),
-        Err(error) => format!("(no output: {error})"),
     }
 }
 

@@ -3,7 +3,6 @@ use crate::journal_thread::Durable;
 use std::sync::Mutex;
 use std::task::Poll;
 use tokio::sync::watch;
-use zeta_bft_backend::ActReport;
 use zeta_bft_core::fixture::{policy, receipt};
 use zeta_bft_core::protocol::evidence::UnitState;
 use zeta_bft_core::protocol::record::OpenIntent;

@@ -14,6 +14,7 @@ super::tests! {
     a_frozen_unit_is_left_alone_although_systemd_sends_no_signal,
     an_ambiguous_stop_is_treated_as_an_operator_stop,
     a_stop_through_an_alias_is_respected,
+    a_stop_of_a_failed_unit_outlives_the_committee_and_dbus,
     a_stop_during_an_episode_ends_it,
     a_stop_that_races_a_repair_leaves_the_unit_stopped,
     a_hold_survives_a_crash_of_the_warden,
@@ -110,6 +111,31 @@ fn an_ambiguous_stop_is_treated_as_an_operator_stop(stage: &'static Stage) -> Re
         ["leaving", "tried"].iter().all(|name| node.starts(&format!("{name}.service")) == 1)
     });
     assert!(node.receipts().is_empty(), "{:?}", node.history());
+    Ok(())
+}
+
+fn a_stop_of_a_failed_unit_outlives_the_committee_and_dbus(stage: &'static Stage) -> Result<(), Unavailable> {
+    let node = Node::healthy_with(stage, &Config::acting().service("worker", SLEEPER, ""))?;
+    node.ask(&["zeta-bft", "hold", "worker", "--reason", "test"]);
+    node.signal("worker.service", "KILL");
+    node.await_until("it failed", || node.unit("worker.service").get("ActiveState") == "failed");
+    node.sh("systemctl stop worker.service; zeta-bft release worker --reason test").expect_ok();
+    node.await_state("worker", "operator");
+
+    node.sh(
+        "systemctl stop zeta-bft.target zeta-bft-warden && systemctl start zeta-bft.target && systemctl restart dbus",
+    )
+    .expect_ok();
+    node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
+    node.holds_for(WATCH, "it stays down", || node.starts("worker.service") == 1);
+    node.await_state("worker", "operator");
+
+    // The stop does not cover the unit's next run.
+    node.ask(&["systemctl", "start", "worker.service"]);
+    node.await_state("worker", "healthy");
+    let old = node.unit("worker.service");
+    node.signal("worker.service", "KILL");
+    node.await_replaced("worker.service", &old);
     Ok(())
 }
 

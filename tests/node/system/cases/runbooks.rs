@@ -1,14 +1,29 @@
 //! Runbook steps and undos on real units.
 
+mod crash_loops;
+mod lost_results;
+
 use super::executor::{order, send, untouched};
 use crate::driver;
 use crate::lab::Unavailable;
 use crate::node::{Config, Node};
 use crate::stage::Stage;
+use crash_loops::a_unit_in_a_crash_loop_gets_its_runbook_or_a_page_that_resolves;
+use lost_results::{
+    a_ladder_starts_the_crashed_unit_if_dbus_restarts_during_its_step,
+    a_runbook_that_worked_is_kept_if_dbus_restarts_during_its_step,
+    a_runbook_that_worked_is_kept_if_the_executor_restarts_during_its_step,
+    a_runbook_that_worked_is_kept_if_the_node_reboots_during_its_step,
+};
 
 super::tests! {
+    a_unit_in_a_crash_loop_gets_its_runbook_or_a_page_that_resolves,
     a_runbook_fixes_the_same_fault_twice_and_is_undone_when_it_does_not_help,
     the_executor_checks_a_runbook_again_runs_one_at_a_time_and_yields_to_the_operator,
+    a_runbook_that_worked_is_kept_if_dbus_restarts_during_its_step,
+    a_runbook_that_worked_is_kept_if_the_node_reboots_during_its_step,
+    a_runbook_that_worked_is_kept_if_the_executor_restarts_during_its_step,
+    a_ladder_starts_the_crashed_unit_if_dbus_restarts_during_its_step,
 }
 
 const PAGE_ONLY: &str = "ladder = [{ action = \"page\" }]";
@@ -26,12 +41,18 @@ verify = "2s"
 chosen_by = "check"
 "#;
 
+/// Adds runbooks with `apply`, which lets the agents' sandboxes run their checks.
+fn add_runbooks(node: &Node, tables: &str) -> Result<(), Unavailable> {
+    std::fs::write(node.file("/etc/zeta-bft/conf.d/60-runbook.toml"), tables)?;
+    node.ask(&["zeta-bft", "apply"]);
+    Ok(())
+}
+
 fn a_runbook_fixes_the_same_fault_twice_and_is_undone_when_it_does_not_help(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
     let node = Node::healthy_with(stage, &Config::drilling().service("tunnel", TUNNEL, PAGE_ONLY))?;
-    std::fs::write(node.file("/etc/zeta-bft/conf.d/60-runbook.toml"), CLEAR_LOCK)?;
-    node.ask(&["zeta-bft", "apply"]);
+    add_runbooks(&node, CLEAR_LOCK)?;
     let files = || node.ask(&["ls", "-m", "/var/lib/tunnel"]);
     let crash_with = |files: &str| {
         node.exec_as("daemon", &["sh", "-c", &format!("cd /var/lib/tunnel && touch {files}")]).expect_ok();

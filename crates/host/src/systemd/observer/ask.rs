@@ -237,7 +237,7 @@ fn refusal<T>(error: zbus::Error) -> Result<Result<T, BackendError>, Lost> {
             let said = format!("{} ({name})", text.unwrap_or_else(|| "no reason given".into()));
             let definite = name.starts_with("org.freedesktop.systemd1.")
                 || name.as_str() == "org.freedesktop.DBus.Error.AccessDenied";
-            Ok(Err(if definite { BackendError::Untouched(said) } else { BackendError::Refused(said) }))
+            Ok(Err(if definite { BackendError::Untouched(said) } else { BackendError::Nonsense(said) }))
         }
         error => Err(error.into()),
     }

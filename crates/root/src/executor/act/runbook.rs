@@ -1,29 +1,34 @@
 //! Carries out a runbook's step or undo through systemd.
 //!
 //! * Just before a step, the unit's state is checked again, as for a ladder step (rule S3 in docs/protocol.md). An undo
-//!   runs whatever the unit's state is.
+//!   runs whatever the unit's state is. A unit in a crash loop may have restarted since the vote.
 //! * Afterwards the unit's current state decides whether it is started: see [`FollowUp`]. A unit that does not start is
 //!   not a failure here, because the warden judges whether the subject recovers.
+//! * A crashed unit is also started if the command's result is lost, or if the command outlived the previous executor.
+//!   Otherwise the warden would find the unit down, and undo a step that worked.
 
-use super::{Execution, JOB_LIMIT, output, unchanged, untouched_if_unreachable};
+use super::step_unit::{Progress, output};
+use super::{Execution, JOB_LIMIT, POLL, final_check, unchanged, untouched_if_unreachable};
 use crate::executor::Executor;
-use crate::policy::{Runbook, Store};
+use crate::policy::{Kind, Runbook, Store};
 use crate::step::runbook::NOT_RUN;
 use std::time::Duration;
 use zeta_bft_host::clock;
 use zeta_bft_host::systemd::request::ActionRequest;
-use zeta_bft_host::systemd::{ActReport, BackendError, Job, Live, Order};
+use zeta_bft_host::systemd::{ActReport, BackendError, Job, Live, Order, bus, is_lost};
 use zeta_bft_policy::action::Action;
-use zeta_bft_policy::evidence::{Activity, FaultClass, UnitState};
-use zeta_bft_policy::steps::{FollowUp, RunbookStep};
-use zeta_bft_policy::types::Timestamp;
+use zeta_bft_policy::evidence::{Activity, FaultClass, UnitReading, UnitState, classify_unit};
+use zeta_bft_policy::steps::{FollowUp, RunbookStep, UNIT_PATTERNS};
+use zeta_bft_policy::types::{Digest, Incarnation, Timestamp};
 
 /// After a runbook's command ends, how long to wait for the unit to finish changing state, or for systemd to finish a
 /// reload.
 const SETTLE_LIMIT: Duration = Duration::from_secs(20);
+/// A unit that systemd has restarted this often is in a crash loop, if a quorum reports a crash.
+const LOOP_RESTARTS: u32 = 3;
 
 pub(super) async fn act(
-    live: &Live,
+    live: Live,
     executor: &Executor,
     request: &ActionRequest,
     step: RunbookStep,
@@ -43,21 +48,88 @@ pub(super) async fn act(
         unchanged(on_disk, request)?;
     }
     if !step.undo {
-        execution.check().await?;
+        execution.check_before_step().await?;
     }
-    let mut report = execution.run_command(runbook, step.undo).await?;
-    let (ended_at, deadline) = (clock::now(), clock::deadline(SETTLE_LIMIT));
-    while let Err(error) = execution.follow_up(runbook.restart, ended_at).await {
-        if !matches!(error, BackendError::Untouched(_)) || clock::is_past(deadline) {
-            report.output += &format!("\n{} was not started: {error}", subject.unit);
-            break;
+
+    let mut result = execution.run_command(runbook, step.undo).await;
+    match &mut result {
+        Ok(report) => {
+            if let Err(error) = execution.start_subject(runbook.restart).await {
+                report.output += &format!("\n{} was not started: {error}", subject.unit);
+            }
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        // The command may have changed nothing, so leave a running unit alone.
+        Err(error) if is_lost(error) => drop(execution.start_subject(false).await),
+        Err(_) => {}
     }
-    Ok(report)
+    result
+}
+
+/// Waits for a step or undo that the previous executor left running, and then starts its subject as that executor would
+/// have. Returns `None` if there was nothing to do.
+pub(in crate::executor) async fn resume(executor: &Executor) -> Option<Result<(), BackendError>> {
+    // A request that arrives first starts the subject itself.
+    let alone = executor.runbook_lock.try_lock().ok()?;
+    let live = executor.systemd.wait_until_live(JOB_LIMIT).await.ok()?;
+    let manager = bus::manager(&live.connection).await.ok()?;
+    let running = manager.list_units_by_patterns(&["activating"], &UNIT_PATTERNS).await.ok()?;
+    let runbooks = executor.policy.runbooks.iter();
+    let mut units = runbooks.flat_map(|runbook| runbook.units().map(|unit| (runbook, unit)));
+    let (runbook, unit) = units.find(|(_, unit)| running.iter().any(|(name, ..)| name == unit))?;
+    drop(alone);
+
+    // The original request is gone. Starting the subject needs only its name and its current state.
+    let request = &ActionRequest {
+        subject: runbook.subject.clone(),
+        rung: 0,
+        run: Incarnation::default(),
+        class: FaultClass::Crash,
+        policy: Digest::default(),
+        ordered_at: clock::now(),
+    };
+    let subject = executor.policy.subject(&runbook.subject)?;
+    let mut execution = Execution { live, executor, subject, action: &Action::Restart, request, begun: true };
+    let ended = execution.wait_until_down(&unit, clock::deadline(runbook.limit * 2 + JOB_LIMIT)).await?;
+
+    let _alone = executor.runbook_lock.try_lock().ok()?;
+    let may_act = executor.policy.acts && !executor.ask_store(Store::current).await.ok()?.forbids_repairs;
+    if ended == Progress::Failed || !may_act {
+        return None;
+    }
+    Some(execution.start_subject(runbook.restart).await)
 }
 
 impl Execution<'_> {
+    /// The last check before a step. In a crash loop the invocation that was voted on may last only milliseconds, so
+    /// any later one will do.
+    async fn check_before_step(&self) -> Result<(), BackendError> {
+        let state = self.live.read(&self.request.subject).await.map_err(untouched_if_unreachable)?;
+        let is_crash_loop = self.request.class == FaultClass::Crash
+            && self.subject.kind != Kind::K3s
+            && state.incarnation.boot == self.request.run.boot
+            && state.restarts >= LOOP_RESTARTS
+            && !matches!(classify_unit(&state, self.subject.exit_zero, clock::now()), UnitReading::Operator(_));
+        if is_crash_loop && self.request.is_timely(clock::now()) {
+            return Ok(());
+        }
+        final_check(self.request, self.subject, false)(&state)
+    }
+
+    /// Starts or restarts the subject's unit if needed. Retries while the unit changes state or D-Bus reconnects.
+    async fn start_subject(&mut self, restart: bool) -> Result<(), BackendError> {
+        let ended_at = clock::now();
+        let deadline = clock::deadline(SETTLE_LIMIT);
+        while let Err(error) = self.follow_up(restart, ended_at).await {
+            let may_pass = is_lost(&error) || matches!(error, BackendError::Untouched(_));
+            if !may_pass || clock::is_past(deadline) {
+                return Err(error);
+            }
+            tokio::time::sleep(POLL).await;
+            self.reconnect();
+        }
+        Ok(())
+    }
+
     async fn run_command(&mut self, runbook: &Runbook, undo: bool) -> Result<ActReport, BackendError> {
         let instance = runbook.instance(undo);
         // Allow twice the runbook's time limit, because after an executor restart an undo may first have to wait for
@@ -73,7 +145,7 @@ impl Execution<'_> {
         }
     }
 
-    /// Starts or restarts the subject's unit if needed. An `Untouched` error means that the caller should retry.
+    /// One attempt of [`Self::start_subject`]. An `Untouched` error means that the caller should retry.
     async fn follow_up(&mut self, restart: bool, ended_at: Timestamp) -> Result<(), BackendError> {
         let (name, exit_zero, class) = (&self.request.subject, self.subject.exit_zero, self.request.class);
         let changing = || BackendError::Untouched("its state kept changing".into());

@@ -1,0 +1,96 @@
+//! Runs the systemd unit of a step, and learns how it ended even if the D-Bus connection is lost meanwhile.
+
+use super::{Execution, POLL};
+use std::io::Read as _;
+use std::path::Path;
+use std::time::Duration;
+use tokio::time::Instant;
+use zeta_bft_host::systemd::bus::manager;
+use zeta_bft_host::systemd::proxy::FAIL;
+use zeta_bft_host::systemd::{ActReport, BackendError, is_lost, refused};
+use zeta_bft_host::{clock, files};
+
+/// The maximum number of bytes to read from a step's output.
+const OUTPUT_MAX: u64 = 4096;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Progress {
+    Running,
+    Succeeded,
+    Failed,
+}
+
+impl Execution<'_> {
+    pub(super) async fn start_unit(
+        &mut self,
+        unit: &str,
+        instance: &str,
+        limit: Duration,
+    ) -> Result<ActReport, BackendError> {
+        let file = self.executor.store.paths.rung_output(instance);
+        let written_at = || file.metadata().and_then(|file| file.modified()).ok();
+        let earlier_output = written_at();
+        let deadline = clock::deadline(limit);
+
+        let mut ended = self.run_job(unit, limit).await;
+        if ended.as_ref().is_err_and(is_lost) {
+            let progress = self.wait_until_down(unit, deadline).await;
+            // A step saves its output last. Without new output, it was stopped or it never started.
+            if progress.is_some() && written_at().is_some_and(|at| Some(at) != earlier_output) {
+                self.begun = true;
+                let has_failed = progress == Some(Progress::Failed);
+                ended = if has_failed { Err(BackendError::Refused(format!("{unit} failed"))) } else { Ok(()) };
+            }
+        }
+
+        let output = output(&file);
+        match ended {
+            Err(BackendError::Refused(why)) if self.begun => Err(BackendError::Refused(format!("{why}: {output}"))),
+            ended => ended.map(|()| ActReport { output }),
+        }
+    }
+
+    async fn run_job(&mut self, unit: &str, limit: Duration) -> Result<(), BackendError> {
+        let manager = manager(&self.live.connection).await.map_err(refused)?;
+        let job = manager.start_unit(unit, FAIL).await.map_err(refused)?;
+        self.begun = true;
+
+        match self.done(job.to_string(), limit, || unit.to_owned()).await {
+            // A shutdown or the operator cancelled the job. The command may have done its work by then.
+            Err(BackendError::Untouched(why)) => Err(BackendError::Nonsense(why)),
+            result => result,
+        }
+    }
+
+    /// Polls a unit whose job's result was missed, until it is down. Returns `None` at the deadline.
+    pub(super) async fn wait_until_down(&mut self, unit: &str, deadline: Instant) -> Option<Progress> {
+        while !clock::is_past(deadline) {
+            match self.progress(unit).await {
+                None | Some(Progress::Running) => tokio::time::sleep(POLL).await,
+                ended => return ended,
+            }
+        }
+        None
+    }
+
+    /// How far a unit's latest run has come, or `None` while systemd is unreachable.
+    async fn progress(&mut self, unit: &str) -> Option<Progress> {
+        self.reconnect();
+        let manager = manager(&self.live.connection).await.ok()?;
+        let (_, _, _, state, _, _, _, job, ..) = manager.list_units_by_names(&[unit]).await.ok()?.pop()?;
+        Some(match (state.as_str(), job) {
+            ("inactive", 0) => Progress::Succeeded,
+            ("failed", 0) => Progress::Failed,
+            _ => Progress::Running,
+        })
+    }
+}
+
+/// Reads a step's saved output, which may be missing.
+pub(super) fn output(path: &Path) -> String {
+    let mut bytes = Vec::new();
+    match files::open_plain(path).and_then(|file| file.take(OUTPUT_MAX).read_to_end(&mut bytes)) {
+        Ok(_) => String::from_utf8_lossy(&bytes).into_owned(),
+        Err(error) => format!("(no output: {error})"),
+    }
+}
