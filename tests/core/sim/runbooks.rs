@@ -49,8 +49,14 @@ fn run(seed: u64) -> Node {
         assert_eq!(node.history.violation, None, "ZETA_BFT_SEED={seed}: {moves:?}");
         assert!(node.is_in_known_state(), "ZETA_BFT_SEED={seed}: {moves:?}");
     }
-    let ends = (0..300).any(|_| node.play(&[Move::Run(1)]).warden.0.runbook_status().transactions.is_empty());
-    assert!(ends && node.is_in_known_state() && node.history.violation.is_none(), "ZETA_BFT_SEED={seed}");
+    // A failed undo holds the subject, which pauses the rest of its chain until the operator releases it.
+    let ends = (0..300).any(|_| {
+        let is_held = !node.warden.0.view(node.now).holds.is_empty();
+        let next = if is_held { Move::Release } else { Move::Run(1) };
+        node.play(&[next]).warden.0.runbook_status().transactions.is_empty()
+    });
+    assert!(ends, "ZETA_BFT_SEED={seed}: {:#?}", node.warden.0.runbook_status());
+    assert!(node.is_in_known_state() && node.history.violation.is_none(), "ZETA_BFT_SEED={seed}: {:?}", node.history);
     node
 }
 
