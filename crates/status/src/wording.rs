@@ -132,7 +132,7 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, is_rollb
     let left = subject.deadline_ms.map(|ms| format!(" ({} left)", span(Duration::from_millis(ms)))).unwrap_or_default();
     let outlook = match subject.deadline_ms {
         Some(ms) => format!("If {name} stays down, it is tried again in {}", span(Duration::from_millis(ms))),
-        None => format!("A person must act unless {name} recovers"),
+        None => format!("A person must act: fix the cause, then run `zeta-bft release {name}`"),
     };
     Some(match StateName::from_word(&subject.state)? {
         _ if progress::is_under_way(subject) => "a runbook is in progress. See `zeta-bft runbooks`".to_owned(),

@@ -90,3 +90,17 @@ fn the_built_in_timeouts_are_consistent() {
     timing::check(&Timing::default()).unwrap();
     timing::check(&Timing::drill()).unwrap();
 }
+
+#[test]
+fn a_limit_counts_as_written_even_if_it_equals_the_default() {
+    let defaults = |lines| parse(&with(lines), "node.toml", &paths()).unwrap().default_limits;
+    let plain = defaults("");
+    assert!(plain.node_per_day && plain.budgets.len() == 6 && plain.per_day.len() == 6, "{plain:?}");
+
+    let written = defaults(
+        "[personas.otto.budget]\ncapacity = 5\n[subjects.'vera/agent'.budget]\nper_day = 12\n[policy]\nnode_per_day = 30\n",
+    );
+    let hard_caps: Vec<_> = plain.budgets.difference(&written.budgets).map(SubjectName::as_str).collect();
+    let daily: Vec<_> = plain.per_day.difference(&written.per_day).map(SubjectName::as_str).collect();
+    assert_eq!((hard_caps, daily, written.node_per_day), (vec!["otto", "vera/agent"], vec!["vera/agent"], false));
+}

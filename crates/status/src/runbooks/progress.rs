@@ -47,14 +47,24 @@ fn offered<'a>(status: &'a Status, view: &QuorumView, subject: &'a SubjectView) 
     of(status, subject).filter(|it| may_run && it.needs_operator).map(|it| it.runbook.name.as_str()).collect()
 }
 
-/// Describes the subject's runbook activity: a runbook is under way, needs approval, or is being chosen by the models.
-/// `None` otherwise.
+/// The runbook that will take over from a spent ladder or budget.
+fn about_to_start<'a>(status: &'a Status, subject: &'a SubjectView) -> Option<&'a RunbookStatus> {
+    let is_paused = matches!(subject.held_by.as_deref(), Some("ladder" | "budget"));
+    of(status, subject).find(|it| is_paused && it.applies && it.mark.is_none() && !it.needs_operator)
+}
+
+/// Describes the subject's runbook activity: a runbook is under way, needs approval, is being chosen by the models, or
+/// is about to start. `None` otherwise.
 pub fn repair(status: &Status, view: &QuorumView, subject: &SubjectView) -> Option<String> {
     if is_under_way(subject) {
         return status.transactions.iter().rfind(|open| open.runbook.subject.as_str() == subject.name).map(phase);
     }
     match &offered(status, view, subject)[..] {
-        [] => is_asking(status, &subject.name).then(|| "the models were asked to choose a runbook".to_owned()),
+        [] if is_asking(status, &subject.name) => Some("the models were asked to choose a runbook".to_owned()),
+        [] => about_to_start(status, subject).map(|it| {
+            let blocker = it.blocker.as_ref().map(|blocker| format!(": {blocker}")).unwrap_or_default();
+            format!("runbook {} is waiting to start{blocker}", it.runbook.name)
+        }),
         names => Some(format!("runbook {} needs approval", names.join(" or "))),
     }
 }
@@ -77,7 +87,8 @@ pub fn next_step(status: &Status, view: &QuorumView, subject: &SubjectView) -> O
     let approve = |runbook: &&str| format!("`zeta-bft runbooks run {runbook}`");
     let commands: Vec<_> = offered(status, view, subject).iter().map(approve).collect();
     if commands.is_empty() {
-        return (is_asking(status, name) && view.mode == Mode::Act.as_str()).then(wait);
+        let is_coming = is_asking(status, name) || about_to_start(status, subject).is_some();
+        return (is_coming && view.mode == Mode::Act.as_str()).then(wait);
     }
     Some(format!("To approve, run {}. Add --dry-run to see the commands first.", commands.join(" or ")))
 }

@@ -73,7 +73,9 @@ fn with_all_vendors_down_the_guard_posts_retry_less_often_and_page_once() {
     let before = lines_in(&node.file("ticks"));
     node.holds_for(Duration::from_secs(4), "one page", || pages() == 1);
     assert!(lines_in(&node.file("ticks")) - before <= 12, "four placements, each tried every two seconds at most");
-    assert_eq!((node.run(&["posts"]).status.code(), node.metric("zeta_bft_posts_staffed", &[])), (Some(1), 0.0));
+    node.wait_until(PATIENCE, "no post is staffed between two attempts", || {
+        node.run(&["posts"]).status.code() == Some(1) && node.metric("zeta_bft_posts_staffed", &[]) == 0.0
+    });
     clear(&node, "down-openai");
     await_tick(&node, "otto", "openai");
 }

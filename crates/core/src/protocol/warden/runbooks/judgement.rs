@@ -230,6 +230,9 @@ impl<C: StatementCodec> Warden<C> {
         self.journal_event(subject, Some(name), Event::Left, outcome, &why);
         let result = match open.phase {
             Phase::UndoLost => format!("Its undo was interrupted. Nothing more is done, because {because}"),
+            Phase::UndoDue => {
+                format!("It was not undone, because {because}. A person must act unless {subject} recovers")
+            }
             _ => format!("It was not undone, because {because}"),
         };
         self.page_failure(FAILED, open, &result);
