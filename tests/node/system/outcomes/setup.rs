@@ -177,7 +177,9 @@ fn listen_in(node: &Node) -> Result<Webhook, Unavailable> {
 fn start_committee(node: &Node, mode: &str, webhook: &Webhook) -> Result<(), Unavailable> {
     let config = format!("mode = '{mode}'\npage.webhook = '{}'\n", webhook.url("/"));
     fs::write(node.file("/etc/zeta-bft/conf.d/60-node.toml"), config)?;
-    node.ask(&["zeta-bft", "apply"]);
+    // This lets the agents run the runbooks' checks.
+    node.ask(&["zeta-bft", "init", "--refresh"]);
+    node.ask(&["systemctl", "daemon-reload"]);
     node.ask(&["systemctl", "enable", "--now", "zeta-bft.target"]);
 
     for Subject { name, .. } in SUBJECTS.iter().filter(|subject| subject.is_persona()) {
