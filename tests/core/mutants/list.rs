@@ -106,7 +106,7 @@ pub const MUTANTS: &[Mutant] = &[
     m("warden/moves.rs", "if ⟦!is_down && self.quorum_reports_up(subject, *class)⟧ {", Becomes("self.quorum_reports_up(subject, *class)")),
     m("warden/moves.rs", "serves(*remedy) && ⟦!subject.ledger.has_tried(Rung(number))⟧;", Becomes("true")),
     m("policy.rs", "word.verdict == Verdict::Up && ⟦(word.reason == Reason::TickOk || !matches!(self.kind, SubjectKind::Wrapper(_)))⟧", Becomes("true")),
-    m("warden.rs", "== Some(FaultClass::Broken) && ⟦self.quorum_reports_working(subject)⟧ {", Becomes("true")),
+    m("warden.rs", "&& ⟦self.quorum_reports_working(subject)⟧", Becomes("true")),
     m("warden/pages.rs", "let lasts = ⟦accused.at_once >= patience⟧", Becomes("true")),
     m("warden/pages.rs", "⟦(is_collecting_votes && !self.is_frozen(subject))⟧", Becomes("is_collecting_votes")),
     m(

@@ -437,8 +437,11 @@ impl<C: StatementCodec> Warden<C> {
             _ => "recovered",
         };
         // After a BROKEN fault, reset the ladder only if a quorum reports that the subject does its work again. A
-        // running process is not enough.
-        if subject.state.class() == Some(FaultClass::Broken) && self.quorum_reports_working(subject) {
+        // running process is not enough. After a retry, it must also keep working: see `downtime`.
+        if !self.is_retrying(name)
+            && subject.state.class() == Some(FaultClass::Broken)
+            && self.quorum_reports_working(subject)
+        {
             self.subjects.get_mut(name).expect("it was just read").ledger.reset_ladder();
             self.journal_ledger(name);
         }

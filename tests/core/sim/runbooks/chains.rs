@@ -10,6 +10,7 @@ use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, UnitStat
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::roster::fixture::subject;
 use zeta_bft_core::protocol::runbook::ChosenBy;
+use zeta_bft_core::protocol::warden::WardenInput;
 
 fn with_default_verify(effects: &[Effect]) -> Setup {
     let mut setup = Setup::new(ChosenBy::Check, effects);
@@ -146,4 +147,20 @@ fn preventive_runbooks_have_their_own_budget_unless_the_daily_limit_is_written()
         Arc::make_mut(&mut node.setup).fault = Some(FaultClass::Environment);
         assert!(!node.play(&[Run(10)]).truth.is_broken, "a repair is left for a fault");
     }
+}
+
+#[test]
+fn a_subject_that_was_already_crashing_does_not_undo_another_subjects_fix() {
+    let mut node = Node::new(with_default_verify(&[Fixes]));
+    let state = Some(UnitState { restarts: 1, ..node.units[&subject("web")] });
+    node.step(WardenInput::UnitChanged { subject: subject("web"), state });
+    node.expect(&[Break, Run(3)], &["run r0"]).truth.is_web_broken = true;
+    node.expect(&[Run(60)], &[]);
+}
+
+#[test]
+fn failures_before_the_operators_restart_do_not_count_towards_an_undo() {
+    let mut node = Node::new(with_default_verify(&[Nothing]));
+    node.expect(&[Break, Run(290), Restart, Run(60), Heal, Run(310)], &["run r0"]);
+    assert!(node.page("runbook_failed").contains("restarted by hand"));
 }

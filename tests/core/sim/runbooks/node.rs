@@ -308,7 +308,7 @@ impl Node {
         self.open_sessions();
     }
 
-    fn step(&mut self, input: WardenInput) {
+    pub fn step(&mut self, input: WardenInput) {
         let effects = self.warden.0.step(self.now, 0, input);
         self.carry_out(effects);
     }

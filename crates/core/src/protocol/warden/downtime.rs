@@ -16,6 +16,8 @@ use crate::protocol::view::HeldBy;
 use std::time::Duration;
 
 const RECOVERY: Duration = Duration::from_secs(10);
+/// How long a recovery waits for a second probe, whose interval may be an hour.
+const SECOND_PROBE_WAIT: Duration = Duration::from_secs(60);
 const PAGE_AFTER: Duration = Duration::from_secs(300);
 /// Replaces [`PAGE_AFTER`] for a fault that was already under repair when the warden started.
 const PAGE_AFTER_RESTART: Duration = Duration::from_secs(60);
@@ -80,7 +82,19 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     pub(super) fn has_recovered(&self, name: &SubjectName) -> bool {
-        self.downtimes[name].up_since.is_some_and(|(since, _)| self.now >= since + RECOVERY)
+        let Some((since, _)) = self.downtimes[name].up_since else { return false };
+        let subject = &self.subjects[name];
+        // A verdict repeats the last probe's result until the next probe, so one pass does not show lasting health.
+        let was_seen_again = subject.policy.kind != SubjectKind::Unit
+            || self.now >= since + SECOND_PROBE_WAIT
+            || self.quorum_reports(subject, |verdict| verdict.observed_at >= since + RECOVERY / 2);
+        self.now >= since + RECOVERY && was_seen_again
+    }
+
+    /// Whether the subject looks healthy only for the moment: it has not yet recovered, or systemd has just restarted it.
+    pub(super) fn is_unsteady(&self, name: &SubjectName) -> bool {
+        let Downtime { crash_loop, since, .. } = &self.downtimes[name];
+        since.is_some() || crash_loop.last_restart().is_some_and(|at| self.now < at + AUTO_RESTART_GRACE)
     }
 
     pub(super) fn is_overdue(&self, name: &SubjectName) -> bool {

@@ -266,7 +266,7 @@ impl<C: StatementCodec> Warden<C> {
                     .find(|why| agreed_on(&|verdict| is_environment(verdict) && verdict.reason == **why));
                 let named = why.map_or("agents report different causes".to_owned(), ToString::to_string);
                 let mut text = format!("{name} is blocked ({named}) and will not be restarted");
-                if matches!(self.reading(subject), Some(UnitReading::Crashed(_))) && subject.auto_restart().is_none() {
+                if self.has_crashed(subject) && subject.auto_restart().is_none() {
                     text += ". A person must act: fix the cause, then start it";
                 }
                 (("environment", name.clone(), text), why.copied())

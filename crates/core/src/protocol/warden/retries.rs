@@ -164,7 +164,8 @@ impl<C: StatementCodec> Warden<C> {
         for name in held.map(|subject| subject.name.clone()).collect::<Vec<_>>() {
             let subject = &self.subjects[&name];
             let has_budget = self.budget_allows_retry(subject).is_ok();
-            let wants_retry = self.quorum_wants_retry(subject);
+            let wants_retry =
+                (self.quorum_wants_retry(subject) || self.has_crashed(subject)) && subject.auto_restart().is_none();
             let has_damaged_datastore = self.quorum_reports(subject, |verdict| verdict.reason == Reason::Datastore);
 
             let retries = self.retries.entry(name.clone()).or_insert(Retries {

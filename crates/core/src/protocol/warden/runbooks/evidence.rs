@@ -28,7 +28,7 @@ impl<C: StatementCodec> Warden<C> {
         subject.policy.kind == SubjectKind::Unit && !subject.is_failed() && self.is_crash_looping(subject)
     }
 
-    pub(super) fn has_crashed(&self, subject: &Subject) -> bool {
+    pub(in super::super) fn has_crashed(&self, subject: &Subject) -> bool {
         matches!(self.reading(subject), Some(UnitReading::Crashed(_)))
     }
 

@@ -19,7 +19,7 @@
 use super::super::{State, Subject, Warden};
 use super::reporting::FAILED;
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Activity, FaultClass};
+use crate::protocol::evidence::{Activity, Attestation, FaultClass};
 use crate::protocol::policy::{Mode, SubjectKind};
 use crate::protocol::runbook::entry::{Event, Phase, Transaction};
 use crate::protocol::runbook::verification::{Decision, Health, MAX_PAUSE, Sample};
@@ -176,9 +176,18 @@ impl<C: StatementCodec> Warden<C> {
             !(is_for_k3s && subject.policy.kind.persona().is_some())
                 && matches!(self.health(subject), Health::Failing | Health::Dead)
                 && !self.is_with_operator(subject)
+                && !self.has_own_cause(subject, open)
         };
         let mut failing = self.subjects.values().filter(fails).map(|subject| subject.name.to_string());
         failing.find(|name| open.healthy_before.contains(name))
+    }
+
+    /// Whether a quorum has found another cause for a subject's fault than the step of `open`: a CLI update, or the
+    /// precondition of one of its own runbooks.
+    fn has_own_cause(&self, subject: &Subject, open: &Transaction) -> bool {
+        let has_runbook = || self.runbooks.of(&subject.name).any(|(index, _)| self.applies(subject, index));
+        subject.name != open.runbook.subject
+            && (self.quorum_reports(subject, Attestation::blames_update) || has_runbook())
     }
 
     /// Stops watching the other subjects that the step has not harmed.

@@ -137,7 +137,9 @@ impl<C: StatementCodec> Warden<C> {
         if charged {
             self.charge_runbook(&runbook);
         }
-        let healthy = self.subjects.values().filter(|subject| self.health(subject) == Health::Healthy);
+        let healthy = self.subjects.values().filter(|subject| {
+            self.health(subject) == Health::Healthy && (subject.name == *name || !self.is_unsteady(&subject.name))
+        });
         let healthy_before = healthy.map(|subject| subject.name.to_string()).collect();
         let saved = &mut self.runbooks.saved;
         saved.marks.insert(runbook.name.clone(), Mark::Tried);

@@ -249,3 +249,18 @@ fn a_step_whose_result_is_lost_or_cut_short_by_a_shutdown_is_unconfirmed() {
         assert_eq!((bench.state("tunnel"), bench.acts.len()), (StateName::Healthy, 1));
     }
 }
+
+#[test]
+fn one_passed_probe_is_not_a_recovery() {
+    let mut bench = with_defaults(|_| {});
+    spend_ladder(&mut bench, "tunnel");
+    bench.start("tunnel");
+    let passed = bench.attestation("tunnel", None);
+    for _ in 0..15 {
+        bench.tick(S);
+        ["lior", "vera"].iter().for_each(|voter| bench.beat(voter, vec![passed.clone()], Vec::new()));
+    }
+    assert_eq!(bench.state("tunnel"), StateName::Held);
+    bench.pass(S);
+    assert_eq!(bench.state("tunnel"), StateName::Healthy);
+}
