@@ -25,6 +25,7 @@ pub(crate) use draft::{NewMember, Request};
 pub(crate) use roster::KeyOwner;
 pub(crate) use transaction::{lock, unfinished};
 
+use super::setup::agent_sandbox;
 use committee::Committee;
 use draft::Draft;
 use plan::Plan;
@@ -150,6 +151,9 @@ fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(
     let was_in_force =
         generates_key && repeated && plan.steps.is_empty() && interrupted.as_ref().is_some_and(Transaction::is_written);
     let mut steps = draft.steps();
+    if agent_sandbox::is_outdated(&draft.settings) {
+        steps.push("update which runbook checks the agents may execute".to_owned());
+    }
     steps.extend(plan.steps.iter().map(ToString::to_string));
     let finish = |plan: &Plan, last_line: &str| {
         draft.notes.iter().chain(&plan.notes).for_each(|note| say(&format!("note: {note}")));
@@ -174,9 +178,13 @@ fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(
     if !draft.writes.is_empty() {
         return Err(refusal("the configuration changed while this command was running", "run it again"));
     }
-    super::setup::agent_sandbox::update(&draft.settings)?;
     services.reload()?;
     let plan = Plan::new(&draft, &committee, request)?;
+    // Only after planning, because the plan restarts the agents if their sandbox is outdated.
+    if agent_sandbox::is_outdated(&draft.settings) {
+        agent_sandbox::update(&draft.settings)?;
+        services.reload()?;
+    }
     rollout::run(&plan, &draft, &committee)?;
     Transaction::end(paths)?;
     if was_in_force {

@@ -16,7 +16,7 @@ use super::roster::{KeyOwner, former_members};
 use super::services::{Manager, Services, State};
 use super::{Failure, refusal};
 use crate::admin::setup::systemctl::UnitStatus;
-use crate::admin::setup::{activation, outside};
+use crate::admin::setup::{activation, agent_sandbox, outside};
 use std::fmt;
 use zeta_bft_config::loaded::Daemon;
 use zeta_bft_core::protocol::policy::Mode;
@@ -156,8 +156,9 @@ impl Plan {
             let unit = committee.services.unit(&daemon);
             let is_new =
                 |step: &Step| matches!(step, Step::Add { unit: new, .. } | Step::LeaveDisabled(new) if *new == unit);
+            let has_old_sandbox = matches!(daemon, Daemon::Agent(_)) && agent_sandbox::is_outdated(&draft.settings);
             match committee.services.state(&daemon)? {
-                State::Running { pid } if all || committee.is_outdated(&daemon, pid, draft)? => {
+                State::Running { pid } if all || has_old_sandbox || committee.is_outdated(&daemon, pid, draft)? => {
                     steps.push(Step::Restart { daemon, outdated: Some(pid) });
                 }
                 State::Changing if matches!(daemon, Daemon::Warden | Daemon::Agent(_)) => {

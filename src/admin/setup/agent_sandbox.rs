@@ -10,23 +10,31 @@ use zeta_bft_host::files;
 use zeta_bft_host::paths::Manager;
 
 const DIRECTORY: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
+const FILE: &str = "zeta-bft-runbooks.conf";
 
 /// Writes the systemd drop-in that lets the agents execute the runbooks' checks, or removes it if no check needs it.
 /// The change takes effect after a `daemon-reload`, when an agent restarts.
 pub(crate) fn update(settings: &Settings) -> Result<(), Failure> {
+    if !is_outdated(settings) {
+        return Ok(());
+    }
+    let path = Path::new(DIRECTORY).join(FILE);
+    let written = wanted(settings).map_or_else(|| files::remove(&path), |text| write(&path, &text));
+    written.map_err(|error| Failure::new(format!("cannot update {}: {error}", path.display())))
+}
+
+/// Whether [`update`] would change the drop-in. That can be so although the agents have loaded the current settings.
+pub(crate) fn is_outdated(settings: &Settings) -> bool {
     // The drop-in applies only under systemd. NixOS does not need it, because there the agents may already execute
     // everything in the Nix store.
-    if settings.paths.manager() != Manager::Systemd || Path::new("/etc/NIXOS").exists() {
-        return Ok(());
-    }
+    settings.paths.manager() == Manager::Systemd
+        && !Path::new("/etc/NIXOS").exists()
+        && wanted(settings) != files::read_text(&Path::new(DIRECTORY).join(FILE), files::SMALL_FILE).ok()
+}
+
+fn wanted(settings: &Settings) -> Option<String> {
     let checks = settings.runbooks.iter().filter(|runbook| !runbook.check_as_root);
-    let wanted = drop_in(checks.map(|runbook| runbook.check[0].as_str()).collect());
-    let path = Path::new(DIRECTORY).join("zeta-bft-runbooks.conf");
-    if wanted == files::read_text(&path, files::SMALL_FILE).ok() {
-        return Ok(());
-    }
-    let written = wanted.map_or_else(|| files::remove(&path), |text| write(&path, &text));
-    written.map_err(|error| Failure::new(format!("cannot update {}: {error}", path.display())))
+    drop_in(checks.map(|runbook| runbook.check[0].as_str()).collect())
 }
 
 fn write(path: &Path, text: &str) -> io::Result<()> {

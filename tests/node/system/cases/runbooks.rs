@@ -51,8 +51,10 @@ fn add_runbooks(node: &Node, tables: &str) -> Result<(), Unavailable> {
 fn a_runbook_fixes_the_same_fault_twice_and_is_undone_when_it_does_not_help(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
-    let node = Node::healthy_with(stage, &Config::drilling().service("tunnel", TUNNEL, PAGE_ONLY))?;
-    add_runbooks(&node, CLEAR_LOCK)?;
+    let node = Node::healthy_with(stage, &Config::drilling().service("tunnel", TUNNEL, PAGE_ONLY).with(CLEAR_LOCK))?;
+    // The daemons have loaded the runbook at boot, so only the agents' sandbox is outdated.
+    node.ask(&["zeta-bft", "apply"]);
+    assert!(node.ask(&["zeta-bft", "apply"]).contains("nothing to do"));
     let files = || node.ask(&["ls", "-m", "/var/lib/tunnel"]);
     let crash_with = |files: &str| {
         node.exec_as("daemon", &["sh", "-c", &format!("cd /var/lib/tunnel && touch {files}")]).expect_ok();
