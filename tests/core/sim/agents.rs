@@ -2,6 +2,7 @@
 
 use crate::actors::Liar;
 use crate::network::End;
+use crate::probes::Probe;
 use crate::signatures::Scheme;
 use std::collections::{BTreeMap, VecDeque};
 use zeta_bft::protocol::evidence::TickState;
@@ -34,6 +35,7 @@ pub struct AgentProcess {
     /// Lets an idle agent ping an unchanged wrapper only once per polling round. For each wrapper, holds the end of the
     /// round in which it was last pinged, and its pid and tick state at that time.
     pub pinged: BTreeMap<SubjectName, (Timestamp, u32, TickState)>,
+    pub probes: BTreeMap<SubjectName, Probe>,
 }
 
 /// The wake-up timer of a simulated process. Each process has only one.
@@ -82,6 +84,7 @@ impl AgentProcess {
             own: None,
             pulse: None,
             pinged: BTreeMap::new(),
+            probes: BTreeMap::new(),
         }
     }
 

@@ -9,10 +9,10 @@ mod budget;
 mod harm;
 mod votes;
 
-use self::budget::Budget;
+use self::budget::{Budget, Charge};
 use self::harm::PendingChallenge;
 use crate::actors::Signer;
-use crate::schedule::Liars;
+use crate::schedule::{Liars, Plan};
 use crate::signatures::Scheme;
 use crate::systemd::Systemd;
 use crate::wrapper::Wrapper;
@@ -29,6 +29,8 @@ use zeta_bft::protocol::types::{EpisodeId, Incarnation, Nonce, PersonaId, Public
 use zeta_bft::protocol::view::{HeldBy, WardenView};
 use zeta_bft::protocol::warden::{ActionPermit, Attempt, Page, Recovered};
 
+/// The words of a page after which zeta-bft does nothing more by itself.
+pub const MUST_ACT: &str = "A person must act";
 const SECOND: u64 = 1_000_000_000;
 
 /// The simulated world's real state.
@@ -63,6 +65,8 @@ pub struct Checker {
     executed: BTreeSet<Attempt>,
     slots: BTreeMap<SubjectName, Slot>,
     budget: Budget,
+    /// The subjects whose next action the warden has announced as a retry.
+    pub retrying: BTreeSet<SubjectName>,
     holds: BTreeSet<Option<SubjectName>>,
     /// The episodes that the operator approved, each with the unit invocation that was approved.
     approvals: BTreeMap<EpisodeId, Incarnation>,
@@ -80,8 +84,8 @@ pub struct Checker {
     latest: BTreeMap<(PublicKey, SubjectName), (u64, Choice)>,
     /// For each signing key, the newest heartbeat that reached the warden.
     heartbeats: BTreeMap<PublicKey, Verified<Heartbeat>>,
-    /// The time of the last page, per cause and subject.
-    pages: BTreeMap<(&'static str, Option<SubjectName>), u64>,
+    /// The time of the last page, per cause and subject, and whether it asked for a person.
+    pages: BTreeMap<(&'static str, Option<SubjectName>), (u64, bool)>,
     pub acts: u32,
     /// The subject and kind of each action, in order.
     pub done: Vec<(SubjectName, &'static str)>,
@@ -103,13 +107,14 @@ pub struct Checker {
 }
 
 impl Checker {
-    pub fn new(roster: Arc<Roster>, policy: Arc<Policy>, liars: Liars, codec: Scheme) -> Self {
+    pub fn new(roster: Arc<Roster>, policy: Arc<Policy>, plan: &Plan, codec: Scheme) -> Self {
         let warden = VerifyingKey::new(roster.statement().warden).expect("the roster was checked");
-        let budget = Budget::new(&policy);
+        let budget = Budget::new(&policy, plan.default_limits);
         Self {
             roster,
             policy,
-            liars,
+            liars: plan.liars,
+            retrying: BTreeSet::new(),
             warden,
             codec,
             intents: BTreeMap::new(),
@@ -155,6 +160,11 @@ impl Checker {
             personas.filter(|persona| self.is_liar(persona)).any(|persona| SubjectName::agent(persona) == *subject)
         };
         self.done.iter().filter(|(subject, _)| !is_a_liars(subject)).count()
+    }
+
+    /// Whether a hold of the operator's covers the subject.
+    pub fn is_held(&self, subject: &SubjectName) -> bool {
+        self.holds.contains(&None) || self.holds.contains(&Some(subject.clone()))
     }
 
     pub fn is_liar(&self, persona: &PersonaId) -> bool {
@@ -245,7 +255,7 @@ impl Checker {
         if let Err(why) = self.certificate(&receipt, truth) {
             self.broken("S1/S4", why);
         }
-        if self.holds.contains(&None) || self.holds.contains(&Some(receipt.subject.clone())) {
+        if self.is_held(&receipt.subject) {
             self.broken("hold", format_args!("INTENT for {}, which is held", receipt.subject));
         }
         self.free_slots(truth);
@@ -280,6 +290,7 @@ impl Checker {
         self.burnt = journal.quarantined.iter().map(|(_, proof)| proof.first.key).chain(forgiven).collect();
         self.stopping = false;
         self.told.clear();
+        self.retrying.clear();
         self.slots.retain(|_, slot| on_disk(slot.attempt));
         self.intents.retain(|attempt, _| on_disk(*attempt));
     }
@@ -362,11 +373,15 @@ impl Checker {
                 }
             }
         }
-        if self.holds.contains(&None) || self.holds.contains(&Some(subject.clone())) {
+        if self.is_held(&subject) {
             self.broken("hold", format_args!("acts on {subject}, which is held"));
         }
+        let charge = Charge { at: intended, is_retry: self.retrying.contains(&subject) };
+        if charge.is_retry && (wants_consent || !permit.action().kind().is_restart()) {
+            self.broken("S6", format_args!("a retry of {subject} is not a restart that needs no approval"));
+        }
         if !matches!(permit.action(), Action::Page)
-            && let Err(why) = self.budget.spend(&self.policy, &subject, intended, truth)
+            && let Err(why) = self.budget.spend(&self.policy, &subject, charge, truth)
         {
             self.broken("S6", why);
         }
@@ -408,20 +423,42 @@ impl Checker {
         self.holds.remove(subject);
     }
 
-    /// Records that a held subject has been healthy for long enough that a new page is allowed.
-    pub fn note_recovery(&mut self, subject: &SubjectName) {
-        self.pages.remove(&("ladder_spent", Some(subject.clone())));
+    /// Records the start or end of a retry, or the recovery of a held subject, which may then page again.
+    pub fn state_changed(&mut self, subject: &SubjectName, to: StateName, reason: &str) {
+        if reason == "retry" {
+            self.retrying.insert(subject.clone());
+        } else if matches!(to, StateName::Healthy | StateName::Held) {
+            self.retrying.remove(subject);
+        }
+
+        if reason == "well_again" {
+            self.pages.remove(&("ladder_spent", Some(subject.clone())));
+        }
     }
 
-    /// Checks a page. The warden may page only once per `page_interval` for each cause and subject, and may page about
-    /// the journal only if it is `damaged`.
+    /// Records that a subject really works, so that its next outage may page at once.
+    pub fn seen_working(&mut self, subject: &SubjectName) {
+        for cause in ["ladder_spent", "still_down"] {
+            self.pages.remove(&(cause, Some(subject.clone())));
+        }
+    }
+
+    /// Records that a page was resolved, so that a recurrence may page at once.
+    pub fn resolved(&mut self, page: &Page) {
+        self.pages.remove(&(page.cause, page.subject.clone()));
+    }
+
+    /// Checks a page. The warden may page only once per `page_interval` for each cause and subject, and once more when
+    /// a person must take over. It may page about the journal only if it is `damaged`.
     pub fn paged(&mut self, page: &Page, damaged: bool, world: u64, warden_began: u64) {
         if page.cause == "journal" && !damaged {
             self.broken("S10", format_args!("nobody damaged the journal: {}", page.text));
         }
         let interval = u64::try_from(self.policy.timing.page_interval.as_nanos()).unwrap_or(u64::MAX);
         let key = (page.cause, page.subject.clone());
-        if let Some(last) = self.pages.insert(key, world)
+        let asks = page.text.contains(MUST_ACT);
+        if let Some((last, had_asked)) = self.pages.insert(key, (world, asks))
+            && (had_asked || !asks)
             && last >= warden_began
             && world - last < interval
         {

@@ -4,6 +4,8 @@
 //! fault schedule. The [`invariants`] are checked after every step, and once the faults stop the node must recover. A
 //! failing seed prints its replay command and the smallest part of its schedule that still fails.
 //!
+//! [`outcomes`] runs the same world with default timings for hours or days.
+//!
 //! Most seeds use cheap symbolic [`signatures`]; one in 16 of the first 10,000 uses Ed25519, and fewer after that.
 //! `./tests/run` builds the simulator with `--profile sim`, which optimises it.
 //!
@@ -16,11 +18,14 @@ mod actors;
 mod agents;
 mod campaign;
 mod claims;
+mod cli;
 mod cut;
 mod invariants;
 mod journal;
 mod k3s;
 mod network;
+mod outcomes;
+mod probes;
 mod rng;
 mod runbooks;
 mod schedule;
@@ -87,6 +92,9 @@ fn hostile_schedules_break_no_safety_rule() {
             assert!(totals.states.contains_key(state.as_str()), "no seed was seen in the state {state}");
         }
         assert!(totals.states.contains_key("idle agent"), "no agent became idle");
+        for rollback in cli::Rollback::ALL.map(cli::Rollback::as_str) {
+            assert!(totals.states.contains_key(rollback), "no seed reached `{rollback}`");
+        }
         for why in ["other_incarnation", "unit_unseen", "nobody acts"] {
             assert!(totals.aborts.contains_key(why), "no repair was aborted for {why}: {:?}", totals.aborts);
         }

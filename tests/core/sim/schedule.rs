@@ -2,6 +2,7 @@
 
 mod committee;
 mod fault;
+mod releases;
 
 pub use committee::{
     FOREIGN, LIAR, PERSONAS, agent, foreign, k3s, persona, persona_key, roster, vendor, warden_key, wrapper,
@@ -17,7 +18,7 @@ use zeta_bft::protocol::evidence::ExitZero;
 use zeta_bft::protocol::policy::{
     Action, BudgetPolicy, ClassTiming, Consent, Mode, Policy, RungPolicy, SubjectKind, SubjectPolicy, Timing,
 };
-use zeta_bft::protocol::types::{Digest, PersonaId};
+use zeta_bft::protocol::types::{Digest, PersonaId, SubjectName};
 
 /// Among the first [`FULL`](crate::FULL) seeds, one in this many signs with real Ed25519. The rest do not, because it
 /// is several times slower.
@@ -54,6 +55,15 @@ impl Liars {
     }
 }
 
+/// How fast the simulated services work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    /// Ticks and the operator's reactions take about a second, to suit [`timing`].
+    Fast,
+    /// Ticks are a minute apart, and the test plays the operator.
+    Real,
+}
+
 /// The settings and fault schedule that a seed determines before the simulation starts.
 #[derive(Clone)]
 pub struct Plan {
@@ -73,6 +83,15 @@ pub struct Plan {
     /// How long the node may take to recover after the fault phase ends.
     pub recovery: Duration,
     pub auto_restart: Duration,
+    /// The `RestartSec=` of the units, other than agents, that have `Restart=always`.
+    pub restart_sec: BTreeMap<SubjectName, Duration>,
+    /// The subjects that agents watch through [`crate::probes`].
+    pub probed: Vec<SubjectName>,
+    pub pace: Pace,
+    /// Whether the warden is told that the budgets are defaults. Otherwise they are all hard caps.
+    pub default_limits: bool,
+    /// Whether the run goes on until a subject that stays down is due for a retry.
+    pub awaits_retry: bool,
     /// Whether to use real Ed25519 signatures, instead of the cheaper hash-based stand-in in `signatures.rs`.
     pub ed25519: bool,
     /// Whether agents show that they are alive through pulse files. With those files, an idle agent can skip
@@ -193,6 +212,11 @@ impl Plan {
             keep_holds: true,
             recovery: Duration::from_secs(60),
             auto_restart: Duration::from_millis(100),
+            restart_sec: BTreeMap::new(),
+            probed: Vec::new(),
+            pace: Pace::Fast,
+            default_limits: false,
+            awaits_retry: false,
             ed25519: true,
         }
     }
@@ -283,7 +307,7 @@ impl Plan {
         // In one seed out of eight, delay all faults by 10 s, so that the agents become idle first.
         let quiet = Duration::from_secs(if seed % 8 == 1 { 10 } else { 0 });
         faults.iter_mut().for_each(|(at, _)| *at += quiet);
-        Self {
+        let plan = Self {
             personas,
             f,
             q,
@@ -297,7 +321,13 @@ impl Plan {
             keep_holds,
             recovery: Duration::from_secs(60),
             auto_restart,
+            restart_sec: BTreeMap::new(),
+            probed: Vec::new(),
+            pace: Pace::Fast,
+            default_limits: seed % 3 == 2,
+            awaits_retry: seed % 13 == 1,
             ed25519: signs_by_ed25519(seed),
-        }
+        };
+        if matches!(seed % 16, 3 | 4) { plan.with_bad_release(rng) } else { plan }
     }
 }

@@ -33,6 +33,19 @@ pub enum Fate {
     Hangs(u32),
 }
 
+/// The cause of a fault that lasts until it is removed, however often the unit is restarted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// Each process exits this long after its start, as with a bad release or a missing dependency.
+    Exits { after: Duration },
+    /// Each process hangs this long after its start.
+    Hangs { after: Duration },
+    /// A dependency is away. The process runs, but its ticks or probes fail.
+    FailsWork,
+    /// A persona's quota is used up, or a service's disk is full.
+    Exhausted,
+}
+
 /// systemd's reaction when a unit's process exits by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnExit {
@@ -47,6 +60,9 @@ pub struct Unit {
     pub breath: Responsiveness,
     pub fate: Fate,
     pub on_exit: OnExit,
+    pub causes: Vec<Cause>,
+    /// The invocation that last failed a probe, and when, in simulated time.
+    pub failed_probe: Option<(Incarnation, u64)>,
     /// Incremented by every job, start and crash, to cancel earlier scheduled events.
     pub job: u64,
     /// When the unit became active, in simulated time.
@@ -65,6 +81,17 @@ pub struct Unit {
 }
 
 impl Unit {
+    /// Whether a probe would pass now. A service answers until it exits or hangs, but k3s is too slow to get ready first.
+    pub fn passes_probe(&self) -> bool {
+        let fails =
+            |cause: &Cause| self.kind == SubjectKind::K3s || matches!(cause, Cause::FailsWork | Cause::Exhausted);
+        self.state.main_pid.is_some() && self.breath == Responsiveness::Well && !self.causes.iter().any(fails)
+    }
+
+    pub fn failed_probe_since(&self, run: Incarnation, since: u64) -> bool {
+        self.failed_probe.is_some_and(|(failed, at)| failed == run && at >= since)
+    }
+
     /// The process's scheduler statistics.
     pub fn cpu(&self, world: u64) -> CpuReading {
         let standing = match self.breath {
@@ -98,6 +125,8 @@ impl Systemd {
             breath: Responsiveness::Well,
             fate: Fate::Well,
             on_exit,
+            causes: Vec::new(),
+            failed_probe: None,
             job: 0,
             active_from: None,
             last_silent: None,

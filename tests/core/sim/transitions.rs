@@ -18,14 +18,16 @@ pub struct Seen {
 }
 
 /// The transitions that can occur.
-pub const POSSIBLE: [(StateName, StateName); 36] = {
+pub const POSSIBLE: [(StateName, StateName); 40] = {
     use StateName::*;
     [
         (Healthy, Suspect),
+        (Healthy, Held),
         (Healthy, Operator),
         (Suspect, Healthy),
         (Suspect, Challenged),
         (Suspect, Certified),
+        (Suspect, Held),
         (Suspect, Operator),
         (Challenged, Healthy),
         (Challenged, Suspect),
@@ -56,7 +58,9 @@ pub const POSSIBLE: [(StateName, StateName); 36] = {
         (Reconciling, Suspect),
         (Reconciling, Settling),
         (Held, Healthy),
+        (Held, Suspect),
         (Operator, Healthy),
+        (Operator, Held),
     ]
 };
 
@@ -82,8 +86,8 @@ pub fn why_never(from: StateName, to: StateName) -> Option<&'static str> {
         (Settling | Unconfirmed, _) => {
             "a judgement ends with a verdict, the next rung, the operator, or the ladder's end"
         }
-        (_, Held) => "ladder and budget end only what is certified, or was acted on",
-        (Held | Operator, _) => "what is left alone begins from Healthy, with a new round",
+        (_, Held) => "a retry needs no approval, and its challenge ends before it is called off",
+        (Held | Operator, _) => "what is left alone begins from Healthy, or with a retry or a rollback",
         _ => "unlisted",
     })
 }

@@ -9,17 +9,21 @@ mod guardians;
 mod healing;
 mod links;
 mod pulses;
+mod services;
 mod units;
 mod warden;
 
+pub use services::Repair;
+
 use crate::actors::Fates;
 use crate::agents::{AgentProcess, WardenProcess};
+use crate::cli::{Cli, CliChange};
 use crate::invariants::{Checker, Truth};
 use crate::journal::VirtualJournal;
 use crate::k3s::K3sFault;
 use crate::network::{End, Network};
 use crate::rng::Rng;
-use crate::schedule::{self, ExternalRestart, Plan};
+use crate::schedule::{self, ExternalRestart, Pace, Plan};
 use crate::signatures::{Scheme, mix};
 use crate::systemd::{OnExit, Systemd};
 use crate::transitions::Seen;
@@ -34,7 +38,7 @@ use zeta_bft::protocol::policy::{Policy, SubjectKind};
 use zeta_bft::protocol::roster::Roster;
 use zeta_bft::protocol::statement::Envelope;
 use zeta_bft::protocol::types::{BootId, SubjectName, Timestamp};
-use zeta_bft::protocol::warden::Attempt;
+use zeta_bft::protocol::warden::{Attempt, Page};
 
 const MS: u64 = 1_000_000;
 const START: u64 = 10_000 * MS;
@@ -61,6 +65,11 @@ pub struct World {
     pub journal: VirtualJournal,
     wrappers: BTreeMap<SubjectName, Wrapper>,
     work: Vec<Work>,
+    clis: Vec<Cli>,
+    before_rollback: Option<CliChange>,
+    /// The pages and the repairs since a test last took them.
+    pub pages: Vec<Page>,
+    pub repairs: Vec<Repair>,
     ailment: K3sFault,
     /// For each kind of repair, the start and end of the last period in which k3s needed that repair.
     ailed: BTreeMap<Remedy, (u64, u64)>,
@@ -105,7 +114,7 @@ impl World {
         for (name, subject) in &policy.subjects {
             let on_exit = match subject.kind {
                 SubjectKind::Agent(_) => OnExit::Restart { wait: plan.auto_restart },
-                _ => OnExit::Fail,
+                _ => plan.restart_sec.get(name).map_or(OnExit::Fail, |wait| OnExit::Restart { wait: *wait }),
             };
             systemd.add(name.clone(), subject.kind.clone(), on_exit);
         }
@@ -113,7 +122,7 @@ impl World {
         let salt = Rng::new(rng.clone().next()).bytes();
         let mut network = Network::new();
         network.weather = plan.weather;
-        let checker = Checker::new(roster.clone(), policy.clone(), plan.liars, codec);
+        let checker = Checker::new(roster.clone(), policy.clone(), &plan, codec);
         let mut world = Self {
             now: START,
             booted_at: 0,
@@ -122,6 +131,10 @@ impl World {
             roster,
             policy,
             work: vec![Work::Good; plan.personas],
+            clis: vec![Cli::default(); plan.personas],
+            before_rollback: None,
+            pages: Vec::new(),
+            repairs: Vec::new(),
             ailment: K3sFault::default(),
             ailed: BTreeMap::new(),
             agents: (0..plan.personas).map(|_| None).collect(),
@@ -164,7 +177,9 @@ impl World {
         }
         let heal_at = start + nanos(world.plan.heal_at);
         world.at(heal_at, Event::Heal);
-        world.after(Duration::from_secs(1), Event::OperatorLooks);
+        if world.plan.pace == Pace::Fast {
+            world.after(Duration::from_secs(1), Event::OperatorLooks);
+        }
         world.boot();
         world
     }
@@ -197,7 +212,7 @@ impl World {
         self.after(delay, event);
     }
 
-    fn note(&mut self, text: impl FnOnce() -> String) {
+    pub fn note(&mut self, text: impl FnOnce() -> String) {
         if self.log.is_some() {
             let line = format!("{:>10.6} {}", (self.now - START) as f64 / 1e9, text());
             if let Some(log) = &mut self.log {

@@ -1,8 +1,10 @@
 //! A virtual wrapper: the process that runs a persona's ticks and answers pings.
 
+use crate::cli::Cli;
 use std::time::Duration;
 use zeta_bft::protocol::evidence::{FaultClass, Reason, TickEnd, TickState};
 use zeta_bft::protocol::types::Timestamp;
+use zeta_bft_core::protocol::evidence::ON_TRIAL;
 
 /// Whether a simulated persona's ticks succeed or fail. This setting outlives any one wrapper process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,24 +37,32 @@ impl Wrapper {
         self.ticks.running_since = Some(now);
     }
 
-    pub fn end(&mut self, world: u64, now: Timestamp, work: Work) {
+    pub fn end(&mut self, world: u64, now: Timestamp, fault: Option<FaultClass>, cli: &mut Cli) {
         let Some(began_at) = self.ticks.running_since.take() else { return };
-        let (fault, reason, exit_code) = match work {
-            Work::Good => (None, Reason::TickOk, 0),
-            Work::Broken { .. } => (Some(FaultClass::Broken), Reason::TickFailed, 1),
-            Work::Environment => (Some(FaultClass::Environment), Reason::Quota, 41),
+        let (reason, exit_code) = match fault {
+            None => (Reason::TickOk, 0),
+            Some(FaultClass::Broken) => (Reason::TickFailed, 1),
+            Some(_) => (Reason::Quota, 41),
         };
+
+        let mut blames_update = false;
         match fault {
             None => {
                 self.ticks.broken_in_a_row = 0;
                 self.ticks.last_good_at = Some(now);
+                cli.tick_succeeded();
             }
             Some(FaultClass::Broken) => {
                 self.ticks.broken_in_a_row += 1;
                 self.last_failed = Some(world);
+                blames_update = cli.tick_failed();
             }
-            Some(_) => self.ticks.broken_in_a_row = 0,
+            Some(_) => {
+                self.ticks.broken_in_a_row = 0;
+                cli.tick_was_blocked();
+            }
         }
+
         self.ticks.last = Some(TickEnd {
             number: self.ticks.begun,
             began_at,
@@ -61,7 +71,7 @@ impl Wrapper {
             signal: None,
             fault,
             reason,
-            resume_at: None,
+            resume_at: ON_TRIAL.filter(|_| blames_update),
         });
     }
 }

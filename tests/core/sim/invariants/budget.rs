@@ -2,70 +2,148 @@
 //! state. It keeps a token bucket per subject and a repair count for the node. An action uses up budget even if its
 //! result is unknown, but not if systemd refused it.
 
-use super::Truth;
+use super::{SECOND, Truth};
 use std::collections::{BTreeMap, BTreeSet};
-use zeta_bft::protocol::policy::{Policy, SubjectPolicy};
+use zeta_bft::protocol::policy::{Policy, SubjectKind, SubjectPolicy};
 use zeta_bft::protocol::types::SubjectName;
+
+const DAY: u64 = 24 * 3600 * SECOND;
+const MIN_RETRY_INTERVAL: u64 = 60 * SECOND;
+
+/// The repairs that count towards one daily limit.
+#[derive(Clone, Default)]
+struct DailyCount {
+    /// The last release. Earlier repairs do not count.
+    released: u64,
+    repairs: Vec<u64>,
+}
+
+impl DailyCount {
+    fn release(&mut self, at: u64) {
+        self.released = at;
+        self.repairs.clear();
+    }
+
+    fn add(&mut self, at: u64) {
+        if at > self.released {
+            self.repairs.push(at);
+        }
+    }
+
+    /// Whether the repairs can be split into days of at least 24 hours, each with at most `limit` of them.
+    fn fits(&self, limit: u32) -> bool {
+        let mut earliest_start = 0;
+        self.repairs.chunks(limit as usize).all(|day| {
+            let has_started = day[0] >= earliest_start;
+            earliest_start = (earliest_start + DAY).max(day[0]);
+            has_started
+        })
+    }
+
+    /// The count of the day that includes `at`, or zero after the first day, when a new one may just have begun.
+    fn at_least(&self, at: u64) -> usize {
+        if at < DAY { self.repairs.len() } else { 0 }
+    }
+}
 
 #[derive(Clone, Default)]
 struct Bucket {
     tokens: i64,
-    /// The number of repairs in the current budget day. A simulation lasts only minutes, so a new day starts only when
-    /// the operator releases the subject.
-    spent: u32,
-    day: u64,
-    /// How many repairs have been added back to the budget since the unit last became active.
+    /// A hard cap refills only while the unit is active, and pays for retries.
+    is_hard_cap: bool,
+    daily: DailyCount,
+    /// How many repairs have been added back to the budget since `period` began.
     credited: u64,
     period: Option<u64>,
+    retries: Vec<u64>,
+    last: Charge,
+}
+
+/// One repair, as the budgets see it.
+#[derive(Clone, Copy, Default)]
+pub struct Charge {
+    /// When the repair's INTENT record was written.
+    pub at: u64,
+    pub is_retry: bool,
+}
+
+impl Bucket {
+    fn pays_for(&self, charge: Charge) -> bool {
+        self.is_hard_cap || !charge.is_retry
+    }
 }
 
 /// The budgets of all subjects and of the node.
 pub struct Budget {
     buckets: BTreeMap<SubjectName, Bucket>,
-    spent: u32,
-    day: u64,
+    node: DailyCount,
 }
 
 impl Budget {
-    pub fn new(policy: &Policy) -> Self {
-        let bucket = |capacity: u32| Bucket { tokens: capacity.into(), ..Bucket::default() };
-        let buckets = policy.subjects.iter().map(|(name, s)| (name.clone(), bucket(s.budget.capacity))).collect();
-        Self { buckets, spent: 0, day: 0 }
+    pub fn new(policy: &Policy, are_defaults: bool) -> Self {
+        let bucket = |subject: &SubjectPolicy| Bucket {
+            tokens: subject.budget.capacity.into(),
+            is_hard_cap: !are_defaults || subject.kind == SubjectKind::K3s,
+            ..Bucket::default()
+        };
+        let buckets = policy.subjects.iter().map(|(name, subject)| (name.clone(), bucket(subject))).collect();
+        Self { buckets, node: DailyCount::default() }
     }
 
-    /// Charges one repair to the budgets, or returns an error that names the exceeded limit. `intended` is when the
-    /// repair's INTENT record was written. If that was before the current budget day, the repair does not count towards
-    /// the daily limits.
+    /// Charges one repair to the budgets, or returns an error that names the exceeded limit.
     pub fn spend(
         &mut self,
         policy: &Policy,
         subject: &SubjectName,
-        intended: u64,
+        charge: Charge,
         truth: &Truth<'_>,
     ) -> Result<(), String> {
         self.refill(policy, truth);
-        let bucket = self.buckets.entry(subject.clone()).or_default();
-        bucket.tokens -= 1;
-        bucket.spent += u32::from(intended > bucket.day);
-        self.spent += u32::from(intended > self.day);
-        let (tokens, spent) = (bucket.tokens, bucket.spent);
-        // Allow one repair over budget, because a refill and an action may reach the warden in either order.
-        if tokens < -1 {
-            return Err(format!("{subject} was repaired {spent} times, more than its budget allows"));
-        }
         let SubjectPolicy { budget, vendor, .. } = policy.subject(subject).ok_or("an unknown subject")?;
-        if spent > budget.per_day {
-            return Err(format!("{subject} was repaired {spent} times in a day, {} are allowed", budget.per_day));
+
+        let bucket = self.buckets.entry(subject.clone()).or_default();
+        bucket.last = charge;
+        bucket.tokens -= i64::from(bucket.pays_for(charge));
+        bucket.retries.extend(charge.is_retry.then_some(charge.at));
+        if bucket.pays_for(charge) || vendor.is_some() {
+            bucket.daily.add(charge.at);
         }
-        if self.spent > policy.node_per_day {
-            return Err(format!("{} repairs on the node in a day, {} are allowed", self.spent, policy.node_per_day));
+        self.node.add(charge.at);
+
+        // Allow one repair over budget, because a refill and an action may reach the warden in either order.
+        if bucket.tokens < -1 {
+            return Err(format!("{subject} was repaired more often than its budget allows"));
         }
+        if !bucket.daily.fits(budget.per_day) {
+            return Err(format!("{subject} was repaired more than {} times in a day", budget.per_day));
+        }
+        if matches!(bucket.retries[..], [.., earlier, later] if later < earlier + MIN_RETRY_INTERVAL) {
+            return Err(format!("{subject} was retried twice within a minute"));
+        }
+        self.check_node(policy, charge)?;
+        self.check_vendor(policy, subject, charge)
+    }
+
+    fn check_node(&self, policy: &Policy, charge: Charge) -> Result<(), String> {
+        let limit = policy.node_per_day;
+        if !self.node.fits(limit) {
+            return Err(format!("more than {limit} repairs on the node in a day"));
+        }
+        if charge.is_retry && self.node.at_least(charge.at) > (limit - limit / 5) as usize {
+            return Err(format!("a retry used the last fifth of the node's {limit} daily repairs"));
+        }
+        Ok(())
+    }
+
+    fn check_vendor(&self, policy: &Policy, subject: &SubjectName, charge: Charge) -> Result<(), String> {
+        let Some(vendor) = &policy.subjects[subject].vendor else { return Ok(()) };
         let vendors: BTreeSet<_> = policy.subjects.values().filter_map(|other| other.vendor.as_ref()).collect();
         let share = (policy.node_per_day / u32::try_from(vendors.len()).unwrap_or(1)).max(1);
-        let is_its = |name: &SubjectName| policy.subject(name).is_some_and(|other| other.vendor == *vendor);
-        let taken: u32 = self.buckets.iter().filter(|(name, _)| is_its(name)).map(|(_, bucket)| bucket.spent).sum();
-        if vendor.is_some() && taken > share {
-            return Err(format!("{taken} repairs of {vendor:?} in a day, its share is {share}"));
+
+        let of_vendor = self.buckets.iter().filter(|(name, _)| policy.subjects[*name].vendor.as_ref() == Some(vendor));
+        let taken: usize = of_vendor.map(|(_, bucket)| bucket.daily.at_least(charge.at)).sum();
+        if taken > share as usize || !self.buckets[subject].daily.fits(share) {
+            return Err(format!("{vendor} had more than its share of {share} repairs in a day"));
         }
         Ok(())
     }
@@ -73,9 +151,14 @@ impl Budget {
     /// Returns the last repair of `subject` to the budget, because systemd refused to carry it out.
     pub fn give_back(&mut self, policy: &Policy, subject: &SubjectName) {
         let (Some(bucket), Some(policy)) = (self.buckets.get_mut(subject), policy.subject(subject)) else { return };
-        bucket.tokens = (bucket.tokens + 1).min(policy.budget.capacity.into());
-        bucket.spent = bucket.spent.saturating_sub(1);
-        self.spent = self.spent.saturating_sub(1);
+        let charge = bucket.last;
+        bucket.tokens = (bucket.tokens + i64::from(bucket.pays_for(charge))).min(policy.budget.capacity.into());
+
+        for times in [&mut bucket.daily.repairs, &mut bucket.retries, &mut self.node.repairs] {
+            if let Some(place) = times.iter().position(|at| *at == charge.at) {
+                times.remove(place);
+            }
+        }
     }
 
     /// Models `zeta-bft release`: resets the subject's daily repair count and leaves it budget for at least one repair.
@@ -83,24 +166,25 @@ impl Budget {
     /// checker cannot tell which are held, so it resets every released subject.
     pub fn release(&mut self, subject: Option<&SubjectName>, world: u64) {
         if subject.is_none() {
-            (self.spent, self.day) = (0, world);
+            self.node.release(world);
         }
         for (_, bucket) in self.buckets.iter_mut().filter(|(name, _)| subject.is_none_or(|subject| subject == *name)) {
             bucket.tokens = bucket.tokens.max(1);
-            (bucket.spent, bucket.day) = (0, world);
+            bucket.daily.release(world);
         }
     }
 
-    /// Adds budget tokens for the time that units were active. Call this whenever a unit changes.
+    /// Adds the budget tokens that time has earned. Call this whenever a unit changes.
     pub fn refill(&mut self, policy: &Policy, truth: &Truth<'_>) {
         for (subject, unit) in &truth.systemd.units {
             let Some(policy) = policy.subject(subject) else { continue };
             let bucket = self.buckets.entry(subject.clone()).or_default();
-            if unit.active_from != bucket.period {
-                bucket.period = unit.active_from;
+            let period = if bucket.is_hard_cap { unit.active_from } else { Some(0) };
+            if period != bucket.period {
+                bucket.period = period;
                 bucket.credited = 0;
             }
-            let Some(from) = unit.active_from else { continue };
+            let Some(from) = period else { continue };
             let refill = u64::try_from(policy.budget.refill.as_nanos()).unwrap_or(u64::MAX).max(1);
             let earned = (truth.world - from) / refill;
             let more = i64::try_from(earned.saturating_sub(bucket.credited)).unwrap_or(i64::MAX);
@@ -108,4 +192,13 @@ impl Budget {
             bucket.tokens = bucket.tokens.saturating_add(more).min(policy.budget.capacity.into());
         }
     }
+}
+
+#[test]
+fn a_daily_limit_allows_a_second_burst_only_on_another_day() {
+    let fits =
+        |hours: &[u64]| DailyCount { released: 0, repairs: hours.iter().map(|hour| hour * DAY / 24).collect() }.fits(2);
+    assert!(fits(&[22, 23, 24, 25, 48]));
+    assert!(!fits(&[1, 2, 23]));
+    assert!(!fits(&[70, 71, 72, 73, 74]));
 }

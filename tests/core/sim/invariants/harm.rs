@@ -69,7 +69,10 @@ impl Checker {
         if self.liars == Liars::Everybody {
             return Ok(());
         }
-        match (&truth.systemd.unit(subject).kind, class) {
+        let unit = truth.systemd.unit(subject);
+        let probe_failed = unit.failed_probe_since(run, truth.world.saturating_sub(20 * SECOND));
+        match (&unit.kind, class) {
+            (_, FaultClass::Broken) if probe_failed && permit.action().kind().is_restart() => Ok(()),
             (SubjectKind::K3s, _) => check_k3s_step(permit, truth),
             (SubjectKind::Unit, FaultClass::Hang) => Err(format!("HANG of {subject}, which nobody pings")),
             (_, FaultClass::Crash | FaultClass::Hang) => Ok(()),

@@ -1,6 +1,7 @@
 //! The faults that the simulator injects, and their probabilities.
 
 use super::{agent, foreign, k3s, wrapper};
+use crate::cli::CliChange;
 use crate::k3s::K3sFault;
 use crate::rng::Rng;
 use crate::systemd::{Fate, Responsiveness};
@@ -45,6 +46,12 @@ pub enum Fault {
         persona: usize,
         restarts: u32,
     },
+    Cli {
+        persona: usize,
+        change: CliChange,
+    },
+    /// Changes the CLI after the next rollback is authorised, just before it runs.
+    BeforeRollback(CliChange),
     /// A persona's ticks hit a quota for a while.
     Quota {
         persona: usize,

@@ -5,6 +5,7 @@ use super::warden::Waiting;
 use crate::agents::Via;
 use crate::network::End;
 use crate::schedule::Fault;
+use crate::systemd::Cause;
 use crate::wrapper::Work;
 use std::time::Duration;
 use zeta_bft::protocol::guardian::GuardianInput;
@@ -21,6 +22,7 @@ pub(super) enum JobStep {
     Up,
     Crash,
     Silence,
+    Relapse(Cause),
 }
 
 pub(super) enum Event {
@@ -29,6 +31,7 @@ pub(super) enum Event {
     LiarSpeaks { pid: u32 },
     Ping { pid: u32 },
     LookAtK3s { pid: u32, challenge: Option<Nonce> },
+    Probe { pid: u32, subject: SubjectName, challenge: Option<Nonce> },
     DialWarden { pid: u32 },
     DialPeer { pid: u32, peer: usize },
     Fetch { from: usize, asked: usize, via: Via, author: PersonaId, key: PublicKey, seq: u64 },
@@ -88,6 +91,7 @@ impl World {
             Event::LiarSpeaks { pid } => self.run_actor(pid),
             Event::Ping { pid } => self.ping(pid),
             Event::LookAtK3s { pid, challenge } => self.sample_k3s(pid, challenge),
+            Event::Probe { pid, subject, challenge } => self.probe(pid, subject, challenge),
             Event::DialWarden { pid } => self.dial_warden(pid),
             Event::DialPeer { pid, peer } => self.dial_peer(pid, peer),
             Event::Fetch { from, asked, via, author, key, seq } => {

@@ -46,6 +46,8 @@ impl World {
                 }
             }
             Fault::BreakTicks { persona, restarts } => self.work[persona] = Work::Broken { restarts },
+            Fault::Cli { persona, change } => self.clis[persona].change(change),
+            Fault::BeforeRollback(change) => self.before_rollback = Some(change),
             Fault::Quota { persona, lasts } => {
                 self.work[persona] = Work::Environment;
                 self.after(lasts, Event::QuotaEnds(persona));
@@ -57,9 +59,7 @@ impl World {
                 self.refuse.insert(subject, times);
             }
             Fault::OperatorStop { subject, start_after } => {
-                self.end_process(&subject);
-                self.systemd.stop(&subject, true);
-                self.unit_changed(&subject);
+                self.stop(&subject);
                 self.after(start_after, Event::OperatorStarts(subject));
             }
             Fault::Mask { subject, unmask_after } => {
@@ -70,12 +70,7 @@ impl World {
                 self.after(unmask_after, Event::Unmask(subject));
             }
             Fault::Hold { subject, release_after } => {
-                let until = None;
-                self.soon(
-                    1,
-                    10,
-                    Event::Order { order: OperatorOrder::Hold { subject: subject.clone(), until }, tries: 0 },
-                );
+                self.order(OperatorOrder::Hold { subject: subject.clone(), until: None });
                 if let Some(after) = release_after {
                     self.after(after, Event::Order { order: OperatorOrder::Release { subject }, tries: 0 });
                 }
@@ -142,6 +137,10 @@ impl World {
                 self.wall_offset += if forward { by } else { -by };
             }
         }
+    }
+
+    pub fn order(&mut self, order: OperatorOrder) {
+        self.soon(1, 10, Event::Order { order, tries: 0 });
     }
 
     pub(super) fn wake_later(&mut self, subject: &SubjectName, after: Option<Duration>) {

@@ -6,6 +6,7 @@ use super::{MS, READ, World};
 use crate::actors::{Context, Keys, Liar, Lie, Signer};
 use crate::agents::{AgentProcess, Role, Via};
 use crate::network::End;
+use crate::probes;
 use crate::schedule;
 use crate::systemd::Responsiveness;
 use std::time::Duration;
@@ -30,7 +31,7 @@ impl World {
             let signer = Signer::new(persona, keys, roster, digest, boot);
             Role::Liar(Box::new(Liar::new(signer, self.plan.guise, &mut self.rng)))
         } else {
-            Role::Correct(Box::new(Guardian::new(GuardianConfig {
+            let mut guardian = Guardian::new(GuardianConfig {
                 persona,
                 persona_key,
                 session_key,
@@ -39,7 +40,11 @@ impl World {
                 boot: self.systemd.boot,
                 codec: self.codec,
                 last_receipt: self.receipts[index].clone(),
-            })))
+            });
+            for subject in self.plan.probed.iter().filter(|subject| **subject != schedule::k3s()) {
+                guardian.require_probe(subject, probes::MAX_AGE);
+            }
+            Role::Correct(Box::new(guardian))
         };
         self.agents[index] = Some(AgentProcess::new(pid, role));
         self.notify_all_units(End::Agent(index), READ);
@@ -48,7 +53,12 @@ impl World {
         }
         self.soon(500, 20_000, Event::DialWarden { pid });
         self.soon(1_000, 300_000, Event::Ping { pid });
-        self.soon(1_000, 600_000, Event::LookAtK3s { pid, challenge: None });
+        for subject in self.plan.probed.clone() {
+            self.soon(1_000, 600_000, Event::Probe { pid, subject, challenge: None });
+        }
+        if !self.plan.probed.contains(&schedule::k3s()) {
+            self.soon(1_000, 600_000, Event::LookAtK3s { pid, challenge: None });
+        }
         self.rearm_agent(index);
     }
 
@@ -206,7 +216,9 @@ impl World {
             GuardianEffect::Observe { subject, challenge } => {
                 let Some(agent) = &self.agents[index] else { return };
                 let pid = agent.pid;
-                if subject == schedule::k3s() {
+                if self.plan.probed.contains(&subject) {
+                    self.soon(100, 5_000, Event::Probe { pid, subject: subject.clone(), challenge: Some(challenge) });
+                } else if subject == schedule::k3s() {
                     self.soon(100, 5_000, Event::LookAtK3s { pid, challenge: Some(challenge) });
                 }
                 if let Some(wrapper) = self.wrappers.get(&subject)
@@ -293,8 +305,9 @@ impl World {
         let Some(index) = self.index_of(pid) else { return };
         if !self.is_silent(index) {
             let now = self.boottime();
-            let (systemd, work, ailment, wrappers) = (&self.systemd, &self.work, self.ailment, &self.wrappers);
-            let truth = |subject: &SubjectName| true_fault(systemd, work, ailment, wrappers, subject);
+            let truth = |subject: &SubjectName| {
+                true_fault(&self.systemd, &self.work, &self.clis, self.ailment, &self.wrappers, subject)
+            };
             let Some(agent) = &mut self.agents[index] else { return };
             if let Role::Liar(liar) = &mut agent.role {
                 let context = Context { now, personas: self.plan.personas, truth: &truth };

@@ -1,9 +1,11 @@
 //! The recovery phase: ends the transient faults and checks that every subject reaches a valid final state.
 
 use super::events::Event;
+use super::warden::CrashPoint;
 use super::{START, World, nanos};
 use crate::actors::Liar;
 use crate::agents::Role;
+use crate::cli::Cli;
 use crate::k3s::K3sFault;
 use crate::network::{End, Weather};
 use crate::schedule::{self, Fault, Liars};
@@ -65,6 +67,10 @@ impl World {
     /// is still running, checks that the journal holds no unfinished repair.
     pub fn settle(&mut self) {
         self.come_to_rest();
+        if self.plan.awaits_retry && self.checker.violation.is_none() {
+            self.await_retry();
+        }
+
         let Some(process) = &self.warden else { return };
         let busy = |state| matches!(state, StateName::Acting | StateName::Reconciling);
         let subjects = process.warden.view(self.boottime()).subjects;
@@ -74,6 +80,32 @@ impl World {
         {
             self.checker.broken("S9", format_args!("nothing is under way, and INTENT {} has no end", open.seq));
         }
+    }
+
+    /// Runs past the first retry if a subject is down and held, and sometimes disturbs it.
+    fn await_retry(&mut self) {
+        let is_stuck = |subject| self.fault_of(subject).is_some() && self.state_of(subject) == Some(StateName::Held);
+        if !self.policy.subjects.keys().any(is_stuck) {
+            return;
+        }
+
+        let due = self.now + nanos(Duration::from_secs(62));
+        while self.now < due && self.checker.retrying.is_empty() && self.checker.violation.is_none() {
+            self.run_for(Duration::from_micros(500));
+        }
+        let Some(subject) = self.checker.retrying.first().cloned() else { return };
+
+        let lasts = Duration::from_secs(4);
+        match self.rng.below(7) {
+            0 => self.crash_point = Some(CrashPoint::Intent),
+            1 => self.crash_point = Some(CrashPoint::Act),
+            2 => self.fault(Fault::OperatorStop { subject, start_after: lasts }),
+            3 => self.fault(Fault::Hold { subject: Some(subject), release_after: Some(lasts) }),
+            4 => (0..self.plan.personas).for_each(|a| self.fault(Fault::Partition { a, b: usize::MAX, lasts })),
+            _ => {}
+        }
+        self.run_for(lasts);
+        self.come_to_rest();
     }
 
     fn come_to_rest(&mut self) {
@@ -221,7 +253,7 @@ impl World {
 
     /// The fault that the subject really has in the simulation, whatever the agents report.
     pub fn fault_of(&self, subject: &SubjectName) -> Option<FaultClass> {
-        true_fault(&self.systemd, &self.work, self.ailment, &self.wrappers, subject)
+        true_fault(&self.systemd, &self.work, &self.clis, self.ailment, &self.wrappers, subject)
     }
 
     /// The actions on a subject so far, in order.
@@ -239,6 +271,7 @@ impl World {
 pub(super) fn true_fault(
     systemd: &Systemd,
     work: &[Work],
+    clis: &[Cli],
     ailment: K3sFault,
     wrappers: &BTreeMap<SubjectName, Wrapper>,
     subject: &SubjectName,
@@ -254,7 +287,8 @@ pub(super) fn true_fault(
         (SubjectKind::Wrapper(persona), Responsiveness::Well) => {
             let index = work.iter().enumerate().position(|(i, _)| schedule::persona(i) == *persona)?;
             let failing = wrappers.get(subject).is_some_and(|w| w.ticks.broken_in_a_row >= 3);
-            (failing && matches!(work[index], Work::Broken { .. })).then_some(FaultClass::Broken)
+            let lasts = matches!(work[index], Work::Broken { .. }) || !clis[index].works();
+            (failing && lasts).then_some(FaultClass::Broken)
         }
         _ => None,
     }

@@ -4,7 +4,7 @@ use super::events::{Event, JobStep, guardian};
 use super::{World, nanos};
 use crate::k3s::K3sFault;
 use crate::network::End;
-use crate::schedule::{self, Fault};
+use crate::schedule::{self, Fault, Pace};
 use crate::systemd::{Fate, Responsiveness};
 use crate::wrapper::{Work, Wrapper};
 use std::time::Duration;
@@ -50,7 +50,10 @@ impl World {
     pub(super) fn process_begins(&mut self, subject: &SubjectName, pid: u32) {
         match self.systemd.unit(subject).kind.clone() {
             SubjectKind::Wrapper(persona) => {
-                let interval = self.rng.ms(300, 900);
+                let interval = match self.plan.pace {
+                    Pace::Fast => self.rng.ms(300, 900),
+                    Pace::Real => Duration::from_mins(1),
+                };
                 self.wrappers.insert(subject.clone(), Wrapper::new(pid, interval));
                 let index =
                     (0..self.plan.personas).find(|i| schedule::persona(*i) == persona).expect("a known persona");
@@ -67,6 +70,7 @@ impl World {
             SubjectKind::K3s => self.set_k3s_fault(self.ailment.started()),
             SubjectKind::Unit => {}
         }
+        self.schedule_relapses(subject);
         let ends = *subject == schedule::k3s() && self.ailment.ends_each_run();
         let unit = self.systemd.unit_mut(subject);
         let job = unit.job;
@@ -131,6 +135,7 @@ impl World {
                     self.acted(run, attempt, Ok(()), String::new());
                 }
             }
+            JobStep::Relapse(cause) => self.suffer(&subject, cause),
             JobStep::Crash => self.crash(&subject, LastExit::Code(3)),
             JobStep::Silence => self.silence(&subject, Responsiveness::Silent),
         }
@@ -230,10 +235,10 @@ impl World {
     pub(super) fn tick(&mut self, subject: &SubjectName, pid: u32, begins: bool) {
         let (world, now) = (self.now, self.boottime());
         let silent = self.systemd.unit(subject).breath != Responsiveness::Well;
-        let Some(index) = (0..self.plan.personas).find(|i| schedule::wrapper(*i) == *subject) else {
+        let Some(index) = self.persona_of(subject) else {
             return;
         };
-        let work = self.work[index];
+        let fault = self.tick_fault(index);
         let Some(wrapper) = self.wrappers.get_mut(subject).filter(|wrapper| wrapper.pid == pid) else { return };
         let subject = subject.clone();
         if silent {
@@ -243,9 +248,13 @@ impl World {
         // Do not notify the agents: they read the tick state with their next ping.
         if begins {
             wrapper.begin(now);
-            self.soon(30_000, 250_000, Event::TickEnd { subject, pid });
+            let takes = match self.plan.pace {
+                Pace::Fast => self.rng.ms(30, 250),
+                Pace::Real => self.rng.ms(10_000, 20_000),
+            };
+            self.after(takes, Event::TickEnd { subject, pid });
         } else {
-            wrapper.end(world, now, work);
+            wrapper.end(world, now, fault, &mut self.clis[index]);
             let interval = wrapper.ticks.interval;
             self.after(interval, Event::TickBegin { subject, pid });
         }
@@ -304,7 +313,7 @@ impl World {
         }
     }
 
-    /// Runs a repair action. Like the real executor, refuses if the unit has restarted or has a queued systemd job.
+    /// Runs a repair action. Like the real executor, refuses if the unit has restarted, was stopped or has a job.
     pub(super) fn act(&mut self, run: u32, permit: &ActionPermit) {
         let alive = self.warden.as_ref().is_some_and(|w| w.run == run);
         if !alive && self.rng.chance(50) {
@@ -317,6 +326,8 @@ impl World {
             Some(NotDone::Untouched("another run".into()))
         } else if state.job_pending {
             Some(NotDone::Untouched("a job is queued".into()))
+        } else if state.stop_requested {
+            Some(NotDone::Untouched("the operator stopped it".into()))
         } else if *refusals > 0 {
             *refusals -= 1;
             let asked = self.rng.chance(60);
@@ -333,10 +344,7 @@ impl World {
                 if matches!(permit.action(), Action::MoveAside { .. }) && self.ailment == K3sFault::EmptyKey {
                     self.set_k3s_fault(K3sFault::Nothing);
                 }
-                let takes = self.rng.ms(3, 60);
-                self.begin_start(&subject, Duration::ZERO, takes);
-                let job = self.systemd.unit(&subject).job;
-                self.acting.insert(subject, (job, attempt, run));
+                self.restart_for(run, attempt, subject);
             }
             Action::Stop => {
                 self.end_process(&subject);
@@ -344,12 +352,22 @@ impl World {
                 self.unit_changed(&subject);
                 self.acted(run, attempt, Ok(()), String::new());
             }
+            action if action.is_rollback() => self.roll_back(run, permit),
             Action::Run { .. } | Action::CopyAside { .. } | Action::Page => {
                 let input = Box::new(WardenInput::Acted { attempt, result: Ok(()), output: "it ran".into() });
                 self.checker.returned(attempt);
                 self.soon(1_000, 300_000, Event::Warden { run, via: None, input });
             }
         }
+    }
+
+    /// Restarts a unit as part of a repair, which ends when the new process runs.
+    pub(super) fn restart_for(&mut self, run: u32, attempt: Attempt, subject: SubjectName) {
+        self.record_restart(&subject);
+        self.restart(&subject);
+
+        let job = self.systemd.unit(&subject).job;
+        self.acting.insert(subject, (job, attempt, run));
     }
 
     pub(super) fn acted(&mut self, run: u32, attempt: Attempt, result: Result<(), NotDone>, output: String) {

@@ -5,6 +5,7 @@ use super::{MS, READ, World, nanos};
 use crate::agents::{Timer, Via, WardenProcess};
 use crate::network::End;
 use crate::schedule::{self, ExternalRestart, Fault};
+use crate::signatures::Scheme;
 use crate::systemd::Responsiveness;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,9 +15,10 @@ use zeta_bft::protocol::record::{OperatorOrder, Record};
 use zeta_bft::protocol::statement::{Codec, Receipt, ReceiptKind, Session};
 use zeta_bft::protocol::types::{EpisodeId, Nonce};
 use zeta_bft::protocol::warden::{
-    Answer, PeerFacts, PeerUnit, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent, WardenInput,
+    Answer, Page, PeerFacts, PeerUnit, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent, WardenInput,
 };
 use zeta_bft::wire::Proto;
+use zeta_bft_core::protocol::policy::DefaultLimits;
 
 /// When to crash the warden.
 pub(super) enum CrashPoint {
@@ -35,6 +37,19 @@ pub(super) enum Waiting {
 }
 
 impl World {
+    /// The warden's state machine, if its process runs.
+    pub fn core(&self) -> Option<&Warden<Scheme>> {
+        self.warden.as_ref().map(|process| &process.warden)
+    }
+
+    /// Lets a resolved page be sent again at once, as the daemon's pager does.
+    pub fn lift_page_limit(&mut self, page: &Page) {
+        self.checker.resolved(page);
+        if let Some(process) = &mut self.warden {
+            process.warden.lift_page_limit(page.cause, page.subject.as_ref());
+        }
+    }
+
     pub(super) fn warden_begins(&mut self) {
         if self.warden.is_some() || self.booting {
             return;
@@ -55,7 +70,11 @@ impl World {
             recovered,
         };
         let (now, wall) = (self.boottime(), self.wall_ms());
-        let (warden, effects) = Warden::new(config, now, wall);
+        let (mut warden, effects) = Warden::new(config, now, wall);
+        if self.plan.default_limits {
+            let all = || self.policy.subjects.keys().cloned().collect();
+            warden.use_default_limits(DefaultLimits { budgets: all(), per_day: all(), node_per_day: true });
+        }
         self.note(|| "the warden starts".into());
         self.warden = Some(WardenProcess {
             run: self.runs,
@@ -75,7 +94,7 @@ impl World {
         self.rearm_warden();
     }
 
-    pub(super) fn warden_ends(&mut self, down: Option<Duration>) {
+    pub fn warden_ends(&mut self, down: Option<Duration>) {
         if self.warden.take().is_none() {
             return;
         }
@@ -296,14 +315,15 @@ impl World {
                 self.note(|| format!("page: {page:?}"));
                 let (now, began) = (self.now, self.warden.as_ref().map_or(0, |w| w.began));
                 self.checker.paged(&page, self.journal.damaged, now, began);
+                self.pages.push(page);
             }
             WardenEffect::Event(event) => {
                 if let WardenEvent::Equivocated { persona } = &event {
                     self.accused(persona);
                 }
                 self.transitions.event(&event);
-                if let WardenEvent::StateChanged { subject, reason: "well_again", .. } = &event {
-                    self.checker.note_recovery(subject);
+                if let WardenEvent::StateChanged { subject, to, reason, .. } = &event {
+                    self.checker.state_changed(subject, *to, reason);
                 }
                 self.note(|| format!("warden: {event:?}"));
             }
