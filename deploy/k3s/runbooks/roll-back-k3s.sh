@@ -97,7 +97,7 @@ datastore_risk() {
     new_etcd=$(etcd_version_of "$program")
     if [[ -n $old_etcd && -n $new_etcd ]]; then
         [[ $old_etcd == "$new_etcd" ]] || echo "it would take etcd from $new_etcd to $old_etcd"
-    # By k3s's release notes, these still have etcd 3.6, with which their minor versions began.
+    # Kubernetes 1.34 moved to etcd 3.6. By k3s's release notes, v1.34.9 and v1.35.6 still have it.
     elif [[ $new != v1.34.[0-9] && $new != v1.35.[0-6] ]]; then
         echo "the version of etcd is unknown"
     fi

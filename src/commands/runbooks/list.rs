@@ -120,6 +120,9 @@ fn assess(node: &Node<'_>, it: &RunbookStatus, as_root: bool) -> (State, String)
     match it.precondition {
         _ if is_healthy && it.runbook.preventive => (State::Idle, "no quorum finds its precondition true".to_owned()),
         _ if is_healthy => (State::Idle, format!("{subject} is healthy. Agents check only during a fault")),
+        Some(false) if shown.is_some_and(|shown| shown.kind == "k3s") => {
+            (State::DoesNotApply, format!("its precondition is false, or it cannot fix this fault{hint}"))
+        }
         Some(false) => (State::DoesNotApply, format!("its precondition is false{hint}")),
         None if is_checked => {
             let log = if as_root { "the collector's log" } else { "the agents' logs" };

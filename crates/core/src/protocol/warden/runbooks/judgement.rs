@@ -173,10 +173,12 @@ impl<C: StatementCodec> Warden<C> {
         // fixed k3s.
         let is_for_k3s = self.subjects[&open.runbook.subject].policy.kind == SubjectKind::K3s;
         let fails = |subject: &&Subject| {
-            !(is_for_k3s && subject.policy.kind.persona().is_some())
-                && matches!(self.health(subject), Health::Failing | Health::Dead)
-                && !self.is_with_operator(subject)
-                && !self.has_own_cause(subject, open)
+            let is_excused = || {
+                (is_for_k3s && subject.policy.kind.persona().is_some())
+                    || self.is_with_operator(subject)
+                    || self.has_own_cause(subject, open)
+            };
+            matches!(self.health(subject), Health::Failing | Health::Dead) && !is_excused()
         };
         let mut failing = self.subjects.values().filter(fails).map(|subject| subject.name.to_string());
         failing.find(|name| open.healthy_before.contains(name))
