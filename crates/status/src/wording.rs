@@ -132,6 +132,9 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, is_rollb
     let left = subject.deadline_ms.map(|ms| format!(" ({} left)", span(Duration::from_millis(ms)))).unwrap_or_default();
     let outlook = match subject.deadline_ms {
         Some(ms) => format!("If {name} stays down, it is tried again in {}", span(Duration::from_millis(ms))),
+        None if matches!(subject.reason.as_deref(), Some("budget_node" | "budget_vendor")) => {
+            "A person must act: fix the cause, then run `zeta-bft release --all`".to_owned()
+        }
         None => format!("A person must act: fix the cause, then run `zeta-bft release {name}`"),
     };
     Some(match StateName::from_word(&subject.state)? {

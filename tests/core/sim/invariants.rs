@@ -376,7 +376,11 @@ impl Checker {
         if self.is_held(&subject) {
             self.broken("hold", format_args!("acts on {subject}, which is held"));
         }
-        let charge = Charge { at: intended, is_retry: self.retrying.contains(&subject) };
+        let charge = Charge {
+            at: intended,
+            is_retry: self.retrying.contains(&subject),
+            warden: permit.attempt().episode.instance(),
+        };
         if charge.is_retry && (wants_consent || !permit.action().kind().is_restart()) {
             self.broken("S6", format_args!("a retry of {subject} is not a restart that needs no approval"));
         }

@@ -2,6 +2,7 @@
 //!
 //! A crash loop gets no ladder step, because systemd's restarts have not helped. It gets runbooks and a page.
 
+use super::evidence::{ExitZero, LastExit, UnitState};
 use super::types::Timestamp;
 use std::time::Duration;
 
@@ -16,14 +17,29 @@ const MIN_STABLE: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct CrashLoop {
     counter: Option<u32>,
+    /// When the current run became active, until its exit has been seen.
+    active_since: Option<Timestamp>,
+    /// The last run ended on purpose, as that of a worker with a time limit does.
+    ended_cleanly: bool,
     /// The times of the latest restarts, oldest first.
     restarts: [Option<Timestamp>; RESTARTS],
 }
 
 impl CrashLoop {
     /// Records systemd's `NRestarts` counter, which a manual start resets.
-    pub(super) fn count(&mut self, now: Timestamp, counter: u32) {
+    pub(super) fn count(&mut self, now: Timestamp, unit: &UnitState, exit_zero: ExitZero) {
+        if unit.is_running() {
+            self.active_since = unit.active_since;
+        } else if unit.last_exit != LastExit::None
+            && let Some(since) = self.active_since.take()
+        {
+            self.ended_cleanly =
+                unit.last_exit == LastExit::Code(0) && exit_zero == ExitZero::Operator && now >= since + MIN_STABLE;
+        }
+
+        let counter = unit.restarts;
         match self.counter.replace(counter) {
+            Some(before) if counter > before && self.ended_cleanly => self.ended_cleanly = false,
             Some(before) if counter > before => {
                 self.restarts.rotate_left(1);
                 self.restarts[RESTARTS - 1] = Some(now);

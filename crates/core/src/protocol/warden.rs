@@ -319,7 +319,7 @@ impl<C: StatementCodec> Warden<C> {
         let Some(subject) = self.subjects.get_mut(name) else { return };
         subject.unit = state;
         let Some(unit) = state else { return };
-        self.downtimes.entry(name.clone()).or_default().crash_loop.count(self.now, unit.restarts);
+        self.downtimes.entry(name.clone()).or_default().crash_loop.count(self.now, &unit, subject.policy.exit_zero);
         if unit.incarnation != subject.episode.incarnation && !subject.state.is_committed() {
             // Reports of a crash loop are about all its invocations, which may be shorter than a heartbeat.
             let mut loop_reports = std::mem::take(&mut subject.words);

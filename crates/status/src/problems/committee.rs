@@ -131,7 +131,7 @@ fn of_subject(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<P
     let last_repair = subject.last_action.as_ref().filter(|_| is_paused).and_then(|last| unix_ms(&last.at));
     let problem = Problem::new(kind, severity, wording::headline(subject, found), "").about(&subject.name);
     Some(Problem {
-        repair: wording::repair_at(view, subject, site).filter(|_| !is_idle).or(runbook),
+        repair: wording::repair_at(view, subject, site).filter(|_| !is_idle && kind != Kind::Stopped).or(runbook),
         next_step: advice::next_step(view, subject, found, site),
         ..problem.since(last_repair).normal_at_start(kind == Kind::Unknown && is_idle)
     })
@@ -146,7 +146,7 @@ pub fn of_budget(view: &QuorumView, subject: &SubjectView, spent: BudgetSpent) -
     let name = &subject.name;
     let next_step = match spent {
         BudgetSpent::Subject { .. } => format!(
-            "`zeta-bft history {name}` shows what used it up. It refills while {name} is healthy. To allow one more repair now, run `zeta-bft release {name}`."
+            "`zeta-bft history {name}` shows what used it up. It refills over time. To allow one more repair now, run `zeta-bft release {name}`."
         ),
         _ => advice::RESET_DAILY_LIMITS.to_owned(),
     };

@@ -1,7 +1,7 @@
 //! Says what the runbooks are doing for a subject now, and what the operator should do about them.
 
 use zeta_bft_core::protocol::policy::Mode;
-use zeta_bft_core::protocol::runbook::entry::{Phase, Transaction};
+use zeta_bft_core::protocol::runbook::entry::{Mark, Phase, Transaction};
 use zeta_bft_core::protocol::runbook::status::{RunbookStatus, Status};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
@@ -88,9 +88,21 @@ pub fn next_step(status: &Status, view: &QuorumView, subject: &SubjectView) -> O
     let commands: Vec<_> = offered(status, view, subject).iter().map(approve).collect();
     if commands.is_empty() {
         let is_coming = is_asking(status, name) || about_to_start(status, subject).is_some();
-        return (is_coming && view.mode == Mode::Act.as_str()).then(wait);
+        let step = if is_coming { Some(wait()) } else { try_again(status, subject) };
+        return step.filter(|_| view.mode == Mode::Act.as_str());
     }
     Some(format!("To approve, run {}. Add --dry-run to see the commands first.", commands.join(" or ")))
+}
+
+/// Advice for a runbook that did not help and still applies, so that a retry alone is unlikely to work.
+fn try_again(status: &Status, subject: &SubjectView) -> Option<String> {
+    let is_paused = matches!(subject.held_by.as_deref(), Some("ladder" | "budget"));
+    let tried =
+        of(status, subject).find(|it| is_paused && it.applies && it.mark == Some(Mark::Tried) && !it.can_undo)?;
+    let name = &tried.runbook.name;
+    Some(format!(
+        "Runbook {name} did not help, but still applies. Fix any other cause, then run `zeta-bft runbooks run {name}`."
+    ))
 }
 
 /// The operator's next step for a page about a runbook. Uses only the page's `cause` and not the published runbook

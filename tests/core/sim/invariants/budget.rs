@@ -5,7 +5,7 @@
 use super::{SECOND, Truth};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft::protocol::policy::{Policy, SubjectKind, SubjectPolicy};
-use zeta_bft::protocol::types::SubjectName;
+use zeta_bft::protocol::types::{SubjectName, WardenInstance};
 
 const DAY: u64 = 24 * 3600 * SECOND;
 const MIN_RETRY_INTERVAL: u64 = 60 * SECOND;
@@ -56,6 +56,8 @@ struct Bucket {
     credited: u64,
     period: Option<u64>,
     retries: Vec<u64>,
+    /// The last retry that used the last fifth of the node's daily repairs.
+    from_reserve: Option<Charge>,
     last: Charge,
 }
 
@@ -65,6 +67,7 @@ pub struct Charge {
     /// When the repair's INTENT record was written.
     pub at: u64,
     pub is_retry: bool,
+    pub warden: WardenInstance,
 }
 
 impl Bucket {
@@ -120,17 +123,22 @@ impl Budget {
         if matches!(bucket.retries[..], [.., earlier, later] if later < earlier + MIN_RETRY_INTERVAL) {
             return Err(format!("{subject} was retried twice within a minute"));
         }
-        self.check_node(policy, charge)?;
+        self.check_node(policy, subject, charge)?;
         self.check_vendor(policy, subject, charge)
     }
 
-    fn check_node(&self, policy: &Policy, charge: Charge) -> Result<(), String> {
+    fn check_node(&mut self, policy: &Policy, subject: &SubjectName, charge: Charge) -> Result<(), String> {
         let limit = policy.node_per_day;
         if !self.node.fits(limit) {
             return Err(format!("more than {limit} repairs on the node in a day"));
         }
         if charge.is_retry && self.node.at_least(charge.at) > (limit - limit / 5) as usize {
-            return Err(format!("a retry used the last fifth of the node's {limit} daily repairs"));
+            let earlier = self.buckets.entry(subject.clone()).or_default().from_reserve.replace(charge);
+            if earlier.is_some_and(|earlier| earlier.warden == charge.warden) {
+                return Err(format!(
+                    "two retries of {subject} used the last fifth of the node's {limit} daily repairs"
+                ));
+            }
         }
         Ok(())
     }
@@ -152,6 +160,7 @@ impl Budget {
     pub fn give_back(&mut self, policy: &Policy, subject: &SubjectName) {
         let (Some(bucket), Some(policy)) = (self.buckets.get_mut(subject), policy.subject(subject)) else { return };
         let charge = bucket.last;
+        bucket.from_reserve.take_if(|taken| taken.at == charge.at);
         bucket.tokens = (bucket.tokens + i64::from(bucket.pays_for(charge))).min(policy.budget.capacity.into());
 
         for times in [&mut bucket.daily.repairs, &mut bucket.retries, &mut self.node.repairs] {

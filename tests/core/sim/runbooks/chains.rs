@@ -11,6 +11,7 @@ use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::roster::fixture::subject;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_core::protocol::warden::WardenInput;
+use zeta_bft_core::protocol::warden::causes::CauseState;
 
 fn with_default_verify(effects: &[Effect]) -> Setup {
     let mut setup = Setup::new(ChosenBy::Check, effects);
@@ -163,4 +164,21 @@ fn failures_before_the_operators_restart_do_not_count_towards_an_undo() {
     let mut node = Node::new(with_default_verify(&[Nothing]));
     node.expect(&[Break, Run(290), Restart, Run(60), Heal, Run(310)], &["run r0"]);
     assert!(node.page("runbook_failed").contains("restarted by hand"));
+}
+
+#[test]
+fn a_step_that_was_blamed_for_another_subjects_fault_runs_again_only_if_its_undo_did_not_help() {
+    for (effect, later) in [(Fixes, &["run r0"][..]), (Harms, &[])] {
+        let mut node = Node::new(with_default_verify(&[effect]));
+        node.expect(&[Break, Run(10)], &["run r0"]).truth.is_web_broken = true;
+        node.expect(&[Run(100)], &["undo r0"]).expect(&[Run(400)], later);
+    }
+}
+
+#[test]
+fn the_page_about_a_failed_runbook_resolves_while_a_later_one_is_verified() {
+    let mut node = Node::new(with_default_verify(&[Fails, Fixes]));
+    node.expect(&[Break, Run(40)], &["run r0", "undo r0", "run r1"]).page("runbook_failed");
+    let state = node.warden.0.cause_state("runbook_failed", Some(&subject("tunnel")));
+    assert_eq!((state, node.open_runbooks()), (CauseState::Ended, 1));
 }

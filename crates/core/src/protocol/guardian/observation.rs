@@ -144,7 +144,7 @@ impl Observation {
     pub(super) fn unit_changed(&mut self, now: Timestamp, state: Option<UnitState>, timing: &Timing) {
         if let Some(state) = state {
             if let Some(crash_loop) = &mut self.crash_loop {
-                crash_loop.count(now, state.restarts);
+                crash_loop.count(now, &state, self.exit_zero);
             }
             let known =
                 self.attestation.incarnation == state.incarnation && self.attestation.observed_at > Timestamp::ZERO;

@@ -19,7 +19,7 @@ const MAX_WORSE: Duration = Duration::from_secs(30);
 /// Verification is abandoned once the operator has held, stopped, disabled or masked the subject for this long.
 pub const MAX_PAUSE: Duration = Duration::from_secs(3600);
 /// After this much unbroken health, a failure may be a new fault.
-const MIN_WORKING: Duration = Duration::from_secs(30);
+const MIN_WORKING: Duration = Duration::from_secs(10);
 /// A longer gap between two samples counts as only this long, because a stalled or suspended warden observed nothing
 /// during the gap.
 const MAX_SAMPLE: Duration = Duration::from_secs(2);

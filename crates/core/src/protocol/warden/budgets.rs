@@ -2,12 +2,12 @@
 //!
 //! * A budget that the operator wrote, and k3s's default one, is a *hard cap*. It refills only while the subject is
 //!   healthy, and retries are charged to it. Any other budget refills with uptime, and retries do not use it.
-//! * The node has a daily limit, of which each vendor gets a share. Retries leave its last fifth unused, so that one
-//!   lasting fault cannot take the repairs that a new fault needs.
+//! * The node has a daily limit, of which each vendor gets a share. Its last fifth is a *reserve*, from which a subject
+//!   gets only one retry a day, so that one lasting fault cannot take the repairs that a new fault needs.
 
 use super::{Subject, Warden, node_budget};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::ladder::BudgetSpent;
+use crate::protocol::ladder::{BudgetSpent, DAY};
 use crate::protocol::policy::{DefaultLimits, SubjectKind};
 use crate::protocol::types::SubjectName;
 use std::sync::Arc;
@@ -65,7 +65,21 @@ impl<C: StatementCodec> Warden<C> {
 
     pub(super) fn budget_allows_retry(&self, subject: &Subject) -> Result<(), BudgetSpent> {
         self.can_pay(subject, Self::retry_cost(subject))?;
-        self.node_allows(self.policy.node_per_day - self.policy.node_per_day / 5)
+        if self.now < self.downtimes[&subject.name].reserve_used_until {
+            self.node_allows(self.unreserved_repairs())?;
+        }
+        Ok(())
+    }
+
+    /// Call this after a retry has run.
+    pub(super) fn note_use_of_reserve(&mut self, name: &SubjectName) {
+        if self.node.spent_today(self.accumulated()) > self.unreserved_repairs() {
+            self.downtime_mut(name).reserve_used_until = self.now + DAY;
+        }
+    }
+
+    fn unreserved_repairs(&self) -> u32 {
+        self.policy.node_per_day - self.policy.node_per_day / 5
     }
 
     pub(super) fn can_pay(&self, subject: &Subject, cost: Cost) -> Result<(), BudgetSpent> {

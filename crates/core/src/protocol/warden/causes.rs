@@ -42,7 +42,7 @@ impl<C: StatementCodec> Warden<C> {
             ("runbook_undo_failed", Some(name)) if self.local_hold_on(name).is_some() => false,
             // Keep these pages open while the runbook is still needed, even if the subject works. A preventive runbook
             // handles a problem, such as a filling disk, that has not caused a fault yet.
-            ("runbook_approval" | "runbook_failed", Some(name)) if self.has_runbook_case(name) => false,
+            ("runbook_approval" | "runbook_failed", Some(name)) if self.needs_preventive_runbook(name) => false,
             (_, Some(name)) => self.subjects.get(name).is_none_or(|subject| self.is_working(subject)),
             ("journal" | "journal_waits", None) => true,
             ("mass_accusation", None) => self.now >= self.soft_from && self.mass_accusation.is_none(),

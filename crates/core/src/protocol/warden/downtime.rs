@@ -34,6 +34,17 @@ pub(super) struct Downtime {
     predates_warden: bool,
     /// Until then a spent ladder does not page.
     pub(super) quiet_until: Timestamp,
+    /// The last page said that retries follow. It may still be open when the next fault begins.
+    pub(super) promised_retries: bool,
+    /// Until then, no further retry may use the node's reserve of repairs.
+    pub(super) reserve_used_until: Timestamp,
+}
+
+impl Downtime {
+    pub(super) fn start_over(&mut self) {
+        self.since = None;
+        self.predates_warden = false;
+    }
 }
 
 impl Subject {
@@ -70,10 +81,11 @@ impl<C: StatementCodec> Warden<C> {
             && self.is_crash_looping(subject)
     }
 
-    /// Gives systemd's own restart time to work, so that skipping futile steps does not page for a brief fault.
+    /// Gives systemd's own restarts time to work and to be confirmed, so that skipping futile steps does not page for a
+    /// brief fault.
     pub(super) fn await_auto_restart(&mut self, name: &SubjectName) {
         if self.subjects[name].auto_restart().is_some() {
-            self.downtime_mut(name).quiet_until = self.now + AUTO_RESTART_GRACE;
+            self.downtime_mut(name).quiet_until = self.now + AUTO_RESTART_GRACE + RECOVERY * 2;
         }
     }
 

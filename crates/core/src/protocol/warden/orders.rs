@@ -198,6 +198,10 @@ impl<C: StatementCodec> Warden<C> {
                 continue;
             }
             self.journal_ledger(name);
+            if held {
+                // The operator knows of the fault, so the new attempt gets its full time before a page.
+                self.downtime_mut(name).start_over();
+            }
             // A retry that has begun is finished first.
             if held && !self.subjects[name].state.is_committed() {
                 self.retries.remove(name);

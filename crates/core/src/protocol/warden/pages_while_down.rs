@@ -32,6 +32,12 @@ impl<C: StatementCodec> Warden<C> {
             Outlook::Retry(_) => "A restart is retried at growing intervals of up to an hour. ".to_owned(),
             Outlook::SystemdRestarts(_) => "systemd keeps restarting it. ".to_owned(),
             Outlook::Refill(_) => "Repairs continue at the next refill. ".to_owned(),
+            Outlook::NoBudget(limit @ BudgetSpent::Node { spent, .. }) if spent < self.policy.node_per_day => format!(
+                "No restart is retried: {spent} of the node's {} daily repairs are used, and the rest is kept for new \
+                 faults. {}",
+                self.policy.node_per_day,
+                must_act(Some(limit))
+            ),
             Outlook::NoBudget(limit) if paused_by == HeldBy::Ladder || Some(limit) != spent => {
                 format!("No restart is retried: {limit}. {}", must_act(Some(limit)))
             }

@@ -31,7 +31,6 @@ pub(super) struct Retries {
     due: Timestamp,
     interval: Duration,
     is_under_way: bool,
-    had_budget: bool,
     /// A quorum has reported a damaged datastore, which another start could damage further.
     has_damaged_datastore: bool,
 }
@@ -172,11 +171,13 @@ impl<C: StatementCodec> Warden<C> {
                 due: self.now + FIRST_INTERVAL,
                 interval: FIRST_INTERVAL,
                 is_under_way: false,
-                had_budget: has_budget,
                 has_damaged_datastore,
             });
             retries.has_damaged_datastore |= has_damaged_datastore;
-            if wants_retry && std::mem::replace(&mut retries.had_budget, has_budget) && !has_budget {
+            if wants_retry
+                && std::mem::replace(&mut self.downtime_mut(&name).promised_retries, has_budget)
+                && !has_budget
+            {
                 // The last page promised retries, so the operator must hear that they have stopped.
                 self.lift_page_limit("ladder_spent", Some(&name));
                 self.lift_page_limit("budget_spent", Some(&name));
@@ -196,6 +197,7 @@ impl<C: StatementCodec> Warden<C> {
         if let Some(retries) = self.retries.get_mut(name).filter(|retries| retries.is_under_way) {
             retries.interval = (retries.interval * 3).min(MAX_INTERVAL);
             retries.due = self.now + retries.interval;
+            self.note_use_of_reserve(name);
         }
     }
 

@@ -5,9 +5,11 @@
 //! 2. [`choice`] picks a runbook, with the help of [`models`], and [`limits`] says whether it may start.
 //! 3. [`transaction`] runs its step or its undo.
 //! 4. [`judgement`] verifies the step, and decides whether it is kept or undone. The subject's ladder waits meanwhile.
+//! 5. [`blame`] tells whether the step harmed another subject.
 //!
 //! The methods that take input only record it. The caller must call [`Warden::step`] afterwards.
 
+mod blame;
 mod choice;
 mod evidence;
 mod judgement;
@@ -51,6 +53,8 @@ pub(super) struct Runbooks {
     action: Option<transaction::Action>,
     /// What has been seen since each open runbook's step, by name.
     verifications: BTreeMap<String, Verification>,
+    /// The runbooks that are undone because another subject failed, by name.
+    blamed: BTreeMap<String, blame::Blame>,
     /// After an abort, the earliest time for an undo, or for a step that has no cool-down.
     retry_from: Timestamp,
     /// Until this time, a runbook action whose result was lost still counts towards the limit on concurrent
@@ -213,6 +217,7 @@ impl<C: StatementCodec> Warden<C> {
         self.follow_order();
         self.time_out_runbook();
         self.judge_transactions();
+        self.review_blame();
         for name in self.runbooks.cases.keys().cloned().collect::<Vec<_>>() {
             self.update_case(&name);
             self.choose_runbook(&name);

@@ -173,6 +173,10 @@ impl Node {
             _ => return,
         };
         history.facts.insert(fact);
+        // A step that is undone while `web` stays broken did not break it, and may run again.
+        if fact == "undone" && self.truth.is_web_broken {
+            history.tried.clear();
+        }
         history.accounted_for.retain(|other| (fact, *other) != ("undone", index));
         history.accounted_for.extend(matches!(fact, "kept" | "left" | "held").then_some(index));
         let has_ended = matches!(fact, "aborted" | "kept" | "left" | "undone" | "held");

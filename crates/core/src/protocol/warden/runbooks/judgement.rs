@@ -17,9 +17,10 @@
 //! | any of these | the subject was held or stopped for an hour | ended: left in place |
 
 use super::super::{State, Subject, Warden};
+use super::blame::BLAME_WINDOW;
 use super::reporting::FAILED;
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Activity, Attestation, FaultClass};
+use crate::protocol::evidence::{Activity, FaultClass};
 use crate::protocol::policy::{Mode, SubjectKind};
 use crate::protocol::runbook::entry::{Event, Phase, Transaction};
 use crate::protocol::runbook::verification::{Decision, Health, MAX_PAUSE, Sample};
@@ -27,9 +28,6 @@ use crate::protocol::runbook::{ChosenBy, Runbook};
 use crate::protocol::statement::{ActionKind, Outcome};
 use crate::protocol::types::{Rung, SubjectName};
 use std::time::Duration;
-
-/// Another subject's fault is blamed on a step only if it begins this soon after it.
-const BLAME_WINDOW: Duration = Duration::from_secs(60);
 
 impl<C: StatementCodec> Warden<C> {
     pub(super) fn judge_transactions(&mut self) {
@@ -72,7 +70,7 @@ impl<C: StatementCodec> Warden<C> {
             self.clear_healthy_subjects(&open);
         }
         if verification.has_worked && sample.is_failing() && self.is_new_fault(&open) {
-            let why = format!("{name} worked after it, and now has a fault that its precondition does not cover");
+            let why = format!("{name} worked after it, and its next failure is handled as a new fault");
             return self.end_chain(&open, Event::Left, Outcome::Unconfirmed, &why);
         }
 
@@ -81,7 +79,11 @@ impl<C: StatementCodec> Warden<C> {
                 return self.leave(&open, "the subject has recovered since");
             }
             Some(Decision::Keep) => return self.end_chain(&open, Event::Kept, Outcome::Ok, ""),
-            Some(Decision::Worse) => format!("{} began to fail after it", worse.unwrap_or_default()),
+            Some(Decision::Worse) => {
+                let Some(harmed) = worse else { return };
+                self.blame(&open, &harmed);
+                format!("{harmed} began to fail after it")
+            }
             Some(Decision::Unconfirmed) => "no quorum confirmed that it helped".to_owned(),
             Some(Decision::NotHelped) => format!("{name} did not recover"),
             Some(Decision::Restarted) => {
@@ -165,41 +167,6 @@ impl<C: StatementCodec> Warden<C> {
         let subject = &self.subjects[&open.runbook.subject];
         let index = self.runbooks.index_of(&open.runbook.name);
         open.had_fault() && index.is_some_and(|index| self.precondition(subject, index) == Some(false))
-    }
-
-    /// A subject that was healthy before the step and fails now.
-    fn worse_subject(&self, open: &Transaction) -> Option<String> {
-        // For a k3s runbook, ignore failing personas. They run outside k3s, so their failures must not undo a step that
-        // fixed k3s.
-        let is_for_k3s = self.subjects[&open.runbook.subject].policy.kind == SubjectKind::K3s;
-        let fails = |subject: &&Subject| {
-            let is_excused = || {
-                (is_for_k3s && subject.policy.kind.persona().is_some())
-                    || self.is_with_operator(subject)
-                    || self.has_own_cause(subject, open)
-            };
-            matches!(self.health(subject), Health::Failing | Health::Dead) && !is_excused()
-        };
-        let mut failing = self.subjects.values().filter(fails).map(|subject| subject.name.to_string());
-        failing.find(|name| open.healthy_before.contains(name))
-    }
-
-    /// Whether a quorum has found another cause for a subject's fault than the step of `open`: a CLI update, or the
-    /// precondition of one of its own runbooks.
-    fn has_own_cause(&self, subject: &Subject, open: &Transaction) -> bool {
-        let has_runbook = || self.runbooks.of(&subject.name).any(|(index, _)| self.applies(subject, index));
-        subject.name != open.runbook.subject
-            && (self.quorum_reports(subject, Attestation::blames_update) || has_runbook())
-    }
-
-    /// Stops watching the other subjects that the step has not harmed.
-    fn clear_healthy_subjects(&mut self, open: &Transaction) {
-        let others = self.subjects.values().filter(|other| other.name != open.runbook.subject);
-        let healthy = others.filter(|other| self.health(other) == Health::Healthy);
-        let healthy: Vec<_> = healthy.map(|other| other.name.as_str()).collect();
-        if let Some(open) = self.runbooks.saved.open_mut(&open.runbook.name) {
-            open.healthy_before.retain(|name| !healthy.contains(&name.as_str()));
-        }
     }
 
     fn undo_when_possible(&mut self, open: &Transaction) {

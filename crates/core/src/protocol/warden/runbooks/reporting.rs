@@ -63,8 +63,16 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Whether a runbook is in progress on the subject, or the agents are voting on its runbooks.
-    pub(in super::super) fn has_runbook_case(&self, name: &SubjectName) -> bool {
+    fn has_runbook_case(&self, name: &SubjectName) -> bool {
         self.runbooks.is_working_on(name) || self.runbooks.cases.get(name).is_some_and(|case| case.opened_at.is_some())
+    }
+
+    /// Whether the problem of one of the subject's preventive runbooks may still exist.
+    pub(in super::super) fn needs_preventive_runbook(&self, name: &SubjectName) -> bool {
+        let is_needed = |(index, runbook): (usize, &Runbook)| {
+            runbook.preventive && self.subjects.get(name).is_some_and(|subject| !self.is_solved(subject, index))
+        };
+        self.has_runbook_case(name) && self.runbooks.of(name).any(is_needed)
     }
 
     /// Whether runbook `index` applies, has not been tried, and will not start by itself.

@@ -314,7 +314,8 @@ impl<C: StatementCodec> Warden<C> {
         self.runbooks.close(name);
         if !action.is_ordered {
             let result = format!(
-                "It was undone, and does not start again for this fault. A person must act unless {subject} recovers"
+                "It was undone. A person must act unless {subject} recovers: fix any other cause, then run `zeta-bft \
+                 runbooks run {name}`"
             );
             self.page_failure(FAILED, open, &result);
         }

@@ -87,7 +87,7 @@ fn a_fault_that_lasts_a_day_leaves_repairs_for_others_and_is_retried_the_next_da
     let mut bench = with_defaults(|_| {});
     spend_ladder(&mut bench, "tunnel");
     stays_crashed(&mut bench, "tunnel", 23 * HOUR, 10 * MIN);
-    assert_eq!(bench.receipts(ReceiptKind::Intent).len(), 24);
+    assert_eq!(bench.receipts(ReceiptKind::Intent).len(), 25);
     assert!(bench.page_text.contains("A person must act"), "{}", bench.page_text);
 
     bench.on_act = starts;
@@ -263,4 +263,34 @@ fn one_passed_probe_is_not_a_recovery() {
     assert_eq!(bench.state("tunnel"), StateName::Held);
     bench.pass(S);
     assert_eq!(bench.state("tunnel"), StateName::Healthy);
+}
+
+#[test]
+fn a_worker_that_exits_cleanly_is_in_a_crash_loop_only_if_its_runs_are_brief() {
+    for (lifetime, runs, pages) in [(30 * S, 8, 0), (3 * S, 30, 1)] {
+        let mut bench = with_defaults(|_| {});
+        for restarts in 1..=runs {
+            bench.tick(lifetime);
+            let now = bench.now;
+            let running = UnitState { restarts, active_since: Some(now), ..bench.units[&subject("tunnel")] };
+            bench.set("tunnel", |unit| {
+                unit.activity = Activity::AutoRestart { due: now, wait: 100 * MS };
+                unit.last_exit = LastExit::Code(0);
+            });
+            bench.set("tunnel", |unit| *unit = running);
+        }
+        assert_eq!(bench.pages, vec!["crash_loop"; pages]);
+    }
+}
+
+#[test]
+fn a_release_after_a_long_fault_does_not_page_while_the_repair_runs() {
+    let mut bench = with_defaults(|_| {});
+    spend_ladder(&mut bench, "tunnel");
+    stays_crashed(&mut bench, "tunnel", 10 * MIN, MIN);
+    bench.on_act = starts;
+    bench.order(OperatorOrder::Release { subject: Some(subject("tunnel")) });
+    stays_crashed(&mut bench, "tunnel", MIN, S);
+    bench.pass(11 * S);
+    assert_eq!((bench.state("tunnel"), bench.pages), (StateName::Healthy, vec!["ladder_spent"]));
 }

@@ -1,0 +1,87 @@
+//! Decides whether a runbook's step harmed a subject that was healthy before it.
+//!
+//! A fault that begins soon after a step is blamed on it, and the step is undone. That also tests the blame: if the other
+//! subject stays down without the step, the two faults only coincided, and the runbook may start again.
+
+use super::super::{Subject, Warden};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::evidence::Attestation;
+use crate::protocol::policy::SubjectKind;
+use crate::protocol::runbook::entry::Transaction;
+use crate::protocol::runbook::verification::Health;
+use crate::protocol::types::{SubjectName, Timestamp};
+use std::time::Duration;
+
+/// Another subject's fault is blamed on a step only if it begins this soon after it.
+pub(super) const BLAME_WINDOW: Duration = Duration::from_secs(60);
+/// How long the other subject gets to recover after the undo. By default that includes a restart or a tick.
+const RECOVERY_TIME: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Blame {
+    harmed: SubjectName,
+    undone_at: Option<Timestamp>,
+}
+
+impl<C: StatementCodec> Warden<C> {
+    /// A subject that was healthy before the step and fails now.
+    pub(super) fn worse_subject(&self, open: &Transaction) -> Option<SubjectName> {
+        // For a k3s runbook, ignore failing personas. They run outside k3s, so their failures must not undo a step that
+        // fixed k3s.
+        let is_for_k3s = self.subjects[&open.runbook.subject].policy.kind == SubjectKind::K3s;
+        let fails = |subject: &&Subject| {
+            let is_excused = || {
+                (is_for_k3s && subject.policy.kind.persona().is_some())
+                    || self.is_with_operator(subject)
+                    || self.has_own_cause(subject, open)
+            };
+            matches!(self.health(subject), Health::Failing | Health::Dead) && !is_excused()
+        };
+        let mut failing = self.subjects.values().filter(fails).map(|subject| subject.name.clone());
+        failing.find(|name| open.healthy_before.contains(&name.to_string()))
+    }
+
+    /// Whether a quorum has found another cause for a subject's fault than the step of `open`: a CLI update, or the
+    /// precondition of one of its own runbooks.
+    fn has_own_cause(&self, subject: &Subject, open: &Transaction) -> bool {
+        let has_runbook = || self.runbooks.of(&subject.name).any(|(index, _)| self.applies(subject, index));
+        subject.name != open.runbook.subject
+            && (self.quorum_reports(subject, Attestation::blames_update) || has_runbook())
+    }
+
+    /// Stops watching the other subjects that the step has not harmed.
+    pub(super) fn clear_healthy_subjects(&mut self, open: &Transaction) {
+        let others = self.subjects.values().filter(|other| other.name != open.runbook.subject);
+        let healthy = others.filter(|other| self.health(other) == Health::Healthy);
+        let healthy: Vec<_> = healthy.map(|other| other.name.as_str()).collect();
+        if let Some(open) = self.runbooks.saved.open_mut(&open.runbook.name) {
+            open.healthy_before.retain(|name| !healthy.contains(&name.as_str()));
+        }
+    }
+
+    pub(super) fn blame(&mut self, open: &Transaction, harmed: &SubjectName) {
+        if open.charged && open.had_fault() && !open.runbook.undo.is_empty() {
+            self.runbooks.blamed.insert(open.runbook.name.clone(), Blame { harmed: harmed.clone(), undone_at: None });
+        }
+    }
+
+    /// Lets the undone runbooks of a subject start again, if their undo has not helped the other subject.
+    pub(super) fn review_blame(&mut self) {
+        for (name, mut blame) in std::mem::take(&mut self.runbooks.blamed) {
+            let Some(index) = self.runbooks.index_of(&name) else { continue };
+            let applied = self.runbooks.saved.applied.clone();
+            blame.undone_at = blame.undone_at.or(Some(self.now)).filter(|_| !applied.contains(&name));
+
+            match self.health(&self.subjects[&blame.harmed]) {
+                Health::Healthy => {}
+                Health::Failing | Health::Dead if blame.undone_at.is_some_and(|at| self.now >= at + RECOVERY_TIME) => {
+                    let subject = self.runbooks.list[index].subject.clone();
+                    self.runbooks.start_over(|other| {
+                        other.subject == subject && !other.undo.is_empty() && !applied.contains(&other.name)
+                    });
+                }
+                _ => _ = self.runbooks.blamed.insert(name, blame),
+            }
+        }
+    }
+}
