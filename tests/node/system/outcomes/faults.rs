@@ -65,7 +65,7 @@ pub static FAULTS: &[Fault] = &[
         applies_to: Subject::is_workload,
         cause: Cause::External,
         inject: "fill_disk",
-        remove: "rm -f data/filler",
+        remove: "rm -f disk-is-full data/filler",
     },
     Fault {
         name: "quota",

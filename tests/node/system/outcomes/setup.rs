@@ -83,7 +83,7 @@ fn prepare(machine: &Machine<'_>, supervisor: Supervisor<'_>) -> Result<(), Unav
     let mut mounts = String::new();
     for subject @ Subject { name, unit, kind } in SUBJECTS {
         let mut drop_in = format!(
-            "[Service]\nExecStartPre=\nExecStartPre=+{CALL} {name} record starts\nExecStopPost=+{CALL} {name} record exits\n"
+            "[Service]\nExecStartPre=\nExecStartPre=+{CALL} {name} before_start\nExecStopPost=+{CALL} {name} record exits\n"
         );
         match *kind {
             Kind::Service { restart, probe_port } => prepare_service(machine, subject, restart, probe_port)?,

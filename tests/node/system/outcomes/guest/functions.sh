@@ -27,9 +27,18 @@ crash() {
 
 # Writes twice, because the subject's own temporary file may hold a block during the first attempt.
 fill_disk() {
+    touch disk-is-full
     for _ in 1 2; do
         cat /dev/zero >>data/filler 2>/dev/null || sleep 0.05
     done
+}
+
+# The disk is a tmpfs, so it has to be filled again after a reboot.
+before_start() {
+    record starts
+    if [ -e disk-is-full ] && [ ! -e data/filler ]; then
+        fill_disk
+    fi
 }
 
 # install_release good|bad: gives a service a new version number, or a persona a new CLI.
