@@ -57,7 +57,8 @@ fn answered(data: &[u8]) {
         (Ok(went), Ok(again)) => assert_eq!(went, again),
         (Err(BackendError::Untouched(why)), Err(BackendError::Untouched(again)))
         | (Err(BackendError::NotAsked(why)), Err(BackendError::NotAsked(again))) => assert_eq!(why, again),
-        (Err(BackendError::Refused(_) | BackendError::Nonsense(_)), Err(BackendError::Refused(_))) => {}
+        (Err(BackendError::Refused(_)), Err(BackendError::Refused(_)))
+        | (Err(BackendError::Nonsense(_)), Err(BackendError::Nonsense(_))) => {}
         (went, again) => panic!("{went:?} became {again:?}"),
     }
     written.pop();

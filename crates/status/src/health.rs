@@ -61,6 +61,11 @@ pub fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
     let voters = view.personas.iter().filter(|agent| can_vote(agent));
     let voters: BTreeSet<&str> = voters.map(|voter| voter.persona.as_str()).collect();
     let found = tally(subject, view.threshold as usize, |verdict| voters.contains(verdict.persona.as_str()));
+    // Only the warden remembers that the operator stopped a unit that had already failed.
+    let is_stopped = subject.pid.is_none() && subject.reason.as_deref() == Some(Reason::Stopped.as_str());
+    if is_stopped && found.health == Health::Failing {
+        return Assessment { health: Health::Stopped, reason: Some(Reason::Stopped), ..found };
+    }
     let is_frozen =
         subject.state == StateName::Operator.as_str() && subject.reason.as_deref() == Some(Reason::FrozenUnit.as_str());
     if is_frozen { found.of_frozen_unit() } else { found }

@@ -105,9 +105,7 @@ fn a_spent_budget_shows_in_every_output_and_the_advice_resolves_it() {
     let quorum = node.run(&["quorum"]);
     let text = String::from_utf8_lossy(&quorum.stdout);
     assert!(quorum.status.code() == Some(1) && !text.contains("a failure can be repaired"), "{text}");
-    assert!(
-        String::from_utf8_lossy(&node.run(&["doctor"]).stdout).contains("the next fault of lior will not be repaired")
-    );
+    assert!(String::from_utf8_lossy(&node.run(&["doctor"]).stdout).contains("the next fault of lior will page"));
     node.wait_until(PATIENCE, "the metrics agree", || {
         node.metric("zeta_bft_status", &["degraded"]) == 1.0 && node.metric("zeta_bft_problems", &["warning"]) == 1.0
     });

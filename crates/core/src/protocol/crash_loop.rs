@@ -58,6 +58,11 @@ impl CrashLoop {
         self.restarts[RESTARTS - 1]
     }
 
+    /// Whether the current run has lasted so long that it may be the one that works.
+    pub(super) fn may_have_ended(&self, now: Timestamp) -> bool {
+        self.active_since.is_some_and(|since| now >= since + MIN_STABLE)
+    }
+
     pub(super) fn is_looping(&self, now: Timestamp) -> bool {
         let [Some(first), .., Some(last)] = self.restarts else { return false };
         let took = last.saturating_since(first);

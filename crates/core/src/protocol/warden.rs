@@ -129,8 +129,8 @@ pub struct Warden<C: StatementCodec> {
     broken: BTreeSet<SubjectName>,
     /// Personas whose last rollback ran without an error, or was interrupted by a reboot.
     restored: BTreeSet<SubjectName>,
-    /// Subjects that systemd or the operator has restarted since their last step, which then gets no credit.
-    restarted_since_step: BTreeSet<SubjectName>,
+    /// Subjects whose last step gets no credit for a recovery: they have failed again or were restarted since.
+    without_credit: BTreeSet<SubjectName>,
     /// Makes k3s repairs wait for a slot from the fleet layer, which limits restarts across nodes. `None` if `[fleet]`
     /// is not configured.
     gate: Option<gate::Gate>,
@@ -187,7 +187,7 @@ impl<C: StatementCodec> Warden<C> {
             disputes: BTreeMap::new(),
             broken: BTreeSet::new(),
             restored: BTreeSet::new(),
-            restarted_since_step: BTreeSet::new(),
+            without_credit: BTreeSet::new(),
             gate: None,
             runbooks: runbooks::Runbooks::default(),
             heartbeat_news: 0,
@@ -332,7 +332,7 @@ impl<C: StatementCodec> Warden<C> {
             subject.follow(unit.incarnation, self.soft_from);
             subject.words = loop_reports;
             if matches!(subject.state, State::Settling { .. } | State::Unconfirmed { .. }) {
-                self.restarted_since_step.insert(name.clone());
+                self.without_credit.insert(name.clone());
             }
             subject.ledger.inactive();
             self.new_round(name);
@@ -433,7 +433,7 @@ impl<C: StatementCodec> Warden<C> {
         let subject = &self.subjects[name];
         let reason = match subject.state.class() {
             Some(FaultClass::Broken) if !self.quorum_reports_working(subject) => "blocked",
-            _ if self.restarted_since_step.contains(name) => "new_incarnation",
+            _ if self.without_credit.contains(name) => "recovered_later",
             _ => "recovered",
         };
         // After a BROKEN fault, reset the ladder only if a quorum reports that the subject does its work again. A

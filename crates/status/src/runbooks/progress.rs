@@ -24,7 +24,7 @@ pub fn phase(Transaction { runbook, phase, failure, .. }: &Transaction) -> Strin
     match phase {
         Phase::Running => format!("runbook {name} is running"),
         Phase::Verifying if failure.is_some() => {
-            format!("runbook {name} has not helped{because}; it stays in place while {subject} may still recover")
+            format!("runbook {name} did not help by itself{because}; it stays in place if {subject} recovers")
         }
         Phase::UndoLost => format!("the undo of runbook {name} was interrupted; checking whether {subject} works"),
         Phase::Verifying => {

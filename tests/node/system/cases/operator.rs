@@ -129,6 +129,7 @@ fn a_stop_of_a_failed_unit_outlives_the_committee_and_dbus(stage: &'static Stage
     node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
     node.holds_for(WATCH, "it stays down", || node.starts("worker.service") == 1);
     node.await_state("worker", "operator");
+    node.await_until("it shows as stopped", || node.quorum().subject("worker")["health"] == "stopped");
 
     // The stop does not cover the unit's next run.
     node.ask(&["systemctl", "start", "worker.service"]);

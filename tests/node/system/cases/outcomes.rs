@@ -3,19 +3,20 @@
 //! `ZETA_BFT_SEED`, `ZETA_BFT_MINUTES` and `ZETA_BFT_MODE` select the run; see tests/README.md.
 
 use crate::lab::Unavailable;
-use crate::outcomes::judge::{Judge, Violation};
+use crate::outcomes::judge::{Judge, Property, Violation};
 use crate::outcomes::plan::{self, Action};
 use crate::outcomes::runner::Runner;
 use crate::outcomes::setting;
 use crate::outcomes::setup::Supervisor;
 use crate::outcomes::subjects::SUBJECTS;
-use crate::outcomes::timeline::{self, Event};
+use crate::outcomes::timeline::{self, Entry, Event};
 use crate::stage::Stage;
 use std::collections::VecDeque;
 use std::time::Duration;
 
 super::tests! {
     every_fault_ends_repaired_or_paged_and_no_repair_does_harm,
+    the_judge_of_outcomes_reports_each_kind_of_violation,
 }
 
 /// A short run that release 229dd16 fails. A change to the tables changes what a seed draws, so check that again.
@@ -95,4 +96,32 @@ fn summary(runner: &Runner) -> String {
     let pages = count(|event| matches!(event, Event::Paged(_)));
     let rescues = count(|event| matches!(event, Event::ActionBegins(Action::Rescue(_))));
     format!("{faults} faults and {pages} pages in {} s; {rescues} outages needed a person", runner.elapsed().as_secs())
+}
+
+/// The events are constructed, ten seconds apart.
+fn the_judge_of_outcomes_reports_each_kind_of_violation(_: &'static Stage) -> Result<(), Unavailable> {
+    use Event::{ActionEnds, Exits, GetsGoodRelease, Hangs, Starts, Works};
+    use Property::{HonestStatus, Paged, Recovers, Unharmed};
+
+    let subject = &SUBJECTS[0];
+    let works = || Works { version: "1".into() };
+    for (events, expected) in [
+        (vec![Hangs, Exits, Starts, works()], &[][..]),
+        (vec![Hangs], &[Paged, Recovers, HonestStatus]),
+        (vec![Exits, Starts, works()], &[Unharmed]),
+        (vec![ActionEnds(Action::Stop(subject)), Starts], &[Unharmed]),
+        (vec![ActionEnds(Action::Hold(subject)), Hangs, Exits, Starts, works()], &[Unharmed, Unharmed]),
+        (vec![GetsGoodRelease { version: "2".into() }, works()], &[Unharmed]),
+    ] {
+        let description = format!("{events:?}");
+        let mut judge = Judge::new(subject);
+        for (seconds, event) in (0..).step_by(10).zip(events) {
+            judge.observe(&Entry { at: Duration::from_secs(seconds), subject: Some(subject.name.into()), event });
+        }
+        judge.advance(MAX_OVERTIME);
+
+        let found: Vec<_> = judge.take_violations().iter().map(|violation| violation.property).collect();
+        assert_eq!(found, expected, "{description}");
+    }
+    Ok(())
 }

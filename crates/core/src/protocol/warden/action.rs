@@ -304,7 +304,7 @@ impl<C: StatementCodec> Warden<C> {
     /// Starts waiting for the agents to report whether the repair helped, once its end receipt (OUTCOME) is on disk.
     fn settle(&mut self, name: &SubjectName, attempt: Attempt, class: FaultClass) {
         self.follow_incarnation(name);
-        self.restarted_since_step.remove(name);
+        self.without_credit.remove(name);
         self.count_retry(name);
         let kind = &self.subjects[name].policy.kind;
         let timing = &self.policy.timing;

@@ -168,6 +168,12 @@ impl<C: StatementCodec> Warden<C> {
             matches!(self.reading(subject), Some(UnitReading::Operator(_))) && !self.lacks_dependency(subject);
         let is_excused = is_stopped || self.local_hold_on(name).is_some();
 
+        if let State::Settling { class: class @ FaultClass::Broken, .. } = subject.state
+            && self.quorum_reports_not_helped(subject, class, subject.since + self.verdict_ttl())
+        {
+            self.without_credit.insert(name.clone());
+        }
+
         let downtime = self.downtime_mut(name);
         let same_run = downtime.up_since.filter(|(_, seen)| *seen == run);
         downtime.up_since = is_up.then(|| same_run.unwrap_or((now, run)));

@@ -29,7 +29,9 @@ impl<C: StatementCodec> Warden<C> {
         };
         let next = match self.outlook(subject) {
             _ if self.expects_runbook(name) => String::new(),
-            Outlook::Retry(_) => "A restart is retried at growing intervals of up to an hour. ".to_owned(),
+            Outlook::Retry(_) => {
+                "A restart is retried at growing intervals of up to an hour, unless you hold it. ".to_owned()
+            }
             Outlook::SystemdRestarts(_) => "systemd keeps restarting it. ".to_owned(),
             Outlook::Refill(_) => "Repairs continue at the next refill. ".to_owned(),
             Outlook::NoBudget(limit @ BudgetSpent::Node { spent, .. }) if spent < self.policy.node_per_day => format!(

@@ -4,7 +4,7 @@ use super::retries::Outlook;
 use super::{Agent, State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Word;
-use crate::protocol::evidence::{Evidence, FaultClass};
+use crate::protocol::evidence::{Evidence, FaultClass, Reason, UnitReading};
 use crate::protocol::ladder::BudgetSpent;
 use crate::protocol::statement::StateName;
 use crate::protocol::types::{PersonaId, SubjectName, Timestamp, VendorId};
@@ -120,6 +120,9 @@ impl<C: StatementCodec> Warden<C> {
                 Some(HeldBy::Operator) => "hold",
                 Some(HeldBy::Journal) => "journal",
                 None if self.runbooks.state_of(&subject.name, &subject.state).is_some() => "runbook",
+                Some(_) if self.reading(subject) == Some(UnitReading::Operator(Reason::Stopped)) => {
+                    Reason::Stopped.as_str()
+                }
                 Some(_) if matches!(subject.state, State::Held(_)) => {
                     self.limit_in_the_way(subject).map_or(subject.reason, |spent| spent.as_str())
                 }

@@ -113,6 +113,10 @@ impl<C: StatementCodec> Warden<C> {
         let poll = case.poll.as_ref().filter(|poll| poll.agreed.as_ref() == Some(&runbook.name));
         let question = poll.map(|poll| poll.digest.clone());
         let crash_loop = self.is_looping_service(subject);
+        // In a slow crash loop, wait for the next crash rather than change a unit that may work.
+        if crash_loop && self.downtimes[&subject.name].crash_loop.may_have_ended(self.now) {
+            return None;
+        }
         let terms =
             Terms { policy: self.policy.digest.to_string(), nonce: case.nonce.to_string(), question, crash_loop };
         let (episode, incarnation, class) = (subject.episode.id, subject.episode.incarnation, self.class_of(subject));

@@ -90,7 +90,7 @@ impl<C: StatementCodec> Warden<C> {
                 return self.handle_failure(&open, format!("{name} still failed when it was restarted by hand"), None);
             }
             None if verification.has_new_run() && self.has_quorum_for_another(&open) => {
-                format!("{name} still fails, and another runbook applies")
+                format!("{name} still failed, and another runbook applied")
             }
             None if sample.is_paused || !sample.is_failing() => return,
             None if is_stuck_starting => format!("{name} did not finish starting"),

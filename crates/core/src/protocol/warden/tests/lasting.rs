@@ -294,3 +294,17 @@ fn a_release_after_a_long_fault_does_not_page_while_the_repair_runs() {
     bench.pass(11 * S);
     assert_eq!((bench.state("tunnel"), bench.pages), (StateName::Healthy, vec!["ladder_spent"]));
 }
+
+#[test]
+fn a_restart_after_which_the_probe_still_failed_gets_no_credit_for_the_recovery() {
+    for (failing, reason) in [(Duration::ZERO, "recovered"), (5 * S, "recovered_later")] {
+        let mut bench = with_defaults(|_| {});
+        bench.on_act = starts;
+        for voter in ["lior", "vera"].repeat(2) {
+            bench.vote(voter, "tunnel", FaultClass::Broken);
+        }
+        bench.pass_saying(failing, &[("tunnel", FaultClass::Broken)]);
+        bench.pass(S);
+        assert_eq!((bench.acts.len(), bench.warden.subjects[&subject("tunnel")].reason), (1, reason));
+    }
+}
