@@ -146,7 +146,8 @@ pub fn of_budget(view: &QuorumView, subject: &SubjectView, spent: BudgetSpent) -
     let name = &subject.name;
     let next_step = match spent {
         BudgetSpent::Subject { .. } => format!(
-            "`zeta-bft history {name}` shows what used it up. It refills over time. To allow one more repair now, run `zeta-bft release {name}`."
+            "`zeta-bft history {name}` shows what used it up. It refills over time. To allow one more repair now, \
+             run `zeta-bft release {name}`."
         ),
         _ => advice::RESET_DAILY_LIMITS.to_owned(),
     };

@@ -34,8 +34,8 @@ pub(super) struct Downtime {
     predates_warden: bool,
     /// Until then a spent ladder does not page.
     pub(super) quiet_until: Timestamp,
-    /// The last page said that retries follow. It may still be open when the next fault begins.
-    pub(super) promised_retries: bool,
+    /// The last page about paused repairs did not ask for a person. It may still be open when the next fault begins.
+    pub(super) promised_repair: bool,
     /// Until then, no further retry may use the node's reserve of repairs.
     pub(super) reserve_used_until: Timestamp,
 }

@@ -31,13 +31,16 @@ pub(super) type Problem = (&'static str, SubjectName, String);
 impl<C: StatementCodec> Warden<C> {
     /// Pages, at most once per `page_interval` for each cause and subject.
     pub(super) fn page(&mut self, cause: &'static str, subject: Option<&SubjectName>, text: &str) {
-        let key = (cause, subject.cloned());
-        let interval = self.policy.timing.page_interval;
-        if self.pages.get(&key).is_some_and(|last| self.now.saturating_since(*last) < interval) {
+        if !self.is_page_due(cause, subject) {
             return;
         }
-        self.pages.insert(key, self.now);
+        self.pages.insert((cause, subject.cloned()), self.now);
         self.out.push(WardenEffect::Page(Page { cause, subject: subject.cloned(), text: text.to_owned() }));
+    }
+
+    pub(super) fn is_page_due(&self, cause: &'static str, subject: Option<&SubjectName>) -> bool {
+        let last = self.pages.get(&(cause, subject.cloned()));
+        last.is_none_or(|last| self.now.saturating_since(*last) >= self.policy.timing.page_interval)
     }
 
     /// Pages for every problem that still needs an operator. Every heartbeat triggers this check, so no timer is
@@ -58,10 +61,16 @@ impl<C: StatementCodec> Warden<C> {
             if self.local_hold_on(&name).is_some() {
                 continue;
             }
-            if matches!(cause, "equivocation" | "no_vote") || !self.expects_runbook(&name) {
+            let waits = !matches!(cause, "equivocation" | "no_vote") && self.expects_runbook(&name);
+            if waits && !self.is_overdue(&name) {
+                continue;
+            }
+
+            let text = if waits { format!("{text}. {}", self.runbook_progress(&name)) } else { text };
+            if matches!(cause, "ladder_spent" | "budget_spent") {
+                self.page_for_pause(cause, &name, &text);
+            } else {
                 self.page(cause, Some(&name), &text);
-            } else if self.is_overdue(&name) {
-                self.page(cause, Some(&name), &format!("{text}. {}", self.runbook_progress(&name)));
             }
         }
     }

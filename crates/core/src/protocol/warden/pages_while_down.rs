@@ -6,6 +6,7 @@ use super::{State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::ladder::BudgetSpent;
 use crate::protocol::policy::Mode;
+use crate::protocol::types::SubjectName;
 use crate::protocol::view::HeldBy;
 
 impl<C: StatementCodec> Warden<C> {
@@ -46,6 +47,23 @@ impl<C: StatementCodec> Warden<C> {
             Outlook::NoBudget(_) | Outlook::NeedsOperator => must_act(spent),
         };
         Some((cause, name.clone(), format!("repairs of {name} are paused: {why}. {next}See `zeta-bft explain {name}`")))
+    }
+
+    /// Sends the page of [`Self::paused_repairs`]. It goes out early if a limit has ended what the last one promised.
+    pub(super) fn page_for_pause(&mut self, cause: &'static str, name: &SubjectName, text: &str) {
+        let subject = &self.subjects[name];
+        let outlook = self.outlook(subject);
+        let promises_repair = self.expects_runbook(name) || outlook.next_attempt().is_some();
+        let lacks_retry = matches!((&subject.state, outlook), (State::Held(_), Outlook::NoBudget(_)))
+            && (self.quorum_wants_retry(subject) || self.has_crashed(subject));
+        if lacks_retry && !promises_repair && self.downtimes[name].promised_repair {
+            self.lift_page_limit(cause, Some(name));
+        }
+
+        if self.is_page_due(cause, Some(name)) {
+            self.downtime_mut(name).promised_repair = promises_repair;
+            self.page(cause, Some(name), text);
+        }
     }
 
     /// The page about a subject that stays down, for when no other page covers it.

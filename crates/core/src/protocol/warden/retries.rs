@@ -162,26 +162,15 @@ impl<C: StatementCodec> Warden<C> {
         let held = self.subjects.values().filter(|subject| matches!(subject.state, State::Held(_)));
         for name in held.map(|subject| subject.name.clone()).collect::<Vec<_>>() {
             let subject = &self.subjects[&name];
-            let has_budget = self.budget_allows_retry(subject).is_ok();
-            let wants_retry =
-                (self.quorum_wants_retry(subject) || self.has_crashed(subject)) && subject.auto_restart().is_none();
             let has_damaged_datastore = self.quorum_reports(subject, |verdict| verdict.reason == Reason::Datastore);
 
-            let retries = self.retries.entry(name.clone()).or_insert(Retries {
+            let retries = self.retries.entry(name).or_insert(Retries {
                 due: self.now + FIRST_INTERVAL,
                 interval: FIRST_INTERVAL,
                 is_under_way: false,
                 has_damaged_datastore,
             });
             retries.has_damaged_datastore |= has_damaged_datastore;
-            if wants_retry
-                && std::mem::replace(&mut self.downtime_mut(&name).promised_retries, has_budget)
-                && !has_budget
-            {
-                // The last page promised retries, so the operator must hear that they have stopped.
-                self.lift_page_limit("ladder_spent", Some(&name));
-                self.lift_page_limit("budget_spent", Some(&name));
-            }
         }
     }
 
