@@ -97,7 +97,7 @@ fn an_undo_whose_result_is_lost_holds_only_a_subject_that_stays_down() {
 #[test]
 fn a_later_fault_of_the_subject_or_of_another_does_not_undo_a_step_that_worked() {
     let mut node = Node::new(with_default_verify(&[Fixes]));
-    node.expect(&[Break, Run(70)], &["run r0"]).truth.is_web_broken = true;
+    node.expect(&[Break, Run(15)], &["run r0"]).truth.is_web_broken = true;
     node.expect(&[Run(60)], &[]);
 
     node.set_unit(UnitState { activity: Activity::Failed, last_exit: LastExit::Signal(9), ..node.tunnel() });
@@ -170,7 +170,7 @@ fn failures_before_the_operators_restart_do_not_count_towards_an_undo() {
 fn a_step_that_was_blamed_for_another_subjects_fault_runs_again_only_if_its_undo_did_not_help() {
     for (effect, later) in [(Fixes, &["run r0"][..]), (Harms, &[])] {
         let mut node = Node::new(with_default_verify(&[effect]));
-        node.expect(&[Break, Run(10)], &["run r0"]).truth.is_web_broken = true;
+        node.expect(&[Break, Run(5)], &["run r0"]).truth.is_web_broken = true;
         node.expect(&[Run(100)], &["undo r0"]).expect(&[Run(400)], later);
     }
 }

@@ -66,7 +66,8 @@ impl<C: StatementCodec> Warden<C> {
             self.runbooks.verifications.remove(runbook);
             return self.runbooks.enter(runbook, Phase::Verifying, open.failure);
         }
-        if verification.elapsed >= BLAME_WINDOW {
+        // Undoing a fix that works does certain harm, so a fault that begins after that is not evidence enough.
+        if verification.elapsed >= BLAME_WINDOW || (verification.has_worked && open.had_fault()) {
             self.clear_healthy_subjects(&open);
         }
         if verification.has_worked && sample.is_failing() && self.is_new_fault(&open) {
