@@ -305,6 +305,10 @@ fn a_restart_after_which_the_probe_still_failed_gets_no_credit_for_the_recovery(
         }
         bench.pass_saying(failing, &[("tunnel", FaultClass::Broken)]);
         bench.pass(S);
-        assert_eq!((bench.acts.len(), bench.warden.subjects[&subject("tunnel")].reason), (1, reason));
+        let judged = bench.events.iter().find_map(|event| match event {
+            WardenEvent::StateChanged { from: StateName::Settling, reason, .. } => Some(*reason),
+            _ => None,
+        });
+        assert_eq!((bench.acts.len(), judged), (1, Some(reason)));
     }
 }
