@@ -6,6 +6,7 @@
 //! 3339; ages are milliseconds on the node's own clock.
 
 pub mod advice;
+pub mod agreement;
 pub mod health;
 pub mod history_fields;
 pub mod overview;

@@ -64,6 +64,8 @@ closed_set!(
         NotSetUp = "not_set_up",
         NoAccess = "no_access",
         WardenDown = "warden_down",
+        /// A file system that zeta-bft or a persona writes to is full, or nearly so.
+        Disk = "disk_full",
         Journal = "node",
         Configuration = "config_invalid",
         NoQuorum = "no_quorum",
@@ -72,6 +74,10 @@ closed_set!(
         TooSlow = "too_slow",
         Failing = "failing",
         NoGoodTick = "no_good_tick",
+        /// Most of the persona's recent ticks failed, but never enough in a row for a repair.
+        TicksFail = "ticks_fail",
+        /// A configured credential fails, or a certificate expires soon.
+        Credential = "credential",
         /// The persona's ticks have failed since its CLI changed.
         BadUpdate = "bad_update",
         Blocked = "blocked",
@@ -80,8 +86,7 @@ closed_set!(
         Pressure = "pressure",
         /// Pods on the k3s node fail.
         Workload = "workload",
-        /// A persona's `when` command, which checks for work, or its `progress` command, which detects stalls, is
-        /// failing.
+        /// A probe cannot run, or a persona's `when` or `progress` command fails.
         CheckFails = "check_fails",
         Agent = "agent",
         Stopped = "stopped",
@@ -92,6 +97,8 @@ closed_set!(
         Budget = "budget",
         /// The repair policy was edited, and the daemons still run with the old one.
         Unapplied = "config_unapplied",
+        /// A process still runs the version of zeta-bft from before an upgrade.
+        OldVersion = "old_version",
         Freeze = "node",
         Hold = "hold",
         PagesUndelivered = "pages_undelivered",

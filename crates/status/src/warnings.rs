@@ -13,6 +13,7 @@
 
 mod figures;
 
+use crate::agreement;
 use crate::problems::{Kind, Problem, Severity};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +46,10 @@ closed_set!(
         Workload = "workload",
         /// The agents cannot list the pods that they should watch, for example because they lack permission.
         PodsUnreadable = "pods_unreadable",
+        /// The agents' credential for the subject fails, or expires soon.
+        Credential = "credential",
+        /// The agents cannot run the subject's probe.
+        CheckFails = "check_fails",
     }
 );
 
@@ -53,6 +58,8 @@ impl Cause {
         match self {
             Self::EvictionNear | Self::NodeCondition => Kind::Pressure,
             Self::Workload | Self::PodsUnreadable => Kind::Workload,
+            Self::Credential => Kind::Credential,
+            Self::CheckFails => Kind::CheckFails,
         }
     }
 
@@ -63,6 +70,8 @@ impl Cause {
             Self::NodeCondition => "a Node condition reports a problem",
             Self::Workload => "pods are failing",
             Self::PodsUnreadable => "some pods are not watched",
+            Self::Credential => "a credential fails or expires soon",
+            Self::CheckFails => "a probe cannot run",
         }
     }
 }
@@ -233,7 +242,7 @@ impl Reports {
     /// Whether `test` is true of the warnings files from at least a quorum of distinct vendors.
     fn quorum_finds(&self, test: impl Fn(&Published) -> bool) -> bool {
         let agreeing = self.files.iter().filter(|(_, file)| test(file));
-        agreeing.map(|(vendor, _)| vendor).collect::<BTreeSet<_>>().len() >= self.quorum
+        agreement::is_quorum(agreeing.map(|(vendor, _)| vendor), self.quorum)
     }
 
     /// The warnings that a quorum agrees on. A warning's `error` field needs no quorum, and may come from a single
@@ -253,13 +262,11 @@ impl Reports {
     fn merge(&self, cause: Cause, key: &str) -> Option<Warning> {
         let reports: Vec<_> =
             self.files.iter().filter_map(|(vendor, file)| Some((vendor, file.find(cause, key)?))).collect();
-        let reports = largest_group(&reports, |a, b| a.next_step == b.next_step && a.page == b.page);
-        if vendors(&reports) < self.quorum {
-            return None;
-        }
-        let (_, common) = *largest_group(&reports, |a, b| a.error == b.error).first()?;
-        let same_words = largest_group(&reports, |a, b| figures::have_same_words(&a.text, &b.text));
-        if vendors(&same_words) < self.quorum {
+        let reports = agreement::agreed(&reports, self.quorum, |a, b| a.next_step == b.next_step && a.page == b.page)?;
+        let (_, common) = *agreement::largest_group(&reports, |a, b| a.error == b.error).first()?;
+
+        let same_words = agreement::agreed(&reports, self.quorum, |a, b| figures::have_same_words(&a.text, &b.text));
+        let Some(same_words) = same_words else {
             let error = common.error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
             let error = untrusted::line(&format!("one agent reports: {}{error}", common.text));
             return Some(Warning {
@@ -267,7 +274,8 @@ impl Reports {
                 error: Some(error),
                 ..common.clone()
             });
-        }
+        };
+
         let by_vendor: BTreeMap<_, _> = same_words.into_iter().collect();
         let texts: Vec<_> = by_vendor.into_values().map(|warning| warning.text.as_str()).collect();
         Some(Warning { text: figures::median(&texts), ..common.clone() })
@@ -279,19 +287,6 @@ impl Reports {
             |file: &Published| file.of(cause).is_some() && file.unknown_keys(cause).iter().all(|other| other != key);
         self.quorum_finds(|file| has_checked(file) && !lists(file)) && !self.quorum_finds(lists)
     }
-}
-
-fn vendors(reports: &[(&VendorId, &Warning)]) -> usize {
-    reports.iter().map(|(vendor, _)| *vendor).collect::<BTreeSet<_>>().len()
-}
-
-/// Groups the reports by `alike`, and returns the group with the most distinct vendors.
-fn largest_group<'a>(
-    reports: &[(&'a VendorId, &'a Warning)],
-    alike: impl Fn(&Warning, &Warning) -> bool,
-) -> Vec<(&'a VendorId, &'a Warning)> {
-    let group = |one: &Warning| reports.iter().copied().filter(|(_, other)| alike(one, other)).collect::<Vec<_>>();
-    reports.iter().map(|(_, one)| group(one)).max_by_key(|group| vendors(group)).unwrap_or_default()
 }
 
 #[cfg(test)]

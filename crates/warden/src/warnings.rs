@@ -17,7 +17,11 @@ const POLL: Duration = Duration::from_secs(5);
 const POLLS_WITHOUT_K3S: usize = 6;
 
 pub(super) async fn watch(settings: Arc<Settings>, roster: Arc<Roster>, pager: Pager, tracker: Tracker) {
-    let subjects = settings.policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s);
+    let subjects = settings
+        .policy
+        .subjects
+        .iter()
+        .filter(|(_, subject)| matches!(subject.kind, SubjectKind::K3s | SubjectKind::Unit));
     let subjects: Vec<_> = subjects.map(|(name, _)| name).collect();
     for round in 0..if subjects.is_empty() { POLLS_WITHOUT_K3S } else { usize::MAX } {
         let (mut problems, mut all) = (Vec::new(), Vec::new());
