@@ -349,6 +349,7 @@ let
       InaccessiblePaths = s.InaccessiblePaths ++ map (data: "-${data}/server/token -${data}/server/cred") k3sData;
     });
     zeta-bft-checks = service "zeta-bft-checks.service" (_: { });
+    zeta-bft-renew = service "zeta-bft-renew.service" (_: { }) // { path = with pkgs; [ bash openssl util-linux ]; };
   } // rungInstances;
 
   # The names of rungs that root carries out: `/` of the subject is written `-`, and `-` is written `\x2d`.
@@ -543,7 +544,7 @@ let
 
   k3sHint =
     if k3s.role == "server"
-    then "  Create the k3s credential:                zeta-bft-k3s-credential     (repeat before it expires)"
+    then "  Create the k3s credential:                zeta-bft-k3s-credential     (once; it is renewed automatically)"
     else "  Create the k3s credential on a server:    zeta-bft-k3s-credential --for ${k3s.nodeName} --out DIR";
   kubeconfigHint = lib.optionalString k3s.personaKubeconfig
     "\n  Create the personas' kubeconfig:          the same command with --personas${
@@ -686,6 +687,10 @@ in
           socketConfig = builtins.removeAttrs socket.Socket [ "ListenStream" ];
           wantedBy = words socket.Install.WantedBy;
         };
+
+      systemd.timers.zeta-bft-renew =
+        let timer = read "zeta-bft-renew.timer"; in
+        common timer.Unit // { timerConfig = timer.Timer; wantedBy = [ "zeta-bft.target" ]; };
 
       systemd.slices.zetabft =
         let slice = read "zetabft.slice"; in

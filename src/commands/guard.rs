@@ -9,6 +9,8 @@ use zeta_bft_config as config;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_k3s::Role;
+use zeta_bft_k3s::credential::renewal::Holder;
 
 /// Where the package installs `mint-credential` and `rbac.yaml`.
 const SHARE: &str = "/usr/share/zeta-bft/k3s";
@@ -35,13 +37,19 @@ enum Service {
         /// Print the configuration and change nothing.
         #[arg(long)]
         dry_run: bool,
+        /// Only renew the client certificates that are due. Run by `zeta-bft-renew.service`.
+        #[arg(long, hide = true, conflicts_with_all = ["unit", "dry_run"])]
+        renew: bool,
     },
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let Service::K3s { unit, dry_run } = &args.service;
+    let Service::K3s { unit, dry_run, renew } = &args.service;
     if paths.manager() == Manager::Up {
         return Err(Failure::new("`guard` needs a node that was set up with `zeta-bft init`, without --dir"));
+    }
+    if *renew {
+        return renew_credentials(paths);
     }
     let settings = config::load(paths).map_err(super::misconfigured)?;
     if let Some(name) = settings.k3s.keys().next() {
@@ -133,7 +141,9 @@ fn issue_credential(found: &Found, exists: bool) -> Result<(), Failure> {
         let mut mint = Command::new(Path::new(SHARE).join("mint-credential"));
         // Discard the script's output: it lists manual steps that this command does itself.
         match mint.arg("--tls").arg(server.join("tls")).stdin(Stdio::null()).stdout(Stdio::null()).status() {
-            Ok(status) if status.success() => say!("issued a client certificate that is valid for 365 days"),
+            Ok(status) if status.success() => {
+                say!("issued a client certificate that is valid for 365 days and is renewed automatically")
+            }
             failed => {
                 let why = failed.map_or_else(|error| error.to_string(), |status| status.to_string());
                 complain!("warning: {SHARE}/mint-credential failed: {why}");
@@ -145,6 +155,34 @@ fn issue_credential(found: &Found, exists: bool) -> Result<(), Failure> {
         &server.join("manifests/zeta-bft.yaml"),
         &files::read_regular(&Path::new(SHARE).join("rbac.yaml"), files::SMALL_FILE)?,
     )
+}
+
+/// On a k3s server, runs `mint-credential --renew` for each credential that exists.
+fn renew_credentials(paths: &Paths) -> Result<ExitCode, Failure> {
+    let mut holders = vec![Holder::Agents, Holder::Personas];
+    holders.retain(|holder| holder.certificate().exists());
+    if holders.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let settings = config::load(paths).map_err(super::misconfigured)?;
+    let configured = settings.k3s.values().next().map(|k3s| (k3s.role, k3s.data().to_owned()));
+    let discovered = || guard::find(None)?.ok().map(|found| (found.setup.role(), found.setup.data_dir));
+    let Some((Role::Server, data)) = configured.or_else(discovered) else { return Ok(ExitCode::SUCCESS) };
+
+    // Find the script relative to this program, because NixOS has no /usr/share.
+    let script = std::env::current_exe()?.with_file_name("../share/zeta-bft/k3s/mint-credential");
+    let mut code = ExitCode::SUCCESS;
+    for holder in holders {
+        let mut mint = Command::new(&script);
+        mint.args(holder.flag()).args(["--renew", "--tls"]).arg(data.join("server/tls"));
+        let status =
+            mint.status().map_err(|error| Failure::new(format!("cannot run {}: {error}", script.display())))?;
+        if !status.success() {
+            code = ExitCode::FAILURE;
+        }
+    }
+    Ok(code)
 }
 
 fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Failure> {

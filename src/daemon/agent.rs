@@ -198,6 +198,11 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
         let prober = probes::Prober { subject, probe, timing, root_owned, results: probe_results.clone() };
         tasks.spawn(prober.watch(sender.clone(), known_units.clone(), challenges));
     }
+    // This also runs if no unit has a probe, so that removing a probe ends its warning.
+    if policy.subjects.values().any(|subject| matches!(subject.kind, SubjectKind::Unit)) {
+        let probed = settings.probes.keys().cloned().collect();
+        tasks.spawn(probes::warnings::publish(Board::of_probes(paths, &persona), probed, probe_results.clone()));
+    }
     if let Some(key) = ballot_key {
         let node = Node { paths: paths.clone(), policy: Arc::clone(policy), runbooks: settings.runbooks.clone() };
         let observer =

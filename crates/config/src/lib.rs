@@ -5,6 +5,7 @@
 //! lists (a command, a ladder, patterns) are replaced whole. An unknown key is an error, so that a typo is not silently
 //! ignored.
 
+mod certificates;
 mod checks;
 mod digest;
 pub mod fallback;

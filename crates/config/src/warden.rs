@@ -37,6 +37,7 @@ pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
         unapplied_edit: |node| crate::unapplied::problem(node, zeta_bft_host::clock::unix()),
         staffing: zeta_bft_posts::status::summary,
         post_problems: zeta_bft_posts::problems::problems,
+        certificates: crate::certificates::problems,
     };
     Settings {
         paths,

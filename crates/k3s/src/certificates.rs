@@ -3,6 +3,7 @@
 use super::Certificate;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use std::ops::Range;
 use x509_cert::der::Decode as _;
 use x509_cert::ext::pkix::BasicConstraints;
 
@@ -29,6 +30,14 @@ pub(super) fn read_pem(pem: &[u8], place: &str) -> Vec<Certificate> {
 /// The expiry of each certificate in a PEM file, in seconds of Unix time and in file order.
 pub fn ends_of(pem: &[u8]) -> Vec<u64> {
     read_pem(pem, "").iter().map(|certificate| certificate.not_after).collect()
+}
+
+/// When the first certificate of a PEM file is valid, in seconds of Unix time.
+pub fn validity_of(pem: &[u8]) -> Option<Range<u64>> {
+    let der = CertificateDer::from_pem_slice(pem).ok()?;
+    let certificate = x509_cert::Certificate::from_der(der.as_ref()).ok()?;
+    let validity = certificate.tbs_certificate().validity();
+    Some(validity.not_before.to_unix_duration().as_secs()..validity.not_after.to_unix_duration().as_secs())
 }
 
 #[cfg(test)]

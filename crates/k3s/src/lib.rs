@@ -20,6 +20,7 @@ pub mod collector;
 pub mod compat;
 pub mod config;
 pub mod containerd;
+pub mod credential;
 mod detected;
 pub mod diagnose;
 pub mod discovery;

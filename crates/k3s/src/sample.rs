@@ -14,6 +14,9 @@ use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 /// The [`Probe::Unable`] message for a connection that was reset after the client certificate was sent.
 pub(crate) const CONNECTION_RESET: &str = "the connection was reset, possibly because of our client certificate";
 
+/// The start of the [`Probe::Unable`] message for a TLS alert about the client certificate.
+pub(crate) const CERTIFICATE_REJECTED: &str = "the API server rejects our client certificate";
+
 /// The result of probing one health endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Probe {

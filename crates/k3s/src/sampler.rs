@@ -13,6 +13,7 @@ use crate::blame::Blame;
 use crate::changes::{self, record::Record};
 use crate::classify::{Finding, Judge, Unit};
 use crate::collected::CollectedFile;
+use crate::credential::Monitor;
 use crate::history::History;
 use crate::options::K3sConfig;
 use crate::pods::{Target, Watcher};
@@ -65,6 +66,7 @@ pub struct Sampler {
     judge: Judge,
     history: History,
     blame: Blame,
+    credential: Monitor,
     record: Option<Record>,
     /// Tells the pod watcher where and how to connect.
     target: watch::Sender<Option<Target>>,
@@ -105,6 +107,7 @@ impl Sampler {
             judge: Judge::new(config),
             history: History::default(),
             blame: Blame::default(),
+            credential: Monitor::new(config),
             record,
             target: watch::Sender::new(None),
             unit: None,
@@ -188,6 +191,7 @@ impl Sampler {
         if self.note_resume() || self.observer.is_behind() {
             sample.run = None;
         }
+        self.credential.note(&sample, self.observer.target().identity.map(|identity| identity.expires));
         if let Some((finding, unit)) = self.report(agent, &sample, challenge).await.zip(self.unit) {
             finding.record_in(&mut self.history, &sample, &unit);
         }
@@ -206,6 +210,8 @@ impl Sampler {
             Cause::EvictionNear,
             sample.levels.as_deref().and_then(|all| pressure::warnings(all, self.has_credential)),
         );
+        board.set(Cause::Credential, self.credential.credential_warnings(self.observer.target().node.as_deref()));
+        board.set(Cause::CheckFails, self.credential.probe_warnings(sample));
         if let Some(write) = board.pending_write(sample.at) {
             tokio::task::spawn_blocking(|| write().inspect_err(|error| warn!(%error, "cannot publish the warnings")));
         }
@@ -246,12 +252,19 @@ impl Sampler {
     async fn report(&mut self, agent: &impl Agent, sample: &Sample, challenge: Option<Nonce>) -> Option<Finding> {
         let (state, now) = (self.unit?, clock::now());
         let unit = Unit { state: &state, since: self.since, exit_zero: self.exit_zero };
-        let finding = self.judge.finding(now, sample, unit, &self.history);
-        self.note_change(&finding);
-        let changes = self.changes(sample, &finding);
+        let mut finding = self.judge.finding(now, sample, unit, &self.history);
+        let is_readiness_unknown = self.credential.qualify(&mut finding, sample, &state);
+
+        // The signed verdict stays UP, but the log and `explain` must not say "healthy".
+        let mut shown = finding.clone();
+        if is_readiness_unknown {
+            shown.class = Some(FaultClass::Unknown);
+        }
+        self.note_change(&shown);
+        let changes = self.changes(sample, &shown);
         agent.show(
             sample.at,
-            changes.into_iter().chain(facts(sample)).chain([view(&finding, self.observer.unseen())]).collect(),
+            changes.into_iter().chain(facts(sample)).chain([view(&shown, self.observer.unseen())]).collect(),
         );
 
         let rule = Some(finding.row.as_str()).filter(|name| self.judge.table().is_built_in(name));

@@ -7,7 +7,7 @@
 //! * Changes are detected with `stat`. An unreadable or invalid file stops the probes; an older CA or credential is never
 //!   used in its place.
 
-use super::sample::CONNECTION_RESET;
+use super::sample::{CERTIFICATE_REJECTED, CONNECTION_RESET};
 use super::stamp::Stamp;
 use super::{Certificate, Credential, K3sSettings, certificates};
 use hyper::header::HeaderValue;
@@ -41,6 +41,8 @@ pub(super) struct Identity {
     pub(super) authorities: Vec<Certificate>,
     /// Whether the credential is a client certificate.
     has_certificate: bool,
+    /// When the client certificate expires, in seconds of Unix time.
+    pub(super) expires: Option<u64>,
 }
 
 /// Why a TLS connection cannot be used.
@@ -81,8 +83,7 @@ impl Identity {
         let mut source = Some(error);
         while let Some(error) = source {
             if let Some(rustls::Error::AlertReceived(alert)) = error.downcast_ref() {
-                return concerns_our_certificate(*alert)
-                    .then(|| format!("the API server rejects our client certificate: {alert:?}"));
+                return concerns_our_certificate(*alert).then(|| format!("{CERTIFICATE_REJECTED}: {alert:?}"));
             }
             let io = error.downcast_ref::<io::Error>();
             let reset = [io::ErrorKind::ConnectionReset, io::ErrorKind::BrokenPipe];
@@ -172,6 +173,7 @@ impl Pins {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
         let mut bearer = None;
+        let mut expires = None;
         let mut config = match &self.credential {
             Credential::Nobody => builder.with_no_client_auth(),
             Credential::Token { file } => {
@@ -179,7 +181,9 @@ impl Pins {
                 builder.with_no_client_auth()
             }
             Credential::Certificate { certificate, key } => {
-                let chain = sections(&bytes(certificate)?, certificate)?;
+                let pem = bytes(certificate)?;
+                expires = certificates::validity_of(&pem).map(|validity| validity.end);
+                let chain = sections(&pem, certificate)?;
                 let secret = PrivateKeyDer::from_pem_slice(&bytes(key)?).map_err(|error| file_error(key, &error))?;
                 builder.with_client_auth_cert(chain, secret).map_err(|error| file_error(certificate, &error))?
             }
@@ -189,7 +193,7 @@ impl Pins {
         config.resumption = Resumption::disabled();
         let authorities = certificates::read_pem(&ca, &self.ca.display().to_string());
         let has_certificate = matches!(self.credential, Credential::Certificate { .. });
-        Ok(Identity { config: Arc::new(config), bearer, authorities, has_certificate })
+        Ok(Identity { config: Arc::new(config), bearer, authorities, has_certificate, expires })
     }
 }
 

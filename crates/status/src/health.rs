@@ -125,6 +125,8 @@ pub fn reported(subject: &SubjectView, verdict: &VerdictView) -> Health {
             Health::Unknown
         }
         (_, Some(FaultClass::Operator), _) => Health::Stopped,
+        // k3s runs, but the agent's credential fails, so its readiness is unknown.
+        (Some(Verdict::Up), _, Some(Reason::CannotSee)) => Health::Unknown,
         (Some(Verdict::Up), ..) => Health::Ok,
         // These reasons mean that k3s is failing, but no repair step is safe.
         (_, _, Some(Reason::WantsHuman | Reason::HostInDoubt)) => Health::Failing,

@@ -1,4 +1,4 @@
-//! Warnings about problems on a node where k3s itself is healthy, such as a disk that fills up or a failing workload.
+//! Warnings about problems that are not a subject's fault, such as a disk that fills up or a probe that cannot run.
 //!
 //! Warnings page and appear in the problem list. They never affect a verdict or a ladder step, but a runbook's
 //! precondition can require a warning.
@@ -46,7 +46,7 @@ closed_set!(
         Workload = "workload",
         /// The agents cannot list the pods that they should watch, for example because they lack permission.
         PodsUnreadable = "pods_unreadable",
-        /// The agents' credential for the subject fails, or expires soon.
+        /// The agents' credential for the subject fails.
         Credential = "credential",
         /// The agents cannot run the subject's probe.
         CheckFails = "check_fails",
@@ -70,7 +70,7 @@ impl Cause {
             Self::NodeCondition => "a Node condition reports a problem",
             Self::Workload => "pods are failing",
             Self::PodsUnreadable => "some pods are not watched",
-            Self::Credential => "a credential fails or expires soon",
+            Self::Credential => "a credential fails",
             Self::CheckFails => "a probe cannot run",
         }
     }
@@ -93,7 +93,11 @@ pub struct Warning {
 
 impl Warning {
     pub fn problem(&self, cause: Cause, subject: &SubjectName) -> Problem {
-        let severity = if self.page { Severity::Warning } else { Severity::Notice };
+        let severity = match cause {
+            _ if !self.page => Severity::Notice,
+            Cause::Credential => Severity::Error,
+            _ => Severity::Warning,
+        };
         let problem = Problem::new(cause.kind(), severity, &self.text, &self.next_step).about(subject.as_str());
         Problem { error: self.error.clone(), key: Some(format!("{cause} {}", self.key)), ..problem }
     }
@@ -135,6 +139,14 @@ impl Published {
         (Duration::from_nanos(now.as_nanos().abs_diff(published.taken_at)) <= FRESH).then_some(published)
     }
 
+    /// The part of an agent's [`probes_file`] that concerns `subject`. It says nothing about other causes.
+    fn about_probe(&self, subject: &SubjectName) -> Self {
+        let own = self.find(Cause::CheckFails, subject.as_str());
+        let warnings = |cause: Cause| (cause == Cause::CheckFails).then(|| own.into_iter().cloned().collect());
+        let causes = Cause::ALL.iter().map(|&cause| (cause.to_string(), warnings(cause))).collect();
+        Self { causes, ..Self::default() }
+    }
+
     fn of(&self, cause: Cause) -> Option<&[Warning]> {
         self.causes.get(cause.as_str()).map_or(Some(&[]), Option::as_deref)
     }
@@ -152,7 +164,12 @@ fn file(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> PathBuf {
     paths.agent_socket(persona).with_file_name(format!("warnings-{}.json", subject.as_str().replace('/', "@")))
 }
 
-/// One agent's warnings about one k3s subject. Clones share them.
+/// All units share one file, because an agent's runtime directory has few inodes.
+fn probes_file(paths: &Paths, persona: &PersonaId) -> PathBuf {
+    paths.agent_socket(persona).with_file_name("probe-warnings.json")
+}
+
+/// One agent's warnings about one k3s subject, or about the probes of all units. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Board(Arc<Mutex<State>>);
 
@@ -165,7 +182,16 @@ struct State {
 
 impl Board {
     pub fn new(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> Self {
-        let state = State { file: file(paths, persona, subject), published: Published::default(), has_changed: true };
+        Self::at(file(paths, persona, subject))
+    }
+
+    /// The board for [`Cause::CheckFails`] of all units. Each warning's key is its subject's name.
+    pub fn of_probes(paths: &Paths, persona: &PersonaId) -> Self {
+        Self::at(probes_file(paths, persona))
+    }
+
+    fn at(file: PathBuf) -> Self {
+        let state = State { file, published: Published::default(), has_changed: true };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -221,7 +247,7 @@ impl Board {
     }
 }
 
-/// All agents' warnings about one k3s subject.
+/// All agents' warnings about one subject.
 #[derive(Debug)]
 pub struct Reports {
     files: Vec<(VendorId, Published)>,
@@ -234,7 +260,9 @@ impl Reports {
     /// stale.
     pub fn read(paths: &Paths, roster: &Roster, subject: &SubjectName, now: Timestamp) -> Self {
         let files = roster.members().filter_map(|member| {
-            Some((member.vendor.clone(), Published::read(&file(paths, &member.persona, subject), now)?))
+            let of_probe = || Some(Published::read(&probes_file(paths, &member.persona), now)?.about_probe(subject));
+            let published = Published::read(&file(paths, &member.persona, subject), now).or_else(of_probe)?;
+            Some((member.vendor.clone(), published))
         });
         Self { files: files.collect(), quorum: roster.q() }
     }

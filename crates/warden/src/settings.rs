@@ -50,6 +50,7 @@ pub struct Sources {
     /// Reads how many guard posts are staffed, given the number configured.
     pub staffing: fn(&Paths, u32) -> Summary,
     pub post_problems: fn(&Node) -> Vec<Problem>,
+    pub certificates: fn(&Node) -> Vec<Problem>,
 }
 
 /// Describes why the configuration files are invalid.

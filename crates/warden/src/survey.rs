@@ -26,7 +26,12 @@ pub(super) async fn run(settings: Arc<Settings>, pager: Pager, tracker: Tracker)
         let surveyed = tokio::task::spawn_blocking(move || {
             let configuration = check.lock().unwrap_or_else(PoisonError::into_inner).run(&settings, &config_pager);
             let configuration = configuration.or_else(|| (settings.sources.unapplied_edit)(&node));
-            configuration.into_iter().chain((settings.sources.post_problems)(&node)).chain(survey(&node)).collect()
+            configuration
+                .into_iter()
+                .chain((settings.sources.post_problems)(&node))
+                .chain((settings.sources.certificates)(&node))
+                .chain(survey(&node))
+                .collect()
         })
         .await;
         let problems: Vec<Problem> = surveyed.unwrap_or_else(|error| {

@@ -10,6 +10,7 @@ mod outcome;
 mod streak;
 #[cfg(test)]
 mod tests;
+pub(super) mod warnings;
 
 use super::mailbox::{EventSender, Message};
 use super::units::KnownUnits;

@@ -145,6 +145,12 @@ fn certificates_are_renewed_under_a_running_committee(committee: &Committee) {
     let before = committee.runs();
     let lior = Caller::of(committee, "lior");
     let former = std::fs::read_to_string(committee.paths.tls_certificate("lior")).unwrap();
+
+    let warns =
+        || String::from_utf8_lossy(&committee.command(&["status"]).stdout).contains("an agent's TLS certificate");
+    assert!(committee.command(&["certify", "--days", "20"]).status.success());
+    committee.until("the coming expiry is a problem", warns);
+
     // Create a new CA. Certificates from the old CA must then be refused.
     let (ca, key) = (committee.paths.tls_ca(), committee.paths.ca_key());
     for file in [&ca, &key] {
@@ -163,6 +169,7 @@ fn certificates_are_renewed_under_a_running_committee(committee: &Committee) {
     committee.net.proxy.reset();
     committee.until("all connections are reopened", || committee.connections_logged() >= so_far + ALL_CONNECTIONS);
     lior.is_refused("the old CA's", &former, "lior", "DecryptError");
+    committee.until("the problem has ended", || !warns());
     committee.all_is_well();
     assert_eq!(committee.runs(), before, "without a restart");
 }

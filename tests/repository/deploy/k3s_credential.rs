@@ -78,6 +78,21 @@ impl Server {
         text(&output.stderr)
     }
 
+    fn renew(&self) -> Output {
+        let mut command = Command::new(shipped("mint-credential"));
+        command.args(["--renew", "--tls"]).arg(self.at("k3s/server/tls")).arg("--out").arg(self.at("out"));
+        command.output().unwrap()
+    }
+
+    /// Replaces the certificate with one for `subject`, valid between two days that are counted from today.
+    fn backdate(&self, ca: &str, subject: &str, days: [i32; 2]) {
+        let mut command = Command::new("sh");
+        command.arg(shipped("../../tests/node/system/kube/backdate.sh")).arg(self.at("out"));
+        command.arg(self.at("k3s/server/tls").join(ca)).arg(subject).args(days.map(|day| day.to_string()));
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{}", text(&output.stderr));
+    }
+
     fn files(&self) -> Vec<Vec<u8>> {
         FILES.map(|file| std::fs::read(self.at("out").join(file)).unwrap()).into()
     }
@@ -170,6 +185,44 @@ fn mint_credential_renews_an_existing_credential_and_changes_nothing_on_failure(
     assert!(server.refused(&["--days", "5"]).contains("nothing was changed"));
     assert_eq!(server.files(), second);
     assert_eq!(std::fs::read_dir(server.at("out")).unwrap().count(), 3);
+}
+
+#[test]
+fn a_renewal_keeps_the_subject_and_lifetime_and_happens_only_when_due() {
+    let Some(server) = Server::lasting("100") else { return };
+    server.minted(&["--days", "40"]);
+    // Past half its life, expired, not valid yet, and longer than the CA lasts.
+    for (validity, days) in [([-21, 19], 40), ([-90, -50], 40), ([10, 50], 40), ([-300, 65], 99)] {
+        server.backdate("client-ca", "/O=changed/CN=zeta-bft:old-name", validity);
+        let old = server.files();
+        let output = server.renew();
+        assert!(output.status.success(), "{}", text(&output.stderr));
+
+        let renewed = server.files();
+        assert_ne!(renewed[2], old[2], "the key is new");
+        assert_eq!(server.shows(&["-subject"]), "subject=CN=zeta-bft:old-name,O=changed\n");
+        let valid = zeta_bft_k3s::certificates::validity_of(&renewed[1]).unwrap();
+        assert_eq!((valid.end - valid.start) / 86_400, days);
+
+        assert!(server.renew().status.success());
+        assert_eq!(server.files(), renewed, "it is not due again");
+    }
+}
+
+#[test]
+fn a_certificate_of_another_ca_or_identity_is_not_renewed() {
+    let Some(server) = Server::lasting("3650") else { return };
+    server.minted(&[]);
+    for (ca, subject, why) in [
+        ("server-ca", "/O=zeta-bft/CN=zeta-bft:n2", "not signed by k3s's current client CA"),
+        ("client-ca", "/O=system:masters/CN=system:admin", "which this script did not issue"),
+    ] {
+        server.backdate(ca, subject, [-300, 65]);
+        let old = server.files();
+        let output = server.renew();
+        assert!(!output.status.success() && text(&output.stderr).contains(why), "{output:?}");
+        assert_eq!(server.files(), old);
+    }
 }
 
 #[test]

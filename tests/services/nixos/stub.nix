@@ -91,6 +91,7 @@ let
       };
       systemd.sockets = units { socketConfig = table; listenStreams = strings; };
       systemd.slices = units { sliceConfig = table; };
+      systemd.timers = units { timerConfig = table; };
       systemd.targets = units { };
       # Without `manifests`, as before 24.11. A test that needs it declares it.
       services.k3s.extraFlags = option (types.oneOf [ types.str (types.listOf types.str) ]) [ ];
@@ -160,7 +161,7 @@ in
   tmpfiles = config.systemd.tmpfiles.rules;
   manifests = config.services.k3s.manifests or null;
   commands = lib.listToAttrs (map (p: { inherit (p) name; value = p.script or null; }) config.environment.systemPackages);
-  inherit (config.systemd) services sockets slices targets;
+  inherit (config.systemd) services sockets slices targets timers;
   program = "${package}/bin/zeta-bft";
   package = { inherit (package) name; inherit (package.build) meta doCheck postInstall; lock = package.build.cargoLock.lockFile; };
 }

@@ -91,6 +91,7 @@ fn every_unit_of_the_package_is_there_with_the_same_settings() {
         let (folder, config, section) = match kind {
             "service" => ("services", "serviceConfig", "Service"),
             "socket" => ("sockets", "socketConfig", "Socket"),
+            "timer" => ("timers", "timerConfig", "Timer"),
             "slice" => ("slices", "sliceConfig", "Slice"),
             "target" => ("targets", "unitConfig", "Target"),
             _ => panic!("deploy/systemd/{file}: the module knows no such kind"),

@@ -115,9 +115,9 @@ fn evictions(report: &Report) -> Option<Warning> {
 /// no read has failed so far but some namespaces have not been tried yet.
 pub(super) fn of_unreadable(report: &Report) -> Option<Vec<Warning>> {
     let pages = |unreadable: &Unreadable| match unreadable.error {
-        // Do not page for an unreachable API server. The health probes already report that, and they know whether the
-        // operator stopped k3s.
-        ReadError::Unreachable => false,
+        // Do not page for an unreachable API server or a failing credential. The health probes already report those,
+        // and they know whether the operator stopped k3s.
+        ReadError::Unreachable | ReadError::Credential(_) => false,
         ReadError::Response(_) => unreadable.lasted >= RESPONSE_GRACE,
         _ => unreadable.lasted >= REFUSAL_GRACE,
     };
@@ -142,7 +142,7 @@ fn remedy(Unreadable { namespace, error, .. }: &Unreadable) -> String {
         (ReadError::Forbidden, _) => {
             format!("Run `kubectl -n {namespace} create rolebinding {BINDING}`, or correct `pod_namespaces`.")
         }
-        (ReadError::Credential(_), _) => "Run `zeta-bft doctor`, which checks the credential.".to_owned(),
+        (ReadError::Credential(_), _) => "Replace the agents' credential; `zeta-bft status` says how.".to_owned(),
         (ReadError::NoNodeName, _) => "Set `node_name` for k3s in node.toml, then run `zeta-bft apply`.".to_owned(),
         (ReadError::Unreachable | ReadError::Response(_), _) => "Run `zeta-bft explain k3s`.".to_owned(),
     }

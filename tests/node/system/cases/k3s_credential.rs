@@ -12,6 +12,7 @@ super::tests! {
     the_minted_credential_can_read_only_health_endpoints_and_node_objects,
     only_agents_can_read_the_minted_key_and_doctor_checks_its_mode,
     a_persona_inspects_the_cluster_with_its_kubeconfig_but_reaches_no_secret,
+    a_failing_credential_is_an_error_and_an_expired_one_is_renewed,
 }
 
 const SCRIPT: &str = "/usr/share/zeta-bft/k3s/mint-credential";
@@ -168,6 +169,77 @@ fn only_agents_can_read_the_minted_key_and_doctor_checks_its_mode(stage: &'stati
     assert_eq!(found(), ["error k3s-key-unreadable"]);
     mint(&kube, &["--days", "10"]).expect_ok();
     assert_eq!(found(), ["warning k3s-certificate-ends"]);
+    Ok(())
+}
+
+/// Waits until `status` lists a credential problem whose text contains `words`, and returns it.
+#[track_caller]
+fn await_problem(kube: &Kube, words: &str) -> Value {
+    let mut found = None;
+    kube.await_until(words, || {
+        let status: Value = serde_json::from_str(&kube.exec(&["zeta-bft", "status", "--json"]).out).unwrap_or_default();
+        let mut problems = status["problems"].as_array().into_iter().flatten();
+        found = problems.find(|one| one["kind"] == "credential" && one["text"].to_string().contains(words)).cloned();
+        found.is_some()
+    });
+    found.unwrap_or_default()
+}
+
+/// Runs the first command of a problem's next step.
+#[track_caller]
+fn follow(kube: &Kube, problem: &Value) {
+    let command = problem["next_step"].as_str().and_then(|step| step.split('`').nth(1));
+    kube.sh(command.expect("a command")).expect_ok();
+}
+
+/// Gives `directory` a one-year certificate with `days_left`.
+#[track_caller]
+fn backdate(kube: &Kube, directory: &str, days_left: i32) {
+    let script = include_str!("../kube/backdate.sh");
+    let ca = format!("{TLS}/client-ca");
+    let [from, to] = [days_left - 365, days_left].map(|day| day.to_string());
+    kube.ask(&["sh", "-c", script, "backdate.sh", directory, &ca, "/O=zeta-bft/CN=zeta-bft:old", &from, &to]);
+}
+
+fn a_failing_credential_is_an_error_and_an_expired_one_is_renewed(stage: &'static Stage) -> Result<(), Unavailable> {
+    const TIMER: &str = "zeta-bft-renew.timer";
+    const K3S: &str = "k3s.service";
+    let kube = Kube::with(stage, &Config::acting().with(&subject("")))?;
+    let manifests = "/var/lib/rancher/k3s/server/manifests";
+    kube.ask(&["mkdir", "-p", manifests]);
+    kube.ask(&["systemctl", "is-active", TIMER]);
+    kube.ask(&["systemctl", "stop", TIMER, "zeta-bft-renew.service"]);
+
+    // A renewal that is overdue is reported ahead of the expiry.
+    mint(&kube, &["--personas"]).expect_ok();
+    backdate(&kube, CREDENTIAL, 20);
+    backdate(&kube, "/etc/zeta-bft/k3s-personas", -1);
+    assert_eq!(await_problem(&kube, "k3s/client.crt was not renewed")["severity"], "warning");
+    assert_eq!(await_problem(&kube, "k3s-personas/client.crt expired")["severity"], "error");
+
+    // With an expired certificate, k3s is not called healthy. A crash is still repaired, and the repair is confirmed.
+    backdate(&kube, CREDENTIAL, -1);
+    assert_eq!(await_problem(&kube, "credential expired at")["severity"], "error");
+    kube.await_until("health is unknown", || {
+        kube.exec(&["zeta-bft", "explain", "k3s"]).out.contains("k3s: health unknown")
+    });
+    kube.restart_never();
+    let old = kube.unit(K3S);
+    kube.signal(K3S, "KILL");
+    kube.await_replaced(K3S, &old);
+    kube.await_rule("answers-readiness-unknown", "UNKNOWN");
+    kube.await_state("k3s", "healthy");
+
+    // The timer renews both certificates when it starts, as at a boot, and installs no rights.
+    kube.ask(&["systemctl", "start", TIMER]);
+    kube.await_healthy();
+    assert_eq!(kube.ask(&["ls", manifests]), "");
+    assert_eq!(kube.ask(&["stat", "-c", "%G %a", &format!("{CREDENTIAL}/client.key")]), "zeta-bft-agents 640");
+
+    kube.issue_untrusted_credential();
+    follow(&kube, &await_problem(&kube, "is rejected by the API server"));
+    kube.await_rule("answers-readiness-unknown", "healthy");
+    assert_eq!((kube.starts(K3S), kube.k3s_repairs()), (2, vec!["CRASH restart ok".into()]));
     Ok(())
 }
 

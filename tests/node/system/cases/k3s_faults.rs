@@ -70,13 +70,6 @@ fn a_crashed_or_hung_k3s_is_restarted_but_an_unverifiable_one_is_not(stage: &'st
     kube.await_until("the repair is judged", || kube.k3s_repairs() == done);
     assert!(kube.pages().is_empty(), "{:?}", kube.pages());
 
-    // Give the agents an untrusted credential. k3s must stay healthy, because a 401 shows that the server is answering.
-    kube.issue_untrusted_credential();
-    assert_eq!(kube.get(Client::Probe, "/readyz").status, 401);
-    kube.await_until("they see it", || kube.samples().iter().all(|look| look["seen"].to_string().contains("401")));
-    kube.await_rule("answers-readiness-unknown", "healthy");
-    assert!(kube.pages().is_empty(), "{:?}", kube.pages());
-
     // Rotate the CA, so that the agents cannot verify the server. Expect a page and no repair.
     kube.rotate_ca();
     let starts = kube.starts(K3S);

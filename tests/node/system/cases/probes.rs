@@ -113,8 +113,14 @@ fn a_probe_that_cannot_run_or_never_passed_causes_no_restart(stage: &'static Sta
     await_explained(&node, "mistyped", &["Connection refused", "has not passed since the agent started"]);
     node.await_until("a page about the probe that never passed", || paged(&node, "wants_human"));
 
+    let is_listed = |name: &str| {
+        node.exec(&["zeta-bft", "status", "--json"]).out.contains(&format!("cannot run the probe of {name},"))
+    };
+    node.await_until("both probes that cannot run are problems", || is_listed("forbidden") && is_listed("removed"));
+
     node.ask(&["cp", "/usr/bin/true", "/usr/lib/check"]);
     await_explained(&node, "removed", &["removed: healthy"]);
+    node.await_until("only that problem ends", || is_listed("forbidden") && !is_listed("removed"));
     node.ask(&["rm", "/usr/lib/check"]);
     await_explained(&node, "removed", &["removed: health unknown", "No such file"]);
 

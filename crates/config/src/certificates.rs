@@ -1,0 +1,153 @@
+//! Reports this node's certificates before they expire: the k3s credentials, and those for TCP.
+//!
+//! The fleet process reports the fleet's certificates, and the k3s rules cover k3s's own.
+
+use crate::Settings;
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+use std::time::SystemTime;
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::{clock, files};
+use zeta_bft_k3s::certificates::validity_of;
+use zeta_bft_k3s::credential::renewal::{self, Holder};
+use zeta_bft_k3s::options::K3sConfig;
+use zeta_bft_k3s::{Credential, Role};
+use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
+use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
+use zeta_bft_status::rfc3339_s;
+
+const CERTIFY: &str = "Run `zeta-bft certify --ca-key FILE` with the CA's key. Nothing needs a restart.";
+const CERTIFY_INSPECTOR: &str = "Run `zeta-bft certify --ca-key FILE --inspector NAME --into DIR`, and copy DIR to that \
+                                 machine. If it no longer needs access, move the file out of its directory.";
+
+/// Certificates that are renewed together, and so make one problem.
+struct Group {
+    name: &'static str,
+    /// Certificate files, or directories of them.
+    places: Vec<PathBuf>,
+    /// Whether `zeta-bft-renew.timer` renews it, which it does halfway through its life.
+    is_renewed: bool,
+    /// `None` if the agents report the expiry themselves.
+    once_expired: Option<Severity>,
+    next_step: String,
+}
+
+/// The groups of one version of the configuration, which is too costly to parse for every survey.
+struct Cached {
+    version: (PathBuf, Option<SystemTime>),
+    groups: Vec<Group>,
+}
+
+pub(crate) fn problems(node: &Node) -> Vec<Problem> {
+    static CACHE: Mutex<Option<Cached>> = Mutex::new(None);
+
+    let paths = &node.paths;
+    let edited = paths.last_valid_config().metadata().and_then(|file| file.modified()).ok();
+    let version = (paths.config().to_owned(), edited);
+    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    if cache.as_ref().is_none_or(|cached| cached.version != version)
+        && let Ok(settings) = crate::load(paths)
+    {
+        *cache = Some(Cached { version, groups: groups(&settings) });
+    }
+
+    let now = clock::unix().as_secs();
+    cache.iter().flat_map(|cached| &cached.groups).filter_map(|group| group.problem(now)).collect()
+}
+
+fn groups(settings: &Settings) -> Vec<Group> {
+    let paths = &settings.paths;
+    let mut groups: Vec<_> = settings.k3s.values().filter_map(of_agents).collect();
+    if paths.manager() == Manager::Systemd {
+        groups.push(of_personas(settings.k3s.values().next()));
+    }
+    if !settings.tcp.is_empty() {
+        let agents = settings.personas.keys().map(|persona| paths.tls_certificate(persona.as_str()));
+        groups.extend(of_tcp(paths, agents.collect()));
+    }
+    groups
+}
+
+fn of_agents(config: &K3sConfig) -> Option<Group> {
+    let Credential::Certificate { certificate, .. } = &config.credential else { return None };
+    let is_minted = *certificate == Holder::Agents.certificate();
+    Some(Group {
+        name: "the agents' k3s certificate",
+        places: vec![certificate.clone()],
+        is_renewed: is_minted && config.role == Role::Server,
+        once_expired: None,
+        next_step: if is_minted { k3s_step(Holder::Agents, config) } else { renewal::replace_step(certificate) },
+    })
+}
+
+fn of_personas(config: Option<&K3sConfig>) -> Group {
+    // If k3s is not a subject, its role is unknown. A worker's next step works on any node.
+    let worker = K3sConfig::new(Role::Agent);
+    let config = config.unwrap_or(&worker);
+    Group {
+        name: "the personas' k3s certificate",
+        places: vec![Holder::Personas.certificate()],
+        is_renewed: config.role == Role::Server,
+        once_expired: Some(Severity::Error),
+        next_step: k3s_step(Holder::Personas, config),
+    }
+}
+
+fn k3s_step(holder: Holder, config: &K3sConfig) -> String {
+    match config.role {
+        Role::Server => renewal::RENEW_STEP.to_owned(),
+        Role::Agent => holder.mint_step(config, config.node.as_deref()),
+    }
+}
+
+fn of_tcp(paths: &Paths, agents: Vec<PathBuf>) -> [Group; 3] {
+    let group = |name, places, severity, next_step: &str| Group {
+        name,
+        places,
+        is_renewed: false,
+        once_expired: Some(severity),
+        next_step: next_step.to_owned(),
+    };
+    [
+        group("an agent's TLS certificate", agents, Severity::Error, CERTIFY),
+        // Agents accept an expired CA, and an inspector only reads, so the committee works on without these.
+        group("the TLS CA's certificate", vec![paths.tls_ca()], Severity::Warning, CERTIFY),
+        group("an inspector's TLS certificate", vec![paths.tls_inspectors()], Severity::Warning, CERTIFY_INSPECTOR),
+    ]
+}
+
+impl Group {
+    fn files(&self) -> Vec<PathBuf> {
+        let mut found = Vec::new();
+        for place in &self.places {
+            let Ok(entries) = place.read_dir() else {
+                found.push(place.clone());
+                continue;
+            };
+            let listed = entries.flatten().map(|entry| entry.path());
+            found.extend(listed.filter(|file| file.extension().is_some_and(|extension| extension == "crt")));
+        }
+        found
+    }
+
+    /// Reports the certificate that expires first, if it is due. `now` is Unix time in seconds.
+    fn problem(&self, now: u64) -> Option<Problem> {
+        let read = |file: PathBuf| Some((validity_of(&files::read_regular(&file, files::SMALL_FILE).ok()?)?, file));
+        let (validity, file) = self.files().into_iter().filter_map(read).min_by_key(|(validity, _)| validity.end)?;
+
+        let mut notice = RENEW_BEFORE.as_secs();
+        if self.is_renewed {
+            notice = notice.min(validity.end.saturating_sub(validity.start) / 4);
+        }
+        let (severity, state) = match validity.end.checked_sub(now) {
+            None => (self.once_expired?, "expired"),
+            Some(left) if left >= notice => return None,
+            Some(_) if self.is_renewed => (Severity::Warning, "was not renewed, and expires"),
+            Some(_) => (Severity::Warning, "expires"),
+        };
+
+        let text = format!("{} {} {state} at {}", self.name, file.display(), rfc3339_s(validity.end));
+        let problem = Problem::new(Kind::Credential, severity, text, &self.next_step);
+        Some(Problem { key: Some(self.name.to_owned()), ..problem })
+    }
+}

@@ -1,0 +1,76 @@
+//! The credentials that `mint-credential` issues: where they are, and what the operator does to replace them.
+
+use crate::options::K3sConfig;
+use crate::{K3sSettings, Role};
+use std::path::{Path, PathBuf};
+
+/// The next step if a server has not renewed a certificate in time.
+pub const RENEW_STEP: &str = "Run `systemctl start zeta-bft-renew.service zeta-bft-renew.timer`. If the renewal fails, \
+                              `journalctl -u zeta-bft-renew.service` says why.";
+
+/// The user of a credential.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holder {
+    Agents,
+    Personas,
+}
+
+impl Holder {
+    /// The certificate's default path, which is the only one that is renewed automatically.
+    pub fn certificate(self) -> PathBuf {
+        match self {
+            Self::Agents => "/etc/zeta-bft/k3s/client.crt".into(),
+            Self::Personas => "/etc/zeta-bft/k3s-personas/client.crt".into(),
+        }
+    }
+
+    /// The flag that selects this credential in `mint-credential`.
+    pub const fn flag(self) -> Option<&'static str> {
+        match self {
+            Self::Agents => None,
+            Self::Personas => Some("--personas"),
+        }
+    }
+
+    /// Tells the operator how to issue this credential again for the Kubernetes node `node`.
+    pub fn mint_step(self, config: &K3sConfig, node: Option<&str>) -> String {
+        let program = if is_nixos() { "zeta-bft-k3s-credential" } else { "/usr/share/zeta-bft/k3s/mint-credential" };
+        let command = self.flag().map_or_else(|| program.to_owned(), |flag| format!("{program} {flag}"));
+
+        if config.role == Role::Agent {
+            let node = node.unwrap_or("NODE");
+            return format!(
+                "On a k3s server, run `{command} --for {node} --out DIR`, and copy the files to this node as it \
+                 describes. Nothing needs a restart."
+            );
+        }
+        let is_default = config.data() == Path::new(K3sSettings::DATA);
+        let tls = if is_default { String::new() } else { format!(" --tls '{}/server/tls'", config.data().display()) };
+        format!("Run `{command}{tls}` to issue a new one. Nothing needs a restart.")
+    }
+}
+
+/// The next step for a certificate at a path of the operator's choice.
+pub fn replace_step(certificate: &Path) -> String {
+    format!(
+        "Replace {} and its key, and check that the agents can read them and `ca`. Nothing needs a restart.",
+        certificate.display()
+    )
+}
+
+/// The next step for a credential that has lost its rights.
+pub(super) fn grant_step() -> String {
+    let grant = if is_nixos() {
+        "set zeta.bft.k3s.giveRights = true"
+    } else {
+        "run `k3s kubectl apply -f /usr/share/zeta-bft/k3s/rbac.yaml`"
+    };
+    format!(
+        "If the rights were removed on purpose, remove `credential` from the k3s subject and run `zeta-bft apply`. \
+         Otherwise {grant} on a server."
+    )
+}
+
+fn is_nixos() -> bool {
+    Path::new("/etc/NIXOS").exists()
+}
