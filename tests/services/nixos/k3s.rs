@@ -127,7 +127,10 @@ fn the_credential_is_minted_by_the_shipped_script() {
 
 fn personas_get_the_read_only_kubeconfig_only_on_request() {
     let without = running("", "");
-    assert!(!json!([without.0["services"], without.0["manifests"]]).to_string().contains("-personas"));
+    // The renewal unit names the personas' directory, but only renews a certificate that is already there.
+    let mut services = without.0["services"].clone();
+    services["zeta-bft-renew"].take();
+    assert!(!json!([services, without.0["manifests"]]).to_string().contains("-personas"));
     assert!(without.service("zeta-otto")["serviceConfig"]["SupplementaryGroups"].is_null());
 
     let asked = "k3s.personaKubeconfig = true;";
