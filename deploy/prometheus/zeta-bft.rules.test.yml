@@ -302,6 +302,26 @@ tests:
               runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftbreakertripped
       - {alertname: ZetaBftBreakerTripped, eval_time: 10m, exp_alerts: []}
 
+  - name: a lasting error fires, and a short one or a warning does not
+    interval: 1m
+    input_series:
+      - series: zeta_bft_problems{job="zeta-bft", daemon="warden", node="a", severity="error"}
+        values: 1x4 2x9 0x4
+      - series: zeta_bft_problems{job="zeta-bft", daemon="warden", node="b", severity="error"}
+        values: 0x7 1x4 0x6
+      - series: zeta_bft_problems{job="zeta-bft", daemon="warden", node="b", severity="warning"}
+        values: 1x19
+    alert_rule_test:
+      - {alertname: ZetaBftNodeError, eval_time: 9m, exp_alerts: []}
+      - alertname: ZetaBftNodeError
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: zeta-bft, daemon: warden, node: a, severity: critical}
+            exp_annotations:
+              summary: "a: work, repairs or pages are failing; run zeta-bft status there"
+              runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftnodeerror
+      - {alertname: ZetaBftNodeError, eval_time: 16m, exp_alerts: []}
+
   - name: a member fires once no node reaches it, and an alarm at once
     interval: 1m
     input_series:

@@ -123,6 +123,16 @@ groups:
           summary: "{{ $labels.node }}: a page has not been delivered"
           runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftpageundelivered
 
+      # Covers the errors that have no rule of their own. It waits longer than those rules, so that they fire first.
+      - alert: ZetaBftNodeError
+        expr: zeta_bft_problems{job="zeta-bft", daemon="warden", severity="error"} > 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node }}: work, repairs or pages are failing; run zeta-bft status there"
+          runbook_url: file:///usr/share/doc/zeta-bft/docs/alerts.md#zetabftnodeerror
+
       # Three nodes monitor a fleet. The aggregation makes one alert of their reports.
       - alert: ZetaBftNodeStale
         expr: max by (fleet) (zeta_bft_fleet_nodes{job="zeta-bft", daemon="fleet", state="stale"}) > 0
