@@ -4,11 +4,13 @@
 //! It can refuse a repair slot (the permission to restart k3s), pass on a fleet hold and ask for a page. It cannot
 //! start a repair.
 
+mod absences;
 mod alerts;
 mod describe;
 mod etcd_watch;
 mod link;
 mod member;
+mod member_pages;
 mod metrics;
 mod saved;
 pub mod simulated;
@@ -21,6 +23,7 @@ use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
 use link::Link;
 use member::Member;
+use member_pages::MemberPages;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_host::clock;
@@ -57,12 +60,13 @@ pub async fn run(
     let probes = etcd_watch::run(&paths, &settings, key.public(), probed);
     let mut member = Member::new(paths.clone(), settings.clone(), mode, key);
     let mut reminder = expiry::Reminder::default();
+    let mut member_pages = MemberPages::new(&settings);
     notify(&[sd_notify::NotifyState::Ready]);
 
     let work = async {
         let mut report = v1::FleetReport { hold: member.hold(), ..v1::FleetReport::default() };
         loop {
-            let local = link.exchange(report.clone()).await;
+            let local = link.exchange(report.clone(), member.newest_silence()).await;
             let certificates_end = member.applied().certificates_end;
             let mut next = member.round(&local).await;
             if member.applied().certificates_end != certificates_end {
@@ -71,7 +75,9 @@ pub async fn run(
             reminder.add_to(&mut next, local.gate().is_some(), || expiry::read(&paths, &settings));
             metrics.set(&member.gauges(&local));
             if let Some(findings) = &*findings.borrow() {
-                findings.add_to(&mut next, settings.page_after, member.is_on_hold(), clock::now());
+                member.set_down_member(findings.own.as_ref().map(|own| own.endpoint.clone()));
+                member_pages.add_to(&mut next, findings, member.survey(), member.is_on_hold(), clock::now());
+                findings.add_alarm_to(&mut next);
                 metrics.set_etcd(&findings.health);
             }
             match member.outage() {

@@ -53,8 +53,12 @@ impl Enrolment {
     /// Whether `node` is a monitor, which pages for problems anywhere in the fleet. The monitors are the first
     /// [`MONITORS`] nodes when sorted with servers before workers, then by name.
     pub fn is_monitor(&self, node: &str) -> bool {
+        self.monitors().any(|name| name == node)
+    }
+
+    pub fn monitors(&self) -> impl Iterator<Item = &String> {
         let with = |server| self.0.iter().filter(move |(_, enrolled)| enrolled.server == server);
-        with(true).chain(with(false)).take(MONITORS).any(|(name, _)| name == node)
+        with(true).chain(with(false)).take(MONITORS).map(|(name, _)| name)
     }
 }
 

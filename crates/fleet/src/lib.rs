@@ -28,6 +28,7 @@ pub mod etcd;
 pub mod identity;
 pub mod list;
 pub mod members;
+pub mod own_member;
 pub mod paths;
 pub mod settings;
 pub mod slot;

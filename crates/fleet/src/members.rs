@@ -3,9 +3,13 @@
 use serde::Serialize;
 use zeta_bft_core::protocol::evidence::closed_set;
 
-pub const MEMBER_ADVICE: &str = "Check `systemctl status zeta-bft-etcd` there. If it is gone or has lost its data, see \
-     `zeta-bft fleet replace --help`.";
-pub const ALARM_ADVICE: &str = "See \"etcd's alarms\" in docs/fleet.md.";
+pub use zeta_bft_status::problems::fleet::{ALARM_ADVICE, MEMBER_ADVICE};
+
+pub const JOIN_ADVICE: &str = "Copy its bundle there and run `zeta-bft fleet join`.";
+pub const RESTRICTED: &str = "the fleet's etcd refuses to list its members or alarms to this node";
+/// The versions are from etcd's CHANGELOG-3.5.md and CHANGELOG-3.6.md.
+pub const RESTRICTED_ADVICE: &str =
+    "etcd 3.5.28 and 3.6.9 do that. Upgrade to at least 3.5.29 or 3.6.10, one member at a time.";
 
 /// The `etcd` field of `zeta-bft fleet --json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -14,6 +18,9 @@ pub struct EtcdHealth {
     pub members: Vec<MemberHealth>,
     /// etcd's active alarms, or `None` if no member answered the alarm query.
     pub alarms: Option<Vec<Alarm>>,
+    /// A member lets this node read keys, but refuses to list the members or the alarms.
+    #[serde(skip)]
+    pub is_restricted: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -24,6 +31,9 @@ pub struct MemberHealth {
     /// The member served a linearizable read, so it is part of a quorum.
     pub healthy: bool,
     pub problem: Option<String>,
+    /// etcd expects this member, which has yet to start for the first time.
+    #[serde(skip)]
+    pub never_started: bool,
 }
 
 closed_set!(
@@ -49,6 +59,11 @@ impl Alarm {
 }
 
 impl MemberHealth {
+    /// The next step if this member is down on another node.
+    pub fn advice(&self) -> &'static str {
+        if self.never_started { JOIN_ADVICE } else { MEMBER_ADVICE }
+    }
+
     pub fn label(&self) -> &str {
         self.name.as_deref().unwrap_or(&self.endpoint)
     }
@@ -82,7 +97,7 @@ impl EtcdHealth {
     /// Pairs of a problem and advice for the operator. Alarms come before members that are down.
     pub fn problems(&self) -> Vec<(String, &'static str)> {
         let alarms = self.raised().iter().map(|alarm| (alarm.describe(), ALARM_ADVICE));
-        alarms.chain(self.down().map(|member| (member.describe(), MEMBER_ADVICE))).collect()
+        alarms.chain(self.down().map(|member| (member.describe(), member.advice()))).collect()
     }
 }
 

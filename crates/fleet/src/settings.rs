@@ -16,6 +16,8 @@ pub const USER: &str = "zeta-bft-fleet";
 pub const UNIT: &str = "zeta-bft-fleet.service";
 const INTERVAL: Duration = Duration::from_secs(5);
 const PAGE_AFTER: Duration = Duration::from_secs(300);
+/// Gives half an hour by default, in which to copy the bundle and install etcd.
+const JOIN_GRACE_FACTOR: u32 = 6;
 const METRICS_PORT: u16 = 9463;
 const MAX_WORKER_SLOTS: u32 = 100;
 
@@ -39,6 +41,11 @@ pub struct FleetSettings {
 }
 
 impl FleetSettings {
+    /// How long a new node or etcd member may take to join before a page.
+    pub fn join_grace(&self) -> Duration {
+        self.page_after * JOIN_GRACE_FACTOR
+    }
+
     pub fn slots_of(&self, group: Group) -> u32 {
         match group {
             Group::Server => 1,

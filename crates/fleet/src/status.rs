@@ -49,6 +49,9 @@ pub struct Status {
     pub hold_serial: u64,
     /// A description of the node's problem, or of the first if there are several.
     pub note: Option<String>,
+    /// The endpoint of this node's own etcd member, while it is down. The monitors leave that page to this node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub down_member: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

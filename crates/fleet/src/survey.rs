@@ -5,7 +5,7 @@ use super::breaker::Failures;
 use super::enrolment::Enrolment;
 use super::name_some;
 use super::slot::Group;
-use super::status::{K3s, Status};
+use super::status::{K3s, NodeHealth, Status};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default)]
@@ -13,7 +13,13 @@ pub struct Survey {
     pub enrolled: usize,
     /// Enrolled nodes without a fresh, verified status.
     pub stale: BTreeSet<String>,
+    /// The stale nodes that have no status in etcd at all, not even an unverified one.
+    pub unreported: BTreeSet<String>,
     pub failing: Failures,
+    /// The endpoints of the etcd members for which their own nodes page.
+    pub down_members: BTreeSet<String>,
+    /// The monitors in order, without those whose warden does not answer.
+    monitors: Vec<String>,
     /// The k3s state of every server; `None` if the server's status is stale.
     servers: BTreeMap<String, Option<K3s>>,
     restarting: Vec<(String, Group)>,
@@ -26,6 +32,8 @@ impl Survey {
         Self {
             enrolled: enrolment.0.len(),
             stale: enrolment.0.keys().cloned().collect(),
+            unreported: enrolment.0.keys().cloned().collect(),
+            monitors: enrolment.monitors().cloned().collect(),
             servers: servers.collect(),
             ..Self::default()
         }
@@ -41,9 +49,19 @@ impl Survey {
             return;
         }
         self.stale.remove(node);
+        self.down_members.extend(status.down_member.clone());
+        if status.health == NodeHealth::Lost {
+            self.monitors.retain(|monitor| monitor != node);
+        }
+
         let Some(k3s) = &status.k3s else { return };
         self.failing.0.extend(k3s.failing_since_ms.map(|since| (node.clone(), since)));
         self.restarting.extend(k3s.restarting.then(|| (node.clone(), k3s.group)));
+    }
+
+    /// Whether `node` is the first of the monitors that are able to page.
+    pub fn is_first_monitor(&self, node: &str) -> bool {
+        self.monitors.iter().find(|monitor| !self.stale.contains(*monitor)).is_none_or(|first| first == node)
     }
 
     /// The reason why restarting k3s on `node` is unsafe for the fleet, or `None` if it is safe.

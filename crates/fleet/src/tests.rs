@@ -45,6 +45,7 @@ fn status(node: &str, condition: &str) -> Status {
         k3s: Some(k3s),
         last_repair: None,
         hold_serial: 0,
+        down_member: None,
         note: None,
     }
 }

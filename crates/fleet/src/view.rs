@@ -6,7 +6,7 @@ pub mod trouble;
 
 use crate::connection::Fleet;
 use crate::etcd::EtcdError;
-use crate::members::EtcdHealth;
+use crate::members::{EtcdHealth, RESTRICTED, RESTRICTED_ADVICE};
 use crate::name_some;
 use crate::slot::{Group, Held, Unlock};
 use crate::status::{K3s, NodeHealth, Posts, Repair, Status, Unverified};
@@ -48,6 +48,8 @@ pub struct NodeView {
     pub last_repair: Option<Repair>,
     pub age_ms: Option<u64>,
     pub note: Option<String>,
+    #[serde(skip)]
+    pub never_reported: bool,
     #[serde(skip)]
     pub hold_serial: u64,
     /// The serial of the signed node list that this node has applied; `None` if its zeta-bft version does not support
@@ -101,6 +103,7 @@ impl FleetView {
         unlocks.sort_by_key(|unlock| std::cmp::Reverse(unlock.at_ms));
         let mut notes: Vec<_> = etcd.problems().iter().map(|(text, advice)| format!("{text}. {advice}")).collect();
         let is_quiet = notes.is_empty();
+        notes.extend(etcd.is_restricted.then(|| format!("{RESTRICTED}. {RESTRICTED_ADVICE}")));
         notes.extend(outdated_lists(&nodes));
         if fleet.settings.endpoints.iter().any(|endpoint| endpoint.tls) && !fleet.store.is_confined().await? {
             notes.push("etcd lets this node write any key; run `zeta-bft fleet authorize`".to_owned());
@@ -172,7 +175,8 @@ pub async fn nodes(fleet: &mut Fleet) -> Result<Vec<NodeView>, EtcdError> {
             health: "stale",
             enrolled: true,
             stale: true,
-            note: Some("it has never reported".to_owned()),
+            note: Some("it has never reported; run `zeta-bft fleet join` there".to_owned()),
+            never_reported: true,
             ..NodeView::default()
         });
     }

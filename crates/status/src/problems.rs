@@ -23,6 +23,7 @@
 
 pub mod committee;
 mod executor;
+pub mod fleet;
 mod pages;
 pub mod slowness;
 mod wrappers;
@@ -205,6 +206,7 @@ pub fn survey(node: &Node) -> Vec<Problem> {
     executor::problems(node)
         .into_iter()
         .chain(slowness)
+        .chain(fleet::problems(node))
         .chain(pages::problems(node))
         .chain(wrappers::problems(node))
         .collect()

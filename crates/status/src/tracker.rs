@@ -70,17 +70,8 @@ impl Tracker {
     /// fleet process has stopped reporting.
     pub fn set_fleet_faults(&self, faults: Vec<(Option<Alert>, String)>) {
         let mut state = self.state();
-        let for_silence = if state.site.on_systemd {
-            "See `journalctl -u zeta-bft-fleet`, then run `systemctl restart zeta-bft-fleet`."
-        } else {
-            "Start `zeta-bft fleet serve`, with the same --dir."
-        };
-        let problem = |(alert, text): (Option<Alert>, String)| {
-            let next_step = alert.map_or(for_silence, |_| "Run `zeta-bft fleet`.");
-            let key = alert.map(|alert| alert.to_string());
-            Problem { key, ..Problem::new(Kind::Fleet, Severity::Warning, text, next_step) }
-        };
-        state.fleet = faults.into_iter().map(problem).collect();
+        let listed = state.surveyed.as_deref().unwrap_or_default();
+        state.fleet = super::problems::fleet::of_faults(faults, listed, state.site.on_systemd);
     }
 
     /// Stores the problems that the agents' warnings describe.

@@ -9,6 +9,7 @@ use super::operator_socket::checked_reason;
 use super::settings::FleetGate;
 use prost::Message as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tokio::sync::Mutex;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
@@ -22,7 +23,33 @@ use zeta_bft_net::grpc::error::ServeError;
 use zeta_bft_net::grpc::server::{KEEP_ALIVE, Server, peer, serve};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::fleet_gate_service_server::{FleetGateService, FleetGateServiceServer, SERVICE_NAME};
+use zeta_bft_status::problems::fleet::SILENCE_HEADER;
 use zeta_bft_untrusted as untrusted;
+
+/// Newly silent nodes cause at most this many pages in [`SILENCE_WINDOW`]. Later ones share the next page.
+const SILENCE_PAGES: usize = 3;
+const SILENCE_WINDOW: Duration = Duration::from_secs(300);
+
+/// Lets `fleet_stale` page again before `page_interval` is over, if a further node has gone silent.
+#[derive(Default)]
+struct Silences {
+    /// The value of [`SILENCE_HEADER`] at the last such page.
+    paged: Option<u64>,
+    paged_at: Vec<Timestamp>,
+}
+
+impl Silences {
+    fn admit(&mut self, newest: u64, now: Timestamp) -> bool {
+        self.paged_at.retain(|at| now.saturating_since(*at) < SILENCE_WINDOW);
+        if self.paged == Some(newest) || self.paged_at.len() >= SILENCE_PAGES {
+            return false;
+        }
+
+        self.paged = Some(newest);
+        self.paged_at.push(now);
+        true
+    }
+}
 
 struct FleetSocket {
     user: &'static str,
@@ -33,6 +60,7 @@ struct FleetSocket {
     hold_file: PathBuf,
     /// The current content of `hold_file`.
     saved: Mutex<v1::FleetHold>,
+    silences: Mutex<Silences>,
     mailbox: Mailbox,
 }
 
@@ -44,7 +72,7 @@ pub(super) fn listen(fleet: &FleetGate, paths: &Paths, mailbox: Mailbox) -> Resu
         tracing::error!("user {user} does not exist, so no fleet slot can be granted; run `systemd-sysusers`");
     }
     let saved = Mutex::new(read_hold(&hold_file));
-    let socket = FleetSocket { user, reporter, operator: own, hold_file, saved, mailbox };
+    let socket = FleetSocket { user, reporter, operator: own, hold_file, saved, silences: Mutex::default(), mailbox };
     let routes = Routes::new(FleetGateServiceServer::new(socket));
     serve(&fleet.socket, if own.is_some() { 0o600 } else { 0o666 }, reporter, &[SERVICE_NAME], routes, KEEP_ALIVE)
 }
@@ -108,6 +136,8 @@ impl FleetGateService for FleetSocket {
         if Some(peer(&request)?.uid) != self.reporter {
             return Err(Status::permission_denied(format!("only user {} may report", self.user)));
         }
+        let newest_silence =
+            request.metadata().get(SILENCE_HEADER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
         let v1::FleetReport { grant, hold, blocker, alerts, cleared } = request.into_inner();
         let hold_serial = self.apply_hold(hold).await?;
         let alert = |alert: &v1::FleetAlert| Some((Alert::from_word(&alert.cause)?, untrusted::line(&alert.text)));
@@ -118,7 +148,20 @@ impl FleetGateService for FleetSocket {
             alerts: alerts.iter().filter_map(alert).collect(),
             cleared: cleared.iter().filter_map(|cause| Alert::from_word(cause)).collect(),
         };
-        let status = self.mailbox.with_core(move |core| core.take_fleet_report(clock::now(), report)).await?;
+
+        let names_silent_nodes = report.alerts.iter().any(|(alert, _)| *alert == Alert::Stale);
+        let is_news = match newest_silence {
+            Some(newest) if names_silent_nodes => self.silences.lock().await.admit(newest, clock::now()),
+            _ => false,
+        };
+        let taken = self.mailbox.with_core(move |core| {
+            if is_news {
+                core.lift_page_limit(Alert::Stale.as_str(), None);
+            }
+            core.take_fleet_report(clock::now(), report)
+        });
+
+        let status = taken.await?;
         let status = status.ok_or_else(|| Status::unavailable("it is starting, or its journal is unusable"))?;
         Ok(Response::new(v1::FleetGate {
             at_ns: status.at.as_nanos(),
@@ -156,6 +199,13 @@ impl FleetGateService for FleetSocket {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_wave_of_silent_nodes_pages_three_times_and_once_more_for_the_rest() {
+        let mut silences = Silences::default();
+        let pages = |second: &u64| silences.admit((*second).min(100), Timestamp::ZERO + Duration::from_secs(*second));
+        assert_eq!((0..3600).filter(pages).collect::<Vec<_>>(), [0, 1, 2, 300]);
+    }
 
     #[test]
     fn only_a_newer_record_ends_or_shortens_a_fleet_hold() {

@@ -7,7 +7,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use zeta_bft_fleet::etcd::{EtcdError, PROBE_LIMIT};
 use zeta_bft_fleet::identity;
 use zeta_bft_fleet::identity::expiry::{self, Expiry, RENEW, WARN_DAYS};
-use zeta_bft_fleet::members::{ALARM_ADVICE, MEMBER_ADVICE};
+use zeta_bft_fleet::members::{ALARM_ADVICE, RESTRICTED, RESTRICTED_ADVICE};
+use zeta_bft_fleet::own_member;
 use zeta_bft_fleet::paths::FleetPaths;
 use zeta_bft_fleet::settings::{FleetSettings, UNIT};
 use zeta_bft_host::paths::Manager;
@@ -41,9 +42,20 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
     for alarm in etcd.raised() {
         section.error("fleet-etcd-alarm", SUBJECT, alarm.describe(), ALARM_ADVICE);
     }
-    for member in etcd.down().filter(|_| etcd.up() > 0) {
-        section.warning("fleet-etcd-member", SUBJECT, zeta_bft_untrusted::line(&member.describe()), MEMBER_ADVICE);
+    if etcd.is_restricted {
+        section.warning("fleet-etcd-restricted", SUBJECT, RESTRICTED, RESTRICTED_ADVICE);
     }
+
+    let own = own_member::diagnose(paths, &etcd).await;
+    for member in etcd.down() {
+        let fix = match &own {
+            Some(own) if own.endpoint == member.endpoint => own.fault.next_step(),
+            _ if etcd.up() > 0 => member.advice(),
+            _ => continue,
+        };
+        section.warning("fleet-etcd-member", SUBJECT, zeta_bft_untrusted::line(&member.describe()), fix);
+    }
+
     if let Err(error) = store.exchange(settings.node.as_str(), None).await {
         let fix = match &error {
             error if error.is_out_of_space() => ALARM_ADVICE,

@@ -19,10 +19,14 @@ pub fn an_etcd_member_that_lost_its_data_causes_a_page_and_can_be_replaced() {
     fleet.members.remove("c");
     let (a, c) = (&fleet.nodes["a"], &fleet.nodes["c"]);
     let endpoint = format!("https://127.0.0.4:{}", fleet.port);
-    for node in [a, c] {
-        wait_until("it pages", || node.has_paged("fleet_etcd_member", "member c is down; 2 of 3 are up"));
-        assert!(!node.has_cleared("fleet_etcd_member"));
-        assert!(has_metric(&node.node, &format!("zeta_bft_fleet_etcd_member_up{{endpoint=\"{endpoint}\"}} 0")));
+    wait_until("c pages", || c.has_paged("fleet_etcd_member", "member c is down; 2 of 3 are up"));
+    assert!(c.has_paged("fleet_etcd_member", "it is not running. Run `systemctl start zeta-bft-etcd`"));
+    assert!(!c.has_cleared("fleet_etcd_member"));
+    let is_down = format!("zeta_bft_fleet_etcd_member_up{{endpoint=\"{endpoint}\"}} 0");
+    for node in [a, &fleet.nodes["b"]] {
+        wait_until("the others leave the page to c", || {
+            has_metric(&node.node, &is_down) && node.has_cleared("fleet_etcd_member")
+        });
     }
     wait_until("fleet shows it", || {
         let ran = c.node.run(&["fleet"]);
@@ -104,6 +108,11 @@ pub fn nodes_follow_the_signed_list_and_etcd_can_neither_forge_it_nor_roll_it_ba
     copy(&fleet.admin.file("fleet"), &fleet.admin.file("old"));
 
     assert!(fleet.ask("add", &["d", "--server"]).contains("3 of 3 nodes have confirmed"));
+    let monitor = &fleet.nodes["a"];
+    wait_until("status names d", || monitor.node.run(&["status", "--json"]).text.contains("d (not joined yet)"));
+    wait_until("a pages after the grace", || monitor.has_paged("fleet_stale", "never joined: d. Copy its bundle"));
+    wait_until("only a pages", || ["b", "c"].iter().all(|name| fleet.nodes[*name].has_cleared("fleet_stale")));
+    assert!(fleet.nodes.values().all(|node| !node.has_paged("fleet_stale", "silent: d")));
     fleet.install("d");
     fleet.boot("d");
     fleet.await_healthy(4);
@@ -181,6 +190,7 @@ pub fn a_full_etcd_is_shown_and_paged_until_its_alarm_is_cleared() {
     fleet.refuses("renew", &[], "alarm NOSPACE");
 
     // Clear the alarm with the commands from docs/fleet.md.
+    ctl(&["snapshot", "save", "before.db"]).unwrap();
     let status: serde_json::Value = serde_json::from_str(&ctl(&["get", "x", "-w", "json"]).unwrap()).unwrap();
     ctl(&["compact", "--physical", &status["header"]["revision"].to_string()]).unwrap();
     ctl(&["defrag", "--cluster"]).unwrap();

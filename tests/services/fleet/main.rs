@@ -13,6 +13,7 @@ mod older;
 #[path = "../../support/prerequisites.rs"]
 mod prerequisites;
 mod released;
+mod restricted;
 mod setup;
 mod slots;
 mod warden;
@@ -39,6 +40,7 @@ fn main() -> ExitCode {
         committee::doctor_checks_the_fleet_and_an_expiring_certificate_pages,
         committee::no_fleet_process_runs_unless_configured,
         released::the_previous_releases_status_and_hold_are_read_from_etcd,
+        restricted::an_etcd_that_hides_its_members_and_alarms_is_reported,
         setup::init_makes_a_three_member_etcd_in_which_a_node_writes_only_its_own_status,
     ];
     let older = tests![older::a_fleet_with_older_nodes_is_changed_safely,];

@@ -23,7 +23,7 @@ const MEMBER: &str = "zeta-bft-etcd";
 /// The bundle file that names the node the bundle is for, as `CLUSTER/NODE`.
 const OWNER: &str = "owner";
 pub(super) const CONFIG: &str = "60-fleet.toml";
-pub(super) const ETCD_ENV: &str = "etcd.env";
+pub(crate) const ETCD_ENV: &str = "etcd.env";
 /// The environment variable whose value etcd's unit appends to the data directory's path.
 pub(super) const DATA_SUBDIRECTORY: &str = "ZETA_BFT_DATA_SUBDIRECTORY";
 

@@ -6,7 +6,7 @@ use super::{SetupError, at, read};
 use crate::etcd::store::Store;
 use crate::etcd::{Client, Credential, PROBE_LIMIT};
 use crate::identity::{CA_CERTIFICATE, CLIENT_CERTIFICATE, CLIENT_KEY};
-use crate::members::EtcdHealth;
+use crate::members::{EtcdHealth, RESTRICTED, RESTRICTED_ADVICE};
 use crate::paths::FleetPaths;
 use crate::settings::Endpoint;
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ pub struct Membership {
     store: Store,
 }
 
-fn setting<'a>(environment: &'a str, name: &str) -> &'a str {
+pub(crate) fn setting<'a>(environment: &'a str, name: &str) -> &'a str {
     environment.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
 }
 
@@ -78,6 +78,9 @@ impl Membership {
             return Some(Obstacle::Outdated);
         }
         let (health, listed) = self.store.probe(PROBE_LIMIT).await;
+        if health.is_restricted {
+            complain!("warning: {RESTRICTED}. This bundle is not checked against them. {RESTRICTED_ADVICE}");
+        }
         let Some(own) = listed.iter().find(|member| member.has_peer_url(&self.peer_url)) else {
             return (!listed.is_empty()).then_some(Obstacle::Outdated);
         };

@@ -72,6 +72,7 @@ fn next_steps(done: &Done, directory: &Path) {
     let Some(node) = &steps.joins else { return };
     let bundle = bundle::directory_of(directory, node);
     say!("next: copy {} to {node} and run there: zeta-bft fleet join --delete {node}", bundle.display());
+    say!("--delete removes that copy once the node has joined; keep the original");
     if steps.adds_member.is_some() {
         say!("it needs etcd: systemctl mask etcd && apt-get install etcd-server");
     }

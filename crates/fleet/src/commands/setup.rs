@@ -25,6 +25,7 @@ pub fn init(directory: &Path, changes: &Changes) -> Result<ExitCode, Failure> {
         "  on the members: systemctl mask etcd && apt-get install etcd-server   (Debian's own unit would take k3s's ports)"
     );
     say!("  copy {} to each node and run there: zeta-bft fleet join --delete NAME", bundle.display());
+    say!("  (--delete removes that copy once the node has joined; keep the original)");
     say!("  then, here: zeta-bft fleet authorize {shown}");
     say!("  keep {shown} private: it holds every key of the fleet");
     Ok(ExitCode::SUCCESS)

@@ -1,13 +1,15 @@
-//! Pages that the fleet process asks its warden to send. The warden sends each at most once per `page_interval`.
+//! Pages that the fleet process asks its warden to send. The warden sends each at most once per `page_interval`,
+//! unless a further node goes silent.
 
-use crate::members::{ALARM_ADVICE, Alarm, EtcdHealth, MEMBER_ADVICE, MemberHealth};
+use super::absences::Absences;
+use crate::members::{ALARM_ADVICE, Alarm, EtcdHealth, JOIN_ADVICE, MemberHealth};
 use crate::name_some;
 use crate::slot::Held;
-use crate::survey::Survey;
 use crate::switch::Switch;
 use std::time::Duration;
 use zeta_bft_core::protocol::warden::gate::Alert;
 use zeta_bft_net::v1::FleetAlert;
+use zeta_bft_status::problems::fleet::{MemberFault, SILENT_ADVICE};
 use zeta_bft_untrusted as untrusted;
 
 /// Builds an alert. `text` may quote etcd, so it is truncated to fit into a report to the warden.
@@ -17,8 +19,8 @@ fn alert(cause: Alert, text: String) -> FleetAlert {
 
 pub(super) fn unreachable(outage: Duration, problem: &str) -> FleetAlert {
     let text = format!(
-        "the fleet's etcd has been unreachable for {} s, so a running k3s cannot be restarted without `zeta-bft fleet override`: \
-         {}",
+        "the fleet's etcd has been unreachable for {} s, so a running k3s cannot be restarted without `zeta-bft fleet override`. \
+         Check `systemctl status zeta-bft-etcd` on the members. Error: {}",
         outage.as_secs(),
         untrusted::quoted(problem)
     );
@@ -29,7 +31,18 @@ pub(super) fn member_down(member: &MemberHealth, etcd: &EtcdHealth) -> FleetAler
     let (name, up, all) = (member.label(), etcd.up(), etcd.members.len());
     let problem = untrusted::quoted(member.problem.as_deref().unwrap_or_default());
     let text =
-        format!("the fleet's etcd member {name} is down; {up} of {all} are up. {MEMBER_ADVICE} Error: {problem}");
+        format!("the fleet's etcd member {name} is down; {up} of {all} are up. {} Error: {problem}", member.advice());
+    alert(Alert::EtcdMember, text)
+}
+
+pub(super) fn own_member_down(node: &str, fault: MemberFault, etcd: &EtcdHealth) -> FleetAlert {
+    let text = format!(
+        "the fleet's etcd member {node} is down; {} of {} are up. On this node, {}. {}",
+        etcd.up(),
+        etcd.members.len(),
+        fault.describe(),
+        fault.next_step()
+    );
     alert(Alert::EtcdMember, text)
 }
 
@@ -62,10 +75,18 @@ pub(super) fn stuck_slot<'a>(
     Some(alert(Alert::StuckSlot, text))
 }
 
-pub(super) fn stale(survey: &Survey) -> Option<FleetAlert> {
-    (!survey.stale.is_empty()).then(|| {
-        let (count, names) = (survey.stale.len(), name_some(&survey.stale));
-        let advice = "See `zeta-bft fleet`; for a node that is gone for good, `zeta-bft fleet retire --help`";
-        alert(Alert::Stale, format!("{count} of {} nodes are silent: {names}. {advice}", survey.enrolled))
-    })
+pub(super) fn stale(absences: &Absences, enrolled: usize) -> Option<FleetAlert> {
+    let mut sentences = Vec::new();
+    if !absences.silent.is_empty() {
+        let names = name_some(&absences.silent);
+        sentences.push(format!("{} of {enrolled} nodes are silent: {names}. {SILENT_ADVICE}", absences.silent.len()));
+    }
+
+    if absences.unjoined.is_empty() {
+        sentences.push("Only if it is gone for good, see `zeta-bft fleet retire --help`.".to_owned());
+    } else {
+        sentences
+            .push(format!("Added to the fleet, but never joined: {}. {JOIN_ADVICE}", name_some(&absences.unjoined)));
+    }
+    (!absences.is_empty()).then(|| alert(Alert::Stale, sentences.join(" ")))
 }

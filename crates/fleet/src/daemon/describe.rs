@@ -55,6 +55,7 @@ pub(super) fn status(
         k3s,
         last_repair: view.and_then(last_repair),
         hold_serial: local.hold_serial,
+        down_member: None,
         note: note.as_deref().map(untrusted::line),
     }
 }

@@ -5,22 +5,31 @@
 use super::alerts;
 use crate::etcd::PROBE_LIMIT;
 use crate::identity;
-use crate::members::EtcdHealth;
+use crate::members::{EtcdHealth, RESTRICTED, RESTRICTED_ADVICE};
+use crate::own_member::{self, Diagnosis};
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
+use crate::status::MAX_INTERVAL_MS;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::{PublicKey, Timestamp};
 use zeta_bft_core::protocol::warden::gate::Alert;
-use zeta_bft_host::clock;
+use zeta_bft_host::{clock, files};
 use zeta_bft_net::v1::FleetReport;
+use zeta_bft_status::problems::fleet::{MemberDown, MemberFault};
+
+/// How long the warden believes a published fault. It is longer than the longest time between two probes.
+const FAULT_LIFE_MS: u64 = 3 * MAX_INTERVAL_MS;
 
 #[derive(Clone, Debug)]
 pub(super) struct Findings {
     /// The latest probe result. Empty on a node that does not probe etcd.
     pub(super) health: EtcdHealth,
+    pub(super) is_monitor: bool,
+    /// Set while this node's own member is down.
+    pub(super) own: Option<Diagnosis>,
     /// When each endpoint went down.
     down_since: BTreeMap<String, Timestamp>,
 }
@@ -31,37 +40,52 @@ pub(super) async fn run(
     own_key: PublicKey,
     findings: watch::Sender<Option<Findings>>,
 ) -> Infallible {
-    let mut down_since = BTreeMap::new();
+    let mut down_since = BTreeMap::<String, Timestamp>::new();
+    let mut was_restricted = false;
     loop {
         let enrolment = identity::enrolment(paths, settings, Some(own_key)).ok();
         let is_monitor = enrolment.is_none_or(|enrolment| enrolment.is_monitor(settings.node.as_str()));
         let health = if is_monitor || paths.public().join(identity::MEMBER_CERTIFICATE).exists() {
             identity::store(paths, settings).probe(PROBE_LIMIT).await.0
         } else {
-            EtcdHealth { members: Vec::new(), alarms: Some(Vec::new()) }
+            EtcdHealth { alarms: Some(Vec::new()), ..EtcdHealth::default() }
         };
+        if health.is_restricted && !was_restricted {
+            tracing::warn!("{RESTRICTED}. {RESTRICTED_ADVICE}");
+        }
+        was_restricted = health.is_restricted;
+
+        // A running member can miss one probe during an election.
+        let is_certain =
+            |own: &Diagnosis| own.fault != MemberFault::NotServing || down_since.contains_key(&own.endpoint);
+        let own = own_member::diagnose(paths, &health).await.filter(is_certain);
+        if let Err(error) = publish(paths, own.as_ref()) {
+            tracing::warn!(%error, "cannot tell the warden about this node's etcd member");
+        }
+
         let since = |endpoint: &String| down_since.get(endpoint).copied().unwrap_or_else(clock::now);
         down_since = health.down().map(|member| (member.endpoint.clone(), since(&member.endpoint))).collect();
-        findings.send_replace(Some(Findings { health, down_since: down_since.clone() }));
+        findings.send_replace(Some(Findings { health, is_monitor, own, down_since: down_since.clone() }));
         tokio::time::sleep(settings.interval * 2).await;
     }
 }
 
+/// Writes or deletes the file from which the warden lists this node's member as down.
+fn publish(paths: &FleetPaths, own: Option<&Diagnosis>) -> std::io::Result<()> {
+    let file = MemberDown::file(&paths.0);
+    let Some(own) = own else { return files::remove(&file) };
+
+    let down = MemberDown { fault: own.fault, valid_until_ms: clock::unix_ms() + FAULT_LIFE_MS };
+    files::replace(&file, &serde_json::to_vec(&down)?, 0o644)
+}
+
 impl Findings {
-    /// Raises or clears the etcd alerts in the next report. A fleet hold silences the member-down alert.
-    pub(super) fn add_to(&self, report: &mut FleetReport, page_after: Duration, on_hold: bool, now: Timestamp) {
-        let is_overdue = |endpoint: &String| {
-            self.down_since.get(endpoint).is_some_and(|since| now.saturating_since(*since) >= page_after)
-        };
-        match self.health.down().find(|member| is_overdue(&member.endpoint)) {
-            // Raise the member-down alert only while another member is up. If all are down, `fleet_unreachable` pages
-            // instead.
-            Some(member) if !on_hold && self.health.up() > 0 => {
-                report.alerts.push(alerts::member_down(member, &self.health));
-            }
-            _ if self.down_since.is_empty() => report.cleared.push(Alert::EtcdMember.to_string()),
-            _ => {}
-        }
+    pub(super) fn down_for(&self, endpoint: &str, now: Timestamp) -> Duration {
+        self.down_since.get(endpoint).map_or(Duration::ZERO, |since| now.saturating_since(*since))
+    }
+
+    /// Raises or clears the alert for etcd's alarms in the next report.
+    pub(super) fn add_alarm_to(&self, report: &mut FleetReport) {
         match self.health.alarms.as_deref() {
             None => {}
             Some([]) => report.cleared.push(Alert::EtcdAlarm.to_string()),

@@ -4,13 +4,14 @@ use crate::paths::FleetPaths;
 use std::path::Path;
 use std::time::Duration;
 use tonic::transport::Channel;
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 use zeta_bft_core::protocol::types::{EpisodeId, Timestamp};
 use zeta_bft_core::protocol::warden::gate::GateStatus;
 use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::fleet_gate_service_client::FleetGateServiceClient;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
+use zeta_bft_status::problems::fleet::SILENCE_HEADER;
 
 const LIMIT: Duration = Duration::from_secs(3);
 
@@ -46,7 +47,12 @@ impl Link {
     }
 
     /// Sends a report to the local warden, without retrying, and asks it for the node's state.
-    pub(super) async fn exchange(&mut self, report: v1::FleetReport) -> Local {
+    pub(super) async fn exchange(&mut self, report: v1::FleetReport, newest_silence: Option<Timestamp>) -> Local {
+        let mut report = Request::new(report);
+        if let Some(at) = newest_silence {
+            report.metadata_mut().insert(SILENCE_HEADER, at.as_nanos().into());
+        }
+
         let send = async |channel| FleetGateServiceClient::new(channel).report(report).await;
         let gate = call(&mut self.gate, &self.paths.gate_socket(), send).await;
         let ask = async |channel| InspectServiceClient::new(channel).quorum(v1::QuorumRequest { subject: None }).await;

@@ -2,6 +2,7 @@
 //! the repair slot (the permission to restart k3s). On a monitor, a node that pages for the whole fleet, it also checks
 //! the other nodes.
 
+use super::absences::{self, Absences};
 use super::link::Local;
 use super::saved::{Saved, StateFile};
 use super::{alerts, describe, updates};
@@ -53,6 +54,9 @@ pub(super) struct Member {
     survey: Option<Survey>,
     /// True once the node list shows that this node does not monitor the other nodes.
     skips_survey: bool,
+    absences: Absences,
+    /// The endpoint of this node's own etcd member, while it is down.
+    down_member: Option<String>,
     applied: Applied,
     /// The etcd revision of the last node-list or certificate update that this node processed, even if it rejected the
     /// update.
@@ -79,6 +83,8 @@ impl Member {
             blocker: None,
             survey: None,
             skips_survey: false,
+            absences: Absences::default(),
+            down_member: None,
             applied: updates::applied(&paths, &settings),
             updated: 0,
             update_error: None,
@@ -106,6 +112,8 @@ impl Member {
             restarting,
             &mut self.saved.failing_since_ms,
         );
+        // Without its warden this node cannot page, so a monitor has to.
+        let status = Status { down_member: self.down_member.clone().filter(|_| local.gate().is_some()), ..status };
         let heartbeat = clock::now() >= self.heartbeat_due;
         let publish = heartbeat || self.published.as_ref().is_none_or(|earlier| status.is_news(earlier));
         let mut grant = None;
@@ -314,9 +322,18 @@ impl Member {
         let monitors = enrolment.0.len() > 1 && enrolment.is_monitor(self.settings.node.as_str());
         self.skips_survey = !monitors && !enrolment.0.is_empty();
         if monitors && clock::now() >= self.settled_at {
-            self.survey = Some(self.survey_and_trip(&enrolment).await?.0);
+            let (survey, ..) = self.survey_and_trip(&enrolment).await?;
+            self.note_absences(&survey);
+            self.survey = Some(survey);
         }
         Ok(())
+    }
+
+    fn note_absences(&mut self, survey: &Survey) {
+        let since_ms = &mut self.saved.unreported_since_ms;
+        let overdue = absences::overdue(since_ms, &survey.unreported, self.settings.join_grace(), clock::unix_ms());
+        let unjoined = if survey.is_first_monitor(self.settings.node.as_str()) { overdue } else { Vec::new() };
+        self.absences.update(survey, unjoined, clock::now());
     }
 
     /// Reads every node's status, and trips the circuit breaker if too many nodes are failing and the fleet is not on
@@ -353,6 +370,18 @@ impl Member {
         self.shared.slots.iter().any(|held| self.keeper.owns(held))
     }
 
+    pub(super) fn set_down_member(&mut self, endpoint: Option<String>) {
+        self.down_member = endpoint;
+    }
+
+    pub(super) fn survey(&self) -> Option<&Survey> {
+        self.survey.as_ref()
+    }
+
+    pub(super) fn newest_silence(&self) -> Option<Timestamp> {
+        self.absences.newest
+    }
+
     pub(super) fn applied(&self) -> Applied {
         self.applied
     }
@@ -378,7 +407,8 @@ impl Member {
         let slots = self.shared.slots.iter().filter(|held| watches || self.keeper.owns(held));
         let breaker = self.saved.breaker.as_ref().filter(|_| watches).and_then(alerts::breaker);
         let stuck = alerts::stuck_slot(slots, self.settings.page_after, clock::unix_ms());
-        [breaker, stuck, self.survey.as_ref().and_then(alerts::stale)].into_iter().flatten().collect()
+        let stale = self.survey.as_ref().and_then(|survey| alerts::stale(&self.absences, survey.enrolled));
+        [breaker, stuck, stale].into_iter().flatten().collect()
     }
 
     /// The alerts that etcd's last answer shows to be resolved.
@@ -391,7 +421,7 @@ impl Member {
             (Alert::Unreachable, true),
             (Alert::Breaker, self.saved.breaker.as_ref().is_none_or(|breaker| !breaker.on)),
             (Alert::StuckSlot, stuck.is_none()),
-            (Alert::Stale, self.survey.as_ref().map_or(self.skips_survey, |survey| survey.stale.is_empty())),
+            (Alert::Stale, self.survey.as_ref().map_or(self.skips_survey, |_| self.absences.is_empty())),
         ];
         checks.into_iter().filter(|(_, cleared)| *cleared).map(|(alert, _)| alert.to_string()).collect()
     }

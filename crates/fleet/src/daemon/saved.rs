@@ -3,6 +3,7 @@
 use crate::slot::Memory;
 use crate::switch::Switch;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use zeta_bft_host::files;
@@ -15,6 +16,9 @@ pub(super) struct Saved {
     pub(super) breaker: Option<Switch>,
     /// When the current k3s failure began.
     pub(super) failing_since_ms: Option<u64>,
+    /// When this monitor first saw each node that has yet to join.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) unreported_since_ms: BTreeMap<String, u64>,
 }
 
 #[derive(Debug)]

@@ -30,6 +30,10 @@ impl Listed {
         contains(&self.0.peer_urls, url)
     }
 
+    fn is_on_host(&self, host: &str) -> bool {
+        self.0.peer_urls.iter().any(|url| Endpoint::parse(url).is_ok_and(|url| url.host == host))
+    }
+
     /// Whether the member has ever started. A member announces its client URLs at its first start.
     pub fn has_started(&self) -> bool {
         !self.0.client_urls.is_empty()
@@ -49,6 +53,7 @@ struct Answer {
     problem: Option<String>,
     members: Option<Vec<Listed>>,
     alarms: Option<Alarms>,
+    is_restricted: bool,
 }
 
 impl Store {
@@ -68,15 +73,17 @@ impl Store {
         let healthy = answers.iter().filter(|answer| answer.problem.is_none());
         let listed = healthy.filter_map(|answer| answer.members.clone()).next().unwrap_or_default();
         let alarms = answers.iter().find_map(|answer| answer.alarms.as_ref()).map(kinds);
+        let is_restricted = answers.iter().any(|answer| answer.is_restricted);
         let member = |(endpoint, answer): (&Endpoint, Answer)| MemberHealth {
             name: (listed.iter().find(|member| contains(&member.0.client_urls, endpoint)))
                 .map(|member| untrusted::line(&member.0.name)),
             endpoint: endpoint.to_string(),
+            never_started: listed.iter().any(|member| !member.has_started() && member.is_on_host(&endpoint.host)),
             healthy: answer.problem.is_none(),
             problem: answer.problem.map(|problem| problem.replace(&format!("{endpoint}: "), "")),
         };
         let members = self.client.endpoints().iter().zip(answers).map(member).collect();
-        (EtcdHealth { members, alarms }, listed)
+        (EtcdHealth { members, alarms, is_restricted }, listed)
     }
 
     /// Removes the member with this peer URL, if there is one. Needs etcd's administrator credential.
@@ -108,7 +115,9 @@ impl Store {
 
 async fn ask(mut client: Client, key: String, limit: Duration) -> Answer {
     let deadline = clock::deadline(limit);
-    let problem = match timeout_at(deadline, read(&mut client, key)).await {
+    let outcome = timeout_at(deadline, read(&mut client, key)).await;
+    let may_read = matches!(outcome, Ok(Ok(())));
+    let problem = match outcome {
         // A "permission denied" error also shows that the member is healthy: etcd checks permissions only after it has
         // reached a quorum.
         Ok(Ok(()) | Err(EtcdError::Refused { .. })) => None,
@@ -117,10 +126,18 @@ async fn ask(mut client: Client, key: String, limit: Duration) -> Answer {
     };
     // Ask for members and alarms even if the read above failed. An alarm may be the cause: every read fails under
     // etcd's CORRUPT alarm.
-    let members = timeout_at(deadline, members(&mut client)).await.ok().and_then(Result::ok);
+    let members = timeout_at(deadline, members(&mut client)).await.ok();
     let send = |channel, request| async { MaintenanceClient::new(channel).alarm(request).await };
-    let alarms = timeout_at(deadline, client.call(Nothing {}, send)).await.ok().and_then(Result::ok);
-    Answer { problem, members, alarms }
+    let alarms = timeout_at(deadline, client.call(Nothing {}, send)).await.ok();
+
+    let is_refused = matches!(members, Some(Err(EtcdError::Refused { .. })))
+        || matches!(alarms, Some(Err(EtcdError::Refused { .. })));
+    Answer {
+        problem,
+        members: members.and_then(Result::ok),
+        alarms: alarms.and_then(Result::ok),
+        is_restricted: may_read && is_refused,
+    }
 }
 
 async fn read(client: &mut Client, key: String) -> Result<(), EtcdError> {

@@ -217,6 +217,7 @@ impl Store {
     pub async fn survey(&mut self, enrolment: &Enrolment) -> Result<Survey, EtcdError> {
         let (mut survey, cluster) = (Survey::new(enrolment), self.cluster.clone());
         let add = |node: &str, value: &[u8]| {
+            survey.unreported.remove(node);
             if let Ok(status) = Status::verify(value, &cluster, node, enrolment) {
                 survey.add(&status, clock::unix_ms());
             }

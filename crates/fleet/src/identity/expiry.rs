@@ -15,7 +15,7 @@ const DAY: u64 = 86_400;
 pub const WARN_DAYS: u64 = 30;
 /// The fleet process pages this many days before a certificate expires.
 const PAGE_DAYS: u64 = 14;
-const CHECK_EVERY: Duration = Duration::from_secs(3600);
+const CHECK_EVERY: Duration = Duration::from_secs(60);
 const MAX_BYTES: u64 = 1024 * 1024;
 pub const RENEW: &str = "run `zeta-bft fleet renew DIR` where you ran `fleet init`; see docs/fleet.md";
 
@@ -60,12 +60,14 @@ pub fn read(paths: &FleetPaths, settings: &FleetSettings) -> Vec<Expiry> {
         .collect()
 }
 
-/// Checks certificate expiry once an hour, and pages at most once a day.
+/// Checks certificate expiry once a minute, and pages at most once a day.
 #[derive(Default)]
 pub struct Reminder {
     check_at: Timestamp,
     page_at: Timestamp,
     problem: Option<String>,
+    /// An unreadable certificate is no evidence of a renewal.
+    all_readable: bool,
 }
 
 impl Reminder {
@@ -75,16 +77,18 @@ impl Reminder {
         let now = clock::now();
         if now >= self.check_at {
             self.check_at = now + CHECK_EVERY;
-            self.problem = read().iter().find_map(|expiry| expiry.within(PAGE_DAYS, clock::unix().as_secs()));
+            let expiries = read();
+            self.all_readable = expiries.iter().all(|expiry| expiry.ends.is_ok());
+            self.problem = expiries.iter().find_map(|expiry| expiry.within(PAGE_DAYS, clock::unix().as_secs()));
         }
         match &self.problem {
-            None => report.cleared.push(Alert::Credential.to_string()),
+            None if self.all_readable => report.cleared.push(Alert::Credential.to_string()),
             Some(problem) if warden_listens && now >= self.page_at => {
                 self.page_at = now + Duration::from_secs(DAY);
                 let text = format!("the fleet certificate {problem}; {RENEW}");
                 report.alerts.push(FleetAlert { cause: Alert::Credential.to_string(), text });
             }
-            Some(_) => {}
+            _ => {}
         }
     }
 }

@@ -1,14 +1,15 @@
 //! The fleet's problems, for `zeta-bft status`.
 
 use crate::connection::Fleet;
+use crate::members::{ALARM_ADVICE, JOIN_ADVICE, RESTRICTED, RESTRICTED_ADVICE};
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
-use crate::view::FleetView;
+use crate::view::{FleetView, NodeView};
+use std::collections::BTreeMap;
 use std::time::Duration;
+use zeta_bft_status::problems::fleet::{BREAKER_ADVICE, SILENT_ADVICE, SLOT_ADVICE, UNREACHABLE_ADVICE};
 use zeta_bft_status::problems::{Kind, unix_ms};
 use zeta_bft_untrusted as untrusted;
-
-const SEE_FLEET: &str = "Run `zeta-bft fleet`.";
 
 #[derive(Debug)]
 pub struct Trouble {
@@ -30,7 +31,7 @@ pub async fn read(paths: &FleetPaths, settings: FleetSettings, limit: Duration) 
         Err(_) => format!("no answer within {} s", limit.as_secs()),
     };
     let text = untrusted::line(&format!("the fleet's etcd cannot be used: {why}"));
-    Ok(vec![Trouble { text, since_ms: None, next_step: SEE_FLEET, listed_as: Some(Kind::Fleet) }])
+    Ok(vec![Trouble { text, since_ms: None, next_step: UNREACHABLE_ADVICE, listed_as: Some(Kind::Fleet) }])
 }
 
 fn of_view(view: &FleetView, own_node: &str) -> Vec<Trouble> {
@@ -39,12 +40,18 @@ fn of_view(view: &FleetView, own_node: &str) -> Vec<Trouble> {
         let since_ms = since.and_then(|at| unix_ms(at));
         troubles.push(Trouble { text: untrusted::line(&text), since_ms, next_step, listed_as });
     };
-    for (text, next_step) in view.etcd.problems() {
-        add(text, None, next_step, Some(Kind::Fleet));
+    for alarm in view.etcd.raised() {
+        add(alarm.describe(), None, ALARM_ADVICE, Some(Kind::Fleet));
+    }
+    for member in view.etcd.down() {
+        add(member.describe(), None, member.advice(), (member.label() == own_node).then_some(Kind::Fleet));
+    }
+    if view.etcd.is_restricted {
+        add(RESTRICTED.to_owned(), None, RESTRICTED_ADVICE, None);
     }
     if let Some(breaker) = &view.breaker {
         let text = format!("the fleet's circuit breaker has tripped: {}", breaker.reason);
-        add(text, Some(&breaker.since), "Fix the cause, then run `zeta-bft fleet resume`.", Some(Kind::Fleet));
+        add(text, Some(&breaker.since), BREAKER_ADVICE, Some(Kind::Fleet));
     }
     if let Some(hold) = &view.hold {
         let text = format!("the fleet is on hold, set on {}: {}", hold.by, hold.reason);
@@ -52,14 +59,30 @@ fn of_view(view: &FleetView, own_node: &str) -> Vec<Trouble> {
     }
     for slot in &view.slots {
         let node = slot.node.as_deref().unwrap_or("an unreadable claim");
-        add(format!("fleet slot {} is held by {node}", slot.slot), slot.since.as_ref(), SEE_FLEET, None);
+        add(format!("fleet slot {} is held by {node}", slot.slot), slot.since.as_ref(), SLOT_ADVICE, None);
     }
     // List this node only if its status is stale: `status` already shows its health directly.
     let nodes = view.nodes.iter().filter(|node| node.enrolled && !node.is_healthy());
     let nodes = nodes.filter(|node| node.node != own_node || node.stale);
-    let nodes: Vec<_> = nodes.map(|node| format!("{} ({})", node.node, node.health)).collect();
-    if !nodes.is_empty() {
-        add(format!("fleet nodes that are not healthy ({}): {}", nodes.len(), nodes.join(", ")), None, SEE_FLEET, None);
+    let mut by_advice = BTreeMap::<_, Vec<_>>::new();
+    for node in nodes {
+        let state = if node.never_reported { "not joined yet" } else { node.health };
+        by_advice.entry(advice(node)).or_default().push(format!("{} ({state})", node.node));
+    }
+    for (next_step, nodes) in by_advice {
+        add(format!("fleet nodes that are not healthy ({}): {}", nodes.len(), nodes.join(", ")), None, next_step, None);
     }
     troubles
+}
+
+fn advice(node: &NodeView) -> &'static str {
+    if node.never_reported {
+        JOIN_ADVICE
+    } else if !node.verified {
+        "Compare `zeta-bft fleet key` there with the enrolled key, or join that node again with its current bundle."
+    } else if node.stale {
+        SILENT_ADVICE
+    } else {
+        "Run `zeta-bft status` there."
+    }
 }

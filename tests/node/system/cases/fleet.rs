@@ -247,6 +247,23 @@ fn fleet_join_reports_success_only_once_the_member_is_in_the_quorum(stage: &'sta
     node.await_until("etcd is up", || node.exec(&["zeta-bft", "fleet", "authorize", "/root/fleet"]).ok());
     let all_up = || node.exec(&["zeta-bft", "fleet"]).out.contains("3 of 3 members up");
     node.await_until("all members are up", all_up);
+
+    // Stop the member, then mask it, and check the advice of `status` each time.
+    let status = || node.exec(&["zeta-bft", "status", "--json"]);
+    let await_advice = |command: &str| {
+        node.await_until(command, || {
+            let shown = status();
+            !shown.ok() && shown.out.contains(&format!("Run `{command}`"))
+        });
+    };
+    node.ask(&["systemctl", "stop", ETCD]);
+    await_advice("systemctl start zeta-bft-etcd");
+    node.sh(&format!("rm /etc/systemd/system/{ETCD} && systemctl mask {ETCD}")).expect_ok();
+    await_advice("systemctl unmask zeta-bft-etcd");
+    node.ask(&["systemctl", "unmask", ETCD]);
+    join().expect_ok();
+    node.await_until("the node is healthy again", || all_up() && status().ok());
+
     node.ask(&["systemctl", "stop", ETCD]);
     node.ask(&["rm", "-r", "/var/lib/private/zeta-bft-etcd/member"]);
     let reinstalled = join();
@@ -266,5 +283,12 @@ fn fleet_join_reports_success_only_once_the_member_is_in_the_quorum(stage: &'sta
     node.ask(&["rm", "/etc/zeta-bft/conf.d/60-fleet.toml"]);
     node.ask(&["zeta-bft", "apply"]);
     node.await_until("the node has left", || !node.unit("zeta-bft-fleet.service").runs());
+
+    node.exec_within(PATIENCE, &["dpkg", "--remove", "zeta-bft"]).expect_ok();
+    assert!(!node.unit(ETCD).runs(), "the removal left etcd running");
+    // Start the member as a reboot would.
+    node.ask(&["systemctl", "start", ETCD]);
+    node.exec_within(PATIENCE, &["dpkg", "--purge", "zeta-bft"]).expect_ok();
+    assert!(!node.unit(ETCD).runs(), "the purge left etcd running");
     Ok(())
 }

@@ -1,0 +1,83 @@
+//! Decides whether this node pages for an etcd member that is down, so that each member pages from one node.
+//!
+//! A node pages for its own member, and says so in its status. The first working monitor pages for every other member,
+//! such as one whose machine is off.
+
+use super::alerts;
+use super::etcd_watch::Findings;
+use crate::members::MemberHealth;
+use crate::settings::FleetSettings;
+use crate::survey::Survey;
+use std::collections::BTreeMap;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::warden::gate::Alert;
+use zeta_bft_net::v1::{FleetAlert, FleetReport};
+
+/// A monitor waits this many intervals before it takes over a page. Nodes probe at different moments, so it would
+/// otherwise page for a member that has just recovered.
+const TAKE_OVER_INTERVALS: u32 = 6;
+
+pub(super) struct MemberPages<'a> {
+    settings: &'a FleetSettings,
+    /// Since when this monitor has been the one to page for each endpoint.
+    responsible_since: BTreeMap<String, Timestamp>,
+}
+
+impl<'a> MemberPages<'a> {
+    pub(super) fn new(settings: &'a FleetSettings) -> Self {
+        Self { settings, responsible_since: BTreeMap::new() }
+    }
+
+    /// Raises or clears the alert in the next report. A fleet hold silences it.
+    pub(super) fn add_to(
+        &mut self,
+        report: &mut FleetReport,
+        findings: &Findings,
+        survey: Option<&Survey>,
+        on_hold: bool,
+        now: Timestamp,
+    ) {
+        let health = &findings.health;
+        if health.up() == 0 && !health.members.is_empty() {
+            // `fleet_unreachable` pages instead.
+            return self.responsible_since.clear();
+        }
+
+        let is_paged_by_host =
+            |member: &MemberHealth| survey.is_some_and(|survey| survey.down_members.contains(&member.endpoint));
+        let unattended: Vec<_> = health.down().filter(|member| !is_paged_by_host(member)).collect();
+        if unattended.is_empty() && findings.own.is_none() {
+            report.cleared.push(Alert::EtcdMember.to_string());
+        }
+
+        let node = self.settings.node.as_str();
+        let is_first = survey.map_or(findings.is_monitor, |survey| survey.is_first_monitor(node));
+        // A member whose node has not joined is covered by the page for that node.
+        let awaits_node = survey.is_some_and(|survey| !survey.unreported.is_empty());
+        let earlier = std::mem::take(&mut self.responsible_since);
+        for member in unattended.iter().filter(|member| is_first && !(member.never_started && awaits_node)) {
+            let since = earlier.get(&member.endpoint).copied().unwrap_or(now);
+            self.responsible_since.insert(member.endpoint.clone(), since);
+        }
+
+        if !on_hold {
+            report.alerts.extend(self.own_alert(findings, now).or_else(|| self.monitor_alert(findings, now)));
+        }
+    }
+
+    fn own_alert(&self, findings: &Findings, now: Timestamp) -> Option<FleetAlert> {
+        let own = findings.own.as_ref()?;
+        let is_due = findings.down_for(&own.endpoint, now) >= self.settings.page_after;
+        is_due.then(|| alerts::own_member_down(self.settings.node.as_str(), own.fault, &findings.health))
+    }
+
+    fn monitor_alert(&self, findings: &Findings, now: Timestamp) -> Option<FleetAlert> {
+        let is_due = |member: &&MemberHealth| {
+            let Some(since) = self.responsible_since.get(&member.endpoint) else { return false };
+            let grace = if member.never_started { self.settings.join_grace() } else { self.settings.page_after };
+            now.saturating_since(*since) >= self.settings.interval * TAKE_OVER_INTERVALS
+                && findings.down_for(&member.endpoint, now) >= grace
+        };
+        findings.health.down().find(is_due).map(|member| alerts::member_down(member, &findings.health))
+    }
+}

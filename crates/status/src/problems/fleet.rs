@@ -1,0 +1,118 @@
+//! The fleet layer's problems on this node, each with its next step.
+//!
+//! They are warnings, and do not page from the list. The fleet process asks for their pages, because it knows about
+//! fleet holds and about the pages of other nodes.
+
+use super::{Kind, Node, Problem, Severity};
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use zeta_bft_core::protocol::warden::gate::Alert;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_host::{clock, files};
+
+/// The gRPC header of a fleet report whose value changes whenever a further node goes silent.
+pub const SILENCE_HEADER: &str = "zeta-bft-newest-silence";
+
+pub const MEMBER_ADVICE: &str = "Check `systemctl status zeta-bft-etcd` there. If it is gone or has lost its data, see \
+     `zeta-bft fleet replace --help`.";
+pub const ALARM_ADVICE: &str = "Save a snapshot and clear the alarm, as \"etcd's alarms\" in docs/fleet.md shows.";
+pub const UNREACHABLE_ADVICE: &str = "Check `systemctl status zeta-bft-etcd` on the members; a majority must be up. \
+     If they are, `journalctl -u zeta-bft-fleet` on this node has the error.";
+pub const BREAKER_ADVICE: &str = "Fix the cause that the failing nodes share, then run `zeta-bft fleet resume`.";
+pub const SILENT_ADVICE: &str = "Check the machine, its clock and `systemctl status zeta-bft-fleet` there.";
+pub const SLOT_ADVICE: &str = "The slot is freed once k3s is healthy there. If that machine is off, run \
+     `zeta-bft fleet unlock --reason TEXT`.";
+const CERTIFICATE_ADVICE: &str = "Run `zeta-bft fleet renew DIR` where you ran `fleet init`.";
+const MAX_FILE_BYTES: u64 = 1024;
+
+/// Why this node's own etcd member is down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MemberFault {
+    /// Its unit is stopped, or exits after each start.
+    NotRunning,
+    Masked,
+    /// It has its port open, but serves no read although other members do.
+    NotServing,
+}
+
+impl MemberFault {
+    pub const fn describe(self) -> &'static str {
+        match self {
+            Self::NotRunning => "it is not running",
+            Self::Masked => "its unit is masked",
+            Self::NotServing => "it runs, but is not in the quorum",
+        }
+    }
+
+    pub const fn next_step(self) -> &'static str {
+        match self {
+            Self::NotRunning => {
+                "Run `systemctl start zeta-bft-etcd`. If it exits, see `journalctl -u zeta-bft-etcd`; if its data is \
+                 lost, `zeta-bft fleet replace --help`."
+            }
+            // The mask has taken the place of the unit file that `fleet join` installed.
+            Self::Masked => {
+                "Run `systemctl unmask zeta-bft-etcd`, then `zeta-bft fleet join` with this node's bundle, which \
+                 restores the unit and starts it."
+            }
+            Self::NotServing => {
+                "Check `journalctl -u zeta-bft-etcd` and the firewall between the members. If it hangs, run \
+                 `systemctl restart zeta-bft-etcd`."
+            }
+        }
+    }
+}
+
+/// The file that the fleet process keeps while this node's etcd member is down.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct MemberDown {
+    pub fault: MemberFault,
+    /// In Unix milliseconds. The expiry covers a fleet process that ends without deleting the file.
+    pub valid_until_ms: u64,
+}
+
+impl MemberDown {
+    pub fn file(paths: &Paths) -> PathBuf {
+        paths.run().join("fleet/member-down.json")
+    }
+
+    fn read(paths: &Paths) -> Option<Self> {
+        let file = files::open_plain(&Self::file(paths)).ok()?;
+        let bytes = files::read_limited(file, MAX_FILE_BYTES).ok()?;
+        serde_json::from_slice::<Self>(&bytes).ok().filter(|down| clock::unix_ms() < down.valid_until_ms)
+    }
+}
+
+pub(super) fn problems(node: &Node) -> Option<Problem> {
+    let fault = MemberDown::read(&node.paths)?.fault;
+    let text = format!("this node's member of the fleet's etcd is down: {}", fault.describe());
+    Some(problem(Some(Alert::EtcdMember), text, fault.next_step()))
+}
+
+/// Converts the faults from the fleet process's reports, except those that are already `listed`. A fault without an
+/// alert means that the fleet process is silent.
+pub fn of_faults(faults: Vec<(Option<Alert>, String)>, listed: &[Problem], on_systemd: bool) -> Vec<Problem> {
+    let is_listed = |new: &Problem| listed.iter().any(|old| old.kind == new.kind && old.key == new.key);
+    let problems = faults.into_iter().map(|(alert, text)| problem(alert, text, next_step(alert, on_systemd)));
+    problems.filter(|problem| !is_listed(problem)).collect()
+}
+
+fn problem(alert: Option<Alert>, text: String, next_step: &str) -> Problem {
+    let key = alert.map(|alert| alert.to_string());
+    Problem { key, ..Problem::new(Kind::Fleet, Severity::Warning, text, next_step) }
+}
+
+fn next_step(alert: Option<Alert>, on_systemd: bool) -> &'static str {
+    match alert {
+        None if on_systemd => "See `journalctl -u zeta-bft-fleet`, then run `systemctl restart zeta-bft-fleet`.",
+        None => "Start `zeta-bft fleet serve`, with the same --dir.",
+        Some(Alert::Unreachable) => UNREACHABLE_ADVICE,
+        Some(Alert::Breaker) => BREAKER_ADVICE,
+        Some(Alert::StuckSlot) => SLOT_ADVICE,
+        Some(Alert::Stale) => SILENT_ADVICE,
+        Some(Alert::Credential) => CERTIFICATE_ADVICE,
+        Some(Alert::EtcdMember) => MEMBER_ADVICE,
+        Some(Alert::EtcdAlarm) => ALARM_ADVICE,
+    }
+}
