@@ -1,9 +1,10 @@
-//! Records which configuration each daemon started with, so that `zeta-bft apply` restarts only the outdated ones.
+//! Records which configuration and build each daemon started with, so that `apply` restarts only the outdated ones.
 //!
 //! A daemon writes `loaded.json` into its runtime directory before it loads the configuration. If the configuration is
 //! edited between those two steps, the worst result is a needless restart, never a missed one. The file holds a digest
 //! of the configuration's values, which ignores comments and layout.
 
+use super::program::Program;
 use super::{fallback, roster};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -50,6 +51,16 @@ pub struct Loaded {
     pub pid: u32,
     digest: String,
     personas: BTreeSet<String>,
+    /// `None` in the files of releases before 0.3.0.
+    program: Option<Program>,
+}
+
+impl Loaded {
+    /// Whether another build of zeta-bft was installed after the daemon started.
+    pub fn is_old_version(&self, paths: &Paths) -> bool {
+        let Some(running) = &self.program else { return true };
+        Program::installed(paths).is_some_and(|installed| installed.replaces(running))
+    }
 }
 
 /// The values in the configuration files, and the roster's digest.
@@ -125,7 +136,12 @@ pub fn publish(paths: &Paths, daemon: &Daemon) {
     let write = || -> io::Result<()> {
         let roster = roster::read(&paths.roster()).map_err(io::Error::other)?.digest();
         let snapshot = Snapshot::new(&fallback::sources_in_force(paths).map_err(io::Error::other)?, roster);
-        let loaded = Loaded { pid: std::process::id(), digest: snapshot.digest(daemon), personas: snapshot.personas() };
+        let loaded = Loaded {
+            pid: std::process::id(),
+            digest: snapshot.digest(daemon),
+            personas: snapshot.personas(),
+            program: Program::running(),
+        };
         let directory = directory(paths, daemon);
         std::fs::DirBuilder::new().recursive(true).mode(0o755).create(&directory)?;
         files::make_anew(&directory.join("loaded.json"), 0o644)?.write_all(&serde_json::to_vec(&loaded)?)
@@ -134,7 +150,7 @@ pub fn publish(paths: &Paths, daemon: &Daemon) {
 }
 
 /// Reads `loaded.json`, in which the daemon recorded the settings that it started with. A persona can forge its
-/// wrapper's file, but that only affects whether `apply` restarts that wrapper.
+/// wrapper's file, but that only affects whether that wrapper counts as outdated.
 pub fn read(paths: &Paths, daemon: &Daemon) -> Option<Loaded> {
     let file = files::open_plain(&directory(paths, daemon).join("loaded.json")).ok()?;
     serde_json::from_slice(&files::read_limited(file, MAX_BYTES).ok()?).ok()

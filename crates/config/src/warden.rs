@@ -36,8 +36,8 @@ pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
         config_fault: fault,
         unapplied_edit: |node| crate::unapplied::problem(node, zeta_bft_host::clock::unix()),
         staffing: zeta_bft_posts::status::summary,
-        post_problems: zeta_bft_posts::problems::problems,
         certificates: crate::certificates::problems,
+        post_problems: |node| [zeta_bft_posts::problems::problems(node), crate::old_version::problems(node)].concat(),
     };
     Settings {
         paths,

@@ -18,7 +18,7 @@ use super::{Failure, refusal};
 use crate::admin::setup::systemctl::UnitStatus;
 use crate::admin::setup::{activation, agent_sandbox, outside};
 use std::fmt;
-use zeta_bft_config::loaded::Daemon;
+use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::users::Login;
@@ -142,8 +142,8 @@ impl Plan {
         units.collect()
     }
 
-    /// A restart step for each of `daemons` that runs with outdated settings, or for every running one with
-    /// `restart_all`. A warden or agent that is already restarting also gets a step, so that the rollout waits for it.
+    /// A restart step for each of `daemons` that runs with outdated settings or an old version, or for every running one
+    /// with `restart_all`. A warden or agent that is already restarting also gets a step, so that the rollout waits for it.
     fn restarts(
         &mut self,
         daemons: impl IntoIterator<Item = Daemon>,
@@ -157,8 +157,13 @@ impl Plan {
             let is_new =
                 |step: &Step| matches!(step, Step::Add { unit: new, .. } | Step::LeaveDisabled(new) if *new == unit);
             let has_old_sandbox = matches!(daemon, Daemon::Agent(_)) && agent_sandbox::is_outdated(&draft.settings);
+            // Only `apply` finishes an upgrade, so that `mode observe`, for example, does not wait for ticks.
+            let has_old_version = matches!(request, Request::Apply { .. })
+                && loaded::read(committee.paths, &daemon).is_some_and(|loaded| loaded.is_old_version(committee.paths));
+            let must_restart = all || has_old_sandbox || has_old_version;
+
             match committee.services.state(&daemon)? {
-                State::Running { pid } if all || has_old_sandbox || committee.is_outdated(&daemon, pid, draft)? => {
+                State::Running { pid } if must_restart || committee.is_outdated(&daemon, pid, draft)? => {
                     steps.push(Step::Restart { daemon, outdated: Some(pid) });
                 }
                 State::Changing if matches!(daemon, Daemon::Warden | Daemon::Agent(_)) => {
