@@ -152,7 +152,7 @@ impl Report {
         let exit = self.exit_code.map(|code| format!("status {code}"));
         let exit = exit.or_else(|| self.signal.map(|signal| format!("killed by signal {signal}")));
         let error = self.error_line.as_ref().map(|line| format!("\"{line}\""));
-        let Notes { cli, stall, idle, failed_check, same_answers } = &self.notes;
+        let Notes { cli, stall, idle, failed_check, same_answers, .. } = &self.notes;
         let hint = same_answers.map(|count| {
             format!("its last {count} ticks gave the same answer and called no tool. To detect a stall, set `progress`")
         });

@@ -4,6 +4,7 @@
 use crate::plan::{RefusedPlacement, Tier};
 use crate::state::{Cause, Diagnosis};
 use serde::{Deserialize, Serialize};
+use zeta_bft_status::recent_ticks::FailingTicks;
 use zeta_bft_status::staffing::Summary;
 
 /// The output of `zeta-bft posts --json`. Times are RFC 3339.
@@ -24,6 +25,9 @@ pub struct Board {
     pub unsaved_memory: Vec<UnsavedRow>,
     #[serde(default)]
     pub refused_placements: Vec<RefusedPlacement>,
+    /// Personas whose ticks often fail.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failing_ticks: Vec<FailingRow>,
     pub warning: Option<String>,
 }
 
@@ -77,6 +81,13 @@ pub struct UnsavedRow {
     pub since: String,
     /// One message for each of the persona's memory files that was not saved.
     pub notes: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FailingRow {
+    pub persona: String,
+    #[serde(flatten)]
+    pub ticks: FailingTicks,
 }
 
 impl Board {

@@ -1,12 +1,13 @@
-//! Reports the guard posts' problems: a post without a persona, a failover, memory files that were not saved, or a
-//! persona's prompt that cannot run on one of that persona's vendors.
+//! Reports the guard posts' problems: a post without a persona, a failover, frequent failures, memory files that were
+//! not saved, or a persona's prompt that cannot run on one of that persona's vendors.
 
-use crate::board::{PostRow, UnsavedRow};
+use crate::board::{FailingRow, PostRow, UnsavedRow};
 use crate::layout::{self, MAX_POSTS, MIN_POSTS};
 use crate::plan::RefusedPlacement;
 use crate::status;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_status::problems::{Kind, Node, Problem, Severity, unix_ms};
+use zeta_bft_status::problems::disk::FullDisk;
+use zeta_bft_status::problems::{Kind, Node, Problem, Severity, ticks, unix_ms};
 use zeta_bft_untrusted as untrusted;
 
 const SEE_POSTS: &str = "Run `zeta-bft posts`.";
@@ -21,17 +22,33 @@ pub fn problems(node: &Node) -> Vec<Problem> {
     let Some(board) = status::board(&node.paths, count) else {
         return vec![problem(Severity::Error, "no guard post is running, so no persona ticks").normal_at_start(true)];
     };
+
+    let summary = status::summary(&node.paths, count);
+    if summary.staffed == 0
+        && summary.held == 0
+        && let Some(disk) = FullDisk::at(&layout::state_dir(&node.paths))
+    {
+        let text = format!("no tick can start, because {disk}");
+        return vec![Problem::new(Kind::Post, Severity::Error, text, disk.next_step())];
+    }
+
     let mut problems = Vec::new();
-    if status::summary(&node.paths, count).is_understaffed() {
+    if summary.is_understaffed() {
         let text = format!("fewer than {MIN_POSTS} guard posts are staffed");
         problems.push(problem(Severity::Warning, &text).normal_at_start(true));
     }
     let rows = board.posts.iter().take(MAX_POSTS as usize).filter(|row| !row.staffed || row.failed_over);
     problems.extend(rows.map(|row| problem(Severity::Notice, &describe(row)).normal_at_start(!row.staffed)));
+    problems.extend(board.failing_ticks.iter().take(MAX_ROWS).filter_map(|row| of_failing(node, row)));
     problems.extend(board.unsaved_memory.iter().take(MAX_ROWS).filter_map(of_unsaved));
     problems.extend(board.refused_placements.iter().take(MAX_ROWS).filter_map(of_refused));
     problems.extend(board.warning.map(|warning| problem(Severity::Notice, &warning)));
     problems
+}
+
+fn of_failing(node: &Node, row: &FailingRow) -> Option<Problem> {
+    let name = PersonaId::new(&row.persona).ok()?;
+    Some(ticks::problem(node, &name, &row.ticks, "'zeta-guard-post-*'"))
 }
 
 fn of_unsaved(row: &UnsavedRow) -> Option<Problem> {

@@ -4,6 +4,7 @@ use super::facts::Orders;
 use super::plan::{Limits, PersonaPlan, Placement, millis};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use zeta_bft_status::recent_ticks::RecentTicks;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct State {
@@ -69,6 +70,8 @@ pub struct PersonaState {
     /// persona makes no progress. 0 is treated as 1.
     #[serde(default)]
     pub slow_down: u32,
+    #[serde(default)]
+    pub recent: RecentTicks,
 }
 
 impl PersonaState {

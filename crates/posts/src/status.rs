@@ -16,6 +16,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, files};
+use zeta_bft_status::problems::disk::FullDisk;
 
 /// A post counts as down once its heartbeat is older than this.
 const STALE: Duration = Duration::from_secs(5);
@@ -69,7 +70,13 @@ fn fresh_heartbeats(paths: &Paths, count: u32) -> impl Iterator<Item = (u32, Hea
 }
 
 pub fn summary(paths: &Paths, count: u32) -> Summary {
-    live_posts(paths, count).first().map_or(Summary { count, ..Summary::default() }, |(_, summary)| *summary)
+    let mut summaries = live_posts(paths, count).into_iter().map(|(_, summary)| summary);
+    // A full disk stops every post, but each notices that only when it has a tick to start.
+    let summary = match FullDisk::at(&layout::state_dir(paths)) {
+        Some(_) => summaries.min_by_key(|summary| summary.staffed),
+        None => summaries.next(),
+    };
+    summary.unwrap_or(Summary { count, ..Summary::default() })
 }
 
 /// Reads the status report that `zeta-bft posts` shows. `None` if no guard post is running.

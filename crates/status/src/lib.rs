@@ -12,6 +12,7 @@ pub mod history_fields;
 pub mod overview;
 pub mod problems;
 pub mod receipts;
+pub mod recent_ticks;
 pub mod results;
 pub mod runbooks;
 pub mod site;

@@ -22,10 +22,12 @@
 //! The fleet's faults come from the fleet process's reports. `status` adds notices about other nodes, which only root can read.
 
 pub mod committee;
+pub mod disk;
 mod executor;
 pub mod fleet;
 mod pages;
 pub mod slowness;
+pub mod ticks;
 mod wrappers;
 
 use serde::{Deserialize, Serialize};
@@ -207,6 +209,7 @@ pub fn survey(node: &Node) -> Vec<Problem> {
         .into_iter()
         .chain(slowness)
         .chain(fleet::problems(node))
+        .chain(disk::problems(node))
         .chain(pages::problems(node))
         .chain(wrappers::problems(node))
         .collect()

@@ -2,6 +2,7 @@
 //!
 //! The notes are for display and never reach a vote. The persona's user can write the file, so its text is untrusted.
 
+use crate::recent_ticks::FailingTicks;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io;
@@ -27,6 +28,8 @@ pub struct Notes {
     /// The number of consecutive successful ticks that gave the same answer and called no tool. `None` if there are too
     /// few to report.
     pub same_answers: Option<u32>,
+    /// Always `None` with guard posts, which count a persona's ticks on all wrappers.
+    pub failing_ticks: Option<FailingTicks>,
 }
 
 /// A recent change of the CLI's installation.
@@ -82,7 +85,8 @@ impl Notes {
         let bytes = files::read_limited(files::open_plain(&file(paths, persona)).ok()?, MAX_BYTES).ok()?;
         let mut notes: Self = serde_json::from_slice(&bytes).ok()?;
         let versions = notes.cli.iter_mut().flat_map(|cli| [&mut cli.new_version, &mut cli.old_version]);
-        versions.chain(&mut notes.failed_check).for_each(|text| *text = untrusted::line(text));
+        let tick_error = notes.failing_ticks.iter_mut().flat_map(|ticks| &mut ticks.error);
+        versions.chain(&mut notes.failed_check).chain(tick_error).for_each(|text| *text = untrusted::line(text));
         Some(notes)
     }
 

@@ -101,7 +101,7 @@ impl TickLoop {
     }
 
     pub async fn write_notes(&mut self) {
-        let notes = Notes { cli: self.keeper.note(), ..self.work.notes() };
+        let notes = Notes { cli: self.keeper.note(), failing_ticks: self.recent.report(), ..self.work.notes() };
         if self.notes.as_ref() == Some(&notes) {
             return;
         }

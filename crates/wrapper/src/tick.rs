@@ -16,6 +16,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Harness, Reading, Report};
 use zeta_bft_net::grpc::server::SocketFile;
+use zeta_bft_status::recent_ticks::RecentTicks;
 use zeta_bft_status::wrapper_notes::Notes;
 
 /// How long a CLI may take to exit after reporting success, capped at a tenth of the tick limit.
@@ -83,6 +84,8 @@ pub(super) struct TickLoop {
     pub config: WrapperConfig,
     pub keeper: Keeper,
     pub work: Work,
+    /// Stays empty with guard posts, which keep their own record.
+    pub recent: RecentTicks,
     /// The last content written to `notes.json`.
     pub notes: Option<Notes>,
     pub progress: Progress,
@@ -108,10 +111,13 @@ impl TickLoop {
         };
         while socket.is_there() {
             let under_repair = repair::subject_under_repair(&paths, persona.as_str()).await;
-            let reading = match self.own_tick(&job, &under_repair).await {
-                Some(Tick::Ran(finished)) => finished.report.reading,
-                Some(Tick::Skipped) => Reading::GOOD,
-                None => return,
+            let Some(tick) = self.own_tick(&job, &under_repair).await else { return };
+            self.record(&tick);
+            self.write_notes().await;
+
+            let reading = match tick {
+                Tick::Ran(finished) => finished.report.reading,
+                Tick::Skipped => Reading::GOOD,
             };
             let wait = backoff.after(reading, zeta_bft_host::clock::unix(), getrandom::u32().unwrap_or(0));
             if wait > interval {
@@ -121,6 +127,16 @@ impl TickLoop {
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
                 () = until(self.stopped.clone()) => return,
+            }
+        }
+    }
+
+    fn record(&mut self, tick: &Tick) {
+        match tick {
+            Tick::Skipped => self.recent.record_skip(),
+            Tick::Ran(finished) if finished.end.fault.is_none() => self.recent.record_success(),
+            Tick::Ran(finished) => {
+                self.recent.record_failure(finished.report.error_line.as_deref().map(zeta_bft_untrusted::line));
             }
         }
     }

@@ -180,11 +180,11 @@ impl Work {
     pub fn notes(&self) -> Notes {
         let repeats = Some(self.answer.1).filter(|count| *count >= SAME_ANSWERS && self.settings.progress.is_none());
         Notes {
-            cli: None,
             stall: self.stall(),
             idle: self.idle,
             failed_check: self.when_error.clone().or_else(|| self.progress_error.clone()),
             same_answers: repeats,
+            ..Notes::default()
         }
     }
 

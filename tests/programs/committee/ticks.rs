@@ -108,3 +108,30 @@ fn a_persona_asleep_between_two_ticks_is_healthy() {
     assert!(node.receipts().is_empty());
     assert_eq!(node.log().matches("started unit=").count(), 7);
 }
+
+#[test]
+fn two_failures_in_every_three_ticks_are_an_error_until_the_ticks_work_again() {
+    for tables in ["", "[posts]\n"] {
+        let folder = TestDir::new();
+        let flaky = folder.file("flaky");
+        let ticks = folder.file("ticks");
+        let script = format!(
+            "echo >>{ticks}; if test -e {flaky} -a $(($(wc -l <{ticks}) % 3)) -ne 0; then echo bad luck >&2; exit 1; fi; date"
+        );
+        let node = folder.up(&Config::default().persona("lior", tick(&script, "100ms")).with(tables), &[]);
+        let problem = || {
+            let status: serde_json::Value = serde_json::from_slice(&node.run(&["status", "--json"]).stdout).ok()?;
+            status["problems"].as_array()?.iter().find(|problem| problem["kind"] == "ticks_fail").cloned()
+        };
+
+        std::fs::write(&flaky, "").unwrap();
+        node.wait_until(PATIENCE, "the failures are listed", || {
+            problem()
+                .is_some_and(|it| it["subject"] == "lior" && it["severity"] == "error" && it["error"] == "bad luck")
+        });
+
+        std::fs::remove_file(&flaky).unwrap();
+        node.wait_healthy();
+        assert!(node.intents("lior").is_empty());
+    }
+}

@@ -2,7 +2,7 @@
 
 use super::placing::{Blocker, Choice, Step, ranked};
 use super::{Scheduler, Seat, of};
-use crate::board::{Board, CooldownRow, IncidentRow, PostRow, UnsavedRow, time};
+use crate::board::{Board, CooldownRow, FailingRow, IncidentRow, PostRow, UnsavedRow, time};
 use crate::facts::Pause;
 use crate::layout;
 use crate::plan::{PersonaPlan, Placement};
@@ -44,8 +44,26 @@ impl Scheduler<'_> {
             incidents: incidents(state),
             unsaved_memory: unsaved_memory(state),
             refused_placements: self.plan.refused.clone(),
+            failing_ticks: self.failing_ticks(state, &seats),
             warning: state.rebuild.as_ref().map(|_| "the shared state was lost; using home assignments".to_owned()),
         }
+    }
+
+    /// Leaves out personas that get no ticks for now, because they could not show that they work again.
+    fn failing_ticks(&self, state: &State, seats: &[Seat<'_>]) -> Vec<FailingRow> {
+        let row = |persona: &PersonaPlan| {
+            let entry = of(state, persona);
+            let ticks = entry.recent.report()?;
+
+            let seat = seats.iter().find(|seat| seat.persona.name == persona.name);
+            let gets_ticks = match seat {
+                Some(seat) => !matches!(seat.choice, Err(Blocker::DailyLimit)),
+                None => entry.cooldowns.iter().any(|cooldown| cooldown.until > self.facts.now),
+            };
+            let is_paused = matches!(self.pause(state, &persona.name), Some(Pause::Held | Pause::Stopped));
+            (gets_ticks && !is_paused).then(|| FailingRow { persona: persona.name.clone(), ticks })
+        };
+        self.plan.personas.iter().filter_map(row).collect()
     }
 
     fn on_hold(&self, state: &State) -> Vec<String> {

@@ -111,6 +111,7 @@ impl Scheduler<'_> {
         let Reading { fault, reason, resume_at } = result.reading;
         entry.misses = 0;
         if result.pace.skipped {
+            entry.recent.record_skip();
             return interval;
         }
         entry.last_ok = Some(fault.is_none());
@@ -119,9 +120,14 @@ impl Scheduler<'_> {
         }
         let short_waits = std::mem::take(&mut entry.short_waits);
         let Some(class) = fault else {
+            entry.recent.record_success();
             self.succeeded(persona, entry, claim);
             return interval;
         };
+        // A failed attempt to return from a failover loses no work, because the next tick follows at once.
+        if !claim.trial {
+            entry.recent.record_failure(result.error.clone());
+        }
         // Compute the time until the vendor's quota resets. Reset times are in whole seconds, so an imminent reset can
         // appear to be in the past; wait at least `AFTER_MISS_MS`.
         let reset_in = resume_at.map(|at| at.saturating_mul(1000).saturating_sub(now).max(AFTER_MISS_MS));

@@ -1,7 +1,7 @@
 //! Reports problems found in the wrappers' status files: a changed CLI, a persona that makes no progress, or skipped
-//! ticks.
+//! or failing ticks.
 
-use super::{Kind, Node, Problem, Severity};
+use super::{Kind, Node, Problem, Severity, ticks};
 use crate::wrapper_notes::{CliChange, Idle, Notes, Stage, Stall};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
@@ -16,6 +16,7 @@ pub(super) fn problems(node: &Node) -> Vec<Problem> {
         let Some(notes) = Notes::read(&node.paths, name) else { continue };
         let uid = subject.uid.filter(|_| node.paths.manager() == Manager::Systemd);
         problems.extend(of_notes(name, &notes, uid).map(|problem| problem.about(name.as_str())));
+        problems.extend(notes.failing_ticks.map(|failing| ticks::problem(node, name, &failing, &subject.unit)));
     }
     problems
 }

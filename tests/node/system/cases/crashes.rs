@@ -252,6 +252,10 @@ fn crashes_are_repaired_on_a_full_disk(stage: &'static Stage) -> Result<(), Unav
         .expect_ok();
     node.await_healthy();
     assert!(!node.sh("dd if=/dev/zero of=/var/lib/zeta-bft/filler bs=4k 2>/dev/null").ok(), "the disk is not full");
+    node.await_until("status names the disk", || {
+        let status = node.exec(&["zeta-bft", "status"]);
+        status.code == 1 && status.out.contains("the disk at /var/lib/zeta-bft is full")
+    });
     for _ in 0..5 {
         let old = node.unit("worker.service");
         node.signal("worker.service", "KILL");

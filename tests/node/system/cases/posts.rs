@@ -2,19 +2,25 @@
 //! against mock APIs.
 
 mod operations;
+mod upkeep;
 
 use crate::lab::{Unavailable, await_true};
 use crate::node::Node;
 use crate::stage::Stage;
 use crate::vendors::{self, mock};
-use operations::*;
+use operations::{
+    memory_survives_a_killed_wrapper_and_the_documented_backup_and_clone,
+    separate_users_can_share_a_checkout_and_a_frozen_persona_does_not_fail_over,
+};
 use serde_json::Value;
 use std::time::Duration;
+use upkeep::status_names_a_full_disk_and_an_old_version_until_they_are_fixed;
 
 super::tests! {
     a_persona_fails_over_from_claude_to_codex_and_back_with_its_memory,
     memory_survives_a_killed_wrapper_and_the_documented_backup_and_clone,
     separate_users_can_share_a_checkout_and_a_frozen_persona_does_not_fail_over,
+    status_names_a_full_disk_and_an_old_version_until_they_are_fixed,
 }
 
 const CONFIG: &str = "

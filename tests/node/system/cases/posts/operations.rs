@@ -30,7 +30,7 @@ fn config() -> String {
            [posts.failover]\nretry = '1s'\nretry_max = '2s'\nmin_stay = '1s'\n"
 }
 
-fn start(stage: &'static Stage) -> Result<Node, Unavailable> {
+pub(super) fn start(stage: &'static Stage) -> Result<Node, Unavailable> {
     let machine = stage.with_committee()?;
     machine.prepare("/etc/zeta-bft/conf.d/50-posts.toml", &config())?;
     machine.prepare("/etc/zeta-bft/tick", TICK)?;
@@ -55,12 +55,12 @@ fn memory(node: &Node) -> Value {
     json(node, &["memory", "otto", "--show", &latest["number"].to_string()])["files"].take()
 }
 
-fn notes(node: &Node) -> String {
+pub(super) fn notes(node: &Node) -> String {
     memory(node)["notes"].as_str().unwrap_or_default().to_owned()
 }
 
 #[track_caller]
-fn await_longer_notes(node: &Node, before: &str) {
+pub(super) fn await_longer_notes(node: &Node, before: &str) {
     poll(node, "otto adds to its notes", || notes(node).strip_prefix(before).is_some_and(|added| !added.is_empty()));
 }
 

@@ -1,0 +1,20 @@
+//! Describes a persona whose ticks [often fail](crate::recent_ticks).
+
+use super::{Kind, Node, Problem, Severity};
+use crate::recent_ticks::FailingTicks;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::paths::Manager;
+use zeta_bft_untrusted as untrusted;
+
+/// `unit` names the unit or units whose log has the ticks' output, as an argument for `journalctl -u`.
+pub fn problem(node: &Node, persona: &PersonaId, ticks: &FailingTicks, unit: &str) -> Problem {
+    let log = match node.paths.manager() {
+        Manager::Systemd => format!("`journalctl -u {unit}`"),
+        Manager::Up => "the output of `zeta-bft up --verbose`".to_owned(),
+    };
+    let text = format!("{persona}: {} of its last {} ticks failed", ticks.failed, ticks.total);
+    let next_step = format!("Fix what the failed ticks report in {log}. Only failures in a row start a repair.");
+
+    let problem = Problem::new(Kind::TicksFail, Severity::Error, text, next_step).about(persona.as_str());
+    Problem { error: ticks.error.as_deref().map(untrusted::line), ..problem }
+}

@@ -1,0 +1,128 @@
+//! Notices a persona whose ticks keep failing between successes. Agents miss that, because they count only failures in
+//! a row.
+//!
+//! The process that schedules a persona's ticks keeps the record: its wrapper, or the guard posts.
+
+use serde::{Deserialize, Serialize};
+
+/// How many of the latest ticks are remembered.
+const WINDOW: usize = 20;
+const MIN_FAILURES: usize = 5;
+/// An outage is a series of failed ticks. One or two are not reported, however long they were.
+const MIN_OUTAGES: usize = 3;
+/// This many successful or skipped ticks in a row clear the record.
+const RECOVERY: usize = 5;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecentTicks {
+    /// Whether each tick failed, oldest first.
+    failures: Vec<bool>,
+    ticks_since_failure: usize,
+    last_error: Option<String>,
+    is_reported: bool,
+}
+
+/// The report that many of a persona's latest ticks failed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FailingTicks {
+    pub failed: usize,
+    pub total: usize,
+    /// The error line of the latest failed tick. It is untrusted text.
+    pub error: Option<String>,
+}
+
+impl RecentTicks {
+    pub fn record_failure(&mut self, error: Option<String>) {
+        self.push(true);
+        self.ticks_since_failure = 0;
+        self.last_error = error;
+
+        let failed = self.failed();
+        let outages = self.failures.split(|failed| !failed).filter(|outage| !outage.is_empty()).count();
+        self.is_reported |= failed >= MIN_FAILURES && outages >= MIN_OUTAGES && 2 * failed >= self.failures.len();
+    }
+
+    pub fn record_success(&mut self) {
+        self.push(false);
+        // A report begins at a half and ends at a quarter, so that a rate near either limit does not flap.
+        self.is_reported &= 4 * self.failed() > self.failures.len();
+        self.advance_recovery();
+    }
+
+    /// Records a tick that did not run the model. Otherwise a persona without work would be reported for ever.
+    pub fn record_skip(&mut self) {
+        self.advance_recovery();
+    }
+
+    pub fn report(&self) -> Option<FailingTicks> {
+        self.is_reported.then(|| FailingTicks {
+            failed: self.failed(),
+            total: self.failures.len(),
+            error: self.last_error.clone(),
+        })
+    }
+
+    fn advance_recovery(&mut self) {
+        self.ticks_since_failure = self.ticks_since_failure.saturating_add(1);
+        if self.ticks_since_failure >= RECOVERY || self.failed() == 0 {
+            *self = Self::default();
+        }
+    }
+
+    fn push(&mut self, failed: bool) {
+        self.failures.push(failed);
+        if self.failures.len() > WINDOW {
+            self.failures.remove(0);
+        }
+    }
+
+    fn failed(&self) -> usize {
+        self.failures.iter().filter(|failed| **failed).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The numbers of the ticks at which a report begins or ends. `F` fails, `.` succeeds and `-` is skipped.
+    fn changes(ticks: &str) -> Vec<usize> {
+        let mut recent = RecentTicks::default();
+        let mut changes = Vec::new();
+        for (number, tick) in (1..).zip(ticks.chars()) {
+            let was_reported = recent.report().is_some();
+            match tick {
+                'F' => recent.record_failure(None),
+                '.' => recent.record_success(),
+                _ => recent.record_skip(),
+            }
+            if recent.report().is_some() != was_reported {
+                changes.push(number);
+            }
+        }
+        changes
+    }
+
+    #[test]
+    fn frequent_failures_are_reported_without_a_gap() {
+        assert_eq!(changes(&"FF.".repeat(500)), [7]);
+        assert_eq!(changes(&"F.".repeat(500)), [9]);
+        assert_eq!(changes(&"FFFFFFFFF.".repeat(100)), [21]);
+        assert_eq!(changes(&"FF.FF.FF....".repeat(100)), [7]);
+    }
+
+    #[test]
+    fn outages_and_occasional_failures_are_not_reported() {
+        for ticks in ["FFFFFFFFFFFF.....", "FFFF.FFFF.....", "F.F.F.....", "F..."] {
+            assert!(changes(&ticks.repeat(50)).is_empty(), "{ticks}");
+        }
+    }
+
+    #[test]
+    fn a_report_ends_when_ticks_work_are_skipped_or_rarely_fail() {
+        assert_eq!(changes("FF.FF.FF.....F."), [7, 13]);
+        assert_eq!(changes("FF.FF.FF.----"), [7, 13]);
+        assert_eq!(changes(&format!("FF.FF.FF{}", "....F".repeat(50))), [7, 25]);
+    }
+}
