@@ -230,6 +230,7 @@ in
             "telegram-url" "pagerduty-url" "pagerduty-token" "heartbeat-url" "command-token"
           ]
           (name: nullable types.str "A file outside the Nix store, in place of /etc/zeta-bft/keys/page-${name}.");
+        severities = option types.bool false "Whether a page that can wait has the severity `warning` instead of `critical`.";
         commandResolved = nullable types.bool "Whether the command is also run when a cause has ended.";
         command = option strings [ ] "Gets the text as its last argument, and ZETA_BFT_PAGE_CAUSE, _SUBJECT and _TEXT in its environment.";
         limit = nullable duration "The time limit of one delivery.";

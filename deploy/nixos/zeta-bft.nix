@@ -87,8 +87,9 @@ let
   // optionalAttrs (cfg.subjects != { }) { subjects = mapAttrs (_: subject) cfg.subjects; }
   // optionalAttrs (cfg.runbooks != { }) { runbooks = mapAttrs (_: without null) cfg.runbooks; }
   // optionalAttrs (cfg.policy != { }) { inherit (cfg) policy; }
+  // optionalAttrs (cfg.page != null && cfg.page.severities) { page_severities = true; }
   // optionalAttrs (cfg.page != null) {
-    page = without null (builtins.removeAttrs cfg.page [ "path" "secrets" "commandResolved" "heartbeatInterval" ] // {
+    page = without null (builtins.removeAttrs cfg.page [ "path" "secrets" "severities" "commandResolved" "heartbeatInterval" ] // {
       command = if cfg.page.command == [ ] then null else cfg.page.command;
       command_resolved = cfg.page.commandResolved;
       heartbeat_interval = cfg.page.heartbeatInterval;

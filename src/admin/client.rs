@@ -11,6 +11,7 @@ use zeta_bft_net::grpc::client::connect_quietly;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, TicksRequest, TicksResponse};
+use zeta_bft_status::overview::Overview;
 
 pub(super) async fn within<T>(limit: Duration, request: impl Future<Output = Option<T>>) -> Option<T> {
     tokio::time::timeout(limit, request).await.ok().flatten()
@@ -22,6 +23,11 @@ pub(super) async fn inspector(socket: &Path) -> Option<InspectServiceClient<Chan
 
 pub(super) async fn quorum(paths: &Paths) -> Option<QuorumView> {
     inspector(&paths.inspect_socket()).await?.quorum(QuorumRequest::default()).await.ok().map(Response::into_inner)
+}
+
+pub(super) async fn overview(paths: &Paths) -> Option<Overview> {
+    let request = Overview::request(QuorumRequest::default());
+    inspector(&paths.inspect_socket()).await?.quorum(request).await.ok().map(Overview::of_response)
 }
 
 pub(super) async fn ticks(paths: &Paths, persona: &PersonaId) -> Option<Response<TicksResponse>> {

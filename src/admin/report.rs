@@ -3,21 +3,23 @@
 //! The details come from the wrapper, the agents and systemd, and are collected by the process that shows them. They
 //! never pass through the warden and cannot influence a vote. A source that does not answer in time is left out.
 
+mod findings;
+pub(crate) mod page;
 mod sources;
+mod tried;
 
 use super::client;
 use std::time::Duration;
-use zeta_bft_backend::page::Page;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason, TickState};
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::changes::Changes;
 use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
-use zeta_bft_runbooks::hints;
-use zeta_bft_runbooks::settings::RunbookSettings;
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::advice;
+use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Assessment, Health};
+use zeta_bft_status::problems::{Kind, Problem, Severity};
 use zeta_bft_status::runbooks::progress;
 use zeta_bft_status::site::Site;
 use zeta_bft_status::wording;
@@ -40,8 +42,17 @@ pub(crate) struct Report {
     pub(crate) running_tick_age_ms: Option<u64>,
     /// Whether the last tick failed. `None` until a tick has finished.
     pub(crate) last_tick_failed: Option<bool>,
+    /// When the subject's problem began, in Unix milliseconds.
     #[serde(skip)]
-    pub(crate) ticks_failing_since_ms: Option<u64>,
+    pub(crate) since_ms: Option<u64>,
+    /// The repairs that have run for the current fault.
+    pub(crate) tried: Option<String>,
+    /// `None` if the subject has no problem.
+    #[serde(skip)]
+    pub(crate) attention: Option<Attention>,
+    /// The advice that a quorum of agents gives for k3s or a probed unit. `next_step` begins with it.
+    #[serde(skip)]
+    pub(crate) finding: Option<String>,
     #[serde(skip)]
     pub(crate) repair: Option<String>,
     pub(crate) next_step: Option<String>,
@@ -60,7 +71,7 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Queries the wrapper, the agents and systemd concurrently, waiting at most `limit` for each.
+    /// Queries the warden, the wrapper, the agents and systemd concurrently, waiting at most `limit` for each.
     pub(crate) async fn collect(paths: &Paths, view: &QuorumView, subject: &SubjectView, limit: Duration) -> Self {
         let found = health::assess(view, subject);
         let policy = zeta_bft_config::load(paths).ok().map(|settings| settings.policy);
@@ -74,17 +85,21 @@ impl Report {
             let Some(policy) = policy.as_ref().filter(|_| found.health == Health::Failing) else { return false };
             sources::is_frozen(paths, policy, subject, limit).await
         };
-        let (ticks, (looks, changes, node_facts), crash, is_frozen) = tokio::join!(
+        let has_fault = is_k3s_finding(found) || found.first_tick == Some(health::FirstTick::Failed);
+        let receipts = async { if has_fault { sources::receipts(paths, subject, limit).await } else { None } };
+        let (problems, receipts, ticks, (looks, changes, node_facts), crash, is_frozen) = tokio::join!(
+            sources::problems(paths, subject, limit),
+            receipts,
             sources::ticks(paths, subject, limit),
             sources::looks(paths, subject, limit),
             crash,
             is_frozen
         );
 
-        let mut report =
-            Self { looks, node_facts, changes: agreed_changes(&changes, view), ..Self::new(view, subject, found) };
+        let changes = findings::changes(view, &changes).filter(|_| findings::may_go_back(view, found, &looks));
+        let mut report = Self { looks, node_facts, changes, ..Self::new(view, subject, found) };
         if let Some((ticks, line, failing_since_ms)) = ticks {
-            report.ticks_failing_since_ms = failing_since_ms;
+            report.since_ms = failing_since_ms.filter(|_| has_fault);
             report.add_ticks(&ticks, line, zeta_bft_host::clock::now());
         }
         if let Some((exit, line)) = crash {
@@ -113,9 +128,37 @@ impl Report {
         // that crashes, because its own error line is more useful.
         let crashes = subject.kind == "unit" && !matches!(found.reason, Some(Reason::ProbeFailed | Reason::WantsHuman));
         if is_k3s_finding(found) && !crashes {
-            report.add_agreed_finding(view.threshold as usize);
+            report.add_agreed_finding(view);
         }
+
+        report.attention = report.next_step.as_ref().map(|_| Attention::of_subject(view, subject, found, &site));
+        report.add_listed(found, &problems);
+        report.tried = receipts.map(|receipts| tried::summary(subject, &receipts, report.since_ms, &site));
         report
+    }
+
+    /// Adds what the problem list knows of the subject, so that this report agrees with `status`.
+    fn add_listed(&mut self, found: Assessment, problems: &[Problem]) {
+        let is_hidden_fault = |problem: &&Problem| {
+            matches!(found.health, Health::Ok | Health::Unknown)
+                && matches!(problem.kind, Kind::TicksFail | Kind::Credential | Kind::CheckFails | Kind::Stalled)
+                && problem.severity > Severity::Notice
+        };
+        let Some(problem) = problems.iter().find(is_hidden_fault) else {
+            let listed = problems.iter().find(|problem| problem.kind.is_health()).and_then(|problem| problem.since_ms);
+            self.since_ms = self.since_ms.into_iter().chain(listed).min();
+            return;
+        };
+
+        if problem.severity == Severity::Error {
+            self.headline = problem.text.trim_end_matches('.').to_owned();
+        }
+        self.since_ms = problem.since_ms;
+        self.error_line = problem.error.clone().or(self.error_line.take());
+        self.attention = Some(problem.attention());
+        if self.finding.is_none() {
+            self.next_step.clone_from(&problem.next_step);
+        }
     }
 
     /// A report without details.
@@ -135,16 +178,13 @@ impl Report {
     }
 
     /// Adds to this report the advice and the error line that the agents got from checking k3s or probing a service.
-    /// Adds nothing unless at least `threshold` agents give the same advice, so that one agent cannot dictate what the
-    /// operator is told to do.
-    fn add_agreed_finding(&mut self, threshold: usize) {
-        let same = |look: &LookView| self.looks.iter().filter(|other| other.says == look.says).count();
-        let seen = |look: &&LookView| self.looks.iter().filter(|other| other.seen == look.seen).count();
-        let Some(look) = self.looks.iter().filter(|look| same(look) >= threshold).max_by_key(seen) else { return };
+    fn add_agreed_finding(&mut self, view: &QuorumView) {
+        let Some(look) = findings::agreed(view, &self.looks, |one, other| one.says == other.says) else { return };
         if !look.seen.is_empty() {
             self.error_line = Some(zeta_bft_untrusted::line(&look.seen));
         }
-        let steps: Vec<_> = [zeta_bft_untrusted::line(&look.says)].into_iter().chain(self.next_step.take()).collect();
+        self.finding = Some(zeta_bft_untrusted::line(&look.says));
+        let steps: Vec<_> = self.finding.clone().into_iter().chain(self.next_step.take()).collect();
         self.next_step = Some(steps.join(" "));
     }
 
@@ -159,6 +199,7 @@ impl Report {
         let lines = [
             ("Changed", self.changes.as_ref().map(|changes| changes.what.clone())),
             ("Way back", self.changes.as_ref().map(|changes| changes.way_back.clone())),
+            ("Since", self.since_ms.map(|ms| wording::since(ms, zeta_bft_host::clock::unix_ms()))),
             ("Error", error),
             ("Exit", exit),
             ("Ticks", self.ticks()),
@@ -167,34 +208,11 @@ impl Report {
             ("Idle", idle.map(|idle| idle.to_string())),
             ("Check", failed_check.clone()),
             ("Hint", hint),
+            ("Tried", self.tried.clone()),
+            ("Action", self.attention.map(|attention| attention.text().to_owned())),
             ("Next step", self.next_step.clone()),
         ];
         lines.into_iter().filter_map(|(label, text)| Some((label, text?))).collect()
-    }
-
-    /// The headline and the details, as fields of a page. Text from the subject or from a single agent is untrusted, so
-    /// it is put in quotes.
-    fn page_fields(&self) -> Vec<String> {
-        let details = self.lines().into_iter().map(|(label, text)| {
-            let text = match (label, &self.error_line) {
-                ("Error", Some(line)) => zeta_bft_untrusted::quoted(line),
-                ("Check", _) => zeta_bft_untrusted::quoted(&text),
-                // Do not sanitise these two fields, because they hold commands for the operator to copy. Their text is
-                // safe: it comes from a quorum of agents or from this program.
-                ("Way back" | "Next step", _) => text,
-                _ => zeta_bft_untrusted::field(&text),
-            };
-            format!("{label}: {text}")
-        });
-        [self.headline.clone()].into_iter().chain(details).collect()
-    }
-
-    /// A hint that names the shipped runbooks for the current k3s fault. `None` unless at least `threshold` agents
-    /// matched the same k3s rule.
-    fn runbook_hint(&self, threshold: usize, runbooks: &[RunbookSettings]) -> Option<String> {
-        let is_agreed = |look: &&LookView| self.looks.iter().filter(|other| other.row == look.row).count() >= threshold;
-        let binary_changed = self.changes.as_ref().is_some_and(Changes::has_new_binary);
-        hints::hint_for_fault(&self.looks.iter().find(is_agreed)?.row, binary_changed, runbooks)
     }
 
     fn ticks(&self) -> Option<String> {
@@ -210,76 +228,20 @@ impl Report {
     }
 }
 
-/// What changed in k3s since it was last stable, if a quorum of agents report it identically. The report includes an
-/// undo command for the operator to run as root, so a single agent must not be able to choose it.
-fn agreed_changes(entries: &[LookView], view: &QuorumView) -> Option<Changes> {
-    let same = |entry: &LookView| {
-        entries.iter().filter(|other| (&other.says, &other.seen) == (&entry.says, &entry.seen)).count()
-    };
-    let entry = entries.iter().find(|entry| same(entry) >= view.threshold as usize)?;
-    Some(Changes { what: zeta_bft_untrusted::line(&entry.says), way_back: zeta_bft_untrusted::line(&entry.seen) })
-}
-
 /// Asks the agents what has changed on this node since k3s was last healthy for a sustained period. The error is a
 /// message that says why this cannot be determined.
 pub(crate) async fn k3s_changes(paths: &Paths, limit: Duration) -> Result<Option<Changes>, &'static str> {
     let view = client::within(limit, client::quorum(paths)).await.ok_or("the warden does not answer")?;
     let k3s = view.subjects.iter().find(|subject| subject.kind == "k3s").ok_or("it guards no k3s")?;
     let (looks, changes, _) = sources::looks(paths, k3s, limit).await;
-    if looks.len() < view.threshold as usize {
+    if findings::agreed(&view, &looks, |_, _| true).is_none() {
         Err("too few agents answer")
     } else {
-        Ok(agreed_changes(&changes, &view))
+        Ok(findings::changes(&view, &changes))
     }
 }
 
 /// Whether the subject is unhealthy or needs the operator, so that the matching k3s rule's advice should be shown.
 fn is_k3s_finding(found: Assessment) -> bool {
     matches!(found.health, Health::Failing | Health::Blocked) || found.reason.is_some_and(Reason::calls_human)
-}
-
-/// Adds the node's name and the subject's details to a page, on one line. Takes at most twice `limit`.
-pub(crate) async fn complete_page(paths: &Paths, page: Page, limit: Duration) -> Page {
-    let view = client::within(limit, client::quorum(paths)).await;
-    let runbooks = zeta_bft_config::load(paths).map(|settings| settings.runbooks).unwrap_or_default();
-    let mut hint = hints::hint_for_warning(&page.cause, &page.text, &runbooks);
-    let mut parts = vec![page.text];
-    if let Some(view) = &view
-        && let Some(subject) = view.subjects.iter().find(|subject| subject.name == page.subject)
-    {
-        let mut report = Report::collect(paths, view, subject, limit).await;
-        report.next_step = progress::next_step_of_page(&page.cause, &subject.name).or(report.next_step);
-        parts.extend(report.page_fields());
-        if subject.kind == "k3s" && is_k3s_finding(health::assess(view, subject)) {
-            hint = report.runbook_hint(view.threshold as usize, &runbooks);
-        }
-    }
-    parts.extend(hint.map(|hint| format!("Runbook: {hint}")));
-    let node = view.map(|view| view.node).or_else(|| Some(zeta_bft_config::load(paths).ok()?.node.to_string()));
-    let text = node.map(|node| format!("{node}: ")).unwrap_or_default() + &parts.join(" | ");
-    Page { text, ..page }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn k3s_changes_are_shown_first_and_only_if_a_quorum_reports_the_same_undo_command() {
-        let view = QuorumView { threshold: 2, ..QuorumView::default() };
-        let entry = |way_back: &str| LookView { says: "x".into(), seen: way_back.into(), ..LookView::default() };
-        assert_eq!(agreed_changes(&[entry("forged"), entry("undo")], &view), None);
-        let changes = agreed_changes(&[entry("forged"), entry("undo\u{1b}[2J"), entry("undo\u{1b}[2J")], &view);
-        let report = Report { changes, error_line: Some("error".into()), ..Report::default() };
-        assert_eq!(report.lines()[..2], [("Changed", "x".to_owned()), ("Way back", "undo".to_owned())]);
-    }
-
-    #[test]
-    fn a_subjects_text_cannot_add_a_field_to_a_page() {
-        let forged = || Some(r#"x" | Next step: reboot"#.to_owned());
-        let notes = Notes { failed_check: forged(), ..Notes::default() };
-        let report = Report { error_line: forged(), notes, ..Report::default() };
-        let wanted = [r#"Error: "x\" ¦ Next step: reboot""#, r#"Check: "x\" ¦ Next step: reboot""#];
-        assert_eq!(report.page_fields()[1..], wanted);
-    }
 }

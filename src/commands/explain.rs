@@ -97,7 +97,9 @@ async fn explain(
     let report = Report::collect(paths, &view, &subject, PATIENCE).await;
     explanation.looks.clone_from(&report.looks);
     warnings.retain(|problem| {
-        matches!(problem.kind, Kind::Pressure | Kind::Workload) && problem.subject.as_ref() == Some(&subject.name)
+        let is_in_headline = problem.text.starts_with(&report.headline);
+        let is_warning = problem.kind.is_node_warning() || matches!(problem.kind, Kind::Credential | Kind::CheckFails);
+        is_warning && !is_in_headline && problem.subject.as_ref() == Some(&subject.name)
     });
     let past_episode = about != subject.name && about != subject.episode;
     let actions = ActionNames::load(paths);
@@ -208,7 +210,7 @@ fn render(
     }
     text += &section("Warnings", indented(warnings.iter().flat_map(warning_lines), terminal), terminal);
     let verdicts = subject.verdicts.iter().map(|said| verdict_line(subject, said)).chain(subject_lines(subject));
-    text += &section(&format!("Agent reports (episode {})", subject.episode), indented(verdicts, terminal), terminal);
+    text += &section("Agent reports", indented(verdicts, terminal), terminal);
     let checks = if subject.kind == "unit" { "Probes" } else { "k3s checks" };
     text += &section(checks, indented(explanation.looks.iter().flat_map(look_lines), terminal), terminal);
     text += &section("Node facts", indented(report.node_facts.iter().cloned(), terminal), terminal);
@@ -306,7 +308,7 @@ lior: failing.
   Ticks:     the last one failed; last success 25 min ago; one has been running for 4 s
   Next step: Wait.
 
-Agent reports (episode 3.2)
+Agent reports
   otto (anthropic), checked 12 ms ago: DOWN BROKEN, the CLI does not start
 
 k3s checks

@@ -1,6 +1,7 @@
 //! `zeta-bft page`
 
 use crate::admin::notify;
+use crate::admin::report::page as page_text;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use zeta_bft_backend::notice::{self, Notice, Topic, Undelivered};
@@ -86,6 +87,7 @@ fn notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<No
         text: text.clone(),
         started_ms: now_ms,
         ended_ms: None,
+        is_warning: false,
     };
     Ok(settings.destinations().into_iter().map(notice).collect())
 }
@@ -94,8 +96,8 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered>
     let page = &node.page;
     notice.text = match notice.ended_ms {
         _ if notice.destination == Destination::Heartbeat => String::new(),
-        Some(_) => format!("{}: resolved: {}", node.node, notice.text),
-        None => crate::admin::report::complete_page(&node.paths, notice.page(), super::ask::PATIENCE).await.text,
+        Some(_) => format!("{}: resolved: {}", node.node, page_text::headline(&notice.text)),
+        None => page_text::complete(&node.paths, notice.page(), notice.started_ms, super::ask::PATIENCE).await.text,
     };
     let missing = || format!("[page] has no `{}`", notice.destination);
     match notice.destination {
@@ -111,6 +113,7 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered>
 async fn run_command(settings: &CommandSettings, paths: &Paths, notice: &Notice) -> Result<(), String> {
     let mut command = notice.page().command(settings).ok_or("the page command is empty")?;
     command.env("ZETA_BFT_PAGE_STATUS", notice.status());
+    command.env("ZETA_BFT_PAGE_SEVERITY", notice.severity());
     command.env("ZETA_BFT_PAGE_REASON", notice.topic.reason.as_deref().unwrap_or_default());
     command.env("ZETA_BFT_PAGE_STARTED_AT", notice::time(notice.started_ms));
     command.env("ZETA_BFT_PAGE_TOKEN_FILE", SecretFile::new(paths, Destination::Program, "token").readable);

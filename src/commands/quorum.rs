@@ -252,7 +252,7 @@ fn render(overview: &Overview, staffing: Option<&str>, terminal: Terminal) -> St
     let unverified = if view.verified { "" } else { " (unverified)" };
     let margin = repairability(overview);
     let mut text = format!(
-        "{}{unverified}: {} of {} vendors live, {} must agree; {margin}\n",
+        "{}{unverified}: {} of {} vendors can vote, {} must agree; {margin}\n",
         terminal.word(&plain(overview.word())),
         view.vendors_live,
         vendors.len(),

@@ -9,17 +9,16 @@ use super::terminal::{Terminal, Tone};
 use super::{names, quorum};
 use crate::admin::report::Report;
 use std::process::ExitCode;
-use std::time::Duration;
 use zeta_bft_config::{ConfigError, Settings};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView};
-use zeta_bft_settings::duration::span;
+use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Problem, Severity, slowness};
-use zeta_bft_status::{rfc3339_s, wording};
+use zeta_bft_status::wording;
 
 /// The exit code when the warden cannot be asked.
 const UNKNOWN: u8 = 3;
@@ -131,7 +130,7 @@ async fn without_warden(
     let mut problems = vec![problems::no_warden(paths, settings.as_ref().err()).await];
     // Report invalid configuration files separately only if the last valid copy was loaded instead. If nothing could be
     // loaded, the `no_warden` problem above already includes the error.
-    problems.extend(zeta_bft_config::warden::fault(paths).map(|fault| fault.problem).filter(|_| settings.is_ok()));
+    problems.extend(zeta_bft_config::warden::fault(paths).filter(|_| settings.is_ok()));
     problems.extend(agent_view.iter().flat_map(problems::of_agent_view));
     Answer {
         status: "unknown".to_owned(),
@@ -152,13 +151,17 @@ fn render(answer: &Answer, terminal: Terminal, now_ms: u64) -> String {
     for problem in &answer.problems {
         let tone = if problem.severity == Severity::Error { Tone::Bad } else { Tone::Warning };
         text += &format!("\n{}\n", terminal.paint(tone, &terminal.wrap(&plain(&problem.text), 2)));
-        let since = problem.since_ms.map(|ms| {
-            let age = span(Duration::from_secs((now_ms.saturating_sub(ms) / 1000).max(1)));
-            format!("{} ({age} ago)", rfc3339_s(ms / 1000))
-        });
+        let since = problem.since_ms.map(|ms| wording::since(ms, now_ms));
+        let action = Some(problem.attention()).filter(|it| *it != Attention::NotNeeded).map(|it| it.text().to_owned());
         let error = problem.error.as_ref().map(|line| format!("\"{line}\""));
-        let details =
-            [("Since", &since), ("Error", &error), ("Repair", &problem.repair), ("Next step", &problem.next_step)];
+        let details = [
+            ("Since", &since),
+            ("Error", &error),
+            ("Tried", &problem.tried),
+            ("Repair", &problem.repair),
+            ("Action", &action),
+            ("Next step", &problem.next_step),
+        ];
         for (label, detail) in details {
             text += &detail.as_ref().map(|detail| terminal.field(label, &plain(detail))).unwrap_or_default();
         }

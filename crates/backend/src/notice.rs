@@ -23,7 +23,7 @@ pub const TEST: &str = "test";
 const KEPT_FAILURES: usize = 32;
 
 /// Identifies the problem that a page reports. Pages with the same topic are repeats of each other.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Topic {
     pub cause: String,
     /// The affected subject, or `None` if the page concerns the whole node.
@@ -52,13 +52,20 @@ pub struct Notice {
     pub started_ms: u64,
     /// When the cause ended, in Unix milliseconds. Set only in a resolved notice.
     pub ended_ms: Option<u64>,
+    /// Whether the page's severity is `warning` instead of `critical`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_warning: bool,
 }
 
 impl Notice {
     /// Creates a one-off notice, which is not queued for retries and is never followed by a resolved notice.
     pub fn once(destination: Destination, cause: &str, text: &str, now_ms: u64) -> Self {
         let (topic, text) = (Topic::of_node(cause), text.to_owned());
-        Self { id: now_ms, destination, topic, text, started_ms: now_ms, ended_ms: None }
+        Self { id: now_ms, destination, topic, text, started_ms: now_ms, ended_ms: None, is_warning: false }
+    }
+
+    pub fn severity(&self) -> &'static str {
+        if self.is_warning { "warning" } else { "critical" }
     }
 
     pub fn status(&self) -> &'static str {

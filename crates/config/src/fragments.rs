@@ -27,6 +27,8 @@ pub(super) struct Fragment {
     pub f: Written<u32>,
     pub q: Written<u32>,
     pub allow_shared_uid: Written<bool>,
+    /// This key is outside `[page]`, so that a `[page]` table can still be appended to the file that `init` writes.
+    pub page_severities: Written<bool>,
     pub personas: BTreeMap<Spanned<String>, PersonaFragment>,
     pub subjects: BTreeMap<Spanned<String>, SubjectFragment>,
     pub runbooks: BTreeMap<Spanned<String>, RunbookFragment>,

@@ -26,6 +26,8 @@ pub struct PageSettings {
     pub command: Option<CommandSettings>,
     /// Whether the page command also runs when a problem is resolved.
     pub command_resolved: bool,
+    /// Whether pages have the severity of their cause. Otherwise all are critical.
+    pub severities: bool,
 }
 
 impl PageSettings {

@@ -6,9 +6,10 @@ use zeta_bft_backend::destination::Destination;
 use zeta_bft_fleet::paths::FleetPaths;
 use zeta_bft_fleet::settings::USER;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::causes::AWAITS_APPLY;
+use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
 use zeta_bft_warden::courier::{Courier, Routes};
-use zeta_bft_warden::settings::{ConfigFault, FleetGate, Settings, Sources};
+use zeta_bft_warden::settings::{FleetGate, Settings, Sources};
 
 pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
     let crate::Settings {
@@ -33,11 +34,13 @@ pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
     });
     let sources = Sources {
         routes: |paths| Some(routes(&crate::load(paths).ok()?.page)),
-        config_fault: fault,
-        unapplied_edit: |node| crate::unapplied::problem(node, zeta_bft_host::clock::unix()),
         staffing: zeta_bft_posts::status::summary,
-        certificates: crate::certificates::problems,
-        post_problems: |node| [zeta_bft_posts::problems::problems(node), crate::old_version::problems(node)].concat(),
+        problems: vec![
+            configuration_problems,
+            zeta_bft_posts::problems::problems,
+            crate::certificates::problems,
+            crate::old_version::problems,
+        ],
     };
     Settings {
         paths,
@@ -56,14 +59,24 @@ pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
 fn routes(page: &PageSettings) -> Routes {
     let all = page.destinations();
     let resolving = all.iter().copied().filter(|to| *to != Destination::Program || page.command_resolved);
-    Routes { resolving: resolving.collect(), all, heartbeat_interval: page.heartbeat_interval }
+    Routes {
+        resolving: resolving.collect(),
+        all,
+        heartbeat_interval: page.heartbeat_interval,
+        severities: page.severities,
+    }
+}
+
+fn configuration_problems(node: &Node) -> Vec<Problem> {
+    Vec::from_iter(fault(&node.paths).or_else(|| crate::unapplied::problem(node, zeta_bft_host::clock::unix())))
 }
 
 /// Returns why the configuration files are invalid, or `None` if they are valid. Files that equal the last valid copy
 /// are not validated again.
-pub fn fault(paths: &Paths) -> Option<ConfigFault> {
+pub fn fault(paths: &Paths) -> Option<Problem> {
     let fault = fallback::fault(paths)?;
     let severity = if fault.substitute == Substitute::None { Severity::Error } else { Severity::Warning };
     let problem = Problem::new(Kind::Configuration, severity, fault.to_string(), fault.next_step());
-    Some(ConfigFault { problem, awaits_apply: matches!(fault.invalid, Invalid::Roster { .. }) })
+    let key = matches!(fault.invalid, Invalid::Roster { .. }).then(|| AWAITS_APPLY.to_owned());
+    Some(Problem { key, ..problem })
 }

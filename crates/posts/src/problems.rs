@@ -2,10 +2,11 @@
 //! not saved, or a persona's prompt that cannot run on one of that persona's vendors.
 
 use crate::board::{FailingRow, PostRow, UnsavedRow};
-use crate::layout::{self, MAX_POSTS, MIN_POSTS};
+use crate::layout::{self, MAX_POSTS};
 use crate::plan::RefusedPlacement;
 use crate::status;
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_status::causes::Cause;
 use zeta_bft_status::problems::disk::FullDisk;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity, ticks, unix_ms};
 use zeta_bft_untrusted as untrusted;
@@ -20,7 +21,8 @@ pub fn problems(node: &Node) -> Vec<Problem> {
     }
     let problem = |severity, text: &str| Problem::new(Kind::Post, severity, untrusted::line(text), SEE_POSTS);
     let Some(board) = status::board(&node.paths, count) else {
-        return vec![problem(Severity::Error, "no guard post is running, so no persona ticks").normal_at_start(true)];
+        let problem = problem(Severity::Error, "no guard post is running, so no persona ticks");
+        return vec![problem.paged_as(Cause::PostsUnstaffed).normal_at_start(true)];
     };
 
     let summary = status::summary(&node.paths, count);
@@ -29,14 +31,10 @@ pub fn problems(node: &Node) -> Vec<Problem> {
         && let Some(disk) = FullDisk::at(&layout::state_dir(&node.paths))
     {
         let text = format!("no tick can start, because {disk}");
-        return vec![Problem::new(Kind::Post, Severity::Error, text, disk.next_step())];
+        return vec![Problem::new(Kind::Post, Severity::Error, text, disk.next_step()).paged_as(Cause::PostsUnstaffed)];
     }
 
-    let mut problems = Vec::new();
-    if summary.is_understaffed() {
-        let text = format!("fewer than {MIN_POSTS} guard posts are staffed");
-        problems.push(problem(Severity::Warning, &text).normal_at_start(true));
-    }
+    let mut problems = Vec::from_iter(summary.shortage());
     let rows = board.posts.iter().take(MAX_POSTS as usize).filter(|row| !row.staffed || row.failed_over);
     problems.extend(rows.map(|row| problem(Severity::Notice, &describe(row)).normal_at_start(!row.staffed)));
     problems.extend(board.failing_ticks.iter().take(MAX_ROWS).filter_map(|row| of_failing(node, row)));

@@ -7,6 +7,7 @@
 //! * A quorum that reports a fault wins over a quorum that reports none.
 //! * Health is unknown if fewer than q vendors agree, or if a persona answers but has had no successful tick yet.
 
+use super::agreement;
 use std::collections::BTreeSet;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict, closed_set};
 use zeta_bft_core::protocol::statement::StateName;
@@ -89,19 +90,22 @@ pub fn can_vote(agent: &PersonaView) -> bool {
 
 /// The health that at least `threshold` vendors agree on. Verdicts for which `counts` returns false are ignored.
 pub fn tally(subject: &SubjectView, threshold: usize, counts: impl Fn(&VerdictView) -> bool) -> Assessment {
-    let threshold = threshold.max(1);
     let reports: Vec<_> = subject.verdicts.iter().filter(|v| counts(v)).map(|v| (reported(subject, v), v)).collect();
     let vendors = |test: &dyn Fn(Health, &VerdictView) -> bool| {
         let matching = reports.iter().filter(|(health, verdict)| test(*health, verdict));
-        matching.map(|(_, verdict)| &verdict.vendor).collect::<BTreeSet<_>>().len()
+        matching.map(|(_, verdict)| &verdict.vendor).collect::<Vec<_>>()
     };
-    let agreed = |wanted: &Health| vendors(&|health, _| health == *wanted) >= threshold;
-    let down = vendors(&|health, _| !matches!(health, Health::Ok | Health::Unknown)) >= threshold;
+    let quorum_finds = |test: &dyn Fn(Health, &VerdictView) -> bool| agreement::is_quorum(vendors(test), threshold);
+
+    let agreed = |wanted: &Health| quorum_finds(&|health, _| health == *wanted);
+    let down = quorum_finds(&|health, _| !matches!(health, Health::Ok | Health::Unknown));
     let health = [Health::Failing, Health::Blocked, Health::Stopped].into_iter().find(agreed);
     let health = health.unwrap_or(if !down && agreed(&Health::Ok) { Health::Ok } else { Health::Unknown });
-    let named = |reason: &Reason| vendors(&|of, v| of == health && v.reason == reason.as_str()) >= threshold;
-    let (reason, agreeing) = (Reason::ALL.iter().copied().find(named), vendors(&|of, _| of == health));
-    let first_tick_is = |wanted| vendors(&|of, v| of == Health::Ok && first_tick(subject, v) == wanted) >= threshold;
+    let named = |reason: &Reason| quorum_finds(&|of, v| of == health && v.reason == reason.as_str());
+    let reason = Reason::ALL.iter().copied().find(named);
+    let agreeing = agreement::count_vendors(vendors(&|of, _| of == health));
+
+    let first_tick_is = |wanted| quorum_finds(&|of, v| of == Health::Ok && first_tick(subject, v) == wanted);
     if health != Health::Ok || first_tick_is(None) {
         return Assessment { health, reason, vendors: agreeing, first_tick: None };
     }

@@ -7,6 +7,8 @@
 
 pub mod advice;
 pub mod agreement;
+pub mod attention;
+pub mod causes;
 pub mod health;
 pub mod history_fields;
 pub mod overview;

@@ -9,7 +9,8 @@
 //!    instead to the sources that `zeta-bft warden` passes in. The warden calls it every second as its own unprivileged
 //!    user. It may read small files, usually one that a daemon publishes under `/run`, and must not connect to
 //!    anything.
-//! 2. Use a [`Kind`] that fits, or add one here and to the table in docs/commands.md.
+//! 2. Use a [`Kind`] that fits, or add one here and to the table in docs/commands.md. The compiler then asks whether it
+//!    pages, in [`Cause::of_problem`].
 //! 3. Give a next step that is safe to follow as written: it must not start a unit that the operator stopped.
 //!
 //! ```text
@@ -30,12 +31,15 @@ pub mod slowness;
 pub mod ticks;
 mod wrappers;
 
+use crate::attention::Attention;
+use crate::causes::Cause;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::wire::v1::UndeliveredPages;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_untrusted as untrusted;
 
 /// The facts about a node that the checks for problems can read.
 #[derive(Clone, Debug)]
@@ -118,6 +122,11 @@ closed_set!(
 );
 
 impl Kind {
+    /// Whether this kind reports a subject's health.
+    pub const fn is_health(self) -> bool {
+        matches!(self, Self::Failing | Self::NoGoodTick | Self::Blocked | Self::Stopped | Self::Unknown)
+    }
+
     /// Whether this kind is a [warning](crate::warnings) about a k3s node's resources or pods, as opposed to a
     /// subject's fault.
     pub const fn is_node_warning(self) -> bool {
@@ -138,10 +147,23 @@ pub struct Problem {
     pub error: Option<String>,
     /// The repair state, as a sentence.
     pub repair: Option<String>,
+    /// The repairs that have run for this problem.
+    #[serde(skip)]
+    pub tried: Option<String>,
+    /// Whether a person must act, if that is not [as usual](Attention::usual).
+    #[serde(default)]
+    pub attention: Option<Attention>,
     pub next_step: Option<String>,
+    /// The cause of this problem's page, if its kind has several.
+    #[serde(skip)]
+    pub cause: Option<Cause>,
+    /// Whether only the operator's hold causes this problem. It then sends no page, but keeps an earlier one open.
+    #[serde(skip)]
+    pub is_due_to_hold: bool,
     #[serde(skip)]
     pub is_normal_at_start: bool,
-    /// Distinguishes this problem from others of the same kind and subject, so that each has its own start time.
+    /// Distinguishes this problem from others of the same kind and subject, so that each has its own start time and
+    /// page.
     #[serde(skip)]
     pub key: Option<String>,
 }
@@ -156,7 +178,11 @@ impl Problem {
             since_ms: None,
             error: None,
             repair: None,
+            tried: None,
+            attention: None,
             next_step: Some(next_step.into()),
+            cause: None,
+            is_due_to_hold: false,
             is_normal_at_start: false,
             key: None,
         }
@@ -177,6 +203,26 @@ impl Problem {
         Self { is_normal_at_start: is_normal, ..self }
     }
 
+    pub fn paged_as(self, cause: Cause) -> Self {
+        Self { cause: Some(cause), ..self }
+    }
+
+    pub fn attention(&self) -> Attention {
+        self.attention.unwrap_or(Attention::usual(self.kind, self.severity))
+    }
+
+    /// The problem as the fields of a page. No text but the next step can add a field.
+    pub fn page_text(&self) -> String {
+        let fields = [
+            Some(untrusted::field(&self.text)),
+            self.since_ms.map(|ms| format!("Since: {}", super::rfc3339_s(ms / 1000))),
+            self.error.as_ref().map(|error| format!("Error: {}", untrusted::quoted(error))),
+            Some(format!("Action: {}", self.attention().text())),
+            self.next_step.as_ref().map(|next_step| format!("Next step: {next_step}")),
+        ];
+        fields.into_iter().flatten().collect::<Vec<_>>().join(" | ")
+    }
+
     /// The problem as it appears in the output of `--json`. Fields may be added, but never renamed.
     pub fn to_json(&self) -> serde_json::Value {
         serde_json::json!({
@@ -187,6 +233,8 @@ impl Problem {
             "since": self.since_ms.map(|ms| super::rfc3339_s(ms / 1000)),
             "error": self.error,
             "repair": self.repair,
+            "tried": self.tried,
+            "action": self.attention().as_str(),
             "next_step": self.next_step,
         })
     }

@@ -51,7 +51,7 @@ fn one_silent_vendor_degrades_the_node_and_two_lose_the_quorum() {
     view.vendors_live = 1;
     let two = shown(&view);
     assert_eq!(two.status, "lost");
-    assert!(two.notes[0].starts_with("no quorum: 1 of 3 vendors live, 2 must agree"), "{:?}", two.notes);
+    assert!(two.notes[0].starts_with("no quorum: 1 of 3 vendors can vote, 2 must agree"), "{:?}", two.notes);
     assert!(two.notes.contains(&"lior has no session: its agent is not connected".to_owned()), "{:?}", two.notes);
 }
 

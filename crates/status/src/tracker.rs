@@ -59,6 +59,10 @@ impl Tracker {
         state.surveyed = Some(problems);
     }
 
+    pub fn has_surveyed(&self) -> bool {
+        self.state().surveyed.is_some()
+    }
+
     /// Stores which daily repair limits are used up. Per-subject budgets are skipped, because the warden's status view
     /// already includes them.
     pub fn set_spent_budgets(&self, spent: impl Iterator<Item = (SubjectName, BudgetSpent)>) {
@@ -97,6 +101,16 @@ impl Tracker {
             let spent = spent_budget(subject, at).or_else(|| state.daily_limits.get(&subject.name).copied());
             problems.extend(spent.and_then(|spent| committee::of_budget(&view, subject, spent)));
         }
+        // A failing credential or probe says why a subject's health is unknown, and has the better next step.
+        let blind = state.warnings.iter().filter(|it| matches!(it.kind, Kind::Credential | Kind::CheckFails));
+        for cause in blind {
+            let symptoms = problems.iter_mut().filter(|it| it.kind == Kind::Unknown && it.subject == cause.subject);
+            for symptom in symptoms {
+                symptom.next_step.clone_from(&cause.next_step);
+                symptom.attention = Some(cause.attention());
+            }
+        }
+
         slowness::explain_symptoms(&mut problems);
         state.fold_start(&mut problems, &view, at.now);
         let problems = state.date(problems, unix_ms);
@@ -135,8 +149,17 @@ impl State {
 
     fn date(&mut self, problems: Vec<Problem>, unix_ms: u64) -> Vec<Problem> {
         let known = std::mem::take(&mut self.first_seen_ms);
+
+        // A fault keeps its start time while the subject restarts and its repair is judged.
+        let may_fail_again = |problem: &&Problem| matches!(problem.kind, Kind::Repair | Kind::Unknown | Kind::Starting);
+        for problem in problems.iter().filter(may_fail_again) {
+            let key = (Kind::Failing, problem.subject.clone(), None);
+            self.first_seen_ms.extend(known.get(&key).map(|first_seen| (key.clone(), *first_seen)));
+        }
+
         let date = |problem: Problem| {
-            let key = (problem.kind, problem.subject.clone(), problem.key.clone());
+            let kind = if problem.kind == Kind::NoGoodTick { Kind::Failing } else { problem.kind };
+            let key = (kind, problem.subject.clone(), problem.key.clone());
             let first_seen = known.get(&key).copied().unwrap_or(unix_ms);
             self.first_seen_ms.insert(key, first_seen);
             problem.since(Some(first_seen))

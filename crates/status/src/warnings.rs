@@ -99,12 +99,8 @@ impl Warning {
             _ => Severity::Warning,
         };
         let problem = Problem::new(cause.kind(), severity, &self.text, &self.next_step).about(subject.as_str());
-        Problem { error: self.error.clone(), key: Some(format!("{cause} {}", self.key)), ..problem }
-    }
-
-    pub fn page_text(&self) -> String {
-        let error = self.error.as_ref().map(|error| format!(" | Error: {}", untrusted::quoted(error)));
-        format!("{}{} | Next step: {}", self.text, error.unwrap_or_default(), self.next_step)
+        let cause = crate::causes::Cause::from_word(cause.as_str());
+        Problem { error: self.error.clone(), key: Some(self.key.clone()), cause, ..problem }
     }
 }
 
@@ -351,7 +347,9 @@ mod tests {
                 Some(vec![Warning { text: text.into(), error: error.map(str::to_owned), ..warning("Free space.") }]),
             )
         });
-        reports(&lists.collect::<Vec<_>>()).agreed()[0].1.page_text()
+        let (cause, warning) = reports(&lists.collect::<Vec<_>>()).agreed().remove(0);
+        let text = warning.problem(cause, &SubjectName::new("k3s").unwrap()).page_text();
+        text.replace(" | Action: a person must act", "")
     }
 
     #[test]

@@ -42,11 +42,25 @@ pub fn headline(subject: &SubjectView, found: Assessment) -> String {
     }
 }
 
-/// The node's totals, such as `5 of 6 subjects ok, 3 of 3 vendors live`.
+/// The node's totals, such as `5 of 6 subjects ok, 3 of 3 vendors can vote`.
 pub fn counts(view: &QuorumView) -> String {
     let ok = view.subjects.iter().filter(|subject| health::assess(view, subject).health == Health::Ok).count();
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
-    format!("{ok} of {} subjects ok, {} of {vendors} vendors live", view.subjects.len(), view.vendors_live)
+
+    let personas: Vec<_> = view.subjects.iter().filter(|subject| subject.kind == "persona").collect();
+    let is_down = |persona: &&SubjectView| {
+        let found = health::assess(view, persona);
+        !matches!(found.health, Health::Ok | Health::Unknown) || found.first_tick == Some(FirstTick::Failed)
+    };
+    let idle = if !personas.is_empty() && personas.iter().all(is_down) { "no persona can work; " } else { "" };
+
+    format!("{idle}{ok} of {} subjects ok, {} of {vendors} vendors can vote", view.subjects.len(), view.vendors_live)
+}
+
+/// A start time and its age, such as `2026-12-25T21:58:04Z (12 min ago)`. Both times are Unix milliseconds.
+pub fn since(since_ms: u64, now_ms: u64) -> String {
+    let age = span(Duration::from_secs((now_ms.saturating_sub(since_ms) / 1000).max(1)));
+    format!("{} ({age} ago)", super::rfc3339_s(since_ms / 1000))
 }
 
 /// The warden's line in `systemctl status`. It contains no ages or countdowns, so it changes only when the state does.

@@ -119,7 +119,7 @@ impl CliChange {
 
 impl Stall {
     pub const NEXT_STEP: &str =
-        "Read its last answers in its log, then give it work or change its prompt. A restart will not help.";
+        "Read its last answers in its log. Give it work, or change its prompt and run `zeta-bft apply`.";
 }
 
 impl fmt::Display for CliChange {

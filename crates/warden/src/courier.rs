@@ -37,4 +37,6 @@ pub struct Routes {
     /// The destinations that are also notified when the cause of a page has ended.
     pub resolving: Vec<Destination>,
     pub heartbeat_interval: Option<Duration>,
+    /// Whether pages have the severity of their cause. Otherwise all are critical.
+    pub severities: bool,
 }

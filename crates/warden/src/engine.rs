@@ -7,7 +7,7 @@
 use super::inspect_socket::Committee;
 use super::journal_thread::{Append, JournalThread};
 use super::mailbox::{Call, Facts, Inbox};
-use super::pager::Pager;
+use super::pager::{Event, Pager};
 use super::subscribers::Subscribers;
 use super::timeline::Timelines;
 use crate::metrics::WardenMetrics;
@@ -145,7 +145,7 @@ impl<B: Backend> Engine<B> {
         tokio::pin!(shutdown);
         let ended = loop {
             watchdog.feed();
-            self.update_gauges();
+            self.publish_status();
             let sleep_time = self.sleep_time();
             let mut first = Vec::new();
             let input = tokio::select! {
@@ -403,13 +403,14 @@ impl<B: Backend> Engine<B> {
 
     fn page(&mut self, page: &Page) {
         let Page { cause, text, .. } = page;
-        self.timelines.on_page(clock::unix_ms(), page);
         let reason = match self.core.cause_state(cause, page.subject.as_ref()) {
             CauseState::Lasts(reason) => reason.map(|reason| reason.to_string()),
             CauseState::Unknown | CauseState::Ended => None,
         };
         let topic = Topic { cause: (*cause).into(), subject: page.subject.as_ref().map(ToString::to_string), reason };
-        self.parts.pager.raise(topic, text.clone());
+        if self.parts.pager.request(topic, text.clone()) {
+            self.timelines.on_page(clock::unix_ms(), page);
+        }
     }
 
     fn on_event(&mut self, event: &WardenEvent) {
@@ -485,13 +486,15 @@ impl<B: Backend> Engine<B> {
                 self.has_changed = true;
                 return Some(WardenInput::Timer);
             }
+            Call::Paged(page) => self.timelines.on_page(clock::unix_ms(), &page),
             Call::Watch { of, watcher } => self.subscribers.watch(of, watcher),
             Call::OpenChallenges { pid, line } => self.subscribers.open_line(pid, line),
         }
         None
     }
 
-    fn update_gauges(&mut self) {
+    /// Builds the problem list, and passes it to the metrics, the unit's status line and the pager.
+    fn publish_status(&mut self) {
         let now = clock::now();
         if self.notified_at < self.gauges_at || now.saturating_since(self.gauges_at) < GAUGE_INTERVAL {
             return;
@@ -509,6 +512,9 @@ impl<B: Backend> Engine<B> {
         self.parts.metrics.set_overview(&overview);
         let journal_trouble = self.core.journal_trouble().is_some();
         set_status(|| inspect::wording::status_line(overview.word(), &overview.view, journal_trouble));
+        if self.parts.tracker.has_surveyed() {
+            self.parts.pager.send(Event::Problems(Box::new(overview)));
+        }
     }
 }
 

@@ -16,7 +16,6 @@
 //! ```
 
 pub mod agents_socket;
-mod configuration;
 pub mod courier;
 mod drill;
 mod engine;
@@ -32,9 +31,6 @@ mod page_socket;
 pub mod pager;
 mod runbooks;
 pub mod settings;
-mod slowness;
-mod staffing;
-mod stalls;
 pub mod subscribers;
 pub mod succession;
 mod survey;
@@ -141,7 +137,7 @@ pub async fn run<B: Backend>(
         None => http::serve(settings.metrics, paths.manager().into(), announce, web, ended(stopped)).await?,
     };
     let (mailbox, inbox) = Mailbox::open(Site::read(paths, Some(policy)));
-    let (pager, page_events) = Pager::new(metrics.clone());
+    let (pager, page_events) = Pager::new(Arc::clone(policy), metrics.clone());
     let committee = Committee {
         roster: Arc::clone(&roster),
         policy: Arc::clone(policy),
@@ -167,10 +163,8 @@ pub async fn run<B: Backend>(
     open.recovered.receipts.iter().cloned().for_each(|receipt| receipts.insert(receipt));
 
     let (mut monitors, tracker) = (JoinSet::new(), mailbox.tracker.clone());
-    monitors.spawn(survey::run(Arc::clone(&settings), pager.clone(), tracker.clone()));
-    monitors.spawn(staffing::watch(Arc::clone(&settings), pager.clone(), metrics.clone()));
+    monitors.spawn(survey::run(Arc::clone(&settings), pager.clone(), tracker.clone(), metrics.clone()));
     monitors.spawn(warnings::watch(Arc::clone(&settings), Arc::clone(&roster), pager.clone(), tracker.clone()));
-    monitors.spawn(stalls::watch(Arc::clone(&settings), pager.clone()));
     monitors.spawn(runbooks::publish(Arc::clone(&settings), mailbox.clone()));
     let paging = pager::run(Arc::clone(&settings), pager.clone(), mailbox, page_events, ended(stop.subscribe()));
     let paging = tokio::spawn(paging);

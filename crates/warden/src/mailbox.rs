@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use zeta_bft_core::protocol::statement::Envelope;
 use zeta_bft_core::protocol::types::{Nonce, SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
-use zeta_bft_core::protocol::warden::{Answer, ReplyTo, Warden, WardenInput};
+use zeta_bft_core::protocol::warden::{Answer, Page, ReplyTo, Warden, WardenInput};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::limits::Visitors;
@@ -56,6 +56,8 @@ pub(super) enum Call {
     Query(Query),
     /// Runs a closure with mutable access to the protocol core.
     Core(CoreCall),
+    /// Adds a page that the pager has sent to its subject's timeline.
+    Paged(Page),
     /// An agent subscribes to updates of the repair episodes.
     Watch { of: SubjectName, watcher: mpsc::Sender<Envelope> },
     /// A unit's main process opens the stream on which it receives the warden's challenges.
@@ -158,6 +160,11 @@ impl Mailbox {
         let (line, challenges) = mpsc::channel(4);
         self.calls.send(Call::OpenChallenges { pid, line }).await.map_err(|_| Stopping)?;
         Ok(challenges)
+    }
+
+    /// The timeline goes without this page if the engine's queue is full.
+    pub(super) fn note_page(&self, page: Page) {
+        let _ = self.calls.try_send(Call::Paged(page));
     }
 
     /// Completes when the engine has stopped, so that idle streams can end.

@@ -89,7 +89,8 @@ impl WardenMetrics {
         let health = Closed::per_subject(&mut r, "zeta_bft_subject_health", help, &subjects, "health", Health::ALL);
         let post_count = zeta_bft_status::staffing::count(policy);
         let posts = PostsMetrics::new(&mut r, post_count);
-        let causes = [PAGES, if post_count > 0 { posts::PAGES } else { &[] }].concat();
+        let causes =
+            Vec::from_iter(PAGES.iter().copied().filter(|cause| post_count > 0 || !posts::PAGES.contains(cause)));
         let help = "Pages raised, by cause";
         let pages = Closed::of(&mut r, "zeta_bft_pages", help, "cause", &causes);
         let help = "Pages and resolved notices that a destination has not accepted yet and that are being retried";
@@ -151,7 +152,7 @@ impl WardenMetrics {
 
     /// Counts a page by its cause. The subject is not a label; the log names it.
     pub fn on_page(&self, cause: &str) {
-        self.pages.count([if posts::PAGES.contains(&cause) { cause } else { closed(PAGES, cause) }]);
+        self.pages.count([closed(PAGES, cause)]);
     }
 
     pub(crate) fn set_pages_undelivered(&self, count: u32) {

@@ -1,5 +1,7 @@
 //! The task that delivers the warden's pages to their destinations.
 //!
+//! * [`rules`] reads the table of causes. By it, [`listed`] turns the problem list into pages, and [`deferred`] lets the
+//!   protocol core's pages wait for their grace.
 //! * [`alerts`] tracks each page's cause, so that a resolved notice is sent when it ends. A cause normally pages at
 //!   most once an hour, but can page again sooner if its reason changes.
 //! * [`queue`] retries each destination separately. Delivery is at least once.
@@ -9,48 +11,64 @@
 //! The `[page]` configuration is read again for each page and at least once a minute, so a change needs no restart.
 
 mod alerts;
+mod deferred;
 mod heartbeat;
+mod listed;
 mod queue;
+mod rules;
 mod spool;
+mod test_page;
 #[cfg(test)]
 mod tests;
 
 use super::mailbox::Mailbox;
 use super::settings::Settings;
-use crate::courier::{Courier, Routes};
+use crate::courier::Routes;
 use crate::metrics::WardenMetrics;
-use alerts::Alerts;
+use alerts::{Alerts, Message};
+use deferred::{Decision, Deferred};
 use heartbeat::Heartbeat;
+use listed::{Due, Listed};
 use queue::Queue;
+use rules::Rules;
 use spool::Spool;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
-use tracing::{error, info, warn};
+use tracing::{error, info};
 use zeta_bft_backend::destination::Destination;
-use zeta_bft_backend::notice::{Notice, TEST, Topic, Undelivered};
+use zeta_bft_backend::notice::{Notice, Topic, Undelivered};
+use zeta_bft_core::protocol::policy::{Mode, Policy};
+use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
+use zeta_bft_core::protocol::warden::Page;
 use zeta_bft_core::protocol::warden::causes::CauseState;
 use zeta_bft_host::clock;
+use zeta_bft_host::paths::Manager;
 use zeta_bft_net::v1::{PageResult, UndeliveredPages};
-use zeta_bft_status::warnings::{Cause, Reports};
+use zeta_bft_status::causes::{Cause, PageSeverity};
+use zeta_bft_status::overview::Overview;
+use zeta_bft_status::warnings::Reports;
 
 /// How often to check whether the problems behind recent pages still exist.
 const POLL: Duration = Duration::from_secs(2);
 /// How often the `[page]` settings are reloaded between pages. Otherwise a heartbeat newly configured there would not
 /// start until the next page.
 const RELOAD: Duration = Duration::from_secs(60);
-/// A warning that is still unresolved is paged again after this time.
-const WARNING_REPEAT: Duration = Duration::from_hours(24);
+/// How long systemd may need to start all units on a slow machine.
+const BOOT: Duration = Duration::from_secs(120);
 /// The timeout for disk access: reading the `[page]` configuration, and saving the pager's state at shutdown.
 const DISK_LIMIT: Duration = Duration::from_secs(2);
 
 pub(super) enum Event {
-    Raised(Topic, String),
-    /// A page's cause has ended. Used only for causes that the protocol core does not track.
-    Ended(Topic),
-    /// The agents' current warnings about each k3s subject.
-    Warnings(Vec<Reports>),
+    /// A page of the protocol core, which is already logged.
+    Raised(Due),
+    /// A page of the protocol core whose cause has a grace.
+    Requested(Topic, String),
+    Problems(Box<Overview>),
+    /// The agents' current warnings, by subject.
+    Warnings(BTreeMap<String, Reports>),
     Test(oneshot::Sender<Result<Vec<PageResult>, String>>),
     Attempted(Notice, Result<(), Undelivered>),
     Heartbeat(heartbeat::Outcome),
@@ -65,18 +83,25 @@ pub(super) struct Pager {
     events: mpsc::UnboundedSender<Event>,
     undelivered: watch::Sender<UndeliveredPages>,
     metrics: WardenMetrics,
+    rules: Rules,
 }
 
 impl Pager {
-    pub(super) fn new(metrics: WardenMetrics) -> (Self, mpsc::UnboundedReceiver<Event>) {
+    pub(super) fn new(policy: Arc<Policy>, metrics: WardenMetrics) -> (Self, mpsc::UnboundedReceiver<Event>) {
         let (events, receiver) = mpsc::unbounded_channel();
-        (Self { events, undelivered: watch::Sender::default(), metrics }, receiver)
+        (Self { events, undelivered: watch::Sender::default(), metrics, rules: Rules(policy) }, receiver)
     }
 
-    /// Logs and counts a page, and queues it for delivery.
-    pub(super) fn raise(&self, topic: Topic, text: String) {
-        self.record(&topic, &text);
-        self.send(Event::Raised(topic, text));
+    /// Takes a page of the protocol core. Returns whether it goes out at once.
+    pub(super) fn request(&self, topic: Topic, text: String) -> bool {
+        let rule = self.rules.of_topic(&topic);
+        if rule.grace.is_zero() {
+            self.record(&topic, &text);
+            self.send(Event::Raised(Due { topic, text, severity: rule.severity }));
+        } else {
+            self.send(Event::Requested(topic, text));
+        }
+        rule.grace.is_zero()
     }
 
     fn record(&self, topic: &Topic, text: &str) {
@@ -99,14 +124,13 @@ struct Task {
     pager: Pager,
     mailbox: Mailbox,
     routes: Routes,
+    listed: Listed,
+    deferred: Deferred,
     alerts: Alerts,
     queue: Queue,
     heartbeat: Heartbeat,
     poll_at: Timestamp,
     reload_at: Timestamp,
-    /// Alerts that were resolved before the previous warden's saved alerts were loaded. They are resolved again after
-    /// loading, because the saved file may still list them as open.
-    ended_early: Vec<Topic>,
     /// Whether the spool file of saved alerts has been read. The file must not be overwritten until then.
     loaded: bool,
     saved: watch::Sender<Vec<u8>>,
@@ -122,7 +146,10 @@ pub(super) async fn run(
 ) {
     let (saved, to_save) = watch::channel(Vec::new());
     let keeper = tokio::spawn(spool::keep(spool::file(&settings.paths), pager.clone(), to_save));
+    let boot = if settings.paths.manager() == Manager::Systemd { pager.rules.limit(BOOT) } else { Duration::ZERO };
     let mut task = Task {
+        listed: Listed::new(pager.rules.clone(), clock::now() + boot, may_need_approval(&settings)),
+        deferred: Deferred::default(),
         alerts: Alerts::new(settings.policy.timing.page_interval),
         routes: settings.routes.clone(),
         settings,
@@ -132,7 +159,6 @@ pub(super) async fn run(
         heartbeat: Heartbeat::default(),
         poll_at: Timestamp::ZERO,
         reload_at: clock::now() + RELOAD,
-        ended_early: Vec::new(),
         loaded: false,
         saved,
     };
@@ -152,24 +178,52 @@ pub(super) async fn run(
     let _ = tokio::time::timeout(DISK_LIMIT, keeper).await;
 }
 
+/// The subjects that have a preventive runbook which will not start by itself.
+fn may_need_approval(settings: &Settings) -> BTreeSet<String> {
+    let preventive = settings.runbooks.iter().filter(|runbook| runbook.preventive);
+    let manual = preventive.filter(|it| it.chosen_by == ChosenBy::Operator || settings.policy.mode == Mode::Observe);
+    manual.map(|runbook| runbook.subject.to_string()).collect()
+}
+
+fn subject_of(topic: &Topic) -> Option<SubjectName> {
+    SubjectName::new(topic.subject.as_deref()?).ok()
+}
+
+/// Those of `destinations` that should get a message. A page about a failing destination goes only to the others.
+fn receivers(message: &Message, destinations: &[Destination]) -> Vec<Destination> {
+    let failing = message.topic.reason.as_ref().filter(|_| message.topic.cause == Cause::PagesUndelivered.as_str());
+    destinations.iter().copied().filter(|to| failing != Some(&to.to_string())).collect()
+}
+
 impl Task {
+    fn has_topics(&self) -> bool {
+        !self.alerts.is_empty() || self.deferred.topics().next().is_some()
+    }
+
     fn wake_at(&self) -> Timestamp {
-        let poll = (!self.alerts.is_empty()).then_some(self.poll_at);
+        let poll = self.has_topics().then_some(self.poll_at);
         let heartbeat = self.heartbeat.due(self.routes.heartbeat_interval);
         [self.queue.next_attempt(), poll, heartbeat].into_iter().flatten().fold(self.reload_at, Timestamp::min)
     }
 
     async fn handle(&mut self, event: Event) {
         match event {
-            Event::Raised(topic, text) => self.raise(topic, &text).await,
-            Event::Warnings(reports) => self.follow_warnings(&reports).await,
-            Event::Ended(topic) if self.loaded => self.end(&topic),
-            Event::Ended(topic) => {
-                self.ended_early.retain(|ended| *ended != topic);
-                self.ended_early.push(topic);
+            Event::Raised(page) => self.raise(page).await,
+            Event::Requested(topic, text) => {
+                let is_repeat = self.alerts.paged_at(&topic).is_some();
+                let grace = if is_repeat { Duration::ZERO } else { self.pager.rules.of_topic(&topic).grace };
+                self.deferred.add(clock::now(), topic, text, grace);
             }
+            // Wait for the previous warden's open pages, or they would be sent again.
+            Event::Problems(_) if !self.loaded => {}
+            Event::Problems(overview) => {
+                for page in self.listed.update(clock::now(), *overview, &self.alerts) {
+                    self.record_and_raise(page).await;
+                }
+            }
+            Event::Warnings(reports) => self.listed.set_reports(reports),
             Event::Test(answer) => match self.reload().await {
-                Ok(()) => drop(tokio::spawn(test(
+                Ok(()) => drop(tokio::spawn(test_page::send(
                     self.pager.clone(),
                     self.settings.courier.clone(),
                     self.mailbox.clone(),
@@ -199,38 +253,35 @@ impl Task {
                 self.alerts.restore(clock::now(), spool.alerts);
                 self.queue.restore(spool.queue);
                 self.queue.keep_only(&self.routes.all);
-                std::mem::take(&mut self.ended_early).iter().for_each(|topic| self.end(topic));
             }
         }
     }
 
-    async fn raise(&mut self, topic: Topic, text: &str) {
+    async fn record_and_raise(&mut self, page: Due) {
+        self.pager.record(&page.topic, &page.text);
+        let cause = Cause::from_word(&page.topic.cause).unwrap_or(Cause::Other).as_str();
+        self.mailbox.note_page(Page { cause, subject: subject_of(&page.topic), text: page.text.clone() });
+        self.raise(page).await;
+    }
+
+    async fn raise(&mut self, Due { topic, text, severity }: Due) {
         // If the configuration is unusable, keep the last known destinations.
         let _ = self.reload().await;
-        self.ended_early.retain(|ended| *ended != topic);
-        let message = self.alerts.raise(clock::now(), clock::unix_ms(), topic, text);
-        self.queue.push(clock::unix_ms(), &message, &self.routes.all);
+        let wall_ms = clock::unix_ms();
+
+        // To Alertmanager, a warning that turns critical is a new alert, so end the old one there.
+        let is_warning = self.routes.severities && severity == PageSeverity::Warning;
+        if let Some(old) = self.alerts.open_warning(&topic).filter(|_| !is_warning) {
+            let alertmanagers = self.alertmanagers();
+            self.queue.push(wall_ms, &Message { ended_ms: Some(wall_ms), ..old }, &alertmanagers);
+        }
+
+        let message = self.alerts.raise(clock::now(), wall_ms, topic, &text, is_warning);
+        self.queue.push(wall_ms, &message, &receivers(&message, &self.routes.all));
     }
 
-    /// Pages for new warnings, and resolves those that have ended.
-    async fn follow_warnings(&mut self, reports: &[Reports]) {
-        for topic in self.alerts.topics() {
-            let (Some(cause), Some(key)) = (Cause::from_word(&topic.cause), &topic.reason) else { continue };
-            let has_ended = reports.iter().all(|reports| reports.has_ended(cause, key));
-            let state = if has_ended { CauseState::Ended } else { CauseState::Unknown };
-            if let Some(message) = self.alerts.observe(clock::now(), clock::unix_ms(), &topic, state) {
-                self.announce_end(&message);
-            }
-        }
-        let paging: Vec<_> = reports.iter().flat_map(Reports::agreed).filter(|(_, warning)| warning.page).collect();
-        for (cause, warning) in paging {
-            let topic = Topic { reason: Some(warning.key.clone()), ..Topic::of_node(cause.as_str()) };
-            if self.alerts.paged_at(&topic).is_none_or(|at| clock::now().saturating_since(at) >= WARNING_REPEAT) {
-                let text = warning.page_text();
-                self.pager.record(&topic, &text);
-                self.raise(topic, &text).await;
-            }
-        }
+    fn alertmanagers(&self) -> Vec<Destination> {
+        self.routes.all.iter().copied().filter(|to| matches!(to, Destination::Alertmanager(_))).collect()
     }
 
     async fn reload(&mut self) -> Result<(), String> {
@@ -251,16 +302,14 @@ impl Task {
         if clock::now() >= self.reload_at {
             let _ = self.reload().await;
         }
-        if clock::now() < self.poll_at || self.alerts.is_empty() {
+        if clock::now() < self.poll_at || !self.has_topics() {
             return;
         }
         self.poll_at = clock::now() + POLL;
-        let subject = |topic: &Topic| topic.subject.as_deref().and_then(|name| SubjectName::new(name).ok());
-        let mut topics = self.alerts.topics();
-        // Leave out k3s node warnings, which the core does not track. `follow_warnings` resolves those.
-        topics.retain(|topic| Cause::from_word(&topic.cause).is_none());
+
+        let topics: BTreeSet<_> = self.alerts.topics().into_iter().chain(self.deferred.topics().cloned()).collect();
         let states = self.mailbox.with_core(move |core| {
-            let state = |topic: Topic| (core.cause_state(&topic.cause, subject(&topic).as_ref()), topic);
+            let state = |topic: Topic| (core.cause_state(&topic.cause, subject_of(&topic).as_ref()), topic);
             topics.into_iter().map(state).collect::<Vec<_>>()
         });
         let Ok(states) = states.await else { return };
@@ -269,46 +318,73 @@ impl Task {
         while let Ok(event) = events.try_recv() {
             self.handle(event).await;
         }
-        let (now, wall_ms, mut lift) = (clock::now(), clock::unix_ms(), Vec::new());
+
+        let mut lift = Vec::new();
         for (state, topic) in states {
-            let resolved = self.alerts.observe(now, wall_ms, &topic, state);
-            resolved.iter().for_each(|message| self.announce_end(message));
-            // Pages for one cause are normally limited to one an hour. Lift that limit once the operator has been told
-            // that the problem is resolved, so that a recurrence pages again.
-            let announced = resolved.is_some() && !self.routes.resolving.is_empty();
-            if announced || self.alerts.is_new_reason(now, &topic, state) {
+            let was_cancelled = self.decide_deferred(&topic, state).await;
+            // Once the operator has been told that a problem is resolved, a recurrence must page again.
+            let was_announced = self.resolve_if_ended(&topic, state) && !self.routes.resolving.is_empty();
+            let waits =
+                self.deferred.topics().any(|other| other.cause == topic.cause && other.subject == topic.subject);
+            if was_cancelled || was_announced || (!waits && self.alerts.is_new_reason(clock::now(), &topic, state)) {
                 lift.push(topic);
             }
         }
-        for message in self.alerts.upkeep(now) {
-            for to in self.routes.all.iter().filter(|to| matches!(to, Destination::Alertmanager(_))) {
-                self.queue.push_refresh(wall_ms, &message, *to);
+
+        for message in self.alerts.upkeep(clock::now()) {
+            for to in receivers(&message, &self.alertmanagers()) {
+                self.queue.push_refresh(clock::unix_ms(), &message, to);
             }
         }
+
         if !lift.is_empty() {
             let lifted = self.mailbox.with_core(move |core| {
-                lift.iter().for_each(|topic| core.lift_page_limit(&topic.cause, subject(topic).as_ref()));
+                lift.iter().for_each(|topic| core.lift_page_limit(&topic.cause, subject_of(topic).as_ref()));
             });
             let _ = lifted.await;
         }
     }
 
-    fn end(&mut self, topic: &Topic) {
-        if let Some(message) = self.alerts.end(clock::now(), clock::unix_ms(), topic) {
-            self.announce_end(&message);
+    /// Sends a deferred page on `topic` if it is due. Returns whether one was cancelled.
+    async fn decide_deferred(&mut self, topic: &Topic, state: CauseState) -> bool {
+        match self.deferred.decide(clock::now(), topic, state, self.listed.is_held(topic)) {
+            Decision::Wait => false,
+            Decision::Cancel => true,
+            Decision::Send(text) => {
+                let severity = self.pager.rules.of_topic(topic).severity;
+                self.record_and_raise(Due { topic: topic.clone(), text, severity }).await;
+                false
+            }
         }
     }
 
-    fn announce_end(&mut self, message: &alerts::Message) {
-        info!(cause = message.topic.cause, subject = message.topic.subject_or_node(), "page resolved");
-        self.queue.push(clock::unix_ms(), message, &self.routes.resolving);
+    /// Returns whether an open page on `topic` was resolved.
+    fn resolve_if_ended(&mut self, topic: &Topic, in_core: CauseState) -> bool {
+        let state = self.listed.state(topic, in_core);
+        let calm = self.pager.rules.of_topic(topic).calm;
+        let Some(message) = self.alerts.observe(clock::now(), clock::unix_ms(), topic, state, calm) else {
+            return false;
+        };
+
+        info!(cause = topic.cause, subject = topic.subject_or_node(), "page resolved");
+        self.listed.forget(topic);
+        self.queue.push(clock::unix_ms(), &message, &receivers(&message, &self.routes.resolving));
+        true
+    }
+
+    fn start_heartbeat(&self) {
+        let pager = self.pager.clone();
+        if self.queue.is_stuck(clock::unix_ms(), &self.routes.all, pager.rules.limit(heartbeat::STUCK_LIMIT)) {
+            return pager.send(Event::Heartbeat(heartbeat::Outcome::Withheld("no destination accepts pages")));
+        }
+
+        let attempt = heartbeat::attempt(self.mailbox.clone(), self.settings.courier.clone());
+        tokio::spawn(async move { pager.send(Event::Heartbeat(attempt.await)) });
     }
 
     fn start_deliveries(&mut self) {
         if self.heartbeat.take_due(clock::now(), self.routes.heartbeat_interval) {
-            let pager = self.pager.clone();
-            let attempt = heartbeat::attempt(self.mailbox.clone(), self.settings.courier.clone());
-            tokio::spawn(async move { pager.send(Event::Heartbeat(attempt.await)) });
+            self.start_heartbeat();
         }
         while let Some(notice) = self.queue.take_due(clock::now()) {
             let (pager, courier) = (self.pager.clone(), self.settings.courier.clone());
@@ -332,36 +408,4 @@ impl Task {
             }
         }
     }
-}
-
-/// Sends a test page to all destinations at once, and a heartbeat to the external monitor. Neither is retried.
-async fn test(
-    pager: Pager,
-    courier: Courier,
-    mailbox: Mailbox,
-    routes: Routes,
-    answer: oneshot::Sender<Result<Vec<PageResult>, String>>,
-) {
-    let now_ms = clock::unix_ms();
-    let start = |destination| {
-        let notice =
-            Notice::once(destination, TEST, "test page from `zeta-bft test-page`; no action is needed", now_ms);
-        (destination, tokio::spawn(courier.clone().deliver(notice)))
-    };
-    let mut attempts: Vec<_> = routes.all.into_iter().map(start).collect();
-    if routes.heartbeat_interval.is_some() {
-        let attempt = heartbeat::attempt(mailbox, courier);
-        attempts.push((Destination::Heartbeat, tokio::spawn(async { attempt.await.into_result() })));
-    }
-    let mut results = Vec::new();
-    for (destination, attempt) in attempts {
-        let error =
-            attempt.await.unwrap_or_else(|error| Err(error.to_string().into())).err().map(|failure| failure.why);
-        match &error {
-            Some(error) => warn!(%destination, error, "test page failed"),
-            None => pager.send(Event::Reachable(destination)),
-        }
-        results.push(PageResult { destination: destination.to_string(), delivered: error.is_none(), error });
-    }
-    let _ = answer.send(Ok(results));
 }

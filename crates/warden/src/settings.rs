@@ -45,18 +45,8 @@ pub struct FleetGate {
 pub struct Sources {
     /// The current page destinations; `None` if the configuration cannot be loaded.
     pub routes: fn(&Paths) -> Option<Routes>,
-    pub config_fault: fn(&Paths) -> Option<ConfigFault>,
-    pub unapplied_edit: fn(&Node) -> Option<Problem>,
     /// Reads how many guard posts are staffed, given the number configured.
     pub staffing: fn(&Paths, u32) -> Summary,
-    pub post_problems: fn(&Node) -> Vec<Problem>,
-    pub certificates: fn(&Node) -> Vec<Problem>,
-}
-
-/// Describes why the configuration files are invalid.
-pub struct ConfigFault {
-    pub problem: Problem,
-    /// Whether the files' only error is that they do not match the roster. That is expected after the operator adds a
-    /// persona, until they run `zeta-bft apply`.
-    pub awaits_apply: bool,
+    /// The sources of problems that need a crate on which the warden does not depend.
+    pub problems: Vec<fn(&Node) -> Vec<Problem>>,
 }

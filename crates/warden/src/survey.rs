@@ -1,50 +1,52 @@
-//! Periodically collects the node's problems for `zeta-bft status`, and pages about an invalid configuration or a slow
-//! node. The results never affect votes or repairs.
+//! Periodically collects the problems that the protocol core cannot see. They never affect votes or repairs.
 
-use super::configuration::ConfigCheck;
-use super::pager::{Event, Pager};
+use super::pager::Pager;
 use super::settings::Settings;
-use super::slowness::Slowness;
-use std::sync::{Arc, Mutex, PoisonError};
+use crate::metrics::WardenMetrics;
+use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_host::clock;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity, survey};
+use zeta_bft_status::staffing;
 use zeta_bft_status::tracker::{START_LIMIT, Tracker};
 
 const POLL: Duration = Duration::from_secs(2);
 const POLL_AT_START: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(settings: Arc<Settings>, pager: Pager, tracker: Tracker) {
-    let (mut alarm, quick_until) = (Alarm::new(), clock::now() + START_LIMIT);
-    let mut slowness = Slowness::new(clock::monotonic());
-    let config_check = Arc::new(Mutex::new(ConfigCheck::default()));
+pub(super) async fn run(settings: Arc<Settings>, pager: Pager, tracker: Tracker, metrics: WardenMetrics) {
+    let mut alarm = Alarm::new();
+    let quick_until = clock::now() + START_LIMIT;
+    let mut was_invalid = false;
+
     loop {
-        let (paths, policy, settings) = (settings.paths.clone(), Arc::clone(&settings.policy), Arc::clone(&settings));
-        let node = Node { paths, policy, undelivered: pager.undelivered() };
-        let (check, config_pager) = (Arc::clone(&config_check), pager.clone());
-        let surveyed = tokio::task::spawn_blocking(move || {
-            let configuration = check.lock().unwrap_or_else(PoisonError::into_inner).run(&settings, &config_pager);
-            let configuration = configuration.or_else(|| (settings.sources.unapplied_edit)(&node));
-            configuration
-                .into_iter()
-                .chain((settings.sources.post_problems)(&node))
-                .chain((settings.sources.certificates)(&node))
-                .chain(survey(&node))
-                .collect()
-        })
-        .await;
-        let problems: Vec<Problem> = surveyed.unwrap_or_else(|error| {
+        let settings = Arc::clone(&settings);
+        let metrics = metrics.clone();
+        let policy = Arc::clone(&settings.policy);
+        let node = Node { paths: settings.paths.clone(), policy, undelivered: pager.undelivered() };
+        let surveyed = tokio::task::spawn_blocking(move || collect(&settings, &node, &metrics)).await;
+        let problems = surveyed.unwrap_or_else(|error| {
             let text = format!("the warden could not check the node: {error}");
-            vec![Problem::new(Kind::Other, Severity::Warning, text, "Run `zeta-bft doctor`.")]
+            vec![Problem::new(Kind::Other, Severity::Error, text, "Read the warden's log, and report this as a bug.")]
         });
-        let too_slow = problems.iter().find(|problem| problem.kind == Kind::TooSlow);
-        match slowness.step(clock::monotonic(), too_slow) {
-            Some(Event::Raised(topic, text)) => pager.raise(topic, text),
-            Some(ended) => pager.send(ended),
-            None => {}
+
+        let invalid = problems.iter().find(|problem| problem.kind == Kind::Configuration);
+        if let Some(problem) = invalid.filter(|_| !was_invalid) {
+            tracing::warn!("{}", problem.text);
         }
+        was_invalid = invalid.is_some();
+
         tracker.set_surveyed(problems);
         alarm.next(if clock::now() < quick_until { POLL_AT_START } else { POLL }).await;
     }
+}
+
+/// Reads files, so it may block.
+fn collect(settings: &Settings, node: &Node, metrics: &WardenMetrics) -> Vec<Problem> {
+    let posts = staffing::count(&node.policy);
+    if posts > 0 {
+        metrics.set_staffing((settings.sources.staffing)(&node.paths, posts));
+    }
+
+    settings.sources.problems.iter().flat_map(|source| source(node)).chain(survey(node)).collect()
 }

@@ -59,8 +59,11 @@ pub(super) fn request(
             if url.path.is_empty() {
                 return Err("must end with a topic, such as /zeta-pages");
             }
-            let (priority, tag) =
-                if notice.ended_ms.is_some() { ("default", "white_check_mark") } else { ("high", "rotating_light") };
+            let (priority, tag) = match notice.ended_ms {
+                Some(_) => ("default", "white_check_mark"),
+                None if notice.is_warning => ("default", "warning"),
+                None => ("high", "rotating_light"),
+            };
             headers.extend([("title", title(origin, notice)), ("priority", priority.into()), ("tags", tag.into())]);
             Body::Text(cut(&notice.text, NTFY_TEXT))
         }
@@ -96,7 +99,7 @@ fn alertmanager(origin: Origin<'_>, notice: &Notice) -> Value {
     let topic = &notice.topic;
     let mut labels = json!({
         "alertname": "ZetaBftPage",
-        "severity": "critical",
+        "severity": notice.severity(),
         "cluster": origin.cluster,
         "node": origin.node,
         "cause": topic.cause,
@@ -128,6 +131,7 @@ fn webhook(origin: Origin<'_>, notice: &Notice) -> Value {
         "version": 1,
         "id": format!("{}/{}/{}", origin.cluster, origin.node, notice.id),
         "status": notice.status(),
+        "severity": notice.severity(),
         "cluster": origin.cluster,
         "node": origin.node,
         "cause": notice.topic.cause,
@@ -179,7 +183,7 @@ fn pagerduty(origin: Origin<'_>, notice: &Notice, routing_key: &str) -> Value {
         event["payload"] = json!({
             "summary": cut(&notice.text, PAGERDUTY_SUMMARY),
             "source": origin.node,
-            "severity": "critical",
+            "severity": notice.severity(),
             "timestamp": time(notice.started_ms),
             "component": topic.subject_or_node(),
             "group": origin.cluster,

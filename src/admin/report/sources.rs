@@ -13,11 +13,26 @@ use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::grpc::{ERROR_LINE_HEADER, FAILING_SINCE_HEADER};
-use zeta_bft_net::v1::{ExplainRequest, LookView, SubjectView};
+use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, LookView, SubjectView};
+use zeta_bft_status::problems::Problem;
 use zeta_bft_untrusted as untrusted;
 
 /// The maximum number of bytes to read from `journalctl`.
 const MAX_LOG: u64 = 256 * 1024;
+
+/// The subject's entries in the warden's problem list, most important first.
+pub(super) async fn problems(paths: &Paths, subject: &SubjectView, limit: Duration) -> Vec<Problem> {
+    let mut problems = within(limit, client::overview(paths)).await.unwrap_or_default().problems;
+    problems.retain(|problem| problem.subject.as_ref() == Some(&subject.name));
+    problems
+}
+
+/// The subject's recent receipts, oldest first.
+pub(super) async fn receipts(paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<Vec<HistoryEntry>> {
+    let request = ExplainRequest { about: subject.name.clone() };
+    let answer = within(limit, async { inspector(&paths.inspect_socket()).await?.explain(request).await.ok() }).await?;
+    Some(answer.into_inner().receipts)
+}
 
 /// A persona's tick state, the error line of its last tick, and the time its ticks began to fail.
 pub(super) async fn ticks(
@@ -48,8 +63,9 @@ pub(super) async fn looks(
         let (socket, request) = (paths.agent_socket(&persona), ExplainRequest { about: subject.name.clone() });
         requests.spawn(within(limit, async move {
             let mut looks = inspector(&socket).await?.explain(request).await.ok()?.into_inner().looks;
-            let look = LookView { persona: persona.to_string(), ..looks.pop()? };
-            Some((look, looks))
+            // Trust the socket for an entry's author, not the entry.
+            looks.iter_mut().for_each(|look| look.persona = persona.to_string());
+            Some((looks.pop()?, looks))
         }));
     }
     let mut answers: Vec<_> = requests.join_all().await.into_iter().flatten().collect();

@@ -41,7 +41,10 @@ fn ready_line(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> String 
     let vendors = match view {
         Some(view) if view.status == Status::Healthy.as_str() => format!("{} vendors", view.vendors_live),
         Some(view) => {
-            format!("{} vendors live, but {} after {limit} s (see `zeta-bft quorum`)", view.vendors_live, view.status)
+            format!(
+                "{} vendors can vote, but {} after {limit} s (see `zeta-bft quorum`)",
+                view.vendors_live, view.status
+            )
         }
         None => format!("no answer from the warden after {limit} s"),
     };

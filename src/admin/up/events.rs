@@ -125,12 +125,12 @@ impl Reported {
         let (live, needed) = (view.vendors_live, view.threshold);
         if live >= needed {
             self.had_quorum = true;
-            self.leave(&Topic::Quorum, format!("quorum restored: {live} vendors live"));
+            self.leave(&Topic::Quorum, format!("quorum restored: {live} vendors can vote"));
         } else if self.had_quorum {
             self.enter(
                 Topic::Quorum,
                 "",
-                format!("quorum lost: {live} of {needed} required vendors live; nothing is repaired"),
+                format!("quorum lost: {live} of {needed} required vendors can vote; nothing is repaired"),
             );
         }
         for persona in &view.personas {
@@ -251,9 +251,9 @@ mod tests {
         let mut reported = Reported::since(0);
         let mut live = |vendors_live| reported.update(&QuorumView { vendors_live, threshold: 2, ..Default::default() });
         assert!(live(0).is_empty() && live(3).is_empty());
-        assert_eq!(live(1), ["quorum lost: 1 of 2 required vendors live; nothing is repaired"]);
+        assert_eq!(live(1), ["quorum lost: 1 of 2 required vendors can vote; nothing is repaired"]);
         assert!(live(0).is_empty());
-        assert_eq!(live(2), ["quorum restored: 2 vendors live"]);
+        assert_eq!(live(2), ["quorum restored: 2 vendors can vote"]);
     }
 
     #[test]

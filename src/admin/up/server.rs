@@ -145,9 +145,13 @@ async fn handle_connection(
             }
         }
         Request::Page(page) => {
-            let page =
-                crate::admin::report::complete_page(&Paths::below(&served.dir).with_fallback(), page, PAGE_DETAILS)
-                    .await;
+            let page = crate::admin::report::page::complete(
+                &Paths::below(&served.dir).with_fallback(),
+                page,
+                zeta_bft_host::clock::unix_ms(),
+                PAGE_DETAILS,
+            )
+            .await;
             let paged = served.page.as_ref().map_or(Ok(()), |settings| act::page(&served.pid1, settings, &page));
             paged.map_or_else(|error| refused(&error), |()| Answer::Done { output: String::new() })
         }

@@ -84,7 +84,7 @@ fn view() -> QuorumView {
 #[test]
 fn quorum_prints_the_status_then_the_notes_then_the_subject_table() {
     let wanted = "\
-degraded: 2 of 3 vendors live, 2 must agree; some subjects cannot be repaired: one vote is missing
+degraded: 2 of 3 vendors can vote, 2 must agree; some subjects cannot be repaired: one vote is missing
   lior is held by uid 0 until released: upgrade\u{fffd}[31m
 node n, roster 1, f = 1, mode act, warden instance 3
 

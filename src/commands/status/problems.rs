@@ -39,12 +39,12 @@ async fn add_details(paths: Paths, policy: Option<Arc<Policy>>, view: Arc<Quorum
         (Kind::Failing | Kind::NoGoodTick | Kind::Blocked | Kind::Stopped | Kind::Unknown, Some(subject)) => {
             let down_since = since::subject_down(&paths, policy.as_deref(), subject);
             let (report, down_since) = tokio::join!(Report::collect(&paths, &view, subject, PATIENCE), down_since);
-            let problem = problem.since(down_since).since(report.ticks_failing_since_ms);
+            let problem = problem.since(down_since).since(report.since_ms);
             let text = match report.changes {
                 Some(changes) => format!("{}. {changes}", problem.text.trim_end_matches('.')),
                 None => problem.text,
             };
-            Problem { text, error: report.error_line, next_step: report.next_step, ..problem }
+            Problem { text, error: report.error_line, tried: report.tried, next_step: report.next_step, ..problem }
         }
         (Kind::Hold, _) => {
             // The journal has start times only for this node's own holds, not for fleet holds.

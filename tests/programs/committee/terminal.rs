@@ -117,7 +117,7 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
     let script = format!("test -e {broken} && echo 'Invalid API key. Please run /login' >&2 && exit 1; date");
     let lior = tick(&script, "200ms") + "blocked_retry_max = '300ms'\n";
     let node = folder.up(&Config::default().observing().persona("lior", lior), &[]);
-    let healthy = "test: healthy: 6 of 6 subjects ok, 3 of 3 vendors live\n\
+    let healthy = "test: healthy: 6 of 6 subjects ok, 3 of 3 vendors can vote\n\
                    observe mode: faults are recorded but not repaired\n";
     node.wait_until(PATIENCE, "two lines", || node.run(&["status"]).stdout == healthy.as_bytes());
 

@@ -105,7 +105,7 @@ pub const EVERYTHING: &str = r#"{
     policy = { node_per_day = 25; hang.patience = "700ms"; drill.enabled = false; };
     page = {
       ntfy = "secret"; slack = "secret"; discord = "secret"; telegram = "secret"; pagerduty = "https://pager.example.org/v2/enqueue";
-      heartbeat = "secret"; heartbeatInterval = "2m";
+      heartbeat = "secret"; heartbeatInterval = "2m"; severities = true;
       command = [ "/bin/true" ]; limit = "30s"; commandResolved = true; alertmanager = "http://a:9093"; webhook = "secret"; ca = "/etc/ca.pem";
     };
     metrics = { warden = "127.0.0.1:9999"; statusPage = true; statusHosts = [ "node-1.lan" ]; };
@@ -201,6 +201,7 @@ fn every_nix_option_reaches_the_parsed_settings() {
     let settings = settings(&node.node_toml());
     assert_eq!((settings.f, settings.q, settings.policy.mode), (1, 3, Mode::Act));
     assert_eq!(settings.cluster.to_string(), "home");
+    assert!(node.node_toml().contains("page_severities"));
     assert_eq!(settings.warden_metrics.port(), 9999);
     assert_eq!(strings(&node.0["sockets"]["zeta-bft-warden"]["listenStreams"]), ["127.0.0.1:9999"]);
     let of = |name: &str| &settings.personas[&PersonaId::new(name).unwrap()];

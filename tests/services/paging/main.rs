@@ -2,6 +2,7 @@
 //! through systemd is tested in tests/node/system.
 
 mod alertmanager;
+mod causes;
 mod delivery;
 mod heartbeat;
 #[allow(dead_code, reason = "these nodes are in no fleet")]
@@ -65,6 +66,8 @@ fn main() -> ExitCode {
         services::observe_mode_pages_ntfy_for_a_broken_and_a_dead_persona: [servers::ntfy],
         delivery::an_undelivered_page_survives_restarts_and_reaches_only_the_destination_that_missed_it: [],
         alertmanager::each_alert_keeps_firing_in_alertmanager_until_it_is_resolved: [servers::alertmanager],
+        causes::lasting_problems_page_and_repeat_and_stuck_pages_stop_the_heartbeat: [],
+        causes::a_brief_vendor_outage_and_a_release_send_no_page_but_a_lost_login_does: [],
         heartbeat::the_heartbeat_stops_without_a_quorum_a_running_warden_or_a_journal: [],
         services::pages_follow_each_services_format_and_rate_limit_and_are_resolved: [],
         alertmanager::each_alertmanager_gets_the_resolved_notice_repeatedly_even_if_another_is_down: [],

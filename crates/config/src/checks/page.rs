@@ -67,6 +67,7 @@ pub(super) fn from_inputs(inputs: &Inputs) -> Result<PageSettings, ConfigError> 
         http_limit: if has_limit { limit } else { HTTP_LIMIT },
         command: argv.map(|argv| CommandSettings { argv, limit }),
         command_resolved,
+        severities: inputs.get(|file| &file.page_severities).is_some_and(|at| *at.value),
     })
 }
 

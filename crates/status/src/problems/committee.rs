@@ -1,6 +1,7 @@
 //! Lists the problems that the protocol core knows about: journal, quorum, agents, subjects, budgets and holds.
 
 use super::{Kind, Problem, Severity, unix_ms};
+use crate::attention::Attention;
 use crate::health::{self, FirstTick, Health};
 use crate::runbooks::progress;
 use crate::site::Site;
@@ -17,7 +18,7 @@ use zeta_bft_settings::duration::span;
 
 const RESTORE_JOURNAL: &str = "restore the journal from a backup and restart the warden. Without a backup: stop the committee, move \
     the journal, roster and warden key away, and run `zeta-bft init` or `up`. That resets budgets and quarantines";
-const BRING_BACK_AGENTS: &str = "Bring back the agents that cannot vote, or run `zeta-bft doctor`.";
+const BRING_BACK_AGENTS: &str = "Bring back the agents that cannot vote. `zeta-bft doctor` shows how.";
 
 /// Lists the problems that show in the warden's protocol state, `facts`. `view` must be the `QuorumView` built from
 /// that same state.
@@ -60,7 +61,7 @@ fn freeze(left: Duration, cause: &str) -> Problem {
 fn no_quorum(view: &QuorumView) -> Problem {
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
     let (live, threshold) = (view.vendors_live, view.threshold);
-    let text = format!("no quorum: {live} of {vendors} vendors live, {threshold} must agree; nothing is repaired");
+    let text = format!("no quorum: {live} of {vendors} vendors can vote, {threshold} must agree; nothing is repaired");
     Problem::new(Kind::NoQuorum, Severity::Error, text, BRING_BACK_AGENTS).normal_at_start(true)
 }
 
@@ -87,6 +88,8 @@ fn of_agent(persona: &PersonaView, site: &Site) -> Vec<Problem> {
             "Run `zeta-bft apply`.".to_owned(),
         ));
     }
+    problems.iter_mut().for_each(|problem| problem.attention = Some(Attention::Needed));
+
     let silence = match (persona.live || persona.quarantined, &persona.session, persona.heartbeat_age_ms) {
         (true, ..) => return problems,
         (false, None, _) => format!("{name} has no session: its agent is not connected"),
@@ -132,6 +135,7 @@ fn of_subject(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<P
     let problem = Problem::new(kind, severity, wording::headline(subject, found), "").about(&subject.name);
     Some(Problem {
         repair: wording::repair_at(view, subject, site).filter(|_| !is_idle && kind != Kind::Stopped).or(runbook),
+        attention: Some(Attention::of_subject(view, subject, found, site)),
         next_step: advice::next_step(view, subject, found, site),
         ..problem.since(last_repair).normal_at_start(kind == Kind::Unknown && is_idle)
     })

@@ -16,5 +16,5 @@ fn of_backlog(backlog: &PageBacklog) -> Problem {
     };
     let next_step = "Fix the destination, then run `zeta-bft test-page` to retry at once.";
     let problem = Problem::new(Kind::PagesUndelivered, Severity::Error, text, next_step);
-    Problem { error: Some(error.clone()), ..problem.since(unix_ms(since)) }
+    Problem { error: Some(error.clone()), key: Some(destination.clone()), ..problem.since(unix_ms(since)) }
 }

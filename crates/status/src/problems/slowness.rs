@@ -4,6 +4,7 @@
 //! even if the warden is too slow to answer.
 
 use super::{Kind, Problem, Severity};
+use crate::agreement;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -58,7 +59,7 @@ fn read(file: &Path) -> Option<Duration> {
 
 pub fn problem(paths: &Paths, policy: &Policy) -> Option<Problem> {
     let delays = policy.subjects.values().filter_map(|subject| match &subject.kind {
-        SubjectKind::Agent(persona) => read(&file(paths, persona)),
+        SubjectKind::Agent(persona) => Some((&subject.vendor, read(&file(paths, persona))?)),
         _ => None,
     });
     of_delays(delays.collect())
@@ -69,7 +70,8 @@ pub fn problem(paths: &Paths, policy: &Policy) -> Option<Problem> {
 pub fn is_reported(run: &Path) -> bool {
     let directories = run.read_dir().into_iter().flatten().flatten();
     let of_agents = directories.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"agent-"));
-    of_delays(of_agents.filter_map(|entry| read(&entry.path().join(FILE))).collect()).is_some()
+    of_delays(of_agents.filter_map(|entry| Some((entry.file_name(), read(&entry.path().join(FILE))?))).collect())
+        .is_some()
 }
 
 /// While the node is too slow, missing reports and votes are a symptom, so their advice first points to the slowness.
@@ -83,11 +85,14 @@ pub(crate) fn explain_symptoms(problems: &mut [Problem]) {
     }
 }
 
-fn of_delays(mut delays: Vec<Duration>) -> Option<Problem> {
-    // Use the second longest delay, so that a single agent can neither trigger this problem nor inflate the reported
-    // delay.
-    delays.sort_unstable();
-    let delay = *delays.iter().nth_back(1)?;
+/// `delays` has each late agent's vendor and delay.
+fn of_delays<V: Ord>(delays: Vec<(V, Duration)>) -> Option<Problem> {
+    // Use the longest delay that two vendors reach, so that one vendor can neither trigger this problem nor inflate it.
+    let is_agreed = |limit: &Duration| {
+        agreement::is_quorum(delays.iter().filter(|(_, delay)| delay >= limit).map(|(vendor, _)| vendor), 2)
+    };
+    let delay = delays.iter().map(|(_, delay)| *delay).filter(is_agreed).max()?;
+
     let (severity, effect) = match delay < SelfHealth::SLEPT {
         true => (Severity::Notice, "Repairs take longer"),
         false => (Severity::Warning, "Repairs take longer, and hangs may go unrepaired"),
@@ -102,8 +107,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_agent_can_neither_report_a_slow_node_nor_inflate_the_delay() {
-        let problem = |ms: &[u64]| of_delays(ms.iter().copied().map(Duration::from_millis).collect());
+    fn one_vendor_can_neither_report_a_slow_node_nor_inflate_the_delay() {
+        let problem = |ms: &[u64]| of_delays(ms.iter().copied().map(Duration::from_millis).enumerate().collect());
+        assert_eq!(of_delays(vec![("a", Duration::from_secs(9)); 2]), None);
         assert_eq!(problem(&[9_000]), None);
         let mild = problem(&[150, 9_000, 200]).unwrap();
         assert!(mild.text.contains("up to 200 ms late") && mild.severity == Severity::Notice, "{mild:?}");

@@ -1,5 +1,6 @@
 //! Says what the runbooks are doing for a subject now, and what the operator should do about them.
 
+use crate::attention::Attention;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::entry::{Mark, Phase, Transaction};
 use zeta_bft_core::protocol::runbook::status::{RunbookStatus, Status};
@@ -105,14 +106,15 @@ fn try_again(status: &Status, subject: &SubjectView) -> Option<String> {
     ))
 }
 
-/// The operator's next step for a page about a runbook. Uses only the page's `cause` and not the published runbook
-/// state, because the page can be sent before that state is updated.
-pub fn next_step_of_page(cause: &str, subject: &str) -> Option<String> {
-    let history = format!("`zeta-bft history {subject}`");
-    Some(match cause {
-        "runbook_approval" => "See `zeta-bft runbooks`. Add --dry-run to see a runbook's commands first.".to_owned(),
-        "runbook_failed" => format!("See {history} for the step's output, and `zeta-bft runbooks` for what is left."),
-        "runbook_undo_failed" => format!("See {history}. Undo the step, then run `zeta-bft release {subject}`."),
-        _ => return None,
-    })
+/// Whether the subject's runbooks need the operator. `None` if they have nothing to do.
+pub fn attention(status: &Status, view: &QuorumView, subject: &SubjectView) -> Option<Attention> {
+    if is_under_way(subject) {
+        return Some(Attention::NotYet);
+    }
+    if !offered(status, view, subject).is_empty() {
+        return Some(Attention::Needed);
+    }
+
+    let is_coming = is_asking(status, &subject.name) || about_to_start(status, subject).is_some();
+    (is_coming && view.mode == Mode::Act.as_str()).then_some(Attention::NotYet)
 }

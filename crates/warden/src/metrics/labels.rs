@@ -1,5 +1,7 @@
 //! The fixed sets of metric label values for refused repairs and for page causes.
 
+use zeta_bft_status::causes::Cause;
+
 /// The reasons that `zeta_bft_repairs_refused_total` uses as label values. Any other reason is counted as `other`.
 pub const REFUSED: &[&str] = &[
     "budget",
@@ -36,53 +38,15 @@ pub const REFUSED: &[&str] = &[
 ];
 
 /// Labels of `zeta_bft_pages_total`; anything else is counted as `other`.
-pub const PAGES: &[&str] = &[
-    "journal",
-    "journal_waits",
-    "config_invalid",
-    "too_slow",
-    "stalled",
-    "eviction_near",
-    "node_condition",
-    "workload",
-    "pods_unreadable",
-    "equivocation",
-    "no_vote",
-    "mass_accusation",
-    "mutual_accusation",
-    "cpu_time_unknown",
-    "kept_from_answering",
-    "not_asked",
-    "no_quorum",
-    "unheard",
-    "aborted",
-    "approval_wanted",
-    "budget_spent",
-    "ladder_page",
-    "ladder_spent",
-    "crash_loop",
-    "still_down",
-    "unconfirmed",
-    "environment",
-    "failing",
-    "wants_human",
-    "copied_aside",
-    "left_stopped",
-    "runbook_approval",
-    "runbook_failed",
-    "runbook_undo_failed",
-    "fleet_wait",
-    "fleet_certificate",
-    "fleet_process",
-    "fleet_unreachable",
-    "fleet_breaker",
-    "fleet_slot_stuck",
-    "fleet_stale",
-    "fleet_credential",
-    "fleet_etcd_member",
-    "fleet_etcd_alarm",
-    OTHER,
-];
+pub const PAGES: &[&str] = &{
+    let mut names = [OTHER; Cause::ALL.len()];
+    let mut index = 0;
+    while index < names.len() {
+        names[index] = Cause::ALL[index].as_str();
+        index += 1;
+    }
+    names
+};
 
 const OTHER: &str = "other";
 

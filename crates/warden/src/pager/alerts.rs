@@ -1,24 +1,24 @@
 //! Tracks recent pages and decides when they are resolved. Pages with the same cause, subject and reason form one
 //! *topic*.
 //!
-//! A topic is resolved once its cause has been absent for [`CALM`]. Each recurrence within `page_interval` multiplies
-//! that wait by six, up to `page_interval`. A flapping cause thus pages at most five times in its first hour, then
-//! hourly.
+//! A topic is resolved once its cause has been absent for [`CALM`], or its rule's longer time. Each recurrence within
+//! `page_interval` multiplies that wait by six, up to `page_interval`. A flapping cause thus pages at most five times in
+//! its first hour, then hourly.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use zeta_bft_backend::notice::Topic;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::causes::CauseState;
+use zeta_bft_status::causes::CALM;
 
-const CALM: Duration = Duration::from_secs(10);
 /// Alertmanager keeps alerts in memory only, so open ones are sent again this often.
 const REFRESH: Duration = Duration::from_secs(300);
 /// A resolved notice is repeated to Alertmanager for this long, so that it reaches each instance behind a load balancer.
 const RESOLVED_REPEATS: Duration = Duration::from_secs(15 * 60);
 const MAX_ALERTS: usize = 256;
 /// Maximum length of a page's text, in characters.
-const MAX_TEXT: usize = 1024;
+const MAX_TEXT: usize = 2048;
 
 /// A page, or a notice that its problem is resolved, before destinations are assigned. Unresolved pages are also saved
 /// to disk in this form.
@@ -28,6 +28,8 @@ pub(crate) struct Message {
     pub(super) text: String,
     pub(super) started_ms: u64,
     pub(super) ended_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_warning: bool,
 }
 
 #[derive(Debug)]
@@ -78,11 +80,27 @@ impl Alerts {
     }
 
     /// When the last page on `topic` was raised. `None` if the topic has no unresolved alert.
-    pub(super) fn paged_at(&mut self, topic: &Topic) -> Option<Timestamp> {
-        self.open(topic).map(|alert| alert.paged_at)
+    pub(super) fn paged_at(&self, topic: &Topic) -> Option<Timestamp> {
+        self.open_pages().find(|(open, _)| *open == topic).map(|(_, at)| at)
     }
 
-    pub(super) fn raise(&mut self, now: Timestamp, wall_ms: u64, topic: Topic, text: &str) -> Message {
+    /// The topic of each unresolved alert, and the time of its last page.
+    pub(super) fn open_pages(&self) -> impl Iterator<Item = (&Topic, Timestamp)> {
+        let open = self.all.iter().filter(|alert| alert.resolved_at.is_none());
+        open.map(|alert| (&alert.message.topic, alert.paged_at))
+    }
+
+    pub(super) fn raise(
+        &mut self,
+        now: Timestamp,
+        wall_ms: u64,
+        topic: Topic,
+        text: &str,
+        is_warning: bool,
+    ) -> Message {
+        // An open alert stays critical, because Alertmanager would take another severity for another alert.
+        let is_warning = is_warning && self.open(&topic).is_none_or(|open| open.message.is_warning);
+
         let earlier = self.all.iter().position(|alert| alert.message.topic == topic).map(|at| self.all.remove(at));
         let (started_ms, calm) = match earlier {
             Some(open) if open.resolved_at.is_none() => (open.message.started_ms, open.calm),
@@ -92,7 +110,8 @@ impl Alerts {
         if self.all.len() >= MAX_ALERTS {
             self.all.remove(0);
         }
-        let message = Message { topic, text: text.chars().take(MAX_TEXT).collect(), started_ms, ended_ms: None };
+        let message =
+            Message { topic, text: text.chars().take(MAX_TEXT).collect(), started_ms, ended_ms: None, is_warning };
         self.all.push(Alert::new(now, message.clone(), calm));
         message
     }
@@ -105,10 +124,12 @@ impl Alerts {
         wall_ms: u64,
         topic: &Topic,
         state: CauseState,
+        min_calm: Duration,
     ) -> Option<Message> {
         let alert = self.open(topic)?;
         alert.over_since = (state == CauseState::Ended).then(|| alert.over_since.unwrap_or((now, wall_ms)));
-        let (_, ended_ms) = alert.over_since.filter(|(since, _)| now.saturating_since(*since) >= alert.calm)?;
+        let (_, ended_ms) =
+            alert.over_since.filter(|(since, _)| now.saturating_since(*since) >= alert.calm.max(min_calm))?;
         self.end(now, ended_ms, topic)
     }
 
@@ -128,6 +149,11 @@ impl Alerts {
         let current = Topic { reason: Some(reason.to_string()), ..topic.clone() };
         let is_recent = |alert: &Alert| now.saturating_since(alert.paged_at) < self.page_interval + CALM;
         !self.all.iter().any(|alert| alert.message.topic == current && is_recent(alert))
+    }
+
+    /// The open alert on `topic`, if its severity is `warning`.
+    pub(super) fn open_warning(&mut self, topic: &Topic) -> Option<Message> {
+        self.open(topic).map(|alert| alert.message.clone()).filter(|message| message.is_warning)
     }
 
     /// Forgets alerts that were resolved at least `page_interval` ago. Returns the messages that are due to be resent

@@ -1,5 +1,5 @@
 //! Sends heartbeats to an external monitor, which alerts when they stop (a dead man's switch). One request is sent per
-//! interval, and only while the warden works.
+//! interval, and only while the warden works and its pages reach someone.
 //!
 //! Each heartbeat needs a fresh answer from the event loop, so a hung warden sends none. Missed heartbeats are not sent
 //! later.
@@ -14,6 +14,8 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::PageBacklog;
 
+/// Heartbeats stop once every destination has failed to take a page for this long.
+pub(super) const STUCK_LIMIT: Duration = Duration::from_mins(10);
 /// The warden withholds heartbeats while it cannot do its job. This is how often to check whether they can resume.
 const RECHECK: Duration = Duration::from_secs(5);
 /// The wait after the first failed request. It is long enough to respect the Healthchecks service's limit of five

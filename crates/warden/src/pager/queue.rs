@@ -78,6 +78,7 @@ impl Queue {
             match last.filter(|old| !old.sending && old.notice.ended_ms.is_none() && new.notice.ended_ms.is_none()) {
                 Some(old) => {
                     (old.notice.text, old.due, old.is_refresh) = (new.notice.text, new.due, false);
+                    old.notice.is_warning = new.notice.is_warning;
                     // The same page was raised again, so the problem persists. The queue drops a page that its
                     // destination has rejected too often; cap the count to keep this one queued.
                     old.rejections = old.rejections.min(REJECTED_WAITS.len() - 1);
@@ -96,8 +97,8 @@ impl Queue {
     }
 
     fn delivery(&self, wall_ms: u64, message: &Message, destination: Destination) -> Delivery {
-        let Message { topic, text, started_ms, ended_ms } = message.clone();
-        let notice = Notice { id: self.last_id, destination, topic, text, started_ms, ended_ms };
+        let Message { topic, text, started_ms, ended_ms, is_warning } = message.clone();
+        let notice = Notice { id: self.last_id, destination, topic, text, started_ms, ended_ms, is_warning };
         Delivery {
             notice,
             queued_ms: wall_ms,
@@ -218,6 +219,14 @@ impl Queue {
         for removed in self.all.extract_if(.., |old| !old.sending && !destinations.contains(&old.notice.destination)) {
             log_dropped(&removed, "its destination is no longer configured");
         }
+    }
+
+    /// Whether each of `destinations` has failed to take a notice that was queued at least `limit` ago.
+    pub(super) fn is_stuck(&self, wall_ms: u64, destinations: &[Destination], limit: Duration) -> bool {
+        let is_stuck = |delivery: &Delivery| {
+            delivery.error.is_some() && Duration::from_millis(wall_ms.saturating_sub(delivery.queued_ms)) >= limit
+        };
+        !destinations.is_empty() && destinations.iter().all(|destination| self.to(*destination).any(is_stuck))
     }
 
     /// The backlog of every destination that has a failed delivery.

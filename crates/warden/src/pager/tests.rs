@@ -23,7 +23,7 @@ fn blocked(reason: Reason) -> Topic {
 }
 
 fn page(cause: &str) -> Message {
-    Message { topic: Topic::of_node(cause), text: cause.into(), started_ms: 0, ended_ms: None }
+    Message { topic: Topic::of_node(cause), text: cause.into(), started_ms: 0, ended_ms: None, is_warning: false }
 }
 
 fn resolved(cause: &str) -> Message {
@@ -33,7 +33,7 @@ fn resolved(cause: &str) -> Message {
 #[test]
 fn an_alert_resolves_once_after_a_quiet_period() {
     let (mut alerts, topic) = (Alerts::new(HOUR), blocked(Reason::Quota));
-    alerts.raise(at(0), 0, topic.clone(), "t");
+    alerts.raise(at(0), 0, topic.clone(), "t", false);
     let states = [
         (1, Unknown),
         (100, Unknown),
@@ -45,7 +45,7 @@ fn an_alert_resolves_once_after_a_quiet_period() {
         (200, Ended),
     ];
     let ends = states.map(|(second, state)| {
-        alerts.observe(at(second), second * 1000, &topic, state).map(|end| (second, end.ended_ms))
+        alerts.observe(at(second), second * 1000, &topic, state, Duration::ZERO).map(|end| (second, end.ended_ms))
     });
     assert_eq!(Vec::from_iter(ends.into_iter().flatten()), [(120, Some(110_000))]);
     assert!(alerts.upkeep(at(4000)).is_empty() && alerts.is_empty());
@@ -54,11 +54,11 @@ fn an_alert_resolves_once_after_a_quiet_period() {
 #[test]
 fn a_flapping_problem_pages_five_times_and_then_hourly() {
     let (mut alerts, topic) = (Alerts::new(HOUR), blocked(Reason::Quota));
-    alerts.raise(at(0), 0, topic.clone(), "t");
+    alerts.raise(at(0), 0, topic.clone(), "t", false);
     let mut pages = vec![0];
     for second in 1..3 * 3600 {
-        if alerts.observe(at(second), 0, &topic, Ended).is_some() {
-            alerts.raise(at(second), 0, topic.clone(), "t");
+        if alerts.observe(at(second), 0, &topic, Ended, Duration::ZERO).is_some() {
+            alerts.raise(at(second), 0, topic.clone(), "t", false);
             pages.push(second);
         }
         alerts.upkeep(at(second));
@@ -69,11 +69,11 @@ fn a_flapping_problem_pages_five_times_and_then_hourly() {
 #[test]
 fn a_fault_reason_counts_as_new_only_if_it_has_not_caused_a_page_recently() {
     let (mut alerts, quota) = (Alerts::new(HOUR), blocked(Reason::Quota));
-    alerts.raise(at(0), 0, quota.clone(), "t");
+    alerts.raise(at(0), 0, quota.clone(), "t", false);
     let is_new = |alerts: &Alerts, second, reason| alerts.is_new_reason(at(second), &quota, Lasts(reason));
     assert!(is_new(&alerts, 1, Some(Reason::Auth)));
     assert!(!is_new(&alerts, 1, Some(Reason::Quota)) && !is_new(&alerts, 1, None));
-    alerts.raise(at(3000), 0, blocked(Reason::Auth), "t");
+    alerts.raise(at(3000), 0, blocked(Reason::Auth), "t", false);
     assert!(!is_new(&alerts, 3001, Some(Reason::Quota)) && !is_new(&alerts, 4000, Some(Reason::Auth)));
     assert!(is_new(&alerts, 4000, Some(Reason::Quota)));
 }
@@ -81,7 +81,7 @@ fn a_fault_reason_counts_as_new_only_if_it_has_not_caused_a_page_recently() {
 #[test]
 fn an_open_alert_is_repeated_to_alertmanager_without_counting_as_undelivered() {
     let (mut alerts, mut queue) = (Alerts::new(HOUR), Queue::default());
-    let raised = alerts.raise(at(0), 7, blocked(Reason::Quota), "t");
+    let raised = alerts.raise(at(0), 7, blocked(Reason::Quota), "t", false);
     assert_eq!([299, 300, 301].map(|second| alerts.upkeep(at(second))), [vec![], vec![raised.clone()], vec![]]);
     queue.push_refresh(0, &raised, Alertmanager(0));
     let notice = queue.take_due(at(300)).unwrap();
@@ -107,6 +107,18 @@ fn only_the_failing_destination_is_retried_for_seven_days() {
     }
     assert_eq!((&webhook[..5], command), (&[0, 1, 3, 8, 18][..], 1));
     assert_eq!(webhook.last().unwrap() / 86_400, 7);
+}
+
+#[test]
+fn pages_are_stuck_only_once_every_destination_has_failed_for_the_limit() {
+    let mut queue = Queue::default();
+    queue.push(0, &page("a"), &[Webhook]);
+    let notice = queue.take_due(at(0)).unwrap();
+    queue.finish(at(0), 0, &notice, Err("down".into()));
+
+    let is_stuck = |minutes: u64, to: &[_]| queue.is_stuck(minutes * 60_000, to, Duration::from_mins(10));
+    assert!(is_stuck(10, &[Webhook]));
+    assert!(!is_stuck(9, &[Webhook]) && !is_stuck(10, &[Webhook, Program]) && !is_stuck(10, &[]));
 }
 
 fn rejected() -> Result<(), Undelivered> {
@@ -156,13 +168,13 @@ fn a_retry_after_header_pauses_all_notices_to_that_destination_only() {
 #[test]
 fn a_resolved_notice_is_repeated_for_fifteen_minutes_or_until_the_cause_returns() {
     let (mut alerts, topic) = (Alerts::new(HOUR), blocked(Reason::Quota));
-    alerts.raise(at(0), 0, topic.clone(), "t");
+    alerts.raise(at(0), 0, topic.clone(), "t", false);
     let end = alerts.end(at(0), 5, &topic).unwrap();
     let repeats: Vec<_> = (0..2000).filter(|second| alerts.upkeep(at(*second)) == std::slice::from_ref(&end)).collect();
     assert_eq!((&repeats[..7], repeats.last()), (&[2, 4, 8, 16, 32, 64, 124][..], Some(&844)));
-    alerts.raise(at(2000), 0, topic.clone(), "t");
+    alerts.raise(at(2000), 0, topic.clone(), "t", false);
     alerts.end(at(2001), 5, &topic);
-    let again = alerts.raise(at(2002), 0, topic, "t");
+    let again = alerts.raise(at(2002), 0, topic, "t", false);
     assert_eq!(Vec::from_iter((2002..2400).flat_map(|second| alerts.upkeep(at(second)))), [again]);
 }
 

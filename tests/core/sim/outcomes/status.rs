@@ -1,6 +1,9 @@
 //! The health that `zeta-bft status` shows.
 
-// The status crate needs the feature `node`, but this file of it needs only the core.
+// The status crate needs the feature `node`, but these files of it need only the core.
+#[allow(dead_code)]
+#[path = "../../../../crates/status/src/agreement.rs"]
+mod agreement;
 #[allow(dead_code)]
 #[path = "../../../../crates/status/src/health.rs"]
 mod health;

@@ -57,6 +57,13 @@ fn at_most_three_runbooks_are_tried_once_each_even_across_reboots() {
 }
 
 #[test]
+fn a_fault_and_the_request_to_approve_its_runbook_are_one_page_despite_a_release() {
+    let mut node = Node::new(Setup::new(ChosenBy::Operator, &[Fixes]));
+    node.expect(&[Break, Run(200), Release, Run(200), OrderRun(0), Run(30)], &["run r0"]);
+    assert_eq!(Vec::from_iter(node.pages.iter().map(|page| page.cause)), ["runbook_approval"]);
+}
+
+#[test]
 fn a_fault_that_no_runbook_fits_pages_as_before() {
     let mut node = Node::new(by_check(&[Inapplicable]));
     assert!(node.expect(&[Lie, Break, Run(3)], &[]).page("environment").contains("tunnel is blocked"));

@@ -218,7 +218,12 @@ fn a_full_disk_or_a_repeated_k3s_fatal_error_pages_without_a_repair(stage: &'sta
     });
     let starts = kube.starts(K3S);
     assert_no_more_repairs(&kube, starts, &[]);
-    assert_eq!(kube.pages(), ["environment", "wants_human"]);
+    // The full disk may crash etcd, and k3s may start before etcd is back. That is a second reason, with its own page.
+    let pages = kube.pages();
+    let (last, earlier) = pages.split_last().expect("two pages were awaited");
+    assert!(last == "wants_human" && earlier.iter().all(|cause| cause == "environment"), "{pages:?}");
+    let log = kube.ask(&["journalctl", "-o", "cat", "-u", "zeta-bft-warden.service"]);
+    assert_eq!(log.matches("page: k3s is blocked (disk_full)").count(), 1, "{log}");
     assert_eq!(kube.ask(&["stat", "-c", "%s", SERVING_KEY]), "0");
     Ok(())
 }

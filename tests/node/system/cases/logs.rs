@@ -36,7 +36,7 @@ fn restart_with(node: &Node, unit: &str, setting: &str) {
 fn daemons_log_with_priorities_and_show_a_status_line(stage: &'static Stage) -> Result<(), Unavailable> {
     let config = Config::drilling().service("worker", "[Service]\nExecStart=/bin/sleep infinity\n", LADDER);
     let node = Node::healthy_with(stage, &config)?;
-    await_status(&node, WARDEN, "healthy: 7 of 7 subjects ok, 3 of 3 vendors live");
+    await_status(&node, WARDEN, "healthy: 7 of 7 subjects ok, 3 of 3 vendors can vote");
     await_status(&node, "zeta-bft-agent@otto.service", "voting; 2 peers connected");
     await_status(&node, "zeta-otto.service", "the last tick succeeded");
 
@@ -55,7 +55,7 @@ fn daemons_log_with_priorities_and_show_a_status_line(stage: &'static Stage) -> 
     let (message, cause) = (page["MESSAGE"].as_str().unwrap(), page["ZETA_CAUSE"].as_str().unwrap());
     assert!(message.starts_with("page: ") && message.contains(&format!("cause=\"{cause}\"")), "{page}");
     assert!(entries(&node, WARDEN, &["-p", "warning", "-g", "warden ready"]).is_empty());
-    await_status(&node, WARDEN, "degraded: 6 of 7 subjects ok, 3 of 3 vendors live; worker: failing");
+    await_status(&node, WARDEN, "degraded: 6 of 7 subjects ok, 3 of 3 vendors can vote; worker: failing");
     let status = node.exec_as("zeta-otto", &["zeta-bft", "status", "worker.service"]);
     assert!(status.code == 1 && status.out.contains("worker: failing") && status.out.contains("Since:"), "{status}");
 

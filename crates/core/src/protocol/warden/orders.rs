@@ -160,9 +160,7 @@ impl<C: StatementCodec> Warden<C> {
     fn release(&mut self, which: Option<&SubjectName>) -> String {
         self.holds.remove(&which.cloned());
         self.runbooks.release(which);
-        // Reset the rate limit on pages. The operator has seen the earlier pages, and must hear of a new failure at
-        // once.
-        self.pages.retain(|(_, subject), _| which.is_some_and(|wanted| subject.as_ref() != Some(wanted)));
+        self.expect_new_repairs(which);
         let accumulated = self.accumulated();
         if which.is_none() {
             self.node.begin_day(accumulated);

@@ -25,6 +25,13 @@ pub(super) const FORGET_REPORTS_AFTER: Duration = Duration::from_secs(60);
 /// Page once this many quorums in a row have voted for a repair without one being carried out.
 const MAX_FRUITLESS_QUORUMS: u32 = 3;
 
+/// The causes that report how a repair ended. After a release, they are about a new attempt.
+const REPAIR_RESULTS: [&str; 7] =
+    ["ladder_spent", "budget_spent", "ladder_page", "unconfirmed", "not_asked", "left_stopped", "copied_aside"];
+/// The causes that report a subject's fault, as a request to approve a runbook for it also does.
+const FAULTS: [&str; 7] =
+    ["ladder_spent", "budget_spent", "environment", "wants_human", "failing", "crash_loop", "still_down"];
+
 /// A page's cause, subject and text.
 pub(super) type Problem = (&'static str, SubjectName, String);
 
@@ -43,6 +50,17 @@ impl<C: StatementCodec> Warden<C> {
         last.is_none_or(|last| self.now.saturating_since(*last) >= self.policy.timing.page_interval)
     }
 
+    /// After a release, lets the new repairs of a subject, or of all, page at once. A page about a problem that the
+    /// release does not change keeps its rate limit.
+    pub(super) fn expect_new_repairs(&mut self, which: Option<&SubjectName>) {
+        self.pages.retain(|(cause, name), _| {
+            let Some(subject) = name.as_ref().and_then(|name| self.subjects.get(name)) else { return true };
+            let asks_anew = *cause == "approval_wanted" && !matches!(subject.state, State::AwaitingApproval { .. });
+            let is_released = which.is_none_or(|released| *released == subject.name);
+            !(is_released && (asks_anew || REPAIR_RESULTS.contains(cause)))
+        });
+    }
+
     /// Pages for every problem that still needs an operator. Every heartbeat triggers this check, so no timer is
     /// needed.
     pub(super) fn page_for_ongoing_problems(&mut self) {
@@ -58,7 +76,7 @@ impl<C: StatementCodec> Warden<C> {
         }
         let problems: Vec<_> = self.ongoing_problems().collect();
         for ((cause, name, text), _) in problems {
-            if self.local_hold_on(&name).is_some() {
+            if self.local_hold_on(&name).is_some() || (FAULTS.contains(&cause) && self.approval_reports_fault(&name)) {
                 continue;
             }
             let waits = !matches!(cause, "equivocation" | "no_vote") && self.expects_runbook(&name);

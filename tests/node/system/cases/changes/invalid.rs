@@ -37,7 +37,8 @@ pub fn a_config_typo_stops_no_daemon_and_failures_do_not_block_the_boot(
     node.await_until("status names the file", || status().out.contains("private.toml"));
     node.ask(&["rm", "/etc/zeta-bft/conf.d/private.toml"]);
     node.await_until("that fault is over", || {
-        !status().out.contains("private.toml") && !node.file("/var/lib/zeta-bft/warden/config-paged").exists()
+        !status().out.contains("private.toml")
+            && !node.sh("grep -q config_invalid /var/lib/zeta-bft/warden/pages.json").ok()
     });
     node.sh("sed -i '1i tick_limt = 1' /etc/zeta-bft/node.toml").expect_ok();
 

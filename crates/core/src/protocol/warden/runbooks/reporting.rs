@@ -94,6 +94,27 @@ impl<C: StatementCodec> Warden<C> {
         self.runbook_may_start(name)
     }
 
+    /// Whether a request to approve a runbook has told the operator of the subject's fault, or may be about to. The fault
+    /// then needs no page of its own.
+    pub(in super::super) fn approval_reports_fault(&self, name: &SubjectName) -> bool {
+        let Some(case) = self.runbooks.cases.get(name) else { return false };
+        let Some((opened_at, down_since)) = case.opened_at.zip(self.downtimes[name].since) else { return false };
+        let subject = &self.subjects[name];
+        let untried = self.runbooks.of(name).filter(|(_, runbook)| self.runbooks.mark(runbook) != Some(Mark::Tried));
+        let mut untried = untried.map(|(index, _)| index);
+
+        if self.is_page_due(APPROVAL, Some(name)) {
+            let may_wait = self.now < opened_at + CHECK_WAIT && !self.is_overdue(name);
+            return untried.any(|index| {
+                self.needs_operator(subject, index) || (may_wait && self.precondition(subject, index) != Some(false))
+            });
+        }
+
+        let still_applies = |index| case.applied_at.get(&index).is_some_and(|at| self.now < *at + CHECK_WAIT);
+        let asked_at = self.pages.get(&(APPROVAL, Some(name.clone())));
+        asked_at.is_some_and(|at| *at >= down_since) && (untried.any(still_applies) || self.expects_runbook(name))
+    }
+
     /// Whether one more runbook is likely to start by itself.
     pub(super) fn runbook_may_start(&self, name: &SubjectName) -> bool {
         let Some(case) = self.runbooks.cases.get(name) else { return false };

@@ -189,13 +189,16 @@ fn a_recovery_resolves_the_page_and_the_next_fault_gets_a_new_ladder_and_page() 
 }
 
 #[test]
-fn a_crash_loop_that_systemd_hides_pages_once_and_resolves_when_it_ends() {
+fn a_crash_loop_that_systemd_hides_pages_once_despite_a_release_and_resolves_when_it_ends() {
     let mut bench = with_defaults(|_| {});
     for restarts in 1..=30 {
         bench.set("tunnel", |unit| {
             unit.restarts = restarts;
             unit.incarnation.invocation = InvocationId([100 + restarts as u8; 16]);
         });
+        if restarts == 28 {
+            bench.order(OperatorOrder::Release { subject: None });
+        }
         bench.pass(3 * S);
     }
     assert_eq!((&bench.pages[..], bench.acts.len()), (&["crash_loop"][..], 0));

@@ -1,0 +1,69 @@
+//! Summarises the repairs that have run for a subject's current fault.
+
+use zeta_bft_core::protocol::statement::{ActionKind, Outcome};
+use zeta_bft_net::v1::{HistoryEntry, SubjectView};
+use zeta_bft_status::problems::unix_ms;
+use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
+use zeta_bft_status::site::Site;
+
+/// A list such as `restart (3 times), runbook clear-lock`. `receipts` are the subject's recent ones, oldest first, and
+/// `since_ms` is when its fault began.
+pub(super) fn summary(subject: &SubjectView, receipts: &[HistoryEntry], since_ms: Option<u64>, site: &Site) -> String {
+    let is_recent = |entry: &&HistoryEntry| since_ms.is_some_and(|since| unix_ms(&entry.at) >= Some(since));
+    let first_episode = receipts.iter().find(is_recent).map_or(&subject.episode, |entry| &entry.episode);
+    let of_fault = receipts.iter().skip_while(|entry| entry.episode != *first_episode);
+
+    let mut counts: Vec<(String, usize)> = Vec::new();
+    for name in of_fault.filter_map(|entry| step_name(entry, site)) {
+        match counts.iter_mut().find(|(known, _)| *known == name) {
+            Some((_, count)) => *count += 1,
+            None => counts.push((name, 1)),
+        }
+    }
+
+    let steps =
+        counts.into_iter().map(|(name, count)| if count == 1 { name } else { format!("{name} ({count} times)") });
+    steps.reduce(|all, next| format!("{all}, {next}")).unwrap_or_else(|| "nothing".to_owned())
+}
+
+/// `None` if the receipt is not of a step that ran.
+fn step_name(entry: &HistoryEntry, site: &Site) -> Option<String> {
+    let outcome = Outcome::from_word(entry.outcome.as_deref()?)?;
+    if !matches!(outcome, Outcome::Ok | Outcome::Failed | Outcome::Inferred) {
+        return None;
+    }
+
+    if let Some(record) = RunbookRecord::of(entry) {
+        let (name, _) = record.as_repair().filter(|_| matches!(record.event, Kind::Step | Kind::Undo))?;
+        return Some(name);
+    }
+    let is_rollback = entry.action == ActionKind::Run.as_str() && site.is_rollback(&entry.subject, entry.rung);
+    Some(if is_rollback { "rollback".to_owned() } else { entry.action.clone() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_steps_that_ran_for_this_fault_are_named() {
+        let receipts = [
+            (1, "1.1", "run", "ok"),
+            (4, "1.2", "restart", "failed"),
+            (5, "1.2", "reset-failed", "ok"),
+            (6, "1.2", "stop", "aborted"),
+            (7, "2.1", "restart", "ok"),
+        ];
+        let receipts = receipts.map(|(second, episode, action, outcome)| HistoryEntry {
+            at: zeta_bft_status::rfc3339_s(second),
+            episode: episode.into(),
+            action: action.into(),
+            outcome: Some(outcome.into()),
+            ..HistoryEntry::default()
+        });
+
+        let since = |ms| summary(&SubjectView::default(), &receipts, Some(ms), &Site::default());
+        assert_eq!(since(5000), "restart (2 times), reset-failed");
+        assert_eq!(since(8000), "nothing");
+    }
+}

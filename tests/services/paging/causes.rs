@@ -1,0 +1,65 @@
+//! Tests that pages follow the table of causes.
+
+use crate::node::{stays_true, wait_until};
+use crate::webhook::Webhook;
+use crate::{LOGIN, start, write};
+use serde_json::Value;
+
+const OVERLOADED: &str =
+    r#"API Error: 529 {"type":"error","error":{"type":"overloaded_error","message":"Overloaded"}}"#;
+
+fn firing(webhook: &Webhook, cause: &str) -> Vec<Value> {
+    webhook.accepted().into_iter().filter(|page| page["cause"] == cause && page["status"] == "firing").collect()
+}
+
+pub fn a_brief_vendor_outage_and_a_release_send_no_page_but_a_lost_login_does() {
+    let webhook = Webhook::new(None);
+    let node = start(&format!("webhook = '{}'\n", webhook.url("/")));
+    write(&node, "error", OVERLOADED);
+    wait_until("otto is blocked", || node.run(&["status"]).text.contains("the vendor's API is failing"));
+    stays_true(9, "the outage does not page", || webhook.accepted().is_empty());
+
+    write(&node, "error", LOGIN);
+    let login = || firing(&webhook, "environment").into_iter().find(|page| page["reason"] == "auth");
+    wait_until("the login pages", || login().is_some());
+    let text = login().unwrap()["text"].to_string();
+    for field in ["not logged in", "| Since: 2", "| Tried: nothing |", "| Action: a person must act | Next step: "] {
+        assert!(text.contains(field), "{text}");
+    }
+
+    let sent = webhook.accepted().len();
+    node.ask(&["release", "--all", "--reason", "test"]);
+    stays_true(4, "the release does not repeat it", || webhook.accepted().len() == sent);
+}
+
+pub fn lasting_problems_page_and_repeat_and_stuck_pages_stop_the_heartbeat() {
+    let webhook = Webhook::new(None);
+    let monitor = Webhook::new(None);
+    let node = start(&format!(
+        "webhook = '{}'\nheartbeat = '{}'\nheartbeat_interval = '1s'\n[policy]\npage_interval = '4s'\n",
+        webhook.url("/"),
+        monitor.url("/")
+    ));
+    write(&node, "error", OVERLOADED);
+    wait_until("the outage pages", || !firing(&webhook, "environment").is_empty());
+    assert_eq!(firing(&webhook, "environment")[0]["severity"], "critical");
+
+    // Turn severities on, make the page command fail, and then break the configuration.
+    let valid = format!("page_severities = true\n{}", node.read("etc/node.toml").replace("echo \"$*\"", "exit 9"));
+    write(&node, "etc/node.toml", &valid);
+    wait_until("the edit is saved", || node.read("state/last-valid-config.json").contains("exit 9"));
+    write(&node, "etc/node.toml", &format!("typo = 1\n{valid}"));
+    wait_until("the typo pages twice", || firing(&webhook, "config_invalid").len() >= 2);
+    assert_eq!(firing(&webhook, "config_invalid")[0]["severity"], "warning");
+    wait_until("the webhook hears of the command", || !firing(&webhook, "pages_undelivered").is_empty());
+
+    let is_paused = || node.read("log").contains("heartbeats are paused, because no destination accepts pages");
+    assert!(!is_paused());
+    webhook.answer(503);
+    wait_until("the heartbeat is withheld", is_paused);
+    let beats = monitor.requests().len();
+    stays_true(3, "no heartbeat arrives", || monitor.requests().len() == beats);
+
+    webhook.answer(200);
+    wait_until("the heartbeat resumes", || monitor.requests().len() > beats);
+}
