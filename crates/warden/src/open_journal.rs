@@ -65,7 +65,8 @@ impl OpenJournal {
             },
         };
         let damage = format!(
-            "{failure}. Check `journalctl -k` for disk errors, then run `rm -f {}` and restart the warden",
+            "{failure}. Check `journalctl -k` for disk errors. If the disk is sound, copy the journal, \
+             run `rm -f {}` and restart the warden",
             marker.display()
         );
         Ok(Self::unwritable(DiskTrouble::Failed, damage))

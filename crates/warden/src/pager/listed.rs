@@ -25,7 +25,7 @@ const APPROVAL_WAIT: Duration = Duration::from_secs(45);
 const MAX_STEP: Duration = Duration::from_secs(30);
 
 /// A page that is due.
-pub(super) struct Due {
+pub(crate) struct Due {
     pub(super) topic: Topic,
     pub(super) text: String,
     pub(super) severity: PageSeverity,
