@@ -14,10 +14,8 @@ fn between<'a>(text: &'a str, before: &str, after: char) -> BTreeSet<&'a str> {
 #[test]
 fn the_manual_explains_every_page_cause_and_names_only_commands_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = std::fs::read_to_string(root.join("docs/operations.md")).unwrap();
-    // Every page cause except `other` must have a row in the manual. A separate metrics test checks that `PAGES` is
-    // complete.
-    for cause in PAGES.iter().filter(|cause| **cause != "other") {
+    let page = std::fs::read_to_string(root.join("docs/causes.md")).unwrap();
+    for cause in PAGES {
         assert!(page.lines().any(|line| line.starts_with(&format!("| `{cause}` | "))), "{cause} is not explained");
     }
     let help = text(&run(Command::new(env!("CARGO_BIN_EXE_zeta-bft")).arg("--help")).stdout);
