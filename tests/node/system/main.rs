@@ -58,7 +58,13 @@ fn main() -> ExitCode {
 
 fn trials(selected: Option<Release>) -> Vec<Trial> {
     let trial = |release, prefix: &str, (name, test)| {
-        Trial::ignorable_test(format!("{prefix}{name}"), move || run(release, test))
+        let name = format!("{prefix}{name}");
+        Trial::ignorable_test(name.clone(), move || {
+            let started = zeta_bft::clock::now();
+            let result = run(release, test);
+            println!("{name} took {} s", zeta_bft::clock::now().saturating_since(started).as_secs());
+            result
+        })
     };
     let on_12 = cases::all().map(|case| trial(Release::Debian12, "", case));
     let on_13 = |case| trial(Release::Debian13, "debian13::", case);
