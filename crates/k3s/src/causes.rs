@@ -6,6 +6,7 @@
 //! 2. An entry's `log` pattern matches any other current error.
 //! 3. A fallback entry matches the innermost error of a line from step 1, such as an errno or a DNS failure.
 
+use crate::log::ErrorLine;
 use crate::pattern::Pattern;
 use crate::table::{Row, Table};
 use crate::when::{Facts, UnitWord};
@@ -126,8 +127,34 @@ pub(crate) fn explain<'a>(
     // error. Otherwise they would distract from the cause that the fatal line states.
     let is_effect = |fatal: &str| contains_any(fatal, &AFTER_EFFECTS);
     let errors = if rule.class.is_some() && facts.fatal().is_none_or(is_effect) { facts.errors() } else { &[] };
-    let errors = errors.iter().filter(|error| error.is_current() || facts.unit == UnitWord::Activating);
+    let has_current = facts.current_errors().next().is_some();
+    let may_hold = |error: &ErrorLine| facts.unit == UnitWord::Activating && !(error.has_stopped() && has_current);
+    let errors = errors.iter().filter(|error| error.is_current() || may_hold(error));
     let errors: Vec<_> = errors.map(|error| error.line.as_str()).collect();
+
+    search(table, rule, symptom(rule), line, &errors)
+}
+
+/// Explains the errors that k3s logs now, after it got past the one that `rule` matched.
+pub(crate) fn explain_newer<'a>(table: &Table, rule: &Row, facts: &Facts<'a>) -> Option<Explanation<'a>> {
+    const SYMPTOM: &str = "k3s still fails, but now logs another error";
+    let errors: Vec<_> = facts.current_errors().collect();
+    let unknown = Explanation { says: format!("{SYMPTOM}. Start from the log line."), line: errors.first().copied()? };
+    search(table, rule, SYMPTOM, None, &errors).or(Some(unknown))
+}
+
+/// The first sentence of the rule's text, without its full stop.
+fn symptom(rule: &Row) -> &str {
+    rule.says.split(". ").next().unwrap_or_default().trim_end_matches('.')
+}
+
+fn search<'a>(
+    table: &Table,
+    rule: &Row,
+    symptom: &str,
+    line: Option<&'a str>,
+    errors: &[&'a str],
+) -> Option<Explanation<'a>> {
     let blocking: Vec<_> =
         line.into_iter().chain(errors.iter().copied().filter(|line| contains_any(line, &BLOCKED_BY))).collect();
 
@@ -147,7 +174,6 @@ pub(crate) fn explain<'a>(
         .find_map(|line| by_rule(line).or_else(|| by_entry(line, false)))
         .or_else(|| applicable().find_map(by_any_error))
         .or_else(|| blocking.iter().find_map(|line| by_entry(line, true)))?;
-    let symptom = rule.says.split(". ").next()?.trim_end_matches('.');
     // Drop any advice about restarting from the cause's text. That text may come from another rule, and only `rule`
     // decides whether k3s is restarted.
     let cause = cause.split(" A restart ").next()?;

@@ -68,6 +68,7 @@ impl Changes {
             steps.extend((!files.is_empty()).then(|| "Undo the edit and restart k3s.".to_owned()));
         }
         if version.is_some_and(|(before, now)| minor(before) < minor(now)) {
+            steps.insert(0, "On a server, copy server/db first.".to_owned());
             steps.push("A server may also need a datastore backup from before the upgrade.".to_owned());
         }
         steps

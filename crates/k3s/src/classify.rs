@@ -13,7 +13,8 @@
 //!
 //!    A withheld finding is UNKNOWN and does not page.
 //! 5. The fatal line of an earlier run never causes a vote, because its cause may have been fixed. After the
-//!    start-up grace, it gives way to a cause that the current run logs.
+//!    start-up grace, it gives way to any error that the current run logs. So does an error that k3s has stopped
+//!    repeating. An old line that is still quoted is marked as old.
 //! 6. If a fault returns after its repair step was tried, the fault class is unchanged, but the finding pages instead
 //!    of acting. If a fatal line merely repeats, restarts are no longer requested, but other steps are.
 //! 7. If a restart did not renew a certificate but k3s has no other fault, k3s counts as healthy. The finding pages,
@@ -24,12 +25,14 @@
 //!    run's last line wins.
 //! 10. If the rule recognises only a symptom, `causes` may replace its advice with a cause from the log.
 
-use super::causes::explain;
+mod recency;
+
+use super::causes::{Explanation, explain, explain_newer};
 use super::history::{Cause, History, Noted, signature};
 use super::pattern::Quote;
 use super::settings::Role;
 use super::table::{Act, Row, Table};
-use super::when::{Facts, Port, UnitWord, quoted};
+use super::when::{Facts, Port, UnitWord};
 use super::words::Detected;
 use super::{Probe, Sample};
 use crate::options::K3sConfig;
@@ -225,6 +228,8 @@ struct Matched<'a> {
     row: &'a Row,
     /// Whether the rule applies only after the grace period and several consecutive failed samples.
     soft: bool,
+    /// Whether k3s has got past the rule's error, so that the rule no longer names the cause.
+    is_outdated: bool,
     /// The draft finding. Its fault class stays `Unknown` until the checks have run. Its `act` is the rule's action, or
     /// `Act::None` if the rule matched only a non-fatal error line.
     finding: Finding,
@@ -270,7 +275,9 @@ impl Judge {
             same_last_error: last_error.map_or(0, |line| history.same_exit(sample, line)),
             crashes: history.crashes(sample, word.has_exited()).0.try_into().unwrap_or(u32::MAX),
         };
-        let Some(Matched { row, soft, finding }) = self.matching(&facts, history, reading, unit.state.last_exit) else {
+        let Some(Matched { row, soft, is_outdated, finding }) =
+            self.matching(&facts, history, reading, unit.state.last_exit)
+        else {
             return unusable(reading, Withheld::Doubt("no rule matches".into()));
         };
         let tried = finding.lasting.as_ref().filter(|cause| {
@@ -317,7 +324,7 @@ impl Judge {
                 (Some(FaultClass::Crash), _) | (Some(FaultClass::Operator), UnitReading::Operator(_)) => Evidence::Hard,
                 _ => Evidence::Soft,
             },
-            reason: reason(row, class, reading),
+            reason: row.reason.filter(|_| !is_outdated).unwrap_or_else(|| default_reason(class, reading)),
             act: if came_back.is_some() { Act::None } else { finding.act },
             page: (row.page && confirmed) || (came_back.is_some() && !young),
             withheld: came_back.map(|cause| Withheld::CameBack { cause }),
@@ -369,9 +376,20 @@ impl Judge {
             first = at_exit.filter(|(row, ..)| !row.moves()).unwrap_or(first);
         }
         let is_old = |quote: Option<Quote<'_>>| matches!(quote, Some(Quote::Fatal(_))) && facts.is_of_before();
-        if is_old(first.2) && first.0.act == Act::None && sample.age.is_some_and(|age| age >= self.grace) {
-            first = rows().find(|(row, _, quote)| self.table.is_specific(row) && !is_old(*quote)).unwrap_or(first);
+        let is_past = |quote: Option<Quote<'_>>| quote.is_some_and(|quote| recency::is_past(quote, facts));
+        let is_settled = sample.age.is_some_and(|age| age >= self.grace);
+        let is_superseded = |row: &Row, quote: Option<Quote<'_>>| {
+            let may_yield = row.act == Act::None && self.table.is_built_in(&row.name);
+            may_yield && quote.is_some_and(|quote| recency::is_superseded(row, quote, facts))
+        };
+        let current = |is_of_kind: fn(&Table, &Row) -> bool| {
+            rows().find(|(row, _, quote)| is_of_kind(&self.table, row) && quote.is_some() && !is_past(*quote))
+        };
+        if is_past(first.2) && first.0.act == Act::None && is_settled {
+            let symptom = current(Table::is_general).filter(|_| is_superseded(first.0, first.2));
+            first = current(Table::is_specific).or(symptom).unwrap_or(first);
         }
+
         let yields = first.0.moves();
         let (row, mut detail, quote) = rows().find(|(row, ..)| yields && row.veto).unwrap_or(first);
         let lasting = match row.act {
@@ -386,9 +404,26 @@ impl Judge {
         let dominant = dominant.or_else(|| errors.first().filter(|_| facts.unit == UnitWord::Activating));
         let dominant = dominant.filter(|_| is_failing && row.class.is_some_and(|class| class != FaultClass::Operator));
         let quoted_line = quote.map(Quote::line).or(detected.and_then(|detected| detected.log_line(sample)));
-        let own_line = quoted_line.or(exit_line).or(crash_line);
-        let cause = explain(&self.table, row, own_line, facts);
+
+        // A superseded rule keeps its response, because a newer log line must not lift a veto.
+        let is_outdated = is_settled && is_superseded(row, quote);
+        let newer = if is_outdated {
+            explain_newer(&self.table, row, facts)
+        } else if is_superseded(row, quote) {
+            current(Table::is_specific)
+                .and_then(|(row, _, quote)| Some(Explanation { says: row.says.clone(), line: quote?.line() }))
+        } else {
+            None
+        };
+        if newer.is_some() {
+            detail.clear();
+        }
+
+        let own_line = quoted_line.or(exit_line).or(crash_line).filter(|_| newer.is_none());
+        let cause = newer.or_else(|| explain(&self.table, row, own_line, facts));
         let log_line = cause.as_ref().map(|cause| cause.line).or(own_line).or(dominant.map(|error| &*error.line));
+        let earlier_line = if is_old(quote) { quoted_line } else { crash_line.filter(|_| !ended) };
+        let quoted = |line: &str| recency::dated(line, Some(line) == earlier_line, facts);
         detail.extend(own_line.filter(|_| own_line != log_line).map(quoted));
         // Pages truncate the detail, so put the log line before the probe results.
         if let Some(line) = log_line {
@@ -397,7 +432,7 @@ impl Judge {
         let on_error_line = matches!(quote, Some(Quote::Error(_)));
         let soft = row.when.is_soft() || detected.is_some_and(Detected::is_soft) || on_error_line && !ended;
         let finding = Finding {
-            row: row.name.clone(),
+            row: if is_outdated { NO_ROW.to_owned() } else { row.name.clone() },
             act: if on_error_line { Act::None } else { row.act },
             frozen: row.frozen,
             says: cause.map_or_else(|| row.says.clone(), |cause| cause.says),
@@ -410,7 +445,7 @@ impl Judge {
             exit_line: exit_line.map(str::to_owned),
             ..Finding::unknown()
         };
-        Some(Matched { row, soft, finding })
+        Some(Matched { row, soft, is_outdated, finding })
     }
 
     /// The reason, if any, why the sample cannot prove that k3s itself is at fault.
@@ -474,14 +509,14 @@ const fn hard_reason(reading: UnitReading) -> Option<Reason> {
     }
 }
 
-fn reason(row: &Row, class: Option<FaultClass>, reading: UnitReading) -> Reason {
-    row.reason.unwrap_or(match class {
+fn default_reason(class: Option<FaultClass>, reading: UnitReading) -> Reason {
+    match class {
         None => Reason::Running,
         Some(FaultClass::Broken | FaultClass::Hang | FaultClass::Environment) => Reason::ProbeFailed,
         Some(FaultClass::Crash | FaultClass::Operator | FaultClass::Unknown) => {
             hard_reason(reading).unwrap_or(Reason::CannotSee)
         }
-    })
+    }
 }
 
 /// The finding for an unusable sample: unknown, unless the operator stopped the unit.

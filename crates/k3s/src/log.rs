@@ -55,7 +55,16 @@ impl ErrorLine {
 
     /// Whether k3s is still repeating the error.
     pub fn is_repeating(&self) -> bool {
-        self.count >= RECURRING && self.age <= RECENT
+        self.count >= RECURRING && self.is_recent()
+    }
+
+    pub(crate) fn is_recent(&self) -> bool {
+        self.age <= RECENT
+    }
+
+    /// Whether k3s repeated the error and no longer does. An error that was logged only once may still hold.
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.count >= RECURRING && !self.is_current()
     }
 }
 

@@ -168,7 +168,9 @@ impl Level {
         let Usage { place, resource, .. } = &self.usage;
         let next_step = match resource {
             Resource::Bytes => "Find what grows with `du -xh -d 3`, and free space or enlarge the file system.",
-            Resource::Inodes => "Find the directory with many files with `du -x --inodes -d 3`, and delete some.",
+            Resource::Inodes => {
+                "Find the directory with many files with `du -x --inodes -d 3`, and move unneeded ones to another disk."
+            }
             Resource::Memory => {
                 "Find the largest users with `systemd-cgtop -m` or `kubectl top pods -A`, and limit or move them."
             }
@@ -177,11 +179,8 @@ impl Level {
                 The kubelet's pod-max-pids limits each pod."
             }
         };
-        let (place, more) = if resource.is_disk() {
-            (place.as_str(), " `k3s crictl rmi --prune` deletes unused images. A restart will not help.")
-        } else {
-            ("node", "")
-        };
+        let (place, more) =
+            if resource.is_disk() { (place.as_str(), " A restart will not help.") } else { ("node", "") };
         Warning {
             key: format!("{place} {} {stage}", resource.as_str()),
             text: self.describe(),

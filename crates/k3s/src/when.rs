@@ -137,6 +137,11 @@ impl<'a> Facts<'a> {
         self.sample.run_log().map_or(&[], |log| &log.errors)
     }
 
+    /// The lines of those [`Self::errors`] that describe the present state.
+    pub fn current_errors(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+        self.errors().iter().filter(|error| error.is_current()).map(|error| error.line.as_str())
+    }
+
     /// The last error line, if k3s exited without a fatal line.
     pub fn last_error(&self) -> Option<&'a str> {
         self.sample.run_log()?.last_error.as_deref().filter(|_| self.unit.has_exited() && self.fatal().is_none())
@@ -303,7 +308,8 @@ impl When {
             .errors()
             .iter()
             .filter(counts)
-            .find(|error| pattern.is_match(&error.line))
+            .filter(|error| pattern.is_match(&error.line))
+            .min_by_key(|error| !error.is_recent())
             .map(|error| Quote::Error(&error.line))
     }
 

@@ -166,7 +166,8 @@ fn a_change_of_version_is_named_before_the_cause() {
     let log =
         journal("hello", None).replace("v1.34.1", "v1.33.4") + &journal("panic: no", Some("code=exited, status=2"));
     let found = diagnose("server", "crash-loop", &log);
-    let start = "Since an earlier run in this log, k3s changed from v1.33.4+k3s1 to v1.34.1+k3s1. Way back: Reinstall";
+    let start =
+        "Since an earlier run in this log, k3s changed from v1.33.4+k3s1 to v1.34.1+k3s1. Way back: On a server";
     assert!(found["cause"].as_str().unwrap().starts_with(start), "{found}");
 }
 

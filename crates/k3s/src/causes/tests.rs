@@ -90,3 +90,37 @@ fn a_rejected_flag_is_found_above_the_usage_text() {
     let log = "Incorrect Usage: flag provided but not defined: -disable\nNAME:\n   k3s agent - Run node agent";
     assert_eq!(found(State::CrashLoop, log).row, "configuration-refused");
 }
+
+fn all_advice() -> Vec<String> {
+    let table = Table::built_in();
+    table.rows().iter().map(|rule| &rule.says).chain(entries().iter().map(|entry| &entry.says)).cloned().collect()
+}
+
+#[test]
+fn advice_that_can_lose_data_first_gives_its_condition_and_says_what_to_copy() {
+    let pattern = |text| regex::RegexBuilder::new(text).case_insensitive(true).build().unwrap();
+    let loses_data = pattern(r"\bdelete\b|crictl rm|server --cluster-reset|restore a (snapshot|backup)");
+    let condition = pattern(r"\bif\b");
+    let copy = pattern(r"\b(copy|save|back up)\b");
+
+    for says in all_advice() {
+        assert!(!says.contains("join again") && !says.contains("--prune"), "{says}");
+        // A network link holds no data.
+        let says = says.replace("ip link delete", "");
+        let Some(step) = loses_data.find(&says) else { continue };
+        let before = &says[..step.start()];
+        assert!(condition.is_match(before) && copy.is_match(before), "{says}");
+    }
+}
+
+#[test]
+fn no_advice_is_shortened_or_masked_in_a_page() {
+    let table = Table::built_in();
+    let explained = table.rows().iter().filter(|rule| table.is_general(rule) || SYMPTOMS.contains(&rule.name.as_str()));
+    let longest = explained.map(symptom).max_by_key(|symptom| symptom.len()).unwrap();
+
+    for says in all_advice() {
+        let text = format!("{longest}. {says}");
+        assert_eq!(zeta_bft_untrusted::line(&text), text);
+    }
+}

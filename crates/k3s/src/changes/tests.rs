@@ -239,7 +239,7 @@ fn a_k3s_upgrade_and_an_unclean_reboot_are_detected_in_the_log() {
     let Changes { what, way_back } = upgrade.unwrap();
     assert_eq!(what, "Since an earlier run in this log, k3s changed from v1.33.4+k3s1 to v1.34.1+k3s1.");
     assert!(
-        way_back.starts_with("Reinstall k3s v1.33.4+k3s1. A server may also need a datastore backup"),
+        way_back.starts_with("On a server, copy server/db first. Reinstall k3s v1.33.4+k3s1. A server may also need"),
         "{way_back}"
     );
     assert_eq!(changes(&[&run(old, 1, 30), &run(new, 2, 30), &run(new, 3, 1)]), None, "the new version was stable");

@@ -6,6 +6,7 @@ mod bounds;
 mod causes;
 mod chance;
 mod logs;
+mod recency;
 mod rows;
 mod runtime;
 mod time;
