@@ -24,6 +24,7 @@ mod programs;
 pub mod rights;
 pub mod runtime;
 pub mod set_up;
+pub(crate) mod start;
 pub mod sudoers;
 pub mod tcp;
 pub mod tools;
@@ -42,7 +43,8 @@ use zeta_bft_host::clock;
 use zeta_bft_host::ownership::{Node, Unread};
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::v1::{HistoryEntry, QuorumView};
-use zeta_bft_status::problems::Problem;
+use zeta_bft_status::problems::{Problem, committee};
+use zeta_bft_status::site::Site;
 
 /// The message shown when a check is skipped because it applies only to an installed node.
 const INSTALLED_NODES_ONLY: &str = "not used by `zeta-bft up` or with --dir";
@@ -62,10 +64,16 @@ pub struct Asked {
 
 /// Runs all checks, one section per group.
 pub async fn examine(paths: &Paths, asked: &Asked) -> Vec<Section> {
-    examine_with(paths, asked, &[]).await
+    // `Asked` lacks the warden's list, so derive the subjects' problems as the warden does.
+    let site = Site::default();
+    let mut problems = Vec::new();
+    if let Ok(view) = &asked.view {
+        problems.extend(view.subjects.iter().filter_map(|subject| committee::of_subject(view, subject, &site)));
+    }
+    examine_with(paths, asked, &problems).await
 }
 
-/// Like [`examine`], but also reports the `problems` that the warden has listed.
+/// Like [`examine`], but reports the `problems` that the warden has listed.
 pub(crate) async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) -> Vec<Section> {
     let node = Node::this();
     let on_node = paths.manager() == Manager::Systemd;
@@ -112,7 +120,8 @@ pub(crate) async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Probl
             // socket or port to check.
             let mut daemons = runtime::ask(settings).await;
             daemons.retain(|daemon| !unadopted.iter().flatten().any(|unit| *unit == daemon.unit));
-            let mut section = runtime::check(&node, paths, &daemons, &asked.view, known);
+            let start = start::StartAdvice::new(settings, units.unwrap_or_default());
+            let mut section = runtime::check_with(&node, paths, &daemons, &asked.view, known, &start);
             if on_node {
                 lookout::check(&lookout::of(settings), clock::now(), &mut section);
             }

@@ -79,7 +79,9 @@ pub struct Fault {
 impl Fault {
     pub fn next_step(&self) -> String {
         match &self.invalid {
-            Invalid::Private { file } => format!("Run `chmod a+rX {file}`."),
+            Invalid::Private { file } => {
+                format!("If it holds no secret, note its mode with `ls -ld`, then run `chmod a+rX {file}`.")
+            }
             Invalid::Roster { .. } => "Run `zeta-bft check-config`, then undo the edit or run `zeta-bft apply`.".into(),
             _ => "Run `zeta-bft check-config` and correct the file.".into(),
         }

@@ -12,12 +12,13 @@ const REMEDIES: &[Remedy] = &[
         markers: &["IneligibleTierError", "no longer supported for Gemini Code Assist"],
         explanation: "IneligibleTierError: Gemini CLI does not serve this account. It stopped serving personal Google \
                       logins on 2026-06-18, so a new login will not help.",
-        next_step: "Set GEMINI_API_KEY and select API key authentication, or switch to harness = \"agy\".",
+        next_step: "Set GEMINI_API_KEY and select API key authentication, or switch to harness = \"agy\". Then restart \
+                    the persona.",
     },
     Remedy {
         markers: &["unknown model id"],
         explanation: "grok reports \"unknown model id\", which it also does when it cannot list its models.",
-        next_step: "Check the login or API key and the network, then `model`.",
+        next_step: "Check the login or API key and the network, then `model`. A new key or model needs a restart.",
     },
 ];
 

@@ -11,6 +11,7 @@ pub mod log;
 pub mod ownership;
 #[cfg(feature = "node")]
 pub mod paths;
+pub mod permissions;
 #[cfg(feature = "node")]
 pub mod runtime;
 #[cfg(feature = "node")]

@@ -48,7 +48,7 @@ impl fmt::Display for Unread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Absent => f.write_str("not found"),
-            Self::Denied => f.write_str("permission denied; run `zeta-bft doctor` as root"),
+            Self::Denied => f.write_str("permission denied; run this command as root"),
             Self::Other(why) => f.write_str(why),
         }
     }
@@ -114,9 +114,10 @@ impl Weakness {
         !is_system || uzers::get_user_by_uid(uid).is_some_and(is_in_home)
     }
 
-    /// The command or advice that removes this weakness.
+    /// The advice that removes this weakness.
     pub fn fix(&self) -> String {
         let place = self.path.display();
+        let change = |command: &str| crate::permissions::advice(&self.path, "only root needs to change it", &[command]);
         match self.writer {
             Writer::User(_) if self.is_users_own() => {
                 format!(
@@ -124,9 +125,9 @@ impl Weakness {
                 )
             }
             // `-h` changes a symlink itself, not its target.
-            Writer::User(_) => format!("chown -h root {place}"),
-            Writer::Group(_) => format!("chmod g-w {place}"),
-            Writer::Everybody => format!("chmod o-w {place}"),
+            Writer::User(_) => change("chown -h root"),
+            Writer::Group(_) => change("chmod g-w"),
+            Writer::Everybody => change("chmod o-w"),
         }
     }
 }
@@ -350,6 +351,6 @@ mod tests {
         let tree = Tree::new().file("/usr/bin/tar", "x").link("/opt/tar", "/usr/bin/tar").mode("/opt", 0o1777);
         let node = tree.node().owned("/opt/tar", 1001, 1001);
         let found = weaknesses(&node.steps(Path::new("/opt/tar")).unwrap());
-        assert_eq!(found.iter().map(Weakness::fix).collect::<Vec<_>>(), ["chown -h root /opt/tar"]);
+        assert!(matches!(&found[..], [only] if only.fix().ends_with("`chown -h root /opt/tar`")), "{found:?}");
     }
 }

@@ -25,7 +25,7 @@ pub enum KeyFileError {
     #[error("key file {} not found", path.display())]
     Missing { path: PathBuf },
     /// Other users can access the file, so the key may be compromised.
-    #[error("other users can access key file {} (mode {mode:04o}): run `chmod 600 {}`", path.display(), path.display())]
+    #[error("other users can access key file {} (mode {mode:04o}): if only its owner needs it, run `chmod 600 {}`", path.display(), path.display())]
     Exposed { path: PathBuf, mode: u32 },
     #[error("key file {} already exists and is never overwritten", path.display())]
     Exists { path: PathBuf },

@@ -267,7 +267,9 @@ mod tests {
         let check = |tree: &Tree| check_program(&tree.node(), Path::new("/bin/tar"));
         check(&tree()).unwrap();
         let step = |tree: Tree| match check(&tree).unwrap_err() {
-            RungError::NotRoots { step, fix, .. } => (step.display().to_string(), fix),
+            RungError::NotRoots { step, fix, .. } => {
+                (step.display().to_string(), fix.rsplit('`').nth(1).unwrap_or_default().to_owned())
+            }
             other => panic!("{other}"),
         };
         assert_eq!(step(tree().mode("/usr", 0o775).owner("/usr", 0, 50)), ("/usr".into(), "chmod g-w /usr".into()));

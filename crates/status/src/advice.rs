@@ -2,7 +2,7 @@
 
 use super::health::{Assessment, FirstTick, Health};
 use super::runbooks::progress;
-use super::site::Site;
+use super::site::{Site, unmask_command};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::{Outcome, StateName};
@@ -69,15 +69,16 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
         ),
         (_, Some(Reason::NotFound)) => format!("Install {unit}, or correct `unit` in node.toml."),
         (_, Some(Reason::Disabled)) => format!("To guard it again, {}.", systemctl("enable --now")),
-        (_, Some(Reason::Masked)) => format!("To guard it again, {} and start it.", systemctl("unmask")),
+        (_, Some(Reason::Masked)) => match site.unit(name) {
+            Some(unit) => format!("To guard it again, run `{} && systemctl start {unit}`.", unmask_command(unit)),
+            None => "To guard it again, unmask its unit and start it.".to_owned(),
+        },
         (_, Some(Reason::FrozenUnit)) => format!("To resume it, {}.", systemctl("thaw")),
         (_, Some(Reason::Dependency)) => "Find the failed unit with `systemctl --failed`.".to_owned(),
         (Health::Stopped, _) => format!("zeta-bft leaves it stopped. To start it, {}.", systemctl("start")),
-        (Health::Blocked, Some(reason)) if subject.kind == "persona" => {
-            format!("{} A restart will not help.", unblock(reason, &as_user))
-        }
+        (Health::Blocked, Some(reason)) if subject.kind == "persona" => unblock(reason, name, &as_user, site),
         (Health::Blocked, _) => format!("See {log}."),
-        (Health::Unknown, _) => format!("If this lasts, run `zeta-bft doctor` and see {log}."),
+        (Health::Unknown, _) => format!("If this lasts, see {log}. `zeta-bft doctor` checks the set-up."),
         (Health::Failing, _) if view.mode == Mode::Observe.as_str() => {
             format!("Observe mode repairs nothing. See {log}, then {}.", systemctl("restart"))
         }
@@ -116,7 +117,9 @@ fn for_failing(view: &QuorumView, subject: &SubjectView, site: &Site) -> String 
         (_, Some(StateName::AwaitingApproval), _) => {
             format!("See {log}, then allow the repair with `zeta-bft approve {}`.", subject.episode)
         }
-        _ if subject.margin < 0 => "Too few agents can vote on a repair. Run `zeta-bft doctor`.".to_owned(),
+        _ if subject.margin < 0 => {
+            "Too few agents can vote on a repair, so bring them back first. `zeta-bft doctor` shows how.".to_owned()
+        }
         (_, _, Some(WAITS_FOR_SLOT)) => {
             "It is not repaired until it gets a fleet slot. `zeta-bft fleet` shows what is in the way.".to_owned()
         }
@@ -135,14 +138,28 @@ fn for_failing(view: &QuorumView, subject: &SubjectView, site: &Site) -> String 
     }
 }
 
-fn unblock(reason: Reason, as_user: &str) -> String {
+/// The next step for a blocked persona. Its wrapper reads the environment only when it starts, so a fix that changes a
+/// variable needs a restart.
+fn unblock(reason: Reason, persona: &str, as_user: &str, site: &Site) -> String {
+    const NO_RESTART: &str = "A restart will not help.";
+    let restart = systemctl("restart", persona, site);
+    let for_variable = format!("If you change an environment variable, {restart}.");
+    let place = if site.on_systemd { format!(" (by default in /etc/zeta-bft/env/{persona})") } else { String::new() };
+
     match reason {
-        Reason::Auth => format!("Log in to the CLI{as_user}, or replace its API key."),
-        Reason::Quota => "Wait for the quota to reset, or raise the limit with the vendor.".to_owned(),
-        Reason::VendorDown | Reason::VendorSilent => "Check the vendor's status page; ticks are retried.".to_owned(),
-        Reason::NetworkDown => "Check this node's DNS, proxy and routes.".to_owned(),
-        Reason::DiskFull => "Free disk space or inodes (`df -h`, `df -i`).".to_owned(),
-        Reason::OutOfMemory => "Free memory, or raise the unit's MemoryMax or the CLI's heap limit.".to_owned(),
-        _ => format!("Run the CLI{as_user} and fix what it reports, such as the model name or unaccepted terms."),
+        Reason::Auth => format!("Log in to the CLI{as_user}. Or replace its API key{place}, then {restart}."),
+        Reason::Quota => format!("Wait for the quota to reset, or raise the limit with the vendor. {NO_RESTART}"),
+        Reason::VendorDown | Reason::VendorSilent => {
+            format!("Check the vendor's status page; ticks are retried. {NO_RESTART}")
+        }
+        Reason::NetworkDown => format!("Check this node's DNS, proxy and routes. {for_variable}"),
+        Reason::DiskFull => format!("Free disk space or inodes (`df -h`, `df -i`). {NO_RESTART}"),
+        Reason::OutOfMemory => {
+            format!("Free memory, or raise the unit's MemoryMax or the CLI's heap limit. {for_variable}")
+        }
+        _ => format!(
+            "Run the CLI{as_user} and fix what it reports, such as the model name or unaccepted terms. If you change \
+             node.toml, run `zeta-bft apply`. {for_variable}"
+        ),
     }
 }

@@ -61,6 +61,12 @@ impl Site {
     }
 }
 
+/// The command that unmasks a masked unit. It reads only /run, so a hung disk cannot block it.
+pub(crate) fn unmask_command(unit: &str) -> String {
+    let is_runtime = Path::new("/run/systemd/system").join(unit).is_symlink();
+    format!("systemctl unmask {}{unit}", if is_runtime { "--runtime " } else { "" })
+}
+
 /// The operator's next step if the executor's units are masked or its socket file is missing. `None` otherwise.
 ///
 /// systemd removes the socket file when the socket unit stops. While the file exists, a request starts the executor,

@@ -188,7 +188,8 @@ fn check_readable(paths: &Paths, sources: &[Source]) -> Result<(), Failure> {
     for (path, needed, mode) in files.chain([(paths.conf_d(), 0o005, "755")]) {
         if paths.manager() == Manager::Systemd && path.metadata().is_ok_and(|meta| meta.mode() & needed != needed) {
             let problem = format!("{} is not world-readable, so the daemons could not load it", path.display());
-            return Err(refusal(problem, format!("run `chmod {mode} {}`", path.display())));
+            let hint = zeta_bft_host::permissions::advice(&path, "it holds no secret", &[&format!("chmod {mode}")]);
+            return Err(refusal(problem, hint));
         }
     }
     Ok(())

@@ -100,7 +100,7 @@ impl Transaction {
             read => read.map_err(cannot("read", &path))?,
         };
         let found: Self = serde_json::from_slice(&bytes).map_err(|error| {
-            refusal(format!("{} is damaged: {error}", path.display()), "delete it, then run `zeta-bft apply`")
+            refusal(format!("{} is damaged: {error}", path.display()), "move it aside, then run `zeta-bft apply`")
         })?;
         let superseded = found.is_written() && roster::read(&paths.roster())?.digest().to_string() != found.roster;
         Ok((!superseded).then_some(found))
@@ -136,7 +136,7 @@ impl Transaction {
             } else if found != Some(Digest::of(&bytes).to_string()) {
                 return Err(refusal(
                     format!("{} was edited after `zeta-bft {}` began", write.path.display(), self.command),
-                    format!("to keep the edit, delete {} and run `zeta-bft apply`", record(paths).display()),
+                    format!("to keep the edit, move {} aside and run `zeta-bft apply`", record(paths).display()),
                 ));
             }
         }

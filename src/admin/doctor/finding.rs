@@ -4,6 +4,10 @@ use serde::Serialize;
 use std::fmt::{self, Write as _};
 use zeta_bft_host::ownership::Unread;
 
+/// Conditions of a fix that changes a file's owner or mode.
+pub(super) const UNALTERED: &str = "its contents are as you expect";
+pub(super) const ONLY_OURS: &str = "only zeta-bft uses it";
+
 /// The severity of a finding, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -234,6 +238,14 @@ impl Report {
 /// Replaces control characters, because names and messages can come from files that other users wrote.
 fn plain(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
+}
+
+#[cfg(test)]
+impl Finding {
+    /// The last command in the fix, or the whole fix if it names none.
+    pub(super) fn command(&self) -> Option<String> {
+        self.fix.as_deref().map(|fix| fix.rsplit('`').nth(1).unwrap_or(fix).to_owned())
+    }
 }
 
 #[cfg(test)]

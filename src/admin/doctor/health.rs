@@ -1,106 +1,130 @@
-//! Turns the warden's list of problems into findings. A finding about a subject's health includes the details that
-//! `zeta-bft explain` shows.
+//! Turns the warden's list of problems into findings of the same severity, so that `doctor` agrees with `status`. A
+//! finding about a subject's health includes the details that `zeta-bft explain` shows.
 
 use super::finding::{Level, Section};
 use super::runtime::PATIENCE;
 use crate::admin::report::Report;
-use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
-use zeta_bft_status::health::{Assessment, FirstTick, Health, assess};
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 
-/// Adds findings for the warden's `problems`, and for each subject in `view` that is unhealthy, failed its last tick or
-/// has exhausted its ladder or budget.
+/// The kinds of problem that mean that a subject tries to work and cannot.
+const NOT_WORKING: [Kind; 3] = [Kind::Failing, Kind::NoGoodTick, Kind::Blocked];
+
+/// Adds findings for the warden's `problems`, and a note for each other subject whose last tick failed.
 pub(super) async fn check(paths: &Paths, view: &QuorumView, problems: &[Problem], section: &mut Section) {
-    problems.iter().for_each(|problem| listed(problem, section));
+    let mut problems = problems.to_vec();
     for subject in &view.subjects {
         let report = Report::collect(paths, view, subject, PATIENCE).await;
-        health(&subject.name, assess(view, subject), &report, section);
-        pause(subject, section);
+        if let Some(problem) = problems.iter_mut().find(|problem| is_health_of(problem, subject)) {
+            problem.error = report.error_line;
+            problem.next_step = report.next_step;
+        } else if report.last_tick_failed == Some(true) {
+            let text = with_error("the last tick failed", report.error_line.as_deref());
+            section.note("tick-failed", &subject.name, text, Some(explain(&subject.name)));
+        }
     }
-    let mut personas = view.subjects.iter().filter(|subject| subject.kind == "persona").peekable();
-    let is_down = |subject| {
-        let found = assess(view, subject);
-        matches!(found.health, Health::Failing | Health::Blocked) || found.first_tick == Some(FirstTick::Failed)
-    };
-    if personas.peek().is_some() && personas.all(is_down) {
-        let text = "every persona is failing or blocked";
-        section.error("no-persona-works", "committee", text, "look for a shared cause, such as the network or disk");
-    }
+
+    // `runtime::sessions` reports the agents' problems, each under an ID of its own.
+    problems.iter().filter(|problem| problem.kind != Kind::Agent).for_each(|problem| listed(problem, section));
+    view.subjects.iter().for_each(|subject| pause(subject, section));
+    shared_cause(view, &problems, section);
+}
+
+fn is_health_of(problem: &Problem, subject: &SubjectView) -> bool {
+    let is_health = NOT_WORKING.contains(&problem.kind) || matches!(problem.kind, Kind::Stopped | Kind::Unknown);
+    is_health && problem.subject.as_ref() == Some(&subject.name)
 }
 
 fn listed(problem: &Problem, section: &mut Section) {
-    let (subject, text) = (problem.subject.as_deref().unwrap_or("node"), problem.text.clone());
-    let fix = problem.next_step.clone().unwrap_or_else(|| "see `journalctl -u zeta-bft-warden`".to_owned());
-    match (problem.kind, problem.severity) {
-        // Other `doctor` checks report these kinds of problem in more detail.
-        (Kind::Failing | Kind::NoGoodTick | Kind::Blocked | Kind::Stopped | Kind::Unknown | Kind::Repair, _) => {}
-        (Kind::ExecutorDown | Kind::Agent, _) => {}
-        (Kind::Journal, _) => section.error("repairs-paused", "warden", text, fix),
-        (Kind::Hold, _) => section.note("repairs-paused", subject, text, Some(fix)),
-        (Kind::Starting, _) => section.skipped("starting", subject, text),
-        (_, Severity::Notice) => section.note("node-problem", subject, text, Some(fix)),
-        (_, Severity::Warning) => section.warning("node-problem", subject, text, fix),
-        (_, Severity::Error) => section.error("node-problem", subject, text, fix),
-    }
-}
+    let subject = problem.subject.as_deref().unwrap_or("node");
+    let text = problem.text.strip_prefix(&format!("{subject}: ")).unwrap_or(&problem.text);
+    let text = with_error(text, problem.error.as_deref());
+    let text = problem.repair.iter().fold(text, |text, repair| format!("{text}; {repair}"));
 
-fn health(name: &str, found: Assessment, report: &Report, section: &mut Section) {
-    let Some((id, level)) = rank(found, report.last_tick_failed == Some(true)) else { return };
-    let headline = match found.health {
-        Health::Ok => "the last tick failed",
-        _ => report.headline.strip_prefix(&format!("{name}: ")).unwrap_or(&report.headline),
+    let (id, subject) = match problem.kind {
+        Kind::Starting => return section.skipped("starting", subject, text),
+        Kind::Failing => ("subject-failing", subject),
+        Kind::NoGoodTick => ("tick-failed", subject),
+        Kind::Blocked => ("subject-blocked", subject),
+        Kind::Stopped => ("subject-stopped", subject),
+        Kind::Unknown => ("subject-unknown", subject),
+        Kind::Hold => ("repairs-paused", subject),
+        Kind::Journal => ("repairs-paused", "warden"),
+        Kind::ExecutorDown => ("hand-away", "zeta-bft-hand.service"),
+        _ => ("node-problem", subject),
     };
-    let text = report.error_line.as_ref().map_or_else(|| headline.to_owned(), |line| format!("{headline}: \"{line}\""));
-    let fix = report.next_step.clone().unwrap_or_else(|| format!("run `zeta-bft explain {name}`"));
-    section.push(level, id, name, text, (level != Level::Skipped).then_some(fix));
+    section.push(level(problem.severity), id, subject, text, Some(fix(problem)));
 }
 
-/// The finding ID and level for a subject's health. A blocked subject that will recover by itself is only a warning.
-fn rank(found: Assessment, last_tick_failed: bool) -> Option<(&'static str, Level)> {
-    match (found.health, found.reason) {
-        (Health::Failing, _) => Some(("subject-failing", Level::Error)),
-        (Health::Blocked, Some(Reason::Quota | Reason::VendorDown | Reason::VendorSilent)) => {
-            Some(("subject-blocked", Level::Warning))
-        }
-        (Health::Blocked, _) => Some(("subject-blocked", Level::Error)),
-        (Health::Stopped, _) => Some(("subject-stopped", Level::Warning)),
-        _ if found.first_tick == Some(FirstTick::Running) => None,
-        _ if found.first_tick == Some(FirstTick::Failed) => Some(("tick-failed", Level::Error)),
-        (Health::Unknown, _) => Some(("subject-unknown", Level::Skipped)),
-        // Warn after one failed tick even if the subject still counts as healthy, because agents report a fault only
-        // after `broken_ticks` failures, which takes minutes.
-        (Health::Ok, _) => last_tick_failed.then_some(("tick-failed", Level::Warning)),
+const fn level(severity: Severity) -> Level {
+    match severity {
+        Severity::Notice => Level::Ok,
+        Severity::Warning => Level::Warning,
+        Severity::Error => Level::Error,
     }
+}
+
+fn with_error(text: &str, error: Option<&str>) -> String {
+    error.map_or_else(|| text.to_owned(), |line| format!("{text}: \"{line}\""))
+}
+
+/// The problem's next step, without any sentence that sends the reader to `doctor`. The text can come from a warden or
+/// an agent of another version.
+fn fix(problem: &Problem) -> String {
+    let sentences = problem.next_step.as_deref().unwrap_or_default().split_inclusive(". ");
+    let step: String = sentences.filter(|sentence| !sentence.contains("zeta-bft doctor")).collect();
+    match (step.trim_end(), &problem.subject) {
+        ("", Some(subject)) => explain(subject),
+        ("", None) => "fix the other findings first, then see the warden's log".to_owned(),
+        (step, _) => step.to_owned(),
+    }
+}
+
+fn explain(subject: &str) -> String {
+    format!("run `zeta-bft explain {subject}`")
 }
 
 fn pause(subject: &SubjectView, section: &mut Section) {
     if let Some(limit @ ("ladder" | "budget")) = subject.held_by.as_deref() {
-        let (name, text) = (&subject.name, format!("repairs are paused: the {limit} is exhausted"));
-        section.warning(
-            "repairs-paused",
-            name,
-            text,
-            format!("run `zeta-bft status {name}` to see how to resume them"),
-        );
+        let name = &subject.name;
+        let text = format!("repairs are paused: the {limit} is exhausted");
+        let fix = format!("run `zeta-bft status {name}` to see how to resume them");
+        section.warning("repairs-paused", name, text, fix);
+    }
+}
+
+/// Points to a shared cause if every persona is listed as not working. It is as severe as the worst of those problems.
+fn shared_cause(view: &QuorumView, problems: &[Problem], section: &mut Section) {
+    let severity = |persona: &SubjectView| {
+        let problem = problems.iter().find(|problem| is_health_of(problem, persona))?;
+        NOT_WORKING.contains(&problem.kind).then_some(problem.severity)
+    };
+    let personas = view.subjects.iter().filter(|subject| subject.kind == "persona");
+    let severities: Option<Vec<_>> = personas.map(severity).collect();
+
+    if let Some(worst) = severities.into_iter().flatten().max() {
+        let text = "every persona is failing or blocked".to_owned();
+        let fix = "look for a shared cause, such as the network or disk".to_owned();
+        section.push(level(worst), "no-persona-works", "committee", text, Some(fix));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::doctor::finding::Group;
 
     #[test]
-    fn only_a_healthy_subject_whose_last_tick_succeeded_has_no_finding() {
-        let level = |health, reason, failed| {
-            rank(Assessment { health, reason, vendors: 2, first_tick: None }, failed).map(|of| of.1)
-        };
-        for &health in Health::ALL {
-            assert_eq!(level(health, None, false).is_none(), health == Health::Ok, "{health:?}");
+    fn every_kind_of_problem_keeps_its_severity_and_never_advises_doctor() {
+        for &kind in Kind::ALL.iter().filter(|kind| **kind != Kind::Starting) {
+            for &severity in Severity::ALL {
+                let mut section = Section::new(Group::Runtime);
+                listed(&Problem::new(kind, severity, "broken", "Mend it. Run `zeta-bft doctor`."), &mut section);
+
+                assert_eq!(section.level(), level(severity), "{kind:?}");
+                assert_eq!(section.findings[0].fix.as_deref(), Some("Mend it."), "{kind:?}");
+            }
         }
-        assert_eq!(level(Health::Ok, None, true), Some(Level::Warning));
-        assert_eq!(level(Health::Blocked, Some(Reason::Auth), true), Some(Level::Error));
-        assert_eq!(level(Health::Blocked, Some(Reason::Quota), true), Some(Level::Warning));
     }
 }

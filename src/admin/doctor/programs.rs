@@ -1,4 +1,5 @@
-//! Checks that each persona's program, its script interpreter and its working directory exist.
+//! Checks that each persona's program, its script interpreter and its working directory exist, and that it can be
+//! rolled back.
 //!
 //! Files are only inspected, never run: the persona may own them, and `doctor` runs as root.
 
@@ -50,7 +51,8 @@ pub(super) async fn check(
 ) {
     checkout::check(node, settings, section).await;
     for (id, persona) in &settings.personas {
-        let unit = settings.policy.subject(&SubjectName::wrapper(id)).and_then(|subject| units.get(&subject.unit));
+        let subject = settings.policy.subject(&SubjectName::wrapper(id));
+        let unit = subject.and_then(|subject| units.get(&subject.unit));
         let environment = match (of_process(node, &settings.paths.wrapper_socket(id)).await, unit) {
             (Some(running), _) => Ok(running),
             // Skip a persona whose unit is disabled or not loaded. It needs no CLI, and the `units` check already
@@ -72,7 +74,11 @@ pub(super) async fn check(
                 let account = cast.account(&Role::Wrapper(id.clone()), accounts);
                 let user = account.map(|user| (user, accounts.joined(&user.name, groups.split_whitespace())));
                 let dir = persona.working_dir.clone().unwrap_or(dir);
-                Context { node, search_path, dir, user }.check(id, persona, section);
+                let context = Context { node, search_path, dir, user };
+                context.check(id, persona, section);
+                if subject.is_some_and(|subject| subject.ladder.iter().any(|step| step.action.is_rollback())) {
+                    context.check_rollback(id, persona, section);
+                }
             }
             Err(error) => section.skipped("cli-missing", id.as_str(), format!("its PATH is unknown: {error}")),
         }
@@ -123,6 +129,31 @@ impl Context<'_> {
         {
             let what = format!("`{}`, the interpreter of {},", untrusted::line(interpreter), file.display());
             self.report(id, &what, interpreter, problem, section);
+        }
+    }
+
+    /// Warns if the persona's user does not own the CLI and its directory. A rollback replaces the CLI as that user.
+    fn check_rollback(&self, id: &PersonaId, persona: &PersonaSettings, section: &mut Section) {
+        let Some((user, accounts)) = &self.user else { return };
+        let mut installed = persona.install_paths.clone();
+        if installed.is_empty() {
+            installed.extend(persona.command.first().and_then(|program| self.find(program).ok()));
+        }
+
+        let files = installed.iter().filter_map(|path| self.node.look(path).ok());
+        let foreign = files.filter_map(|file| {
+            let directory = self.node.look(file.path.parent()?).ok()?;
+            [file, directory].into_iter().find(|part| part.uid != user.uid)
+        });
+        for part in foreign {
+            let owner = accounts.name_of(part.uid);
+            let text = format!("{} belongs to {owner}, so a bad update cannot be rolled back", part.path.display());
+            let fix = format!(
+                "install the CLI as user {} and set `program` in [personas.{id}] (see docs/rollback.md), or take \
+                 `rollback` out of its ladder",
+                user.name
+            );
+            section.warning("cli-no-rollback", id.as_str(), text, fix);
         }
     }
 

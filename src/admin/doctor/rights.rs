@@ -15,6 +15,7 @@ use std::path::Path;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::Action;
 use zeta_bft_host::ownership::{Kind, Node, Unread, Writer, weaknesses_to_report};
+use zeta_bft_host::permissions;
 use zeta_bft_policy::steps::PersonaStep;
 use zeta_bft_root::step::runbook::trusted_part;
 
@@ -107,9 +108,9 @@ pub fn check_users(
     }
     if !readers.is_empty() {
         let text = format!("{} {READS_KUBECONFIG}", readers.join(", "));
-        let fix = format!(
-            "chmod 600 {KUBECONFIG}, and remove `write-kubeconfig-mode` from k3s's configuration; {READ_ONLY_KUBECONFIG}"
-        );
+        let close = permissions::advice(Path::new(KUBECONFIG), "only root needs it", &["chmod 600"]);
+        let fix =
+            format!("{close}, and remove `write-kubeconfig-mode` from k3s's configuration; {READ_ONLY_KUBECONFIG}");
         section.warning("kubeconfig-readable", KUBECONFIG, text, fix);
     }
 }
@@ -127,7 +128,10 @@ fn groups(account: &Account, role: &Role, accounts: &Accounts, section: &mut Sec
         let fix = if group.gid == account.gid {
             format!("give {user} its own primary group")
         } else {
-            format!("gpasswd --delete {user} {name}, then restart its units")
+            format!(
+                "if you do not administer this node as {user}, run `gpasswd --delete {user} {name}` (--add undoes it), \
+                 then restart its units"
+            )
         };
         if let Some(why) = find(ROOT_GROUPS, name) {
             section.error("root-group", user, format!("{role} is in group {name} ({why}): {GIVES_ROOT}"), fix);
@@ -155,7 +159,9 @@ fn sudo(node: &Node, account: &Account, role: &Role, said: Option<&SudoRights>, 
     for right in &found.rights {
         let password = if right.nopasswd { "without a password" } else { "with its password" };
         let (place, command) = (&right.place, &right.command);
-        let fix = format!("remove the rule from sudoers (see `sudo -l -U {user}`)");
+        let fix = format!(
+            "if you do not administer this node as {user}, comment the rule out with visudo (see `sudo -l -U {user}`)"
+        );
         if !right.as_root() {
             let text = format!("{role} may run `{command}` as {} {password}", right.runas);
             section.warning("sudo-other", user, text, fix);
@@ -180,7 +186,8 @@ fn sockets(node: &Node, account: &Account, accounts: &Accounts, section: &mut Se
                 &account.name,
                 format!("can connect to {socket} and start privileged containers: {GIVES_ROOT}"),
                 format!(
-                    "chmod 660 {socket} and remove {} from the socket's group, or disable the socket",
+                    "{}, and remove {} from the socket's group; or disable the socket",
+                    permissions::advice(Path::new(socket), "only its owner and group need it", &["chmod 660"]),
                     account.name
                 ),
             ),
@@ -205,7 +212,7 @@ fn polkit(node: &Node, account: &Account, accounts: &Accounts, section: &mut Sec
             let Some(name) = names.iter().find(is_quoted) else { continue };
             let what = if rule.contains("manage-units") { "units" } else { "system resources" };
             let text = format!("polkit rule {path} mentions `{name}` and may let it manage {what} without a quorum");
-            let fix = format!("review {path} and remove `{name}` unless this is intended");
+            let fix = format!("unless this is intended, keep a copy of {path} and remove `{name}` from it");
             section.warning("polkit-rule", &account.name, text, fix);
         }
     }
@@ -227,7 +234,9 @@ pub fn check_files(
             let fix = "install it, or correct the path in node.toml";
             return section.error("command-missing", path, format!("{what} does not exist"), fix);
         }
-        let Some(steps) = section.if_present(id, path, steps) else { return };
+        let Some(mut steps) = section.if_present(id, path, steps) else { return };
+        // A masked unit or drop-in is a link to /dev/null, where writing changes nothing.
+        steps.retain(|step| step.path != Path::new("/dev/null"));
         for weak in weaknesses_to_report(&steps) {
             let who = match weak.writer {
                 Writer::User(uid) => accounts.name_of(uid),

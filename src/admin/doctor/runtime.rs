@@ -1,9 +1,10 @@
 //! Checks the running daemons: runtime directories, sockets, sessions and metrics ports.
 
 use super::accounts::{Accounts, Cast, Role};
-use super::finding::{Group, Level, Section};
+use super::finding::{Group, Level, ONLY_OURS, Section};
 use super::metrics;
 use super::port::Port;
+use super::start::StartAdvice;
 use procfs_core::process::MountInfo;
 use std::io::Read as _;
 use std::net::SocketAddr;
@@ -13,9 +14,9 @@ use tokio::net::UnixStream;
 use tokio::net::unix::UCred;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_host::files;
 use zeta_bft_host::ownership::{Node, Unread};
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::{files, permissions};
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_status::problems::slowness;
 
@@ -108,6 +109,18 @@ pub fn check(
     view: &Result<QuorumView, String>,
     known: (&Cast, &Accounts),
 ) -> Section {
+    check_with(node, paths, daemons, view, known, &StartAdvice::default())
+}
+
+/// Like [`check`], but its fixes also work for masked and disabled units.
+pub(super) fn check_with(
+    node: &Node,
+    paths: &Paths,
+    daemons: &[Daemon],
+    view: &Result<QuorumView, String>,
+    known: (&Cast, &Accounts),
+    start: &StartAdvice,
+) -> Section {
     let mut section = Section::new(Group::Runtime);
     if paths.manager() == Manager::Systemd {
         directories(node, paths, daemons, known, &mut section);
@@ -121,20 +134,12 @@ pub fn check(
                 let fix = format!("zeta-bft --dir {} up", dir.display());
                 section.warning("not-running", "committee", text, fix);
             }
-            None => {
-                // Suggest starting the units by name. Starting zeta-bft.target would also start personas that the
-                // operator stopped.
-                let watchers = daemons.iter().filter(|daemon| !matches!(daemon.role, Role::Wrapper(_)));
-                let units: Vec<_> = watchers.map(|daemon| daemon.unit.as_str()).collect();
-                let fix =
-                    format!("run `systemctl start zeta-bft-hand.socket {}`; this starts no persona", units.join(" "));
-                section.error("not-running", "committee", text, fix);
-            }
+            None => section.error("not-running", "committee", text, start.for_all()),
         }
         return section;
     }
     for daemon in daemons {
-        answers(daemon, paths, &mut section);
+        answers(daemon, paths, start, &mut section);
         if let Some(port) = &daemon.port {
             port.check(&daemon.role, known, &mut section);
         }
@@ -170,7 +175,7 @@ fn directories(
         let fix = format!("run `systemctl try-restart {}` to recreate the directory", daemon.unit);
         (daemon.folder.clone(), cast.account(&daemon.role, accounts), fix)
     });
-    let of_root = format!("run `chown root {0} && chmod go-w {0}`", paths.run().display());
+    let of_root = permissions::advice(paths.run(), ONLY_OURS, &["chown root", "chmod go-w"]);
     for (path, owner, fix) in [(paths.run().to_owned(), accounts.user_of(0), of_root)].into_iter().chain(of_daemons) {
         let place = path.display().to_string();
         // Ignore a missing runtime directory, which is normal for a stopped daemon.
@@ -208,7 +213,7 @@ fn separate_mounts(node: &Node, daemons: &[Daemon], section: &mut Section) {
     }
 }
 
-fn answers(daemon: &Daemon, paths: &Paths, section: &mut Section) {
+fn answers(daemon: &Daemon, paths: &Paths, start: &StartAdvice, section: &mut Section) {
     let who = daemon.role.to_string();
     let socket = daemon.socket.display();
     let why = match &daemon.connected {
@@ -219,11 +224,11 @@ fn answers(daemon: &Daemon, paths: &Paths, section: &mut Section) {
     };
     let (level, effect) = match daemon.role {
         Role::Warden => (Level::Error, "no repairs are possible"),
-        Role::Agent(_) => (Level::Error, "this agent cannot vote"),
+        Role::Agent(_) => (Level::Warning, "this agent cannot vote"),
         _ => (Level::Warning, "the persona is not running (ignore this if you stopped it)"),
     };
-    let fix =
-        format!("check `systemctl status {0}` and `journalctl -u {0}`, then run `systemctl start {0}`", daemon.unit);
+    let command = start.command(&[&daemon.unit]);
+    let fix = format!("check `systemctl status {0}` and `journalctl -u {0}`, then run `{command}`", daemon.unit);
     section.push(level, "socket-silent", &who, format!("{socket}: {why}; {effect}"), Some(on_systemd(paths, fix)));
 }
 
@@ -232,22 +237,23 @@ fn on_systemd(paths: &Paths, fix: String) -> String {
     if paths.manager() == Manager::Systemd { fix } else { "check the output of `zeta-bft up`".to_owned() }
 }
 
+/// Reports the agents that cannot vote. They are warnings, as in the warden's list, where a lost quorum is the error.
 fn sessions(view: &QuorumView, paths: &Paths, section: &mut Section) {
     for persona in &view.personas {
         let (name, who) = (&persona.persona, format!("{}'s agent", persona.persona));
         if persona.session.is_none() {
             let text = "not connected to the warden, so it cannot vote";
             let fix = on_systemd(paths, format!("check `journalctl -u zeta-bft-agent@{name}`"));
-            section.error("agent-no-session", &who, text, fix);
+            section.warning("agent-no-session", &who, text, fix);
         } else if !persona.live {
             let text = "connected to the warden but sends no heartbeats, so it cannot vote";
             let fix = on_systemd(paths, format!("systemctl restart zeta-bft-agent@{name}"));
-            section.error("agent-not-heard", &who, text, fix);
+            section.warning("agent-not-heard", &who, text, fix);
         }
         if persona.quarantined {
             let text = "quarantined for signing two conflicting statements, so it cannot vote";
             let fix = format!("investigate with `zeta-bft explain {name}/agent`, then run `zeta-bft readmit {name}`");
-            section.error("agent-quarantined", &who, text, fix);
+            section.warning("agent-quarantined", &who, text, fix);
         }
         if persona.policy_matches == Some(false) {
             let text = "uses a different roster or policy than the warden, so it does not vote";
@@ -394,7 +400,7 @@ mod tests {
             found(&tree(), &all, &Ok(view()))
         };
         assert_eq!(silent(0, Unread::Absent), [("socket-silent", Level::Error)]);
-        assert_eq!(silent(1, Unread::Absent), [("socket-silent", Level::Error)]);
+        assert_eq!(silent(1, Unread::Absent), [("socket-silent", Level::Warning)]);
         assert_eq!(silent(2, Unread::Absent), [("socket-silent", Level::Warning)]);
         assert_eq!(silent(0, Unread::Denied), [("socket-silent", Level::Skipped)]);
     }
@@ -418,9 +424,9 @@ mod tests {
             change(&mut view.personas[0]);
             found(&tree(), &daemons(), &Ok(view))
         };
-        assert_eq!(with(|otto| otto.session = None), [("agent-no-session", Level::Error)]);
-        assert_eq!(with(|otto| otto.live = false), [("agent-not-heard", Level::Error)]);
-        assert_eq!(with(|otto| otto.quarantined = true), [("agent-quarantined", Level::Error)]);
+        assert_eq!(with(|otto| otto.session = None), [("agent-no-session", Level::Warning)]);
+        assert_eq!(with(|otto| otto.live = false), [("agent-not-heard", Level::Warning)]);
+        assert_eq!(with(|otto| otto.quarantined = true), [("agent-quarantined", Level::Warning)]);
         assert_eq!(with(|otto| otto.policy_matches = Some(false)), [("agent-other-policy", Level::Warning)]);
     }
 

@@ -1,7 +1,7 @@
 //! Checks that the configuration, roster, keys and journal exist, match each other, and have safe owners and modes.
 
 use super::accounts::{Accounts, Cast, Role};
-use super::finding::{Group, Section};
+use super::finding::{Group, ONLY_OURS, Section, UNALTERED};
 use super::{offline_key, tcp};
 use crate::admin::change;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::types::PublicKey;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::ownership::{Kind, Node};
 use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_host::{clock, files};
+use zeta_bft_host::{clock, files, permissions};
 use zeta_bft_journal as journal;
 use zeta_bft_net::keys::{self, KeyFileError};
 use zeta_bft_untrusted as untrusted;
@@ -35,12 +35,11 @@ pub fn unreadable(error: &ConfigError) -> Section {
             section.error("config-missing", "node.toml", text, "run `zeta-bft init` to create a configuration");
         }
         ConfigError::Insecure { path, .. } => {
-            let path = path.display();
             section.error(
                 "config-insecure",
-                &path.to_string(),
+                &path.display().to_string(),
                 format!("{text}; this file controls what runs as root"),
-                format!("review its contents, then run `chown root {path}; chmod go-w {path}`"),
+                permissions::advice(path, UNALTERED, &["chown root", "chmod go-w"]),
             );
         }
         _ => section.error("config-bad", "node.toml", text, "correct the file and run `zeta-bft check-config`"),
@@ -58,7 +57,7 @@ pub fn check(node: &Node, settings: &Settings) -> Section {
         if paths.roster().exists()
             && let Err(error) = config::owned_by_root(&paths.roster())
         {
-            let fix = format!("chown root {0}; chmod 644 {0}", paths.roster().display());
+            let fix = permissions::advice(&paths.roster(), UNALTERED, &["chown root", "chmod 644"]);
             section.error("roster-insecure", "roster", error.to_string(), fix);
         }
     }
@@ -134,7 +133,8 @@ fn check_readable(node: &Node, paths: &Paths, section: &mut Section) {
                 "{place} has mode {:04o}: the daemons do not run as root, so they cannot read it and will not start",
                 look.mode
             );
-            section.error("unreadable", &place, text, format!("chmod {grant} {place}"));
+            let fix = permissions::advice(&path, "it holds no secret", &[&format!("chmod {grant}")]);
+            section.error("unreadable", &place, text, fix);
         }
     }
 }
@@ -159,10 +159,8 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Sectio
             Err(error) => {
                 let fix = match &error {
                     KeyFileError::Exposed { path, .. } => {
-                        format!(
-                            "chmod 600 {}; if it may have been read, replace it with `zeta-bft rotate-key`",
-                            path.display()
-                        )
+                        let close = permissions::advice(path, ONLY_OURS, &["chmod 600"]);
+                        format!("{close}; if it may have been read, replace it with `zeta-bft rotate-key`")
                     }
                     _ => "restore it from a backup, or replace it with `zeta-bft rotate-key`".to_owned(),
                 };
@@ -188,8 +186,9 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Sectio
 
 fn check_journal(path: &Path, section: &mut Section) {
     let file = path.display().to_string();
-    let restore = "restore it from a backup. Without one, stop the committee, move the journal, the roster and the warden's \
-         key away, and run `zeta-bft init` (or `zeta-bft up`)";
+    let restore = "move it aside and restore it from a backup. Without one, stop the committee, move the journal, the \
+         roster and the warden's key away, and run `zeta-bft init` (or `zeta-bft up`); that resets budgets, holds and \
+         quarantines";
     // Do not follow links, and limit the size of the read, because the unprivileged warden owns the journal's
     // directory.
     let mut bytes = Vec::new();
@@ -237,7 +236,8 @@ pub fn check_owners(node: &Node, paths: &Paths, cast: &Cast, accounts: &Accounts
         if let Some(owner) = owner.filter(|owner| *owner != look.uid) {
             let (is, should) = (accounts.name_of(look.uid), accounts.name_of(owner));
             let text = format!("owned by {is} instead of {should}: {}", harm(&path, paths));
-            section.error("owner", &place, text, format!("chown {should} {place}"));
+            let fix = permissions::advice(&path, UNALTERED, &[&format!("chown {should}")]);
+            section.error("owner", &place, text, fix);
         }
         if look.mode & closed != 0 {
             let may = if look.mode & closed & 0o022 != 0 { "write" } else { "read" };
@@ -247,7 +247,8 @@ pub fn check_owners(node: &Node, paths: &Paths, cast: &Cast, accounts: &Accounts
                 (_, Kind::Folder) => "700",
                 _ => "600",
             };
-            section.error("mode", &place, text, format!("chmod {mode} {place}"));
+            let fix = permissions::advice(&path, ONLY_OURS, &[&format!("chmod {mode}")]);
+            section.error("mode", &place, text, fix);
         }
     }
 }
@@ -349,7 +350,7 @@ mod tests {
             let found = check(&tree.node(), &settings).findings.into_iter();
             found
                 .filter(|finding| finding.id == "unreadable")
-                .map(|finding| (finding.level, finding.fix.unwrap()))
+                .map(|finding| (finding.level, finding.command().unwrap()))
                 .collect()
         };
         let (folder, fragment) = ("/etc/zeta-bft/conf.d", "/etc/zeta-bft/conf.d/x.toml");
@@ -388,7 +389,7 @@ mod tests {
         let cast = Cast { names: BTreeMap::from([(Role::Warden, "zeta-bft-warden".to_owned())]) };
         let accounts = Accounts::parse(&format!("root:x:0:0\n{WARDEN}"), "");
         check_owners(&tree.node(), &Paths::system(), &cast, &accounts, &mut section);
-        section.findings.into_iter().map(|finding| (finding.id, finding.subject, finding.fix)).collect()
+        section.findings.into_iter().map(|finding| (finding.id, finding.subject.clone(), finding.command())).collect()
     }
 
     #[test]

@@ -13,6 +13,7 @@ use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Manager;
+use zeta_bft_host::permissions;
 use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
 use zeta_bft_net::grpc::tls::{Material, MaterialError, Place};
 
@@ -35,7 +36,7 @@ pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &m
                     "tls-insecure",
                     &place.to_string(),
                     text,
-                    format!("chown root {place}; chmod go-w {place}"),
+                    permissions::advice(path, super::finding::UNALTERED, &["chown root", "chmod go-w"]),
                 );
             }
         }
@@ -104,7 +105,9 @@ fn pins_nobody(error: &MaterialError, section: &mut Section) {
     {
         return section.skipped("inspector-unread", &file, format!("{file} was not checked: {source}"));
     }
-    let fix = format!("remove {file}, or replace it with `zeta-bft certify --inspector NAME --into DIR --ca-key FILE`");
+    let fix = format!(
+        "move {file} out of its directory, or replace it with `zeta-bft certify --inspector NAME --into DIR --ca-key FILE`"
+    );
     section.warning("inspector-bad", &file, format!("{error}; this inspector file is ignored"), fix);
 }
 

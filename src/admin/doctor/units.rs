@@ -27,6 +27,18 @@ pub(super) fn property<'a>(unit: &'a UnitFacts, name: &str) -> &'a str {
     unit.get(name).map_or("", String::as_str)
 }
 
+/// Whether the unit is disabled, and no other unit starts it.
+pub(super) fn is_disabled(unit: &UnitFacts) -> bool {
+    let is_pulled_in = ["WantedBy", "RequiredBy"].iter().any(|name| !property(unit, name).is_empty());
+    property(unit, "UnitFileState") == "disabled" && !is_pulled_in
+}
+
+/// The command that unmasks a unit. Without `--runtime`, systemctl leaves a mask under /run in place.
+pub(super) fn unmask_command(unit: &str, facts: &UnitFacts) -> String {
+    let flag = if property(facts, "UnitFileState") == "masked-runtime" { "--runtime " } else { "" };
+    format!("systemctl unmask {flag}{}", unit.replace("@doctor.", "@."))
+}
+
 /// A unit's role, which decides how it is checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
@@ -226,12 +238,14 @@ impl<'a> Unit<'a> {
             Part::Of(role) => self.daemon(cast.names.get(role), accounts),
             Part::K3s => self.k3s(),
             Part::Other(Some(uid)) => self.user(Some(&accounts.name_of(*uid)), accounts),
-            Part::Hand | Part::HandSocket | Part::Lookout => self.active(),
+            Part::Lookout => self.active(),
+            // The warden lists a stopped executor. Its service may be inactive, because the socket starts it.
+            Part::Hand | Part::HandSocket => {}
             Part::Other(None) | Part::WardenSocket | Part::Target | Part::Instance => {}
         }
     }
 
-    /// Checks that the executor or the collector is running or starting.
+    /// Checks that a collector is running or starting.
     fn active(&mut self) {
         let state = self.get("ActiveState");
         if matches!(state, "" | "active" | "activating" | "reloading") {
@@ -241,17 +255,15 @@ impl<'a> Unit<'a> {
         if self.unit == zeta_bft_runbooks::collector::UNIT {
             let text = format!("the runbook collector is {state}, so runbooks with check_as_root cannot start");
             self.warning("lookout-away", text, fix);
-        } else if *self.part == Part::Lookout {
+        } else {
             let text =
                 format!("the k3s collector is {state}, so agents cannot see k3s's error log or detect empty key files");
             self.warning("lookout-away", text, fix);
-        } else {
-            self.error("hand-away", format!("the executor is {state}, so nothing is repaired"), fix);
         }
     }
 
     fn masked(&mut self) {
-        let fix = format!("if this is not intended, run `systemctl unmask {}`", self.unit);
+        let fix = format!("if this is not intended, run `{}`", unmask_command(self.unit, self.facts));
         self.warning("unit-masked", "the unit is masked, so it is not repaired", fix);
     }
 
@@ -297,11 +309,11 @@ impl<'a> Unit<'a> {
     }
 
     fn enabled(&mut self) {
-        let pulled_in = !self.get("WantedBy").is_empty() || !self.get("RequiredBy").is_empty();
         match self.get("UnitFileState") {
-            "disabled" if !pulled_in && *self.part != Part::Instance => {
+            _ if is_disabled(self.facts) && *self.part != Part::Instance => {
                 let text = "the unit is disabled, so it is not repaired and does not start at boot";
-                self.warning("unit-disabled", text, format!("systemctl enable {}", self.unit));
+                let fix = format!("if this is not intended, run `systemctl enable {}`", self.unit);
+                self.warning("unit-disabled", text, fix);
             }
             "masked" | "masked-runtime" => self.masked(),
             _ => {}

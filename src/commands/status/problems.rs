@@ -1,6 +1,7 @@
 //! Extends the warden's problem list with details from the subjects, and with checks that the warden cannot make.
 
 use super::since;
+use crate::admin::doctor::start::StartAdvice;
 use crate::admin::report::Report;
 use crate::commands::ask::{PATIENCE, Silence, ask_quorum};
 use std::sync::Arc;
@@ -99,21 +100,20 @@ pub(super) async fn no_warden(paths: &Paths, bad_config: Option<&ConfigError>) -
             return Problem::new(Kind::NotSetUp, Severity::Warning, text, next_step);
         }
         (Some(Silence::NoConnection(_)), Some(_)) => {
-            ("is not running", "Start `zeta-bft up`, with the same --dir if any.")
+            ("is not running", "Start `zeta-bft up`, with the same --dir if any.".to_owned())
         }
-        // Suggest starting only the warden. Starting zeta-bft.target would also start personas that the operator
-        // stopped.
-        (Some(Silence::NoConnection(_)), None) => (
-            "is not running",
-            "See why with `systemctl status zeta-bft-warden`, then run `systemctl start zeta-bft-warden`.",
-        ),
-        (_, Some(_)) => ("does not answer", "See the output of `zeta-bft up`, and restart it if this lasts."),
+        (Some(Silence::NoConnection(_)), None) => {
+            ("is not running", StartAdvice::ask(paths, PATIENCE).await.for_warden())
+        }
+        (_, Some(_)) => {
+            ("does not answer", "See the output of `zeta-bft up`, and restart it if this lasts.".to_owned())
+        }
         (_, None) => (
             "does not answer",
-            "See `journalctl -u zeta-bft-warden`. If this lasts, run `systemctl restart zeta-bft-warden`.",
+            "See `journalctl -u zeta-bft-warden`. If this lasts, run `systemctl restart zeta-bft-warden`.".to_owned(),
         ),
     };
-    let next_step = if bad_config.is_some() { CHECK_CONFIG } else { next_step };
+    let next_step = if bad_config.is_some() { CHECK_CONFIG.to_owned() } else { next_step };
     let text = format!("the warden {text}, so nothing is repaired");
     Problem {
         since_ms: if paths.manager() == Manager::Systemd {

@@ -405,7 +405,10 @@ fn a_key_file_that_others_can_read_is_refused_with_its_mode_and_the_remedy() {
     let folder = TestDir::ready();
     let file = folder.paths.persona_key(&PersonaId::new("lior").unwrap());
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
-    let wanted = format!("other users can access key file {0} (mode 0644): run `chmod 600 {0}`", file.display());
+    let wanted = format!(
+        "other users can access key file {0} (mode 0644): if only its owner needs it, run `chmod 600 {0}`",
+        file.display()
+    );
     for words in [&["check-config"][..], &["up"], &["agent", "--persona", "lior"]] {
         let said = folder.refused(words);
         assert_contains(&said, &[&format!("error: {wanted}")]);

@@ -105,7 +105,7 @@ fn an_error_is_explained_with_its_fix_and_exit_code_2() {
     let said = folder.run(&["doctor"]);
     assert_eq!(said.code, Some(2), "{}", said.text);
     assert!(said.text.contains("error    configuration: "), "{}", said.text);
-    assert!(said.text.contains(&format!("fix: chmod 600 {}", key.display())), "{}", said.text);
+    assert!(said.text.contains(&format!("then run `chmod 600 {}`", key.display())), "{}", said.text);
 }
 
 #[test]

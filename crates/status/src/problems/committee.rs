@@ -111,7 +111,7 @@ fn of_hold(hold: &HoldView) -> Problem {
     Problem { subject: hold.subject.clone(), ..Problem::new(Kind::Hold, Severity::Warning, text, next_step) }
 }
 
-fn of_subject(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<Problem> {
+pub fn of_subject(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<Problem> {
     let found = health::assess(view, subject);
     let is_paused = matches!(subject.held_by.as_deref(), Some("ladder" | "budget"));
     // `is_idle` means that there is no repair to describe: the subject is healthy, or an operator's hold or an unusable

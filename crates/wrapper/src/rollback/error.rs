@@ -37,7 +37,7 @@ pub enum RollbackError {
     Reconfigured,
     #[error("the copy in {0:?} is damaged; nothing was restored. Reinstall the CLI")]
     Damaged(PathBuf),
-    #[error("the copy is in place, but the persona's program now resolves to {0:?}; remove that, or set `program`")]
+    #[error("the copy is in place, but the persona's program now resolves to {0:?}; move that aside, or set `program`")]
     Shadowed(PathBuf),
 }
 

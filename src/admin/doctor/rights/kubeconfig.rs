@@ -34,7 +34,10 @@ pub(crate) fn check(node: &Node, account: &Account, accounts: &Accounts, path: &
     match may_read(node, accounts, account, path).and_then(|may| Ok(may && is_admin(&node.read(path)?))) {
         Ok(true) => {
             let text = format!("{} {}", account.name, super::READS_KUBECONFIG);
-            let fix = format!("delete {place}; {}", super::READ_ONLY_KUBECONFIG);
+            let fix = format!(
+                "if the persona can work without admin rights, move {place} to a directory that only root can read; {}",
+                super::READ_ONLY_KUBECONFIG
+            );
             section.warning("kubeconfig-readable", &place, text, fix);
         }
         Ok(false) | Err(Unread::Absent) => {}

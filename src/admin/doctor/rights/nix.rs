@@ -23,7 +23,8 @@ pub(super) fn check(node: &Node, account: &Account, accounts: &Accounts, section
     for entry in config.trusted_users.iter().filter(matches) {
         let text = format!("Nix trusts {user} (`{entry}` in trusted-users) to change the store: {}", super::GIVES_ROOT);
         let fix = format!(
-            "remove `{entry}` from trusted-users in {NIX_CONF} (on NixOS, nix.settings.trusted-users) and restart nix-daemon"
+            "if no deployment relies on it, keep a copy of {NIX_CONF}, remove `{entry}` from trusted-users (on NixOS, \
+             nix.settings.trusted-users) and restart nix-daemon"
         );
         section.error("nix-trusted-user", user, text, fix);
     }

@@ -169,7 +169,11 @@ fn of_files(tree: &Tree, more: &str) -> Vec<(&'static str, String, String)> {
     let mut section = Section::new(Group::Rights);
     let program = Path::new("/usr/bin/zeta-bft");
     check_files(&tree.node(), Some(&settings(more)), program, &[], &accounts, &mut section);
-    section.findings.into_iter().map(|finding| (finding.id, finding.subject, finding.fix.unwrap_or_default())).collect()
+    section
+        .findings
+        .into_iter()
+        .map(|finding| (finding.id, finding.subject.clone(), finding.command().unwrap_or_default()))
+        .collect()
 }
 
 const RUNG: &str = "[[personas.otto.ladder]]\naction = \"run\"\nargv = [\"/opt/mend\", \"/opt/cli.tgz\", \"/opt\"]\n";

@@ -10,11 +10,25 @@ super::tests! {
     the_advice_resolves_each_problem_without_starting_a_stopped_unit,
 }
 
+/// The findings of `doctor`. No fix may advise `doctor` itself, or touch /dev/null.
+fn findings(node: &Node) -> Vec<Value> {
+    let report: Value = serde_json::from_str(&node.exec(&["zeta-bft", "doctor", "--json"]).out).expect("a report");
+    let findings = report["findings"].as_array().expect("findings").clone();
+    for fix in findings.iter().filter_map(|found| found["fix"].as_str()) {
+        assert!(!fix.contains("zeta-bft doctor") && !fix.contains("/dev/null"), "{fix}");
+    }
+    findings
+}
+
+/// The fix of `doctor`'s finding `id` about `subject`, if it has that finding.
+fn fix(node: &Node, id: &str, subject: &str) -> Option<String> {
+    let found = findings(node).into_iter().find(|found| found["id"] == id && found["subject"] == subject)?;
+    Some(found["fix"].as_str().expect("a fix").to_owned())
+}
+
 /// The errors of `doctor` as `ID SUBJECT: FIX`, except those about the host's kernel, clock and disk.
 fn errors(node: &Node) -> Vec<String> {
-    let report: Value = serde_json::from_str(&node.exec(&["zeta-bft", "doctor", "--json"]).out).expect("a report");
-    let findings = report["findings"].as_array().expect("findings").iter();
-    let errors = findings.filter(|found| found["level"] == "error");
+    let errors = findings(node).into_iter().filter(|found| found["level"] == "error");
     let errors = errors.filter(|found| !["kernel", "clock", "disk"].iter().any(|group| found["group"] == *group));
     errors.map(|found| format!("{} {}: {}", found["id"], found["subject"], found["fix"]).replace('"', "")).collect()
 }
@@ -34,6 +48,20 @@ fn doctor_reports_a_missing_cli_a_port_clash_and_a_script_in_a_home(stage: &'sta
     let cli = "/var/lib/zeta/otto/.local/bin/claude";
     node.sh(&format!("install -D -o zeta-otto /bin/true {cli}")).expect_ok();
     assert!(!has("cli-"));
+
+    // Only a CLI that belongs to the persona can be rolled back.
+    configure("[personas.otto]\nharness = 'claude'\nladder = [{ action = 'rollback' }]\n")?;
+    for (owner, warns) in [("root", true), ("zeta-otto", false)] {
+        node.ask(&["chown", "-R", owner, "/var/lib/zeta/otto/.local/bin"]);
+        assert_eq!(fix(&node, "cli-no-rollback", "otto").is_some(), warns, "{owner}");
+    }
+
+    // Following the fix closes an open file, and a link to a device gets no command.
+    let env = "/etc/zeta-bft/env/otto";
+    node.sh(&format!("mkdir -p /etc/zeta-bft/env && ln -sf /dev/null {env}")).expect_ok();
+    assert!(!fix(&node, "mode", env).expect("a finding").contains("chmod"));
+    node.sh(&format!("rm {env} && install -m 644 /dev/null {env}")).expect_ok();
+    follow_doctor(&node, "mode", env, "chmod");
 
     // While otto is down, let an unrelated exporter take otto's metrics port and answer with HTTP 200.
     let exporter = "read -r _; printf 'HTTP/1.1 200 OK\\r\\n\\r\\nup 1\\n'; timeout 1 cat >/dev/null";
@@ -78,6 +106,52 @@ fn follow(node: &Node, kind: &str, subject: Option<&str>, verb: &str) {
     assert!(!node.unit(OTTO).runs(), "{advice} started otto");
 }
 
+/// Waits for a finding whose fix contains `verb`, runs the commands that the fix says to run, and waits for the finding
+/// to clear.
+#[track_caller]
+fn follow_doctor(node: &Node, id: &str, subject: &str, verb: &str) {
+    let mut advice = String::new();
+    node.await_until(&format!("`{id}` about {subject} with the fix `{verb}`"), || {
+        advice = fix(node, id, subject).unwrap_or_default();
+        advice.contains(verb)
+    });
+
+    println!("following: {advice}");
+    for command in advice.split("run `").skip(1).filter_map(|rest| rest.split('`').next()) {
+        node.sh(command).expect_ok();
+    }
+    node.await_until(&format!("`{id}` about {subject} is gone"), || fix(node, id, subject).is_none());
+    assert!(!node.unit(OTTO).runs(), "{advice} started otto");
+}
+
+fn doctors_fixes_bring_back_stopped_masked_and_disabled_units(node: &Node) {
+    const EXECUTOR: &str = "zeta-bft-hand.service";
+    for (command, id, subject, verb) in [
+        ("stop zeta-vera", "subject-stopped", "vera", "start"),
+        ("mask --now zeta-vera", "subject-stopped", "vera", "unmask"),
+        ("mask --runtime --now zeta-vera", "subject-stopped", "vera", "unmask"),
+        ("disable --now zeta-vera", "socket-silent", "vera's wrapper", "enable"),
+        ("mask --now zeta-bft-agent@lior", "socket-silent", "lior's agent", "unmask"),
+        ("disable zeta-bft-agent@lior", "unit-disabled", "zeta-bft-agent@lior.service", "enable"),
+        ("mask --runtime zeta-bft.target", "unit-masked", "zeta-bft.target", "unmask"),
+        ("mask --now zeta-bft-warden", "socket-silent", "the warden", "unmask"),
+        ("mask --now zeta-bft-hand.service", "hand-away", EXECUTOR, "unmask"),
+        ("stop zeta-bft-hand.socket zeta-bft-hand.service", "hand-away", EXECUTOR, "start"),
+    ] {
+        node.sh(&format!("systemctl {command}")).expect_ok();
+        follow_doctor(node, id, subject, &format!("systemctl {verb}"));
+    }
+
+    // The socket starts the executor on demand, so neither command reports its stopped service.
+    node.ask(&["systemctl", "stop", EXECUTOR]);
+    assert_eq!((fix(node, "hand-away", EXECUTOR), problem(node, "executor_down", None)), (None, None));
+}
+
+/// Stops the target, and waits for its daemons.
+fn stop_everything(node: &Node) {
+    node.sh("systemctl stop zeta-bft.target 'zeta-bft-agent@*' zeta-bft-warden zeta-lior zeta-vera").expect_ok();
+}
+
 fn the_advice_resolves_each_problem_without_starting_a_stopped_unit(stage: &'static Stage) -> Result<(), Unavailable> {
     let node = Node::healthy_with(stage, &Config::acting())?;
     node.ask(&["systemctl", "stop", OTTO, "zeta-bft-warden.service"]);
@@ -101,15 +175,29 @@ fn the_advice_resolves_each_problem_without_starting_a_stopped_unit(stage: &'sta
         follow(&node, if command == "disable" { "unknown" } else { "stopped" }, Some("vera"), verb);
     }
 
+    doctors_fixes_bring_back_stopped_masked_and_disabled_units(&node);
+
     // Hold vera, then suspend its unit with `systemctl freeze`. `status` must notice this itself and advise a thaw,
     // because nothing else detects a freeze during a hold or in observe mode.
     node.sh("zeta-bft hold vera --reason test && systemctl freeze zeta-vera").expect_ok();
     follow(&node, "failing", Some("vera"), "systemctl thaw");
 
-    node.sh("systemctl stop zeta-bft.target 'zeta-bft-agent@*' zeta-bft-warden zeta-lior zeta-vera").expect_ok();
+    stop_everything(&node);
     run_advice(&node, errors(&node).iter().find(|error| error.starts_with("not-running")).expect("a finding"));
     node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
     assert!(!node.unit(OTTO).runs() && !node.unit("zeta-vera.service").runs());
+
+    // With the target stopped, the first command of `status` starts everything, even a disabled agent.
+    node.ask(&["systemctl", "disable", "zeta-bft-agent@lior.service"]);
+    stop_everything(&node);
+    let mut advice = String::new();
+    node.await_until("status names the target", || {
+        advice = problem(&node, "warden_down", None).expect("a problem")["next_step"].to_string();
+        advice.contains("zeta-bft.target is stopped")
+    });
+    node.sh(advice.split('`').nth(1).expect("a command")).expect_ok();
+    node.await_until("everything runs", || node.quorum().view["vendors_live"] == 3 && node.unit(OTTO).runs());
+    node.ask(&["systemctl", "stop", "zeta-vera.service"]);
 
     // Replace vera's unit with a shell loop. `doctor` must advise only `zeta-bft adopt`, since any other change could
     // kill the loop.

@@ -91,7 +91,7 @@ impl Identity {
         }
         for error in made.iter().flat_map(|loaded| loaded.material.pins_nobody()) {
             let file = error.path().unwrap_or(Path::new("it")).display();
-            warn!(%error, "ignoring an invalid inspector file; run `rm {file}` or reissue it with `zeta-bft certify --inspector`");
+            warn!(%error, "ignoring an invalid inspector file; move {file} out of its directory, or reissue it with `zeta-bft certify --inspector`");
         }
         self.versions.send_modify(|versions| {
             versions.now = made.ok().map(Arc::new);

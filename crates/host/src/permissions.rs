@@ -1,0 +1,51 @@
+//! Words the advice to change a file's owner or mode.
+
+use std::os::unix::fs::FileTypeExt as _;
+use std::path::Path;
+
+/// Advises running each of `commands`, such as `chmod 600`, on `path` if `condition` holds.
+///
+/// The condition comes first, so that a shortened message never has the command without it. `chmod` and `chown` follow
+/// links, so a link's target is named. A device such as `/dev/null` gets no command, because the whole machine uses it.
+pub fn advice(path: &Path, condition: &str, commands: &[&str]) -> String {
+    let place = shell_word(path);
+    let kind = path.metadata().map(|meta| meta.file_type());
+    if kind.is_ok_and(|kind| kind.is_char_device() || kind.is_block_device()) {
+        return format!("{place} leads to a device, whose permissions must stay as they are; use a regular file");
+    }
+
+    let link = path.read_link().map(|target| format!(" and its link to {} is intended", shell_word(&target)));
+    let link = link.unwrap_or_default();
+    let commands: Vec<_> = commands.iter().map(|command| format!("{command} {place}")).collect();
+    format!("if {condition}{link}, note its owner and mode with `ls -ld`, then run `{}`", commands.join(" && "))
+}
+
+/// Quotes `path` for a shell, if it needs that.
+fn shell_word(path: &Path) -> String {
+    let text = path.display().to_string();
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+@:".contains(c));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_to_a_device_gets_no_command_and_any_other_link_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let for_link = |name: &str, target: &str| {
+            let link = dir.path().join(name);
+            std::os::unix::fs::symlink(target, &link).unwrap();
+            advice(&link, "it is private", &["chmod 600"])
+        };
+
+        assert!(!for_link("masked", "/dev/null").contains("chmod"));
+        assert!(for_link("moved", "elsewhere").starts_with("if it is private and its link to elsewhere is intended"));
+    }
+
+    #[test]
+    fn a_path_with_a_space_stays_one_argument() {
+        assert!(advice("/no such".as_ref(), "so", &["chmod 600"]).ends_with("`chmod 600 '/no such'`"));
+    }
+}
