@@ -12,8 +12,8 @@ const REMEDIES: &[Remedy] = &[
         markers: &["IneligibleTierError", "no longer supported for Gemini Code Assist"],
         explanation: "IneligibleTierError: Gemini CLI does not serve this account. It stopped serving personal Google \
                       logins on 2026-06-18, so a new login will not help.",
-        next_step: "Set GEMINI_API_KEY and select API key authentication, or switch to harness = \"agy\". Then restart \
-                    the persona.",
+        next_step: "Set GEMINI_API_KEY, select API key authentication and restart the persona, or switch to \
+                    harness = \"agy\".",
     },
     Remedy {
         markers: &["unknown model id"],

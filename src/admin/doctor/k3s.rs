@@ -209,7 +209,7 @@ impl Check<'_> {
         if !who.is_empty() {
             let place = path.display().to_string();
             let text = format!("{} can read it and use the agents' access to the API server", who.join(" and "));
-            self.section.error("k3s-key-open", &place, text, format!("chgrp {GROUP} {place} && chmod 640 {place}"));
+            self.section.error("k3s-key-open", &place, text, only_for_agents(path));
         }
     }
 
@@ -234,9 +234,7 @@ impl Check<'_> {
         if !cannot.is_empty() {
             let who = cannot.join(", ");
             let fix = if file == SECRET {
-                format!(
-                    "chgrp {GROUP} {place} && chmod 640 {place}; the agent unit also needs SupplementaryGroups={GROUP}"
-                )
+                format!("{}; the agent unit also needs SupplementaryGroups={GROUP}", only_for_agents(path))
             } else {
                 format!("run {MINT}, which makes world-readable copies, and put the paths it prints in node.toml")
             };
@@ -354,6 +352,11 @@ fn matches_key(certificate: &str, key: &str) -> bool {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
     let (Ok(chain), Ok(key)) = (chain, PrivateKeyDer::from_pem_slice(key.as_bytes())) else { return false };
     rustls::sign::CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()).is_ok()
+}
+
+/// The fix that lets the agents, and no other user, read a key.
+fn only_for_agents(key: &Path) -> String {
+    zeta_bft_host::permissions::advice(key, "only the agents use it", &[&format!("chgrp {GROUP}"), "chmod 640"])
 }
 
 #[cfg(test)]

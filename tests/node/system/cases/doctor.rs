@@ -204,6 +204,9 @@ fn the_advice_resolves_each_problem_without_starting_a_stopped_unit(stage: &'sta
     let unit = "[Service]\nExecStart=/bin/sh -c 'while :; do sleep 1; done'\n[Install]\nWantedBy=multi-user.target\n";
     std::fs::write(node.file("/etc/systemd/system/zeta-vera.service"), unit)?;
     node.sh("systemctl daemon-reload && systemctl start zeta-vera").expect_ok();
+    node.await_until("the agents see the loop", || {
+        node.exec(&["zeta-bft", "status", "--json"]).out.contains("`zeta-bft adopt`")
+    });
     let about_vera: Vec<_> = errors(&node).into_iter().filter(|error| error.contains("zeta-vera.service")).collect();
     assert!(matches!(&about_vera[..], [only] if only.contains("`zeta-bft adopt`")), "{about_vera:#?}");
     let doctor = node.exec(&["zeta-bft", "doctor"]);

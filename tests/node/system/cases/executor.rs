@@ -182,8 +182,8 @@ fn a_stopped_executor_stays_stopped_and_the_warden_pages(stage: &'static Stage) 
     for unit in ["zeta-bft-hand.service", "zeta-bft-hand.socket"] {
         assert_eq!(node.unit(unit).get("ActiveState"), "inactive", "something started {unit} again");
     }
-    let doctor = node.exec(&["zeta-bft", "doctor"]);
-    assert!(doctor.out.contains("zeta-bft-hand.service") && doctor.out.contains("nothing is repaired"), "{doctor}");
+    let finding = "zeta-bft-hand.service: the executor is stopped";
+    node.await_until("doctor says so", || node.exec(&["zeta-bft", "doctor"]).out.contains(finding));
     node.ask(&["systemctl", "start", "zeta-bft.target"]);
     node.await_replaced("worker.service", &old);
     node.await_state("worker", "healthy");

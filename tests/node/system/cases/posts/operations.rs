@@ -153,6 +153,7 @@ pub fn separate_users_can_share_a_checkout_and_a_frozen_persona_does_not_fail_ov
     poll(&node, "every persona commits twice", || PERSONAS.iter().all(|name| authors().matches(name).count() > 1));
     node.ask(&["zeta-bft", "apply"]);
     node.await_healthy();
-    assert!(!doctor().contains("checkout-") && warnings() <= before, "{}", doctor());
+    assert!(!doctor().contains("checkout-"), "{}", doctor());
+    poll(&node, "doctor has no new warning", || warnings() <= before);
     Ok(())
 }
