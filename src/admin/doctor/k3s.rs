@@ -13,6 +13,7 @@ use std::path::Path;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::ownership::{Look, Node, Unread, Writer, weaknesses_to_report};
+use zeta_bft_k3s::credential::renewal::{self, Holder};
 use zeta_bft_k3s::discovery::servers_read_by;
 use zeta_bft_k3s::options::K3sConfig;
 use zeta_bft_k3s::{Credential, K3sSettings, ends_of};
@@ -79,7 +80,7 @@ pub fn check(facts: &Facts<'_>, configured: &BTreeMap<SubjectName, K3sConfig>) -
             Credential::Token { file } => {
                 check.secret(file);
             }
-            Credential::Certificate { certificate, key } => check.certificate(certificate, key),
+            Credential::Certificate { certificate, key } => check.certificate(config, certificate, key),
         }
         check.others(&observer);
         if config.role == zeta_bft_k3s::Role::Agent {
@@ -166,11 +167,15 @@ impl Check<'_> {
         }
     }
 
-    fn certificate(&mut self, certificate: &Path, key: &Path) {
+    fn certificate(&mut self, config: &K3sConfig, certificate: &Path, key: &Path) {
         self.secret(key);
         let Some(pem) = self.text(certificate, CERTIFICATE) else { return };
         let place = certificate.display().to_string();
-        let fix = format!("run {MINT} again; agents reload the files automatically");
+        let fix = if certificate == Holder::Agents.certificate() {
+            Holder::Agents.mint_step(config, config.node.as_deref())
+        } else {
+            renewal::replace_step(certificate)
+        };
         let Some(end) = ends_of(pem.as_bytes()).first().copied() else {
             return self.section.error("k3s-certificate-bad", &place, "contains no certificate", fix);
         };
