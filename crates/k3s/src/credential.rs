@@ -39,19 +39,25 @@ pub(crate) struct Monitor {
     failure: Option<Failure>,
     /// Whether `failure` has lasted long enough to be reported.
     is_confirmed: bool,
+    /// Whether this is a worker on which no credential has been installed. The NixOS module configures one on every
+    /// node, and a worker can be judged without it.
+    awaits_installation: bool,
     /// Consecutive samples in which a probe could not run.
     unable_samples: u32,
 }
 
 impl Monitor {
     pub(crate) fn new(config: &K3sConfig) -> Self {
-        Self { config: config.clone(), failure: None, is_confirmed: false, unable_samples: 0 }
+        let awaits_installation = config.role == Role::Agent;
+        Self { config: config.clone(), failure: None, is_confirmed: false, awaits_installation, unable_samples: 0 }
     }
 
     /// Records a sample. `loaded` is the client certificate's expiry, if any, or why the files cannot be loaded.
     pub(crate) fn note(&mut self, sample: &Sample, loaded: Result<Option<u64>, String>) {
+        self.awaits_installation = self.awaits_installation && loaded.is_err() && self.lacks_directory();
+
         let failure = match loaded {
-            _ if self.config.credential == Credential::Nobody => None,
+            _ if self.config.credential == Credential::Nobody || self.awaits_installation => None,
             Err(why) => Some(Failure::Unreadable(why)),
             Ok(Some(end)) if end < sample.unix => Some(Failure::Expired(end)),
             Ok(_) => self.refusal(sample),
@@ -69,6 +75,13 @@ impl Monitor {
 
         let is_unable = self.failure.is_none() && unable_probe(sample).is_some();
         self.unable_samples = if is_unable { self.unable_samples.saturating_add(1) } else { 0 };
+    }
+
+    /// Whether the certificate is expected from `mint-credential`, and not even its directory exists.
+    fn lacks_directory(&self) -> bool {
+        let Credential::Certificate { certificate, .. } = &self.config.credential else { return false };
+        *certificate == Holder::Agents.certificate()
+            && certificate.parent().is_some_and(|directory| !directory.exists())
     }
 
     /// How the API server refuses the credential. Without an answer, its last refusal stands.
@@ -111,6 +124,16 @@ impl Monitor {
 
     /// The warning about the credential, if it fails. `None` while a failure is not confirmed.
     pub(crate) fn credential_warnings(&self, node: Option<&str>) -> Option<Vec<Warning>> {
+        if self.awaits_installation {
+            return Some(vec![Warning {
+                key: "agents".to_owned(),
+                text: "this worker has no k3s credential yet, so its Ready condition is not checked".to_owned(),
+                next_step: Holder::Agents.mint_step(&self.config, node),
+                error: None,
+                page: false,
+            }]);
+        }
+
         let Some(failure) = &self.failure else { return Some(Vec::new()) };
         if !self.is_confirmed {
             return None;
