@@ -51,7 +51,7 @@ impl Attention {
 
     /// The attention that a subject needs, given its health and its repair.
     pub fn of_subject(view: &QuorumView, subject: &SubjectView, found: Assessment, site: &Site) -> Self {
-        use Reason::{NetworkDown, Quota, VendorDown, VendorSilent};
+        use Reason::{Quota, VendorDown, VendorSilent};
 
         let by_runbooks = progress::attention(&site.runbooks, view, subject);
         if let Some(attention) = by_runbooks.filter(|_| site.executor_down.is_none()) {
@@ -65,7 +65,7 @@ impl Attention {
             _ if found.first_tick == Some(FirstTick::Running) => Self::NotNeeded,
             (Health::Stopped, _) if was_stopped_by_repair(subject) => Self::Needed,
             (Health::Stopped, _) | (_, Some(Reason::Disabled | Reason::Masked)) => Self::IfUnintended,
-            (Health::Blocked, Some(Quota | VendorDown | VendorSilent | NetworkDown)) => Self::IfItLasts,
+            (Health::Blocked, Some(Quota | VendorDown | VendorSilent)) => Self::IfItLasts,
             (Health::Blocked, _) => Self::Needed,
             (Health::Unknown, _) => Self::IfItLasts,
             (Health::Failing, _) => Self::of_failing(view, subject, site),

@@ -1,17 +1,18 @@
-//! Turns the warden's list of problems into findings of the same severity, so that `doctor` agrees with `status`. A
-//! finding about a subject's health includes the details that `zeta-bft explain` shows.
+//! Turns the warden's list of problems into findings, so that `doctor` agrees with `status`. A finding about a
+//! subject's health includes the details that `zeta-bft explain` shows.
 
 use super::finding::{Level, Section};
 use super::runtime::PATIENCE;
 use crate::admin::report::Report;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
+use zeta_bft_status::attention::Attention;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 
 /// The kinds of problem that mean that a subject tries to work and cannot.
 const NOT_WORKING: [Kind; 3] = [Kind::Failing, Kind::NoGoodTick, Kind::Blocked];
 
-/// Adds findings for the warden's `problems`, and a note for each other subject whose last tick failed.
+/// Adds findings for the warden's `problems`, and for each other subject whose last tick failed.
 pub(super) async fn check(paths: &Paths, view: &QuorumView, problems: &[Problem], section: &mut Section) {
     let mut problems = problems.to_vec();
     for subject in &view.subjects {
@@ -21,7 +22,7 @@ pub(super) async fn check(paths: &Paths, view: &QuorumView, problems: &[Problem]
             problem.next_step = report.next_step;
         } else if report.last_tick_failed == Some(true) {
             let text = with_error("the last tick failed", report.error_line.as_deref());
-            section.note("tick-failed", &subject.name, text, Some(explain(&subject.name)));
+            section.warning("tick-failed", &subject.name, text, explain(&subject.name));
         }
     }
 
@@ -32,8 +33,7 @@ pub(super) async fn check(paths: &Paths, view: &QuorumView, problems: &[Problem]
 }
 
 fn is_health_of(problem: &Problem, subject: &SubjectView) -> bool {
-    let is_health = NOT_WORKING.contains(&problem.kind) || matches!(problem.kind, Kind::Stopped | Kind::Unknown);
-    is_health && problem.subject.as_ref() == Some(&subject.name)
+    problem.kind.is_health() && problem.subject.as_ref() == Some(&subject.name)
 }
 
 fn listed(problem: &Problem, section: &mut Section) {
@@ -54,14 +54,18 @@ fn listed(problem: &Problem, section: &mut Section) {
         Kind::ExecutorDown => ("hand-away", "zeta-bft-hand.service"),
         _ => ("node-problem", subject),
     };
-    section.push(level(problem.severity), id, subject, text, Some(fix(problem)));
+    section.push(level(problem), id, subject, text, Some(fix(problem)));
 }
 
-const fn level(severity: Severity) -> Level {
-    match severity {
-        Severity::Notice => Level::Ok,
-        Severity::Warning => Level::Warning,
-        Severity::Error => Level::Error,
+/// The level decides `doctor`'s exit code, which is about the node's set-up. So a hold or a running repair does not
+/// count, and a block that needs a person is an error.
+fn level(problem: &Problem) -> Level {
+    match (problem.kind, problem.severity) {
+        (_, Severity::Error) => Level::Error,
+        (Kind::Blocked, _) if problem.attention() == Attention::Needed => Level::Error,
+        (Kind::Unknown, _) => Level::Skipped,
+        (Kind::Hold | Kind::Repair, _) | (_, Severity::Notice) => Level::Ok,
+        (_, Severity::Warning) => Level::Warning,
     }
 }
 
@@ -94,19 +98,15 @@ fn pause(subject: &SubjectView, section: &mut Section) {
     }
 }
 
-/// Points to a shared cause if every persona is listed as not working. It is as severe as the worst of those problems.
+/// Points to a shared cause if every persona is listed as not working.
 fn shared_cause(view: &QuorumView, problems: &[Problem], section: &mut Section) {
-    let severity = |persona: &SubjectView| {
-        let problem = problems.iter().find(|problem| is_health_of(problem, persona))?;
-        NOT_WORKING.contains(&problem.kind).then_some(problem.severity)
-    };
-    let personas = view.subjects.iter().filter(|subject| subject.kind == "persona");
-    let severities: Option<Vec<_>> = personas.map(severity).collect();
+    let is_down =
+        |persona| problems.iter().any(|problem| is_health_of(problem, persona) && NOT_WORKING.contains(&problem.kind));
+    let mut personas = view.subjects.iter().filter(|subject| subject.kind == "persona").peekable();
 
-    if let Some(worst) = severities.into_iter().flatten().max() {
-        let text = "every persona is failing or blocked".to_owned();
-        let fix = "look for a shared cause, such as the network or disk".to_owned();
-        section.push(level(worst), "no-persona-works", "committee", text, Some(fix));
+    if personas.peek().is_some() && personas.all(is_down) {
+        let text = "every persona is failing or blocked";
+        section.error("no-persona-works", "committee", text, "look for a shared cause, such as the network or disk");
     }
 }
 
@@ -116,15 +116,21 @@ mod tests {
     use crate::admin::doctor::finding::Group;
 
     #[test]
-    fn every_kind_of_problem_keeps_its_severity_and_never_advises_doctor() {
+    fn a_listed_error_of_any_kind_is_an_error_whose_fix_is_not_to_run_doctor() {
         for &kind in Kind::ALL.iter().filter(|kind| **kind != Kind::Starting) {
-            for &severity in Severity::ALL {
-                let mut section = Section::new(Group::Runtime);
-                listed(&Problem::new(kind, severity, "broken", "Mend it. Run `zeta-bft doctor`."), &mut section);
+            let mut section = Section::new(Group::Runtime);
+            listed(&Problem::new(kind, Severity::Error, "broken", "Mend it. Run `zeta-bft doctor`."), &mut section);
 
-                assert_eq!(section.level(), level(severity), "{kind:?}");
-                assert_eq!(section.findings[0].fix.as_deref(), Some("Mend it."), "{kind:?}");
-            }
+            assert_eq!(section.level(), Level::Error, "{kind:?}");
+            assert_eq!(section.findings[0].fix.as_deref(), Some("Mend it."), "{kind:?}");
         }
+    }
+
+    #[test]
+    fn a_hold_a_quota_and_a_lost_login_keep_their_released_exit_codes() {
+        let of = |kind, attention| level(&Problem { attention, ..Problem::new(kind, Severity::Warning, "", "") });
+        assert_eq!(of(Kind::Hold, None), Level::Ok);
+        assert_eq!(of(Kind::Blocked, Some(Attention::IfItLasts)), Level::Warning);
+        assert_eq!(of(Kind::Blocked, Some(Attention::Needed)), Level::Error);
     }
 }

@@ -224,7 +224,7 @@ fn answers(daemon: &Daemon, paths: &Paths, start: &StartAdvice, section: &mut Se
     };
     let (level, effect) = match daemon.role {
         Role::Warden => (Level::Error, "no repairs are possible"),
-        Role::Agent(_) => (Level::Warning, "this agent cannot vote"),
+        Role::Agent(_) => (Level::Error, "this agent cannot vote"),
         _ => (Level::Warning, "the persona is not running (ignore this if you stopped it)"),
     };
     let command = start.command(&[&daemon.unit]);
@@ -237,23 +237,22 @@ fn on_systemd(paths: &Paths, fix: String) -> String {
     if paths.manager() == Manager::Systemd { fix } else { "check the output of `zeta-bft up`".to_owned() }
 }
 
-/// Reports the agents that cannot vote. They are warnings, as in the warden's list, where a lost quorum is the error.
 fn sessions(view: &QuorumView, paths: &Paths, section: &mut Section) {
     for persona in &view.personas {
         let (name, who) = (&persona.persona, format!("{}'s agent", persona.persona));
         if persona.session.is_none() {
             let text = "not connected to the warden, so it cannot vote";
             let fix = on_systemd(paths, format!("check `journalctl -u zeta-bft-agent@{name}`"));
-            section.warning("agent-no-session", &who, text, fix);
+            section.error("agent-no-session", &who, text, fix);
         } else if !persona.live {
             let text = "connected to the warden but sends no heartbeats, so it cannot vote";
             let fix = on_systemd(paths, format!("systemctl restart zeta-bft-agent@{name}"));
-            section.warning("agent-not-heard", &who, text, fix);
+            section.error("agent-not-heard", &who, text, fix);
         }
         if persona.quarantined {
             let text = "quarantined for signing two conflicting statements, so it cannot vote";
             let fix = format!("investigate with `zeta-bft explain {name}/agent`, then run `zeta-bft readmit {name}`");
-            section.warning("agent-quarantined", &who, text, fix);
+            section.error("agent-quarantined", &who, text, fix);
         }
         if persona.policy_matches == Some(false) {
             let text = "uses a different roster or policy than the warden, so it does not vote";
@@ -400,7 +399,7 @@ mod tests {
             found(&tree(), &all, &Ok(view()))
         };
         assert_eq!(silent(0, Unread::Absent), [("socket-silent", Level::Error)]);
-        assert_eq!(silent(1, Unread::Absent), [("socket-silent", Level::Warning)]);
+        assert_eq!(silent(1, Unread::Absent), [("socket-silent", Level::Error)]);
         assert_eq!(silent(2, Unread::Absent), [("socket-silent", Level::Warning)]);
         assert_eq!(silent(0, Unread::Denied), [("socket-silent", Level::Skipped)]);
     }
@@ -424,9 +423,9 @@ mod tests {
             change(&mut view.personas[0]);
             found(&tree(), &daemons(), &Ok(view))
         };
-        assert_eq!(with(|otto| otto.session = None), [("agent-no-session", Level::Warning)]);
-        assert_eq!(with(|otto| otto.live = false), [("agent-not-heard", Level::Warning)]);
-        assert_eq!(with(|otto| otto.quarantined = true), [("agent-quarantined", Level::Warning)]);
+        assert_eq!(with(|otto| otto.session = None), [("agent-no-session", Level::Error)]);
+        assert_eq!(with(|otto| otto.live = false), [("agent-not-heard", Level::Error)]);
+        assert_eq!(with(|otto| otto.quarantined = true), [("agent-quarantined", Level::Error)]);
         assert_eq!(with(|otto| otto.policy_matches = Some(false)), [("agent-other-policy", Level::Warning)]);
     }
 
