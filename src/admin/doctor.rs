@@ -133,7 +133,14 @@ pub(crate) async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Probl
             }
             section
         }
-        None => Section::skipped_whole(Group::Runtime, NO_SETTINGS),
+        None => {
+            // The warden runs on the last valid configuration, so its problems can still be shown.
+            let mut section = Section::skipped_whole(Group::Runtime, NO_SETTINGS);
+            if let Ok(view) = &asked.view {
+                health::check(&paths.clone().with_fallback(), view, problems, &mut section).await;
+            }
+            section
+        }
     });
     sections.push(host::clock(&node, &clocks().await));
     sections.push(disk(paths));

@@ -87,8 +87,8 @@ impl Report {
         };
         let has_fault = is_k3s_finding(found) || found.first_tick == Some(health::FirstTick::Failed);
         let receipts = async { if has_fault { sources::receipts(paths, subject, limit).await } else { None } };
-        let (problems, receipts, ticks, (looks, changes, node_facts), crash, is_frozen) = tokio::join!(
-            sources::problems(paths, subject, limit),
+        let (overview, receipts, ticks, (looks, changes, node_facts), crash, is_frozen) = tokio::join!(
+            client::within(limit, client::overview(paths)),
             receipts,
             sources::ticks(paths, subject, limit),
             sources::looks(paths, subject, limit),
@@ -107,7 +107,15 @@ impl Report {
             report.exit_code = if let LastExit::Code(code) = exit { Some(code) } else { None };
             report.signal = if let LastExit::Signal(signal) = exit { Some(signal) } else { None };
         }
+
+        // Only the warden's user and root can test the executor's socket, so prefer the list.
+        let mut problems = overview.unwrap_or_default().problems;
         let mut site = Site::read(paths, policy.as_deref());
+        if let Some(listed) = problems.iter().find(|problem| problem.kind == Kind::ExecutorDown) {
+            site.executor_down.clone_from(&listed.next_step);
+        }
+        problems.retain(|problem| problem.subject.as_ref() == Some(&subject.name));
+
         let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == "persona" && subject.pid.is_some());
         report.notes = persona.as_ref().and_then(|persona| Notes::read(paths, persona)).unwrap_or_default();
         if let Some((persona, cli)) =
@@ -150,7 +158,7 @@ impl Report {
             return;
         };
 
-        if problem.severity == Severity::Error {
+        if problem.severity == Severity::Error && found.health == Health::Ok {
             self.headline = problem.text.trim_end_matches('.').to_owned();
         }
         self.since_ms = problem.since_ms;

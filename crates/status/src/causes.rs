@@ -223,7 +223,7 @@ impl Case<'_> {
         use Resolution::{Checked, Staffed, Unlisted};
 
         const OUTAGES: &[Reason] = &[Reason::VendorDown, Reason::VendorSilent];
-        const APPROVE: NextStep = Fixed("Read the runbook's commands with `zeta-bft runbooks run NAME --dry-run`.");
+        const APPROVE: NextStep = Fixed("See `zeta-bft runbooks`. Add --dry-run to see a runbook's commands first.");
         let seconds = Duration::from_secs;
         let minutes = Duration::from_mins;
 
@@ -273,8 +273,9 @@ impl Case<'_> {
             Cause::LadderPage | Cause::LadderSpent | Cause::BudgetSpent | Cause::ApprovalWanted => {
                 Rule::of_core(Critical, OfSubject)
             }
-            Cause::LeftStopped | Cause::Aborted | Cause::NotAsked | Cause::FleetWait => {
-                Rule::of_core(Critical, OfSubject)
+            Cause::LeftStopped | Cause::NotAsked | Cause::FleetWait => Rule::of_core(Critical, OfSubject),
+            Cause::Aborted => {
+                Rule::of_core(Critical, Fixed("See why in `zeta-bft history SUBJECT`, and repair it yourself."))
             }
             Cause::CopiedAside => Rule::of_core(Critical, Fixed("Restore the datastore, and only then start SUBJECT.")),
             Cause::NoQuorum | Cause::Unheard | Cause::CpuTimeUnknown | Cause::KeptFromAnswering => {

@@ -7,8 +7,8 @@
 //!
 //! 1. Write `fn problems(&Node) -> Vec<Problem>`. Call it from [`survey`]. If it needs another feature's crate, add it
 //!    instead to the sources that `zeta-bft warden` passes in. The warden calls it every second as its own unprivileged
-//!    user. It may read small files, usually one that a daemon publishes under `/run`, and must not connect to
-//!    anything.
+//!    user. It may read small files, usually one that a daemon publishes under `/run`, and must not wait for
+//!    another process.
 //! 2. Use a [`Kind`] that fits, or add one here and to the table in docs/commands.md. The compiler then asks whether it
 //!    pages, in [`Cause::of_problem`].
 //! 3. Give a next step that is safe to follow as written: it must not start a unit that the operator stopped.

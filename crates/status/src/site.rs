@@ -1,6 +1,8 @@
 //! Facts about this node that status messages need but the warden does not report, such as user names.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::status::Status;
@@ -67,10 +69,9 @@ pub(crate) fn unmask_command(unit: &str) -> String {
     format!("systemctl unmask {}{unit}", if is_runtime { "--runtime " } else { "" })
 }
 
-/// The operator's next step if the executor's units are masked or its socket file is missing. `None` otherwise.
+/// The operator's next step if the executor's units are masked or its socket is closed. `None` otherwise.
 ///
-/// systemd removes the socket file when the socket unit stops. While the file exists, a request starts the executor,
-/// unless the executor's unit is masked.
+/// While systemd listens on the socket, a request starts the executor, unless the executor's unit is masked.
 pub fn executor_down(paths: &Paths) -> Option<String> {
     const START: &str = "run `systemctl start zeta-bft-hand.socket`";
     if paths.manager() == Manager::Up {
@@ -87,5 +88,13 @@ pub fn executor_down(paths: &Paths) -> Option<String> {
             ));
         }
     }
-    paths.hand_socket().try_exists().is_ok_and(|exists| !exists).then(|| format!("To allow repairs again, {START}."))
+    is_closed(&paths.hand_socket()).then(|| format!("To allow repairs again, {START}."))
+}
+
+/// Whether nothing listens on a stream socket. Its file proves nothing, because a masked unit can leave it behind.
+///
+/// A datagram socket never connects to a stream socket, so this starts no service. Only the error differs.
+fn is_closed(socket: &Path) -> bool {
+    let attempt = UnixDatagram::unbound().and_then(|probe| probe.connect(socket));
+    attempt.is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused))
 }

@@ -126,6 +126,11 @@ pub const fn cause(reason: Reason) -> &'static str {
 
 /// Describes the warden's repair activity for a subject; `None` if there is none.
 pub fn repair_at(view: &QuorumView, subject: &SubjectView, site: &Site) -> Option<String> {
+    let is_waiting = subject.state == StateName::Certified.as_str() && view.mode == Mode::Act.as_str();
+    if is_waiting && site.executor_down.is_some() {
+        return Some("its repair is waiting for the executor".to_owned());
+    }
+
     let (observing, is_rollback) = (view.mode == Mode::Observe.as_str(), site.is_rollback(&subject.name, subject.rung));
     progress::repair(&site.runbooks, view, subject)
         .or_else(|| repair(subject, view.threshold as usize, observing, is_rollback))

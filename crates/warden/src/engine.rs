@@ -95,6 +95,7 @@ pub(super) struct Engine<B> {
     booted: bool,
     /// The subjects whose unit state is currently known from systemd. The warden is not ready while this is empty.
     seen: BTreeSet<SubjectName>,
+    is_executor_down: bool,
     gauges_at: Timestamp,
     stepped_at: Timestamp,
     /// Whether the state changed since watchers were last notified.
@@ -120,6 +121,7 @@ impl<B: Backend> Engine<B> {
             runbook_event: None,
             booted: false,
             seen: BTreeSet::new(),
+            is_executor_down: false,
             gauges_at: Timestamp::ZERO,
             stepped_at: clock::now(),
             has_changed: true,
@@ -512,6 +514,12 @@ impl<B: Backend> Engine<B> {
         self.parts.metrics.set_overview(&overview);
         let journal_trouble = self.core.journal_trouble().is_some();
         set_status(|| inspect::wording::status_line(overview.word(), &overview.view, journal_trouble));
+
+        let is_down = overview.problems.iter().any(|problem| problem.kind == inspect::problems::Kind::ExecutorDown);
+        if std::mem::replace(&mut self.is_executor_down, is_down) && !is_down {
+            self.core.executor_returned();
+        }
+
         if self.parts.tracker.has_surveyed() {
             self.parts.pager.send(Event::Problems(Box::new(overview)));
         }

@@ -372,10 +372,14 @@ impl Task {
         true
     }
 
+    fn are_pages_stuck(&self) -> bool {
+        self.queue.is_stuck(clock::unix_ms(), &self.routes.all, self.pager.rules.limit(heartbeat::STUCK_LIMIT))
+    }
+
     fn start_heartbeat(&self) {
         let pager = self.pager.clone();
-        if self.queue.is_stuck(clock::unix_ms(), &self.routes.all, pager.rules.limit(heartbeat::STUCK_LIMIT)) {
-            return pager.send(Event::Heartbeat(heartbeat::Outcome::Withheld("no destination accepts pages")));
+        if self.are_pages_stuck() {
+            return pager.send(Event::Heartbeat(heartbeat::Outcome::Withheld(heartbeat::PAGES_STUCK)));
         }
 
         let attempt = heartbeat::attempt(self.mailbox.clone(), self.settings.courier.clone());
@@ -397,6 +401,11 @@ impl Task {
 
     fn publish(&self) {
         let mut undelivered = self.queue.undelivered();
+        if self.routes.heartbeat_interval.is_some() && self.are_pages_stuck() {
+            for backlog in &mut undelivered.destinations {
+                backlog.error += &format!("; the heartbeat is withheld while {}", heartbeat::PAGES_STUCK);
+            }
+        }
         undelivered.destinations.extend(self.routes.heartbeat_interval.and_then(|_| self.heartbeat.backlog()));
         self.pager.metrics.set_pages_undelivered(undelivered.count);
         self.pager.undelivered.send_replace(undelivered);

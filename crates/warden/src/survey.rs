@@ -1,4 +1,4 @@
-//! Periodically collects the problems that the protocol core cannot see. They never affect votes or repairs.
+//! Periodically collects the problems that the protocol core cannot see. They never cause a vote or a repair.
 
 use super::pager::Pager;
 use super::settings::Settings;

@@ -124,7 +124,7 @@ pub fn disk(spaces: &[(String, Result<Space, Unread>)], journal: &Result<u64, Un
                 "check `journalctl -k` for disk errors, then remount it read-write",
             );
         }
-        let fix = "find what grows with `du -xh -d 3`, and free some space or enlarge the file system";
+        let fix = format!("find the disk with `df -h {path}`, and free some space on it or enlarge it");
         if space.bytes < RESERVE {
             let text = format!("only {left} free; repairs stop when the journal cannot be written");
             section.error("disk-full", path, text, fix);

@@ -245,7 +245,7 @@ fn sessions(view: &QuorumView, paths: &Paths, section: &mut Section) {
             let fix = on_systemd(paths, format!("check `journalctl -u zeta-bft-agent@{name}`"));
             section.error("agent-no-session", &who, text, fix);
         } else if !persona.live {
-            let text = "connected to the warden but sends no heartbeats, so it cannot vote";
+            let text = "sends no heartbeats to the warden, so it cannot vote";
             let fix = on_systemd(paths, format!("systemctl restart zeta-bft-agent@{name}"));
             section.error("agent-not-heard", &who, text, fix);
         }

@@ -1,6 +1,7 @@
 //! Advice for starting stopped daemons, shared by `doctor` and `status`. It also works for masked and disabled units.
 
 use super::units::{self, UnitFacts, property};
+use crate::admin::setup::outside;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_config::Settings;
@@ -16,11 +17,13 @@ pub(crate) struct StartAdvice {
     reported: BTreeMap<String, UnitFacts>,
     /// The units that watch and repair the node. Starting them starts no persona.
     watchers: Vec<String>,
+    /// The units that `init` enables.
+    everything: Vec<String>,
 }
 
 impl StartAdvice {
     pub(super) fn new(settings: &Settings, reported: BTreeMap<String, UnitFacts>) -> Self {
-        Self { reported, watchers: watchers(settings) }
+        Self { reported, watchers: watchers(settings), everything: outside::units(&settings.policy) }
     }
 
     /// Loads the configuration and asks systemd, waiting at most `limit`.
@@ -43,6 +46,11 @@ impl StartAdvice {
 
     /// The fix if no daemon is running.
     pub(super) fn for_all(&self) -> String {
+        // After `init --no-start`, no unit is enabled, so the target would start nothing.
+        if [TARGET, WARDEN].iter().all(|unit| self.reported.get(*unit).is_some_and(units::is_disabled)) {
+            return format!("to start everything, run `systemctl enable --now {}`", self.everything.join(" "));
+        }
+
         let watchers: Vec<_> = self.watchers.iter().map(String::as_str).collect();
         let left_out = watchers.iter().copied().filter(|unit| self.preparation(unit).is_some());
         let with_target: Vec<_> = [TARGET].into_iter().chain(left_out).collect();

@@ -14,18 +14,10 @@ use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::grpc::{ERROR_LINE_HEADER, FAILING_SINCE_HEADER};
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, LookView, SubjectView};
-use zeta_bft_status::problems::Problem;
 use zeta_bft_untrusted as untrusted;
 
 /// The maximum number of bytes to read from `journalctl`.
 const MAX_LOG: u64 = 256 * 1024;
-
-/// The subject's entries in the warden's problem list, most important first.
-pub(super) async fn problems(paths: &Paths, subject: &SubjectView, limit: Duration) -> Vec<Problem> {
-    let mut problems = within(limit, client::overview(paths)).await.unwrap_or_default().problems;
-    problems.retain(|problem| problem.subject.as_ref() == Some(&subject.name));
-    problems
-}
 
 /// The subject's recent receipts, oldest first.
 pub(super) async fn receipts(paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<Vec<HistoryEntry>> {

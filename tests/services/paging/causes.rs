@@ -57,6 +57,7 @@ pub fn lasting_problems_page_and_repeat_and_stuck_pages_stop_the_heartbeat() {
     assert!(!is_paused());
     webhook.answer(503);
     wait_until("the heartbeat is withheld", is_paused);
+    wait_until("status says so", || node.run(&["status"]).text.contains("the heartbeat is withheld"));
     let beats = monitor.requests().len();
     stays_true(3, "no heartbeat arrives", || monitor.requests().len() == beats);
 

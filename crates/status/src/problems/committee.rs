@@ -18,7 +18,6 @@ use zeta_bft_settings::duration::span;
 
 const RESTORE_JOURNAL: &str = "restore the journal from a backup and restart the warden. Without a backup: stop the committee, move \
     the journal, roster and warden key away, and run `zeta-bft init` or `up`. That resets budgets and quarantines";
-const BRING_BACK_AGENTS: &str = "Bring back the agents that cannot vote. `zeta-bft doctor` shows how.";
 
 /// Lists the problems that show in the warden's protocol state, `facts`. `view` must be the `QuorumView` built from
 /// that same state.
@@ -38,11 +37,11 @@ pub fn problems(view: &QuorumView, facts: &WardenView, background: Background<'_
     problems.extend(view.holds.iter().map(of_hold));
     if view.vendors_live < view.threshold {
         // Without a quorum every subject's health is unknown, so no subject is listed.
-        problems.push(no_quorum(view));
+        problems.push(no_quorum(view, site));
         return problems;
     }
     problems.extend(view.subjects.iter().filter_map(|subject| of_subject(view, subject, site)));
-    problems.extend(too_few_votes(view));
+    problems.extend(too_few_votes(view, site));
     problems
 }
 
@@ -58,18 +57,24 @@ fn freeze(left: Duration, cause: &str) -> Problem {
         .normal_at_start(next_step.is_none())
 }
 
-fn no_quorum(view: &QuorumView) -> Problem {
+/// Advice that begins with the next step for the first agent that cannot vote.
+fn bring_back_agents(view: &QuorumView, site: &Site) -> String {
+    let first = view.personas.iter().flat_map(|persona| of_agent(persona, site)).find_map(|problem| problem.next_step);
+    format!("Bring back each agent that cannot vote. {}", first.as_deref().unwrap_or("See `zeta-bft quorum`."))
+}
+
+fn no_quorum(view: &QuorumView, site: &Site) -> Problem {
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
     let (live, threshold) = (view.vendors_live, view.threshold);
     let text = format!("no quorum: {live} of {vendors} vendors can vote, {threshold} must agree; nothing is repaired");
-    Problem::new(Kind::NoQuorum, Severity::Error, text, BRING_BACK_AGENTS).normal_at_start(true)
+    Problem::new(Kind::NoQuorum, Severity::Error, text, bring_back_agents(view, site)).normal_at_start(true)
 }
 
-fn too_few_votes(view: &QuorumView) -> Option<Problem> {
+fn too_few_votes(view: &QuorumView, site: &Site) -> Option<Problem> {
     let names: Vec<_> = view.subjects.iter().filter(|s| s.margin < 0).map(|s| s.name.as_str()).collect();
     (!names.is_empty()).then(|| {
         let text = format!("{} cannot be repaired now: {}", names.join(", "), votes_missing(view.margin));
-        Problem::new(Kind::TooFewVotes, Severity::Warning, text, BRING_BACK_AGENTS).normal_at_start(true)
+        Problem::new(Kind::TooFewVotes, Severity::Warning, text, bring_back_agents(view, site)).normal_at_start(true)
     })
 }
 

@@ -16,6 +16,8 @@ use zeta_bft_net::v1::PageBacklog;
 
 /// Heartbeats stop once every destination has failed to take a page for this long.
 pub(super) const STUCK_LIMIT: Duration = Duration::from_mins(10);
+/// Why the heartbeat is withheld then.
+pub(super) const PAGES_STUCK: &str = "no destination accepts pages";
 /// The warden withholds heartbeats while it cannot do its job. This is how often to check whether they can resume.
 const RECHECK: Duration = Duration::from_secs(5);
 /// The wait after the first failed request. It is long enough to respect the Healthchecks service's limit of five

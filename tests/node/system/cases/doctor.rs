@@ -126,6 +126,9 @@ fn follow_doctor(node: &Node, id: &str, subject: &str, verb: &str) {
 
 fn doctors_fixes_bring_back_stopped_masked_and_disabled_units(node: &Node) {
     const EXECUTOR: &str = "zeta-bft-hand.service";
+    // This leaves the socket's file behind.
+    const MASK_AND_UNMASK: &str = "mask --now zeta-bft-hand.socket zeta-bft-hand.service \
+        && systemctl unmask zeta-bft-hand.socket zeta-bft-hand.service";
     for (command, id, subject, verb) in [
         ("stop zeta-vera", "subject-stopped", "vera", "start"),
         ("mask --now zeta-vera", "subject-stopped", "vera", "unmask"),
@@ -136,6 +139,7 @@ fn doctors_fixes_bring_back_stopped_masked_and_disabled_units(node: &Node) {
         ("mask --runtime zeta-bft.target", "unit-masked", "zeta-bft.target", "unmask"),
         ("mask --now zeta-bft-warden", "socket-silent", "the warden", "unmask"),
         ("mask --now zeta-bft-hand.service", "hand-away", EXECUTOR, "unmask"),
+        (MASK_AND_UNMASK, "hand-away", EXECUTOR, "start"),
         ("stop zeta-bft-hand.socket zeta-bft-hand.service", "hand-away", EXECUTOR, "start"),
     ] {
         node.sh(&format!("systemctl {command}")).expect_ok();

@@ -295,6 +295,19 @@ impl<C: StatementCodec> Warden<C> {
         self.wait_for_close(name, seq, true);
     }
 
+    /// Tells the warden that a stopped executor is back. Each repair that was aborted without it has lengthened its
+    /// subject's cool-down, although nothing ran. Those cool-downs start over; budgets do not change.
+    #[doc(hidden)]
+    pub fn executor_returned(&mut self) {
+        for subject in self.subjects.values_mut() {
+            let last = subject.accused.and_then(|accused| accused.fruitless);
+            if matches!(last, Some((Fruitless::Abort, ..))) {
+                subject.ledger.limit_cool_down(self.policy.timing.cool_down);
+                subject.accused = None;
+            }
+        }
+    }
+
     fn wait_for_close(&mut self, name: &SubjectName, record: u64, aborted: bool) {
         if let Some(State::Acting(acting)) = self.subjects.get_mut(name).map(|s| &mut s.state) {
             acting.phase = Phase::Closing { record, aborted };

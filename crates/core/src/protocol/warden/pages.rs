@@ -26,8 +26,8 @@ pub(super) const FORGET_REPORTS_AFTER: Duration = Duration::from_secs(60);
 const MAX_FRUITLESS_QUORUMS: u32 = 3;
 
 /// The causes that report how a repair ended. After a release, they are about a new attempt.
-const REPAIR_RESULTS: [&str; 7] =
-    ["ladder_spent", "budget_spent", "ladder_page", "unconfirmed", "not_asked", "left_stopped", "copied_aside"];
+const REPAIR_RESULTS: [&str; 6] =
+    ["ladder_spent", "budget_spent", "ladder_page", "unconfirmed", "left_stopped", "copied_aside"];
 /// The causes that report a subject's fault, as a request to approve a runbook for it also does.
 const FAULTS: [&str; 7] =
     ["ladder_spent", "budget_spent", "environment", "wants_human", "failing", "crash_loop", "still_down"];
@@ -271,6 +271,7 @@ impl<C: StatementCodec> Warden<C> {
                         "{name} answers the warden but not the agents. See `zeta-bft quorum`, or restart it manually"
                     ),
                 ),
+                Some(Fruitless::Abort) if !self.is_page_due("not_asked", Some(name)) => return None,
                 Some(Fruitless::Abort) => {
                     ("aborted", format!("several repairs of {name} were aborted. See `zeta-bft explain {name}`"))
                 }

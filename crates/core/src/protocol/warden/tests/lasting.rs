@@ -315,3 +315,28 @@ fn a_restart_after_which_the_probe_still_failed_gets_no_credit_for_the_recovery(
         assert_eq!((bench.acts.len(), judged), (1, Some(reason)));
     }
 }
+
+#[test]
+fn a_crash_pages_once_while_the_executor_is_stopped_and_is_repaired_when_it_returns() {
+    let mut bench = with_defaults(|_| {});
+    bench.acts_return = false;
+    bench.on_act = |_, _| {};
+    bench.kill("tunnel");
+    for second in 0..800 {
+        stays_crashed(&mut bench, "tunnel", S, S);
+        if let Some((_, attempt, _)) = bench.acts.pop() {
+            let result = Err(NotDone::NotAsked("no socket".into()));
+            bench.step(WardenInput::Acted { attempt, result, output: String::new() });
+        }
+        if second == 60 {
+            bench.order(OperatorOrder::Release { subject: None });
+        }
+    }
+    assert!(bench.warden.subjects[&subject("tunnel")].ledger.cool_down_left(bench.warden.accumulated()) > MIN);
+
+    bench.warden.executor_returned();
+    stays_crashed(&mut bench, "tunnel", 3 * S, S);
+    assert_eq!(bench.acts.len(), 1);
+    bench.pages.retain(|cause| *cause != "no_vote");
+    assert_eq!(bench.pages, ["not_asked"]);
+}
