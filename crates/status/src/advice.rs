@@ -1,5 +1,7 @@
 //! Suggests the operator's next step. Advice names only the affected units, so following it starts no other unit.
 
+mod attention;
+
 use super::health::{Assessment, FirstTick, Health};
 use super::runbooks::progress;
 use super::site::{Site, unmask_command};

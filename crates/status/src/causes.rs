@@ -2,12 +2,11 @@
 //!
 //! Pages have two sources, and both go through [`Case::rule`]:
 //!
-//! * The node's problem list. [`Cause::of_problem`] must place every [`Kind`], and no error is left without a cause.
+//! * The node's problem list. [`Cause::of_problem`] must place every kind, and no error is left without a cause.
 //! * The protocol core, which asks for a page about a repair. It has already waited as long as the protocol requires.
 //!
 //! docs/causes.md is this table for operators.
 
-use crate::problems::{Kind, Problem, Severity};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Reason, closed_set};
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -19,7 +18,7 @@ const VENDOR_GRACE: Duration = Duration::from_mins(4);
 /// How long a cause must be gone before its page is resolved, unless the table says otherwise.
 pub const CALM: Duration = Duration::from_secs(10);
 
-/// The [`Problem::key`] of a configuration whose only error is that `zeta-bft apply` has not signed its roster yet.
+/// The problem key of a configuration whose only error is that `zeta-bft apply` has not signed its roster yet.
 pub const AWAITS_APPLY: &str = "awaits_apply";
 
 closed_set!(
@@ -81,39 +80,6 @@ closed_set!(
         Other = "other",
     }
 );
-
-impl Cause {
-    /// The cause under which a listed problem pages. `None` if it does not page.
-    pub fn of_problem(problem: &Problem) -> Option<Self> {
-        let degrades = problem.severity > Severity::Notice;
-        let cause = match problem.kind {
-            Kind::Configuration => Some(Self::ConfigInvalid),
-            Kind::ExecutorDown => Some(Self::ExecutorDown),
-            Kind::Journal => Some(Self::Journal),
-            Kind::NoQuorum => Some(Self::NoQuorum),
-            Kind::PagesUndelivered => Some(Self::PagesUndelivered),
-            Kind::Stalled => Some(Self::Stalled),
-            Kind::TooSlow => Some(Self::TooSlow),
-            Kind::Failing | Kind::NoGoodTick | Kind::Blocked => Some(Self::StillDown),
-            Kind::CheckFails => degrades.then_some(Self::CheckFails),
-            Kind::Credential => degrades.then_some(Self::Credential),
-            Kind::Disk => degrades.then_some(Self::DiskFull),
-            Kind::TicksFail => degrades.then_some(Self::TicksFail),
-            // These kinds have several causes, so the problem's source names one.
-            Kind::Pressure | Kind::Workload => problem.cause.filter(|_| degrades),
-            Kind::Post | Kind::Fleet => problem.cause,
-            // The operator's own doing.
-            Kind::Hold | Kind::Stopped | Kind::Unapplied | Kind::OldVersion => None,
-            // The protocol core pages if one of these gets in the way of a repair.
-            Kind::Agent | Kind::TooFewVotes | Kind::Unknown | Kind::Freeze => None,
-            Kind::Budget | Kind::Repair | Kind::BadUpdate => None,
-            // Only a command sees these. The heartbeat reports a warden that is down.
-            Kind::NotSetUp | Kind::NoAccess | Kind::WardenDown => None,
-            Kind::Starting | Kind::CliChanged | Kind::Idle | Kind::Other => None,
-        };
-        cause.or((problem.severity == Severity::Error).then_some(Self::Other))
-    }
-}
 
 /// A page's severity, on a node that has `page_severities` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -314,21 +280,6 @@ impl Case<'_> {
             }
             Cause::FleetProcess | Cause::FleetUnreachable => Rule::of_core(Critical, InText),
             Cause::FleetCertificate | Cause::FleetCredential | Cause::FleetEtcdMember => Rule::of_core(Warning, InText),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use zeta_bft_core::protocol::warden::gate::Alert;
-
-    #[test]
-    fn every_fleet_alert_and_agent_warning_is_a_cause() {
-        let alerts = Alert::ALL.iter().map(|alert| alert.as_str());
-        let warnings = crate::warnings::Cause::ALL.iter().map(|cause| cause.as_str());
-        for name in alerts.chain(warnings) {
-            assert!(Cause::from_word(name).is_some(), "{name}");
         }
     }
 }

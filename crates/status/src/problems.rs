@@ -26,6 +26,7 @@ pub mod committee;
 pub mod disk;
 mod executor;
 pub mod fleet;
+mod handling;
 mod pages;
 pub mod slowness;
 pub mod ticks;

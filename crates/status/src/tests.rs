@@ -338,3 +338,12 @@ fn a_warning_degrades_the_node_but_no_subject() {
     assert!(!failing.has_only_warnings());
     assert_eq!(failing.without_warnings().word(), "degraded");
 }
+
+#[test]
+fn every_fleet_alert_and_agent_warning_is_a_page_cause() {
+    let alerts = zeta_bft_core::protocol::warden::gate::Alert::ALL.iter().map(|alert| alert.as_str());
+    let warnings = warnings::Cause::ALL.iter().map(|cause| cause.as_str());
+    for name in alerts.chain(warnings) {
+        assert!(causes::Cause::from_word(name).is_some(), "{name}");
+    }
+}
