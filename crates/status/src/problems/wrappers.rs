@@ -6,6 +6,7 @@ use crate::wrapper_notes::{CliChange, Idle, Notes, Stage, Stall};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Manager;
+use zeta_bft_untrusted as untrusted;
 
 const NOTHING: &str = "No action is needed.";
 
@@ -28,7 +29,9 @@ fn of_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<
     });
     let check = notes.failed_check.as_ref().map(|error| {
         let next_step = format!("Correct the command in [personas.{name}], then run `zeta-bft apply`.");
-        Problem::new(Kind::CheckFails, Severity::Warning, format!("{name}: {error}"), next_step)
+        // Quote the error, because the persona can write it and it becomes the headline of a page.
+        let text = format!("{name} reports: {}", untrusted::quoted(error));
+        Problem::new(Kind::CheckFails, Severity::Warning, text, next_step)
     });
     let idle = notes.idle.map(|idle| {
         let next_step = match idle {
