@@ -13,13 +13,9 @@ extern crate zeta_bft_cli;
 mod compat_core;
 
 #[cfg(feature = "node")]
-mod admin;
-#[cfg(feature = "node")]
 pub mod commands;
 #[cfg(feature = "node")]
 mod compat;
-#[cfg(feature = "node")]
-mod daemon;
 
 #[cfg(feature = "node")]
 pub use compat::*;

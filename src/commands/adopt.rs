@@ -1,16 +1,16 @@
 //! `zeta-bft adopt`
 
-use crate::admin::adopt::change::Changer;
-use crate::admin::adopt::plan::{self, PROGRAM, Plan, Request, Step};
-use crate::admin::adopt::{AdoptError, root_access};
-use crate::admin::setup::{self, systemctl};
 use crate::commands::error::Failure;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
+use zeta_bft_adopt::change::Changer;
+use zeta_bft_adopt::plan::{self, PROGRAM, Plan, Request, Step};
+use zeta_bft_adopt::{AdoptError, root_access};
 use zeta_bft_config::default_node_toml;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId};
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_setup::{self as setup, systemctl};
 use zeta_bft_untrusted as untrusted;
 
 /// Guard personas that already run as shell loops in your own systemd units.

@@ -2,9 +2,9 @@
 
 use super::daemon;
 use crate::commands::error::Failure;
-use crate::daemon::agent::{self, Agent, AgentError};
 use std::process::ExitCode;
 use std::sync::Arc;
+use zeta_bft_agent::{self as agent, Agent, AgentError, Exit};
 use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_config::loaded::{self, Daemon};
@@ -41,12 +41,11 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             let backend = SystemdBackend::new(policy, paths.clone());
             agent::run(Agent { persona, key, settings, roster, backend }, shutdown).await
         };
-        if matches!(ended, Err(AgentError::Ended(agent::OUTDATED))) {
+        if ended.map_err(explained)? == Exit::Outdated {
             // The reason is already logged. Exit with a failure status, so that `Restart=` starts the agent again.
             *code_after_run = ExitCode::FAILURE;
-            return Ok(());
         }
-        ended.map_err(explained)
+        Ok(())
     })?;
     Ok(code)
 }

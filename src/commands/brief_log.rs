@@ -1,7 +1,6 @@
 //! The default log of `up` and its children: events, pages, warnings and errors, one short line each.
 
 use super::ask::plain;
-use crate::admin::up::events;
 use std::fmt::{self, Write as _};
 use std::sync::OnceLock;
 use tracing::field::{Field, Visit};
@@ -11,11 +10,11 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 use zeta_bft_host::clock;
+use zeta_bft_up::events;
 
 /// Modules whose warnings the brief log hides. They warn at every start or failed tick, which `zeta-bft up` already
 /// reports in its own event lines.
-const ERRORS_ONLY: [&str; 3] =
-    ["zeta_bft::daemon::agent::event_loop", "zeta_bft::daemon::agent::warden", "zeta_bft_wrapper::tick"];
+const ERRORS_ONLY: [&str; 3] = ["zeta_bft_agent::event_loop", "zeta_bft_agent::warden", "zeta_bft_wrapper::tick"];
 
 /// This process's name, as shown in warnings and errors. Set only if this log format is in use.
 static PROCESS: OnceLock<String> = OnceLock::new();

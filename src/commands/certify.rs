@@ -1,6 +1,5 @@
 //! `zeta-bft certify`
 
-use crate::admin::setup::certificates::{Ca, CertifyError, check_agents};
 use crate::commands::error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -13,6 +12,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::tls::InspectorName;
 use zeta_bft_net::grpc::tls::issue::LEAF_LIFE;
 use zeta_bft_net::keys::KeyFileError;
+use zeta_bft_setup::certificates::{Ca, CertifyError, check_agents};
 
 /// Issue or renew TLS certificates for the agents, or for a read-only remote client.
 ///

@@ -1,9 +1,9 @@
 //! `zeta-bft mode`, `apply`, `member` and `rotate-key`
 
-use crate::admin::change::{self, KeyOwner, NewMember, Options, Request};
 use crate::commands::error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use zeta_bft_change::{self as change, KeyOwner, NewMember, Options, Request};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::{Manager, Paths};

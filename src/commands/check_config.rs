@@ -4,9 +4,6 @@ mod steps;
 
 use self::steps::Problem;
 use super::ask::print;
-use crate::admin::clis;
-use crate::admin::doctor::finding::Level;
-use crate::admin::doctor::set_up;
 use crate::commands::error::Failure;
 use std::collections::BTreeSet;
 use std::io;
@@ -14,6 +11,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use zeta_bft_config::{self as config, ConfigError, Settings};
 use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_doctor::clis;
+use zeta_bft_doctor::finding::Level;
+use zeta_bft_doctor::set_up;
 use zeta_bft_host::ownership::Node;
 use zeta_bft_host::paths::Paths;
 

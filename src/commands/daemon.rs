@@ -2,7 +2,6 @@
 
 use super::brief_log;
 use super::terminal::Terminal;
-use crate::admin::up::parent::watch_parent;
 use crate::commands::error::Failure;
 use std::future::Future;
 use std::process::ExitCode;
@@ -13,6 +12,7 @@ use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{log, runtime, service_manager};
+use zeta_bft_up::parent::watch_parent;
 
 pub use crate::compat::config::committee::committee; // released path
 

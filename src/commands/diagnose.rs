@@ -1,7 +1,6 @@
 //! `zeta-bft diagnose`: explains a failure from a log on standard input.
 
 use super::ask::{PATIENCE, block_on, print};
-use crate::admin::report;
 use crate::commands::error::Failure;
 use std::io::IsTerminal as _;
 use std::process::ExitCode;
@@ -10,6 +9,7 @@ use zeta_bft_k3s::Role;
 use zeta_bft_k3s::diagnose::{State, diagnose};
 use zeta_bft_k3s::log::input;
 use zeta_bft_k3s::options::K3sConfig;
+use zeta_bft_report as report;
 use zeta_bft_untrusted as untrusted;
 
 /// The diagnosis text for a k3s that never ran, because `command`, one of its unit's `ExecStartPre=` commands, failed.

@@ -2,10 +2,10 @@
 
 use super::ask::{ask_history, ask_overview, block_on, json_line, print, read_all};
 use super::terminal::Terminal;
-use crate::admin::doctor::finding::Report;
-use crate::admin::doctor::{self, Asked};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
+use zeta_bft_doctor::finding::Report;
+use zeta_bft_doctor::{self as doctor, Asked};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::QuorumRequest;
 use zeta_bft_status::problems::Problem;

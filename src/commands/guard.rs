@@ -1,7 +1,5 @@
 //! `zeta-bft guard`: makes an existing service a subject of the committee.
 
-use crate::admin::guard::{self, Found};
-use crate::admin::setup::systemctl;
 use crate::commands::error::Failure;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
@@ -11,6 +9,8 @@ use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::Role;
 use zeta_bft_k3s::credential::renewal::Holder;
+use zeta_bft_setup::guard::{self, Found};
+use zeta_bft_setup::systemctl;
 
 /// Where the package installs `mint-credential` and `rbac.yaml`.
 const SHARE: &str = "/usr/share/zeta-bft/k3s";

@@ -1,10 +1,10 @@
 //! `zeta-bft hand`: runs the executor.
 
 use super::daemon;
-use crate::admin::root_policy;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_setup::root_policy;
 
 /// Run the executor, which carries out authorised repairs as root (started by `zeta-bft-hand.service`).
 #[derive(Debug, clap::Args)]

@@ -1,9 +1,6 @@
 //! `zeta-bft init`: creates this node's configuration, keys and roster, then starts the committee.
 
 use super::ask::{ask_overview, block_on, plain};
-use crate::admin::setup::outside::{self, RuleFile};
-use crate::admin::setup::systemctl::{self, UnitStatus};
-use crate::admin::setup::{self, SetupError, activation};
 use crate::commands::error::Failure;
 use std::path::Path;
 use std::process::ExitCode;
@@ -15,6 +12,9 @@ use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::v1::QuorumRequest;
+use zeta_bft_setup::outside::{self, RuleFile};
+use zeta_bft_setup::systemctl::{self, UnitStatus};
+use zeta_bft_setup::{self as setup, SetupError, activation};
 use zeta_bft_status::problems::{Kind, Severity};
 use zeta_bft_status::{tracker, wording};
 
@@ -105,7 +105,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         ),
         Mode::Act => say!("  mode is act, so faults are repaired. To only record them, run `{again} mode observe`"),
     }
-    crate::admin::guard::hint(&made.settings).inspect(|hint| say!("  {hint}"));
+    zeta_bft_setup::guard::hint(&made.settings).inspect(|hint| say!("  {hint}"));
     Ok(if certified.is_ok() { done } else { ExitCode::FAILURE })
 }
 
@@ -140,7 +140,7 @@ fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
     fits.map_err(super::misconfigured)?;
     let done = follow(&settings, no_start, true);
     say!("\nnext: running daemons keep their old configuration until you run `zeta-bft apply`");
-    crate::admin::guard::hint(&settings).inspect(|hint| say!("  {hint}"));
+    zeta_bft_setup::guard::hint(&settings).inspect(|hint| say!("  {hint}"));
     Ok(done)
 }
 
@@ -164,7 +164,7 @@ fn follow(settings: &Settings, no_start: bool, take_back: bool) -> ExitCode {
             );
         }
     }
-    if let Err(failure) = crate::admin::setup::agent_sandbox::update(settings) {
+    if let Err(failure) = zeta_bft_setup::agent_sandbox::update(settings) {
         failed = true;
         complain!("{failure}");
     }

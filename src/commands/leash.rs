@@ -1,10 +1,10 @@
 //! `zeta-bft leash`: a hidden command that runs another command, and kills it if `zeta-bft up` exits.
 
-use crate::admin::up::parent_guard::{self, End};
 use crate::commands::error::Failure;
 use rustix::process::{Signal, getpid, kill_process};
 use std::ffi::OsString;
 use std::process::ExitCode;
+use zeta_bft_up::parent_guard::{self, End};
 
 /// systemd's exit status for a command that could not be started.
 const EXIT_EXEC: u8 = 203;

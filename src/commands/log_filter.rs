@@ -3,31 +3,32 @@
 use tracing_subscriber::EnvFilter;
 
 /// Modules that have moved, so that old `RUST_LOG` filters keep working. Each entry is the current path without the
-/// prefix `zeta_bft`, then the former paths without the prefix `zeta_bft::`.
+/// prefix `zeta_bft`, then the former paths without it.
 const MOVED: &[(&str, &[&str])] = &[
-    ("::admin::up", &["up"]),
-    ("::daemon::agent", &["agent"]),
-    ("::daemon::agent::event_loop", &["agent::mind"]),
-    ("::daemon::agent::outbox", &["agent::peers", "agent::warden"]),
-    ("_backend", &["backend"]),
-    ("_fleet::daemon", &["daemon::fleet"]),
-    ("_host", &["sys"]),
-    ("_host::service_manager", &["service_manager"]),
-    ("_host::systemd", &["backend::systemd"]),
-    ("_host::systemd::filter", &["backend::systemd::door"]),
-    ("_journal", &["journal"]),
-    ("_k3s::collector", &["lookout", "privileged::collector"]),
-    ("_k3s::sampler", &["agent::k3s", "daemon::agent::k3s"]),
-    ("_net", &["net"]),
-    ("_net::grpc", &["grpc"]),
-    ("_net::http", &["http"]),
-    ("_posts", &["posts"]),
-    ("_posts::daemon", &["daemon::post"]),
-    ("_root::executor", &["hand", "privileged::executor"]),
-    ("_warden", &["warden", "daemon::warden"]),
-    ("_warden::subscribers", &["warden::audience"]),
-    ("_wrapper", &["wrapper", "daemon::wrapper"]),
-    ("_wrapper::process", &["wrapper::tick"]),
+    ("_agent", &["::agent", "::daemon::agent"]),
+    ("_agent::event_loop", &["::agent::mind"]),
+    ("_agent::outbox", &["::agent::peers", "::agent::warden"]),
+    ("_backend", &["::backend"]),
+    ("_fleet::daemon", &["::daemon::fleet"]),
+    ("_host", &["::sys"]),
+    ("_host::service_manager", &["::service_manager"]),
+    ("_host::systemd", &["::backend::systemd"]),
+    ("_host::systemd::filter", &["::backend::systemd::door"]),
+    ("_journal", &["::journal"]),
+    ("_k3s::collector", &["::lookout", "::privileged::collector"]),
+    ("_k3s::sampler", &["::agent::k3s", "::daemon::agent::k3s"]),
+    ("_net", &["::net"]),
+    ("_net::grpc", &["::grpc"]),
+    ("_net::http", &["::http"]),
+    ("_paging::pager", &["::warden::pager", "::daemon::warden::pager", "_warden::pager"]),
+    ("_posts", &["::posts"]),
+    ("_posts::daemon", &["::daemon::post"]),
+    ("_root::executor", &["::hand", "::privileged::executor"]),
+    ("_up", &["::up", "::admin::up"]),
+    ("_warden", &["::warden", "::daemon::warden"]),
+    ("_warden::subscribers", &["::warden::audience"]),
+    ("_wrapper", &["::wrapper", "::daemon::wrapper"]),
+    ("_wrapper::process", &["::wrapper::tick"]),
 ];
 
 /// The filter in `RUST_LOG`, or `default` if that is unset, empty or invalid.
@@ -38,8 +39,10 @@ pub(super) fn from_env(default: &str) -> EnvFilter {
 }
 
 fn with_present_paths(filter: &str) -> String {
-    let own = filter.split(',').filter_map(|directive| directive.strip_prefix("zeta_bft::"));
+    let own = filter.split(',').filter_map(|directive| directive.strip_prefix("zeta_bft"));
     let mut own: Vec<_> = own.map(|rest| rest.split_at(rest.find(['=', '[']).unwrap_or(rest.len()))).collect();
+    // A filter on plain `zeta_bft` already matches every crate.
+    own.retain(|(target, _)| target.len() > 1);
     // Several old module paths can map to the same current module, and then the last directive wins. Sort by length, so
     // that the most specific directive comes last.
     own.sort_by_key(|(target, _)| target.len());
@@ -65,14 +68,17 @@ mod tests {
     #[test]
     fn log_filters_with_module_paths_of_earlier_releases_still_match() {
         for (filter, module, enabled) in [
-            ("info,zeta_bft::agent::peers=debug", "::daemon::agent::peers", true),
-            ("info,zeta_bft::agent::peers=debug", "::daemon::agent::event_loop", false),
-            ("zeta_bft::agent::mind=off,zeta_bft::agent=debug", "::daemon::agent::event_loop", false),
-            ("zeta_bft::agent::mind=off,zeta_bft::agent=debug", "::daemon::agent::connections", true),
+            ("info,zeta_bft::agent::peers=debug", "_agent::peers", true),
+            ("info,zeta_bft::agent::peers=debug", "_agent::event_loop", false),
+            ("zeta_bft::agent::mind=off,zeta_bft::agent=debug", "_agent::event_loop", false),
+            ("zeta_bft::agent::mind=off,zeta_bft::agent=debug", "_agent::connections", true),
             ("zeta_bft::lookout", "_k3s::collector", true),
             ("debug,zeta_bft::hand=warn", "_root::executor", false),
             ("zeta_bft::daemon=debug", "_warden::engine", true),
             ("zeta_bft::daemon::wrapper::tick=debug", "_wrapper::tick", true),
+            ("zeta_bft::daemon::agent=debug", "_agent::peers", true),
+            ("zeta_bft_warden=debug", "_paging::pager::queue", true),
+            ("zeta_bft=debug,zeta_bft_host=warn", "_host::systemd", false),
             ("zeta_bft=debug", "_posts::daemon", true),
         ] {
             let targets: Targets = with_present_paths(filter).parse().unwrap();

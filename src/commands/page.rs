@@ -1,16 +1,16 @@
 //! `zeta-bft page`
 
-use crate::admin::notify;
-use crate::admin::report::page as page_text;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
-use zeta_bft_backend::notice::{self, Notice, Topic, Undelivered};
-use zeta_bft_backend::page::Page;
 use zeta_bft_config::Settings;
-use zeta_bft_config::page::{Destination, PageSettings, SecretFile};
-use zeta_bft_config::settings::CommandSettings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, files};
+use zeta_bft_paging::destination::Destination;
+use zeta_bft_paging::notice::{self, Notice, Topic, Undelivered};
+use zeta_bft_paging::page::Page;
+use zeta_bft_paging::send;
+use zeta_bft_paging::settings::PageSettings;
+use zeta_bft_report::page as page_text;
 
 /// The maximum size of a queued page's file.
 const MAX_BYTES: u64 = 16 * 1024;
@@ -93,40 +93,12 @@ fn notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<No
 }
 
 async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered> {
-    let page = &node.page;
     notice.text = match notice.ended_ms {
         _ if notice.destination == Destination::Heartbeat => String::new(),
         Some(_) => format!("{}: resolved: {}", node.node, page_text::headline(&notice.text)),
         None => page_text::complete(&node.paths, notice.page(), notice.started_ms, super::ask::PATIENCE).await.text,
     };
-    let missing = || format!("[page] has no `{}`", notice.destination);
-    match notice.destination {
-        // Skip a "resolved" notice if the operator has turned `command_resolved` off since it was queued.
-        Destination::Program if notice.ended_ms.is_some() && !page.command_resolved => Ok(()),
-        Destination::Program => {
-            Ok(run_command(page.command.as_ref().ok_or_else(missing)?, &node.paths, &notice).await?)
-        }
-        other => notify::send(node, page, page.addresses.get(&other).ok_or_else(missing)?, &notice).await,
-    }
-}
 
-async fn run_command(settings: &CommandSettings, paths: &Paths, notice: &Notice) -> Result<(), String> {
-    let mut command = notice.page().command(settings).ok_or("the page command is empty")?;
-    command.env("ZETA_BFT_PAGE_STATUS", notice.status());
-    command.env("ZETA_BFT_PAGE_SEVERITY", notice.severity());
-    command.env("ZETA_BFT_PAGE_REASON", notice.topic.reason.as_deref().unwrap_or_default());
-    command.env("ZETA_BFT_PAGE_STARTED_AT", notice::time(notice.started_ms));
-    command.env("ZETA_BFT_PAGE_TOKEN_FILE", SecretFile::new(paths, Destination::Program, "token").readable);
-    let program = command.get_program().display().to_string();
-    let child = tokio::process::Command::from(command).kill_on_drop(true).spawn();
-    let mut child = child.map_err(|error| format!("cannot run the page command {program}: {error}"))?;
-    match tokio::time::timeout(settings.limit, child.wait()).await {
-        Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => Err(format!("the page command failed: {status}")),
-        Ok(Err(error)) => Err(format!("cannot wait for the page command: {error}")),
-        Err(_) => Err(format!(
-            "the page command timed out after {} and was killed",
-            humantime::format_duration(settings.limit)
-        )),
-    }
+    let origin = send::Origin { cluster: node.cluster.as_str(), node: node.node.as_str() };
+    send::deliver(&node.paths, &node.page, origin, &notice).await
 }

@@ -2,7 +2,6 @@
 
 use super::daemon;
 use super::wrap::{LAST_LINES, log_through};
-use crate::admin::report::Report;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_posts::daemon::{self as post, Evidence, PostConfig};
+use zeta_bft_report::Report;
 
 /// Run one guard post. `zeta-guard-post-N.service` and `zeta-bft up` start this command.
 #[derive(Debug, clap::Args)]

@@ -1,12 +1,12 @@
 //! `zeta-bft roster`
 
-use crate::admin::setup::succession::{SuccessionError, sign_next};
 use crate::commands::error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use zeta_bft_config as config;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::keys::{self, KeyFileError};
+use zeta_bft_setup::succession::{SuccessionError, sign_next};
 
 /// Manage the roster: the signed list of personas and keys that may vote.
 #[derive(Debug, clap::Args)]
@@ -38,7 +38,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let Command::Sign(args) = args.command;
     let settings = config::load(paths).map_err(super::misconfigured)?;
-    let _lock = crate::admin::change::lock(paths)?;
+    let _lock = zeta_bft_change::lock(paths)?;
     let file = args.operator_key.unwrap_or_else(|| paths.operator_key());
     let operator = keys::load(&file).map_err(|error| match error {
         KeyFileError::Missing { .. } => Failure::new(error).hint(

@@ -1,9 +1,9 @@
 //! `zeta-bft rung`: runs one repair step.
 
-use crate::admin::root_policy;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_setup::root_policy;
 
 /// Run one repair step (started by `zeta-bft-rung@.service`).
 ///

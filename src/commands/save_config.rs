@@ -1,10 +1,10 @@
 //! `zeta-bft save-config`: saves a copy of the last valid configuration.
 
 use super::daemon;
-use crate::admin::root_policy;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_setup::root_policy;
 
 /// Save the configuration as the last valid one, if it is valid (run by the package before an upgrade restarts the daemons).
 ///

@@ -1,8 +1,6 @@
 //! `zeta-bft up`
 
 use super::{brief_log, daemon};
-use crate::admin::up::folder::{self, Options};
-use crate::admin::up::{self, UpError, Verbosity};
 use crate::commands::error::Failure;
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -10,6 +8,8 @@ use std::process::ExitCode;
 use zeta_bft_config::fallback;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_root::policy::keep_saving;
+use zeta_bft_up::folder::{self, Options};
+use zeta_bft_up::{self as up, UpError, Verbosity};
 
 /// Run a whole committee in the foreground, without root or systemd.
 ///

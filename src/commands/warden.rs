@@ -13,7 +13,7 @@ use zeta_bft_config::{self as config, Settings, fallback};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::keys;
-use zeta_bft_warden::courier::Courier;
+use zeta_bft_paging::courier::Courier;
 use zeta_bft_warden::succession::SuccessionError;
 use zeta_bft_warden::{self as warden, OpenJournal, WardenError};
 
@@ -45,13 +45,13 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         let policy = Arc::clone(&settings.policy);
         let ended = if paths.manager() == Manager::Up {
             let backend = ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned())
-                .with_runbooks(crate::admin::up::runbook::commands(&settings))
+                .with_runbooks(zeta_bft_up::runbook::commands(&settings))
                 .with_veto(paths, fallback::forbids_repairs);
             let courier = Courier::new(backend.clone(), |up, notice| async move { up.deliver(notice).await });
             warden::run(config::warden::settings(settings, courier), roster, key, journal, backend, shutdown).await
         } else {
             let backend = SystemdBackend::new(policy, paths.clone())
-                .with_runbook_units(crate::admin::root_policy::runbook_units(&settings))
+                .with_runbook_units(zeta_bft_setup::root_policy::runbook_units(&settings))
                 .remembering_stops();
             let courier = Courier::new(backend.clone(), |unit, notice| async move { unit.deliver(&notice).await });
             warden::run(config::warden::settings(settings, courier), roster, key, journal, backend, shutdown).await

@@ -1,7 +1,6 @@
 //! `zeta-bft wrap`
 
 use super::daemon;
-use crate::admin::up::parent::leave_terminal;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,6 +11,7 @@ use zeta_bft_harness::Harness;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::default_probe;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_up::parent::leave_terminal;
 use zeta_bft_wrapper::rollback::{Keeper, Members};
 use zeta_bft_wrapper::{self as wrapper, WrapperConfig, WrapperError};
 

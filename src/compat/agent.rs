@@ -2,12 +2,12 @@
 
 use super::backend::{Adapter, Backend};
 use super::config::Settings;
-use crate::daemon::agent;
 use crate::protocol::roster::Roster;
 use crate::protocol::signing::SigningKey;
 use crate::protocol::types::PersonaId;
+use zeta_bft_agent as agent;
 
-pub use crate::daemon::agent::AgentError;
+pub use zeta_bft_agent::AgentError;
 
 #[derive(Debug)]
 pub struct Agent<B> {
@@ -21,5 +21,9 @@ pub struct Agent<B> {
 pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>) -> Result<(), AgentError> {
     let Agent { persona, key, settings, roster, backend } = agent;
     let backend = Adapter(std::sync::Arc::new(backend));
-    agent::run(agent::Agent { persona, key, settings: settings.current(), roster, backend }, shutdown).await
+
+    match agent::run(agent::Agent { persona, key, settings: settings.current(), roster, backend }, shutdown).await? {
+        agent::Exit::Requested => Ok(()),
+        agent::Exit::Outdated => Err(AgentError::Ended("configuration")),
+    }
 }

@@ -2,44 +2,48 @@
 
 use super::config::Settings;
 use super::ownership::Node;
-use crate::admin::doctor;
 use crate::protocol::roster::Roster;
 use accounts::{Accounts, Cast};
 use finding::Section;
 use std::collections::BTreeMap;
 use units::UnitFacts;
+use zeta_bft_doctor as doctor;
 
-pub use crate::admin::doctor::{Asked, examine};
-pub mod accounts {
-    pub use crate::admin::doctor::accounts::{Account, Accounts, Cast, GroupEntry, Role, may_read};
+pub use zeta_bft_doctor::{Asked, examine};
 
-    use super::Settings;
-
-    impl Cast {
-        pub fn find(settings: Option<&Settings>, accounts: &mut Accounts) -> Self {
-            Self::resolve(settings.map(Settings::current).as_ref(), accounts)
-        }
-
-        pub fn of(settings: &Settings, accounts: &Accounts) -> Self {
-            Self::configured(&settings.current(), accounts)
-        }
-    }
-}
+pub mod accounts;
+pub mod port;
+pub mod runtime;
 
 released! {
-    bus = crate::admin::doctor::bus::{Answers, SOCKET, check, is_pid_1};
-    filter = crate::admin::doctor::filter::{Filter};
-    finding = crate::admin::doctor::finding::{Finding, Group, Level, Report, Section};
-    host = crate::admin::doctor::host::{Clocks, Space, clock, disk, kernel};
-    port = crate::admin::doctor::port::{Port};
-    tools = crate::admin::doctor::tools::{ask, value};
-    users = crate::admin::doctor::users::{check};
+    bus = zeta_bft_doctor::bus::{Answers, SOCKET, check, is_pid_1};
+    filter = zeta_bft_doctor::filter::{Filter};
+    finding = zeta_bft_doctor::finding::{Finding, Group, Level, Report, Section};
+    host = zeta_bft_doctor::host::{Clocks, Space, clock, disk, kernel};
+    tools = zeta_bft_doctor::tools::{ask, value};
 }
 
 pub mod k3s {
-    pub use crate::admin::doctor::k3s::{Agent, Facts, check};
+    pub use zeta_bft_doctor::k3s::Agent;
 
-    use super::{Accounts, BTreeMap, Cast, Settings, UnitFacts, doctor};
+    use super::{Accounts, BTreeMap, Cast, Node, Section, Settings, UnitFacts, doctor};
+    use crate::config::k3s::K3sConfig;
+    use crate::protocol::types::SubjectName;
+
+    #[derive(Debug)]
+    pub struct Facts<'a> {
+        pub node: &'a Node,
+        pub cast: &'a Cast,
+        pub accounts: &'a Accounts,
+        pub agents: &'a [Agent<'a>],
+        /// Seconds since the Unix epoch.
+        pub now: u64,
+    }
+
+    pub fn check(facts: &Facts<'_>, configured: &BTreeMap<SubjectName, K3sConfig>) -> Section {
+        let Facts { node, cast, accounts, agents, now } = *facts;
+        doctor::k3s::check(&doctor::k3s::Facts { node, cast: &cast.current(), accounts, agents, now }, configured)
+    }
 
     pub fn agents<'a>(
         settings: &'a Settings,
@@ -47,11 +51,12 @@ pub mod k3s {
         accounts: &'a Accounts,
         said: Option<&'a BTreeMap<String, UnitFacts>>,
     ) -> Vec<Agent<'a>> {
-        doctor::k3s::agents(&settings.policy, cast, accounts, said)
+        doctor::k3s::agents(&settings.policy, &cast.current(), accounts, said)
     }
 }
+
 pub mod lookout {
-    pub use crate::admin::doctor::lookout::check;
+    pub use zeta_bft_doctor::lookout::check;
 
     use super::{Settings, doctor};
 
@@ -59,18 +64,28 @@ pub mod lookout {
         doctor::lookout::of(&settings.current())
     }
 }
-pub mod mode {
 
+pub mod mode {
     use super::{Asked, Section, Settings, doctor};
 
     pub fn check(settings: &Settings, asked: &Asked) -> Section {
         doctor::mode::check(&settings.current(), asked)
     }
 }
-pub mod rights {
-    pub use crate::admin::doctor::rights::check_users;
 
-    use super::{Accounts, Node, Section, Settings, doctor};
+pub mod rights {
+    use super::sudoers::SudoRights;
+    use super::{Accounts, BTreeMap, Cast, Node, Section, Settings, doctor};
+
+    pub fn check_users(
+        node: &Node,
+        cast: &Cast,
+        accounts: &Accounts,
+        said_by_sudo: &BTreeMap<String, SudoRights>,
+        section: &mut Section,
+    ) {
+        doctor::rights::check_users(node, &cast.current(), accounts, said_by_sudo, section);
+    }
 
     pub fn check_files(
         node: &Node,
@@ -84,27 +99,24 @@ pub mod rights {
         doctor::rights::check_files(node, settings.as_ref(), program, unit_files, accounts, section);
     }
 }
-pub mod runtime {
-    pub use crate::admin::doctor::runtime::{Daemon, check, connect};
 
-    use super::{Settings, doctor};
-
-    pub async fn ask(settings: &Settings) -> Vec<Daemon> {
-        doctor::runtime::ask(&settings.current()).await
-    }
-}
 pub mod set_up {
-    pub use crate::admin::doctor::set_up::{check_owners, unreadable};
+    pub use zeta_bft_doctor::set_up::unreadable;
 
-    use super::{Node, Section, Settings, doctor};
+    use super::{Accounts, Cast, Node, Section, Settings, doctor};
+    use crate::config::paths::Paths;
+
+    pub fn check_owners(node: &Node, paths: &Paths, cast: &Cast, accounts: &Accounts, section: &mut Section) {
+        doctor::set_up::check_owners(node, paths, &cast.current(), accounts, section);
+    }
 
     pub fn check(node: &Node, settings: &Settings) -> Section {
         doctor::set_up::check(node, &settings.current())
     }
 }
+
 pub mod sudoers;
 pub mod tcp {
-
     use super::{BTreeMap, Roster, Section, Settings, UnitFacts, doctor};
 
     pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &mut Section) {
@@ -115,12 +127,30 @@ pub mod tcp {
         doctor::tcp::filters(&settings.current(), said, section);
     }
 }
-pub mod units {
-    pub use crate::admin::doctor::units::{Part, UnitFacts, ask, check, files, parse};
 
-    use super::{BTreeMap, Settings, doctor};
+pub mod units {
+    pub use zeta_bft_doctor::units::{Part, UnitFacts, ask, files, parse};
+
+    use super::{Accounts, BTreeMap, Cast, Section, Settings, doctor};
+
+    pub fn check(
+        wanted: &BTreeMap<String, Part>,
+        said: &BTreeMap<String, UnitFacts>,
+        cast: &Cast,
+        accounts: &Accounts,
+    ) -> Section {
+        doctor::units::check(wanted, said, &cast.current(), accounts)
+    }
 
     pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
         doctor::units::wanted(&settings.current())
+    }
+}
+
+pub mod users {
+    use super::{Accounts, Cast, Section, doctor};
+
+    pub fn check(cast: &Cast, accounts: &Accounts, may_share: bool) -> Section {
+        doctor::users::check(&cast.current(), accounts, may_share)
     }
 }

@@ -1,13 +1,53 @@
 //! Keeps the public API `zeta_bft::metrics` of earlier releases working.
 
-pub use crate::daemon::agent::metrics::AgentMetrics;
 pub use zeta_bft_net::exposition::{Exposition, Format};
 pub use zeta_bft_warden::metrics::{PAGES, REFUSED, WardenMetrics};
 pub use zeta_bft_wrapper::WrapperMetrics;
 
+use crate::grpc::tls::{Material, Outcome};
+use crate::protocol::guardian::GuardianEvent;
+use crate::protocol::policy::Policy;
+use crate::protocol::types::{PersonaId, SubjectName, Timestamp};
+
+/// An agent's metrics. Clones share the values.
+#[derive(Clone, Debug)]
+pub struct AgentMetrics(zeta_bft_agent::metrics::AgentMetrics);
+
 impl AgentMetrics {
+    pub fn new(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
+        Self(zeta_bft_agent::metrics::AgentMetrics::new(policy, personas, isolation))
+    }
+
+    pub fn exposition(&self) -> Exposition {
+        self.0.exposition()
+    }
+
+    pub fn on_event(&self, event: &GuardianEvent) {
+        self.0.on_event(event);
+    }
+
+    pub fn peer_heartbeat(&self, persona: &PersonaId) {
+        self.0.peer_heartbeat(persona);
+    }
+
+    pub fn peer_progress(&self, persona: &PersonaId, at: Timestamp) {
+        self.0.peer_progress(persona, at);
+    }
+
+    pub fn self_health(&self, score: u32) {
+        self.0.self_health(score);
+    }
+
+    pub fn tls_handshake(&self, outcome: Outcome) {
+        self.0.tls_handshake(outcome);
+    }
+
+    pub fn tls_material(&self, material: Option<&Material>) {
+        self.0.tls_material(material);
+    }
+
     /// Records the probe results of a k3s sample.
-    pub fn k3s_looked(&self, subject: &zeta_bft_core::protocol::types::SubjectName, look: &super::k3s::Look) {
-        self.k3s_sampled(subject, &zeta_bft_k3s::compat::sample(look));
+    pub fn k3s_looked(&self, subject: &SubjectName, look: &super::k3s::Look) {
+        self.0.k3s_sampled(subject, &zeta_bft_k3s::compat::sample(look));
     }
 }

@@ -6,6 +6,6 @@ pub use zeta_bft_root::step::{OUTPUT_MAX, Output, Place, Put, RungError, copy_fi
 /// output, or a list of the files moved or copied.
 pub async fn carry_out(settings: &super::config::Settings, instance: &str) -> Result<String, RungError> {
     let (policy, program) =
-        (crate::admin::root_policy::of_settings(&settings.current()), std::env::current_exe().unwrap_or_default());
+        (zeta_bft_setup::root_policy::of_settings(&settings.current()), std::env::current_exe().unwrap_or_default());
     zeta_bft_root::step::carry_out(&policy, &settings.paths, &program, instance).await
 }

@@ -2,19 +2,19 @@
 
 use super::config::Settings;
 use super::config::paths::Paths;
-use crate::admin::setup;
 use crate::protocol::roster::Roster;
 use crate::protocol::signing::SigningKey;
+use zeta_bft_setup as setup;
 
-pub use crate::admin::setup::{SetupError, is_initialised};
+pub use zeta_bft_setup::{SetupError, is_initialised};
 
 released! {
-    certificates = crate::admin::setup::certificates::{Ca, CertifyError, Written, check_agents};
-    outside = crate::admin::setup::outside::{ENABLED, POLKIT_RULES, RuleFile, SYSTEMD, stale, units, write_rule};
+    certificates = zeta_bft_setup::certificates::{Ca, CertifyError, Written, check_agents};
+    outside = zeta_bft_setup::outside::{ENABLED, POLKIT_RULES, RuleFile, SYSTEMD, stale, units, write_rule};
 }
 
 pub mod succession {
-    pub use crate::admin::setup::succession::{Succession, SuccessionError};
+    pub use zeta_bft_setup::succession::{Succession, SuccessionError};
 
     use super::{Settings, SigningKey, setup};
 

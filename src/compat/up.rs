@@ -1,21 +1,21 @@
 //! Keeps the public API `zeta_bft::up` of earlier releases working.
 
-use crate::admin::up;
+use zeta_bft_up as up;
 
-pub use crate::admin::up::UpError;
 pub use crate::compat::up::parent_guard as leash;
+pub use zeta_bft_up::UpError;
 
 released! {
-    act = crate::admin::up::act::{ActError, act, page};
-    parent = crate::admin::up::parent::{leave_terminal, watch_parent};
-    parent_guard = crate::admin::up::parent_guard::{End, NAME, on, run};
-    pid1 = crate::admin::up::pid1::{Change, Pid1, Pid1Error, RESTART_WAIT, RESTART_WAIT_MAX, Restart, SHORT_LIFE,
+    act = zeta_bft_up::act::{ActError, act, page};
+    parent = zeta_bft_up::parent::{leave_terminal, watch_parent};
+    parent_guard = zeta_bft_up::parent_guard::{End, NAME, on, run};
+    pid1 = zeta_bft_up::pid1::{Change, Pid1, Pid1Error, RESTART_WAIT, RESTART_WAIT_MAX, Restart, SHORT_LIFE,
         STOP_LIMIT, UnitName, UnitSpec};
-    server = crate::admin::up::server::{Served, bind, serve};
+    server = zeta_bft_up::server::{Served, bind, serve};
 }
 
 pub mod folder {
-    pub use crate::admin::up::folder::Options;
+    pub use zeta_bft_up::folder::Options;
 
     use crate::config::{Settings, paths::Paths};
 

@@ -5,9 +5,9 @@ use super::config::Settings;
 use crate::protocol::roster::Roster;
 use crate::protocol::signing::SigningKey;
 use std::sync::Arc;
-use zeta_bft_backend::destination::Destination;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_warden::courier::{Courier, Routes};
+use zeta_bft_paging::courier::{Courier, Routes};
+use zeta_bft_paging::destination::Destination;
 
 pub use crate::compat::warden::subscribers as audience;
 pub use zeta_bft_warden::{OpenJournal, WardenError};

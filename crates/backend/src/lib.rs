@@ -5,9 +5,6 @@
 pub mod alarm;
 pub mod children;
 pub mod cpu;
-pub mod destination;
-pub mod notice;
-pub mod page;
 pub mod process;
 pub mod suspend;
 pub mod systemd;

@@ -4,7 +4,6 @@ pub mod protocol;
 pub mod runbook;
 
 use super::{ActReport, Backend, BackendError, BackendEvent};
-use crate::notice::{DeliveryRequest, Notice};
 use protocol::{Answer, LineError, Request};
 use runbook::{Commands, NotDone, RunbookRequest};
 use serde::de::DeserializeOwned;
@@ -19,6 +18,7 @@ use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::{ActionPermit, PeerUnit};
 use zeta_bft_host::backoff::Backoff;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_paging::notice::{DeliveryRequest, Notice};
 use zeta_bft_policy::steps::RunbookStep;
 
 /// The delay between attempts to reconnect to `up`.

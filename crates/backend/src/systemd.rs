@@ -6,7 +6,6 @@ mod stops;
 pub use zeta_bft_host::systemd::wrapper;
 
 use super::{ActReport, Backend, BackendError, BackendEvent};
-use crate::notice::Notice;
 use std::path::PathBuf;
 use std::sync::Arc;
 use stops::Stops;
@@ -22,6 +21,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::systemd::proxy::{SERVICE, SYSTEMD, UNIT};
 use zeta_bft_host::systemd::request::{self, ActionRequest};
 use zeta_bft_host::systemd::{Client, Wanted, bus, refused};
+use zeta_bft_paging::notice::Notice;
 
 /// The backend for units that systemd runs.
 #[derive(Clone, Debug)]

@@ -1,6 +1,5 @@
 //! Turns the merged files into settings: fills in defaults, resolves names, and checks ranges and rules.
 
-mod page;
 mod personas;
 mod posts;
 mod probes;
@@ -24,6 +23,7 @@ use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::users::Users;
 use zeta_bft_k3s::options::K3sConfig;
+use zeta_bft_paging::settings::PageSettings;
 use zeta_bft_settings::duration::Length;
 use zeta_bft_settings::merged::{At, duration};
 
@@ -56,7 +56,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         Some(at) => *at.value,
         None => Policy::NODE_PER_DAY,
     };
-    let page = page::from_inputs(inputs)?;
+    let page = page(inputs)?;
     let k3s = each_k3s(inputs, &subjects)?;
     let pod_namespaces = k3s::pod_namespaces(inputs, k3s.keys())?;
     let guarded = Vec::from_iter(k3s.iter().map(|(subject, config)| zeta_bft_runbooks::settings::K3s {
@@ -118,6 +118,13 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 /// The configured time limit of a command that the warden or the executor runs.
 fn command_limit(written: Option<At<'_, Length>>, default: Duration) -> Result<Duration, ConfigError> {
     duration(written, default, Duration::from_millis(10)..=Duration::from_hours(1))
+}
+
+fn page(inputs: &Inputs) -> Result<PageSettings, ConfigError> {
+    let Some(header) = inputs.get(|file| &file.page) else { return Ok(PageSettings::default()) };
+    let table = inputs.table(|file| Some(file.page.as_ref()?.get_ref()));
+    let severities = inputs.get(|file| &file.page_severities).is_some_and(|at| *at.value);
+    zeta_bft_paging::settings::from_table(&table, &header.place, severities)
 }
 
 fn loopback(port: u16) -> SocketAddr {

@@ -10,6 +10,7 @@ use zeta_bft_harness::Permissions;
 use zeta_bft_harness::checks::{LimitsFragment, PatternFragment, ProgressFragment};
 use zeta_bft_k3s::config::CredentialFragment;
 use zeta_bft_k3s::table::parse::{FaultFragment, RoleWord};
+use zeta_bft_paging::settings::PageFragment;
 use zeta_bft_posts::settings::fragments::{
     CompatibilityFragment, IdentityFragment, ModelLineFragment, PostsFragment, PreferencesFragment,
 };
@@ -199,41 +200,6 @@ pub(super) struct DrillFragment {
     pub enabled: Written<bool>,
     pub lift_budgets: Written<bool>,
     pub lift_cool_downs: Written<bool>,
-}
-
-/// `[page]`
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct PageFragment {
-    pub alertmanager: Written<Urls>,
-    pub webhook: Written<String>,
-    pub ntfy: Written<String>,
-    pub slack: Written<String>,
-    pub discord: Written<String>,
-    pub telegram: Written<String>,
-    pub pagerduty: Written<String>,
-    pub heartbeat: Written<String>,
-    pub heartbeat_interval: Written<Length>,
-    pub ca: Written<String>,
-    pub command: Written<Vec<String>>,
-    pub command_resolved: Written<bool>,
-    pub limit: Written<Length>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(untagged, expecting = "expected a URL or a list of URLs")]
-pub(super) enum Urls {
-    One(String),
-    Many(Vec<String>),
-}
-
-impl Urls {
-    pub(super) fn as_slice(&self) -> &[String] {
-        match self {
-            Self::One(url) => std::slice::from_ref(url),
-            Self::Many(urls) => urls,
-        }
-    }
 }
 
 /// `[metrics]`

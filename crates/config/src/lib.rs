@@ -15,7 +15,6 @@ mod fragments;
 pub mod k3s;
 pub mod loaded;
 mod old_version;
-pub mod page;
 pub mod polkit;
 pub mod ports;
 pub mod probe;

@@ -1,6 +1,5 @@
 //! The validated configuration. The rest of the program uses only this form.
 
-use super::page::PageSettings;
 use super::probe::Probe;
 use super::status_page::StatusPageSettings;
 use std::collections::BTreeMap;
@@ -14,11 +13,12 @@ use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::K3sSettings;
 use zeta_bft_k3s::options::K3sConfig;
+use zeta_bft_paging::settings::PageSettings;
 use zeta_bft_policy::never::Grounds;
 use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_runbooks::settings::RunbookSettings;
 
-pub use zeta_bft_backend::page::CommandSettings;
+pub use zeta_bft_paging::page::CommandSettings;
 
 #[derive(Clone, Debug)]
 pub struct Settings {

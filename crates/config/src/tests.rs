@@ -4,6 +4,7 @@ mod complaints;
 mod files;
 mod k3s;
 mod never;
+mod page;
 mod patterns;
 mod persona_steps;
 mod policy;

@@ -1,14 +1,12 @@
 //! Builds the warden's settings, and reads the files that the warden reloads while it runs.
 
 use crate::fallback::{self, Invalid, Substitute};
-use crate::page::PageSettings;
-use zeta_bft_backend::destination::Destination;
 use zeta_bft_fleet::paths::FleetPaths;
 use zeta_bft_fleet::settings::USER;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_paging::courier::Courier;
 use zeta_bft_status::causes::AWAITS_APPLY;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
-use zeta_bft_warden::courier::{Courier, Routes};
 use zeta_bft_warden::settings::{FleetGate, Settings, Sources};
 
 pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
@@ -33,7 +31,7 @@ pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
         hold_file: files.warden_hold(),
     });
     let sources = Sources {
-        routes: |paths| Some(routes(&crate::load(paths).ok()?.page)),
+        routes: |paths| Some(crate::load(paths).ok()?.page.routes()),
         staffing: zeta_bft_posts::status::summary,
         problems: vec![
             configuration_problems,
@@ -50,20 +48,9 @@ pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
         metrics,
         fleet,
         runbooks,
-        routes: routes(&page),
+        routes: page.routes(),
         courier,
         sources,
-    }
-}
-
-fn routes(page: &PageSettings) -> Routes {
-    let all = page.destinations();
-    let resolving = all.iter().copied().filter(|to| *to != Destination::Program || page.command_resolved);
-    Routes {
-        resolving: resolving.collect(),
-        all,
-        heartbeat_interval: page.heartbeat_interval,
-        severities: page.severities,
     }
 }
 

@@ -7,7 +7,6 @@
 use super::inspect_socket::Committee;
 use super::journal_thread::{Append, JournalThread};
 use super::mailbox::{Call, Facts, Inbox};
-use super::pager::{Event, Pager};
 use super::subscribers::Subscribers;
 use super::timeline::Timelines;
 use crate::metrics::WardenMetrics;
@@ -18,7 +17,6 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tracing::{debug, error, info, warn};
-use zeta_bft_backend::notice::Topic;
 use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_backend::watchdog::Watchdog;
 use zeta_bft_backend::{ActReport, Backend, BackendError, BackendEvent, cpu, is_lost};
@@ -34,6 +32,8 @@ use zeta_bft_host::clock;
 use zeta_bft_host::service_manager::{notify, set_status};
 use zeta_bft_net::grpc::refusals::Refusals;
 use zeta_bft_net::http::Health;
+use zeta_bft_paging::notice::Topic;
+use zeta_bft_paging::pager::Pager;
 use zeta_bft_status as inspect;
 use zeta_bft_status::receipts::Receipts;
 use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
@@ -411,6 +411,7 @@ impl<B: Backend> Engine<B> {
         };
         let topic = Topic { cause: (*cause).into(), subject: page.subject.as_ref().map(ToString::to_string), reason };
         if self.parts.pager.request(topic, text.clone()) {
+            self.parts.metrics.on_page(cause);
             self.timelines.on_page(clock::unix_ms(), page);
         }
     }
@@ -521,7 +522,7 @@ impl<B: Backend> Engine<B> {
         }
 
         if self.parts.tracker.has_surveyed() {
-            self.parts.pager.send(Event::Problems(Box::new(overview)));
+            self.parts.pager.set_problems(overview);
         }
     }
 }

@@ -16,7 +16,6 @@
 //! ```
 
 pub mod agents_socket;
-pub mod courier;
 mod drill;
 mod engine;
 mod fleet_socket;
@@ -28,7 +27,7 @@ pub mod metrics;
 mod open_journal;
 pub mod operator_socket;
 mod page_socket;
-pub mod pager;
+mod paging;
 mod runbooks;
 pub mod settings;
 pub mod subscribers;
@@ -47,7 +46,6 @@ use mailbox::Mailbox;
 use metrics::WardenMetrics;
 use open_journal::{DiskTrouble, fail_closed, wait_for_space};
 use operator_socket::{Obeyed, OperatorSocket};
-use pager::Pager;
 use settings::Settings;
 use std::sync::Arc;
 use succession::SuccessionError;
@@ -67,6 +65,7 @@ use zeta_bft_journal::JournalError;
 use zeta_bft_net::grpc::limits::unit_users;
 use zeta_bft_net::grpc::server::{KEEP_ALIVE, QUIET_KEEP_ALIVE, ServeError, Server, serve};
 use zeta_bft_net::http::{self, Health, HttpError};
+use zeta_bft_paging::pager::{self, Pager};
 use zeta_bft_status::receipts::Receipts;
 use zeta_bft_status::site::Site;
 
@@ -137,7 +136,7 @@ pub async fn run<B: Backend>(
         None => http::serve(settings.metrics, paths.manager().into(), announce, web, ended(stopped)).await?,
     };
     let (mailbox, inbox) = Mailbox::open(Site::read(paths, Some(policy)));
-    let (pager, page_events) = Pager::new(Arc::clone(policy), metrics.clone());
+    let (pager, page_events) = Pager::new(Arc::clone(policy));
     let committee = Committee {
         roster: Arc::clone(&roster),
         policy: Arc::clone(policy),
@@ -166,7 +165,8 @@ pub async fn run<B: Backend>(
     monitors.spawn(survey::run(Arc::clone(&settings), pager.clone(), tracker.clone(), metrics.clone()));
     monitors.spawn(warnings::watch(Arc::clone(&settings), Arc::clone(&roster), pager.clone(), tracker.clone()));
     monitors.spawn(runbooks::publish(Arc::clone(&settings), mailbox.clone()));
-    let paging = pager::run(Arc::clone(&settings), pager.clone(), mailbox, page_events, ended(stop.subscribe()));
+    let link = paging::Link { mailbox, metrics: metrics.clone() };
+    let paging = pager::run(paging::settings(&settings), pager.clone(), link, page_events, ended(stop.subscribe()));
     let paging = tokio::spawn(paging);
     let parts = Parts {
         committee,

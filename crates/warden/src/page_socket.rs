@@ -2,12 +2,12 @@
 
 use super::mailbox::Stopping;
 use super::operator_socket::Obeyed;
-use super::pager::{Event, Pager};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use zeta_bft_net::grpc::server::peer;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::page_service_server::{PageService, PageServiceServer};
+use zeta_bft_paging::pager::Pager;
 
 pub(super) use zeta_bft_net::v1::page_service_server::SERVICE_NAME as NAME;
 
@@ -29,7 +29,7 @@ impl PageService for PageSocket {
             self.operator.ok_or_else(|| Status::permission_denied("a test page needs the operator socket"))?;
         operator.check(peer(&request)?)?;
         let (answer, answered) = tokio::sync::oneshot::channel();
-        self.pager.send(Event::Test(answer));
+        self.pager.test(answer);
         let results = answered.await.map_err(|_| Stopping)?.map_err(Status::failed_precondition)?;
         Ok(Response::new(v1::TestPageResponse { results }))
     }

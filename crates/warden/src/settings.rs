@@ -1,6 +1,5 @@
 //! The warden's configuration, and callbacks that read the files that it cannot parse itself.
 
-use crate::courier::{Courier, Routes};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,6 +8,7 @@ use zeta_bft_core::protocol::policy::{DefaultLimits, Policy};
 use zeta_bft_core::protocol::runbook::Runbook;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_paging::courier::{Courier, Routes};
 use zeta_bft_status::problems::{Node, Problem};
 use zeta_bft_status::staffing::Summary;
 

@@ -1,12 +1,12 @@
 //! Periodically collects the problems that the protocol core cannot see. They never cause a vote or a repair.
 
-use super::pager::Pager;
 use super::settings::Settings;
 use crate::metrics::WardenMetrics;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_host::clock;
+use zeta_bft_paging::pager::Pager;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity, survey};
 use zeta_bft_status::staffing;
 use zeta_bft_status::tracker::{START_LIMIT, Tracker};

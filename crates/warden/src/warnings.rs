@@ -1,7 +1,6 @@
 //! Adds the agents' warnings to the problem list. Warnings never reach the protocol core, so they cause no vote or
 //! repair.
 
-use super::pager::{Event, Pager};
 use super::settings::Settings;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,6 +8,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_host::clock;
+use zeta_bft_paging::pager::Pager;
 use zeta_bft_status::tracker::Tracker;
 use zeta_bft_status::warnings::Reports;
 
@@ -28,7 +28,7 @@ pub(super) async fn watch(settings: Arc<Settings>, roster: Arc<Roster>, pager: P
             all.insert(subject.to_string(), reports);
         }
         tracker.set_warnings(problems);
-        pager.send(Event::Warnings(all));
+        pager.set_warnings(all);
 
         if probed.is_empty() {
             return;

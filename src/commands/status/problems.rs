@@ -1,18 +1,18 @@
 //! Extends the warden's problem list with details from the subjects, and with checks that the warden cannot make.
 
 use super::since;
-use crate::admin::doctor::start::StartAdvice;
-use crate::admin::report::Report;
 use crate::commands::ask::{PATIENCE, Silence, ask_quorum};
 use std::sync::Arc;
 use zeta_bft_config::{ConfigError, Settings};
 use zeta_bft_core::protocol::policy::Policy;
+use zeta_bft_doctor::start::StartAdvice;
 use zeta_bft_fleet::view::trouble::Trouble;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::grpc::client::ConnectError;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_posts as posts;
+use zeta_bft_report::Report;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Kind, Problem, Severity};

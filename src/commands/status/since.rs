@@ -1,7 +1,6 @@
 //! Finds when a problem began, in Unix milliseconds. systemd or the warden's journal may show an earlier time than the
 //! running warden reports.
 
-use crate::admin::setup::systemctl;
 use crate::commands::ask::PATIENCE;
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
@@ -12,6 +11,7 @@ use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_journal::reader::Reader;
 use zeta_bft_net::v1::SubjectView;
+use zeta_bft_setup::systemctl;
 
 /// When a stopped subject's unit went down.
 pub(super) async fn subject_down(paths: &Paths, policy: Option<&Policy>, subject: &SubjectView) -> Option<u64> {

@@ -3,13 +3,13 @@
 pub use request as deed;
 
 use super::{ActReport, BackendError};
-use crate::admin::root_policy;
 use request::ActionRequest;
 use std::path::PathBuf;
 use std::sync::Arc;
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_root::executor::Executor;
+use zeta_bft_setup::root_policy;
 
 /// The backend for units that systemd manages.
 #[derive(Clone, Debug)]

@@ -12,8 +12,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft_config::page::PageSettings;
 use zeta_bft_harness::{BLOCKED_RETRY_MAX, settings as harness};
+use zeta_bft_paging::settings::PageSettings;
 
 pub use zeta_bft_config::settings::{CommandSettings, TcpSettings};
 pub use zeta_bft_harness::{FaultPattern, LineRegex, settings::default_probe};

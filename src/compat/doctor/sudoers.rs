@@ -3,11 +3,11 @@
 //! When in doubt, the parser assumes that the user has the right: every host list matches, and exclusions (`!user`) are
 //! ignored. Names that cannot be resolved, such as netgroups, are reported as unchecked.
 
-pub use crate::admin::doctor::sudoers::{SudoRight, SudoRights, of_sudo};
+pub use zeta_bft_doctor::sudoers::{SudoRight, SudoRights, of_sudo};
 
-use crate::admin::doctor::sudoers::{push_commands, split_unescaped};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use zeta_bft_doctor::sudoers::{push_commands, split_unescaped};
 use zeta_bft_host::ownership::{Node, Unread};
 
 const MAIN: &str = "/etc/sudoers";

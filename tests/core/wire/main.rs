@@ -4,6 +4,7 @@
 //! change of the encoding, `BLESS=1 cargo test --test wire` rewrites them.
 
 mod maker;
+mod metrics;
 
 use maker::Maker;
 use proptest::prelude::*;

@@ -135,10 +135,17 @@ fn the_program_signs_and_verifies_only_with_ed25519() {
 
 #[test]
 fn the_warden_opens_no_connection_and_starts_no_process() {
-    let warden = all_sources(&["crates/warden/src", "crates/status/src", "src/commands/warden.rs"]);
-    refuse(&warden, &["hyper_util", "TcpStream", "UnixStream", "Command"]);
+    let warden = all_sources(&[
+        "crates/warden/src",
+        "crates/status/src",
+        "crates/paging/src/pager",
+        "crates/paging/src/pager.rs",
+        "crates/paging/src/courier.rs",
+        "src/commands/warden.rs",
+    ]);
+    refuse(&warden, &["hyper_util", "TcpStream", "UnixStream", "Command", "crate::send"]);
     let graph = import_graph();
-    for client in ["net::grpc::client", "net::grpc::tls::client", "net::http_client"] {
+    for client in ["net::grpc::client", "net::grpc::tls::client", "net::http_client", "paging::send"] {
         assert!(graph.contains_key(client), "{client} has moved");
         refuse(&warden, &[&format!("zeta_bft_{client}")]);
     }
@@ -152,10 +159,14 @@ fn the_warden_does_not_depend_on_k3s_harness_or_posts() {
 }
 
 #[test]
-fn no_crate_depends_on_the_whole_configuration() {
+fn only_the_agent_and_the_operators_tools_depend_on_the_whole_configuration() {
+    let allowed = ["adopt", "agent", "change", "doctor", "report", "setup", "up"];
     for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/crates")).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
-        assert!(!dependencies(&name).contains("config"), "{name} should take its own settings");
+        assert!(
+            allowed.contains(&name.as_str()) || !dependencies(&name).contains("config"),
+            "{name} should take its own settings"
+        );
     }
 }
 

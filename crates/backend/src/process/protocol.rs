@@ -8,7 +8,6 @@
 //! Any process that can open the socket may read. [`Request::Act`] and [`Request::Page`] are accepted only from the
 //! process that the server started as the warden, identified by `SO_PEERCRED`.
 
-use crate::page::Page;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -16,6 +15,7 @@ use zeta_bft_core::protocol::evidence::{Activity, Enablement, FaultClass, LastEx
 use zeta_bft_core::protocol::policy::Action;
 use zeta_bft_core::protocol::types::{BootId, Incarnation, InvocationId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::{ActionPermit, PeerUnit};
+use zeta_bft_paging::page::Page;
 
 /// Longest line that either end reads, in bytes.
 pub const LINE_MAX: usize = 256 * 1024;

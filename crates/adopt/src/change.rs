@@ -1,0 +1,265 @@
+//! Implements `zeta-bft adopt --apply` and `--undo`. Either can be interrupted at any point and run again.
+//!
+//! * The record that lists a persona's new files is written first and deleted last.
+//! * A unit is restarted only if it is running and its process differs from its `ExecStart=`.
+//! * A marker file in `/run` exists until the daemons have loaded the changed configuration, so the next run knows to
+//!   restart them.
+
+use super::AdoptError;
+use super::generated::{self, NewFile};
+use super::plan::{Plan, Step};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use zeta_bft_core::protocol::types::{Digest, PersonaId};
+use zeta_bft_host::files;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_policy::steps::UNIT_PATTERNS;
+use zeta_bft_setup::activation::adoption_drop_in;
+use zeta_bft_setup::systemctl::{self, UnitStatus};
+
+/// The files that were created to adopt one persona.
+#[derive(Debug, serde::Serialize, serde::Deserialize)]
+struct Record {
+    unit: String,
+    /// Whether `adopt` created the unit's drop-in directory.
+    created_directory: bool,
+    /// The checksum of each file, to notice later edits.
+    files: BTreeMap<PathBuf, String>,
+    /// The checksum of node.toml, if `adopt` created it.
+    node_toml: Option<String>,
+}
+
+fn checksum(bytes: &[u8]) -> String {
+    data_encoding::HEXLOWER.encode(&Digest::of(bytes).0)
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut path = path.as_os_str().to_owned();
+    path.push(suffix);
+    path.into()
+}
+
+/// Applies and undoes adoptions. It holds a lock, so that only one `zeta-bft adopt` changes the node at a time.
+pub struct Changer<'a> {
+    paths: &'a Paths,
+    /// Prints a progress message.
+    say: &'a dyn Fn(&str),
+    _lock: File,
+}
+
+impl<'a> Changer<'a> {
+    pub fn lock(paths: &'a Paths, say: &'a dyn Fn(&str)) -> Result<Self, AdoptError> {
+        fs::create_dir_all(paths.run()).map_err(AdoptError::io(paths.run()))?;
+        let path = paths.run().join("adopt.lock");
+        let lock = File::options().create(true).append(true).mode(0o600).open(&path).map_err(AdoptError::io(&path))?;
+        lock.try_lock().map_err(|_| AdoptError::Locked)?;
+        // Refuse while a repair step runs, because restarting the executor would leave the repair half done.
+        let steps = ["list-units", "--no-legend", "--state=activating"];
+        let steps = [&steps[..], &UNIT_PATTERNS].concat();
+        if systemctl::is_booted() && !systemctl::run(&steps)?.trim().is_empty() {
+            return Err(AdoptError::Repairing);
+        }
+        Ok(Self { paths, say, _lock: lock })
+    }
+
+    pub fn apply(&self, plan: &Plan) -> Result<(), AdoptError> {
+        let earlier = self.records()?.into_values().find_map(|record| record.node_toml);
+        let node_toml = plan.new_node_toml.as_ref().map(|text| checksum(text.as_bytes())).or(earlier);
+        for entry in &plan.personas {
+            let Step::Adopt(adoption) = &entry.step else { continue };
+            self.mark_pending()?;
+            if let Some(interrupted) = self.records()?.get(&entry.persona) {
+                self.remove_files(interrupted)?;
+            }
+            let record = Record {
+                unit: entry.unit.clone(),
+                created_directory: !adoption_drop_in(&entry.unit).parent().is_some_and(Path::exists),
+                files: adoption.files.iter().map(|file| (file.path.clone(), checksum(file.text.as_bytes()))).collect(),
+                node_toml: node_toml.clone(),
+            };
+            let text = serde_json::json!(record).to_string();
+            self.write(&NewFile { path: self.record_path(&entry.persona), text, private_to: Some(0) })?;
+            if let Some(text) = plan.new_node_toml.clone().filter(|_| !self.paths.node_toml().exists()) {
+                self.write(&NewFile { path: self.paths.node_toml(), text, private_to: None })?;
+            }
+            adoption.files.iter().try_for_each(|file| self.write(file))?;
+        }
+        let adopted = || plan.personas.iter().filter(|entry| matches!(entry.step, Step::Adopt(_) | Step::Adopted));
+        if adopted().next().is_some() {
+            systemctl::run(&["daemon-reload"])?;
+        }
+        self.restart_daemons()?;
+        adopted().try_for_each(|entry| self.switch(&entry.persona, &entry.unit))
+    }
+
+    /// Restarts a running unit so that it runs the wrapper. If that fails, restores the unit's original loop.
+    fn switch(&self, persona: &PersonaId, unit: &str) -> Result<(), AdoptError> {
+        let status = UnitStatus::read(unit)?;
+        let (why, was_restarted) = if status.starts_wrapper(persona.as_str()) {
+            // Mount the wrapper's tmpfs now, because the restart below does not start the unit's dependencies. If
+            // mounting fails, the wrapper still runs and `doctor` warns.
+            if status.is_started() && status.runs_wrapper() == Some(false) {
+                // Remove the wrapper's runtime directory, which `adopt --undo` leaves behind. The mount unit would not
+                // mount the tmpfs over an existing directory.
+                let _ = fs::remove_dir_all(self.paths.run().join(format!("wrap-{persona}")));
+                let _ = systemctl::run(&["start", &format!("zeta-bft-room@wrap-{persona}.service")]);
+            }
+            match self.restart_if(unit, false) {
+                Ok(()) => return Ok(()),
+                Err(error) => (error.to_string(), true),
+            }
+        } else {
+            ("a later drop-in overrides ExecStart=".to_owned(), false)
+        };
+        self.undo(std::slice::from_ref(persona))?;
+        // The adoption is now undone. If the unit was restarted above, restart it again so that it runs its original
+        // shell loop. Leave a stopped unit alone, because the operator must have stopped it meanwhile.
+        let status = UnitStatus::read(unit)?;
+        if was_restarted && (status.is_failed() || status.is_started()) {
+            (self.say)(&format!("restarting {unit}"));
+            systemctl::run(&["restart", unit])?;
+        }
+        Err(AdoptError::RolledBack { unit: unit.to_owned(), why })
+    }
+
+    /// Undoes the adoption of `personas` (all if empty) and returns the count. Works with an invalid configuration.
+    pub fn undo(&self, personas: &[PersonaId]) -> Result<usize, AdoptError> {
+        let mut records = self.records()?;
+        records.retain(|persona, _| personas.is_empty() || personas.contains(persona));
+        let mut failure = None;
+        for (persona, record) in &records {
+            self.mark_pending()?;
+            self.remove(&adoption_drop_in(&record.unit), record)?;
+            if systemctl::is_booted() {
+                systemctl::run(&["daemon-reload"])?;
+                // If one unit fails to restart, still undo the others.
+                failure = failure.or(self.restart_if(&record.unit, true).err());
+            }
+            self.remove_files(record)?;
+            self.forget(persona, record)?;
+        }
+        let _ = fs::remove_dir(generated::directory(self.paths));
+        self.restart_daemons()?;
+        failure.map_or(Ok(records.len()), Err)
+    }
+
+    /// Restarts `unit` only if it still runs the program being replaced. That is the wrapper if `runs_wrapper` is true,
+    /// and otherwise the original shell loop. Skips a unit that is masked or frozen (`systemctl freeze`).
+    fn restart_if(&self, unit: &str, runs_wrapper: bool) -> Result<(), AdoptError> {
+        let status = UnitStatus::read(unit)?;
+        if !status.is_started() || status.runs_wrapper() != Some(runs_wrapper) {
+            return Ok(());
+        }
+        if status.is_frozen() || status.is_masked() {
+            (self.say)(&format!("{unit} is frozen or masked; the change takes effect at its next start"));
+            return Ok(());
+        }
+        self.try_restart(&[unit])
+    }
+
+    /// Restarts the running daemons if the configuration has changed.
+    fn restart_daemons(&self) -> Result<(), AdoptError> {
+        let marker = self.pending_marker();
+        if marker.exists() && systemctl::is_booted() {
+            let daemons = ["zeta-bft-hand.service", "zeta-bft-warden.service", "zeta-bft-agent@*.service"];
+            let listed = systemctl::run(&[&["list-units", "--plain", "--no-legend", "--full"], &daemons[..]].concat())?;
+            let mut running = Vec::new();
+            for unit in listed.lines().filter_map(|line| line.split_whitespace().next()) {
+                let status = UnitStatus::read(unit)?;
+                running.extend((status.is_started() && !status.is_masked() && !status.is_frozen()).then_some(unit));
+            }
+            if !running.is_empty() {
+                // Validate the configuration first, because the daemons would fail to start with an invalid one.
+                zeta_bft_config::load(self.paths)?;
+                self.try_restart(&running)?;
+            }
+        }
+        files::remove(&marker).map_err(AdoptError::io(&marker))
+    }
+
+    /// Restarts those of `units` that are running. Unlike a plain restart, this does not start their stopped
+    /// dependencies.
+    fn try_restart(&self, units: &[&str]) -> Result<(), AdoptError> {
+        (self.say)(&format!("restarting {}", units.join(" ")));
+        systemctl::run(&[&["try-restart", "--job-mode=ignore-requirements"], units].concat())?;
+        Ok(())
+    }
+
+    fn pending_marker(&self) -> PathBuf {
+        self.paths.run().join("adopt.pending")
+    }
+
+    fn mark_pending(&self) -> Result<(), AdoptError> {
+        fs::write(self.pending_marker(), "").map_err(AdoptError::io(&self.pending_marker()))
+    }
+
+    fn record_path(&self, persona: &PersonaId) -> PathBuf {
+        generated::directory(self.paths).join(format!("{persona}.json"))
+    }
+
+    fn records(&self) -> Result<BTreeMap<PersonaId, Record>, AdoptError> {
+        let mut records = BTreeMap::new();
+        for entry in fs::read_dir(generated::directory(self.paths)).into_iter().flatten().flatten() {
+            let (name, path) = (entry.file_name(), entry.path());
+            let persona = name.to_str().and_then(|name| PersonaId::new(name.strip_suffix(".json")?).ok());
+            let Some(persona) = persona else { continue };
+            let record =
+                files::read_regular(&path, files::SMALL_FILE).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+            records.insert(persona, record.map_err(AdoptError::io(&path))?);
+        }
+        Ok(records)
+    }
+
+    fn write(&self, NewFile { path, text, private_to }: &NewFile) -> Result<(), AdoptError> {
+        path.parent()
+            .map_or(Ok(()), fs::create_dir_all)
+            .and_then(|()| files::replace(path, text.as_bytes(), if private_to.is_some() { 0o600 } else { 0o644 }))
+            .and_then(|()| std::os::unix::fs::lchown(path, *private_to, None))
+            .map_err(AdoptError::io(path))?;
+        (self.say)(&format!("wrote {}", path.display()));
+        Ok(())
+    }
+
+    /// Deletes a file listed in `record`. An edited file is renamed instead, to keep the edit.
+    fn remove(&self, path: &Path, record: &Record) -> Result<(), AdoptError> {
+        files::remove(&with_suffix(path, ".new")).map_err(AdoptError::io(path))?;
+        let bytes = match files::read_regular(path, zeta_bft_config::files::MAX_BYTES) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            read => read.map_err(AdoptError::io(path))?,
+        };
+        if record.files.get(path) == Some(&checksum(&bytes)) {
+            files::remove(path).map_err(AdoptError::io(path))?;
+            (self.say)(&format!("removed {}", path.display()));
+        } else {
+            let saved = with_suffix(path, ".saved");
+            fs::rename(path, &saved).map_err(AdoptError::io(path))?;
+            (self.say)(&format!("{} was edited; kept as {}", path.display(), saved.display()));
+        }
+        files::sync_folder(path).map_err(AdoptError::io(path))
+    }
+
+    fn remove_files(&self, record: &Record) -> Result<(), AdoptError> {
+        record.files.keys().try_for_each(|path| self.remove(path, record))?;
+        if let Some(directory) = adoption_drop_in(&record.unit).parent().filter(|_| record.created_directory) {
+            // Removing the directory fails, as intended, if the operator has added a drop-in.
+            let _ = fs::remove_dir(directory);
+        }
+        Ok(())
+    }
+
+    /// Deletes the record of a persona's adoption. If that was the last record, also deletes node.toml, provided that
+    /// `adopt` created it, it is unchanged and the node has no roster.
+    fn forget(&self, persona: &PersonaId, record: &Record) -> Result<(), AdoptError> {
+        let node_toml = self.paths.node_toml();
+        let unchanged = files::read_regular(&node_toml, zeta_bft_config::files::MAX_BYTES)
+            .is_ok_and(|bytes| record.node_toml == Some(checksum(&bytes)));
+        if unchanged && !self.paths.roster().exists() && self.records()?.len() == 1 {
+            files::remove(&node_toml).map_err(AdoptError::io(&node_toml))?;
+            (self.say)(&format!("removed {}", node_toml.display()));
+        }
+        let path = self.record_path(persona);
+        files::remove(&path).map_err(AdoptError::io(&path))
+    }
+}

@@ -1,0 +1,61 @@
+//! Connects a k3s sampler to the agent's unit states, event loop and metrics.
+
+use super::mailbox::{EventSender, Message};
+use super::probes::ProbeResults;
+use super::units::KnownUnits;
+use crate::metrics::AgentMetrics;
+use tokio::sync::watch;
+use zeta_bft_core::protocol::evidence::{ServiceReading, UnitState};
+use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::types::{Incarnation, Nonce, SubjectName, Timestamp};
+use zeta_bft_core::wire::v1::LookView;
+use zeta_bft_k3s::{Sample, pods, sampler};
+use zeta_bft_runbooks::diagnosis::Diagnosis;
+use zeta_bft_status::warnings::Board;
+
+#[derive(Clone)]
+pub(super) struct Link {
+    pub(super) subject: SubjectName,
+    pub(super) units: KnownUnits,
+    pub(super) sender: EventSender,
+    pub(super) results: ProbeResults,
+    pub(super) metrics: AgentMetrics,
+    pub(super) board: Board,
+    /// The latest report on this node's pods. `None` before the first report, or if pods are not watched.
+    pub(super) pods: watch::Receiver<Option<pods::Report>>,
+}
+
+impl sampler::Agent for Link {
+    fn unit(&self) -> Option<UnitState> {
+        self.units.state(&self.subject)
+    }
+
+    async fn unit_changed(&mut self) {
+        self.units.changed().await;
+    }
+
+    async fn report(&self, reading: ServiceReading, challenge: Option<Nonce>) {
+        let input = GuardianInput::ServiceRead { subject: self.subject.clone(), reading, challenge };
+        // Ignore a send error. It means that the event loop has exited, which also stops the sampler.
+        let _ = self.sender.send(Message::Input(input)).await;
+    }
+
+    fn show(&self, at: Timestamp, entries: Vec<LookView>) {
+        self.results.lock().insert(self.subject.clone(), (at, entries));
+    }
+
+    fn diagnose(&self, run: Incarnation, rule: Option<&str>, has_failed: bool) {
+        let diagnosis = Diagnosis { run, rule: rule.map(str::to_owned), has_failed };
+        self.results.diagnoses().insert(self.subject.clone(), diagnosis);
+    }
+
+    fn measure(&self, sample: &Sample) {
+        self.metrics.k3s_sampled(&self.subject, sample);
+        self.metrics.pods_reported(&self.subject, self.pods.borrow().as_ref());
+        self.metrics.k3s_warned(&self.subject, &self.board);
+    }
+
+    fn board(&self) -> &Board {
+        &self.board
+    }
+}

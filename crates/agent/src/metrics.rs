@@ -1,0 +1,195 @@
+//! Metrics of an agent.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use zeta_bft_core::protocol::evidence::Verdict;
+use zeta_bft_core::protocol::guardian::GuardianEvent;
+use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
+use zeta_bft_k3s::check::Check;
+use zeta_bft_k3s::pods::{Fault, Report};
+use zeta_bft_k3s::pressure::Resource;
+use zeta_bft_k3s::{Sample, node};
+use zeta_bft_net::exposition::Exposition;
+use zeta_bft_net::grpc::tls::{Material, Outcome};
+use zeta_bft_net::metrics::committee::{CommitteeMetrics, Meanings};
+use zeta_bft_net::metrics::{Closed, FloatGauge, register, registry, unix_seconds};
+use zeta_bft_status::warnings::{Board, Cause};
+
+/// The value of the `check` label for the containerd probe. It is not a variant of [`Check`], because adding one would
+/// break the public API.
+const CONTAINERD: &str = "containerd";
+
+/// An agent's metrics. Clones share the values.
+#[derive(Clone, Debug)]
+pub struct AgentMetrics {
+    exposition: Exposition,
+    committee: CommitteeMetrics,
+    peer_progress: Closed<FloatGauge, 1>,
+    self_health: Gauge,
+    k3s_probe: Closed<Gauge, 2>,
+    k3s_workloads: Closed<Gauge, 2>,
+    k3s_pods: Closed<Gauge, 1>,
+    k3s_warnings: Closed<Gauge, 2>,
+    k3s_condition: Closed<Gauge, 2>,
+    k3s_headroom: Closed<FloatGauge, 2>,
+    tls_handshakes: Closed<Counter, 1>,
+    tls_end: Closed<FloatGauge, 1>,
+}
+
+impl AgentMetrics {
+    /// Registers every series with its initial value. `isolation` says whether each wrapper and agent has its own user.
+    pub fn new(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
+        let mut r = registry();
+        let meanings = Meanings {
+            subject_state: "1 for the subject's repair state as last published by the warden, 0 for all others",
+            verdict: "1 for this agent's own verdict on the subject, 0 for all others",
+            votes: "Votes signed",
+        };
+        let committee = CommitteeMetrics::new(&mut r, policy, personas, isolation, &meanings);
+        for subject in policy.subjects.keys() {
+            committee.verdict.set([subject.as_str(), Verdict::Unknown.as_str()], 1);
+        }
+        let help = "Unix time at which the persona's last successful tick ended, as seen by this agent";
+        let peer_progress =
+            Closed::of(&mut r, "zeta_bft_peer_last_progress_timestamp_seconds", help, "persona", personas);
+        let help = "This agent's overload score: 0 is healthy, and each point lengthens its timeouts";
+        let self_health = register(&mut r, "zeta_bft_self_health_score", help, Gauge::default());
+        let k3s = policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s);
+        let k3s: Vec<_> = k3s.map(|(name, _)| name.as_str()).collect();
+        let help = "Result of this agent's last k3s probe: 1 passed, 0 failed, -1 unknown";
+        let checks: Vec<_> = Check::ALL.iter().map(|check| check.as_str()).chain([CONTAINERD]).collect();
+        let k3s_probe = Closed::per_subject(&mut r, "zeta_bft_k3s_probe", help, &k3s, "check", &checks);
+        let help = "This agent's warnings about the k3s node, by cause; -1 if unknown";
+        let k3s_warnings = Closed::per_subject(&mut r, "zeta_bft_k3s_warnings", help, &k3s, "cause", Cause::ALL);
+        let help = "A condition of the Node object that reports a problem: 1 true, 0 false, -1 unknown";
+        let conditions = node::PROBLEMS.map(|(kind, _)| kind);
+        let k3s_condition =
+            Closed::per_subject(&mut r, "zeta_bft_k3s_node_condition", help, &k3s, "condition", &conditions);
+        let help = "Lowest free share of a resource above the kubelet's eviction threshold; -1 if it is not measured";
+        let resources = Resource::ALL.map(Resource::as_str);
+        let k3s_headroom =
+            Closed::per_subject(&mut r, "zeta_bft_k3s_eviction_headroom_ratio", help, &k3s, "resource", &resources);
+        let help = "Workloads with failing pods on this node, by fault; -1 if unknown or not watched";
+        let k3s_workloads =
+            Closed::per_subject(&mut r, "zeta_bft_k3s_failing_workloads", help, &k3s, "fault", Fault::ALL);
+        let help = "Pods on this node that this agent watches; -1 if none are watched or a namespace cannot be read";
+        let k3s_pods: Closed<Gauge, 1> = Closed::of(&mut r, "zeta_bft_k3s_pods_watched", help, "subject", &k3s);
+        for name in k3s {
+            Fault::ALL.iter().for_each(|fault| k3s_workloads.set([name, fault.as_str()], -1));
+            k3s_pods.set([name], -1);
+            checks.iter().for_each(|check| k3s_probe.set([name, check], -1));
+            Cause::ALL.iter().for_each(|cause| k3s_warnings.set([name, cause.as_str()], -1));
+            conditions.iter().for_each(|kind| k3s_condition.set([name, kind], -1));
+            resources.iter().for_each(|resource| k3s_headroom.set_float([name, resource], -1.0));
+        }
+        let help = "Incoming TLS handshakes, by outcome";
+        let outcomes = Outcome::ALL.iter().map(|outcome| [outcome.as_str()]);
+        let tls_handshakes = Closed::new(&mut r, "zeta_bft_tls_handshakes", help, ["result"], outcomes);
+        let help = "Unix time at which this agent's TLS certificate or the CA certificate expires; 0 if there is no usable \
+             certificate";
+        let tls_end =
+            Closed::of(&mut r, "zeta_bft_tls_certificate_end_timestamp_seconds", help, "certificate", &["own", "ca"]);
+        let exposition = Exposition::new(r);
+        Self {
+            exposition,
+            committee,
+            peer_progress,
+            self_health,
+            k3s_probe,
+            k3s_workloads,
+            k3s_pods,
+            k3s_warnings,
+            k3s_condition,
+            k3s_headroom,
+            tls_handshakes,
+            tls_end,
+        }
+    }
+
+    pub fn exposition(&self) -> Exposition {
+        self.exposition.clone()
+    }
+
+    /// Updates the metrics for an event from the core.
+    pub fn on_event(&self, event: &GuardianEvent) {
+        match event {
+            GuardianEvent::Rejected { reason, .. } => self.committee.reject(*reason),
+            GuardianEvent::VerdictChanged(attestation) => {
+                for verdict in Verdict::ALL {
+                    let value = (*verdict == attestation.verdict).into();
+                    self.committee.verdict.set([attestation.subject.as_str(), verdict.as_str()], value);
+                }
+            }
+            GuardianEvent::Voted { subject, kind, .. } => self.committee.votes.count([subject.as_str(), kind]),
+            GuardianEvent::Equivocated { persona, .. } => self.committee.equivocations.count([persona.as_str()]),
+            GuardianEvent::EpisodeChanged { subject, state } => {
+                self.committee.show_state(subject.as_str(), state.as_str());
+            }
+            GuardianEvent::SessionOpened | GuardianEvent::Abstains { .. } => {}
+        }
+    }
+
+    /// Records a heartbeat received just now from a persona's agent.
+    pub fn peer_heartbeat(&self, persona: &PersonaId) {
+        self.committee.peer_heartbeat.set_float([persona.as_str()], zeta_bft_host::clock::unix().as_secs_f64());
+    }
+
+    /// Records when a persona's last successful tick ended.
+    pub fn peer_progress(&self, persona: &PersonaId, at: Timestamp) {
+        self.peer_progress.set_float([persona.as_str()], unix_seconds(at));
+    }
+
+    /// Records the probe results of a k3s sample.
+    pub fn k3s_sampled(&self, subject: &SubjectName, sample: &Sample) {
+        for check in Check::ALL {
+            let value = check.passes(sample).map_or(-1, i64::from);
+            self.k3s_probe.set([subject.as_str(), check.as_str()], value);
+        }
+        let containerd = sample.runtime.as_ref().and_then(|runtime| runtime.state.passes());
+        self.k3s_probe.set([subject.as_str(), CONTAINERD], containerd.map_or(-1, i64::from));
+        for (kind, _) in node::PROBLEMS {
+            let status = sample.conditions.as_deref().and_then(|conditions| node::find(conditions, kind)?.status);
+            self.k3s_condition.set([subject.as_str(), kind], status.map_or(-1, i64::from));
+        }
+        for resource in Resource::ALL {
+            let levels = sample.levels.iter().flatten().filter(|level| level.usage.resource == resource);
+            let lowest = levels.map(|level| level.usage.headroom_ratio()).reduce(f64::min);
+            self.k3s_headroom.set_float([subject.as_str(), resource.as_str()], lowest.unwrap_or(-1.0));
+        }
+    }
+
+    pub(crate) fn k3s_warned(&self, subject: &SubjectName, board: &Board) {
+        for &cause in Cause::ALL {
+            let count = board.count(cause).and_then(|count| count.try_into().ok());
+            self.k3s_warnings.set([subject.as_str(), cause.as_str()], count.unwrap_or(-1));
+        }
+    }
+
+    pub(crate) fn pods_reported(&self, subject: &SubjectName, report: Option<&Report>) {
+        let value = |count: Option<usize>| count.and_then(|count| i64::try_from(count).ok()).unwrap_or(-1);
+        for &fault in Fault::ALL {
+            let count = report.and_then(|report| report.count(fault));
+            self.k3s_workloads.set([subject.as_str(), fault.as_str()], value(count));
+        }
+        let complete = report.filter(|report| report.is_complete);
+        self.k3s_pods.set([subject.as_str()], value(complete.map(|report| report.watched)));
+    }
+
+    pub fn tls_handshake(&self, outcome: Outcome) {
+        self.tls_handshakes.count([outcome.as_str()]);
+    }
+
+    /// Records the expiry of the certificates in use, or 0 if there are none.
+    pub fn tls_material(&self, material: Option<&Material>) {
+        let ends = material.map_or((0, 0), |material| (material.own_end(), material.ca_end()));
+        for (certificate, end) in [("own", ends.0), ("ca", ends.1)] {
+            self.tls_end.set_float([certificate], std::time::Duration::from_secs(end).as_secs_f64());
+        }
+    }
+
+    /// Records this agent's overload score.
+    pub fn self_health(&self, score: u32) {
+        self.self_health.set(score.into());
+    }
+}

@@ -1,0 +1,40 @@
+//! Publishes a warning for each unit whose probe cannot run.
+
+use super::ProbeResults;
+use super::streak::Status;
+use std::time::Duration;
+use tracing::warn;
+use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_host::clock;
+use zeta_bft_status::warnings::{Board, Cause, Warning};
+
+const POLL: Duration = Duration::from_secs(5);
+
+/// Keeps `board` up to date for the units in `subjects`. Never returns.
+pub(crate) async fn publish(board: Board, subjects: Vec<SubjectName>, results: ProbeResults) {
+    loop {
+        // Wait first, so that a restarted agent does not end a warning before it has probed.
+        tokio::time::sleep(POLL).await;
+
+        let warnings = subjects.iter().filter_map(|subject| warning(subject, &results));
+        board.set(Cause::CheckFails, Some(warnings.collect()));
+        if let Some(write) = board.pending_write(clock::now()) {
+            tokio::task::spawn_blocking(|| write().inspect_err(|error| warn!(%error, "cannot publish the warnings")));
+        }
+    }
+}
+
+fn warning(subject: &SubjectName, results: &ProbeResults) -> Option<Warning> {
+    let results = results.lock();
+    let (_, views) = results.get(subject)?;
+    let view = views.iter().find(|view| view.row == Status::Unable.name())?;
+    Some(Warning {
+        key: subject.to_string(),
+        text: format!("the agents cannot run the probe of {subject}, so a hang would go unnoticed"),
+        next_step: format!(
+            "Fix what the error names, or correct `probe` in [subjects.{subject}] and run `zeta-bft apply`."
+        ),
+        error: Some(view.seen.clone()),
+        page: true,
+    })
+}

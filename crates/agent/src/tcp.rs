@@ -1,0 +1,74 @@
+//! Listens for and connects to peers over TCP with mutual TLS, where configured.
+//!
+//! * TCP is used only for agents with a `[tcp.NAME]` table. Such a peer is dialled only at that address, with no
+//!   fallback to its Unix socket.
+//! * TCP serves the same gRPC services as the Unix socket. A certificate identifies the caller instead of peer
+//!   credentials. Inspectors have read-only access.
+
+use super::AgentError;
+use crate::metrics::AgentMetrics;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tonic::service::Routes;
+use tracing::warn;
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::signing::SigningKey;
+use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
+use zeta_bft_host::clock;
+use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
+use zeta_bft_net::grpc::tls::{Identity, Material, Place, TcpServer, serve};
+use zeta_bft_net::v1::inspect_service_server::SERVICE_NAME as INSPECT;
+use zeta_bft_net::v1::peer_service_server::SERVICE_NAME as PEER;
+
+/// Time between warnings about an expiring certificate.
+const REMIND: Duration = Duration::from_secs(24 * 3600);
+
+/// This agent's TCP settings.
+#[derive(Clone, Debug)]
+pub(super) struct Tcp {
+    pub(super) identity: Identity,
+    listen: Option<SocketAddr>,
+    addresses: BTreeMap<PersonaId, SocketAddr>,
+}
+
+impl Tcp {
+    /// Loads this agent's TCP settings. Returns `None` if no agent is configured for TCP.
+    pub(super) fn of(settings: &Settings, me: &PersonaId, key: &SigningKey) -> Result<Option<Self>, AgentError> {
+        if settings.tcp.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(Self {
+            identity: Identity::new(Place::of_agent(&settings.paths, me), key)?,
+            listen: settings.tcp.get(me).map(|tcp| tcp.listen),
+            addresses: settings.tcp.iter().map(|(persona, tcp)| (persona.clone(), tcp.address)).collect(),
+        }))
+    }
+
+    pub(super) fn address(&self, peer: &PersonaId) -> Option<SocketAddr> {
+        self.addresses.get(peer).copied()
+    }
+
+    /// Starts the TCP server, if this agent has a listen address.
+    pub(super) fn serve(&self, routes: Routes, metrics: AgentMetrics) -> Result<Option<TcpServer>, AgentError> {
+        let Some(listen) = self.listen else { return Ok(None) };
+        let seen = move |outcome| metrics.tls_handshake(outcome);
+        Ok(Some(serve(listen, &[PEER, INSPECT], routes, self.identity.clone(), seen)?))
+    }
+
+    /// Reloads the certificates when they change, and warns before one expires. Never returns.
+    pub(super) async fn follow(self, metrics: AgentMetrics) {
+        let mut said: Option<Timestamp> = None;
+        let seen = move |material: Option<&Material>| {
+            metrics.tls_material(material);
+            let Some(material) = material else { return };
+            let (now, first) = (clock::now(), material.own_end().min(material.ca_end()));
+            let near = first < (clock::unix() + RENEW_BEFORE).as_secs();
+            if near && said.is_none_or(|at| now.saturating_since(at) >= REMIND) {
+                said = Some(now);
+                warn!(ends = first, "a TLS certificate has expired or expires soon; renew it with `zeta-bft certify`");
+            }
+        };
+        self.identity.follow(seen).await;
+    }
+}

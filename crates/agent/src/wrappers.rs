@@ -1,0 +1,263 @@
+//! Pings one wrapper and reads its tick state, over this agent's own connection. Unlike systemd's reports, the results
+//! are only indirect evidence of a fault.
+//!
+//! * A ping is recorded as sent even if the agent cannot connect, so an unreachable wrapper counts as not answering.
+//! * Peer credentials identify the process that answered.
+//! * Pings show liveness and tick states show progress. They are separate calls, and neither refreshes the other's
+//!   result. A ping response carries no tick state, only a counter that shows whether the state has changed.
+//! * The tick state is read when it changes. While it shows a fault it is read repeatedly, because a vote must be based
+//!   on a recent reading.
+//! * The connection is closed after an unsolicited response, or if no response arrives within [`ANSWER_LIMIT`].
+
+use super::connections::Gone;
+use super::mailbox::{EventSender, Message};
+use super::pace::Pace;
+use super::ping_schedule::{Answered, Pings};
+use super::status_page::TickLog;
+use super::units::KnownUnits;
+use crate::metrics::AgentMetrics;
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Interval, MissedTickBehavior, interval_at};
+use tokio_stream::wrappers::ReceiverStream;
+use tracing::debug;
+use zeta_bft_core::protocol::evidence::TickState;
+use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp};
+use zeta_bft_host::clock;
+use zeta_bft_net::grpc::client::{Connection, connect_quietly};
+use zeta_bft_net::grpc::{ERROR_LINE_HEADER, MAX_MESSAGE};
+use zeta_bft_net::v1;
+use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
+
+/// The timeout for a wrapper's answer to a ping or a request for its tick state.
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// The timeout for a wrapper's answer on an overloaded node. It is longer than `ANSWER_LIMIT`, because each timeout
+/// causes a reconnect, which adds to the load.
+const SLOW_ANSWER_LIMIT: Duration = Duration::from_secs(10);
+/// While a wrapper reports a fault, the agent rereads its tick state this often, to renew its vote.
+const READ_AGAIN: Duration = Duration::from_millis(500);
+/// Capacity of the ping queue. Further pings are dropped, but still count as unanswered.
+const UNREAD: usize = 16;
+
+#[derive(Clone)]
+pub(super) struct Wrapper {
+    pub(super) subject: SubjectName,
+    pub(super) persona: PersonaId,
+    pub(super) socket: PathBuf,
+    pub(super) tick_log: TickLog,
+    pub(super) pings: Arc<Pings>,
+    pub(super) pace: Pace,
+    /// How long a BROKEN vote is valid.
+    pub(super) vote_ttl: Duration,
+    pub(super) sender: EventSender,
+    pub(super) units: KnownUnits,
+    pub(super) metrics: AgentMetrics,
+}
+
+struct WrapperConnection {
+    connection: Connection,
+    /// This connection's event queue. Each connection has its own, so a late event from an older connection cannot
+    /// close this one.
+    events: mpsc::Sender<Event>,
+    received: mpsc::Receiver<Event>,
+    pings: mpsc::Sender<v1::PingRequest>,
+    /// Pings without an answer, oldest first.
+    open: VecDeque<(u64, Timestamp)>,
+    /// The wrapper's count of changes to its tick state, as of this agent's last request for that state.
+    changes: Option<u64>,
+    /// Whether the last tick state showed a fault.
+    fault: bool,
+    /// The task that forwards ping responses. It is aborted when the connection is dropped.
+    _task: JoinSet<()>,
+}
+
+enum Event {
+    Answer { at: Timestamp, answer: v1::PingResponse },
+    Read { fault: bool },
+    Broken,
+}
+
+impl WrapperConnection {
+    /// Returns the round-trip time of ping `number`, and stops waiting for all older pings. `None` if no such ping is
+    /// outstanding.
+    fn round_trip(&mut self, number: u64, at: Timestamp) -> Option<Duration> {
+        let place = self.open.iter().position(|(open, _)| *open == number)?;
+        let (_, sent) = self.open.drain(..=place).next_back()?;
+        Some(at.saturating_since(sent))
+    }
+
+    fn answered(&self) -> Option<Answered> {
+        Some(Answered { pid: self.connection.peer.pid, changes: self.changes.filter(|_| self.open.is_empty())? })
+    }
+
+    fn is_late(&self, now: Timestamp, limit: Duration) -> bool {
+        self.open.front().is_some_and(|(_, sent)| now.saturating_since(*sent) >= limit)
+    }
+}
+
+impl Wrapper {
+    /// Pings the wrapper and reads its tick results until the event loop exits. A challenge from the warden triggers an
+    /// immediate read.
+    pub(super) async fn watch(self, mut challenges: mpsc::Receiver<Nonce>) {
+        let (mut units, mut readings) = (self.units.clone(), in_step(READ_AGAIN));
+        let (mut link, mut number, mut run) = (None::<WrapperConnection>, 0, None);
+        let mut has_skipped = false;
+        loop {
+            match &link {
+                Some(link) => self.pings.set_answered(link.answered()),
+                None => self.pings.disconnected(),
+            }
+            tokio::select! {
+                biased;
+                () = units.changed() => {
+                    let now = units.state(&self.subject).map(|unit| (unit.incarnation, unit.main_pid));
+                    if now != run {
+                        run = now;
+                        link = None;
+                        self.pings.due.notify_one();
+                    }
+                }
+                Some(event) = async { link.as_mut()?.received.recv().await } => {
+                    if self.handle(&mut link, event).await.is_err() {
+                        return;
+                    }
+                }
+                challenge = challenges.recv() => {
+                    let Some(challenge) = challenge else { return };
+                    self.ensure_connected(&mut link).await;
+                    self.read_ticks(link.as_ref(), Some(challenge));
+                }
+                () = self.pings.due.notified() => {
+                    let sent = GuardianInput::PingSent { subject: self.subject.clone() };
+                    if self.sender.send(Message::Input(sent)).await.is_err() {
+                        return;
+                    }
+                    let now = clock::now();
+                    link = link.filter(|link| !link.is_late(now, self.answer_limit()));
+                    self.ensure_connected(&mut link).await;
+                    if let Some(link) = &mut link {
+                        number += 1;
+                        if link.pings.try_send(v1::PingRequest { number }).is_ok() {
+                            link.open.push_back((number, clock::now()));
+                        }
+                    }
+                }
+                _ = readings.tick(), if link.as_ref().is_some_and(|link| link.fault) => {
+                    // While a wrapper reports a fault, the agent rereads its tick state to renew the vote. When idle
+                    // (see `is_idle`), skip every second reading, provided that two readings still fit into the vote's
+                    // lifetime, `vote_ttl`.
+                    has_skipped = !has_skipped && self.pace.is_idle() && self.vote_ttl >= READ_AGAIN * 4;
+                    if !has_skipped {
+                        self.read_ticks(link.as_ref(), None);
+                    }
+                }
+            }
+        }
+    }
+
+    fn answer_limit(&self) -> Duration {
+        if self.pace.is_slow() { SLOW_ANSWER_LIMIT } else { ANSWER_LIMIT }
+    }
+
+    /// Handles one event from the current connection. Closes the connection if it is broken or a response is
+    /// unexpected.
+    async fn handle(&self, current: &mut Option<WrapperConnection>, event: Event) -> Result<(), Gone> {
+        let Some(link) = current else { return Ok(()) };
+        match event {
+            Event::Answer { at, answer } => {
+                let Some(round_trip) = link.round_trip(answer.number, at) else {
+                    debug!(subject = %self.subject, "ignoring an unexpected ping response");
+                    *current = None;
+                    return Ok(());
+                };
+                let (subject, pid) = (self.subject.clone(), link.connection.peer.pid);
+                self.sender.send(Message::Input(GuardianInput::PingAnswered { subject, pid, round_trip })).await?;
+                if link.changes.replace(answer.changes) != Some(answer.changes) {
+                    self.read_ticks(Some(link), None);
+                }
+            }
+            Event::Read { fault } => link.fault = fault,
+            Event::Broken => *current = None,
+        }
+        Ok(())
+    }
+
+    /// Connects if there is no connection. A failure leaves `link` empty.
+    async fn ensure_connected(&self, link: &mut Option<WrapperConnection>) {
+        if link.is_some() {
+            return;
+        }
+        let connection = match connect_quietly(&self.socket).await {
+            Ok(connection) => connection,
+            Err(error) => return debug!(subject = %self.subject, %error, "cannot reach the wrapper"),
+        };
+        let (pings, sent) = mpsc::channel(UNREAD);
+        let (events, received) = mpsc::channel(UNREAD);
+        let _task = JoinSet::from_iter([forward_responses(client(&connection), sent, events.clone())]);
+        let open = VecDeque::new();
+        *link =
+            Some(WrapperConnection { connection, events, received, pings, open, changes: None, fault: false, _task });
+    }
+
+    fn read_ticks(&self, link: Option<&WrapperConnection>, challenge: Option<Nonce>) {
+        let Some(link) = link else { return };
+        let (mut client, pid, events) = (client(&link.connection), link.connection.peer.pid, link.events.clone());
+        let Self { subject, persona, tick_log, sender, units, metrics, .. } = self.clone();
+        let limit = self.answer_limit();
+        tokio::spawn(async move {
+            let answer = tokio::time::timeout(limit, client.ticks(v1::TicksRequest {})).await;
+            let Ok(Ok(answer)) = answer else {
+                let _ = events.send(Event::Broken).await;
+                return;
+            };
+            let error_line = answer.metadata().get_bin(ERROR_LINE_HEADER).and_then(|line| line.to_bytes().ok());
+            let ticks = match TickState::try_from(answer.into_inner()) {
+                Ok(ticks) => ticks,
+                Err(error) => return debug!(%subject, %error, "ignoring an invalid tick state"),
+            };
+            if units.main_pid(&subject) == Some(pid) {
+                tick_log.record(&subject, &ticks, error_line.as_deref());
+                if let Some(at) = ticks.last_good_at {
+                    metrics.peer_progress(&persona, at);
+                }
+            }
+            let fault = ticks.last.as_ref().is_some_and(|last| last.fault.is_some());
+            let _ = sender.send(Message::Input(GuardianInput::TicksRead { subject, pid, ticks, challenge })).await;
+            let _ = events.send(Event::Read { fault }).await;
+        });
+    }
+}
+
+fn client(connection: &Connection) -> WrapperServiceClient<tonic::transport::Channel> {
+    WrapperServiceClient::new(connection.channel.clone()).max_decoding_message_size(MAX_MESSAGE)
+}
+
+/// A timer that fires at multiples of `every` on the node's clock. All agents then query a wrapper at the same moment,
+/// so the wrapper wakes only once.
+fn in_step(every: Duration) -> Interval {
+    let now = clock::now();
+    let mut interval = interval_at(clock::deadline(now.next_multiple_of(every).saturating_since(now)), every);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    interval
+}
+
+/// Forwards one connection's ping responses until it fails or is dropped.
+async fn forward_responses(
+    mut client: WrapperServiceClient<tonic::transport::Channel>,
+    sent: mpsc::Receiver<v1::PingRequest>,
+    events: mpsc::Sender<Event>,
+) {
+    if let Ok(mut answers) = client.ping(ReceiverStream::new(sent)).await.map(tonic::Response::into_inner) {
+        while let Ok(Some(answer)) = answers.message().await {
+            if events.send(Event::Answer { at: clock::now(), answer }).await.is_err() {
+                return;
+            }
+        }
+    }
+    let _ = events.send(Event::Broken).await;
+}

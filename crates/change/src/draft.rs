@@ -1,0 +1,326 @@
+//! Computes in memory the configuration, keys and roster that a requested change would produce. Nothing is written
+//! until all of them are valid.
+
+use super::accounts::{Accounts, is_nixos};
+use super::roster::{self, KeyOwner};
+use super::transaction::FileWrite;
+use super::{Failure, Options, cannot, edit, refusal};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use toml::Value;
+use zeta_bft_config::loaded::Snapshot;
+use zeta_bft_config::{self as config, Settings};
+use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::roster::{Roster, check_counts};
+use zeta_bft_core::protocol::signing::SigningKey;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::wire::Proto;
+use zeta_bft_harness::Harness;
+use zeta_bft_host::files;
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_net::keys;
+use zeta_bft_settings::toml_source::Source;
+use zeta_bft_setup::activation::adoption_drop_in;
+
+/// The change that the operator requested.
+#[derive(Debug)]
+pub enum Request {
+    Mode(Mode),
+    Apply { restart_all: bool },
+    Add { member: NewMember, q: Option<u32> },
+    Remove { name: PersonaId, q: Option<u32> },
+    RotateKey(KeyOwner),
+}
+
+/// The settings that `member add` writes.
+#[derive(Debug)]
+pub struct NewMember {
+    pub name: PersonaId,
+    pub vendor: String,
+    pub harness: Option<String>,
+    pub model: Option<String>,
+    pub command: Vec<String>,
+    /// Leave the new member's wrapper disabled.
+    pub no_start: bool,
+}
+
+impl fmt::Display for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Mode(mode) => write!(f, "mode {}", mode.as_str()),
+            Self::Apply { .. } => f.write_str("apply"),
+            Self::Add { member, .. } => write!(f, "member add {}", member.name),
+            Self::Remove { name, .. } => write!(f, "member remove {name}"),
+            Self::RotateKey(owner) => write!(f, "rotate-key {owner}"),
+        }
+    }
+}
+
+impl Request {
+    /// Refuses configuration edits on NixOS, which generates those files. Keys and the roster may still change.
+    pub(super) fn refuse_on_nixos(&self, paths: &Paths) -> Result<(), Failure> {
+        let sign = "run `nixos-rebuild switch`, then `zeta-bft apply` to sign the new roster";
+        let quorum = |q: &Option<u32>| q.map(|q| format!(" and zeta.bft.q = {q};")).unwrap_or_default();
+        let hint = match self {
+            _ if !is_nixos(paths) => return Ok(()),
+            Self::Apply { .. } | Self::RotateKey(_) => return Ok(()),
+            Self::Mode(mode) => format!("set zeta.bft.mode = \"{}\"; and run `nixos-rebuild switch`", mode.as_str()),
+            Self::Add { member: NewMember { name, vendor, .. }, q } => {
+                let vendor = format!("zeta.bft.personas.{name}.vendor = \"{vendor}\";");
+                format!("set zeta.bft.enable.{name} = true; and {vendor}{} {sign}", quorum(q))
+            }
+            Self::Remove { name, q } => format!("set zeta.bft.enable.{name} = false;{} {sign}", quorum(q)),
+        };
+        Err(refusal("NixOS generates this node's configuration, so it is read-only", hint))
+    }
+}
+
+/// The node's configuration, keys and roster after the change.
+pub(super) struct Draft {
+    pub(super) settings: Settings,
+    pub(super) roster: Arc<Roster>,
+    pub(super) snapshot: Snapshot,
+    pub(super) accounts: Accounts,
+    pub(super) writes: Vec<FileWrite>,
+    pub(super) notes: Vec<String>,
+    current_epoch: u64,
+    /// A new operator key and its path. The key is written outside the transaction, because the path may be outside the
+    /// node's directories.
+    operator_key: Option<(PathBuf, SigningKey)>,
+}
+
+impl Draft {
+    /// Works out the changes that `request` needs. Set `is_written` when resuming an interrupted run that already wrote
+    /// its files, so that a key is not rotated twice.
+    pub(super) fn new(paths: &Paths, request: &Request, is_written: bool, options: &Options) -> Result<Self, Failure> {
+        let current = config::roster::load(&paths.roster(), &Proto)?;
+        let before = config::sources(paths)?;
+        check_readable(paths, &before)?;
+        config::check_syntax(&before)?;
+        let (mut sources, mut notes) = (before.clone(), Vec::new());
+        // Apply the request's configuration edits even when resuming an interrupted run, because the operator may have
+        // passed different flags this time. Unlike a key rotation, these edits are safe to repeat.
+        let edited = edit_for(request, &mut sources, &current, paths, &mut notes)?;
+        let accounts = Accounts::missing(paths, &sources, &current)?;
+        let hint = if before.iter().zip(&sources).all(|(old, new)| old.text == new.text) {
+            "nothing was changed; correct the file and run the command again"
+        } else {
+            "nothing was changed; this is the file as the command would have left it. Correct the command's options, or the file"
+        };
+        let settings =
+            config::check_sources(&sources, paths, &accounts.users(&sources)).map_err(|error| refusal(error, hint))?;
+        let rotated = match request {
+            Request::RotateKey(owner) if !is_written => Some(owner),
+            _ => None,
+        };
+        let next = roster::next(&settings, &current, rotated, options)?;
+        let mut writes = Vec::new();
+        for (old, new) in before.iter().zip(&sources).filter(|(old, new)| old.text != new.text) {
+            let path = Path::new(&old.name);
+            if paths.manager() == Manager::Up && path.ends_with(zeta_bft_up::folder::RUN_OVERRIDE) {
+                return Err(refusal(
+                    "this setting comes from `up --config`, so the next start would undo the change. Nothing was changed",
+                    "edit that file and restart `up`, or start `up` without --config",
+                ));
+            }
+            let on_disk = files::read_regular(path, config::files::MAX_BYTES).map_err(cannot("read", path))?;
+            let mark = if on_disk.starts_with("\u{feff}".as_bytes()) { "\u{feff}" } else { "" };
+            let text = format!("{mark}{}", new.text);
+            writes.push(FileWrite::new(path, text.as_bytes(), 0o644, format!("edit {}: {edited}", old.name))?);
+        }
+        writes.extend(next.writes);
+        notes.extend(next.notes);
+        let vendors = next.roster.vendors().len();
+        if vendors >= 5 && next.roster.q() < 3 && current.vendors().len() < vendors {
+            notes.push(format!(
+                "with {vendors} vendors, q = 3 is safer than q = {}: two faulty vendors could not cause a repair. Repeat \
+                 `member add` with `--quorum 3`, or set q = 3 and run `zeta-bft apply`",
+                next.roster.q()
+            ));
+        }
+        Ok(Self {
+            snapshot: Snapshot::new(&sources, next.roster.digest()),
+            current_epoch: current.epoch(),
+            roster: next.roster,
+            operator_key: next.operator_key,
+            settings,
+            accounts,
+            writes,
+            notes,
+        })
+    }
+
+    pub(super) fn changes_roster(&self) -> bool {
+        self.roster.epoch() != self.current_epoch
+    }
+
+    /// Describes each planned write in one line.
+    pub(super) fn steps(&self) -> Vec<String> {
+        let key = self.operator_key.iter().map(|(path, _)| format!("write a new operator key to {}", path.display()));
+        let writes = self.writes.iter().map(|write| write.description.clone());
+        self.accounts.steps().into_iter().chain(key).chain(writes).collect()
+    }
+
+    /// Creates the users, units and operator key that the new files refer to. This alone does not affect the committee.
+    pub(super) fn prepare(&self, say: &dyn Fn(&str)) -> Result<(), Failure> {
+        self.accounts.create(say)?;
+        if let Some((path, key)) = &self.operator_key {
+            say(&format!("write a new operator key to {}", path.display()));
+            keys::save(path, key)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn summary(&self) -> String {
+        let (roster, mode) = (&self.roster, self.settings.policy.mode.as_str());
+        let (epoch, vendors) = (roster.epoch(), roster.vendors().len());
+        format!("mode {mode}, roster {epoch}, {vendors} vendors, f = {}, q = {}", roster.f(), roster.q())
+    }
+}
+
+/// Checks that an installed node's configuration is world-readable. Otherwise this command, which runs as root, would
+/// accept files that the unprivileged daemons cannot load.
+fn check_readable(paths: &Paths, sources: &[Source]) -> Result<(), Failure> {
+    let files = sources.iter().map(|source| (PathBuf::from(&source.name), 0o004, "644"));
+    for (path, needed, mode) in files.chain([(paths.conf_d(), 0o005, "755")]) {
+        if paths.manager() == Manager::Systemd && path.metadata().is_ok_and(|meta| meta.mode() & needed != needed) {
+            let problem = format!("{} is not world-readable, so the daemons could not load it", path.display());
+            let hint = zeta_bft_host::permissions::advice(&path, "it holds no secret", &[&format!("chmod {mode}")]);
+            return Err(refusal(problem, hint));
+        }
+    }
+    Ok(())
+}
+
+/// Applies `request` to the configuration files in `sources`, in memory. Returns a description of the edit.
+fn edit_for(
+    request: &Request,
+    sources: &mut [Source],
+    roster: &Roster,
+    paths: &Paths,
+    notes: &mut Vec<String>,
+) -> Result<String, Failure> {
+    let (mut edits, q) = match request {
+        Request::Apply { .. } | Request::RotateKey(_) => return Ok(String::new()),
+        Request::Mode(mode) => {
+            edit::set(sources, "mode", &mode.as_str().into())?;
+            return Ok(format!("mode = \"{}\"", mode.as_str()));
+        }
+        Request::Add { member, q } => (add(member, sources, paths)?, q),
+        Request::Remove { name, q } => (remove(name, *q, sources, roster, paths, notes)?, q),
+    };
+    if let Some(q) = q {
+        edit::set(sources, "q", &i64::from(*q).into())?;
+        edits.push(format!("q = {q}"));
+    }
+    Ok(edits.join(", "))
+}
+
+/// The value of the key at `path`, from the last file that sets it.
+fn written(sources: &[Source], path: &[&str]) -> Option<Value> {
+    sources.iter().rev().find_map(|source| {
+        let file = Value::Table(source.text.parse().ok()?);
+        path.iter().try_fold(&file, |table, key| table.get(key)).cloned()
+    })
+}
+
+fn add(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Result<Vec<String>, Failure> {
+    let name = member.name.as_str();
+    let mut keys = vec![("vendor", Value::from(member.vendor.as_str()))];
+    keys.extend(member.harness.as_deref().map(|harness| ("harness", harness.into())));
+    keys.extend(member.model.as_deref().map(|model| ("model", model.into())));
+    keys.extend((!member.command.is_empty()).then(|| ("command", member.command.clone().into())));
+    if written(sources, &["personas", name]).is_some() {
+        let differs =
+            |(key, value): &&(&str, Value)| written(sources, &["personas", name, key]).as_ref() != Some(value);
+        return keys.iter().find(differs).map_or(Ok(Vec::new()), |(key, _)| {
+            Err(refusal(
+                format!("persona {name} is already configured, with a different `{key}`"),
+                format!("edit [personas.{name}], then run `zeta-bft apply`"),
+            ))
+        });
+    }
+    if member.harness.is_none() && member.command.is_empty() {
+        // Under `zeta-bft up`, default to a demo command, so that the caller's vendor credentials are used only if the
+        // caller asks for a real CLI.
+        if paths.manager() == Manager::Up && member.model.is_none() {
+            keys.push(("command", vec!["/bin/sh", "-c", "date; cat /proc/loadavg"].into()));
+        } else if let Some(harness) = Harness::of_vendor(&member.vendor) {
+            keys.push(("harness", harness.name().into()));
+        } else {
+            let known: BTreeSet<_> = Harness::ALL.iter().map(|harness| harness.vendor()).collect();
+            return Err(refusal(
+                format!("no CLI preset belongs to vendor `{}`", member.vendor.escape_debug()),
+                format!(
+                    "pass `--harness NAME` or `-- COMMAND`. There are presets for {}",
+                    Vec::from_iter(known).join(", ")
+                ),
+            ));
+        }
+    }
+    if keys.iter().all(|(key, _)| *key != "command") {
+        let step = |action: &str| Value::Table([("action".to_owned(), action.into())].into_iter().collect());
+        keys.push(("ladder", Vec::from(["restart", "reset-failed", "rollback", "page"].map(step)).into()));
+    }
+    edit::add_persona(&mut sources[0], name, &keys)?;
+    Ok(vec![format!("add [personas.{name}]")])
+}
+
+fn remove(
+    persona: &PersonaId,
+    q: Option<u32>,
+    sources: &mut [Source],
+    roster: &Roster,
+    paths: &Paths,
+    notes: &mut Vec<String>,
+) -> Result<Vec<String>, Failure> {
+    let name = persona.as_str();
+    if written(sources, &["personas", name]).is_none() {
+        if roster.member(persona).is_some() || roster::former_members(paths, roster).contains(persona) {
+            return Ok(Vec::new());
+        }
+        return Err(roster::unknown(persona, roster));
+    }
+    check_removal(persona, q, sources, roster)?;
+    let shipped = format!("zeta-{name}.service");
+    let unit = written(sources, &["personas", name, "unit"]).and_then(|unit| unit.as_str().map(str::to_owned));
+    if paths.manager() == Manager::Systemd && adoption_drop_in(unit.as_deref().unwrap_or(&shipped)).exists() {
+        return Err(refusal(
+            format!("{name} runs in a unit of yours that was adopted"),
+            format!("give the unit back with `zeta-bft adopt --undo {name}`, then run this command again"),
+        ));
+    }
+    if let Some(unit) = unit.filter(|unit| *unit != shipped && paths.manager() == Manager::Systemd) {
+        notes.push(format!("{unit} is your own unit and is left as it is. To stop it: systemctl disable --now {unit}"));
+    }
+    for source in sources {
+        edit::comment_out(source, "personas", name)?;
+        edit::comment_out(source, "subjects", &format!("{name}/agent"))?;
+        edit::comment_out(source, "tcp", name)?;
+    }
+    notes.push(format!("{name}'s key, user, home, memory and receipts are kept"));
+    Ok(vec![format!("comment out {name}'s settings")])
+}
+
+fn check_removal(persona: &PersonaId, q: Option<u32>, sources: &[Source], roster: &Roster) -> Result<(), Failure> {
+    let number = |key| written(sources, &[key]).and_then(|value| u32::try_from(value.as_integer()?).ok());
+    let f = number("f").unwrap_or(1);
+    let q = q.or_else(|| number("q")).unwrap_or(f.saturating_add(1));
+    let configured = super::accounts::persona_names(sources);
+    let others = configured.iter().filter(|name| *name != persona.as_str());
+    let vendors = others.filter_map(|name| Some(written(sources, &["personas", name, "vendor"])?.as_str()?.to_owned()));
+    let vendors = u32::try_from(vendors.collect::<BTreeSet<_>>().len()).unwrap_or(u32::MAX);
+    check_counts(vendors, f, q).map_err(|error| {
+        let hint = match check_counts(vendors, f, f.saturating_add(1)) {
+            Ok(()) => format!("pass `--quorum {}`, or add a member of another vendor first", vendors - 1),
+            Err(_) if roster.f() > 1 => {
+                "lower f and run `zeta-bft apply`, or add a member of another vendor first".into()
+            }
+            Err(_) => "add a member of another vendor first, with `zeta-bft member add`".to_owned(),
+        };
+        refusal(format!("cannot remove {persona}: {error}"), hint)
+    })
+}

@@ -1,0 +1,198 @@
+//! The commands that change a running node: `mode`, `apply`, `member` and `rotate-key`.
+//!
+//! 1. [`draft`] works out the new configuration, keys and roster in memory, and validates them.
+//! 2. [`plan`] compares them with what each daemon has loaded, and [`committee`] decides whether it is safe to begin.
+//! 3. [`transaction`] writes the files. It first saves all their new contents in one recovery record, so that the next
+//!    run can complete an interrupted run.
+//! 4. [`rollout`] restarts the outdated daemons. It needs no recovery record: a daemon that is up to date is skipped.
+//!
+//! Repairs are not put on hold during a change, because ending that hold with `release --all` would also lift the
+//! operator's holds and reset budgets. No hold is needed: the committee never repairs a unit that has a pending restart
+//! job.
+
+mod accounts;
+pub mod committee;
+mod draft;
+mod edit;
+mod plan;
+mod rollout;
+mod roster;
+mod services;
+mod transaction;
+mod wait;
+
+pub use draft::{NewMember, Request};
+pub use roster::KeyOwner;
+pub use transaction::{lock, unfinished};
+
+use committee::Committee;
+use draft::Draft;
+use plan::Plan;
+use services::Services;
+use std::path::PathBuf;
+use std::time::Duration;
+use transaction::Transaction;
+use zeta_bft_cli::error::Failure;
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_setup::agent_sandbox;
+
+// The flags shared by these commands. Not a doc comment, because clap would show that in `--help`.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// Print the steps and change nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// How long to wait for running ticks, and for a running repair.
+    #[arg(long, value_name = "TIME", default_value = "30m", value_parser = zeta_bft_settings::duration::parse)]
+    pub wait: Duration,
+    /// End the ticks that are still running after --wait.
+    #[arg(long)]
+    pub interrupt_ticks: bool,
+    /// Go ahead although an agent or the warden is missing.
+    #[arg(long)]
+    pub force: bool,
+    /// The operator's private key, to sign a new roster [default: keys/operator.pem in the configuration directory].
+    #[arg(long, value_name = "FILE")]
+    pub operator_key: Option<PathBuf>,
+    /// The CA's private key, if agents use TCP [default: keys/ca.pem in the configuration directory].
+    #[arg(long, value_name = "FILE")]
+    pub ca_key: Option<PathBuf>,
+}
+
+/// Builds the error for a refused or stopped change, with a hint.
+fn refusal(problem: impl Into<Box<dyn std::error::Error + Send + Sync>>, hint: impl Into<String>) -> Failure {
+    Failure::new(problem).hint(hint)
+}
+
+fn cannot(verb: &str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Failure {
+    let action = format!("cannot {verb} {}", path.display());
+    let hint = "run this command as root, or as the user that started `zeta-bft up`";
+    move |error| match error.kind() {
+        std::io::ErrorKind::PermissionDenied => refusal(format!("{action}: {error}"), hint),
+        _ => Failure::new(format!("{action}: {error}")),
+    }
+}
+
+/// Carries out `request`, or with `dry_run` lists its steps. `say` gets each line of output.
+pub fn run(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(&str)) -> Result<(), Failure> {
+    request.refuse_on_nixos(paths)?;
+    zeta_bft_config::roster::read(&paths.roster())?;
+    let _lock = lock(paths)?;
+    if !options.dry_run
+        && let Err(error) = sync_configuration(paths)
+    {
+        say(&format!("note: cannot sync the configuration to disk, so a power cut could lose recent edits: {error}"));
+    }
+    if run_locked(paths, request, options, say)? == Outcome::OnlyCleanedUp {
+        say("that rotation was already in force; replacing the key again");
+        run_locked(paths, request, options, say)?;
+    }
+    // The executor normally saves the last valid configuration as a fallback. Save it here too, because the executor
+    // may be stopped.
+    if paths.manager() == Manager::Systemd
+        && !options.dry_run
+        && let Err(error) = zeta_bft_config::fallback::save(paths)
+    {
+        say(&format!("note: an invalid edit would not fall back to this configuration: {error}"));
+    }
+    Ok(())
+}
+
+/// Syncs the operator's edits to disk. Otherwise a power cut could lose an applied edit, or keep a new roster without the
+/// configuration that it was signed for, and then no daemon would start.
+fn sync_configuration(paths: &Paths) -> std::io::Result<()> {
+    let files = zeta_bft_config::sources(paths).into_iter().flatten().map(|source| PathBuf::from(source.name));
+    let directories = [paths.conf_d(), paths.config().to_owned()].into_iter().filter(|dir| dir.is_dir());
+    files.chain(directories).try_for_each(|path| std::fs::File::open(path)?.sync_all())
+}
+
+#[derive(PartialEq, Eq)]
+enum Outcome {
+    Done,
+    /// This run only finished cleaning up after an earlier, interrupted key rotation. That rotation may be months old,
+    /// so the rotation that the operator asked for now must still be done.
+    OnlyCleanedUp,
+}
+
+/// Whether `request` may resume an interrupted run of the same command instead of starting afresh. Only `rotate-key
+/// operator` has a condition: the roster must already list the key given with `--operator-key`.
+fn may_be_repeated(paths: &Paths, request: &Request, options: &Options) -> bool {
+    let is_in_force = |file: &PathBuf| {
+        let roster = zeta_bft_config::roster::load(&paths.roster(), &zeta_bft_core::wire::Proto);
+        zeta_bft_net::keys::load(file)
+            .is_ok_and(|key| roster.is_ok_and(|roster| roster.statement().operator == key.public()))
+    };
+    !matches!(request, Request::RotateKey(KeyOwner::Operator)) || options.operator_key.as_ref().is_some_and(is_in_force)
+}
+
+fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(&str)) -> Result<Outcome, Failure> {
+    let interrupted = Transaction::interrupted(paths)?;
+    if let Some(earlier) = &interrupted {
+        say(&format!("`zeta-bft {}` did not finish; continuing it", earlier.command));
+        if options.dry_run && !earlier.is_written() {
+            say("dry run: its remaining files would be written first. The other steps can be listed only after that");
+            return Ok(Outcome::Done);
+        }
+        if !options.dry_run {
+            earlier.write(paths, say)?;
+        }
+    }
+    // Resume an interrupted rotation instead of replacing the key a second time.
+    let repeated = interrupted.as_ref().is_some_and(|earlier| earlier.command == request.to_string())
+        && may_be_repeated(paths, request, options);
+    let draft = Draft::new(paths, request, repeated, options)?;
+    let services = Services::find(paths, &draft.settings)?;
+    let committee = Committee { paths, services: &services, options, say };
+    let plan = Plan::new(&draft, &committee, request)?;
+    if !plan.steps.is_empty() {
+        committee.check_ready(&draft, request, interrupted.is_some(), &plan.new_units())?;
+    }
+    let generates_key = matches!(request, Request::RotateKey(KeyOwner::Persona(_) | KeyOwner::Warden));
+    let was_in_force =
+        generates_key && repeated && plan.steps.is_empty() && interrupted.as_ref().is_some_and(Transaction::is_written);
+    let mut steps = draft.steps();
+    if agent_sandbox::is_outdated(&draft.settings) {
+        steps.push("update which runbook checks the agents may execute".to_owned());
+    }
+    steps.extend(plan.steps.iter().map(ToString::to_string));
+    let finish = |plan: &Plan, last_line: &str| {
+        draft.notes.iter().chain(&plan.notes).for_each(|note| say(&format!("note: {note}")));
+        say(last_line);
+    };
+    if options.dry_run {
+        steps.iter().enumerate().for_each(|(index, step)| say(&format!("{:>2}. {step}", index + 1)));
+        finish(&plan, if steps.is_empty() { "dry run: nothing to do" } else { "dry run: nothing was changed" });
+        return Ok(Outcome::Done);
+    }
+    if steps.is_empty() && interrupted.is_none() {
+        finish(&plan, &format!("nothing to do: {}", draft.summary()));
+        return Ok(Outcome::Done);
+    }
+    if !plan.steps.is_empty() && draft.changes_roster() {
+        committee.await_repairs(&draft)?;
+    }
+    draft.prepare(say)?;
+    Transaction::begin(paths, request.to_string(), &draft.writes, draft.roster.digest())?.write(paths, say)?;
+    // Plan again: new units and users now exist, and a daemon may have restarted meanwhile.
+    let draft = Draft::new(paths, request, true, options)?;
+    if !draft.writes.is_empty() {
+        return Err(refusal("the configuration changed while this command was running", "run it again"));
+    }
+    services.reload()?;
+    let plan = Plan::new(&draft, &committee, request)?;
+    // Only after planning, because the plan restarts the agents if their sandbox is outdated.
+    if agent_sandbox::is_outdated(&draft.settings) {
+        agent_sandbox::update(&draft.settings)?;
+        services.reload()?;
+    }
+    rollout::run(&plan, &draft, &committee)?;
+    Transaction::end(paths)?;
+    if was_in_force {
+        return Ok(Outcome::OnlyCleanedUp);
+    }
+    if generates_key && repeated {
+        say("note: the new key is the one that the interrupted run generated");
+    }
+    finish(&plan, &format!("done: {}", draft.summary()));
+    Ok(Outcome::Done)
+}

@@ -1,0 +1,288 @@
+//! Decides which units to stop, start and restart, and in which order.
+//!
+//! * If the roster is unchanged, one agent restarts before the warden, so bad settings break only that agent. A switch
+//!   to observe mode skips this precaution.
+//! * With a new roster the warden restarts first. The old agents then restart by themselves, so the committee recovers even
+//!   if this command is killed.
+//! * The order never leaves the executor in observe mode while the warden is in act mode, because the executor would
+//!   then refuse a repair and cause a page.
+//! * New units start before the warden expects them. Wrappers and guard posts (docs/posts.md) come last, because they
+//!   wait for ticks to end.
+
+use super::accounts::is_nixos;
+use super::committee::{self, Committee};
+use super::draft::{Draft, Request};
+use super::roster::{KeyOwner, former_members};
+use super::services::{Manager, Services, State};
+use super::{Failure, refusal};
+use std::fmt;
+use zeta_bft_config::loaded::{self, Daemon};
+use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_host::users::Login;
+use zeta_bft_net::v1::QuorumView;
+use zeta_bft_posts::layout;
+use zeta_bft_setup::systemctl::UnitStatus;
+use zeta_bft_setup::{activation, agent_sandbox, outside};
+
+#[derive(Debug)]
+pub(super) enum Step {
+    /// Restarts a daemon. `outdated` is the pid to replace; `None` if the daemon is already restarting.
+    Restart {
+        daemon: Daemon,
+        outdated: Option<u32>,
+    },
+    Remove(Daemon),
+    Add {
+        unit: String,
+        start: bool,
+    },
+    /// Leaves a new unit for the operator to enable. The unit is recorded as known, so that later configuration changes
+    /// do not enable it either.
+    LeaveDisabled(String),
+}
+
+impl Step {
+    /// The wrapper or guard post that this step stops, and whose running tick it would therefore end.
+    pub(super) fn ticking(&self) -> Option<&Daemon> {
+        let (Self::Restart { daemon, .. } | Self::Remove(daemon)) = self else { return None };
+        matches!(daemon, Daemon::Wrapper(_) | Daemon::Post(_)).then_some(daemon)
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let when = if self.ticking().is_some() { " between two ticks" } else { "" };
+        match self {
+            Self::Restart { daemon, .. } => write!(f, "restart {daemon}{when}"),
+            Self::Remove(daemon) => write!(f, "stop {daemon}{when}"),
+            Self::Add { unit, start: true } => write!(f, "start {unit}"),
+            Self::Add { unit, start: false } => write!(f, "enable {unit}"),
+            Self::LeaveDisabled(unit) => write!(f, "leave {unit} disabled"),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) steps: Vec<Step>,
+    pub(super) notes: Vec<String>,
+}
+
+impl Plan {
+    pub(super) fn new(draft: &Draft, committee: &Committee<'_>, request: &Request) -> Result<Self, Failure> {
+        let (mut plan, services) = (Self::default(), committee.services);
+        if services.manager == Manager::Absent {
+            plan.notes.push("the committee is not running; it will use these settings when it starts".into());
+            return Ok(plan);
+        }
+        let view = committee::view(committee.paths);
+        check_posts(draft, view.as_ref(), services)?;
+        let removed = removed(draft, committee)?;
+        let (removed_last, removed_first): (Vec<_>, Vec<_>) =
+            removed.into_iter().map(Step::Remove).partition(|step| step.ticking().is_some());
+        plan.steps.extend(removed_first);
+        plan.add_new_units(draft, services, request)?;
+
+        let personas = || draft.settings.personas.keys().cloned();
+        let is_live = |persona: &PersonaId| {
+            view.as_ref().and_then(|view| committee::persona(view, persona)).is_some_and(|seen| seen.live)
+        };
+        let mut agents: Vec<_> = personas().collect();
+        // Sort the agents so that those that are already down restart first, because restarting them costs no votes.
+        agents.sort_by_key(is_live);
+        let agents = plan.restarts(agents.into_iter().map(Daemon::Agent), draft, committee, request)?;
+        let mut core = plan.restarts([Daemon::Warden], draft, committee, request)?;
+        if services.manager == Manager::Systemd {
+            match services.state(&Daemon::Executor)? {
+                State::Running { pid }
+                    if !core.is_empty() || committee.is_outdated(&Daemon::Executor, pid, draft)? =>
+                {
+                    let acts = view.as_ref().is_some_and(|view| view.mode == Mode::Act.as_str());
+                    let place = if acts { core.len() } else { 0 };
+                    core.insert(place, Step::Restart { daemon: Daemon::Executor, outdated: Some(pid) });
+                }
+                State::Protected(why) => {
+                    plan.notes.push(format!("{} is not restarted, because {why}", Daemon::Executor))
+                }
+                _ => {}
+            }
+        }
+        let same_roster = view.as_ref().is_some_and(|view| view.roster_epoch == draft.roster.epoch());
+        // Normally restart one agent before the warden, to try out the new settings. Skip that when switching to
+        // observe mode, because turning repairs off must not depend on an agent.
+        let stops_repairs = matches!(request, Request::Mode(Mode::Observe));
+        let mut agents = agents.into_iter();
+        plan.steps.extend(agents.by_ref().take(usize::from(same_roster && !stops_repairs)));
+        plan.steps.extend(core.into_iter().chain(agents));
+
+        let runs_fleet = matches!(services.state(&Daemon::Fleet)?, State::Running { .. });
+        let fleet = (runs_fleet && (draft.settings.fleet.is_some() || services.manager == Manager::Systemd))
+            .then_some(Daemon::Fleet);
+        let posts = (1..=layout::count(&draft.settings.policy)).map(Daemon::Post);
+        let rest = fleet.into_iter().chain(personas().map(Daemon::Wrapper)).chain(posts);
+        let rest = plan.restarts(rest, draft, committee, request)?;
+        plan.steps.extend(rest.into_iter().chain(removed_last));
+
+        if let (Request::RotateKey(KeyOwner::Persona(name)), Some(view)) = (request, &view)
+            && committee::persona(view, name).is_some_and(|seen| seen.quarantined)
+        {
+            plan.notes
+                .push(format!("{name} is still quarantined; end that with `zeta-bft readmit {name} --reason TEXT`"));
+        }
+        Ok(plan)
+    }
+
+    /// The units that this plan starts for the first time.
+    pub(super) fn new_units(&self) -> Vec<&str> {
+        let units = self.steps.iter().filter_map(|step| match step {
+            Step::Add { unit, start: true } => Some(unit.as_str()),
+            _ => None,
+        });
+        units.collect()
+    }
+
+    /// A restart step for each of `daemons` that runs with outdated settings or an old version, or for every running one
+    /// with `restart_all`. A warden or agent that is already restarting also gets a step, so that the rollout waits for it.
+    fn restarts(
+        &mut self,
+        daemons: impl IntoIterator<Item = Daemon>,
+        draft: &Draft,
+        committee: &Committee<'_>,
+        request: &Request,
+    ) -> Result<Vec<Step>, Failure> {
+        let (mut steps, all) = (Vec::new(), matches!(request, Request::Apply { restart_all: true }));
+        for daemon in daemons {
+            let unit = committee.services.unit(&daemon);
+            let is_new =
+                |step: &Step| matches!(step, Step::Add { unit: new, .. } | Step::LeaveDisabled(new) if *new == unit);
+            let has_old_sandbox = matches!(daemon, Daemon::Agent(_)) && agent_sandbox::is_outdated(&draft.settings);
+            // Only `apply` finishes an upgrade, so that `mode observe`, for example, does not wait for ticks.
+            let has_old_version = matches!(request, Request::Apply { .. })
+                && loaded::read(committee.paths, &daemon).is_some_and(|loaded| loaded.is_old_version(committee.paths));
+            let must_restart = all || has_old_sandbox || has_old_version;
+
+            match committee.services.state(&daemon)? {
+                State::Running { pid } if must_restart || committee.is_outdated(&daemon, pid, draft)? => {
+                    steps.push(Step::Restart { daemon, outdated: Some(pid) });
+                }
+                State::Changing if matches!(daemon, Daemon::Warden | Daemon::Agent(_)) => {
+                    steps.push(Step::Restart { daemon, outdated: None });
+                }
+                State::Stopped if !self.steps.iter().any(is_new) => {
+                    self.notes.push(format!(
+                        "{daemon} is not running and stays so; it will use these settings when it starts"
+                    ));
+                }
+                State::Protected(why) => self.notes.push(format!("{daemon} is not restarted, because {why}")),
+                State::Running { .. } | State::Changing | State::Stopped => {}
+            }
+        }
+        Ok(steps)
+    }
+
+    fn add_new_units(&mut self, draft: &Draft, services: &Services, request: &Request) -> Result<(), Failure> {
+        let settings = &draft.settings;
+        if services.manager == Manager::Up {
+            let known = services.up_units()?;
+            let members =
+                settings.personas.keys().flat_map(|name| [Daemon::Wrapper(name.clone()), Daemon::Agent(name.clone())]);
+            let posts = (1..=layout::count(&settings.policy)).map(Daemon::Post);
+            let units = members
+                .chain(posts)
+                .chain(draft.settings.fleet.is_some().then_some(Daemon::Fleet))
+                .map(|daemon| services.unit(&daemon));
+            let new = units.filter(|unit| known.iter().all(|known| known.name != *unit));
+            self.steps.extend(new.map(|unit| Step::Add { unit, start: true }));
+            return Ok(());
+        }
+        // Start no units on NixOS, which manages them itself, or on a node that `init` has not started yet.
+        let target = UnitStatus::read("zeta-bft.target")?;
+        if is_nixos(&settings.paths) || !(target.is_enabled() || target.is_started()) {
+            return Ok(());
+        }
+        let (known, enabled) = (services.known_units()?, outside::enabled_units());
+        let found = activation::plan(&settings.policy, settings.fleet.is_some(), &enabled, &known, UnitStatus::read)?;
+        let (created, missing): (Vec<_>, Vec<_>) =
+            found.missing.into_iter().partition(|unit| draft.accounts.creates_unit(unit));
+        self.notes.extend(
+            missing.iter().map(|unit| format!("unit {unit} does not exist; install it, then run `zeta-bft apply`")),
+        );
+        for unit in found.enable.into_iter().chain(created).filter(|unit| unit != "zeta-bft.target") {
+            let persona =
+                settings.personas.keys().find(|name| services.unit(&Daemon::Wrapper((*name).clone())) == unit);
+            if let Some(why) = persona.and_then(|persona| why_not_started(draft, persona, request)) {
+                self.notes.push(format!(
+                    "{why}. When the CLI is installed and logged in, run: systemctl enable --now {unit}"
+                ));
+                self.steps.push(Step::LeaveDisabled(unit));
+            } else {
+                self.steps.push(Step::Add { unit, start: target.is_started() });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The reason, if any, to leave a new persona stopped. A persona without its CLI would fail, trigger useless repairs
+/// and page.
+fn why_not_started(draft: &Draft, persona: &PersonaId, request: &Request) -> Option<String> {
+    if matches!(request, Request::Add { member, .. } if member.no_start && member.name == *persona) {
+        return Some(format!("{persona} is not started (--no-start)"));
+    }
+    let program = draft.settings.personas.get(persona)?.command.first()?;
+    let uid = draft.settings.policy.subject(&SubjectName::wrapper(persona))?.uid;
+    let path =
+        uid.and_then(Login::of).map_or_else(|| "/usr/local/bin:/usr/bin:/bin".into(), |login| login.search_path());
+    let is_installed = std::env::split_paths(&path).any(|directory| directory.join(program).is_file());
+    (!is_installed).then(|| format!("{persona} is not started, because `{program}` is not installed"))
+}
+
+/// The daemons that are no longer configured but still run or are enabled.
+fn removed(draft: &Draft, committee: &Committee<'_>) -> Result<Vec<Daemon>, Failure> {
+    let services = committee.services;
+    let former = former_members(committee.paths, &draft.roster).into_iter();
+    let former = former.flat_map(|name| [Daemon::Agent(name.clone()), Daemon::Wrapper(name)]);
+    let posts = (layout::count(&draft.settings.policy) + 1..=layout::MAX_POSTS).map(Daemon::Post);
+    let candidates = posts.chain(former);
+    if services.manager == Manager::Up {
+        let known = services.up_units()?;
+        let candidates = candidates.chain(draft.settings.fleet.is_none().then_some(Daemon::Fleet));
+        return Ok(candidates.filter(|daemon| known.iter().any(|unit| unit.name == services.unit(daemon))).collect());
+    }
+    let mut removed = Vec::new();
+    for daemon in candidates.filter(|_| !is_nixos(committee.paths)) {
+        let unit = services.unit(&daemon);
+        let status = UnitStatus::read(&unit)?;
+        let is_ours = match &daemon {
+            Daemon::Wrapper(name) => activation::is_our_wrapper(&unit, name.as_str(), &status),
+            _ => true,
+        };
+        let is_subject = draft.settings.policy.subjects.values().any(|subject| subject.unit == unit);
+        if is_ours && !is_subject && !status.is_masked() && (status.is_enabled() || status.is_started()) {
+            removed.push(daemon);
+        }
+    }
+    Ok(removed)
+}
+
+/// Refuses to turn guard posts on or off while the committee runs, because that changes how wrappers work. With guard
+/// posts, a wrapper ticks when a post asks it to. Without guard posts, it ticks on its own schedule.
+fn check_posts(draft: &Draft, view: Option<&QuorumView>, services: &Services) -> Result<(), Failure> {
+    let wanted = layout::count(&draft.settings.policy) > 0;
+    let first = layout::subject(1);
+    let running = view.map(|view| view.subjects.iter().any(|subject| subject.name == first.as_str()));
+    if running.is_none_or(|running| running == draft.settings.policy.subject(&first).is_some()) {
+        return Ok(());
+    }
+    Err(refusal(
+        format!("guard posts cannot be turned {} while the committee runs", if wanted { "on" } else { "off" }),
+        match services.manager {
+            Manager::Up => "restart `zeta-bft up`",
+            _ => {
+                "run `systemctl stop zeta-bft.target`, `zeta-bft apply`, then `systemctl start zeta-bft.target`; that also \
+                  starts any persona that you have stopped but not disabled"
+            }
+        },
+    ))
+}

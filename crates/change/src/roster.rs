@@ -1,0 +1,230 @@
+//! Prepares the next roster, with its new keys and TLS certificates, when a configuration change or key rotation
+//! requires it.
+
+use super::transaction::{FileWrite, previous_warden_key};
+use super::{Failure, Options, refusal};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use zeta_bft_config::roster::{self, RosterKeys};
+use zeta_bft_config::{Settings, ports};
+use zeta_bft_core::protocol::roster::Roster;
+use zeta_bft_core::protocol::signing::SigningKey;
+use zeta_bft_core::protocol::types::{NameError, PersonaId, PublicKey};
+use zeta_bft_core::wire::{Proto, encode_envelope};
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::tls::Material;
+use zeta_bft_net::grpc::tls::issue::{Authority, LEAF_LIFE, Validity};
+use zeta_bft_net::keys::{self, KeyFileError};
+use zeta_bft_setup::succession::differences;
+
+/// The owner of the key to replace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyOwner {
+    Persona(PersonaId),
+    Warden,
+    Operator,
+}
+
+impl KeyOwner {
+    pub fn parse(name: &str) -> Result<Self, NameError> {
+        match &*name.to_lowercase() {
+            "warden" => Ok(Self::Warden),
+            "operator" => Ok(Self::Operator),
+            name => PersonaId::new(name).map(Self::Persona),
+        }
+    }
+}
+
+impl fmt::Display for KeyOwner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Persona(persona) => persona.fmt(f),
+            Self::Warden => f.write_str("warden"),
+            Self::Operator => f.write_str("operator"),
+        }
+    }
+}
+
+/// The next roster, and the file writes that install it.
+pub(super) struct Next {
+    pub(super) roster: Arc<Roster>,
+    pub(super) writes: Vec<FileWrite>,
+    pub(super) notes: Vec<String>,
+    pub(super) operator_key: Option<(PathBuf, SigningKey)>,
+}
+
+pub(super) fn unknown(persona: &PersonaId, roster: &Roster) -> Failure {
+    let members: Vec<_> = roster.members().map(|member| member.persona.as_str()).collect();
+    let hint = match zeta_bft_settings::toml_source::nearest(persona.as_str(), members.iter().copied()) {
+        Some(name) => format!("did you mean `{name}`?"),
+        None => format!("the members are {}", members.join(", ")),
+    };
+    refusal(format!("`{persona}` is not a member"), hint)
+}
+
+/// The personas that an earlier roster lists but `roster` does not.
+pub(super) fn former_members(paths: &Paths, roster: &Roster) -> BTreeSet<PersonaId> {
+    // In a dry run, `roster` has not been written. Its predecessor is then still in the current roster file instead of
+    // the archive, so read that file too.
+    let files = (1..roster.epoch()).map(|epoch| paths.roster_of(epoch)).chain([paths.roster()]);
+    let earlier: Vec<_> = files.filter_map(|file| roster::load(&file, &Proto).ok()).collect();
+    let names = earlier.iter().flat_map(|roster| roster.members()).map(|member| member.persona.clone());
+    names.filter(|name| roster.member(name).is_none()).collect()
+}
+
+pub(super) fn next(
+    settings: &Settings,
+    current: &Arc<Roster>,
+    rotated: Option<&KeyOwner>,
+    options: &Options,
+) -> Result<Next, Failure> {
+    let paths = &settings.paths;
+    roster::check_place(current, settings)?;
+    if let Some(KeyOwner::Persona(persona)) = rotated
+        && !settings.personas.contains_key(persona)
+    {
+        return Err(unknown(persona, current));
+    }
+    let mut next = Next { roster: Arc::clone(current), writes: Vec::new(), notes: Vec::new(), operator_key: None };
+    let previous = previous_warden_key(paths);
+    if rotated == Some(&KeyOwner::Warden)
+        && !previous.exists()
+        && let Ok(key) = keys::load(&paths.warden_key())
+    {
+        let description = format!("keep the old key as {} until the warden runs with the new one", previous.display());
+        next.writes.push(FileWrite::new(&previous, keys::encode(&key)?.as_bytes(), 0o600, description)?);
+    }
+    let listed = Some(current.statement().warden);
+    let warden = next.key(&KeyOwner::Warden, &paths.warden_key(), listed, rotated)?;
+    let mut personas = BTreeMap::new();
+    for persona in settings.personas.keys() {
+        let (owner, listed) = (KeyOwner::Persona(persona.clone()), current.member(persona).map(|member| member.key));
+        personas.insert(persona.clone(), next.key(&owner, &paths.persona_key(persona), listed, rotated)?);
+    }
+    let statement = current.statement();
+    let is_same = roster::check_fits(current, settings).is_ok()
+        && (settings.f, settings.q, warden) == (statement.f, statement.q, statement.warden)
+        && current.members().all(|member| personas.get(&member.persona) == Some(&member.key));
+    if !is_same || rotated.is_some() {
+        let operator = next.operator(paths, current, rotated == Some(&KeyOwner::Operator), options)?;
+        next.sign(settings, current, &RosterKeys { operator: &operator, warden, personas })?;
+    }
+    next.certify(settings, current, options)?;
+    Ok(next)
+}
+
+impl Next {
+    /// Returns the public key of `owner`, from the key file at `path`. Generates a new key instead if `owner`'s key is
+    /// being rotated, or if `owner` has neither a key file nor a key in the roster (`listed`).
+    fn key(
+        &mut self,
+        owner: &KeyOwner,
+        path: &Path,
+        listed: Option<PublicKey>,
+        rotated: Option<&KeyOwner>,
+    ) -> Result<PublicKey, Failure> {
+        if rotated != Some(owner) {
+            match keys::load(path) {
+                Ok(key) => return Ok(key.public()),
+                Err(KeyFileError::Missing { .. }) if listed.is_none() => {}
+                Err(error) if listed.is_none() => return Err(error.into()),
+                Err(error) => {
+                    let hint = format!("restore the file, or replace the key with `zeta-bft rotate-key {owner}`");
+                    return Err(refusal(error, hint));
+                }
+            }
+        }
+        let (key, description) = (keys::generate(), format!("write a new key to {}", path.display()));
+        self.writes.push(FileWrite::new(path, keys::encode(&key)?.as_bytes(), 0o600, description)?);
+        Ok(key.public())
+    }
+
+    fn operator(
+        &mut self,
+        paths: &Paths,
+        current: &Roster,
+        is_rotated: bool,
+        options: &Options,
+    ) -> Result<SigningKey, Failure> {
+        let (file, listed) = (options.operator_key.clone(), current.statement().operator);
+        let file = file.unwrap_or_else(|| paths.operator_key());
+        let pass =
+            "pass the operator key with `--operator-key FILE`. If it is lost, run `zeta-bft rotate-key operator`";
+        match (keys::load(&file), is_rotated) {
+            (Ok(key), false) if key.public() == listed => Ok(key),
+            (Ok(_), false) => {
+                let problem = format!("{} is not the operator key that signed the current roster", file.display());
+                Err(refusal(problem, pass))
+            }
+            (Err(error), false) => Err(refusal(format!("this change needs a new roster, but: {error}"), pass)),
+            (Ok(key), true) if key.public() == listed => Err(refusal(
+                format!("{} is the current operator key", file.display()),
+                "name a file for the new key with `--new-key FILE`",
+            )),
+            (Err(KeyFileError::Missing { .. }), true) => {
+                let key = keys::generate();
+                self.operator_key = Some((file.clone(), SigningKey::from_seed(&key.seed())));
+                self.notes
+                    .push(format!("keep {} off this node. The old operator key no longer counts", file.display()));
+                Ok(key)
+            }
+            (loaded, true) => Ok(loaded?),
+        }
+    }
+
+    fn sign(&mut self, settings: &Settings, current: &Roster, keys: &RosterKeys<'_>) -> Result<(), Failure> {
+        let paths = &settings.paths;
+        let envelope = roster::sign(settings, current.epoch().saturating_add(1), current.digest(), keys, &Proto)?;
+        self.roster = roster::open(&envelope, &Proto)?;
+        let offsets = ports::offsets(paths, settings.personas.keys().map(PersonaId::as_str))?;
+        let (ports, kept) = (ports::file(paths), paths.roster_of(current.epoch()));
+        let signed = format!("sign roster {}: {}", self.roster.epoch(), differences(current, &self.roster).join("; "));
+        for (path, bytes, description) in [
+            (&ports, ports::text(&offsets)?.into_bytes(), format!("save the metrics ports in {}", ports.display())),
+            (
+                &kept,
+                encode_envelope(&roster::read(&paths.roster())?),
+                format!("keep roster {} as {}, to verify old receipts", current.epoch(), kept.display()),
+            ),
+            (&paths.roster(), encode_envelope(&envelope), signed),
+        ] {
+            self.writes.push(FileWrite::new(path, &bytes, 0o644, description)?);
+        }
+        Ok(())
+    }
+
+    /// If agents use TCP, issues a certificate for each new agent key.
+    fn certify(&mut self, settings: &Settings, current: &Roster, options: &Options) -> Result<(), Failure> {
+        let (paths, roster) = (&settings.paths, Arc::clone(&self.roster));
+        if settings.tcp.is_empty() {
+            return Ok(());
+        }
+        if !paths.tls_ca().exists() {
+            return Err(refusal("[tcp] needs TLS certificates", "run `zeta-bft certify` first"));
+        }
+        for member in roster.members() {
+            if current.member(&member.persona).is_some_and(|old| old.key == member.key) {
+                continue;
+            }
+            let (file, pass) = (options.ca_key.clone(), "pass the CA's key with `--ca-key FILE`");
+            let file = file.unwrap_or_else(|| paths.ca_key());
+            let ca = keys::load(&file).map_err(|error| {
+                refusal(format!("{} needs a new TLS certificate, but: {error}", member.persona), pass)
+            })?;
+            if !Material::is_for(&paths.tls_ca(), &ca.public())? {
+                return Err(refusal(format!("{} is not the key of this node's CA", file.display()), pass));
+            }
+            let authority = Authority::new(&ca, roster.cluster(), roster.node());
+            let pem = authority.agent(&member.persona, member.key, Validity::lasting(LEAF_LIFE))?;
+            let path = paths.tls_certificate(member.persona.as_str());
+            self.writes.push(FileWrite::new(&path, pem.as_bytes(), 0o644, format!("issue {}", path.display()))?);
+        }
+        let has_inspectors = std::fs::read_dir(paths.tls_inspectors()).is_ok_and(|mut all| all.next().is_some());
+        if has_inspectors && roster.epoch() != current.epoch() {
+            self.notes.push(format!("copy {} to each inspector's directory", paths.roster().display()));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,239 @@
+//! Reads, restarts, starts and stops daemons, through systemd or through a running `up`.
+
+use super::wait::block_on;
+use super::{Failure, cannot, refusal};
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+use zeta_bft_config::loaded::Daemon;
+use zeta_bft_config::{self as config, Settings};
+use zeta_bft_core::protocol::policy::Policy;
+use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_policy::steps::UNIT_PATTERNS;
+use zeta_bft_posts::layout;
+use zeta_bft_runbooks::collector as runbook_collector;
+use zeta_bft_setup::systemctl::{self, UnitStatus};
+use zeta_bft_setup::{activation, outside};
+use zeta_bft_up::control::{self, Request};
+
+const COLLECTOR: &str = "zeta-bft-lookout.service";
+const EXECUTOR_SOCKET: &str = "zeta-bft-hand.socket";
+const UP_LIMIT: Duration = Duration::from_secs(30);
+
+/// The state of a daemon's unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Running {
+        pid: u32,
+    },
+    /// The unit is starting, stopping, or waiting for an automatic restart.
+    Changing,
+    Stopped,
+    /// The unit is running but must not be restarted, for the given reason.
+    Protected(&'static str),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Manager {
+    Systemd,
+    Up,
+    /// Neither systemd nor `up` is running, so only files change.
+    Absent,
+}
+
+pub(super) struct Services {
+    pub(super) manager: Manager,
+    paths: Paths,
+    policy: Arc<Policy>,
+    needs_runbook_collector: bool,
+}
+
+impl Services {
+    pub(super) fn find(paths: &Paths, settings: &Settings) -> Result<Self, Failure> {
+        let manager = match paths.dir() {
+            None if systemctl::is_booted() => Manager::Systemd,
+            Some(_) if ask_up(paths, &Request::List)?.is_some() => Manager::Up,
+            Some(_) if std::os::unix::net::UnixStream::connect(paths.pid1_socket()).is_ok() => {
+                return Err(refusal(
+                    "the running `zeta-bft up` is an older version that cannot restart single processes",
+                    "stop it, run this command again, then start `up`",
+                ));
+            }
+            _ => Manager::Absent,
+        };
+        let needs_runbook_collector = settings.runbooks.iter().any(runbook_collector::serves);
+        Ok(Self { manager, paths: paths.clone(), policy: Arc::clone(&settings.policy), needs_runbook_collector })
+    }
+
+    /// The unit name by which the service manager knows the daemon.
+    pub(super) fn unit(&self, daemon: &Daemon) -> String {
+        let (subject, default) = match daemon {
+            Daemon::Warden if self.manager == Manager::Up => return "warden".into(),
+            Daemon::Fleet if self.manager == Manager::Up => return zeta_bft_fleet::settings::USER.into(),
+            Daemon::Warden => return "zeta-bft-warden.service".into(),
+            Daemon::Executor => return "zeta-bft-hand.service".into(),
+            Daemon::Fleet => return zeta_bft_fleet::settings::UNIT.into(),
+            Daemon::Agent(persona) => (SubjectName::agent(persona), format!("zeta-bft-agent@{persona}.service")),
+            Daemon::Wrapper(persona) => (SubjectName::wrapper(persona), format!("zeta-{persona}.service")),
+            Daemon::Post(number) => (layout::subject(*number), layout::unit(*number)),
+        };
+        match self.manager {
+            Manager::Up => subject.to_string(),
+            _ => self.policy.subject(&subject).map_or(default, |subject| subject.unit.clone()),
+        }
+    }
+
+    /// Where to find a daemon's log, for error hints.
+    pub(super) fn log_of(&self, daemon: &Daemon) -> String {
+        match self.manager {
+            Manager::Up => "the output of `zeta-bft up`".to_owned(),
+            _ => format!("`journalctl -u {}`", self.unit(daemon)),
+        }
+    }
+
+    pub(super) fn up_units(&self) -> Result<Vec<control::Unit>, Failure> {
+        self.tell_up(&Request::List)
+    }
+
+    fn tell_up(&self, request: &Request) -> Result<Vec<control::Unit>, Failure> {
+        ask_up(&self.paths, request)?
+            .ok_or_else(|| refusal("`zeta-bft up` has stopped", "run the same command again, then start `up`"))
+    }
+
+    pub(super) fn state(&self, daemon: &Daemon) -> Result<State, Failure> {
+        let unit = self.unit(daemon);
+        Ok(match self.manager {
+            Manager::Absent => State::Stopped,
+            Manager::Up => match self.up_units()?.into_iter().find(|found| found.name == unit) {
+                Some(control::Unit { changing: true, .. }) => State::Changing,
+                Some(control::Unit { pid: Some(pid), .. }) => State::Running { pid },
+                _ => State::Stopped,
+            },
+            Manager::Systemd => {
+                let status = UnitStatus::read(&unit)?;
+                match status.main_pid() {
+                    _ if status.is_changing() => State::Changing,
+                    None => State::Stopped,
+                    Some(_) if status.is_masked() => State::Protected("it is masked"),
+                    Some(_) if status.is_frozen() => State::Protected("it is frozen"),
+                    Some(_) if matches!(daemon, Daemon::Wrapper(_)) && status.runs_wrapper() != Some(true) => {
+                        State::Protected("its unit does not run `zeta-bft wrap`; see `zeta-bft adopt`")
+                    }
+                    Some(_) if *daemon == Daemon::Executor && !UnitStatus::read(EXECUTOR_SOCKET)?.is_started() => {
+                        State::Protected("zeta-bft-hand.socket is stopped, and it cannot start without that")
+                    }
+                    Some(pid) => State::Running { pid },
+                }
+            }
+        })
+    }
+
+    /// Whether a configuration file changed after the executor started.
+    pub(super) fn executor_is_older_than_files(&self) -> Result<bool, Failure> {
+        let started = UnitStatus::read(&self.unit(&Daemon::Executor))?.started_at();
+        let started = clock::unix().saturating_sub(clock::monotonic().saturating_since(started));
+        let files = config::sources(&self.paths)?.into_iter().map(|source| source.name.into());
+        let changed = files.chain([self.paths.conf_d()]).filter_map(|path| {
+            let meta = path.metadata().ok()?;
+            Some(Duration::new(meta.ctime().try_into().ok()?, meta.ctime_nsec().try_into().ok()?))
+        });
+        Ok(changed.max().is_none_or(|changed| changed >= started))
+    }
+
+    /// Whether a repair step is running in its own unit. The executor must keep running until that step ends.
+    pub(super) fn runs_repair_step(&self) -> bool {
+        let list = ["list-units", "--plain", "--no-legend", "--state=activating,active"];
+        let list = [&list[..], &UNIT_PATTERNS].concat();
+        self.manager == Manager::Systemd && systemctl::run(&list).is_ok_and(|units| !units.trim().is_empty())
+    }
+
+    pub(super) fn reload(&self) -> Result<(), Failure> {
+        if self.manager == Manager::Systemd {
+            systemctl::run(&["daemon-reload"])?;
+        }
+        Ok(())
+    }
+
+    /// Restarts a daemon if it is running, without starting its unit's dependencies. Under systemd, restarting the
+    /// warden also restarts the k3s and runbook collectors.
+    pub(super) fn restart(&self, daemon: &Daemon) -> Result<(), Failure> {
+        let unit = self.unit(daemon);
+        if self.manager == Manager::Up {
+            return self.tell_up(&Request::Restart(unit)).map(drop);
+        }
+        let mut command = vec!["try-restart", "--no-block", "--job-mode=ignore-requirements", &unit];
+        if *daemon == Daemon::Warden {
+            let collector = UnitStatus::read(COLLECTOR)?;
+            let may_restart = collector.is_started() && !collector.is_masked() && !collector.is_frozen();
+            command.extend(may_restart.then_some(COLLECTOR));
+            self.renew_runbook_collector()?;
+        }
+        systemctl::run(&command)?;
+        Ok(())
+    }
+
+    /// Restarts the runbook collector if it is running. If it never ran, or exited because no runbook needed it, starts
+    /// it only if one needs it now. A collector that the operator stopped stays stopped.
+    fn renew_runbook_collector(&self) -> Result<(), Failure> {
+        let unit = UnitStatus::read(runbook_collector::UNIT)?;
+        let was_unused = unit.exited_with(runbook_collector::NOTHING_TO_DO) || unit.started_at() == Timestamp::ZERO;
+        let is_wanted = unit.is_started() || (self.needs_runbook_collector && was_unused);
+        if is_wanted && !unit.is_masked() && !unit.is_frozen() {
+            systemctl::run(&["restart", "--no-block", "--job-mode=ignore-requirements", runbook_collector::UNIT])?;
+        }
+        Ok(())
+    }
+
+    /// The units that zeta-bft must not enable automatically: those it has enabled before, or deliberately left
+    /// disabled. If one is disabled now, the operator may want it that way.
+    pub(super) fn known_units(&self) -> Result<BTreeSet<String>, Failure> {
+        activation::known(&self.paths, &self.policy, &outside::enabled_units())
+            .map_err(cannot("read", &activation::known_file(&self.paths)))
+    }
+
+    pub(super) fn set_known(&self, unit: &str, is_known: bool) -> Result<(), Failure> {
+        let mut known = self.known_units()?;
+        known.retain(|other| other != unit);
+        known.extend(is_known.then(|| unit.to_owned()));
+        activation::save_known(&self.paths, &known).map_err(cannot("write", &activation::known_file(&self.paths)))
+    }
+
+    /// Starts a new unit (if `start` is set), then enables it. In the reverse order, an interruption would leave the
+    /// unit enabled but stopped, which looks as if the operator had stopped it.
+    pub(super) fn add(&self, unit: &str, start: bool) -> Result<(), Failure> {
+        if self.manager == Manager::Up {
+            return self.tell_up(&Request::Add(unit.to_owned())).map(drop);
+        }
+        self.set_known(unit, false)?;
+        if start {
+            systemctl::run(&["start", unit])?;
+        }
+        systemctl::run(&["enable", unit])?;
+        self.set_known(unit, true)
+    }
+
+    /// Stops and disables the unit of a daemon that is no longer configured.
+    pub(super) fn remove(&self, daemon: &Daemon) -> Result<(), Failure> {
+        let unit = self.unit(daemon);
+        if self.manager == Manager::Up {
+            return self.tell_up(&Request::Remove(unit)).map(drop);
+        }
+        if UnitStatus::read(&unit)?.is_enabled() {
+            self.set_known(&unit, false)?;
+            systemctl::run(&["disable", &unit])?;
+        }
+        systemctl::run(&["stop", &unit])?;
+        Ok(())
+    }
+}
+
+fn ask_up(paths: &Paths, request: &Request) -> Result<Option<Vec<control::Unit>>, Failure> {
+    let failed = |problem| refusal(problem, "check the output of `zeta-bft up`, then run the same command again");
+    let reply = block_on(UP_LIMIT, control::ask(paths, request));
+    let reply = reply.ok_or_else(|| failed(format!("`zeta-bft up` did not answer within {} s", UP_LIMIT.as_secs())))?;
+    let reply = reply.map_err(|error| failed(format!("cannot reach `zeta-bft up`: {error}")))?;
+    reply.transpose().map_err(|error| failed(format!("`zeta-bft up` reports: {error}")))
+}

@@ -1,0 +1,217 @@
+//! Checks systemd, the D-Bus system bus, polkit, and the polkit rule that lets the warden send pages.
+
+use super::finding::{Group, Section};
+use super::rights::OUR_RULE;
+use super::units::{UnitFacts, property};
+use std::path::Path;
+use zeta_bft_host::ownership::{Kind, Node, Unread};
+
+pub const SOCKET: &str = "/run/dbus/system_bus_socket";
+/// The oldest supported systemd: the first version with `LoadCredential=`.
+const MIN_SYSTEMD: u32 = 247;
+/// The oldest supported polkit: 0.106, the first version with JavaScript rules.
+const MIN_POLKIT: u32 = 106;
+/// The directories in which `zeta-bft init`, a package or the NixOS module may have installed zeta-bft's polkit rule.
+const RULE_DIRECTORIES: &[&str] =
+    &["/etc/polkit-1/rules.d", "/usr/share/polkit-1/rules.d", "/run/current-system/sw/share/polkit-1/rules.d"];
+
+/// The results of probing systemd, polkit and the bus.
+#[derive(Clone, Debug)]
+pub struct Answers {
+    /// The output of `systemctl --version`.
+    pub systemd: Result<String, Unread>,
+    /// The output of `pkaction --version`.
+    pub polkit: Result<String, Unread>,
+    pub polkit_unit: Option<UnitFacts>,
+    pub connected: Result<(), Unread>,
+}
+
+/// Checks systemd, D-Bus and polkit. `rule` is the expected text of the polkit rule, if known.
+pub fn check(node: &Node, answers: &Answers, rule: Option<&str>) -> Section {
+    let mut section = Section::new(Group::Bus);
+    if !is_pid_1(node) {
+        section.error(
+            "systemd-absent",
+            "PID 1",
+            "systemd is not PID 1 (/run/systemd/system is missing), so no unit can be watched or repaired",
+            "use a node that runs systemd, or try `zeta-bft up`, which does not need it",
+        );
+    }
+    systemd(&answers.systemd, &mut section);
+    bus(node, &answers.connected, &mut section);
+    polkit(answers, &mut section);
+    match rule {
+        Some(rule) => compare(node, rule, &mut section),
+        None => {
+            section.skipped("polkit-rule", "polkit", "rule not checked, because the configuration could not be loaded")
+        }
+    }
+    section.summed_up("systemd is PID 1, D-Bus responds, the polkit rule is current")
+}
+
+pub fn is_pid_1(node: &Node) -> bool {
+    node.look(Path::new("/run/systemd/system")).is_ok_and(|look| look.kind == Kind::Folder)
+}
+
+fn systemd(output: &Result<String, Unread>, section: &mut Section) {
+    let version = output.as_ref().ok().and_then(|output| output.split_whitespace().nth(1)).and_then(|word| {
+        let digits: String = word.chars().take_while(char::is_ascii_digit).collect();
+        digits.parse::<u32>().ok()
+    });
+    match (version, output) {
+        (Some(version), _) if version < MIN_SYSTEMD => section.error(
+            "systemd-old",
+            "systemd",
+            format!("version {version} is too old: LoadCredential= needs {MIN_SYSTEMD} or newer"),
+            "upgrade systemd (Debian 12 has 252)",
+        ),
+        (Some(_), _) => {}
+        (None, Err(error)) => section.skipped("systemd-old", "systemd", format!("`systemctl --version`: {error}")),
+        (None, Ok(_)) => section.skipped("systemd-old", "systemd", "cannot parse the output of `systemctl --version`"),
+    }
+}
+
+fn bus(node: &Node, connected: &Result<(), Unread>, section: &mut Section) {
+    let start = "run `systemctl start dbus.socket`, or install D-Bus with `apt-get install dbus`";
+    match (node.look(Path::new(SOCKET)), connected) {
+        (Err(Unread::Absent), _) => {
+            let text = format!("{SOCKET} does not exist, so agents cannot see units and no repair is possible");
+            section.error("bus-absent", "system bus", text, start);
+        }
+        (Err(error), _) => section.skipped("bus-absent", "system bus", error.to_string()),
+        (Ok(_), Ok(())) => {}
+        (Ok(_), Err(Unread::Denied)) => section.skipped("bus-silent", "system bus", Unread::Denied.to_string()),
+        (Ok(_), Err(error)) => {
+            let text =
+                format!("cannot connect to {SOCKET} ({error}), so agents cannot see units and no repair is possible");
+            section.error("bus-silent", "system bus", text, start);
+        }
+    }
+}
+
+fn polkit(answers: &Answers, section: &mut Section) {
+    let install = "`apt-get install polkitd` (NixOS: security.polkit.enable = true)";
+    let without = "the warden needs polkit to send pages";
+    match answers.polkit_unit.as_ref().map(|unit| (property(unit, "LoadState"), property(unit, "ActiveState"))) {
+        None => section.skipped("polkit", "polkit", "cannot query systemd about polkit.service"),
+        Some(("loaded", "failed")) => {
+            let fix = "check `journalctl -u polkit`, then run `systemctl restart polkit`";
+            section.error("polkit-failed", "polkit", format!("polkit.service has failed: {without}"), fix);
+        }
+        // An inactive polkit is fine: D-Bus starts it on demand.
+        Some(("loaded", _)) => {}
+        Some(("", _)) => section.skipped("polkit", "polkit", "systemd reported no LoadState for polkit.service"),
+        Some((state, _)) => {
+            let fix = if state == "masked" { "systemctl unmask polkit.service" } else { install };
+            section.error("polkit-absent", "polkit", format!("polkit.service is {state}: {without}"), fix);
+        }
+    }
+    // The format is `pkaction version 0.105` up to 0.120, then `pkaction version 121`.
+    let version = answers.polkit.as_ref().ok().and_then(|output| output.split_whitespace().last());
+    let minor = version.and_then(|version| version.strip_prefix("0.").unwrap_or(version).parse::<u32>().ok());
+    if let Some(version) = version.filter(|_| minor.is_some_and(|minor| minor < MIN_POLKIT)) {
+        let text =
+            format!("version {version} ignores rules.d (needs 0.{MIN_POLKIT} or newer), so pages cannot be sent");
+        section.error("polkit-old", "polkit", text, "upgrade polkit (Debian 12 has 122)");
+    }
+}
+
+fn compare(node: &Node, rule: &str, section: &mut Section) {
+    let write = "run `zeta-bft init --refresh` to write the rule";
+    for folder in RULE_DIRECTORIES {
+        let path = format!("{folder}/{OUR_RULE}");
+        match node.read(&path) {
+            Ok(text) if text.trim() == rule.trim() => return,
+            Ok(_) => {
+                let text = "differs from the output of `zeta-bft polkit`: it may block pages or grant too much";
+                return section.error("polkit-rule-differs", &path, text, write);
+            }
+            Err(Unread::Absent) => {}
+            Err(error) => return section.skipped("polkit-rule-differs", &path, error.to_string()),
+        }
+    }
+    let text = format!("{OUR_RULE} is missing, so the warden cannot send pages");
+    section.error("polkit-rule-missing", "polkit", text, write);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::finding::Level;
+    use zeta_bft_host::ownership::fixture::Tree;
+
+    fn answers() -> Answers {
+        let unit = [("LoadState", "loaded"), ("ActiveState", "inactive")];
+        Answers {
+            systemd: Ok("systemd 252 (252.39-1~deb12u2)\n+PAM".into()),
+            polkit: Ok("pkaction version 122\n".into()),
+            polkit_unit: Some(unit.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
+            connected: Ok(()),
+        }
+    }
+
+    fn node() -> Tree {
+        Tree::new()
+            .folder("/run/systemd/system")
+            .file(SOCKET, "")
+            .file("/etc/polkit-1/rules.d/49-zeta-bft.rules", "rule\n")
+    }
+
+    fn found(tree: &Tree, answers: &Answers) -> Vec<(&'static str, Level)> {
+        let section = check(&tree.node(), answers, Some("rule"));
+        section.findings.iter().map(|finding| (finding.id, finding.level)).collect()
+    }
+
+    #[test]
+    fn a_node_with_systemd_dbus_and_the_polkit_rule_has_no_findings() {
+        assert_eq!(found(&node(), &answers()), []);
+    }
+
+    #[test]
+    fn the_polkit_rule_check_is_skipped_if_the_expected_rule_is_unknown() {
+        let section = check(&node().node(), &answers(), None);
+        assert_eq!(section.level(), Level::Skipped);
+    }
+
+    #[test]
+    fn missing_systemd_or_dbus_is_an_error() {
+        let tree = Tree::new().file("/etc/polkit-1/rules.d/49-zeta-bft.rules", "rule");
+        assert_eq!(found(&tree, &answers()), [("systemd-absent", Level::Error), ("bus-absent", Level::Error)]);
+        let refused = Answers { connected: Err(Unread::Other("refused".into())), ..answers() };
+        assert_eq!(found(&node(), &refused), [("bus-silent", Level::Error)]);
+    }
+
+    #[test]
+    fn a_too_old_systemd_or_polkit_is_an_error_but_an_unknown_version_is_not() {
+        let of = |systemd: &str, polkit: &str| {
+            found(&node(), &Answers { systemd: Ok(systemd.into()), polkit: Ok(polkit.into()), ..answers() })
+        };
+        assert_eq!(of("systemd 241 (241)", "pkaction version 122"), [("systemd-old", Level::Error)]);
+        assert_eq!(of("systemd 247", "pkaction version 0.105"), [("polkit-old", Level::Error)]);
+        assert_eq!(of("systemd 258~rc1", "pkaction version 0.120"), []);
+        assert_eq!(of("", ""), [("systemd-old", Level::Skipped)]);
+        assert_eq!(of("é 99999999999999999999", "x\u{0}y é"), [("systemd-old", Level::Skipped)]);
+    }
+
+    #[test]
+    fn a_failed_or_missing_polkit_is_an_error() {
+        let of = |load: &str, active: &str| {
+            let unit = [("LoadState", load), ("ActiveState", active)];
+            let unit = unit.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+            found(&node(), &Answers { polkit_unit: Some(unit), ..answers() })
+        };
+        assert_eq!(of("loaded", "failed"), [("polkit-failed", Level::Error)]);
+        assert_eq!(of("not-found", "inactive"), [("polkit-absent", Level::Error)]);
+        assert_eq!(of("masked", "inactive"), [("polkit-absent", Level::Error)]);
+        assert_eq!(found(&node(), &Answers { polkit_unit: None, ..answers() }), [("polkit", Level::Skipped)]);
+    }
+
+    #[test]
+    fn a_missing_or_outdated_polkit_rule_is_an_error() {
+        let rule = "/etc/polkit-1/rules.d/49-zeta-bft.rules";
+        assert_eq!(found(&node().file(rule, "older"), &answers()), [("polkit-rule-differs", Level::Error)]);
+        assert_eq!(found(&node().gone(rule), &answers()), [("polkit-rule-missing", Level::Error)]);
+        let tree = node().gone(rule).file("/usr/share/polkit-1/rules.d/49-zeta-bft.rules", "rule");
+        assert_eq!(found(&tree, &answers()), []);
+    }
+}

@@ -1,0 +1,136 @@
+//! Turns the warden's list of problems into findings, so that `doctor` agrees with `status`. A finding about a
+//! subject's health includes the details that `zeta-bft explain` shows.
+
+use super::finding::{Level, Section};
+use super::runtime::PATIENCE;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::v1::{QuorumView, SubjectView};
+use zeta_bft_report::Report;
+use zeta_bft_status::attention::Attention;
+use zeta_bft_status::problems::{Kind, Problem, Severity};
+
+/// The kinds of problem that mean that a subject tries to work and cannot.
+const NOT_WORKING: [Kind; 3] = [Kind::Failing, Kind::NoGoodTick, Kind::Blocked];
+
+/// Adds findings for the warden's `problems`, and for each other subject whose last tick failed.
+pub(super) async fn check(paths: &Paths, view: &QuorumView, problems: &[Problem], section: &mut Section) {
+    let mut problems = problems.to_vec();
+    for subject in &view.subjects {
+        let report = Report::collect(paths, view, subject, PATIENCE).await;
+        if let Some(problem) = problems.iter_mut().find(|problem| is_health_of(problem, subject)) {
+            problem.error = report.error_line;
+            problem.next_step = report.next_step;
+        } else if report.last_tick_failed == Some(true) {
+            let text = with_error("the last tick failed", report.error_line.as_deref());
+            section.warning("tick-failed", &subject.name, text, explain(&subject.name));
+        }
+    }
+
+    // `runtime::sessions` reports the agents' problems, each under an ID of its own.
+    problems.iter().filter(|problem| problem.kind != Kind::Agent).for_each(|problem| listed(problem, section));
+    view.subjects.iter().for_each(|subject| pause(subject, section));
+    shared_cause(view, &problems, section);
+}
+
+fn is_health_of(problem: &Problem, subject: &SubjectView) -> bool {
+    problem.kind.is_health() && problem.subject.as_ref() == Some(&subject.name)
+}
+
+fn listed(problem: &Problem, section: &mut Section) {
+    let subject = problem.subject.as_deref().unwrap_or("node");
+    let text = problem.text.strip_prefix(&format!("{subject}: ")).unwrap_or(&problem.text);
+    let text = with_error(text, problem.error.as_deref());
+    let text = problem.repair.iter().fold(text, |text, repair| format!("{text}; {repair}"));
+
+    let (id, subject) = match problem.kind {
+        Kind::Starting => return section.skipped("starting", subject, text),
+        Kind::Failing => ("subject-failing", subject),
+        Kind::NoGoodTick => ("tick-failed", subject),
+        Kind::Blocked => ("subject-blocked", subject),
+        Kind::Stopped => ("subject-stopped", subject),
+        Kind::Unknown => ("subject-unknown", subject),
+        Kind::Hold => ("repairs-paused", subject),
+        Kind::Journal => ("repairs-paused", "warden"),
+        Kind::ExecutorDown => ("hand-away", "zeta-bft-hand.service"),
+        _ => ("node-problem", subject),
+    };
+    section.push(level(problem), id, subject, text, Some(fix(problem)));
+}
+
+/// The level decides `doctor`'s exit code, which is about the node's set-up. So a hold or a running repair does not
+/// count, and a block that needs a person is an error.
+fn level(problem: &Problem) -> Level {
+    match (problem.kind, problem.severity) {
+        (_, Severity::Error) => Level::Error,
+        (Kind::Blocked, _) if problem.attention() == Attention::Needed => Level::Error,
+        (Kind::Unknown, _) => Level::Skipped,
+        (Kind::Hold | Kind::Repair, _) | (_, Severity::Notice) => Level::Ok,
+        (_, Severity::Warning) => Level::Warning,
+    }
+}
+
+fn with_error(text: &str, error: Option<&str>) -> String {
+    error.map_or_else(|| text.to_owned(), |line| format!("{text}: \"{line}\""))
+}
+
+/// The problem's next step, without any sentence that sends the reader to `doctor`. The text can come from a warden or
+/// an agent of another version.
+fn fix(problem: &Problem) -> String {
+    let sentences = problem.next_step.as_deref().unwrap_or_default().split_inclusive(". ");
+    let step: String = sentences.filter(|sentence| !sentence.contains("zeta-bft doctor")).collect();
+    match (step.trim_end(), &problem.subject) {
+        ("", Some(subject)) => explain(subject),
+        ("", None) => "fix the other findings first, then see the warden's log".to_owned(),
+        (step, _) => step.to_owned(),
+    }
+}
+
+fn explain(subject: &str) -> String {
+    format!("run `zeta-bft explain {subject}`")
+}
+
+fn pause(subject: &SubjectView, section: &mut Section) {
+    if let Some(limit @ ("ladder" | "budget")) = subject.held_by.as_deref() {
+        let name = &subject.name;
+        let text = format!("repairs are paused: the {limit} is exhausted");
+        let fix = format!("run `zeta-bft status {name}` to see how to resume them");
+        section.warning("repairs-paused", name, text, fix);
+    }
+}
+
+/// Points to a shared cause if every persona is listed as not working.
+fn shared_cause(view: &QuorumView, problems: &[Problem], section: &mut Section) {
+    let is_down =
+        |persona| problems.iter().any(|problem| is_health_of(problem, persona) && NOT_WORKING.contains(&problem.kind));
+    let mut personas = view.subjects.iter().filter(|subject| subject.kind == "persona").peekable();
+
+    if personas.peek().is_some() && personas.all(is_down) {
+        let text = "every persona is failing or blocked";
+        section.error("no-persona-works", "committee", text, "look for a shared cause, such as the network or disk");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::finding::Group;
+
+    #[test]
+    fn a_listed_error_of_any_kind_is_an_error_whose_fix_is_not_to_run_doctor() {
+        for &kind in Kind::ALL.iter().filter(|kind| **kind != Kind::Starting) {
+            let mut section = Section::new(Group::Runtime);
+            listed(&Problem::new(kind, Severity::Error, "broken", "Mend it. Run `zeta-bft doctor`."), &mut section);
+
+            assert_eq!(section.level(), Level::Error, "{kind:?}");
+            assert_eq!(section.findings[0].fix.as_deref(), Some("Mend it."), "{kind:?}");
+        }
+    }
+
+    #[test]
+    fn a_hold_a_quota_and_a_lost_login_keep_their_released_exit_codes() {
+        let of = |kind, attention| level(&Problem { attention, ..Problem::new(kind, Severity::Warning, "", "") });
+        assert_eq!(of(Kind::Hold, None), Level::Ok);
+        assert_eq!(of(Kind::Blocked, Some(Attention::IfItLasts)), Level::Warning);
+        assert_eq!(of(Kind::Blocked, Some(Attention::Needed)), Level::Error);
+    }
+}

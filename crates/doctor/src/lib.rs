@@ -1,0 +1,268 @@
+//! `zeta-bft doctor`: checks a node and reports each problem with its fix.
+//!
+//! * It changes nothing and never runs a persona's program.
+//! * Each check is a function of its inputs: files are read through [`Node`], and the output of programs and daemons is
+//!   passed in. This module and [`tools`] collect those inputs.
+//! * A check that cannot run is [`finding::Level::Skipped`] with the reason. It never counts as passed.
+//! * Each finding has a stable `id`.
+
+pub mod accounts;
+pub mod bus;
+pub mod clis;
+pub mod filter;
+pub mod finding;
+mod fleet;
+mod health;
+pub mod host;
+pub mod k3s;
+pub mod lookout;
+mod metrics;
+pub mod mode;
+mod offline_key;
+mod permissions;
+pub mod port;
+mod programs;
+pub mod rights;
+pub mod runtime;
+pub mod set_up;
+pub mod start;
+pub mod sudoers;
+pub mod tcp;
+pub mod tools;
+pub mod units;
+pub mod users;
+mod watchdog;
+
+use accounts::{Accounts, Cast};
+use finding::{Group, Section};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+use units::UnitFacts;
+use zeta_bft_config::{self as config, Settings, polkit};
+use zeta_bft_host::clock;
+use zeta_bft_host::ownership::{Node, Unread};
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_net::v1::{HistoryEntry, QuorumView};
+use zeta_bft_status::problems::{Problem, committee};
+use zeta_bft_status::site::Site;
+
+/// The message shown when a check is skipped because it applies only to an installed node.
+const INSTALLED_NODES_ONLY: &str = "not used by `zeta-bft up` or with --dir";
+const NO_SETTINGS: &str = "not checked, because the configuration could not be loaded";
+const POLKIT_UNIT: &str = "polkit.service";
+const NEED_ACCOUNTS: [Group; 3] = [Group::Users, Group::Rights, Group::Units];
+static NO_ACCOUNTS: Accounts = Accounts::none();
+
+/// The warden's responses to the queries that `doctor` needs. The caller of [`examine`] makes those queries.
+#[derive(Debug)]
+pub struct Asked {
+    /// The committee's state, or why it could not be read.
+    pub view: Result<QuorumView, String>,
+    /// The repair history, or why it could not be read.
+    pub history: Result<Vec<HistoryEntry>, String>,
+}
+
+/// Runs all checks, one section per group.
+pub async fn examine(paths: &Paths, asked: &Asked) -> Vec<Section> {
+    // `Asked` lacks the warden's list, so derive the subjects' problems as the warden does.
+    let site = Site::default();
+    let mut problems = Vec::new();
+    if let Ok(view) = &asked.view {
+        problems.extend(view.subjects.iter().filter_map(|subject| committee::of_subject(view, subject, &site)));
+    }
+    examine_with(paths, asked, &problems).await
+}
+
+/// Like [`examine`], but reports the `problems` that the warden has listed.
+pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) -> Vec<Section> {
+    let node = Node::this();
+    let on_node = paths.manager() == Manager::Systemd;
+    let loaded = config::load(paths);
+    let mut accounts = Accounts::of(&node);
+    let settings = loaded.as_ref().ok();
+    let mut cast = Cast::default();
+    if let (true, Ok(accounts)) = (on_node, &mut accounts) {
+        cast = Cast::resolve(settings, accounts);
+    }
+    let known = (&cast, accounts.as_ref().unwrap_or(&NO_ACCOUNTS));
+    let units = ask_systemd(&node, settings, on_node).await;
+    let unadopted = settings.zip(units.as_ref().ok()).map(|(settings, units)| units::unadopted(settings, units));
+    let mut configuration = loaded.as_ref().map_or_else(set_up::unreadable, |settings| set_up::check(&node, settings));
+    set_up::check_unfinished_change(paths, &mut configuration);
+    if let (true, Ok(accounts)) = (on_node, &accounts) {
+        set_up::check_owners(&node, paths, &cast, accounts, &mut configuration);
+        if settings.is_some() {
+            set_up::check_copy_directory(paths, &mut configuration);
+        }
+    }
+    if let Some(settings) = settings {
+        programs::check(&node, settings, units.as_ref().unwrap_or(&BTreeMap::new()), known, &mut configuration).await;
+    }
+    let mut sections = vec![configuration];
+    sections.extend(settings.and_then(permissions::check));
+    if on_node {
+        match &accounts {
+            Ok(accounts) => sections.extend(check_installed_node(&node, settings, (&cast, accounts), &units).await),
+            Err(error) => {
+                let why = format!("cannot list users and groups: {error}");
+                sections.extend(NEED_ACCOUNTS.map(|group| Section::skipped_whole(group, &why)));
+                sections.push(check_bus(&node, settings, None).await);
+            }
+        }
+    } else {
+        let k3s = settings.is_some_and(|settings| !settings.k3s.is_empty()).then_some(Group::K3s);
+        let groups = NEED_ACCOUNTS.into_iter().chain(k3s).chain([Group::Bus]);
+        sections.extend(groups.map(|group| Section::skipped_whole(group, INSTALLED_NODES_ONLY)));
+    }
+    sections.push(match settings {
+        Some(settings) => {
+            // Leave out persona units that still run the operator's own shell loop. Without a wrapper they have no
+            // socket or port to check.
+            let mut daemons = runtime::ask(settings).await;
+            daemons.retain(|daemon| !unadopted.iter().flatten().any(|unit| *unit == daemon.unit));
+            let start = start::StartAdvice::new(settings, units.unwrap_or_default());
+            let mut section = runtime::check_with(&node, paths, &daemons, &asked.view, known, &start);
+            if on_node {
+                lookout::check(&lookout::of(settings), clock::now(), &mut section);
+            }
+            if let Ok(view) = &asked.view {
+                health::check(paths, view, problems, &mut section).await;
+            }
+            if let Some(fleet) = &settings.fleet {
+                fleet::check(&zeta_bft_fleet::paths::FleetPaths(paths.clone()), fleet, &mut section).await;
+            }
+            section
+        }
+        None => {
+            // The warden runs on the last valid configuration, so its problems can still be shown.
+            let mut section = Section::skipped_whole(Group::Runtime, NO_SETTINGS);
+            if let Ok(view) = &asked.view {
+                health::check(&paths.clone().with_fallback(), view, problems, &mut section).await;
+            }
+            section
+        }
+    });
+    sections.push(host::clock(&node, &clocks().await));
+    sections.push(disk(paths));
+    let is_up = !on_node && asked.view.is_ok();
+    sections.push(if is_up { host::kernel_for_up(&node) } else { host::kernel(&node) });
+    if on_node && bus::is_pid_1(&node) {
+        sections.push(watchdog::check(&node, watchdog::ask().await));
+    }
+    sections.push(match settings {
+        Some(settings) => mode::check(settings, asked),
+        None => Section::skipped_whole(Group::Mode, NO_SETTINGS),
+    });
+    sections
+}
+
+/// The properties of the configured units and of polkit.
+async fn ask_systemd(
+    node: &Node,
+    settings: Option<&Settings>,
+    on_node: bool,
+) -> Result<BTreeMap<String, UnitFacts>, Unread> {
+    if !on_node || !bus::is_pid_1(node) {
+        return Err(Unread::Other("systemd is not PID 1".into()));
+    }
+    let wanted = settings.map(units::wanted).unwrap_or_default();
+    units::ask(wanted.keys().chain([&POLKIT_UNIT.to_owned()])).await
+}
+
+/// The checks that apply only to an installed node: users, their rights, units, k3s and D-Bus.
+async fn check_installed_node(
+    node: &Node,
+    settings: Option<&Settings>,
+    (cast, accounts): (&Cast, &Accounts),
+    reported: &Result<BTreeMap<String, UnitFacts>, Unread>,
+) -> Vec<Section> {
+    let wanted = settings.map(units::wanted).unwrap_or_default();
+    let files = reported.as_ref().map(units::files).unwrap_or_default();
+
+    let mut rights = Section::new(Group::Rights);
+    let sudo = sudo_rights(cast, accounts).await;
+    rights::check_users(node, cast, accounts, &sudo, &mut rights);
+    let program = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("/usr/bin/zeta-bft"));
+    rights::check_files(node, settings, &program, &files, accounts, &mut rights);
+    if let Some(missing) = reported.as_ref().ok().and_then(|units| units::missing_executor(node, units)) {
+        let fix = "install zeta-bft-root beside zeta-bft, or reinstall the package";
+        rights.error(
+            "command-missing",
+            missing,
+            "the executor's program does not exist, so nothing can be repaired",
+            fix,
+        );
+    }
+    let mut sections = vec![
+        match settings {
+            Some(settings) => users::check(cast, accounts, !settings.isolation),
+            None => Section::skipped_whole(Group::Users, NO_SETTINGS),
+        },
+        rights.summed_up("no persona can become root through a group, sudo, a socket or a writable file"),
+        match (settings, reported) {
+            (None, _) => Section::skipped_whole(Group::Units, NO_SETTINGS),
+            (_, Err(error)) => Section::skipped_whole(Group::Units, &error.to_string()),
+            (Some(settings), Ok(reported)) => {
+                let mut section = units::check(&wanted, reported, cast, accounts);
+                tcp::filters(settings, reported, &mut section);
+                section
+            }
+        },
+    ];
+    if let Some(settings) = settings.filter(|settings| !settings.k3s.is_empty()) {
+        let agents = k3s::agents(&settings.policy, cast, accounts, reported.as_ref().ok());
+        let facts = k3s::Facts { node, cast, accounts, agents: &agents, now: clock::unix().as_secs() };
+        sections.push(k3s::check(&facts, &settings.k3s));
+    }
+    let polkit_unit = reported.as_ref().ok().and_then(|reported| reported.get(POLKIT_UNIT).cloned());
+    sections.push(check_bus(node, settings, polkit_unit).await);
+    sections
+}
+
+async fn check_bus(node: &Node, settings: Option<&Settings>, polkit_unit: Option<UnitFacts>) -> Section {
+    let answers = bus::Answers {
+        systemd: tools::ask(&["systemctl", "--version"]).await,
+        polkit: tools::ask(&["pkaction", "--version"]).await,
+        polkit_unit,
+        connected: runtime::connect(Path::new(bus::SOCKET)).await,
+    };
+    let rule = settings.map(|_| polkit::rule());
+    bus::check(node, &answers, rule.as_deref())
+}
+
+/// Each user's rights according to `sudo -l`. Users whose rights could not be listed are absent.
+pub async fn sudo_rights(cast: &Cast, accounts: &Accounts) -> BTreeMap<String, sudoers::SudoRights> {
+    let mut reported = BTreeMap::new();
+    // Skip the query unless running as root, because sudo would ask any other user for a password.
+    if !rustix::process::geteuid().is_root() {
+        return reported;
+    }
+    for (_, account) in cast.accounts(accounts) {
+        let answer = tools::ask(&["sudo", "-n", "-l", "-U", &account.name]).await;
+        if let Some(rights) = answer.ok().and_then(|answer| sudoers::of_sudo(&answer)) {
+            reported.insert(account.name.clone(), rights);
+        }
+    }
+    reported
+}
+
+async fn clocks() -> host::Clocks {
+    let since_1970 = |path: PathBuf| std::fs::metadata(path).ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok();
+    let answer = tools::ask(&["timedatectl", "show", "--property=NTPSynchronized"]).await.unwrap_or_default();
+    let monotonic = Duration::from_nanos(clock::monotonic().as_nanos());
+    host::Clocks {
+        monotonic,
+        boottime: Duration::from_nanos(clock::now().as_nanos()),
+        unix: clock::unix(),
+        program_made: std::env::current_exe().ok().and_then(since_1970),
+        synchronised: tools::value(&answer, "NTPSynchronized").map(|reported| reported == "yes"),
+    }
+}
+
+fn disk(paths: &Paths) -> Section {
+    let space = |path: &Path| (path.display().to_string(), host::Space::of(path));
+    let spaces = [space(paths.state()), space(paths.run().parent().unwrap_or(paths.run()))];
+    let journal = std::fs::metadata(paths.journal()).map(|meta| meta.len()).map_err(Unread::from);
+    host::disk(&spaces, &journal)
+}

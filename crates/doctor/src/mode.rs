@@ -1,0 +1,166 @@
+//! Reports the mode and, in observe mode, the repairs that would have been made.
+
+use super::Asked;
+use super::finding::{Group, Section};
+use std::collections::BTreeMap;
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::statement::ReceiptKind;
+use zeta_bft_host::paths::Manager;
+use zeta_bft_net::v1::HistoryEntry;
+
+const APPLY: &str = "run `zeta-bft apply`";
+
+pub fn check(settings: &Settings, asked: &Asked) -> Section {
+    let mut section = Section::new(Group::Mode);
+    let written = settings.policy.mode.as_str();
+    if let Ok(running) = &asked.view
+        && running.verified
+        && running.mode != written
+    {
+        let text = format!("the warden is running in {} mode, but node.toml says {written}", running.mode);
+        section.warning("mode-not-in-force", "mode", text, APPLY);
+    }
+    if settings.policy.drill {
+        section.warning(
+            "drill",
+            "policy",
+            "drill mode disables budgets or cool-downs, so a failing repair can repeat without limit",
+            "remove [policy.drill] from node.toml, then run `zeta-bft apply`",
+        );
+    }
+    // Warn about a missing page destination only on an installed node, because `zeta-bft up` is just for trials in a
+    // terminal.
+    if settings.page.destinations().is_empty() && settings.paths.manager() == Manager::Systemd {
+        let text = "no page destination is configured; pages appear only in the log and metrics";
+        let file = settings.paths.node_toml();
+        let fix = format!("add [page] to {}, then run `zeta-bft apply` and `zeta-bft test-page`", file.display());
+        section.warning("no-page", "page", text, fix);
+    }
+    match settings.policy.mode {
+        Mode::Act => return section.summed_up("act: faults confirmed by a quorum are repaired"),
+        Mode::Observe => report_would_act(&asked.history, &mut section),
+    }
+    section
+}
+
+fn report_would_act(history: &Result<Vec<HistoryEntry>, String>, section: &mut Section) {
+    let switch = "to enable repairs, run `zeta-bft mode act`".to_owned();
+    let entries = match history {
+        Ok(entries) => entries.iter().filter_map(zeta_bft_status::runbooks::record::as_repair).collect::<Vec<_>>(),
+        Err(why) => {
+            section.note("observe", "observe", "repairs are disabled", Some(switch));
+            let text = format!("cannot read the history from the warden: {why}");
+            return section.skipped("would-act", "history", text);
+        }
+    };
+    let mut would = BTreeMap::<_, Vec<_>>::new();
+    for entry in entries.iter().filter(|entry| entry.kind == ReceiptKind::WouldAct.as_str()) {
+        would.entry((&entry.subject, &entry.fault_class, &entry.action)).or_default().push(entry);
+    }
+    let summary = match would.values().map(Vec::len).sum::<usize>() {
+        0 => "repairs are disabled; none would have been made so far".to_owned(),
+        n => format!("repairs are disabled; {n} would have been made"),
+    };
+    section.note("observe", "observe", summary, Some(switch));
+    for ((subject, class, action), entries) in would {
+        let times = match entries.len() {
+            1 => "once".to_owned(),
+            n => format!("{n} times"),
+        };
+        // The greatest string is the latest time, because the timestamps are RFC 3339 in one time zone.
+        let last = entries.iter().map(|entry| entry.at.as_str()).max().unwrap_or_default();
+        let text = format!("WOULD_ACT: {action} after {class}, {times}, last at {last}");
+        section.note("would-act", subject, text, None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::finding::{Level, Report};
+    use std::time::Duration;
+    use zeta_bft_config::settings::CommandSettings;
+    use zeta_bft_config::{self as config, default_up_toml};
+    use zeta_bft_host::paths::Paths;
+    use zeta_bft_net::v1::QuorumView;
+
+    fn settings(mode: &str) -> Settings {
+        let text = default_up_toml(false).replace("mode = \"act\"", &format!("mode = \"{mode}\""));
+        config::parse(&text, "node.toml", &Paths::below("/d".as_ref())).unwrap()
+    }
+
+    fn asked(history: Result<Vec<HistoryEntry>, String>) -> Asked {
+        Asked { view: Err("silent".into()), history }
+    }
+
+    fn entry(subject: &str, kind: &str, at: &str) -> HistoryEntry {
+        HistoryEntry {
+            subject: subject.into(),
+            kind: kind.into(),
+            at: at.into(),
+            action: "restart".into(),
+            fault_class: "CRASH".into(),
+            ..HistoryEntry::default()
+        }
+    }
+
+    #[test]
+    fn observe_mode_lists_the_skipped_repairs_and_how_to_enable_them() {
+        let history = vec![
+            entry("lior", "WOULD_ACT", "2026-02-01T00:00:00Z"),
+            entry("lior", "WOULD_ACT", "2026-03-01T00:00:00Z"),
+            entry("otto/agent", "WOULD_ACT", "2026-01-01T00:00:00Z"),
+            entry("vera", "OUTCOME", "2026-01-01T00:00:00Z"),
+        ];
+        let section = check(&settings("observe"), &asked(Ok(history)));
+        let report = Report::of(&[section]);
+        let text = report.render();
+        assert!(text.contains("observe: repairs are disabled; 3 would have been made"), "{text}");
+        assert!(text.contains("next: to enable repairs, run `zeta-bft mode act`"), "{text}");
+        assert!(text.contains("lior: WOULD_ACT: restart after CRASH, 2 times, last at 2026-03-01T00:00:00Z"), "{text}");
+        assert!(text.contains("otto/agent: WOULD_ACT: restart after CRASH, once"), "{text}");
+        assert!(!text.contains("vera") && report.exit_code() == 0, "{text}");
+    }
+
+    #[test]
+    fn act_mode_is_reported_in_one_line() {
+        let section = check(&settings("act"), &asked(Err("silent".into())));
+        assert_eq!((section.findings.len(), section.summary.starts_with("act: ")), (0, true));
+    }
+
+    #[test]
+    fn a_node_without_a_page_destination_gets_a_warning_in_both_modes() {
+        let found = |mode: &str, page: Option<CommandSettings>| {
+            let mut node = Settings { paths: Paths::system(), ..settings(mode) };
+            node.page.command = page;
+            let section = check(&node, &asked(Ok(Vec::new())));
+            section.findings.iter().find(|found| found.id == "no-page").map(|found| found.level)
+        };
+        assert_eq!(found("observe", None), Some(Level::Warning));
+        assert_eq!(found("act", None), Some(Level::Warning));
+        let command = CommandSettings { argv: vec!["/bin/true".into()], limit: Duration::from_secs(1) };
+        assert_eq!(found("act", Some(command)), None);
+    }
+
+    #[test]
+    fn a_configured_mode_that_the_warden_has_not_loaded_is_reported() {
+        for (running, found) in [("observe", 1), ("act", 0)] {
+            let view = QuorumView { mode: running.into(), verified: true, ..QuorumView::default() };
+            let section = check(&settings("act"), &Asked { view: Ok(view), history: Ok(Vec::new()) });
+            assert_eq!(section.findings.iter().filter(|found| found.id == "mode-not-in-force").count(), found);
+        }
+    }
+
+    #[test]
+    fn listing_observe_modes_repairs_is_skipped_if_the_wardens_history_is_unavailable() {
+        let section = check(&settings("observe"), &asked(Err("nothing serves it".into())));
+        assert_eq!(section.findings.last().unwrap().level, Level::Skipped);
+    }
+
+    #[test]
+    fn drill_mode_is_reported_as_a_warning() {
+        let section = check(&settings("act").into_drill(true, true), &asked(Ok(Vec::new())));
+        assert_eq!(section.findings[0].id, "drill");
+    }
+}

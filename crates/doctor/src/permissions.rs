@@ -1,0 +1,37 @@
+//! Reports personas whose CLI has only read-only permissions, and personas that run models of the same vendor.
+
+use super::finding::{Group, Section};
+use crate::clis;
+use zeta_bft_config::Settings;
+
+/// Adds a note for each persona whose CLI runs read-only, and a warning if personas share a model family. `None` if
+/// there is nothing to report.
+///
+/// Read-only is the default and can be intended, so it is only a note. A warning would change `doctor`'s exit code.
+pub(super) fn check(settings: &Settings) -> Option<Section> {
+    let mut section = Section::new(Group::Configuration);
+    for (name, persona) in &settings.personas {
+        let Some(harness) = persona.cli() else { continue };
+        if !harness.is_read_only(&persona.command) {
+            continue;
+        }
+        let cli = harness.name();
+        let text = format!(
+            "{cli} runs read-only unless its own settings grant more, so its ticks cannot repair anything; \
+             votes and ladder steps still work"
+        );
+        let change = match persona.harness {
+            Some(_) => "set".to_owned(),
+            None => format!("replace `command` with harness = \"{cli}\" and"),
+        };
+        let fix = format!(
+            "to let it run any command as its user, {change} permissions = \"full\" in [personas.{name}], \
+             then restart the persona"
+        );
+        section.note("persona-read-only", name.as_str(), text, Some(fix));
+    }
+    for (family, text) in clis::shared_families(settings) {
+        section.warning("model-family-shared", &family, text, clis::SHARED_FAMILY_FIX);
+    }
+    (!section.findings.is_empty()).then_some(section)
+}

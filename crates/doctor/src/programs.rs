@@ -1,0 +1,274 @@
+//! Checks that each persona's program, its script interpreter and its working directory exist, and that it can be
+//! rolled back.
+//!
+//! Files are only inspected, never run: the persona may own them, and `doctor` runs as root.
+
+mod checkout;
+
+use super::accounts::{Account, Accounts, Cast, Role};
+use super::finding::Section;
+use super::runtime;
+use super::units::{UnitFacts, property};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_harness::settings::PersonaSettings;
+use zeta_bft_host::ownership::{Kind, Node, Unread};
+use zeta_bft_host::paths::Manager;
+use zeta_bft_untrusted as untrusted;
+
+/// The `PATH` of a unit that sets none (systemd.exec(5)).
+const SYSTEMD_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// The environment in which a persona's ticks run.
+struct Context<'a> {
+    node: &'a Node,
+    search_path: String,
+    dir: PathBuf,
+    /// The persona's user; `None` under `up`, where ticks run as the caller.
+    user: Option<(&'a Account, Accounts)>,
+}
+
+/// Why a program cannot be started.
+#[derive(Debug, PartialEq)]
+enum Problem {
+    Missing,
+    NotExecutable(PathBuf),
+    /// The permission bits deny access, although an ACL may still allow it.
+    Forbidden(PathBuf),
+    Unknown(Unread),
+}
+
+/// Checks that each persona's program, script interpreter and working directory exist. `units` has each unit's
+/// properties from systemd, and is empty under `zeta-bft up`.
+pub(super) async fn check(
+    node: &Node,
+    settings: &Settings,
+    units: &BTreeMap<String, UnitFacts>,
+    (cast, accounts): (&Cast, &Accounts),
+    section: &mut Section,
+) {
+    checkout::check(node, settings, section).await;
+    for (id, persona) in &settings.personas {
+        let subject = settings.policy.subject(&SubjectName::wrapper(id));
+        let unit = subject.and_then(|subject| units.get(&subject.unit));
+        let environment = match (of_process(node, &settings.paths.wrapper_socket(id)).await, unit) {
+            (Some(running), _) => Ok(running),
+            // Skip a persona whose unit is disabled or not loaded. It needs no CLI, and the `units` check already
+            // reports it.
+            (None, Some(unit))
+                if property(unit, "LoadState") != "loaded" || property(unit, "UnitFileState") == "disabled" =>
+            {
+                continue;
+            }
+            (None, Some(unit)) => of_unit(node, unit),
+            (None, None) if settings.paths.manager() == Manager::Up => {
+                Ok((std::env::var("PATH").unwrap_or_default(), std::env::current_dir().unwrap_or_default()))
+            }
+            (None, None) => Err(Unread::Other("systemd did not report its unit".into())),
+        };
+        match environment {
+            Ok((search_path, dir)) => {
+                let groups = unit.map_or("", |unit| property(unit, "SupplementaryGroups"));
+                let account = cast.account(&Role::Wrapper(id.clone()), accounts);
+                let user = account.map(|user| (user, accounts.joined(&user.name, groups.split_whitespace())));
+                let dir = persona.working_dir.clone().unwrap_or(dir);
+                let context = Context { node, search_path, dir, user };
+                context.check(id, persona, section);
+                if subject.is_some_and(|subject| subject.ladder.iter().any(|step| step.action.is_rollback())) {
+                    context.check_rollback(id, persona, section);
+                }
+            }
+            Err(error) => section.skipped("cli-missing", id.as_str(), format!("its PATH is unknown: {error}")),
+        }
+    }
+}
+
+/// `PATH` and working directory of the wrapper that listens on `socket`.
+async fn of_process(node: &Node, socket: &Path) -> Option<(String, PathBuf)> {
+    let process = Path::new("/proc").join(runtime::peer(socket).await.ok()?.pid()?.to_string());
+    let environment = node.read(process.join("environ")).ok()?;
+    let search_path = environment.split('\0').find_map(|entry| entry.strip_prefix("PATH="))?;
+    Some((search_path.to_owned(), std::fs::read_link(process.join("cwd")).ok()?))
+}
+
+/// `PATH` and working directory that a unit would start with. `EnvironmentFile=` overrides `Environment=`.
+fn of_unit(node: &Node, unit: &UnitFacts) -> Result<(String, PathBuf), Unread> {
+    // Look for `PATH=` both unquoted and quoted, because systemctl quotes an assignment that contains a space.
+    let variables = format!(" {}", property(unit, "Environment"));
+    let value = |start: &str, end: char| variables.split_once(start)?.1.split(end).next();
+    let mut search_path = value(" PATH=", ' ').or_else(|| value(" \"PATH=", '"')).unwrap_or(SYSTEMD_PATH).to_owned();
+    for file in property(unit, "EnvironmentFiles").lines().filter_map(|line| line.split(" (ignore_errors=").next()) {
+        let text = match node.read(file) {
+            Err(Unread::Absent) => continue,
+            text => text?,
+        };
+        if let Some(value) = text.lines().rev().find_map(|line| line.trim().strip_prefix("PATH=")) {
+            search_path = value.trim_matches(['"', '\'']).to_owned();
+        }
+    }
+    Ok((search_path, Path::new("/").join(property(unit, "WorkingDirectory").trim_start_matches(['!', '-']))))
+}
+
+impl Context<'_> {
+    fn check(&self, id: &PersonaId, persona: &PersonaSettings, section: &mut Section) {
+        if let Some(dir) = &persona.working_dir
+            && self.node.look(dir).map_or_else(|error| error == Unread::Absent, |look| look.kind != Kind::Folder)
+        {
+            let text = format!("working_dir {} is not a directory, so every tick fails", dir.display());
+            section.error("working-dir-missing", id.as_str(), text, format!("create it, or correct [personas.{id}]"));
+        }
+        let Some(program) = persona.command.first() else { return };
+        let file = match self.find(program) {
+            Ok(file) => file,
+            Err(problem) => return self.report(id, &format!("`{program}`"), program, problem, section),
+        };
+        if let Some(interpreter) = self.node.read(&file).ok().as_deref().and_then(interpreter)
+            && let Err(problem) = self.find(interpreter)
+        {
+            let what = format!("`{}`, the interpreter of {},", untrusted::line(interpreter), file.display());
+            self.report(id, &what, interpreter, problem, section);
+        }
+    }
+
+    /// Warns if the persona's user does not own the CLI and its directory. A rollback replaces the CLI as that user.
+    fn check_rollback(&self, id: &PersonaId, persona: &PersonaSettings, section: &mut Section) {
+        let Some((user, accounts)) = &self.user else { return };
+        let mut installed = persona.install_paths.clone();
+        if installed.is_empty() {
+            installed.extend(persona.command.first().and_then(|program| self.find(program).ok()));
+        }
+
+        let files = installed.iter().filter_map(|path| self.node.look(path).ok());
+        let foreign = files.filter_map(|file| {
+            let directory = self.node.look(file.path.parent()?).ok()?;
+            [file, directory].into_iter().find(|part| part.uid != user.uid)
+        });
+        for part in foreign {
+            let owner = accounts.name_of(part.uid);
+            let text = format!("{} belongs to {owner}, so a bad update cannot be rolled back", part.path.display());
+            let fix = format!(
+                "install the CLI as user {} and set `program` in [personas.{id}] (see docs/rollback.md), or take \
+                 `rollback` out of its ladder",
+                user.name
+            );
+            section.warning("cli-no-rollback", id.as_str(), text, fix);
+        }
+    }
+
+    /// Looks `program` up as execvp(3) does: the first candidate that can be executed wins.
+    fn find(&self, program: &str) -> Result<PathBuf, Problem> {
+        let dirs = if program.contains('/') { "" } else { &self.search_path };
+        let mut problem = Problem::Missing;
+        for file in dirs.split(':').map(|dir| self.dir.join(dir).join(program)) {
+            let steps = match self.node.steps(&file) {
+                Ok(steps) => steps,
+                Err(Unread::Absent) => continue,
+                Err(error) => {
+                    problem = Problem::Unknown(error);
+                    continue;
+                }
+            };
+            if !steps.last().is_some_and(|end| end.kind == Kind::File && end.mode & 0o111 != 0) {
+                problem = Problem::NotExecutable(file);
+            } else if self.user.as_ref().is_some_and(|(user, accounts)| !accounts.reaches(user, &steps, 1)) {
+                problem = Problem::Forbidden(file);
+            } else {
+                return Ok(file);
+            }
+        }
+        Err(problem)
+    }
+
+    fn report(&self, id: &PersonaId, what: &str, program: &str, problem: Problem, section: &mut Section) {
+        let user = self.user.as_ref().map_or(String::new(), |(user, _)| format!(" for user {}", user.name));
+        let fix = format!("install it{user}, or correct `program` or `command` in [personas.{id}]");
+        match problem {
+            Problem::Missing => {
+                let place = match program.contains('/') {
+                    true => String::new(),
+                    false => format!(" in the persona's PATH ({})", untrusted::line(&self.search_path)),
+                };
+                section.error("cli-missing", id.as_str(), format!("{what} was not found{place}"), fix);
+            }
+            Problem::NotExecutable(file) => {
+                let text = format!("{what} cannot be run: {} is not an executable file", file.display());
+                section.error("cli-not-executable", id.as_str(), text, fix);
+            }
+            Problem::Forbidden(file) => {
+                let text = format!("{what} is not executable{user}, unless an ACL allows it");
+                let fix = format!("check the permissions with `namei -l {}`", file.display());
+                section.warning("cli-forbidden", id.as_str(), text, fix);
+            }
+            Problem::Unknown(error) => {
+                section.skipped("cli-missing", id.as_str(), format!("{what} not checked: {error}"))
+            }
+        }
+    }
+}
+
+/// The program that a script's `#!` line needs. For `env`, that is the program which `env` looks up.
+fn interpreter(script: &str) -> Option<&str> {
+    let mut words = script.strip_prefix("#!")?.split('\n').next()?.split([' ', '\t']).filter(|word| !word.is_empty());
+    match words.next()? {
+        // Skip an `env` line with an assignment or an option other than `-S`, which can change the program it finds.
+        env if env.ends_with("/env") => {
+            words.find(|word| *word != "-S").filter(|word| !word.starts_with('-') && !word.contains('='))
+        }
+        program => Some(program),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::accounts::fixture::{PASSWD, cast};
+    use crate::finding::Group;
+    use crate::units;
+    use zeta_bft_config as config;
+    use zeta_bft_host::ownership::fixture::Tree;
+    use zeta_bft_host::paths::Paths;
+
+    const CLI: &str = "/home/zeta/.bun/bin/claude";
+    const UNIT: &str = "LoadState=loaded\nEnvironment=XPATH=/x PATH=/usr/bin:/home/zeta/.bun/bin A=b";
+
+    fn installed(text: &str) -> Tree {
+        Tree::new().mode("/", 0o755).file(CLI, text).mode(CLI, 0o755)
+    }
+
+    /// The findings for the persona otto when its stopped unit has the properties in `unit`.
+    async fn found(tree: &Tree, unit: &str) -> Vec<&'static str> {
+        let paths = Paths::below("/nonexistent".as_ref());
+        let settings = config::parse(&config::default_up_toml(true), "node.toml", &paths).unwrap();
+        let (units, accounts) = (units::parse(&format!("Id=zeta-otto.service\n{unit}")), Accounts::parse(PASSWD, ""));
+        let mut section = Section::new(Group::Configuration);
+        check(&tree.node(), &settings, &units, (&cast(), &accounts), &mut section).await;
+        section.findings.iter().filter(|finding| finding.subject == "otto").map(|finding| finding.id).collect()
+    }
+
+    #[tokio::test]
+    async fn the_program_is_looked_up_in_the_path_of_the_unit() {
+        let tree = installed("");
+        assert_eq!(found(&tree, UNIT).await, [""; 0]);
+        assert_eq!(found(&tree, "LoadState=loaded\nEnvironment=\"PATH=/a b:/home/zeta/.bun/bin\"").await, [""; 0]);
+        assert_eq!(found(&tree, "LoadState=loaded").await, ["cli-missing"]);
+        assert_eq!(found(&tree, "LoadState=masked").await, [""; 0]);
+        let files = "EnvironmentFiles=/etc/a (ignore_errors=yes)\nEnvironmentFiles=/etc/b (ignore_errors=yes)";
+        let tree = tree.file("/etc/a", "KEY=1\nPATH=\"/usr/bin\"\n");
+        assert_eq!(found(&tree, &format!("{UNIT}\n{files}")).await, ["cli-missing"]);
+    }
+
+    #[tokio::test]
+    async fn a_program_that_cannot_start_is_reported_by_cause() {
+        assert_eq!(found(&installed("").gone(CLI).link(CLI, "/gone"), UNIT).await, ["cli-missing"]);
+        assert_eq!(found(&installed("").mode(CLI, 0o644), UNIT).await, ["cli-not-executable"]);
+        assert_eq!(found(&installed("").mode("/home/zeta", 0o700), UNIT).await, ["cli-forbidden"]);
+        assert_eq!(found(&installed("#!/usr/bin/env ts-node\n"), UNIT).await, ["cli-missing"]);
+        for line in ["#!/usr/bin/env node\n", "#! /usr/bin/env -S node --no-warnings\n", "#!/usr/bin/node\n"] {
+            let tree = installed(line);
+            assert_eq!(found(&tree, UNIT).await, ["cli-missing"], "{line}");
+            assert_eq!(found(&tree.file("/usr/bin/node", "").mode("/usr/bin/node", 0o755), UNIT).await, [""; 0]);
+        }
+    }
+}

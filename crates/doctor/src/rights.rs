@@ -1,0 +1,311 @@
+//! Finds ways for a persona to become root: groups, sudo, container sockets, polkit rules, the admin kubeconfig, Nix's
+//! trusted users, and writable files that root runs.
+//!
+//! Any one persona may be hostile. With root it would control the other personas, the warden and the journal, so these
+//! problems are reported even when the committee is healthy.
+
+pub mod kubeconfig;
+mod nix;
+
+use super::accounts::{Account, Accounts, Cast, Role, may_read};
+use super::finding::{Finding, Level, Section};
+use super::sudoers::SudoRights;
+use std::collections::BTreeMap;
+use std::path::Path;
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::policy::Action;
+use zeta_bft_host::ownership::{Kind, Node, Unread, Writer, weaknesses_to_report};
+use zeta_bft_host::permissions;
+use zeta_bft_policy::steps::PersonaStep;
+use zeta_bft_root::step::runbook::trusted_part;
+
+/// The consequence that is appended to each finding of root access.
+const GIVES_ROOT: &str = "this gives it root access and defeats the committee's isolation";
+
+/// Groups that are equivalent to root, each with the reason.
+const ROOT_GROUPS: &[(&str, &str)] = &[
+    ("sudo", "members can use sudo"),
+    ("wheel", "members are administrators for sudo, su and polkit"),
+    ("admin", "members are administrators for sudo and polkit"),
+    ("docker", "members can start privileged containers"),
+    ("podman", "members can start privileged containers"),
+    ("lxd", "members can start privileged containers"),
+    ("incus-admin", "members can start privileged containers"),
+    ("libvirt", "members can attach the host's disks to a virtual machine"),
+    ("libvirtd", "members can attach the host's disks to a virtual machine"),
+    ("disk", "members can write to raw disks"),
+    ("shadow", "members can read password hashes"),
+];
+/// Groups that grant more write access than a persona needs.
+const WIDE_GROUPS: &[(&str, &str)] = &[
+    ("root", "members can write files of group root"),
+    ("staff", "on Debian, members may be able to write to /usr/local"),
+];
+/// Groups that only grant extra read or device access.
+const READING_GROUPS: &[(&str, &str)] = &[
+    ("adm", "members can read /var/log"),
+    ("systemd-journal", "members can read every unit's journal"),
+    ("kvm", "members can use /dev/kvm"),
+];
+
+const ROOT_SOCKETS: &[&str] = &[
+    "/run/docker.sock",
+    "/run/containerd/containerd.sock",
+    "/run/k3s/containerd/containerd.sock",
+    "/run/podman/podman.sock",
+    "/run/crio/crio.sock",
+    "/run/incus/unix.socket",
+    "/var/lib/incus/unix.socket",
+    "/var/lib/lxd/unix.socket",
+    "/var/snap/lxd/common/lxd/unix.socket",
+    "/run/libvirt/libvirt-sock",
+];
+
+/// The cluster administrator's credentials.
+const KUBECONFIG: &str = "/etc/rancher/k3s/k3s.yaml";
+const READS_KUBECONFIG: &str =
+    "can read the cluster admin credentials, and so control the cluster and, through a privileged pod, this node";
+const READ_ONLY_KUBECONFIG: &str = "`mint-credential --personas` issues a read-only kubeconfig";
+const POLKIT_RULES: &[&str] = &[
+    "/etc/polkit-1/rules.d",
+    "/run/polkit-1/rules.d",
+    "/usr/local/share/polkit-1/rules.d",
+    "/usr/share/polkit-1/rules.d",
+];
+/// The file name of the polkit rule that `zeta-bft init` writes. `bus::check` verifies its contents.
+pub(super) const OUR_RULE: &str = "49-zeta-bft.rules";
+/// systemd's unit directories. A user who can write to one can add a unit that runs as root.
+const UNIT_DIRECTORIES: &[&str] = &["/etc/systemd/system", "/run/systemd/system", "/usr/lib/systemd/system"];
+
+/// Checks the privileges of each daemon's user. `said_by_sudo` has the rights that `sudo -l` listed, by user name.
+pub fn check_users(
+    node: &Node,
+    cast: &Cast,
+    accounts: &Accounts,
+    said_by_sudo: &BTreeMap<String, SudoRights>,
+    section: &mut Section,
+) {
+    let (mut seen, mut readers) = (Vec::new(), Vec::new());
+    for (role, account) in cast.accounts(accounts) {
+        // Skip the user that sends pages, and users that were already checked. Skip root too, because the `users` check
+        // reports it.
+        if *role == Role::Page || account.uid == 0 || seen.contains(&account.uid) {
+            continue;
+        }
+        seen.push(account.uid);
+        groups(account, role, accounts, section);
+        sudo(node, account, role, said_by_sudo.get(&account.name), section);
+        sockets(node, account, accounts, section);
+        polkit(node, account, accounts, section);
+        nix::check(node, account, accounts, section);
+        if let (Role::Wrapper(_), Some(path)) = (role, kubeconfig::default_path(node, account)) {
+            kubeconfig::check(node, account, accounts, &path, section);
+        }
+        let reads = may_read(node, accounts, account, Path::new(KUBECONFIG));
+        if section.or_skipped("kubeconfig-readable", KUBECONFIG, reads) == Some(true) {
+            readers.push(account.name.as_str());
+        }
+    }
+    if !readers.is_empty() {
+        let text = format!("{} {READS_KUBECONFIG}", readers.join(", "));
+        let close = permissions::advice(Path::new(KUBECONFIG), "only root needs it", &["chmod 600"]);
+        let fix =
+            format!("{close}, and remove `write-kubeconfig-mode` from k3s's configuration; {READ_ONLY_KUBECONFIG}");
+        section.warning("kubeconfig-readable", KUBECONFIG, text, fix);
+    }
+}
+
+/// Whether a finding of [`check_users`] shows that the user can become root, rather than only that it might.
+pub fn gives_root(finding: &Finding) -> bool {
+    finding.level == Level::Error || (finding.id, finding.level) == ("kubeconfig-readable", Level::Warning)
+}
+
+fn groups(account: &Account, role: &Role, accounts: &Accounts, section: &mut Section) {
+    let find =
+        |list: &[(&str, &'static str)], name: &str| list.iter().find(|(known, _)| *known == name).map(|(_, why)| *why);
+    for group in accounts.groups_of(account) {
+        let (user, name) = (&account.name, &group.name);
+        let fix = if group.gid == account.gid {
+            format!("give {user} its own primary group")
+        } else {
+            format!(
+                "if you do not administer this node as {user}, run `gpasswd --delete {user} {name}` (--add undoes it), \
+                 then restart its units"
+            )
+        };
+        if let Some(why) = find(ROOT_GROUPS, name) {
+            section.error("root-group", user, format!("{role} is in group {name} ({why}): {GIVES_ROOT}"), fix);
+        } else if let Some(why) = find(WIDE_GROUPS, name) {
+            section.warning("wide-group", user, format!("{role} is in group {name}: {why}"), fix);
+        } else if let Some(why) = find(READING_GROUPS, name) {
+            section.note("reading-group", user, format!("{role} is in group {name}: {why}"), None);
+        }
+    }
+}
+
+fn sudo(node: &Node, account: &Account, role: &Role, said: Option<&SudoRights>, section: &mut Section) {
+    let user = &account.name;
+    let Some(found) = said else {
+        let why = match node.look(Path::new("/etc/sudoers")) {
+            Ok(_) => format!("sudo rights not checked: run `sudo -l -U {user}` as root"),
+            Err(Unread::Absent) => return,
+            Err(error) => format!("/etc/sudoers: {error}"),
+        };
+        return section.skipped("sudo", user, why);
+    };
+    for why in &found.unread {
+        section.skipped("sudo", user, why.clone());
+    }
+    for right in &found.rights {
+        let password = if right.nopasswd { "without a password" } else { "with its password" };
+        let (place, command) = (&right.place, &right.command);
+        let fix = format!(
+            "if you do not administer this node as {user}, comment the rule out with visudo (see `sudo -l -U {user}`)"
+        );
+        if !right.as_root() {
+            let text = format!("{role} may run `{command}` as {} {password}", right.runas);
+            section.warning("sudo-other", user, text, fix);
+        } else if right.is_everything() {
+            let text = format!("{role} may run any command as root through sudo, {password} ({place}): {GIVES_ROOT}");
+            section.error("sudo-root", user, text, fix);
+        } else {
+            let text = format!(
+                "{role} may run `{command}` as root {password} ({place}); many commands can start a shell, and \
+                 restarting units bypasses the quorum"
+            );
+            section.warning("sudo-command", user, text, fix);
+        }
+    }
+}
+
+fn sockets(node: &Node, account: &Account, accounts: &Accounts, section: &mut Section) {
+    for socket in ROOT_SOCKETS {
+        match node.steps(Path::new(socket)) {
+            Ok(steps) if accounts.reaches(account, &steps, 2) => section.error(
+                "root-socket",
+                &account.name,
+                format!("can connect to {socket} and start privileged containers: {GIVES_ROOT}"),
+                format!(
+                    "{}, and remove {} from the socket's group; or disable the socket",
+                    permissions::advice(Path::new(socket), "only its owner and group need it", &["chmod 660"]),
+                    account.name
+                ),
+            ),
+            Ok(_) | Err(Unread::Absent) => {}
+            // The user running `doctor` cannot inspect this socket, but the daemon's user might still reach it. So
+            // report the check as skipped, not as passed.
+            Err(error) => section.skipped("root-socket", &account.name, format!("{socket}: {error}")),
+        }
+    }
+}
+
+fn polkit(node: &Node, account: &Account, accounts: &Accounts, section: &mut Section) {
+    let groups = accounts.groups_of(account).filter(|group| group.gid != account.gid).map(|group| group.name.as_str());
+    let names: Vec<_> = std::iter::once(account.name.as_str()).chain(groups).collect();
+    for folder in POLKIT_RULES {
+        let files = section.if_present("polkit-rules", folder, node.names(folder)).unwrap_or_default();
+        for file in files.iter().filter(|file| file.ends_with(".rules") && *file != OUR_RULE) {
+            let path = format!("{folder}/{file}");
+            let Some(rule) = section.if_present("polkit-rules", &path, node.read(&path)) else { continue };
+            let is_quoted =
+                |name: &&&str| ['"', '\''].iter().any(|quote| rule.contains(&format!("{quote}{name}{quote}")));
+            let Some(name) = names.iter().find(is_quoted) else { continue };
+            let what = if rule.contains("manage-units") { "units" } else { "system resources" };
+            let text = format!("polkit rule {path} mentions `{name}` and may let it manage {what} without a quorum");
+            let fix = format!("unless this is intended, keep a copy of {path} and remove `{name}` from it");
+            section.warning("polkit-rule", &account.name, text, fix);
+        }
+    }
+}
+
+/// Checks that only root can change the zeta-bft binaries (`program` and `zeta-bft-root`), the unit files, and the
+/// commands of repair steps, runbooks and pages.
+pub fn check_files(
+    node: &Node,
+    settings: Option<&Settings>,
+    program: &Path,
+    unit_files: &[String],
+    accounts: &Accounts,
+    section: &mut Section,
+) {
+    let mut trust = |what: &str, path: &str, id: &'static str, must_exist: bool| {
+        let steps = node.steps(Path::new(path));
+        if must_exist && matches!(steps, Err(Unread::Absent)) {
+            let fix = "install it, or correct the path in node.toml";
+            return section.error("command-missing", path, format!("{what} does not exist"), fix);
+        }
+        let Some(mut steps) = section.if_present(id, path, steps) else { return };
+        // A masked unit or drop-in is a link to /dev/null, where writing changes nothing.
+        steps.retain(|step| step.path != Path::new("/dev/null"));
+        for weak in weaknesses_to_report(&steps) {
+            let who = match weak.writer {
+                Writer::User(uid) => accounts.name_of(uid),
+                Writer::Group(gid) => {
+                    let members: Vec<_> = accounts.members_of(gid).map(|user| user.name.as_str()).collect();
+                    let of = if members.is_empty() { "no members".to_owned() } else { members.join(", ") };
+                    format!("group {} ({of})", accounts.group_name(gid))
+                }
+                Writer::Everybody => "every user".to_owned(),
+            };
+            let place = weak.path.display();
+            let text = format!("{who} can replace {what} through {place}, and so run code with its privileges");
+            let as_persona = if id == "rung-writable" && weak.is_users_own() {
+                "; or, in a persona's ladder, add user = \"persona\" to the step"
+            } else {
+                ""
+            };
+            section.error(id, path, text, weak.fix() + as_persona);
+        }
+    };
+    trust("the zeta-bft binary", &program.display().to_string(), "program-writable", false);
+    // Report `zeta-bft-root` only if its own owner or mode is unsafe, to avoid duplicate findings. The check of
+    // `program` above already covers their shared parent directories, and the case where `zeta-bft-root` is a link to
+    // `program`.
+    let root_program = program.with_file_name("zeta-bft-root");
+    if node.look(&root_program).is_ok_and(|file| file.path != program && (file.uid != 0 || file.mode & 0o022 != 0)) {
+        trust("the zeta-bft-root binary", &root_program.display().to_string(), "program-writable", false);
+    }
+    for folder in UNIT_DIRECTORIES {
+        trust("the unit directory", folder, "unit-writable", false);
+    }
+    for file in unit_files {
+        trust("this unit file", file, "unit-writable", false);
+    }
+    let Some(settings) = settings else { return };
+    let mut commands = Vec::new();
+    for (subject, policy) in &settings.policy.subjects {
+        for (number, rung) in policy.ladder.iter().enumerate() {
+            if let (Action::Run { argv, .. }, None) = (&rung.action, PersonaStep::of(&rung.action)) {
+                commands.push((format!("rung {number} of {subject}"), &argv[..]));
+            }
+        }
+    }
+    for entry in &settings.runbooks {
+        let name = &entry.runbook.name;
+        for (key, argv) in [("check", &entry.check), ("run", &entry.run), ("undo", &entry.runbook.undo)] {
+            // Collect the commands that a persona must not be able to replace. One that already runs as the persona is
+            // exempt, since replacing it gains nothing. `check` is never exempt, because agents run it and a
+            // replacement could read their keys.
+            if !entry.as_persona || key == "check" {
+                commands.push((format!("runbook {name} (`{key}`)"), trusted_part(argv)));
+            }
+        }
+    }
+    for (step, argv) in commands {
+        for (at, word) in argv.iter().enumerate().filter(|(_, word)| word.starts_with('/')) {
+            // Besides the program, check each argument that names an existing file, such as a script or a package to
+            // install.
+            let is_file = || node.look(Path::new(word)).is_ok_and(|look| look.kind == Kind::File);
+            if at == 0 || is_file() {
+                let what = if at == 0 { "the command" } else { "a file" };
+                trust(&format!("{what} of {step}"), word, "rung-writable", at == 0);
+            }
+        }
+    }
+    if let Some(program) = settings.page.command.as_ref().and_then(|page| page.argv.first()) {
+        trust("the page command", program, "page-writable", true);
+    }
+}
+
+#[cfg(test)]
+mod tests;

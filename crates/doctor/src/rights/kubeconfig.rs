@@ -1,0 +1,57 @@
+//! Finds copies of the cluster's admin kubeconfig. A copy keeps working after the original is made private or renewed.
+
+use crate::accounts::{Account, Accounts, may_read};
+use crate::finding::Section;
+use data_encoding::BASE64;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use std::path::{Path, PathBuf};
+use zeta_bft_host::ownership::{Node, Unread};
+use zeta_bft_host::users::Login;
+
+/// The Kubernetes group that bypasses RBAC.
+const ADMINS: &[u8] = b"system:masters";
+
+/// The user's `~/.kube/config`, which kubectl reads if `KUBECONFIG` is not set.
+pub(super) fn default_path(node: &Node, account: &Account) -> Option<PathBuf> {
+    let home = if node.is_this() {
+        Login::of(account.uid)?.home
+    } else {
+        let passwd = node.read("/etc/passwd").ok()?;
+        passwd.lines().find(|line| line.split(':').next() == Some(account.name.as_str()))?.split(':').nth(5)?.into()
+    };
+    Some(home.join(".kube/config"))
+}
+
+/// Reports a kubeconfig that the user can read and that embeds an administrator's certificate.
+pub fn check(node: &Node, account: &Account, accounts: &Accounts, path: &Path, section: &mut Section) {
+    // Skip k3s's original kubeconfig and links to it, because `check_users` reports that file separately.
+    let resolved = |path: &Path| node.look(path).ok().map(|file| file.path);
+    if resolved(path).is_some_and(|file| Some(file) == resolved(Path::new(super::KUBECONFIG))) {
+        return;
+    }
+    let place = path.display().to_string();
+    match may_read(node, accounts, account, path).and_then(|may| Ok(may && is_admin(&node.read(path)?))) {
+        Ok(true) => {
+            let text = format!("{} {}", account.name, super::READS_KUBECONFIG);
+            let fix = format!(
+                "if the persona can work without admin rights, move {place} to a directory that only root can read; {}",
+                super::READ_ONLY_KUBECONFIG
+            );
+            section.warning("kubeconfig-readable", &place, text, fix);
+        }
+        Ok(false) | Err(Unread::Absent) => {}
+        Err(error) => section.skipped("kubeconfig-readable", &place, error.to_string()),
+    }
+}
+
+/// Whether `kubeconfig` (YAML or JSON) embeds a cluster administrator's certificate. A persona may have written the
+/// file, so it is untrusted and is only searched as text, never given to a YAML parser.
+fn is_admin(kubeconfig: &str) -> bool {
+    kubeconfig.split("client-certificate-data").skip(1).any(|rest| {
+        let mut words = rest.split(|c: char| c.is_whitespace() || "\"':,}".contains(c));
+        let data = words.find(|word| !word.is_empty()).unwrap_or_default();
+        let pem = BASE64.decode(data.as_bytes()).unwrap_or_default();
+        CertificateDer::from_pem_slice(&pem).is_ok_and(|der| der.windows(ADMINS.len()).any(|bytes| bytes == ADMINS))
+    })
+}

@@ -1,0 +1,442 @@
+//! Checks the running daemons: runtime directories, sockets, sessions and metrics ports.
+
+use super::accounts::{Accounts, Cast, Role};
+use super::finding::{Group, Level, ONLY_OURS, Section};
+use super::metrics;
+use super::port::Port;
+use super::start::StartAdvice;
+use procfs_core::process::MountInfo;
+use std::io::Read as _;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::net::UnixStream;
+use tokio::net::unix::UCred;
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_host::ownership::{Node, Unread};
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::{files, permissions};
+use zeta_bft_net::v1::QuorumView;
+use zeta_bft_status::problems::slowness;
+
+/// How long a local daemon may take to answer.
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+/// Size limit for the file with a daemon's metrics address, in bytes.
+const LONGEST_ADDRESS: u64 = 128;
+
+/// A daemon's unit and runtime paths, and the results of probing its socket and ports.
+#[derive(Clone, Debug)]
+pub struct Daemon {
+    pub role: Role,
+    pub unit: String,
+    /// The daemon's runtime directory.
+    pub folder: PathBuf,
+    pub socket: PathBuf,
+    pub connected: Result<(), Unread>,
+    /// The daemon's metrics address and the result of checking it. A running daemon is scraped; for a stopped one, the
+    /// port must be free.
+    pub scrape: (SocketAddr, Result<(), String>),
+    /// An agent's TCP port, if one is configured.
+    pub port: Option<Port>,
+}
+
+/// Probes every configured daemon.
+pub async fn ask(settings: &Settings) -> Vec<Daemon> {
+    let paths = &settings.paths;
+    let unit = |name| settings.policy.subject(&name).map(|subject| subject.unit.clone()).unwrap_or_default();
+    let mut wanted = vec![(Role::Warden, settings.warden_metrics)];
+    for (persona, of) in &settings.personas {
+        wanted.push((Role::Agent(persona.clone()), of.agent_metrics));
+        wanted.push((Role::Wrapper(persona.clone()), of.wrapper_metrics));
+    }
+    let mut daemons = Vec::new();
+    for (role, configured) in wanted {
+        let (unit, folder, socket) = match &role {
+            Role::Agent(id) => (unit(SubjectName::agent(id)), format!("agent-{id}"), paths.agent_socket(id)),
+            Role::Wrapper(id) => (unit(SubjectName::wrapper(id)), format!("wrap-{id}"), paths.wrapper_socket(id)),
+            _ => ("zeta-bft-warden.service".to_owned(), "warden".to_owned(), paths.warden_socket()),
+        };
+        let peer = peer(&socket).await;
+        let announced = announced(&paths.metrics_address(&folder), configured).filter(|_| peer.is_ok());
+        let address = announced.unwrap_or(configured);
+        let listens = match &role {
+            Role::Agent(persona) => settings.tcp.get(persona).map(|tcp| tcp.listen),
+            _ => None,
+        };
+        let port = listens.map(|address| Port::of(address, peer.as_ref().ok().copied()));
+        let connected = peer.map(drop);
+        let scrape = match &connected {
+            Ok(()) => metrics::scrape(&role, address, announced.is_some()).await,
+            Err(Unread::Absent) => metrics::is_free(&role, address, paths),
+            Err(_) => Ok(()),
+        };
+        let folder = paths.run().join(folder);
+        daemons.push(Daemon { role, unit, folder, socket, connected, scrape: (address, scrape), port });
+    }
+    daemons
+}
+
+/// The metrics address that a daemon has published. Only the configured address or a loopback address is accepted: a
+/// persona can write this file, and must not make root connect to another host.
+fn announced(file: &Path, configured: SocketAddr) -> Option<SocketAddr> {
+    let mut written = String::new();
+    let read = files::open_plain(file).and_then(|file| file.take(LONGEST_ADDRESS).read_to_string(&mut written));
+    let written = read.ok().and_then(|_| written.trim().parse::<SocketAddr>().ok());
+    written.filter(|written| *written == configured || written.ip().is_loopback())
+}
+
+/// Connects to a socket. Fails with [`Unread::Absent`] if nothing listens, and [`Unread::Denied`] without permission.
+pub async fn connect(socket: &Path) -> Result<(), Unread> {
+    peer(socket).await.map(drop)
+}
+
+/// The credentials of the process that listens on `socket` (`SO_PEERCRED`).
+pub(super) async fn peer(socket: &Path) -> Result<UCred, Unread> {
+    match tokio::time::timeout(PATIENCE, UnixStream::connect(socket)).await {
+        Ok(Ok(stream)) => Ok(stream.peer_cred()?),
+        Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => Err(Unread::Absent),
+        Ok(Err(error)) => Err(error.into()),
+        Err(_) => Err(Unread::Other(format!("connection timed out after {} s", PATIENCE.as_secs()))),
+    }
+}
+
+/// Checks the daemons. `view` is the warden's view of the committee, or why it could not be read.
+pub fn check(
+    node: &Node,
+    paths: &Paths,
+    daemons: &[Daemon],
+    view: &Result<QuorumView, String>,
+    known: (&Cast, &Accounts),
+) -> Section {
+    check_with(node, paths, daemons, view, known, &StartAdvice::default())
+}
+
+/// Like [`check`], but its fixes also work for masked and disabled units.
+pub(super) fn check_with(
+    node: &Node,
+    paths: &Paths,
+    daemons: &[Daemon],
+    view: &Result<QuorumView, String>,
+    known: (&Cast, &Accounts),
+    start: &StartAdvice,
+) -> Section {
+    let mut section = Section::new(Group::Runtime);
+    if paths.manager() == Manager::Systemd {
+        directories(node, paths, daemons, known, &mut section);
+        separate_mounts(node, daemons, &mut section);
+    }
+    daemons.iter().for_each(|daemon| metrics::report(&daemon.role, &daemon.unit, &daemon.scrape, &mut section));
+    if daemons.iter().all(|daemon| daemon.connected == Err(Unread::Absent)) {
+        let text = "no daemon is running, so nothing is watched or repaired";
+        match paths.dir() {
+            Some(dir) => {
+                let fix = format!("zeta-bft --dir {} up", dir.display());
+                section.warning("not-running", "committee", text, fix);
+            }
+            None => section.error("not-running", "committee", text, start.for_all()),
+        }
+        return section;
+    }
+    for daemon in daemons {
+        answers(daemon, paths, start, &mut section);
+        if let Some(port) = &daemon.port {
+            port.check(&daemon.role, known, &mut section);
+        }
+    }
+    match view {
+        Ok(view) => sessions(view, paths, &mut section),
+        // The socket check has already reported an unreachable warden.
+        Err(_) if !daemons.iter().any(|daemon| daemon.role == Role::Warden && daemon.connected.is_ok()) => {}
+        Err(why) if slowness::is_reported(paths.run()) => {
+            section.error("warden-silent", "warden", format!("{why}; this node is too slow"), slowness::NEXT_STEP);
+        }
+        Err(why) => section.error(
+            "warden-silent",
+            "warden",
+            format!("accepts connections but does not respond: {why}"),
+            "check `journalctl -u zeta-bft-warden`, then run `systemctl restart zeta-bft-warden`",
+        ),
+    }
+    section.summed_up(format!(
+        "{} daemons respond, all agents are connected to the warden, all metrics ports respond",
+        daemons.len()
+    ))
+}
+
+fn directories(
+    node: &Node,
+    paths: &Paths,
+    daemons: &[Daemon],
+    (cast, accounts): (&Cast, &Accounts),
+    section: &mut Section,
+) {
+    let of_daemons = daemons.iter().map(|daemon| {
+        let fix = format!("run `systemctl try-restart {}` to recreate the directory", daemon.unit);
+        (daemon.folder.clone(), cast.account(&daemon.role, accounts), fix)
+    });
+    let of_root = permissions::advice(paths.run(), ONLY_OURS, &["chown root", "chmod go-w"]);
+    for (path, owner, fix) in [(paths.run().to_owned(), accounts.user_of(0), of_root)].into_iter().chain(of_daemons) {
+        let place = path.display().to_string();
+        // Ignore a missing runtime directory, which is normal for a stopped daemon.
+        let Some(look) = section.if_present("run-folder", &place, node.look(&path)) else { continue };
+        if let Some(owner) = owner.filter(|owner| owner.uid != look.uid) {
+            let (is, should) = (accounts.name_of(look.uid), &owner.name);
+            let text = format!("owned by {is} instead of {should}; the owner can replace the daemon's socket");
+            section.error("run-owner", &place, text, fix.clone());
+        }
+        if look.mode & 0o022 != 0 {
+            let text = format!("mode {:04o} lets other users replace the daemon's socket", look.mode);
+            section.error("run-mode", &place, text, fix);
+        }
+    }
+}
+
+/// Checks that each agent and wrapper has its own tmpfs, so that it cannot fill the node's `/run`.
+fn separate_mounts(node: &Node, daemons: &[Daemon], section: &mut Section) {
+    let place = "/proc/self/mountinfo";
+    let Some(mounts) = section.or_skipped("run-shared", place, node.read(place)) else { return };
+    let mounts: Vec<_> = mounts.lines().filter_map(|line| MountInfo::from_line(line).ok()).collect();
+    let is_mount_point = |daemon: &Daemon| mounts.iter().any(|mount| mount.mount_point == daemon.folder);
+    for daemon in daemons.iter().filter(|daemon| daemon.role != Role::Warden && !is_mount_point(daemon)) {
+        // Skip a stopped daemon, which has no runtime directory.
+        if node.look(&daemon.folder).is_err() {
+            continue;
+        }
+        let (unit, name) = (&daemon.unit, daemon.folder.file_name().unwrap_or_default().to_string_lossy());
+        section.warning(
+            "run-shared",
+            &daemon.folder.display().to_string(),
+            "not a separate file system: its user could fill /run and prevent all units from starting",
+            format!("systemctl stop {unit} zeta-bft-room@{name}.service && systemctl start {unit}"),
+        );
+    }
+}
+
+fn answers(daemon: &Daemon, paths: &Paths, start: &StartAdvice, section: &mut Section) {
+    let who = daemon.role.to_string();
+    let socket = daemon.socket.display();
+    let why = match &daemon.connected {
+        Ok(()) => return,
+        Err(Unread::Denied) => return section.skipped("socket-silent", &who, format!("{socket}: {}", Unread::Denied)),
+        Err(Unread::Absent) => "not listening".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    let (level, effect) = match daemon.role {
+        Role::Warden => (Level::Error, "no repairs are possible"),
+        Role::Agent(_) => (Level::Error, "this agent cannot vote"),
+        _ => (Level::Warning, "the persona is not running (ignore this if you stopped it)"),
+    };
+    let command = start.command(&[&daemon.unit]);
+    let fix = format!("check `systemctl status {0}` and `journalctl -u {0}`, then run `{command}`", daemon.unit);
+    section.push(level, "socket-silent", &who, format!("{socket}: {why}; {effect}"), Some(on_systemd(paths, fix)));
+}
+
+/// Returns `fix` under systemd, and a generic hint under `up`, which has no units.
+fn on_systemd(paths: &Paths, fix: String) -> String {
+    if paths.manager() == Manager::Systemd { fix } else { "check the output of `zeta-bft up`".to_owned() }
+}
+
+fn sessions(view: &QuorumView, paths: &Paths, section: &mut Section) {
+    for persona in &view.personas {
+        let (name, who) = (&persona.persona, format!("{}'s agent", persona.persona));
+        if persona.session.is_none() {
+            let text = "not connected to the warden, so it cannot vote";
+            let fix = on_systemd(paths, format!("check `journalctl -u zeta-bft-agent@{name}`"));
+            section.error("agent-no-session", &who, text, fix);
+        } else if !persona.live {
+            let text = "sends no heartbeats to the warden, so it cannot vote";
+            let fix = on_systemd(paths, format!("systemctl restart zeta-bft-agent@{name}"));
+            section.error("agent-not-heard", &who, text, fix);
+        }
+        if persona.quarantined {
+            let text = "quarantined for signing two conflicting statements, so it cannot vote";
+            let fix = format!("investigate with `zeta-bft explain {name}/agent`, then run `zeta-bft readmit {name}`");
+            section.error("agent-quarantined", &who, text, fix);
+        }
+        if persona.policy_matches == Some(false) {
+            let text = "uses a different roster or policy than the warden, so it does not vote";
+            let fix = "load the current configuration with `zeta-bft apply`";
+            section.warning("agent-other-policy", &who, text, fix);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::finding::Level;
+    use zeta_bft_core::protocol::types::PersonaId;
+    use zeta_bft_host::ownership::fixture::Tree;
+    use zeta_bft_net::v1::PersonaView;
+
+    fn daemon(role: Role, name: &str) -> Daemon {
+        Daemon {
+            role,
+            unit: format!("{name}.service"),
+            folder: format!("/run/zeta-bft/{name}").into(),
+            socket: format!("/run/zeta-bft/{name}/x.sock").into(),
+            connected: Ok(()),
+            scrape: (SocketAddr::from(([127, 0, 0, 1], 9464)), Ok(())),
+            port: None,
+        }
+    }
+
+    fn daemons() -> Vec<Daemon> {
+        let otto = PersonaId::new("otto").unwrap();
+        vec![
+            daemon(Role::Warden, "warden"),
+            daemon(Role::Agent(otto.clone()), "agent-otto"),
+            daemon(Role::Wrapper(otto), "wrap-otto"),
+        ]
+    }
+
+    fn view() -> QuorumView {
+        let otto = PersonaView {
+            persona: "otto".into(),
+            live: true,
+            session: Some("1.1".into()),
+            policy_matches: Some(true),
+            ..PersonaView::default()
+        };
+        QuorumView { personas: vec![otto], ..QuorumView::default() }
+    }
+
+    fn tree() -> Tree {
+        Tree::new()
+            .folder("/run/zeta-bft/warden")
+            .folder("/run/zeta-bft/agent-otto")
+            .file("/proc/self/mountinfo", "30 24 0:26 / /run/zeta-bft/agent-otto rw,nosuid - tmpfs zeta-bft rw\n")
+            .owner("/run/zeta-bft/warden", 900, 900)
+            .owner("/run/zeta-bft/agent-otto", 901, 901)
+    }
+
+    fn found(tree: &Tree, daemons: &[Daemon], view: &Result<QuorumView, String>) -> Vec<(&'static str, Level)> {
+        let otto = PersonaId::new("otto").unwrap();
+        let names = [(Role::Warden, "zeta-bft-warden"), (Role::Agent(otto), "zeta-bft-otto")];
+        let cast = Cast { names: names.map(|(role, name)| (role, name.to_owned())).into() };
+        let accounts = Accounts::parse("root:x:0:0\nzeta-bft-warden:x:900:900\nzeta-bft-otto:x:901:901\n", "");
+        let section = check(&tree.node(), &Paths::system(), daemons, view, (&cast, &accounts));
+        section.findings.iter().map(|finding| (finding.id, finding.level)).collect()
+    }
+
+    #[test]
+    fn a_responsive_committee_has_no_findings() {
+        assert_eq!(found(&tree(), &daemons(), &Ok(view())), []);
+    }
+
+    #[test]
+    fn slowness_is_blamed_for_a_silent_warden_but_not_for_a_stopped_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths::below(dir.path());
+        slowness::simulate(&paths, Some(Duration::from_secs(1))).unwrap();
+        let blames_slowness = |connected| {
+            let mut daemons = daemons();
+            daemons[0].connected = connected;
+            let (cast, accounts) = (Cast { names: [].into() }, Accounts::parse("", ""));
+            let section = check(&tree().node(), &paths, &daemons, &Err("no answer".into()), (&cast, &accounts));
+            format!("{:?}", section.findings).contains("too slow")
+        };
+        assert!(blames_slowness(Ok(())));
+        assert!(!blames_slowness(Err(Unread::Absent)));
+    }
+
+    #[test]
+    fn a_published_metrics_address_must_be_loopback_or_the_configured_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, configured) = (dir.path().join("metrics"), SocketAddr::from(([192, 0, 2, 1], 9464)));
+        let said = |text: &str| {
+            std::fs::write(&file, text).unwrap();
+            announced(&file, configured).unwrap_or(configured)
+        };
+        assert_eq!(said("127.0.0.1:7\n"), SocketAddr::from(([127, 0, 0, 1], 7)));
+        assert_eq!(said("[::1]:7\n").port(), 7);
+        for elsewhere in ["192.0.2.1:9464\n", "192.0.2.2:9464\n", "10.0.0.1:80", "x", ""] {
+            assert_eq!(said(elsewhere), configured, "{elsewhere}");
+        }
+        assert_eq!(said(&"1".repeat(1_000_000)), configured);
+    }
+
+    #[test]
+    fn a_link_or_fifo_in_place_of_the_address_file_does_not_block() {
+        let dir = tempfile::tempdir().unwrap();
+        let configured = SocketAddr::from(([127, 0, 0, 1], 9464));
+        let (link, pipe) = (dir.path().join("link"), dir.path().join("pipe"));
+        std::os::unix::fs::symlink("/dev/zero", &link).unwrap();
+        let mode = rustix::fs::Mode::from_raw_mode(0o600);
+        rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, mode, 0).unwrap();
+        assert_eq!([announced(&link, configured), announced(&pipe, configured)], [None; 2]);
+    }
+
+    #[test]
+    fn a_runtime_directory_with_the_wrong_owner_or_mode_is_an_error() {
+        let place = "/run/zeta-bft/agent-otto";
+        assert_eq!(found(&tree().owner(place, 902, 902), &daemons(), &Ok(view())), [("run-owner", Level::Error)]);
+        assert_eq!(found(&tree().mode(place, 0o775), &daemons(), &Ok(view())), [("run-mode", Level::Error)]);
+        assert_eq!(found(&tree().mode("/run/zeta-bft", 0o777), &daemons(), &Ok(view())), [("run-mode", Level::Error)]);
+    }
+
+    #[test]
+    fn a_runtime_directory_without_its_own_mount_is_a_warning() {
+        let shared = |tree: Tree| found(&tree, &daemons(), &Ok(view()));
+        let other = "30 24 0:26 / /run/zeta-bft/agent-ottos rw,nosuid - tmpfs zeta-bft rw\n";
+        assert_eq!(shared(tree().file("/proc/self/mountinfo", other)), [("run-shared", Level::Warning)]);
+        assert_eq!(shared(tree().gone("/proc/self/mountinfo")), [("run-shared", Level::Skipped)]);
+    }
+
+    #[test]
+    fn a_stopped_committee_is_reported_once() {
+        let mut all = daemons();
+        all.iter_mut().for_each(|daemon| daemon.connected = Err(Unread::Absent));
+        assert_eq!(found(&tree(), &all, &Err("nothing serves it".into())), [("not-running", Level::Error)]);
+    }
+
+    #[test]
+    fn the_severity_of_an_unreachable_daemon_depends_on_its_role() {
+        let silent = |at: usize, why: Unread| {
+            let mut all = daemons();
+            all[at].connected = Err(why);
+            found(&tree(), &all, &Ok(view()))
+        };
+        assert_eq!(silent(0, Unread::Absent), [("socket-silent", Level::Error)]);
+        assert_eq!(silent(1, Unread::Absent), [("socket-silent", Level::Error)]);
+        assert_eq!(silent(2, Unread::Absent), [("socket-silent", Level::Warning)]);
+        assert_eq!(silent(0, Unread::Denied), [("socket-silent", Level::Skipped)]);
+    }
+
+    #[test]
+    fn a_warden_that_accepts_connections_but_does_not_respond_is_an_error() {
+        assert_eq!(found(&tree(), &daemons(), &Err("no answer within 2 s".into())), [("warden-silent", Level::Error)]);
+    }
+
+    #[test]
+    fn a_scrape_port_that_does_not_answer_is_a_warning() {
+        let mut all = daemons();
+        all[1].scrape.1 = Err("connection refused".into());
+        assert_eq!(found(&tree(), &all, &Ok(view())), [("scrape-silent", Level::Warning)]);
+    }
+
+    #[test]
+    fn an_agent_that_cannot_vote_is_reported_with_the_reason() {
+        let with = |change: fn(&mut PersonaView)| {
+            let mut view = view();
+            change(&mut view.personas[0]);
+            found(&tree(), &daemons(), &Ok(view))
+        };
+        assert_eq!(with(|otto| otto.session = None), [("agent-no-session", Level::Error)]);
+        assert_eq!(with(|otto| otto.live = false), [("agent-not-heard", Level::Error)]);
+        assert_eq!(with(|otto| otto.quarantined = true), [("agent-quarantined", Level::Error)]);
+        assert_eq!(with(|otto| otto.policy_matches = Some(false)), [("agent-other-policy", Level::Warning)]);
+    }
+
+    #[tokio::test]
+    async fn a_socket_without_a_listener_is_reported_as_absent() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("s");
+        assert_eq!(connect(&path).await, Err(Unread::Absent));
+        let listener = std::os::unix::net::UnixListener::bind(&path).unwrap();
+        assert_eq!(connect(&path).await, Ok(()));
+        drop(listener);
+        assert_eq!(connect(&path).await, Err(Unread::Absent));
+    }
+}

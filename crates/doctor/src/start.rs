@@ -1,0 +1,95 @@
+//! Advice for starting stopped daemons, shared by `doctor` and `status`. It also works for masked and disabled units.
+
+use super::units::{self, UnitFacts, property};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_setup::outside;
+
+const TARGET: &str = "zeta-bft.target";
+const WARDEN: &str = "zeta-bft-warden.service";
+
+/// The state of zeta-bft's units. A unit that systemd did not report is taken to be merely stopped.
+#[derive(Debug, Default)]
+pub struct StartAdvice {
+    reported: BTreeMap<String, UnitFacts>,
+    /// The units that watch and repair the node. Starting them starts no persona.
+    watchers: Vec<String>,
+    /// The units that `init` enables.
+    everything: Vec<String>,
+}
+
+impl StartAdvice {
+    pub(super) fn new(settings: &Settings, reported: BTreeMap<String, UnitFacts>) -> Self {
+        Self { reported, watchers: watchers(settings), everything: outside::units(&settings.policy) }
+    }
+
+    /// Loads the configuration and asks systemd, waiting at most `limit`.
+    pub async fn ask(paths: &Paths, limit: Duration) -> Self {
+        let Ok(settings) = zeta_bft_config::load(paths) else { return Self::default() };
+        let wanted = units::wanted(&settings);
+
+        let answer = tokio::time::timeout(limit, units::ask(wanted.keys())).await;
+        Self::new(&settings, answer.ok().and_then(Result::ok).unwrap_or_default())
+    }
+
+    /// The next step if the warden is not running. While the target is active it names only the warden, because
+    /// starting the target again would also start personas that the operator stopped.
+    pub fn for_warden(&self) -> String {
+        if self.property(TARGET, "ActiveState") == "inactive" {
+            return format!("{TARGET} is stopped: {}.", self.for_all());
+        }
+        format!("See why with `systemctl status zeta-bft-warden`, then run `{}`.", self.command(&[WARDEN]))
+    }
+
+    /// The fix if no daemon is running.
+    pub(super) fn for_all(&self) -> String {
+        // After `init --no-start`, no unit is enabled, so the target would start nothing.
+        if [TARGET, WARDEN].iter().all(|unit| self.reported.get(*unit).is_some_and(units::is_disabled)) {
+            return format!("to start everything, run `systemctl enable --now {}`", self.everything.join(" "));
+        }
+
+        let watchers: Vec<_> = self.watchers.iter().map(String::as_str).collect();
+        let left_out = watchers.iter().copied().filter(|unit| self.preparation(unit).is_some());
+        let with_target: Vec<_> = [TARGET].into_iter().chain(left_out).collect();
+
+        let everything = format!("to start everything, run `{}`", self.command(&with_target));
+        if watchers.is_empty() {
+            return everything;
+        }
+        format!("{everything}; to leave the personas stopped, run `{}`", self.command(&watchers))
+    }
+
+    /// The command line that starts `units`.
+    pub(super) fn command(&self, units: &[&str]) -> String {
+        let mut steps: Vec<_> = units.iter().filter_map(|unit| self.preparation(unit)).collect();
+        steps.push(format!("systemctl start {}", units.join(" ")));
+        steps.join(" && ")
+    }
+
+    /// The command that a masked or disabled unit needs first.
+    fn preparation(&self, unit: &str) -> Option<String> {
+        let facts = self.reported.get(unit)?;
+        match property(facts, "UnitFileState") {
+            "masked" | "masked-runtime" => Some(units::unmask_command(unit, facts)),
+            _ => units::is_disabled(facts).then(|| format!("systemctl enable {unit}")),
+        }
+    }
+
+    fn property(&self, unit: &str, name: &str) -> &str {
+        self.reported.get(unit).map_or("", |facts| property(facts, name))
+    }
+}
+
+fn watchers(settings: &Settings) -> Vec<String> {
+    let agents = settings.policy.subjects.values().filter(|subject| matches!(subject.kind, SubjectKind::Agent(_)));
+    let posts = settings.posts.iter().flat_map(|posts| 1..=posts.plan.count);
+
+    let mut units = vec!["zeta-bft-hand.socket".to_owned(), WARDEN.to_owned()];
+    units.extend(agents.map(|agent| agent.unit.clone()));
+    units.extend(posts.map(|number| format!("zeta-guard-post-{number}.service")));
+    units.extend(settings.fleet.as_ref().map(|_| "zeta-bft-fleet.service".to_owned()));
+    units
+}

@@ -1,0 +1,318 @@
+//! Checks the TLS certificates for `[tcp.NAME]`, and that the units' IP filters let peers through.
+
+use super::filter::Filter;
+use super::finding::Section;
+use super::offline_key;
+use super::units::UnitFacts;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+use zeta_bft_config::{self as config, Settings};
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::roster::Roster;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::paths::Manager;
+use zeta_bft_host::permissions;
+use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
+use zeta_bft_net::grpc::tls::{Material, MaterialError, Place};
+
+const RENEW: &str = "run `zeta-bft certify --ca-key FILE`; agents reload certificates automatically";
+const DAY: u64 = 24 * 3600;
+
+/// Checks the CA and certificates that `[tcp.NAME]` needs. `now` is in seconds since the Unix epoch.
+pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &mut Section) {
+    let paths = &settings.paths;
+    offline_key::check("ca-key", "CA", &paths.ca_key(), "it can issue certificates for TCP access", section);
+    if settings.tcp.is_empty() {
+        return;
+    }
+    if paths.manager() == Manager::Systemd {
+        for path in [paths.tls(), paths.tls_ca(), paths.tls_inspectors()].iter().filter(|path| path.exists()) {
+            if let Err(error) = config::owned_by_root(path) {
+                let place = path.display();
+                let text = format!("{error}; it controls which clients can connect over TCP");
+                section.error(
+                    "tls-insecure",
+                    &place.to_string(),
+                    text,
+                    permissions::advice(path, super::finding::UNALTERED, &["chown root", "chmod go-w"]),
+                );
+            }
+        }
+    }
+    let mut ca_checked = false;
+    for persona in settings.personas.keys() {
+        if let Some(material) = of_agent(settings, roster, persona, now, section)
+            && !std::mem::replace(&mut ca_checked, true)
+        {
+            check_ca_expiry(&paths.tls_ca(), material.ca_end(), now, section);
+        }
+    }
+}
+
+/// Checks an agent's certificate and returns its TLS material, or `None` if that is unusable.
+fn of_agent(
+    settings: &Settings,
+    roster: Option<&Roster>,
+    persona: &PersonaId,
+    now: u64,
+    section: &mut Section,
+) -> Option<Material> {
+    let path = settings.paths.tls_certificate(persona.as_str());
+    let (subject, place) = (path.display().to_string(), Place::of_agent(&settings.paths, persona));
+    let read = Material::read(&place).and_then(|material| {
+        if let Some(member) = roster.and_then(|roster| roster.member(persona)) {
+            material.check_own(&member.key, &place)?;
+        }
+        Ok(material)
+    });
+    match read {
+        Ok(material) => {
+            check_expiry(&format!("the certificate of {persona}"), &path, material.own_end(), now, section);
+            if material.own_end() > now
+                && let Err(error) = material.check_vouched()
+            {
+                let text = format!("the certificate of {persona} does not verify against the CA: {error}");
+                section.error("tls-foreign", &subject, text, RENEW);
+            }
+            material.pins_nobody().iter().for_each(|error| pins_nobody(error, section));
+            Some(material)
+        }
+        Err(MaterialError::Unreadable { path, source }) if source.kind() == io::ErrorKind::NotFound => {
+            let path = path.display();
+            let text = format!("{path} is missing, so {persona} cannot accept or make TCP connections");
+            section.error("tls-missing", &subject, text, "run `zeta-bft certify`");
+            None
+        }
+        Err(MaterialError::Unreadable { path, source }) if source.kind() == io::ErrorKind::PermissionDenied => {
+            section.skipped("tls-unread", &subject, format!("{} was not checked: {source}", path.display()));
+            None
+        }
+        Err(error) => {
+            let text = format!("{error}; {persona} cannot accept or make TCP connections");
+            section.error("tls-bad", &subject, text, RENEW);
+            None
+        }
+    }
+}
+
+/// Reports an invalid inspector certificate, which agents ignore.
+fn pins_nobody(error: &MaterialError, section: &mut Section) {
+    let file = error.path().unwrap_or(Path::new("it")).display().to_string();
+    if let MaterialError::Unreadable { source, .. } = error
+        && source.kind() == io::ErrorKind::PermissionDenied
+    {
+        return section.skipped("inspector-unread", &file, format!("{file} was not checked: {source}"));
+    }
+    let fix = format!(
+        "move {file} out of its directory, or replace it with `zeta-bft certify --inspector NAME --into DIR --ca-key FILE`"
+    );
+    section.warning("inspector-bad", &file, format!("{error}; this inspector file is ignored"), fix);
+}
+
+fn check_expiry(what: &str, path: &Path, end: u64, now: u64, section: &mut Section) {
+    let subject = path.display().to_string();
+    if end <= now {
+        let text = format!("{what} expired {} days ago and is rejected by peers", (now - end) / DAY);
+        section.error("tls-ended", &subject, text, RENEW);
+    } else if end - now < RENEW_BEFORE.as_secs() {
+        section.warning("tls-ends", &subject, format!("{what} expires in {} days", (end - now) / DAY), RENEW);
+    }
+}
+
+/// Checks the expiry of the CA certificate. Expiry is only a warning, because agents use just the CA's key and name
+/// (RFC 5280, 6.1.1 d). Other clients may reject an expired CA.
+fn check_ca_expiry(path: &Path, end: u64, now: u64, section: &mut Section) {
+    let what = "the CA's certificate";
+    if end > now {
+        return check_expiry(what, path, end, now, section);
+    }
+    let text =
+        format!("{what} expired {} days ago; agents still accept it, but other clients may not", (now - end) / DAY);
+    section.warning("tls-ended", &path.display().to_string(), text, RENEW);
+}
+
+/// Checks that each agent's IP filter allows its TCP peers; the shipped unit allows only loopback. `said` holds the
+/// units' properties.
+pub fn filters(settings: &Settings, said: &BTreeMap<String, UnitFacts>, section: &mut Section) {
+    for policy in settings.policy.subjects.values() {
+        let SubjectKind::Agent(persona) = &policy.kind else { continue };
+        // Skip a unit that systemd did not list, because the `units` check already reports it.
+        let (unit, Some(filter)) = (&policy.unit, said.get(&policy.unit).map(Filter::of)) else { continue };
+        let others = settings.tcp.iter().filter(|(other, _)| *other != persona);
+        let blocked: BTreeSet<IpAddr> =
+            others.map(|(_, tcp)| tcp.address.ip()).filter(|peer| filter.blocks(*peer)).collect();
+        let own = settings.tcp.get(persona).map(|tcp| tcp.listen).filter(|own| !own.ip().is_loopback());
+        if !blocked.is_empty() {
+            let blocked: Vec<_> = blocked.iter().map(IpAddr::to_string).collect();
+            let blocked = blocked.join(" ");
+            let text = format!("the unit's IP filter blocks {blocked}, so {persona} cannot reach the agents there");
+            let fix = format!(
+                "run `systemctl edit {unit}`, add IPAddressAllow={blocked} under [Service], and restart it \
+                 (NixOS: set zeta.bft.tcpAllow)"
+            );
+            section.warning("tcp-filtered", unit, text, fix);
+        } else if let Some(own) = own.filter(|own| filter.allows_loopback_alone() && filter.blocks(own.ip())) {
+            let text = format!("{persona} listens on {own}, but the unit's IP filter allows only loopback");
+            let fix = format!(
+                "run `systemctl edit {unit}`, add the addresses of peers and inspectors to IPAddressAllow= under \
+                 [Service], and restart it"
+            );
+            section.warning("tcp-filtered", unit, text, fix);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::finding::{Group, Level};
+    use std::sync::Arc;
+    use std::time::Duration;
+    use zeta_bft_config::default_up_toml;
+    use zeta_bft_host::paths::Paths;
+    use zeta_bft_net::grpc::tls::issue::{CA_LIFE, LEAF_LIFE};
+    use zeta_bft_setup::certificates::Ca;
+    use zeta_bft_setup::initialise;
+
+    const OTTO: &str = "\n[tcp.otto]\nlisten = \"10.0.0.1:9484\"\n";
+
+    fn node(more: &str) -> (tempfile::TempDir, Settings, Arc<Roster>) {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths::below(dir.path());
+        let made = initialise(&paths, &(default_up_toml(false) + more)).unwrap();
+        (dir, made.settings, made.roster)
+    }
+
+    fn found(settings: &Settings, roster: &Roster, later: Duration) -> Vec<(&'static str, Level, String)> {
+        let mut section = Section::new(Group::Configuration);
+        check(settings, Some(roster), (zeta_bft_host::clock::unix() + later).as_secs(), &mut section);
+        let name = |subject: &str| subject.rsplit('/').next().unwrap_or_default().to_owned();
+        section.findings.iter().map(|finding| (finding.id, finding.level, name(&finding.subject))).collect()
+    }
+
+    fn certified(more: &str, life: Duration) -> (tempfile::TempDir, Settings, Arc<Roster>) {
+        let (dir, settings, roster) = node(more);
+        let (ca, _) = Ca::of(&settings.paths, &roster, &settings.paths.ca_key()).unwrap();
+        ca.certify_agents(&settings.paths, &roster, life).unwrap();
+        std::fs::rename(settings.paths.ca_key(), dir.path().join("offline")).unwrap();
+        (dir, settings, roster)
+    }
+
+    const NOW: Duration = Duration::ZERO;
+
+    #[test]
+    fn agents_need_certificates_only_if_tcp_is_configured() {
+        let (_dir, settings, roster) = node("");
+        assert_eq!(found(&settings, &roster, NOW), []);
+        let (_dir, settings, roster) = node(OTTO);
+        let missing = |name: &str| ("tls-missing", Level::Error, format!("{name}.crt"));
+        assert_eq!(found(&settings, &roster, NOW), ["lior", "otto", "vera"].map(missing));
+        let (_dir, settings, roster) = certified(OTTO, LEAF_LIFE);
+        assert_eq!(found(&settings, &roster, NOW), []);
+    }
+
+    #[test]
+    fn a_ca_key_left_on_the_node_is_a_warning() {
+        let (dir, settings, roster) = certified(OTTO, LEAF_LIFE);
+        std::fs::rename(dir.path().join("offline"), settings.paths.ca_key()).unwrap();
+        assert_eq!(found(&settings, &roster, NOW), [("ca-key", Level::Warning, "ca.pem".to_owned())]);
+    }
+
+    #[test]
+    fn an_expiring_agent_certificate_is_a_warning_and_an_expired_one_is_an_error() {
+        let (_dir, settings, roster) = certified(OTTO, LEAF_LIFE);
+        let of = |id, level| ["lior", "otto", "vera"].map(|name| (id, level, format!("{name}.crt")));
+        let day = Duration::from_secs(DAY);
+        assert_eq!(found(&settings, &roster, LEAF_LIFE - day * 31), []);
+        assert_eq!(found(&settings, &roster, LEAF_LIFE - day * 29), of("tls-ends", Level::Warning));
+        assert_eq!(found(&settings, &roster, LEAF_LIFE + day), of("tls-ended", Level::Error));
+    }
+
+    #[test]
+    fn an_expired_ca_is_only_a_warning() {
+        let (_dir, settings, roster) = certified(OTTO, CA_LIFE * 2);
+        let day = Duration::from_secs(DAY);
+        let of = |id| [(id, Level::Warning, "ca.crt".to_owned())];
+        assert_eq!(found(&settings, &roster, CA_LIFE - day * 31), []);
+        assert_eq!(found(&settings, &roster, CA_LIFE - day * 29), of("tls-ends"));
+        assert_eq!(found(&settings, &roster, CA_LIFE + day), of("tls-ended"));
+    }
+
+    #[test]
+    fn a_bad_agent_certificate_and_a_wrong_ca_get_different_findings() {
+        let (_dir, settings, roster) = certified(OTTO, LEAF_LIFE);
+        let (_other, foreign, _) = certified(OTTO, LEAF_LIFE);
+        let file = |settings: &Settings, name: &str| settings.paths.tls_certificate(name);
+        let good = std::fs::read(file(&settings, "otto")).unwrap();
+        std::fs::copy(file(&settings, "vera"), file(&settings, "otto")).unwrap();
+        assert_eq!(found(&settings, &roster, NOW), [("tls-bad", Level::Error, "otto.crt".to_owned())]);
+        std::fs::write(file(&settings, "otto"), "nonsense").unwrap();
+        assert_eq!(found(&settings, &roster, NOW), [("tls-bad", Level::Error, "otto.crt".to_owned())]);
+        std::fs::write(file(&settings, "otto"), good).unwrap();
+        std::fs::copy(foreign.paths.tls_ca(), settings.paths.tls_ca()).unwrap();
+        let of_all = found(&settings, &roster, NOW);
+        assert!(of_all.len() == 3 && of_all.iter().all(|(id, ..)| *id == "tls-foreign"), "{of_all:?}");
+    }
+
+    #[test]
+    fn an_invalid_inspector_file_is_only_a_warning() {
+        let (_dir, settings, roster) = certified(OTTO, LEAF_LIFE);
+        let folder = settings.paths.tls_inspectors();
+        std::fs::create_dir_all(&folder).unwrap();
+        std::fs::write(folder.join("bob.crt"), "").unwrap();
+        std::fs::copy(settings.paths.tls_certificate("otto"), folder.join("eve.crt")).unwrap();
+        let of = |name: &str| ("inspector-bad", Level::Warning, name.to_owned());
+        assert_eq!(found(&settings, &roster, NOW), ["bob.crt", "eve.crt"].map(of));
+    }
+
+    /// Returns the findings for a node where every agent's unit has `IPAddressAllow=` set to `allowed`.
+    fn filtered(settings: &Settings, allowed: &str) -> Vec<(&'static str, String)> {
+        let facts = |unit: &str| {
+            let said = format!("Id={unit}\nIPAddressAllow={allowed}\nIPAddressDeny=0.0.0.0/0 ::/0\n");
+            crate::units::parse(&said)
+        };
+        let subjects = settings.policy.subjects.values();
+        let said = subjects.flat_map(|policy| facts(&policy.unit)).collect();
+        let mut section = Section::new(Group::Units);
+        filters(settings, &said, &mut section);
+        section.findings.into_iter().map(|finding| (finding.id, finding.subject)).collect()
+    }
+
+    const LOOPBACK: &str = "127.0.0.0/8 ::1/128";
+
+    fn of(names: &[&str]) -> Vec<(&'static str, String)> {
+        names.iter().map(|name| ("tcp-filtered", format!("zeta-bft-agent@{name}.service"))).collect()
+    }
+
+    #[test]
+    fn a_non_loopback_address_must_be_allowed_by_the_ip_filter() {
+        let (_dir, settings, _) = node(OTTO);
+        assert_eq!(filtered(&settings, LOOPBACK), of(&["lior", "otto", "vera"]));
+        assert_eq!(filtered(&settings, "localhost 127.0.0.0/8"), of(&["lior", "otto", "vera"]));
+        assert_eq!(filtered(&settings, &format!("{LOOPBACK} 10.0.0.0/24")), of(&[]));
+        let (_dir, settings, _) = node("\n[tcp.otto]\nlisten = \"127.0.0.1:9484\"\n");
+        assert_eq!(filtered(&settings, LOOPBACK), of(&[]));
+        let (_dir, settings, _) = node("\n[tcp.otto]\nlisten = \"0.0.0.0:9484\"\naddress = \"10.0.0.1:9484\"\n");
+        assert_eq!(filtered(&settings, &format!("{LOOPBACK} 10.0.0.1/32")), of(&[]));
+        assert_eq!(filtered(&settings, LOOPBACK), of(&["lior", "otto", "vera"]));
+        // An empty deny list blocks nothing.
+        let mut section = Section::new(Group::Units);
+        filters(&settings, &crate::units::parse("Id=zeta-bft-agent@lior.service\nIPAddressDeny=\n"), &mut section);
+        assert_eq!(section.findings, []);
+    }
+
+    #[test]
+    fn allowing_the_k3s_servers_does_not_allow_tcp_peers() {
+        // This is the IP allow list that `doctor` suggests, in its finding `k3s-others-blocked`, for API servers at
+        // 10.0.0.7 and 10.0.0.8.
+        let k3s = format!("{LOOPBACK} 10.0.0.7/32 10.0.0.8/32");
+        let (_dir, settings, _) = node(OTTO);
+        assert_eq!(filtered(&settings, &k3s), of(&["lior", "vera"]));
+        let (_dir, settings, _) = node(&format!("{OTTO}\n[tcp.lior]\nlisten = \"10.0.0.2:9484\"\n"));
+        assert_eq!(filtered(&settings, &k3s), of(&["lior", "otto", "vera"]));
+        assert_eq!(filtered(&settings, &format!("{k3s} 10.0.0.1/32")), of(&["otto", "vera"]));
+        assert_eq!(filtered(&settings, &format!("{k3s} 10.0.0.1/32 10.0.0.2/32")), of(&[]));
+    }
+}

@@ -1,0 +1,78 @@
+//! Reports whether systemd feeds a hardware watchdog, the only thing that can recover a node from a hung kernel.
+//!
+//! Many virtual machines have no watchdog, so the result never affects the exit code.
+
+use super::finding::{Group, Section};
+use super::tools;
+use std::path::Path;
+use zeta_bft_host::ownership::{Node, Unread};
+
+const ID: &str = "hardware-watchdog";
+const SUBJECT: &str = "hardware watchdog";
+const ENABLE: &str = "set RuntimeWatchdogSec= in /etc/systemd/system.conf (see \"A hung kernel\" in docs/recovery.md)";
+const LOAD_DRIVER: &str = "load the board's watchdog driver, or give the virtual machine a watchdog device";
+
+pub(super) async fn ask() -> Result<String, Unread> {
+    tools::ask(&["systemctl", "show", "--property=RuntimeWatchdogUSec,WatchdogDevice"]).await
+}
+
+/// Reports the hardware watchdog's state, using sysfs and systemd's settings in `answer` (from [`ask`]). The device is
+/// never opened, because that would start its timer.
+pub(super) fn check(node: &Node, answer: Result<String, Unread>) -> Section {
+    let mut section = Section::new(Group::Kernel);
+    let Some(answer) = section.or_skipped(ID, SUBJECT, answer) else { return section };
+    let Some(timeout) = tools::value(&answer, "RuntimeWatchdogUSec") else {
+        section.skipped(ID, SUBJECT, "systemd did not report RuntimeWatchdogUSec");
+        return section;
+    };
+    let device = tools::value(&answer, "WatchdogDevice").filter(|device| !["", "/dev/watchdog"].contains(device));
+    let device = device.unwrap_or("/dev/watchdog0");
+    // These attributes exist only in kernels with CONFIG_WATCHDOG_SYSFS.
+    let has = |attribute: &str, value: &str| {
+        let file = format!("/sys/class/watchdog/{}/{attribute}", device.trim_start_matches("/dev/"));
+        node.read(&file).is_ok_and(|text| text.trim() == value)
+    };
+    let off = |why: String, next: &str| (format!("off: {why}; a hung kernel may stay hung"), Some(next.to_owned()));
+    let (text, next) = match timeout {
+        _ if node.look(Path::new(device)).is_err() => off(format!("there is no {device}"), LOAD_DRIVER),
+        _ if has("identity", "Software Watchdog") => off(format!("{device} is only a kernel timer"), LOAD_DRIVER),
+        "0" if has("state", "active") => (format!("on: a program other than systemd uses {device}"), None),
+        "0" => off(format!("systemd does not use {device}"), ENABLE),
+        _ if has("state", "inactive") => {
+            off(format!("systemd has not started {device}"), "check `journalctl -b -g watchdog`")
+        }
+        "infinity" => (format!("on: systemd uses {device} with its default timeout"), None),
+        _ => (format!("on: systemd uses {device} with a timeout of {timeout}"), None),
+    };
+    section.note(ID, SUBJECT, text, next);
+    section
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::finding::Level;
+    use zeta_bft_host::ownership::fixture::Tree;
+
+    #[test]
+    fn the_watchdog_is_on_only_if_a_hardware_device_is_in_use_and_it_never_warns() {
+        let device = || Tree::new().file("/dev/watchdog0", "");
+        let state = |state: &str| device().file("/sys/class/watchdog/watchdog0/state", state);
+        let softdog = state("active\n").file("/sys/class/watchdog/watchdog0/identity", "Software Watchdog\n");
+        for (tree, timeout, expected) in [
+            (Tree::new(), "30s", "off: there is no /dev/watchdog0"),
+            (softdog, "30s", "off: /dev/watchdog0 is only a kernel timer"),
+            (device(), "0", "off: systemd does not use"),
+            (state("inactive\n"), "30s", "off: systemd has not started"),
+            (state("active\n"), "0", "on: a program other than systemd"),
+            (state("active\n"), "infinity", "on: systemd uses /dev/watchdog0 with its default"),
+            (device(), "30s", "on: systemd uses /dev/watchdog0 with a timeout of 30s"),
+        ] {
+            let section = check(&tree.node(), Ok(format!("WatchdogDevice=\nRuntimeWatchdogUSec={timeout}\n")));
+            assert!(section.findings[0].text.starts_with(expected) && section.level() == Level::Ok, "{section:?}");
+        }
+        for answer in [Err(Unread::Absent), Ok(String::new())] {
+            assert_eq!(check(&device().node(), answer).level(), Level::Skipped);
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! A notice is one message to one destination: either a page, or the news that the page's cause has ended.
+//!
+//! The warden has no network, so it hands each notice to a `zeta-bft page` process. Under systemd that is
+//! `zeta-bft-page@NUMBER.service`, which reads the notice from one file and writes any error to another. Under `up`,
+//! the process is a child of `up` and uses no files.
+
+use super::page::Page;
+use crate::destination::Destination;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::time::Duration;
+use zeta_bft_host::files;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_untrusted as untrusted;
+
+/// The `cause` value of a page sent by `zeta-bft test-page`.
+pub const TEST: &str = "test";
+/// A failed page delivery leaves its error in a file for the warden. This many files are kept, which must stay below
+/// their tmpfs's limit of 64 inodes. Deleting older ones is safe, because the warden reads each as soon as the delivery
+/// unit exits.
+const KEPT_FAILURES: usize = 32;
+
+/// Identifies the problem that a page reports. Pages with the same topic are repeats of each other.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Topic {
+    pub cause: String,
+    /// The affected subject, or `None` if the page concerns the whole node.
+    pub subject: Option<String>,
+    pub reason: Option<String>,
+}
+
+impl Topic {
+    pub fn of_node(cause: &str) -> Self {
+        Self { cause: cause.to_owned(), subject: None, reason: None }
+    }
+
+    pub fn subject_or_node(&self) -> &str {
+        self.subject.as_deref().unwrap_or("node")
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Notice {
+    /// Identifies the notice across all attempts and destinations.
+    pub id: u64,
+    pub destination: Destination,
+    pub topic: Topic,
+    pub text: String,
+    /// When the first page on this topic was raised, in Unix milliseconds.
+    pub started_ms: u64,
+    /// When the cause ended, in Unix milliseconds. Set only in a resolved notice.
+    pub ended_ms: Option<u64>,
+    /// Whether the page's severity is `warning` instead of `critical`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_warning: bool,
+}
+
+impl Notice {
+    /// Creates a one-off notice, which is not queued for retries and is never followed by a resolved notice.
+    pub fn once(destination: Destination, cause: &str, text: &str, now_ms: u64) -> Self {
+        let (topic, text) = (Topic::of_node(cause), text.to_owned());
+        Self { id: now_ms, destination, topic, text, started_ms: now_ms, ended_ms: None, is_warning: false }
+    }
+
+    pub fn severity(&self) -> &'static str {
+        if self.is_warning { "warning" } else { "critical" }
+    }
+
+    pub fn status(&self) -> &'static str {
+        if self.ended_ms.is_some() { "resolved" } else { "firing" }
+    }
+
+    pub fn page(&self) -> Page {
+        Page {
+            cause: self.topic.cause.clone(),
+            subject: self.topic.subject_or_node().to_owned(),
+            text: self.text.clone(),
+        }
+    }
+
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("a notice has a JSON form")
+    }
+}
+
+/// How to retry a failed delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retry {
+    Soon,
+    /// Retry after this pause, which the destination asked for.
+    After(Duration),
+    /// The destination rejected the request, so a retry is likely to be rejected too.
+    Rejected,
+}
+
+/// Why a delivery failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Undelivered {
+    pub why: String,
+    pub retry: Retry,
+}
+
+impl Undelivered {
+    /// Upper limit on the retry delay that a destination requests, in seconds.
+    const MAX_PAUSE: u64 = 3600;
+
+    /// Encodes the failure for the warden: the reason, prefixed with `[rejected]` or `[retry-after SECONDS]` if either
+    /// applies.
+    pub fn to_line(&self) -> String {
+        match self.retry {
+            Retry::Soon => self.why.clone(),
+            Retry::After(pause) => format!("[retry-after {}] {}", pause.as_secs(), self.why),
+            Retry::Rejected => format!("[rejected] {}", self.why),
+        }
+    }
+
+    pub fn from_line(line: &str) -> Self {
+        let tagged = line.strip_prefix('[').and_then(|rest| rest.split_once("] ")).and_then(|(tag, why)| {
+            if tag == "rejected" {
+                return Some((Retry::Rejected, why));
+            }
+            let seconds: u64 = tag.strip_prefix("retry-after ")?.parse().ok()?;
+            Some((Retry::After(Duration::from_secs(seconds.min(Self::MAX_PAUSE))), why))
+        });
+        let (retry, why) = tagged.unwrap_or((Retry::Soon, line));
+        Self { why: untrusted::line(why), retry }
+    }
+}
+
+impl<T: Into<String>> From<T> for Undelivered {
+    fn from(why: T) -> Self {
+        Self { why: why.into(), retry: Retry::Soon }
+    }
+}
+
+/// Asks `zeta-bft up` to deliver a notice. It is sent on the same socket as the other requests to `up`, which replies
+/// once the delivery has succeeded or failed.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DeliveryRequest {
+    pub deliver: Notice,
+}
+
+/// Formats a time as RFC 3339.
+pub fn time(unix_ms: u64) -> String {
+    let at = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    at.unwrap_or_default().to_string()
+}
+
+fn failures(paths: &Paths) -> PathBuf {
+    paths.run().join("page")
+}
+
+/// Saves the reason for a failed page delivery in a file that the warden reads. This runs in the systemd unit that
+/// sends pages. It also removes old failure files, because the warden has no permission to delete them.
+pub fn write_failure(paths: &Paths, number: &str, why: &str) -> io::Result<()> {
+    let mut earlier: Vec<_> = std::fs::read_dir(failures(paths))?.flatten().map(|entry| entry.path()).collect();
+    earlier.sort();
+    for old in earlier.iter().rev().skip(KEPT_FAILURES) {
+        let _ = std::fs::remove_file(old);
+    }
+    let file = failures(paths).join(number);
+    std::fs::write(&file, why)?;
+    std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644))
+}
+
+/// Reads the saved failure reason. The page command can write this file too, so its content is untrusted.
+pub fn read_failure(paths: &Paths, number: &str) -> Option<String> {
+    let bytes = files::read_limited(files::open_plain(&failures(paths).join(number)).ok()?, 4096).ok()?;
+    Some(untrusted::line(&String::from_utf8_lossy(&bytes))).filter(|why| !why.is_empty())
+}

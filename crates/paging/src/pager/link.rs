@@ -1,0 +1,35 @@
+//! What the pager needs from the warden that it runs in.
+
+use crate::courier::{Courier, Routes};
+use crate::notice::Topic;
+use std::collections::BTreeSet;
+use zeta_bft_core::protocol::warden::causes::CauseState;
+use zeta_bft_host::paths::Paths;
+
+pub struct Settings {
+    pub paths: Paths,
+    /// The page destinations at startup.
+    pub routes: Routes,
+    /// Reads the current destinations, and so may block. Returns `None` if the configuration cannot be loaded.
+    pub read_routes: fn(&Paths) -> Option<Routes>,
+    pub courier: Courier,
+    /// The subjects that have a preventive runbook which will not start by itself.
+    pub may_need_approval: BTreeSet<String>,
+}
+
+/// The pager's only access to the warden. Nothing here can start or stop a repair.
+pub trait WardenLink: Clone + Send + Sync + 'static {
+    /// Asks the protocol core whether each topic's cause still holds. Returns `None` if the warden is stopping.
+    fn cause_states(&self, topics: BTreeSet<Topic>) -> impl Future<Output = Option<Vec<(CauseState, Topic)>>> + Send;
+
+    /// Lets the protocol core page on these topics again without waiting for `page_interval`.
+    fn lift_page_limits(&self, topics: Vec<Topic>) -> impl Future<Output = ()> + Send;
+
+    /// Why the warden cannot repair anything now, if it cannot.
+    fn outage(&self) -> impl Future<Output = Option<&'static str>> + Send;
+
+    /// Adds a page that the pager has raised to the metrics and to its subject's timeline.
+    fn paged(&self, topic: &Topic, text: &str);
+
+    fn set_undelivered(&self, count: u32);
+}

@@ -1,0 +1,273 @@
+//! The queue of undelivered pages and other notices, with their retry times.
+//!
+//! Destinations do not affect each other. Notices with the same topic and destination go out in order. A failing notice
+//! does not delay notices on other topics.
+
+use super::alerts::Message;
+use crate::destination::Destination;
+use crate::notice::{Notice, Retry, Undelivered, time};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tracing::{error, info, warn};
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_net::v1::{PageBacklog, UndeliveredPages};
+
+/// Seconds before each retry. The last value is used for all later retries.
+const HTTP_WAITS: &[u64] = &[1, 2, 5, 10, 15, 30, 60, 60, 120, 300];
+/// The waits between retries of the page command, in seconds. A failed command may still have delivered the page, so it
+/// is retried less often than an HTTP destination.
+const COMMAND_WAITS: &[u64] = &[1, 10, 60, 300, 1800];
+/// Seconds before each retry of a page that the destination rejected with a 4xx status. Such errors are usually
+/// permanent, but a proxy can answer 404 while its backend restarts. The long last wait keeps the page visible in
+/// `zeta-bft status` for a day.
+const REJECTED_WAITS: &[u64] = &[10, 60, 600, 3600, 23 * 3600];
+const GIVE_UP_MS: u64 = 7 * 24 * 3600 * 1000;
+/// Maximum queued notices per destination.
+pub(super) const MAX_WAITING: usize = 128;
+/// Maximum concurrent attempts per destination.
+const MAX_SENDING: usize = 4;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Delivery {
+    notice: Notice,
+    queued_ms: u64,
+    /// Why the last attempt failed.
+    error: Option<String>,
+    #[serde(skip)]
+    failures: usize,
+    /// The number of consecutive attempts that have failed with [`Retry::Rejected`].
+    #[serde(skip)]
+    rejections: usize,
+    #[serde(skip)]
+    due: Timestamp,
+    #[serde(skip)]
+    sending: bool,
+    /// Whether this is a periodic resend to Alertmanager, which is tried once and not saved.
+    #[serde(skip)]
+    is_refresh: bool,
+}
+
+impl Delivery {
+    fn shares_lane(&self, other: &Notice) -> bool {
+        self.notice.destination == other.destination && self.notice.topic == other.topic
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    /// All queued deliveries, oldest first.
+    all: Vec<Delivery>,
+    last_id: u64,
+    /// The end of each destination's `Retry-After` pause.
+    paused: BTreeMap<Destination, Timestamp>,
+}
+
+impl Queue {
+    /// Queues a message for each destination. A repeated page replaces its queued copy.
+    pub(super) fn push(&mut self, wall_ms: u64, message: &Message, destinations: &[Destination]) {
+        self.last_id = wall_ms.max(self.last_id.saturating_add(1));
+        for destination in destinations {
+            let new = self.delivery(wall_ms, message, *destination);
+            // Notices on one topic go out in order, and one that the destination rejected may wait hours for its retry.
+            // Retry it now, so that it does not hold up the new notice.
+            for old in self.all.iter_mut().filter(|old| old.rejections > 0 && old.shares_lane(&new.notice)) {
+                old.due = Timestamp::ZERO;
+            }
+            let last = self.all.iter_mut().rfind(|old| old.shares_lane(&new.notice));
+            match last.filter(|old| !old.sending && old.notice.ended_ms.is_none() && new.notice.ended_ms.is_none()) {
+                Some(old) => {
+                    (old.notice.text, old.due, old.is_refresh) = (new.notice.text, new.due, false);
+                    old.notice.is_warning = new.notice.is_warning;
+                    // The same page was raised again, so the problem persists. The queue drops a page that its
+                    // destination has rejected too often; cap the count to keep this one queued.
+                    old.rejections = old.rejections.min(REJECTED_WAITS.len() - 1);
+                }
+                None => self.add(new),
+            }
+        }
+    }
+
+    pub(super) fn push_refresh(&mut self, wall_ms: u64, message: &Message, destination: Destination) {
+        self.last_id = wall_ms.max(self.last_id.saturating_add(1));
+        let new = Delivery { is_refresh: true, ..self.delivery(wall_ms, message, destination) };
+        if self.to(destination).count() < MAX_WAITING && !self.all.iter().any(|old| old.shares_lane(&new.notice)) {
+            self.all.push(new);
+        }
+    }
+
+    fn delivery(&self, wall_ms: u64, message: &Message, destination: Destination) -> Delivery {
+        let Message { topic, text, started_ms, ended_ms, is_warning } = message.clone();
+        let notice = Notice { id: self.last_id, destination, topic, text, started_ms, ended_ms, is_warning };
+        Delivery {
+            notice,
+            queued_ms: wall_ms,
+            error: None,
+            failures: 0,
+            rejections: 0,
+            due: Timestamp::ZERO,
+            sending: false,
+            is_refresh: false,
+        }
+    }
+
+    /// Adds a delivery. A full queue drops periodic resends first, then resolved notices, then pages.
+    fn add(&mut self, new: Delivery) {
+        let destination = new.notice.destination;
+        self.all.push(new);
+        if self.to(destination).count() <= MAX_WAITING {
+            return;
+        }
+        let waiting =
+            self.all.iter().enumerate().filter(|(_, old)| old.notice.destination == destination && !old.sending);
+        if let Some((at, _)) = waiting.min_by_key(|(_, old)| (!old.is_refresh, old.notice.ended_ms.is_none())) {
+            log_dropped(&self.all.remove(at), "the queue is full");
+        }
+    }
+
+    fn to(&self, destination: Destination) -> impl Iterator<Item = &Delivery> {
+        self.all.iter().filter(move |delivery| delivery.notice.destination == destination)
+    }
+
+    /// The indices of the deliveries that can be sent once due: not already being sent, first in line for their topic
+    /// and destination, and within [`MAX_SENDING`].
+    fn ready(&self) -> impl Iterator<Item = usize> {
+        (0..self.all.len()).filter(|at| {
+            let Delivery { notice, sending, .. } = &self.all[*at];
+            !sending
+                && !self.all[..*at].iter().any(|earlier| earlier.shares_lane(notice))
+                && self.to(notice.destination).filter(|other| other.sending).count() < MAX_SENDING
+        })
+    }
+
+    fn due(&self, at: usize) -> Timestamp {
+        let Delivery { notice, due, .. } = &self.all[at];
+        self.paused.get(&notice.destination).map_or(*due, |until| *until.max(due))
+    }
+
+    pub(super) fn next_attempt(&self) -> Option<Timestamp> {
+        self.ready().map(|at| self.due(at)).min()
+    }
+
+    /// Returns a due notice and marks it as being sent. First attempts come before retries.
+    pub(super) fn take_due(&mut self, now: Timestamp) -> Option<Notice> {
+        let at = self.ready().filter(|at| self.due(*at) <= now).min_by_key(|at| self.all[*at].failures)?;
+        self.all[at].sending = true;
+        Some(self.all[at].notice.clone())
+    }
+
+    pub(super) fn finish(&mut self, now: Timestamp, wall_ms: u64, notice: &Notice, result: Result<(), Undelivered>) {
+        let Some(at) = self.all.iter().position(|old| old.sending && old.shares_lane(notice)) else { return };
+        let (destination, cause, subject) = (notice.destination, &notice.topic.cause, notice.topic.subject_or_node());
+        let retry = result.as_ref().map_or_else(|failure| failure.retry, |()| Retry::Soon);
+        let pause = if let Retry::After(pause) = retry { pause } else { Duration::ZERO };
+        if !pause.is_zero() {
+            let until = self.paused.entry(destination).or_default();
+            *until = (*until).max(now + pause);
+        }
+        let has_successor = self.all[at + 1..].iter().any(|later| later.shares_lane(notice));
+        let delivery = &mut self.all[at];
+        delivery.rejections = if retry == Retry::Rejected { delivery.rejections + 1 } else { 0 };
+        match result.map_err(|failure| failure.why) {
+            Ok(()) => {
+                let done = self.all.remove(at);
+                if done.error.is_some() {
+                    info!(cause, subject, %destination, "page delivered after a retry");
+                }
+                if !done.is_refresh {
+                    self.retry_now(destination);
+                }
+            }
+            Err(error) if delivery.is_refresh => {
+                warn!(cause, subject, error, %destination, "cannot repeat an alert to Alertmanager");
+                self.all.remove(at);
+            }
+            Err(error) if wall_ms.saturating_sub(delivery.queued_ms) >= GIVE_UP_MS => {
+                log_dropped(&self.all.remove(at), &format!("it has failed for 7 days: {error}"));
+            }
+            Err(error) if delivery.rejections > REJECTED_WAITS.len() || (delivery.rejections > 0 && has_successor) => {
+                log_dropped(&self.all.remove(at), &format!("the destination rejects it: {error}"));
+            }
+            Err(error) => {
+                let (waits, step) = match destination {
+                    _ if delivery.rejections > 0 => (REJECTED_WAITS, delivery.rejections - 1),
+                    Destination::Program => (COMMAND_WAITS, delivery.failures),
+                    _ => (HTTP_WAITS, delivery.failures),
+                };
+                let wait = waits[step.min(waits.len() - 1)].max(pause.as_secs());
+                warn!(cause, subject, %destination, error, again_in_s = wait, "page delivery failed; will retry");
+                delivery.failures += 1;
+                (delivery.due, delivery.sending, delivery.error) =
+                    (now + Duration::from_secs(wait), false, Some(error));
+            }
+        }
+    }
+
+    /// Retries this destination's queued notices at once, because a test page has just reached it.
+    pub(super) fn resume(&mut self, destination: Destination) {
+        self.paused.remove(&destination);
+        self.retry_now(destination);
+    }
+
+    /// Makes all deliveries to this destination due now.
+    fn retry_now(&mut self, destination: Destination) {
+        let waiting = self.all.iter_mut().filter(|delivery| delivery.notice.destination == destination);
+        waiting.for_each(|delivery| delivery.due = Timestamp::ZERO);
+    }
+
+    pub(super) fn keep_only(&mut self, destinations: &[Destination]) {
+        for removed in self.all.extract_if(.., |old| !old.sending && !destinations.contains(&old.notice.destination)) {
+            log_dropped(&removed, "its destination is no longer configured");
+        }
+    }
+
+    /// Whether each of `destinations` has failed to take a notice that was queued at least `limit` ago.
+    pub(super) fn is_stuck(&self, wall_ms: u64, destinations: &[Destination], limit: Duration) -> bool {
+        let is_stuck = |delivery: &Delivery| {
+            delivery.error.is_some() && Duration::from_millis(wall_ms.saturating_sub(delivery.queued_ms)) >= limit
+        };
+        !destinations.is_empty() && destinations.iter().all(|destination| self.to(*destination).any(is_stuck))
+    }
+
+    /// The backlog of every destination that has a failed delivery.
+    pub(super) fn undelivered(&self) -> UndeliveredPages {
+        let failing = self.all.iter().filter_map(|old| Some((old.notice.destination, old.error.as_ref()?)));
+        let (mut ids, mut destinations) = (BTreeSet::new(), Vec::new());
+        for (destination, error) in failing.collect::<BTreeMap<_, _>>() {
+            let waiting: Vec<_> = self.to(destination).filter(|old| !old.is_refresh).collect();
+            ids.extend(waiting.iter().map(|old| old.notice.id));
+            destinations.extend(waiting.first().map(|oldest| PageBacklog {
+                destination: destination.to_string(),
+                count: u32::try_from(waiting.len()).unwrap_or(u32::MAX),
+                since: time(oldest.queued_ms / 1000 * 1000),
+                cause: oldest.notice.topic.cause.clone(),
+                subject: oldest.notice.topic.subject_or_node().to_owned(),
+                error: oldest.error.as_ref().unwrap_or(error).clone(),
+            }));
+        }
+        UndeliveredPages { count: u32::try_from(ids.len()).unwrap_or(u32::MAX), destinations }
+    }
+
+    pub(super) fn saved(&self) -> Vec<Delivery> {
+        self.all.iter().filter(|delivery| !delivery.is_refresh).cloned().collect()
+    }
+
+    /// Puts the deliveries that the previous warden saved at the front of the queue.
+    pub(super) fn restore(&mut self, saved: Vec<Delivery>) {
+        let (sending, waiting): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.all).into_iter().partition(|new| new.sending);
+        self.all = sending;
+        for delivery in saved.into_iter().take(Destination::all().count() * MAX_WAITING).chain(waiting) {
+            self.last_id = self.last_id.max(delivery.notice.id);
+            self.add(delivery);
+        }
+    }
+}
+
+fn log_dropped(delivery: &Delivery, why: &str) {
+    let Notice { destination, topic, text, .. } = &delivery.notice;
+    let (cause, subject, status) = (&topic.cause, topic.subject_or_node(), delivery.notice.status());
+    if !delivery.is_refresh {
+        error!(cause, subject, status, %destination, text, "page delivery failed; giving up because {why}");
+    }
+}

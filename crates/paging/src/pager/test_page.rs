@@ -1,0 +1,43 @@
+//! The warden's part of `zeta-bft test-page`.
+
+use super::link::WardenLink;
+use super::{Event, Pager, heartbeat};
+use crate::courier::{Courier, Routes};
+use crate::destination::Destination;
+use crate::notice::{Notice, TEST};
+use tokio::sync::oneshot;
+use tracing::warn;
+use zeta_bft_host::clock;
+use zeta_bft_net::v1::PageResult;
+
+/// Sends a test page to all destinations at once, and a heartbeat to the external monitor. Neither is retried.
+pub(super) async fn send(
+    pager: Pager,
+    courier: Courier,
+    warden: impl WardenLink,
+    routes: Routes,
+    answer: oneshot::Sender<Result<Vec<PageResult>, String>>,
+) {
+    let now_ms = clock::unix_ms();
+    let start = |destination| {
+        let notice =
+            Notice::once(destination, TEST, "test page from `zeta-bft test-page`; no action is needed", now_ms);
+        (destination, tokio::spawn(courier.clone().deliver(notice)))
+    };
+    let mut attempts: Vec<_> = routes.all.into_iter().map(start).collect();
+    if routes.heartbeat_interval.is_some() {
+        let attempt = heartbeat::attempt(warden, courier);
+        attempts.push((Destination::Heartbeat, tokio::spawn(async { attempt.await.into_result() })));
+    }
+    let mut results = Vec::new();
+    for (destination, attempt) in attempts {
+        let error =
+            attempt.await.unwrap_or_else(|error| Err(error.to_string().into())).err().map(|failure| failure.why);
+        match &error {
+            Some(error) => warn!(%destination, error, "test page failed"),
+            None => pager.send(Event::Reachable(destination)),
+        }
+        results.push(PageResult { destination: destination.to_string(), delivered: error.is_none(), error });
+    }
+    let _ = answer.send(Ok(results));
+}

@@ -1,0 +1,250 @@
+use super::alerts::{Alerts, Message};
+use super::heartbeat::{Heartbeat, Outcome};
+use super::queue::{MAX_WAITING, Queue};
+use super::spool::Spool;
+use crate::destination::Destination::{Alertmanager, Program, Webhook};
+use crate::notice::{Retry, Topic, Undelivered};
+use proptest::prelude::*;
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::warden::causes::CauseState::{Ended, Lasts, Unknown};
+
+const HOUR: Duration = Duration::from_secs(3600);
+/// A sample spool file in format version 1. Every later release must be able to read it.
+const SPOOL_V1: &str = r#"{"version":1,"alerts":[{"topic":{"cause":"environment","subject":"otto","reason":"quota"},"text":"t","started_ms":5,"ended_ms":null}],"queue":[{"notice":{"id":5,"destination":"webhook","topic":{"cause":"environment","subject":"otto","reason":"quota"},"text":"t","started_ms":5,"ended_ms":null},"queued_ms":5,"error":"HTTP 503"}]}"#;
+
+fn at(seconds: u64) -> Timestamp {
+    Timestamp::ZERO + Duration::from_secs(seconds)
+}
+
+fn blocked(reason: Reason) -> Topic {
+    Topic { cause: "environment".into(), subject: Some("otto".into()), reason: Some(reason.to_string()) }
+}
+
+fn page(cause: &str) -> Message {
+    Message { topic: Topic::of_node(cause), text: cause.into(), started_ms: 0, ended_ms: None, is_warning: false }
+}
+
+fn resolved(cause: &str) -> Message {
+    Message { ended_ms: Some(1), ..page(cause) }
+}
+
+#[test]
+fn an_alert_resolves_once_after_a_quiet_period() {
+    let (mut alerts, topic) = (Alerts::new(HOUR), blocked(Reason::Quota));
+    alerts.raise(at(0), 0, topic.clone(), "t", false);
+    let states = [
+        (1, Unknown),
+        (100, Unknown),
+        (101, Ended),
+        (109, Unknown),
+        (110, Ended),
+        (119, Ended),
+        (120, Ended),
+        (200, Ended),
+    ];
+    let ends = states.map(|(second, state)| {
+        alerts.observe(at(second), second * 1000, &topic, state, Duration::ZERO).map(|end| (second, end.ended_ms))
+    });
+    assert_eq!(Vec::from_iter(ends.into_iter().flatten()), [(120, Some(110_000))]);
+    assert!(alerts.upkeep(at(4000)).is_empty() && alerts.is_empty());
+}
+
+#[test]
+fn a_flapping_problem_pages_five_times_and_then_hourly() {
+    let (mut alerts, topic) = (Alerts::new(HOUR), blocked(Reason::Quota));
+    alerts.raise(at(0), 0, topic.clone(), "t", false);
+    let mut pages = vec![0];
+    for second in 1..3 * 3600 {
+        if alerts.observe(at(second), 0, &topic, Ended, Duration::ZERO).is_some() {
+            alerts.raise(at(second), 0, topic.clone(), "t", false);
+            pages.push(second);
+        }
+        alerts.upkeep(at(second));
+    }
+    assert_eq!(pages, [0, 11, 72, 433, 2594, 6195, 9796]);
+}
+
+#[test]
+fn a_fault_reason_counts_as_new_only_if_it_has_not_caused_a_page_recently() {
+    let (mut alerts, quota) = (Alerts::new(HOUR), blocked(Reason::Quota));
+    alerts.raise(at(0), 0, quota.clone(), "t", false);
+    let is_new = |alerts: &Alerts, second, reason| alerts.is_new_reason(at(second), &quota, Lasts(reason));
+    assert!(is_new(&alerts, 1, Some(Reason::Auth)));
+    assert!(!is_new(&alerts, 1, Some(Reason::Quota)) && !is_new(&alerts, 1, None));
+    alerts.raise(at(3000), 0, blocked(Reason::Auth), "t", false);
+    assert!(!is_new(&alerts, 3001, Some(Reason::Quota)) && !is_new(&alerts, 4000, Some(Reason::Auth)));
+    assert!(is_new(&alerts, 4000, Some(Reason::Quota)));
+}
+
+#[test]
+fn an_open_alert_is_repeated_to_alertmanager_without_counting_as_undelivered() {
+    let (mut alerts, mut queue) = (Alerts::new(HOUR), Queue::default());
+    let raised = alerts.raise(at(0), 7, blocked(Reason::Quota), "t", false);
+    assert_eq!([299, 300, 301].map(|second| alerts.upkeep(at(second))), [vec![], vec![raised.clone()], vec![]]);
+    queue.push_refresh(0, &raised, Alertmanager(0));
+    let notice = queue.take_due(at(300)).unwrap();
+    assert_eq!((notice.destination, notice.started_ms, queue.saved().len()), (Alertmanager(0), 7, 0));
+    queue.finish(at(300), 0, &notice, Err("down".into()));
+    assert_eq!((queue.undelivered().count, queue.next_attempt()), (0, None));
+}
+
+#[test]
+fn only_the_failing_destination_is_retried_for_seven_days() {
+    let mut queue = Queue::default();
+    queue.push(0, &page("a"), &[Webhook, Program]);
+    let (mut webhook, mut command) = (Vec::new(), 0);
+    while let Some(now) = queue.next_attempt() {
+        let (notice, second) = (queue.take_due(now).unwrap(), now.saturating_since(Timestamp::ZERO).as_secs());
+        let dead = notice.destination == Webhook;
+        if dead {
+            webhook.push(second)
+        } else {
+            command += 1
+        }
+        queue.finish(now, second * 1000, &notice, if dead { Err("down".into()) } else { Ok(()) });
+    }
+    assert_eq!((&webhook[..5], command), (&[0, 1, 3, 8, 18][..], 1));
+    assert_eq!(webhook.last().unwrap() / 86_400, 7);
+}
+
+#[test]
+fn pages_are_stuck_only_once_every_destination_has_failed_for_the_limit() {
+    let mut queue = Queue::default();
+    queue.push(0, &page("a"), &[Webhook]);
+    let notice = queue.take_due(at(0)).unwrap();
+    queue.finish(at(0), 0, &notice, Err("down".into()));
+
+    let is_stuck = |minutes: u64, to: &[_]| queue.is_stuck(minutes * 60_000, to, Duration::from_mins(10));
+    assert!(is_stuck(10, &[Webhook]));
+    assert!(!is_stuck(9, &[Webhook]) && !is_stuck(10, &[Webhook, Program]) && !is_stuck(10, &[]));
+}
+
+fn rejected() -> Result<(), Undelivered> {
+    Err(Undelivered { why: "HTTP 404".into(), retry: Retry::Rejected })
+}
+
+#[test]
+fn a_page_that_the_destination_rejects_is_tried_six_times_and_shown_in_status_for_a_day() {
+    let (mut queue, mut attempts) = (Queue::default(), Vec::new());
+    queue.push(0, &page("a"), &[Webhook]);
+    while let Some(now) = queue.next_attempt() {
+        assert_eq!(queue.undelivered().count, u32::from(!attempts.is_empty()));
+        let (notice, second) = (queue.take_due(now).unwrap(), now.saturating_since(Timestamp::ZERO).as_secs());
+        attempts.push(second);
+        queue.finish(now, second * 1000, &notice, rejected());
+    }
+    assert_eq!(attempts, [0, 10, 70, 670, 4270, 87_070]);
+}
+
+#[test]
+fn a_rejected_page_that_is_raised_again_stays_queued_without_delaying_its_resolution() {
+    let mut queue = Queue::default();
+    let mut reject = |message: Message| {
+        queue.push(0, &message, &[Webhook]);
+        let notice = queue.take_due(at(0)).unwrap();
+        queue.finish(at(0), 0, &notice, rejected());
+        queue.saved().len()
+    };
+    assert!((0..20).all(|_| reject(page("a")) == 1));
+    assert_eq!(reject(resolved("a")), 1);
+    assert_eq!(queue.take_due(at(0)).unwrap().status(), "resolved");
+}
+
+#[test]
+fn a_retry_after_header_pauses_all_notices_to_that_destination_only() {
+    let mut queue = Queue::default();
+    queue.push(0, &page("a"), &[Webhook]);
+    let notice = queue.take_due(at(0)).unwrap();
+    queue.finish(at(0), 0, &notice, Err(Undelivered::from_line("[retry-after 90] HTTP 429")));
+    queue.push(0, &page("b"), &[Webhook, Program]);
+    assert_eq!(queue.take_due(at(1)).unwrap().destination, Program);
+    assert_eq!((queue.take_due(at(89)), queue.next_attempt()), (None, Some(at(90))));
+    queue.resume(Webhook);
+    assert!(queue.take_due(at(2)).is_some());
+}
+
+#[test]
+fn a_resolved_notice_is_repeated_for_fifteen_minutes_or_until_the_cause_returns() {
+    let (mut alerts, topic) = (Alerts::new(HOUR), blocked(Reason::Quota));
+    alerts.raise(at(0), 0, topic.clone(), "t", false);
+    let end = alerts.end(at(0), 5, &topic).unwrap();
+    let repeats: Vec<_> = (0..2000).filter(|second| alerts.upkeep(at(*second)) == std::slice::from_ref(&end)).collect();
+    assert_eq!((&repeats[..7], repeats.last()), (&[2, 4, 8, 16, 32, 64, 124][..], Some(&844)));
+    alerts.raise(at(2000), 0, topic.clone(), "t", false);
+    alerts.end(at(2001), 5, &topic);
+    let again = alerts.raise(at(2002), 0, topic, "t", false);
+    assert_eq!(Vec::from_iter((2002..2400).flat_map(|second| alerts.upkeep(at(second)))), [again]);
+}
+
+#[test]
+fn a_heartbeat_waits_for_its_interval_and_never_overlaps() {
+    let (mut heartbeat, interval) = (Heartbeat::default(), Some(Duration::from_secs(60)));
+    assert!(!heartbeat.take_due(at(0), None));
+    let failed = |line| Outcome::Failed(Undelivered::from_line(line));
+    let outcomes =
+        [Outcome::Withheld("w"), Outcome::Sent, failed("x"), failed("x"), failed("[retry-after 100] x"), Outcome::Sent];
+    let starts = outcomes.map(|outcome| {
+        let now = heartbeat.due(interval).unwrap();
+        assert!(heartbeat.take_due(now, interval) && !heartbeat.take_due(now + HOUR, interval));
+        heartbeat.finish(now, 0, outcome);
+        (now, heartbeat.backlog().is_some())
+    });
+    assert_eq!(starts.map(|(now, _)| now), [0, 5, 65, 80, 110, 210].map(at));
+    assert_eq!(starts.map(|(_, is_shown)| is_shown), [false, false, false, true, true, false]);
+}
+
+#[test]
+fn notices_are_ordered_per_topic_and_repeated_pages_are_merged() {
+    let mut queue = Queue::default();
+    queue.push(0, &page("a"), &[Webhook]);
+    let first = queue.take_due(at(0)).unwrap();
+    queue.finish(at(0), 0, &first, Err("down".into()));
+    for message in [page("a"), resolved("a"), page("b")] {
+        queue.push(0, &message, &[Webhook]);
+    }
+    assert_eq!(queue.undelivered().count, 3);
+    let mut sent = Vec::new();
+    while let Some(notice) = queue.take_due(at(0)) {
+        queue.finish(at(0), 0, &notice, Ok(()));
+        sent.push(format!("{} {}", notice.text, notice.status()));
+    }
+    assert_eq!(sent, ["b firing", "a firing", "a resolved"]);
+}
+
+#[test]
+fn a_full_queue_drops_resolved_notices_first_and_does_not_affect_other_destinations() {
+    let mut queue = Queue::default();
+    queue.push(0, &page("first"), &[Webhook, Program]);
+    queue.push(0, &resolved("first"), &[Webhook]);
+    (1..MAX_WAITING).for_each(|n| queue.push(0, &page(&n.to_string()), &[Webhook]));
+    let count = |queue: &Queue, word| serde_json::to_string(&queue.saved()).unwrap().matches(word).count();
+    assert_eq!((queue.saved().len(), count(&queue, "\"text\":\"first\"")), (MAX_WAITING + 1, 2));
+    queue.push(0, &page("last"), &[Webhook]);
+    assert_eq!((queue.saved().len(), count(&queue, "\"text\":\"first\"")), (MAX_WAITING + 1, 1));
+}
+
+#[test]
+fn a_saved_page_queue_of_version_1_is_read_and_another_version_is_refused() {
+    let spool = Spool::parse(SPOOL_V1.as_bytes()).unwrap();
+    assert_eq!(spool.to_bytes(), SPOOL_V1.as_bytes());
+    let mut queue = Queue::default();
+    queue.restore(spool.queue);
+    assert_eq!(queue.undelivered().destinations[0].error, "HTTP 503");
+    assert_eq!(queue.take_due(at(0)).unwrap().topic, blocked(Reason::Quota));
+    assert!(Spool::parse(br#"{"version":2}"#).unwrap_err().to_string().contains("version 2"));
+}
+
+proptest! {
+    #[test]
+    fn loading_a_damaged_page_queue_file_never_panics(position in 0..SPOOL_V1.len(), damage in "[0-9]{1,20}|.{0,3}") {
+        let text = format!("{}{damage}{}", &SPOOL_V1[..position], &SPOOL_V1[position + 1..]);
+        if let Ok(spool) = Spool::parse(text.as_bytes()) {
+            let mut queue = Queue::default();
+            queue.restore(spool.queue);
+            queue.push(1, &page("a"), &[Program]);
+            prop_assert!(queue.undelivered().count <= 2 && queue.take_due(at(0)).is_some());
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! One HTTP/1.1 request, with or without TLS. Redirects are not followed, so a token goes to the configured host only.
+
+use crate::notice::{Retry, Undelivered};
+use crate::url::Url;
+use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
+use hyper::{Method, StatusCode};
+use rustls::CertificateError;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName};
+use serde_json::Value;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use zeta_bft_host::{clock, files};
+use zeta_bft_net::http_client::{Connection, MAX_HEAD, read_body};
+
+/// CA bundle paths on Debian and NixOS, on Fedora, and on Alpine and Arch.
+const SYSTEM_BUNDLES: [&str; 3] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+const MAX_BUNDLE: u64 = 4 * 1024 * 1024;
+/// Maximum bytes of a response's body that are read.
+const MAX_BODY: usize = 4096;
+/// Maximum time spent reading a response's body.
+const BODY_LIMIT: Duration = Duration::from_secs(1);
+
+pub(super) struct Request {
+    pub(super) url: Url,
+    pub(super) headers: Vec<(&'static str, String)>,
+    pub(super) body: Body,
+}
+
+pub(super) enum Body {
+    /// No body: a heartbeat, sent as a GET.
+    None,
+    Text(String),
+    Json(Value),
+}
+
+/// Sends a page, or a heartbeat to an external monitor. A 2xx status means success, except that Healthchecks.io reports
+/// some errors in the body of a 200. Error messages never include any part of the URL.
+pub(super) async fn send(Request { url, headers, body }: Request, ca: Option<&Path>) -> Result<(), Undelivered> {
+    let (method, content_type, body) = match body {
+        Body::None => (Method::GET, None, String::new()),
+        Body::Text(text) => (Method::POST, Some("text/plain; charset=utf-8"), text),
+        Body::Json(json) => (Method::POST, Some("application/json"), json.to_string()),
+    };
+    let is_heartbeat = method == Method::GET;
+    let mut request = hyper::Request::builder()
+        .method(method)
+        .uri(format!("{}{}", url.path, url.query))
+        .header(HOST, &url.authority)
+        .header(USER_AGENT, concat!("zeta-bft/", env!("CARGO_PKG_VERSION")))
+        .header(CONNECTION, "close");
+    if let Some(content_type) = content_type {
+        request = request.header(CONTENT_TYPE, content_type);
+    }
+    let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
+    let request = request.body(body).map_err(|error| format!("invalid request: {error}"))?;
+    let tls = url.tls.then(|| connector(ca)).transpose()?;
+    let tcp =
+        TcpStream::connect((url.host.as_str(), url.port)).await.map_err(|error| format!("cannot connect: {error}"))?;
+    let connection = match tls {
+        None => Connection::open(tcp, MAX_HEAD).await,
+        Some(tls) => {
+            let name = ServerName::try_from(url.host.clone()).map_err(|error| error.to_string())?;
+            Connection::open(tls.connect(name, tcp).await.map_err(|error| handshake_failure(&error))?, MAX_HEAD).await
+        }
+    };
+    let invalid = |error| format!("no valid HTTP response: {error}");
+    let mut connection = connection.map_err(invalid)?;
+    let (head, body) = connection.send(request).await.map_err(invalid)?.into_parts();
+    let needs_body = is_heartbeat || head.status == StatusCode::TOO_MANY_REQUESTS;
+    let body = if needs_body { read_body(body, MAX_BODY, clock::deadline(BODY_LIMIT)).await.0 } else { Vec::new() };
+    outcome(head.status, head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()), &body)
+}
+
+pub(super) fn outcome(status: StatusCode, retry_after: Option<&str>, body: &[u8]) -> Result<(), Undelivered> {
+    let advice = match status.as_u16() {
+        // The Healthchecks.io monitor returns these two errors with status 200.
+        200 if body.trim_ascii() == b"OK (not found)" => "; but the monitor does not know this check",
+        200 if body.trim_ascii() == b"OK (rate limited)" => "; but the monitor ignored it. Raise `heartbeat_interval`",
+        200..=299 => return Ok(()),
+        300..=399 => "; redirects are not followed, so configure the final URL",
+        400 => "; check the URL and the token",
+        401 | 403 => "; check the token or login",
+        404 | 405 | 410 => "; check the URL's path",
+        _ => "",
+    };
+    let retry = match pause(retry_after, body) {
+        Some(pause) => Retry::After(pause),
+        None if status.is_client_error() && ![408, 425, 429].contains(&status.as_u16()) => Retry::Rejected,
+        None => Retry::Soon,
+    };
+    Err(Undelivered { why: format!("HTTP {status}{advice}"), retry })
+}
+
+/// The retry delay that the server asks for, rounded up to whole seconds. It comes from the `Retry-After` header
+/// (RFC 9110) or from a Discord or Telegram body; if both give one, the longer wins.
+fn pause(header: Option<&str>, body: &[u8]) -> Option<Duration> {
+    let seconds = |seconds: f64| Duration::try_from_secs_f64(seconds.ceil()).ok();
+    let until = |date: &str| {
+        let at = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok()?;
+        Some(Duration::from_secs(u64::try_from(at.as_second()).ok()?.saturating_sub(clock::unix().as_secs())))
+    };
+    let header = header.and_then(|value| value.parse().ok().map_or_else(|| until(value), seconds));
+    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    let in_body = json["retry_after"].as_f64().or_else(|| json["parameters"]["retry_after"].as_f64());
+    header.max(in_body.and_then(seconds))
+}
+
+fn connector(ca: Option<&Path>) -> Result<tokio_rustls::TlsConnector, String> {
+    let mut roots = rustls::RootCertStore::empty();
+    let mut add = |file: &Path| {
+        let pem = files::read_regular(file, MAX_BUNDLE).map_err(|error| error.to_string())?;
+        let (added, _) = roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).flatten());
+        if added == 0 { Err("it holds no PEM certificate".to_owned()) } else { Ok(()) }
+    };
+    let mut bundles =
+        std::env::var_os("SSL_CERT_FILE").map(PathBuf::from).into_iter().chain(SYSTEM_BUNDLES.map(PathBuf::from));
+    let has_bundle = bundles.any(|bundle| add(&bundle).is_ok());
+    match ca {
+        Some(ca) => add(ca).map_err(|why| format!("cannot use `ca` {}: {why}", ca.display()))?,
+        None if !has_bundle => {
+            return Err("this system has no CA bundle; install ca-certificates, or set `ca` in [page]".into());
+        }
+        None => {}
+    }
+    let config = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?;
+    Ok(Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into())
+}
+
+fn handshake_failure(error: &io::Error) -> String {
+    use CertificateError::{NotValidForName, NotValidForNameContext, UnknownIssuer};
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(UnknownIssuer)) => {
+            "the server's certificate is from an unknown CA; set `ca` in [page]".to_owned()
+        }
+        // Use a fixed message. The one from rustls includes the host name, and the destination's URL may be a secret.
+        Some(rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
+            "the server's certificate is for another host name".to_owned()
+        }
+        _ => format!("TLS handshake failed: {error}"),
+    }
+}

@@ -1,0 +1,28 @@
+//! Runs the operator's page command.
+
+use super::secret::SecretFile;
+use crate::destination::Destination;
+use crate::notice::{self, Notice};
+use crate::page::CommandSettings;
+use zeta_bft_host::paths::Paths;
+
+pub(super) async fn run(settings: &CommandSettings, paths: &Paths, notice: &Notice) -> Result<(), String> {
+    let mut command = notice.page().command(settings).ok_or("the page command is empty")?;
+    command.env("ZETA_BFT_PAGE_STATUS", notice.status());
+    command.env("ZETA_BFT_PAGE_SEVERITY", notice.severity());
+    command.env("ZETA_BFT_PAGE_REASON", notice.topic.reason.as_deref().unwrap_or_default());
+    command.env("ZETA_BFT_PAGE_STARTED_AT", notice::time(notice.started_ms));
+    command.env("ZETA_BFT_PAGE_TOKEN_FILE", SecretFile::new(paths, Destination::Program, "token").readable);
+    let program = command.get_program().display().to_string();
+    let child = tokio::process::Command::from(command).kill_on_drop(true).spawn();
+    let mut child = child.map_err(|error| format!("cannot run the page command {program}: {error}"))?;
+    match tokio::time::timeout(settings.limit, child.wait()).await {
+        Ok(Ok(status)) if status.success() => Ok(()),
+        Ok(Ok(status)) => Err(format!("the page command failed: {status}")),
+        Ok(Err(error)) => Err(format!("cannot wait for the page command: {error}")),
+        Err(_) => Err(format!(
+            "the page command timed out after {} and was killed",
+            humantime::format_duration(settings.limit)
+        )),
+    }
+}

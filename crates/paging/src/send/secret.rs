@@ -1,0 +1,48 @@
+//! The files that hold the destinations' secret URLs and tokens.
+
+use crate::destination::Destination;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use zeta_bft_host::files;
+use zeta_bft_host::paths::{Manager, Paths};
+
+const MAX_SECRET: u64 = 16 * 1024;
+
+/// A file that holds a URL or a token.
+pub(super) struct SecretFile {
+    /// The path at which the operator stores the secret.
+    pub(super) source: PathBuf,
+    /// The path that this process reads. Under systemd, it is the copy of `source` in `$CREDENTIALS_DIRECTORY`.
+    /// Otherwise it is `source` itself.
+    pub(super) readable: PathBuf,
+}
+
+impl SecretFile {
+    /// Locates a destination's secret file. `kind` is `url` or `token`.
+    pub(super) fn new(paths: &Paths, destination: Destination, kind: &str) -> Self {
+        let name = format!("page-{}-{kind}", destination.key());
+        let source = paths.keys().join(&name);
+        let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").filter(|_| paths.manager() == Manager::Systemd);
+        Self { readable: credentials.map_or_else(|| source.clone(), |dir| PathBuf::from(dir).join(name)), source }
+    }
+}
+
+/// Reads a secret of `count` lines of printable ASCII. Returns no lines if the file is missing or blank.
+pub(super) fn read_secret(file: &SecretFile, count: usize) -> Result<Vec<String>, String> {
+    let name = file.source.display();
+    let bytes = match files::read_regular(&file.readable, MAX_SECRET) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        read => read.map_err(|error| format!("cannot read {name}: {error}"))?,
+    };
+    let text = String::from_utf8_lossy(&bytes);
+    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.is_empty());
+    let values: Vec<_> = lines.map(str::to_owned).collect();
+    let is_ascii = values.iter().all(|value| value.bytes().all(|byte| byte.is_ascii_graphic()));
+    match count {
+        _ if is_ascii && [0, count].contains(&values.len()) => Ok(values),
+        1 => Err(format!("{name} must hold only the value: one line of ASCII without spaces")),
+        _ => {
+            Err(format!("{name} must hold {count} lines of ASCII without spaces, one for each \"secret\" in the list"))
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Builds the HTTP request that each paging service, such as Slack or Alertmanager, expects.
+//!
+//! A page quotes the output of a CLI, so each service is told to show it as plain text. Length limits are applied in
+//! bytes, which is safe even if the service counts characters.
+
+use super::client::{Body, Request};
+use crate::destination::Destination;
+use crate::notice::{Notice, TEST, time};
+use crate::url::Url;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+use zeta_bft_host::clock;
+
+const ALERTS_PATH: &str = "/api/v2/alerts";
+/// An alert's lifetime, sent as `endsAt`. Without `endsAt`, Alertmanager resolves an alert that is not repeated within
+/// `resolve_timeout`, so a dead node would look recovered.
+const ALERT_LIFE_MS: u64 = 24 * 3600 * 1000;
+/// A test alert's lifetime. It exceeds Alertmanager's default `group_wait`, so that the notification is sent before the
+/// alert ends.
+const TEST_LIFE_MS: u64 = 5 * 60 * 1000;
+
+/// The longest ntfy message, in bytes. ntfy turns a longer one into an attachment.
+const NTFY_TEXT: usize = 4095;
+/// The longest Slack message before escaping. Slack recommends at most 4,000 characters, and escaping cannot push that
+/// over its hard limit of 40,000.
+const SLACK_TEXT: usize = 4000;
+/// Discord's limit of 2,000 characters, minus the code fence.
+const DISCORD_TEXT: usize = 2000 - 8;
+const DISCORD_SUPPRESS_EMBEDS: u32 = 1 << 2;
+/// Telegram's limit on a message's length. The markup and escapes that we add do not count towards it.
+const TELEGRAM_TEXT: usize = 4096;
+const PAGERDUTY_SUMMARY: usize = 1024;
+
+/// The node that sends the page.
+#[derive(Clone, Copy)]
+pub struct Origin<'a> {
+    pub cluster: &'a str,
+    pub node: &'a str,
+}
+
+/// Builds the HTTP request that delivers `notice` to its destination. The error says what is wrong with the URL, such
+/// as "must end with a topic", and the caller completes the sentence. The error never quotes the URL, which may be
+/// secret.
+pub(super) fn request(
+    origin: Origin<'_>,
+    notice: &Notice,
+    mut url: Url,
+    mut token: Option<String>,
+) -> Result<Request, &'static str> {
+    let mut headers = Vec::new();
+    let body = match notice.destination {
+        Destination::Alertmanager(_) => {
+            let prefix = url.path.trim_end_matches('/');
+            url.path = format!("{}{ALERTS_PATH}", prefix.strip_suffix(ALERTS_PATH).unwrap_or(prefix));
+            Body::Json(alertmanager(origin, notice))
+        }
+        Destination::Webhook => Body::Json(webhook(origin, notice)),
+        Destination::Ntfy => {
+            url.path = url.path.trim_end_matches('/').to_owned();
+            if url.path.is_empty() {
+                return Err("must end with a topic, such as /zeta-pages");
+            }
+            let (priority, tag) = match notice.ended_ms {
+                Some(_) => ("default", "white_check_mark"),
+                None if notice.is_warning => ("default", "warning"),
+                None => ("high", "rotating_light"),
+            };
+            headers.extend([("title", title(origin, notice)), ("priority", priority.into()), ("tags", tag.into())]);
+            Body::Text(cut(&notice.text, NTFY_TEXT))
+        }
+        Destination::Slack => Body::Json(slack(notice)),
+        Destination::Discord => {
+            // Add `wait=true`. Without it, Discord reports success even for a message that it did not save.
+            let others = query(&url).filter(|pair| !pair.starts_with("wait="));
+            url.query = format!("?{}", others.chain(["wait=true"]).collect::<Vec<_>>().join("&"));
+            Body::Json(discord(notice))
+        }
+        Destination::Telegram => {
+            let body = telegram(notice, &url).ok_or("must end with /sendMessage?chat_id=CHAT")?;
+            url.query.clear();
+            Body::Json(body)
+        }
+        Destination::PagerDuty => {
+            let key = token.take().ok_or("needs an integration key in keys/page-pagerduty-token")?;
+            Body::Json(pagerduty(origin, notice, &key))
+        }
+        Destination::Heartbeat => Body::None,
+        Destination::Program => return Err("is not used by the command"),
+    };
+    match (token, &url.login) {
+        (Some(_), Some(_)) => return Err("has a login and there is a token too; remove one of them"),
+        (Some(token), None) => headers.push(("authorization", format!("Bearer {token}"))),
+        (None, Some(login)) => headers.push(("authorization", basic(login))),
+        (None, None) => {}
+    }
+    Ok(Request { url, headers, body })
+}
+
+fn alertmanager(origin: Origin<'_>, notice: &Notice) -> Value {
+    let topic = &notice.topic;
+    let mut labels = json!({
+        "alertname": "ZetaBftPage",
+        "severity": notice.severity(),
+        "cluster": origin.cluster,
+        "node": origin.node,
+        "cause": topic.cause,
+        "subject": topic.subject_or_node(),
+    });
+    if let Some(reason) = &topic.reason {
+        labels["reason"] = json!(reason);
+    }
+    let is_test = topic.cause == TEST;
+    if is_test {
+        // Make each test unique, or Alertmanager would treat it as a repeat and not notify.
+        labels["test"] = json!(notice.id.to_string());
+    }
+    let expires =
+        clock::unix_ms().max(notice.started_ms).saturating_add(if is_test { TEST_LIFE_MS } else { ALERT_LIFE_MS });
+    json!([{
+        "labels": labels,
+        "annotations": {
+            "summary": title(origin, notice),
+            "description": notice.text,
+        },
+        "startsAt": time(notice.started_ms),
+        "endsAt": time(notice.ended_ms.unwrap_or(expires)),
+    }])
+}
+
+fn webhook(origin: Origin<'_>, notice: &Notice) -> Value {
+    json!({
+        "version": 1,
+        "id": format!("{}/{}/{}", origin.cluster, origin.node, notice.id),
+        "status": notice.status(),
+        "severity": notice.severity(),
+        "cluster": origin.cluster,
+        "node": origin.node,
+        "cause": notice.topic.cause,
+        "subject": notice.topic.subject_or_node(),
+        "reason": notice.topic.reason,
+        "text": notice.text,
+        "started_at": time(notice.started_ms),
+        "ended_at": notice.ended_ms.map(time),
+    })
+}
+
+/// Builds a Slack message. Escaping disables mentions and links, which Slack writes in angle brackets.
+fn slack(notice: &Notice) -> Value {
+    let text = escape(&cut(&without_broadcasts(&notice.text), SLACK_TEXT));
+    json!({ "text": text, "mrkdwn": false, "unfurl_links": false, "unfurl_media": false })
+}
+
+/// Builds a Discord message as a code block, so that Markdown is not rendered. Backticks are replaced, because they
+/// could end the block.
+fn discord(notice: &Notice) -> Value {
+    let text = cut(&without_broadcasts(&notice.text).replace('`', "'"), DISCORD_TEXT);
+    json!({ "content": format!("```\n{text}\n```"), "allowed_mentions": { "parse": [] }, "flags": DISCORD_SUPPRESS_EMBEDS })
+}
+
+/// Builds a Telegram message inside `<pre>`. Otherwise Telegram would turn `@name` into a mention and `/login` into a
+/// command.
+fn telegram(notice: &Notice, url: &Url) -> Option<Value> {
+    let text = format!("<pre>{}</pre>", escape(&cut(&notice.text, TELEGRAM_TEXT)));
+    let mut body = json!({ "text": text, "parse_mode": "HTML", "link_preview_options": { "is_disabled": true } });
+    for (key, value) in query(url).filter_map(|pair| pair.split_once('=')) {
+        if ["chat_id", "message_thread_id"].contains(&key) && !value.is_empty() {
+            let value = String::from_utf8_lossy(&percent_decoded(value)).into_owned();
+            body[key] = value.parse::<i64>().map_or(Value::String(value), Value::from);
+        }
+    }
+    (url.path.ends_with("/sendMessage") && body.get("chat_id").is_some()).then_some(body)
+}
+
+/// Builds a PagerDuty event (Events API v2). `dedup_key` ties repeats and the resolved notice to the same alert.
+fn pagerduty(origin: Origin<'_>, notice: &Notice, routing_key: &str) -> Value {
+    let topic = &notice.topic;
+    // Make each test page unique, or PagerDuty would add it to the previous test's open alert.
+    let test = (topic.cause == TEST).then_some(notice.id);
+    let identity = json!([origin.cluster, origin.node, topic.cause, topic.subject_or_node(), topic.reason, test]);
+    let dedup_key = data_encoding::HEXLOWER.encode(&Sha256::digest(identity.to_string()));
+    let mut event = json!({ "routing_key": routing_key, "dedup_key": dedup_key, "event_action": "resolve" });
+    if notice.ended_ms.is_none() {
+        event["event_action"] = json!("trigger");
+        event["payload"] = json!({
+            "summary": cut(&notice.text, PAGERDUTY_SUMMARY),
+            "source": origin.node,
+            "severity": notice.severity(),
+            "timestamp": time(notice.started_ms),
+            "component": topic.subject_or_node(),
+            "group": origin.cluster,
+            "class": topic.cause,
+            "custom_details": { "text": notice.text, "reason": topic.reason },
+        });
+    }
+    event
+}
+
+fn title(origin: Origin<'_>, notice: &Notice) -> String {
+    format!("{}: {} ({})", origin.node, notice.topic.cause, notice.topic.subject_or_node())
+}
+
+/// Truncates `text` to `max` bytes, ending with an ellipsis if it was cut.
+fn cut(text: &str, max: usize) -> String {
+    if text.len() <= max {
+        return text.to_owned();
+    }
+    let end = (0..=max - '…'.len_utf8()).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
+    format!("{}…", &text[..end])
+}
+
+fn escape(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
+/// Breaks `@everyone` and similar mentions with a zero-width space, because a Slack- or Discord-compatible server may
+/// ignore the request's flags that disable mentions.
+fn without_broadcasts(text: &str) -> String {
+    let mut safe = String::new();
+    for part in text.split_inclusive('@') {
+        let starts_with = |word: &&str| part.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word));
+        if !safe.is_empty() && ["everyone", "here", "channel", "all"].iter().any(starts_with) {
+            safe.push('\u{200b}');
+        }
+        safe.push_str(part);
+    }
+    safe
+}
+
+fn query(url: &Url) -> impl Iterator<Item = &str> {
+    url.query.trim_start_matches('?').split('&').filter(|pair| !pair.is_empty())
+}
+
+/// Builds the HTTP Basic `Authorization` header from the `user:password` part of a URL.
+fn basic(login: &str) -> String {
+    let mut bytes = percent_decoded(login);
+    bytes.extend((!login.contains(':')).then_some(b':'));
+    format!("Basic {}", data_encoding::BASE64.encode(&bytes))
+}
+
+fn percent_decoded(text: &str) -> Vec<u8> {
+    let mut parts = text.as_bytes().split(|byte| *byte == b'%');
+    let mut bytes = parts.next().unwrap_or_default().to_vec();
+    for part in parts {
+        match part.get(..2).and_then(|hex| data_encoding::HEXLOWER_PERMISSIVE.decode(hex).ok()) {
+            Some(byte) => bytes.extend(byte.iter().chain(&part[2..])),
+            None => bytes.extend(b"%".iter().chain(part)),
+        }
+    }
+    bytes
+}

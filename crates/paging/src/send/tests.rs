@@ -1,0 +1,117 @@
+use super::client::{Body, Request, outcome};
+use super::services::{Origin, request};
+use crate::destination::Destination::{self, Discord, Ntfy, PagerDuty, Slack, Telegram};
+use crate::notice::{Notice, Retry, TEST, Undelivered};
+use crate::url::Url;
+use hyper::StatusCode;
+use proptest::prelude::*;
+use serde_json::{Value, json};
+use std::time::Duration;
+use zeta_bft_host::clock;
+
+const URL: &str = "http://127.0.0.1/botT/sendMessage?chat_id=%40ops&message_thread_id=7&wait=false";
+
+fn build(notice: &Notice, url: &str, token: Option<&str>) -> Result<Request, &'static str> {
+    request(Origin { cluster: "zeta", node: "a" }, notice, Url::parse(url).unwrap(), token.map(str::to_owned))
+}
+
+fn body(notice: &Notice) -> Value {
+    match build(notice, URL, Some("key")).unwrap().body {
+        Body::Json(json) => json,
+        Body::Text(text) => json!(text),
+        Body::None => Value::Null,
+    }
+}
+
+fn field(destination: Destination, text: &str, pointer: &str) -> String {
+    body(&Notice::once(destination, "failing", text, 5)).pointer(pointer).unwrap().as_str().unwrap().to_owned()
+}
+
+#[test]
+fn markup_and_mentions_in_a_page_are_escaped() {
+    let text = "<!channel> @Everyone @here ``` </pre> & agent@otto";
+    assert_eq!(
+        field(Slack, text, "/text"),
+        "&lt;!channel&gt; @\u{200b}Everyone @\u{200b}here ``` &lt;/pre&gt; &amp; agent@otto"
+    );
+    assert_eq!(
+        field(Discord, text, "/content"),
+        "```\n<!channel> @\u{200b}Everyone @\u{200b}here ''' </pre> & agent@otto\n```"
+    );
+    assert_eq!(
+        field(Telegram, text, "/text"),
+        "<pre>&lt;!channel&gt; @Everyone @here ``` &lt;/pre&gt; &amp; agent@otto</pre>"
+    );
+}
+
+#[test]
+fn service_parameters_are_taken_from_the_url_and_a_missing_one_is_an_error() {
+    let notice = |destination| Notice::once(destination, "failing", "t", 5);
+    let telegram = body(&notice(Telegram));
+    assert_eq!((&telegram["chat_id"], &telegram["message_thread_id"]), (&json!("@ops"), &json!(7)));
+    let discord = build(&notice(Discord), "http://127.0.0.1/hook?wait=false&thread_id=1", None).unwrap();
+    assert_eq!(discord.url.query, "?thread_id=1&wait=true");
+    for (destination, url, expected) in [
+        (Ntfy, "http://127.0.0.1/", "topic"),
+        (Telegram, "http://127.0.0.1/botT/sendMessage?chat_id=", "chat_id=CHAT"),
+        (Telegram, "http://127.0.0.1/botT?chat_id=1", "/sendMessage"),
+        (PagerDuty, URL, "page-pagerduty-token"),
+    ] {
+        assert!(build(&notice(destination), url, None).err().unwrap().contains(expected), "{destination} {url}");
+    }
+}
+
+#[test]
+fn each_topic_and_each_test_page_has_its_own_pagerduty_dedup_key() {
+    let key = |cause, id| body(&Notice::once(PagerDuty, cause, "t", id))["dedup_key"].clone();
+    assert_eq!(key("failing", 1), key("failing", 2));
+    assert_ne!(key("failing", 1), key("journal", 1));
+    assert_ne!(key(TEST, 1), key(TEST, 2));
+}
+
+#[test]
+fn a_paging_services_http_response_decides_when_the_page_is_retried() {
+    let retry = |status, header, body: &str| {
+        let failure = outcome(StatusCode::from_u16(status).unwrap(), header, body.as_bytes()).err()?;
+        let received = Undelivered::from_line(&failure.to_line());
+        assert_eq!(received.why, failure.why);
+        Some(received.retry)
+    };
+    let after = |seconds| Retry::After(Duration::from_secs(seconds));
+    for (status, header, body, expected) in [
+        (204, None, "", None),
+        (200, None, "OK", None),
+        (200, None, "OK (not found)", Some(Retry::Soon)),
+        (400, None, "", Some(Retry::Rejected)),
+        (410, None, "", Some(Retry::Rejected)),
+        (408, None, "", Some(Retry::Soon)),
+        (429, None, "[1]", Some(Retry::Soon)),
+        (500, None, "", Some(Retry::Soon)),
+        (503, Some("30"), "", Some(after(30))),
+        (429, Some("-1"), "", Some(Retry::Soon)),
+        (429, Some("NaN"), "", Some(Retry::Soon)),
+        (429, Some("99999999"), "", Some(after(3600))),
+        (429, Some("Sun, 06 Nov 1994 08:49:37 GMT"), "", Some(after(0))),
+        (429, Some("1"), r#"{"retry_after": 64.57}"#, Some(after(65))),
+        (429, None, r#"{"ok": false, "parameters": {"retry_after": 9}}"#, Some(after(9))),
+    ] {
+        assert_eq!(retry(status, header, body), expected, "{status} {header:?} {body}");
+    }
+    let soon = jiff::Timestamp::from_second(i64::try_from(clock::unix().as_secs()).unwrap() + 600).unwrap();
+    let date = soon.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
+    assert!(matches!(retry(503, Some(&date), ""), Some(Retry::After(pause)) if (500..=600).contains(&pause.as_secs())));
+}
+
+proptest! {
+    #[test]
+    fn any_text_is_cut_to_each_services_length_limit(piece in "(@here|[a`<&é😀]){1,6}", times in 1..3000_usize) {
+        let text = piece.repeat(times);
+        let unescaped = |text: String| text.replace("&lt;", "<").replace("&amp;", "&");
+        prop_assert!(field(Ntfy, &text, "").len() < 4096);
+        prop_assert!(unescaped(field(Slack, &text, "/text")).len() <= 4000);
+        prop_assert!(unescaped(field(Telegram, &text, "/text")).len() <= 4096 + "<pre></pre>".len());
+        prop_assert!(field(PagerDuty, &text, "/payload/summary").len() <= 1024);
+        let discord = field(Discord, &text, "/content");
+        prop_assert!(discord.len() <= 2000 && discord.matches('`').count() == 6 && !discord.contains("@here"));
+    }
+}

@@ -1,0 +1,61 @@
+//! The `[page]` table: where pages are sent.
+
+mod checks;
+mod fragment;
+
+pub use checks::from_table;
+pub use fragment::PageFragment;
+
+use crate::courier::Routes;
+use crate::destination::Destination;
+use crate::page::CommandSettings;
+use crate::url::Url;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The value in `node.toml` that means "read this URL from its secret file".
+pub const SECRET: &str = "secret";
+
+#[derive(Clone, Debug, Default)]
+pub struct PageSettings {
+    /// The address of each HTTP page destination, and of the heartbeat monitor.
+    pub addresses: BTreeMap<Destination, Address>,
+    /// The time between requests to the heartbeat URL, which tell an external monitor that this node is alive. `None`
+    /// if no such URL is configured.
+    pub heartbeat_interval: Option<Duration>,
+    /// A file of CA certificates to trust in addition to the system's.
+    pub ca: Option<PathBuf>,
+    pub http_limit: Duration,
+    pub command: Option<CommandSettings>,
+    /// Whether the page command also runs when a problem is resolved.
+    pub command_resolved: bool,
+    /// Whether pages have the severity of their cause. Otherwise all are critical.
+    pub severities: bool,
+}
+
+impl PageSettings {
+    /// The destinations that receive pages. The heartbeat monitor is not one of them.
+    pub fn destinations(&self) -> Vec<Destination> {
+        let http = self.addresses.keys().copied().filter(|to| *to != Destination::Heartbeat);
+        http.chain(self.command.as_ref().map(|_| Destination::Program)).collect()
+    }
+
+    /// The part of these settings that the warden needs. It has no address or command.
+    pub fn routes(&self) -> Routes {
+        let all = self.destinations();
+        let resolving = all.iter().copied().filter(|to| *to != Destination::Program || self.command_resolved).collect();
+        Routes { all, resolving, heartbeat_interval: self.heartbeat_interval, severities: self.severities }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub enum Address {
+    Public(Url),
+    /// The URL is on line `line` (from 0) of a secret file that holds `lines` URLs. The file is read at each
+    /// delivery.
+    Secret {
+        line: usize,
+        lines: usize,
+    },
+}

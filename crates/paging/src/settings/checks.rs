@@ -1,0 +1,120 @@
+//! Checks `[page]`.
+
+use super::fragment::PageFragment;
+use super::{Address, PageSettings, SECRET};
+use crate::destination::{Destination, MAX_ALERTMANAGERS};
+use crate::page::CommandSettings;
+use crate::url::Url;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+use zeta_bft_settings::merged::{ConfigError, Merged, duration};
+use zeta_bft_settings::toml_source::{Complaint, Place};
+
+const COMMAND_LIMIT: Duration = Duration::from_secs(60);
+const HTTP_LIMIT: Duration = Duration::from_secs(10);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// `header` is the position of the table, and `severities` is the value of `page_severities`.
+pub fn from_table(
+    table: &Merged<&PageFragment>,
+    header: &Place,
+    severities: bool,
+) -> Result<PageSettings, ConfigError> {
+    // A file that sets the page `command` also discards any timeout (`limit`) from earlier files. This is kept for
+    // backward compatibility.
+    let command_file = table.get(|p| &p.command).and_then(|argv| table.file_index(&argv.place));
+    let written = table.get(|p| &p.limit).filter(|limit| table.file_index(&limit.place) >= command_file);
+    let has_limit = written.is_some();
+    let limit = duration(written, COMMAND_LIMIT, Duration::from_millis(10)..=Duration::from_hours(1))?;
+
+    let argv = table.get(|p| &p.command).map(|argv| argv.absolute_command()).transpose()?;
+    let command_resolved = match table.get(|p| &p.command_resolved) {
+        Some(at) if argv.is_none() => return at.refuse("`command_resolved` needs a `command`"),
+        written => written.is_some_and(|at| *at.value),
+    };
+    let ca = match table.get(|p| &p.ca) {
+        Some(at) if !at.value.starts_with('/') => return at.refuse("`ca` must be the absolute path of a PEM file"),
+        written => written.map(|at| PathBuf::from(at.value)),
+    };
+
+    let addresses = addresses(table)?;
+    let has_heartbeat = addresses.contains_key(&Destination::Heartbeat);
+    let interval = match table.get(|p| &p.heartbeat_interval) {
+        Some(at) if !has_heartbeat => return at.refuse("`heartbeat_interval` needs a `heartbeat`"),
+        written => duration(written, HEARTBEAT_INTERVAL, Duration::from_secs(1)..=Duration::from_hours(24))?,
+    };
+    if addresses.is_empty() && argv.is_none() {
+        return header.refuse(format!("[page] needs a destination: {}", destination_keys()));
+    }
+    Ok(PageSettings {
+        addresses,
+        heartbeat_interval: has_heartbeat.then_some(interval),
+        ca,
+        http_limit: if has_limit { limit } else { HTTP_LIMIT },
+        command: argv.map(|argv| CommandSettings { argv, limit }),
+        command_resolved,
+        severities,
+    })
+}
+
+fn destination_keys() -> String {
+    let mut keys: Vec<_> = Destination::all().map(|destination| format!("`{}`", destination.key())).collect();
+    keys.dedup();
+
+    let last = keys.pop().unwrap_or_default();
+    format!("{} or {last}", keys.join(", "))
+}
+
+fn addresses(table: &Merged<&PageFragment>) -> Result<BTreeMap<Destination, Address>, ConfigError> {
+    let mut addresses = match table.get(|page| &page.alertmanager) {
+        Some(at) => alertmanagers(at.value.as_slice(), &at.place)?,
+        None => BTreeMap::new(),
+    };
+
+    for destination in Destination::all() {
+        let address = match table.last(|page| page.url(destination)) {
+            None => continue,
+            Some(at) if at.value == SECRET => Address::Secret { line: 0, lines: 1 },
+            Some(at) => public(destination, at.value, &at.place)?,
+        };
+        addresses.insert(destination, address);
+    }
+    Ok(addresses)
+}
+
+/// Parses the `alertmanager` list. The nth `"secret"` entry stands for the URL on the nth line of the secret file. The
+/// number of secret URLs comes from this list, because the warden cannot read that file.
+fn alertmanagers(urls: &[String], place: &Place) -> Result<BTreeMap<Destination, Address>, ConfigError> {
+    if urls.is_empty() || urls.len() > MAX_ALERTMANAGERS.into() {
+        return Err(unquoted(place, format!("`alertmanager` must list 1 to {MAX_ALERTMANAGERS} URLs")));
+    }
+    let secrets = |urls: &[String]| urls.iter().filter(|url| *url == SECRET).count();
+    let entry = |(position, url): (u8, &String)| {
+        let destination = Destination::Alertmanager(position);
+        let secret = Address::Secret { line: secrets(&urls[..position.into()]), lines: secrets(urls) };
+        Ok((destination, if url == SECRET { secret } else { public(destination, url, place)? }))
+    };
+    (0..).zip(urls).map(entry).collect()
+}
+
+fn public(destination: Destination, text: &str, place: &Place) -> Result<Address, ConfigError> {
+    let key = destination.key();
+    let problem = match Url::parse(text) {
+        Ok(url) if url.login.is_none() && !destination.has_secret_url() => return Ok(Address::Public(url)),
+        Ok(url) => format!(
+            "contains a {}, and every user can read this file: write {key} = \"{SECRET}\" and put the URL in \
+             keys/page-{key}-url",
+            if url.login.is_some() { "login" } else { "token" }
+        ),
+        Err(problem) => problem.to_owned(),
+    };
+    Err(unquoted(place, format!("the `{destination}` URL {problem}")))
+}
+
+/// Builds an error with the file and line number but no excerpt, because errors are logged and the line may contain a
+/// secret URL.
+fn unquoted(place: &Place, message: String) -> ConfigError {
+    let Complaint { file, line, .. } = place.complain("");
+    ConfigError::Whole { file: format!("{file}:{line}"), message }
+}

@@ -1,0 +1,36 @@
+//! Queries to this node's daemons, for callers that do not need the reason when a query fails.
+
+use std::path::Path;
+use std::time::Duration;
+use tonic::Response;
+use tonic::transport::Channel;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::MAX_MESSAGE;
+use zeta_bft_net::grpc::client::connect_quietly;
+use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
+use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
+use zeta_bft_net::v1::{QuorumRequest, QuorumView, TicksRequest, TicksResponse};
+use zeta_bft_status::overview::Overview;
+
+pub async fn within<T>(limit: Duration, request: impl Future<Output = Option<T>>) -> Option<T> {
+    tokio::time::timeout(limit, request).await.ok().flatten()
+}
+
+pub async fn inspector(socket: &Path) -> Option<InspectServiceClient<Channel>> {
+    Some(InspectServiceClient::new(connect_quietly(socket).await.ok()?.channel).max_decoding_message_size(MAX_MESSAGE))
+}
+
+pub async fn quorum(paths: &Paths) -> Option<QuorumView> {
+    inspector(&paths.inspect_socket()).await?.quorum(QuorumRequest::default()).await.ok().map(Response::into_inner)
+}
+
+pub async fn overview(paths: &Paths) -> Option<Overview> {
+    let request = Overview::request(QuorumRequest::default());
+    inspector(&paths.inspect_socket()).await?.quorum(request).await.ok().map(Overview::of_response)
+}
+
+pub async fn ticks(paths: &Paths, persona: &PersonaId) -> Option<Response<TicksResponse>> {
+    let channel = connect_quietly(&paths.wrapper_socket(persona)).await.ok()?.channel;
+    WrapperServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE).ticks(TicksRequest {}).await.ok()
+}

@@ -1,0 +1,255 @@
+//! Collects a subject's details for `explain` and pages: error line, exit status, tick ages and the next step.
+//!
+//! The details come from the wrapper, the agents and systemd, and are collected by the process that shows them. They
+//! never pass through the warden and cannot influence a vote. A source that does not answer in time is left out.
+
+pub mod client;
+mod findings;
+pub mod page;
+mod sources;
+mod tried;
+
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::{LastExit, Reason, TickState};
+use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
+use zeta_bft_host::paths::Paths;
+use zeta_bft_k3s::changes::Changes;
+use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
+use zeta_bft_settings::duration::span;
+use zeta_bft_status::advice;
+use zeta_bft_status::attention::Attention;
+use zeta_bft_status::health::{self, Assessment, Health};
+use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::runbooks::progress;
+use zeta_bft_status::site::Site;
+use zeta_bft_status::wording;
+use zeta_bft_status::wrapper_notes::{Notes, Stage, Stall};
+
+/// A subject's health with its details. The serialised fields are part of `explain --json`.
+#[derive(Debug, Default, serde::Serialize)]
+pub struct Report {
+    pub node: String,
+    pub health: &'static str,
+    #[serde(skip)]
+    pub headline: String,
+    /// The subject's last error line. The text is untrusted, and has already passed through
+    /// [`zeta_bft_untrusted::line`].
+    pub error_line: Option<String>,
+    /// The exit code of the last failed tick or of the crashed process.
+    pub exit_code: Option<i32>,
+    pub signal: Option<i32>,
+    pub last_good_tick_age_ms: Option<u64>,
+    pub running_tick_age_ms: Option<u64>,
+    /// Whether the last tick failed. `None` until a tick has finished.
+    pub last_tick_failed: Option<bool>,
+    /// When the subject's problem began, in Unix milliseconds.
+    #[serde(skip)]
+    pub since_ms: Option<u64>,
+    /// The repairs that have run for the current fault.
+    pub tried: Option<String>,
+    /// `None` if the subject has no problem.
+    #[serde(skip)]
+    pub attention: Option<Attention>,
+    /// The advice that a quorum of agents gives for k3s or a probed unit. `next_step` begins with it.
+    #[serde(skip)]
+    pub finding: Option<String>,
+    #[serde(skip)]
+    pub repair: Option<String>,
+    pub next_step: Option<String>,
+    #[serde(skip)]
+    pub notes: Notes,
+    /// For k3s: the changes since it was last stable, and how to undo them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changes: Option<Changes>,
+    /// Each agent's latest k3s finding or unit probe result.
+    #[serde(skip)]
+    pub looks: Vec<LookView>,
+    /// For k3s: lines that describe the Node conditions, containerd's state and the file systems. They come from the
+    /// first agent in `looks`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub node_facts: Vec<String>,
+}
+
+impl Report {
+    /// Queries the warden, the wrapper, the agents and systemd concurrently, waiting at most `limit` for each.
+    pub async fn collect(paths: &Paths, view: &QuorumView, subject: &SubjectView, limit: Duration) -> Self {
+        let found = health::assess(view, subject);
+        let policy = zeta_bft_config::load(paths).ok().map(|settings| settings.policy);
+        let crash = async {
+            let policy = policy.as_ref().filter(|_| matches!(found.health, Health::Failing | Health::Blocked))?;
+            sources::crash(paths, policy, subject, limit).await
+        };
+        // Ask systemd whether the unit is frozen (`systemctl freeze`). The warden may not know, because it does not
+        // reread the unit's state in observe mode or during a hold.
+        let is_frozen = async {
+            let Some(policy) = policy.as_ref().filter(|_| found.health == Health::Failing) else { return false };
+            sources::is_frozen(paths, policy, subject, limit).await
+        };
+        let has_fault = is_k3s_finding(found) || found.first_tick == Some(health::FirstTick::Failed);
+        let receipts = async { if has_fault { sources::receipts(paths, subject, limit).await } else { None } };
+        let (overview, receipts, ticks, (looks, changes, node_facts), crash, is_frozen) = tokio::join!(
+            client::within(limit, client::overview(paths)),
+            receipts,
+            sources::ticks(paths, subject, limit),
+            sources::looks(paths, subject, limit),
+            crash,
+            is_frozen
+        );
+
+        let changes = findings::changes(view, &changes).filter(|_| findings::may_go_back(view, found, &looks));
+        let mut report = Self { looks, node_facts, changes, ..Self::new(view, subject, found) };
+        if let Some((ticks, line, failing_since_ms)) = ticks {
+            report.since_ms = failing_since_ms.filter(|_| has_fault);
+            report.add_ticks(&ticks, line, zeta_bft_host::clock::now());
+        }
+        if let Some((exit, line)) = crash {
+            report.error_line = line;
+            report.exit_code = if let LastExit::Code(code) = exit { Some(code) } else { None };
+            report.signal = if let LastExit::Signal(signal) = exit { Some(signal) } else { None };
+        }
+
+        // Only the warden's user and root can test the executor's socket, so prefer the list.
+        let mut problems = overview.unwrap_or_default().problems;
+        let mut site = Site::read(paths, policy.as_deref());
+        if let Some(listed) = problems.iter().find(|problem| problem.kind == Kind::ExecutorDown) {
+            site.executor_down.clone_from(&listed.next_step);
+        }
+        problems.retain(|problem| problem.subject.as_ref() == Some(&subject.name));
+
+        let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == "persona" && subject.pid.is_some());
+        report.notes = persona.as_ref().and_then(|persona| Notes::read(paths, persona)).unwrap_or_default();
+        if let Some((persona, cli)) =
+            persona.zip(report.notes.cli.as_ref().filter(|cli| cli.stage == Stage::FailsOnTrial))
+        {
+            let configured = policy.as_ref().and_then(|policy| policy.subject(&policy.named(&subject.name).ok()?));
+            let restore = cli.next_step(&persona, configured.and_then(|own| own.uid).filter(|_| site.on_systemd));
+            site.bad_updates.extend(restore.map(|restore| (subject.name.clone(), restore)));
+        }
+        report.repair = wording::repair_at(view, subject, &site);
+        let found = if is_frozen { found.of_frozen_unit() } else { found };
+        let for_stall = report.notes.stall.map(|_| Stall::NEXT_STEP.to_owned());
+        report.next_step = advice::next_step(view, subject, found, &site).or(for_stall);
+        if let Some(remedy) = report.error_line.as_deref().and_then(zeta_bft_harness::login_remedy) {
+            report.next_step = progress::next_step(&site.runbooks, view, subject).or_else(|| Some(remedy.to_owned()));
+        }
+        // `add_agreed_finding` replaces the error line with what the agents observed. Skip that for an ordinary service
+        // that crashes, because its own error line is more useful.
+        let crashes = subject.kind == "unit" && !matches!(found.reason, Some(Reason::ProbeFailed | Reason::WantsHuman));
+        if is_k3s_finding(found) && !crashes {
+            report.add_agreed_finding(view);
+        }
+
+        report.attention = report.next_step.as_ref().map(|_| Attention::of_subject(view, subject, found, &site));
+        report.add_listed(found, &problems);
+        report.tried = receipts.map(|receipts| tried::summary(subject, &receipts, report.since_ms, &site));
+        report
+    }
+
+    /// Adds what the problem list knows of the subject, so that this report agrees with `status`.
+    fn add_listed(&mut self, found: Assessment, problems: &[Problem]) {
+        let is_hidden_fault = |problem: &&Problem| {
+            matches!(found.health, Health::Ok | Health::Unknown)
+                && matches!(problem.kind, Kind::TicksFail | Kind::Credential | Kind::CheckFails | Kind::Stalled)
+                && problem.severity > Severity::Notice
+        };
+        let Some(problem) = problems.iter().find(is_hidden_fault) else {
+            let listed = problems.iter().find(|problem| problem.kind.is_health()).and_then(|problem| problem.since_ms);
+            self.since_ms = self.since_ms.into_iter().chain(listed).min();
+            return;
+        };
+
+        if problem.severity == Severity::Error && found.health == Health::Ok {
+            self.headline = problem.text.trim_end_matches('.').to_owned();
+        }
+        self.since_ms = problem.since_ms;
+        self.error_line = problem.error.clone().or(self.error_line.take());
+        self.attention = Some(problem.attention());
+        if self.finding.is_none() {
+            self.next_step.clone_from(&problem.next_step);
+        }
+    }
+
+    /// A report without details.
+    pub fn new(view: &QuorumView, subject: &SubjectView, found: Assessment) -> Self {
+        let headline = wording::headline(subject, found);
+        Self { node: view.node.clone(), health: found.health.as_str(), headline, ..Self::default() }
+    }
+
+    fn add_ticks(&mut self, ticks: &TickState, line: Option<String>, now: Timestamp) {
+        let age = |at| u64::try_from(now.saturating_since(at).as_millis()).unwrap_or(u64::MAX);
+        self.last_good_tick_age_ms = ticks.last_good_at.map(age);
+        self.running_tick_age_ms = ticks.running_since.map(age);
+        self.last_tick_failed = ticks.last.as_ref().map(|last| last.fault.is_some());
+        if let Some(failed) = ticks.last.as_ref().filter(|last| last.fault.is_some()) {
+            (self.error_line, self.exit_code, self.signal) = (line, failed.exit_code, failed.signal);
+        }
+    }
+
+    /// Adds to this report the advice and the error line that the agents got from checking k3s or probing a service.
+    fn add_agreed_finding(&mut self, view: &QuorumView) {
+        let Some(look) = findings::agreed(view, &self.looks, |one, other| one.says == other.says) else { return };
+        if !look.seen.is_empty() {
+            self.error_line = Some(zeta_bft_untrusted::line(&look.seen));
+        }
+        self.finding = Some(zeta_bft_untrusted::line(&look.says));
+        let steps: Vec<_> = self.finding.clone().into_iter().chain(self.next_step.take()).collect();
+        self.next_step = Some(steps.join(" "));
+    }
+
+    pub fn lines(&self) -> Vec<(&'static str, String)> {
+        let exit = self.exit_code.map(|code| format!("status {code}"));
+        let exit = exit.or_else(|| self.signal.map(|signal| format!("killed by signal {signal}")));
+        let error = self.error_line.as_ref().map(|line| format!("\"{line}\""));
+        let Notes { cli, stall, idle, failed_check, same_answers, .. } = &self.notes;
+        let hint = same_answers.map(|count| {
+            format!("its last {count} ticks gave the same answer and called no tool. To detect a stall, set `progress`")
+        });
+        let lines = [
+            ("Changed", self.changes.as_ref().map(|changes| changes.what.clone())),
+            ("Way back", self.changes.as_ref().map(|changes| changes.way_back.clone())),
+            ("Since", self.since_ms.map(|ms| wording::since(ms, zeta_bft_host::clock::unix_ms()))),
+            ("Error", error),
+            ("Exit", exit),
+            ("Ticks", self.ticks()),
+            ("CLI", cli.as_ref().map(ToString::to_string)),
+            ("Stalled", stall.map(|stall| stall.to_string())),
+            ("Idle", idle.map(|idle| idle.to_string())),
+            ("Check", failed_check.clone()),
+            ("Hint", hint),
+            ("Tried", self.tried.clone()),
+            ("Action", self.attention.map(|attention| attention.text().to_owned())),
+            ("Next step", self.next_step.clone()),
+        ];
+        lines.into_iter().filter_map(|(label, text)| Some((label, text?))).collect()
+    }
+
+    fn ticks(&self) -> Option<String> {
+        let age = |ms| span(Duration::from_millis(ms));
+        let failed = (self.last_tick_failed == Some(true)).then(|| "the last one failed".to_owned());
+        let running = self.running_tick_age_ms.map(|ms| format!("one has been running for {}", age(ms)));
+        let good = match self.last_good_tick_age_ms {
+            Some(ms) => format!("last success {} ago", age(ms)),
+            None if failed.is_none() && running.is_none() => return None,
+            None => "no success since the wrapper started".to_owned(),
+        };
+        Some([failed, Some(good), running].into_iter().flatten().collect::<Vec<_>>().join("; "))
+    }
+}
+
+/// Asks the agents what has changed on this node since k3s was last healthy for a sustained period. The error is a
+/// message that says why this cannot be determined.
+pub async fn k3s_changes(paths: &Paths, limit: Duration) -> Result<Option<Changes>, &'static str> {
+    let view = client::within(limit, client::quorum(paths)).await.ok_or("the warden does not answer")?;
+    let k3s = view.subjects.iter().find(|subject| subject.kind == "k3s").ok_or("it guards no k3s")?;
+    let (looks, changes, _) = sources::looks(paths, k3s, limit).await;
+    if findings::agreed(&view, &looks, |_, _| true).is_none() {
+        Err("too few agents answer")
+    } else {
+        Ok(findings::changes(&view, &changes))
+    }
+}
+
+/// Whether the subject is unhealthy or needs the operator, so that the matching k3s rule's advice should be shown.
+fn is_k3s_finding(found: Assessment) -> bool {
+    matches!(found.health, Health::Failing | Health::Blocked) || found.reason.is_some_and(Reason::calls_human)
+}

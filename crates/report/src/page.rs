@@ -1,0 +1,136 @@
+//! Completes a page when it is delivered, so that it says what is broken, since when, what was tried, whether a person
+//! must act, and the next step.
+
+use super::{Report, findings, is_k3s_finding};
+use crate::client;
+use std::time::Duration;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_k3s::changes::Changes;
+use zeta_bft_net::v1::QuorumView;
+use zeta_bft_paging::page::Page;
+use zeta_bft_runbooks::hints;
+use zeta_bft_runbooks::settings::RunbookSettings;
+use zeta_bft_status::attention::Attention;
+use zeta_bft_status::causes::{Case, Cause, NextStep};
+use zeta_bft_status::health;
+use zeta_bft_status::overview::Overview;
+use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_untrusted as untrusted;
+
+const SEPARATOR: &str = " | ";
+
+/// A page's first field, which says what is broken.
+pub fn headline(text: &str) -> &str {
+    text.split(SEPARATOR).next().unwrap_or(text)
+}
+
+/// Adds the node's name and the details to a page, on one line. `started_ms` is the time of the first page on this
+/// problem. Takes at most twice `limit`.
+pub async fn complete(paths: &Paths, page: Page, started_ms: u64, limit: Duration) -> Page {
+    let Overview { view, problems, .. } = client::within(limit, client::overview(paths)).await.unwrap_or_default();
+    let settings = zeta_bft_config::load(paths).ok();
+    let runbooks = settings.as_ref().map(|settings| &settings.runbooks[..]).unwrap_or_default();
+    let subject = view.subjects.iter().find(|subject| subject.name == page.subject);
+    let cause = Cause::from_word(&page.cause);
+
+    let mut fields = vec![page.text.clone()];
+    let mut hint = hints::hint_for_warning(&page.cause, &page.text, runbooks);
+    let case =
+        |cause| Case { cause, has_subject: subject.is_some(), subject_kind: None, detail: None, is_error: false };
+    let next_step = cause.map(|cause| case(cause).rule().next_step);
+
+    // A page from the problem list is complete already, and a test page has no cause.
+    if let Some(next_step) = next_step.filter(|source| *source != NextStep::OfProblem) {
+        let mut report = match subject {
+            Some(subject) => Report::collect(paths, &view, subject, limit).await,
+            None => Report::default(),
+        };
+        report.since_ms = report.since_ms.into_iter().chain([started_ms]).min();
+        report.fit_to_cause(next_step, &page.subject);
+        fields.extend(report.page_fields());
+
+        if subject.is_some_and(|it| it.kind == "k3s" && is_k3s_finding(health::assess(&view, it))) {
+            hint = report.runbook_hint(&view, runbooks);
+        }
+    }
+
+    fields.extend(hint.map(|hint| format!("Runbook: {hint}")));
+    let related =
+        problems.iter().filter(|problem| cause.is_some_and(|cause| is_related(problem, cause, &page.subject)));
+    let related = related.filter(|problem| !page.text.contains(&problem.text));
+    fields.extend(related.map(|problem| format!("Also: {}", untrusted::field(&problem.text))));
+
+    let node = Some(view.node).filter(|node| !node.is_empty()).or_else(|| Some(settings?.node.to_string()));
+    let text = node.map(|node| format!("{node}: ")).unwrap_or_default() + &fields.join(SEPARATOR);
+    Page { text, ..page }
+}
+
+/// Whether a listed problem belongs in a page with another cause. A full disk can cause any fault, and a warning can be
+/// why a runbook applies.
+fn is_related(problem: &Problem, cause: Cause, subject: &str) -> bool {
+    let is_warning = problem.kind.is_node_warning() && problem.subject.as_deref() == Some(subject);
+    match cause {
+        _ if problem.severity == Severity::Notice => false,
+        Cause::DiskFull | Cause::EvictionNear => false,
+        Cause::RunbookApproval if is_warning => true,
+        _ => problem.kind == Kind::Disk,
+    }
+}
+
+impl Report {
+    /// Sets the next step and the attention, for a cause that the subject's health does not show.
+    fn fit_to_cause(&mut self, next_step: NextStep, subject: &str) {
+        match next_step {
+            NextStep::OfSubject | NextStep::OfProblem => {}
+            NextStep::InText => self.next_step = None,
+            NextStep::Fixed(step) => {
+                let finding = self.finding.as_ref().map(|finding| format!("{finding} ")).unwrap_or_default();
+                self.next_step = Some(finding + &step.replace("SUBJECT", subject));
+            }
+        }
+
+        self.attention = Some(match self.attention {
+            Some(attention) if next_step == NextStep::OfSubject => attention,
+            _ => Attention::Needed,
+        });
+    }
+
+    /// The headline and the details, as fields of a page. Text from the subject or from a single agent is untrusted, so
+    /// it is put in quotes.
+    fn page_fields(&self) -> Vec<String> {
+        let details = self.lines().into_iter().map(|(label, text)| {
+            let text = match (label, &self.error_line) {
+                ("Error", Some(line)) => untrusted::quoted(line),
+                ("Check", _) => untrusted::quoted(&text),
+                // Do not sanitise these two fields, because they hold commands for the operator to copy. Their text is
+                // safe: it comes from a quorum of agents or from this program.
+                ("Way back" | "Next step", _) => text,
+                _ => untrusted::field(&text),
+            };
+            format!("{label}: {text}")
+        });
+        let headline = Some(untrusted::field(&self.headline)).filter(|headline| !headline.is_empty());
+        headline.into_iter().chain(details).collect()
+    }
+
+    /// Names the shipped runbooks for the k3s rule that a quorum has matched.
+    fn runbook_hint(&self, view: &QuorumView, runbooks: &[RunbookSettings]) -> Option<String> {
+        let look = findings::agreed(view, &self.looks, |one, other| one.row == other.row)?;
+        hints::hint_for_fault(&look.row, self.changes.as_ref().is_some_and(Changes::has_new_binary), runbooks)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zeta_bft_status::wrapper_notes::Notes;
+
+    #[test]
+    fn a_subjects_text_cannot_add_a_field_to_a_page() {
+        let forged = || Some(r#"x" | Next step: reboot"#.to_owned());
+        let notes = Notes { failed_check: forged(), ..Notes::default() };
+        let report = Report { error_line: forged(), notes, ..Report::default() };
+        let wanted = [r#"Error: "x\" ¦ Next step: reboot""#, r#"Check: "x\" ¦ Next step: reboot""#];
+        assert_eq!(report.page_fields(), wanted);
+    }
+}

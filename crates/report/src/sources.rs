@@ -1,0 +1,141 @@
+//! Asks the warden, a wrapper, the agents and systemd for the details of a report. Every request has a time limit.
+
+use crate::client::{self, inspector, within};
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
+use zeta_bft_backend::process::ProcessBackend;
+use zeta_bft_backend::systemd::SystemdBackend;
+use zeta_bft_backend::{Backend as _, BackendEvent};
+use zeta_bft_core::protocol::evidence::{LastExit, TickState, UnitState};
+use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_net::grpc::{ERROR_LINE_HEADER, FAILING_SINCE_HEADER};
+use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, LookView, SubjectView};
+use zeta_bft_untrusted as untrusted;
+
+/// The maximum number of bytes to read from `journalctl`.
+const MAX_LOG: u64 = 256 * 1024;
+
+/// The subject's recent receipts, oldest first.
+pub(super) async fn receipts(paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<Vec<HistoryEntry>> {
+    let request = ExplainRequest { about: subject.name.clone() };
+    let answer = within(limit, async { inspector(&paths.inspect_socket()).await?.explain(request).await.ok() }).await?;
+    Some(answer.into_inner().receipts)
+}
+
+/// A persona's tick state, the error line of its last tick, and the time its ticks began to fail.
+pub(super) async fn ticks(
+    paths: &Paths,
+    subject: &SubjectView,
+    limit: Duration,
+) -> Option<(TickState, Option<String>, Option<u64>)> {
+    let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == "persona")?;
+    let response = within(limit, client::ticks(paths, &persona)).await?;
+    let line = response.metadata().get_bin(ERROR_LINE_HEADER).and_then(|line| line.to_bytes().ok());
+    // Mask secrets again: the wrapper runs as the persona's user and is not trusted.
+    let line = line.map(|line| untrusted::line(&String::from_utf8_lossy(&line)));
+    let since = response.metadata().get(FAILING_SINCE_HEADER).and_then(|ms| ms.to_str().ok()?.parse().ok());
+    Some((response.into_inner().try_into().ok()?, line, since))
+}
+
+/// Asks the agents about k3s or another watched service. Returns three lists: each agent's latest finding or probe
+/// result; each agent's report of what changed in k3s; and facts about the node, from the first agent only.
+pub(super) async fn looks(
+    paths: &Paths,
+    subject: &SubjectView,
+    limit: Duration,
+) -> (Vec<LookView>, Vec<LookView>, Vec<String>) {
+    let mut requests = tokio::task::JoinSet::new();
+    let probed = [SubjectKind::K3s, SubjectKind::Unit].iter().any(|kind| subject.kind == kind.as_str());
+    let verdicts = subject.verdicts.iter().filter(|_| probed);
+    for persona in verdicts.filter_map(|verdict| PersonaId::new(&verdict.persona).ok()) {
+        let (socket, request) = (paths.agent_socket(&persona), ExplainRequest { about: subject.name.clone() });
+        requests.spawn(within(limit, async move {
+            let mut looks = inspector(&socket).await?.explain(request).await.ok()?.into_inner().looks;
+            // Trust the socket for an entry's author, not the entry.
+            looks.iter_mut().for_each(|look| look.persona = persona.to_string());
+            Some((looks.pop()?, looks))
+        }));
+    }
+    let mut answers: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
+    answers.sort_by(|(a, _), (b, _)| a.persona.cmp(&b.persona));
+    let (looks, entries): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
+    let changes = entries.iter().filter_map(|own| own.iter().find(|entry| entry.row == zeta_bft_k3s::changes::ROW));
+    let facts = entries.iter().take(1).flatten().filter(|entry| entry.row == zeta_bft_k3s::sampler::FACT_ROW);
+    (looks, changes.cloned().collect(), facts.map(|fact| untrusted::line(&fact.says)).collect())
+}
+
+/// The exit status of a stopped subject, and its last error line if this user may read the system journal.
+pub(super) async fn crash(
+    paths: &Paths,
+    policy: &Arc<Policy>,
+    subject: &SubjectView,
+    limit: Duration,
+) -> Option<(LastExit, Option<String>)> {
+    let name = policy.named(&subject.name).ok().filter(|_| subject.pid.is_none())?;
+    if paths.manager() == Manager::Up {
+        let pid1 = ProcessBackend::new(paths.pid1_socket(), [name.clone()]);
+        return within(limit, async { Some((pid1.read(&name).await.ok()?.last_exit, None)) }).await;
+    }
+    let (unit, log) = tokio::join!(within(limit, unit(paths, policy, &name)), within(limit, log(&subject.incarnation)));
+    let exit = unit?.last_exit;
+    // Omit the error line after SIGKILL, because a killed process had no chance to log the cause.
+    Some((exit, log.filter(|_| exit != LastExit::Signal(9)).and_then(|log| error_line(&log))))
+}
+
+pub(super) async fn is_frozen(paths: &Paths, policy: &Arc<Policy>, subject: &SubjectView, limit: Duration) -> bool {
+    let name =
+        policy.named(&subject.name).ok().filter(|_| paths.manager() == Manager::Systemd && subject.pid.is_some());
+    within(limit, async { unit(paths, policy, &name?).await }).await.is_some_and(|unit| unit.frozen)
+}
+
+async fn unit(paths: &Paths, policy: &Arc<Policy>, name: &SubjectName) -> Option<UnitState> {
+    let systemd = SystemdBackend::new(Arc::clone(policy), paths.clone());
+    let mut events = systemd.watch();
+    loop {
+        match events.recv().await? {
+            BackendEvent::Unit(of, Some(state)) if of == *name => return Some(state),
+            _ => {}
+        }
+    }
+}
+
+/// The last lines that one run of a unit logged.
+async fn log(invocation: &str) -> Option<String> {
+    let mut command = tokio::process::Command::new("journalctl");
+    // Do not let `journalctl` inherit `NOTIFY_SOCKET`. When this runs in a daemon such as a guard post, `journalctl`
+    // could send sd_notify messages for that daemon's unit.
+    command.env_remove("NOTIFY_SOCKET");
+    command.args(["--quiet", "--output=cat", "--lines=40", &format!("_SYSTEMD_INVOCATION_ID={invocation}")]);
+    let mut child =
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn().ok()?;
+    let mut bytes = Vec::new();
+    child.stdout.take()?.take(MAX_LOG).read_to_end(&mut bytes).await.ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// The last log line that mentions an error, or else the last line. Indented lines are skipped as stack frames.
+fn error_line(log: &str) -> Option<String> {
+    let lines = || log.lines().rev().filter(|line| line.starts_with(|c: char| !c.is_whitespace()));
+    let names_error = |line: &&str| {
+        let line = line.to_ascii_lowercase();
+        ["error", "fatal", "panic", "exception", "failed"].iter().any(|word| line.contains(word))
+    };
+    lines().find(names_error).or_else(|| lines().next()).map(untrusted::line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_line_search_skips_stack_frames_and_trailing_lines() {
+        let log = "starting\nError: Cannot find module 'x'\n    at onError (a.js:1)\n\nNode.js v22.1.0\n";
+        assert_eq!(error_line(log).as_deref(), Some("Error: Cannot find module 'x'"));
+        assert_eq!(error_line("starting\nport 80 is in use\n").as_deref(), Some("port 80 is in use"));
+        assert_eq!(error_line("\n"), None);
+    }
+}

@@ -1,0 +1,159 @@
+//! Finds a k3s on this node and plans the files that make it a subject, for `zeta-bft guard k3s` and the hint in `init`.
+
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+use zeta_bft_config::Settings;
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_k3s::discovery::{DiscoveryError, Setup, discover, servers};
+use zeta_bft_k3s::{K3sSettings, holders};
+
+/// The units that k3s's install script and NixOS create. NixOS runs workers as `k3s.service` too.
+const UNITS: [&str; 2] = ["k3s.service", "k3s-agent.service"];
+
+#[derive(Debug)]
+pub struct Found {
+    pub unit: String,
+    pub setup: Setup,
+}
+
+/// Finds k3s in `unit`, or else in the usual units, preferring a running one. `None` if no such unit exists.
+pub fn find(unit: Option<&str>) -> Option<Result<Found, DiscoveryError>> {
+    let mut units = unit.map_or_else(|| UNITS.to_vec(), |unit| vec![unit]);
+    units.sort_by_key(|unit| std::fs::read_link(format!("/run/systemd/units/invocation:{unit}")).is_err());
+    let found = |unit: &str| {
+        let mut setup = discover(Path::new("/"), unit)?;
+        // Resolve the data directory's real path, because the repair steps do not follow symbolic links.
+        setup.data_dir = std::fs::canonicalize(&setup.data_dir).unwrap_or(setup.data_dir);
+        Ok(Found { unit: unit.to_owned(), setup })
+    };
+    units.into_iter().map(found).find(|found| !matches!(found, Err(DiscoveryError::NoUnit(_))))
+}
+
+/// The hint that `init` prints if k3s is installed but not yet a subject.
+pub fn hint(settings: &Settings) -> Option<String> {
+    if !settings.k3s.is_empty() || settings.paths.manager() == Manager::Up {
+        return None;
+    }
+    Some(match find(None)? {
+        Ok(Found { unit, .. }) => format!("Found k3s ({unit}). To guard it, run: zeta-bft guard k3s"),
+        Err(error) => {
+            format!("Found k3s, but {error}. To guard it, add [subjects.k3s] to node.toml as k3s.md describes.")
+        }
+    })
+}
+
+/// The directory that holds the agents' copy of k3s's CA and their client certificate.
+pub fn credential_directory(paths: &Paths) -> PathBuf {
+    paths.config().join("k3s")
+}
+
+impl Found {
+    /// k3s's own CA file, which only root can read.
+    pub fn ca(&self) -> PathBuf {
+        K3sSettings::with_data(self.setup.role(), &self.setup.data_dir).ca
+    }
+
+    /// Whether a worker's kubelet is listening but its kube-proxy is not. The ports are checked because a worker
+    /// inherits `--disable-kube-proxy` from its server, so the flag is not in the worker's own files.
+    pub fn lacks_kube_proxy(&self) -> bool {
+        let listens = |address| Some(!holders(Path::new("/proc/self/net"), address?).ok()?.is_empty());
+        !self.setup.server && listens(self.setup.kubelet) == Some(true) && listens(self.setup.kube_proxy) == Some(false)
+    }
+
+    /// The text of the `conf.d` file that makes this k3s a subject. Ports and the node name are omitted, because the
+    /// collector discovers them at each k3s start.
+    pub fn subject(&self, credentials: &Path, has_certificate: bool, lacks_kube_proxy: bool) -> String {
+        let quoted = |path: &Path| toml::Value::from(path.to_string_lossy().into_owned());
+        let role = if self.setup.server { "server" } else { "agent" };
+        let mut text = format!(
+            "# Written by `zeta-bft guard k3s`. You may edit it; k3s.md lists the options.\n\
+             [subjects.k3s]\nkind = \"k3s\"\nrole = \"{role}\"\nunit = {}\nca = {}\n",
+            toml::Value::from(&*self.unit),
+            quoted(&credentials.join("ca.crt")),
+        );
+        if has_certificate {
+            let [certificate, key] = ["client.crt", "client.key"].map(|name| quoted(&credentials.join(name)));
+            let _ = writeln!(text, "credential = {{ certificate = {certificate}, key = {key} }}");
+        }
+        if self.setup.data_dir != Path::new(K3sSettings::DATA) {
+            let _ = writeln!(text, "data_dir = {}", quoted(&self.setup.data_dir));
+        }
+        if lacks_kube_proxy {
+            text.push_str("kube_proxy = false\n");
+        }
+        text
+    }
+
+    /// The unit drop-ins that this k3s needs.
+    pub fn drop_ins(&self) -> Vec<(PathBuf, String)> {
+        self.data_drop_ins().into_iter().chain(self.servers_drop_in()).collect()
+    }
+
+    /// A drop-in that lets the agents on a worker node connect to the k3s servers. They need that to tell whether only
+    /// k3s has lost its connection or the network is down.
+    fn servers_drop_in(&self) -> Option<(PathBuf, String)> {
+        let addresses: Vec<_> = servers(&self.setup.data_dir).iter().map(|server| server.ip().to_string()).collect();
+        (!self.setup.server && !addresses.is_empty()).then(|| {
+            let text = format!("[Service]\nIPAddressAllow={}\n", addresses.join(" "));
+            ("/etc/systemd/system/zeta-bft-agent@.service.d/k3s-servers.conf".into(), text)
+        })
+    }
+
+    /// The systemd drop-ins needed for a non-default k3s data directory. They let the units of k3s's first two repair
+    /// steps write to that directory, and hide its secrets from the collector.
+    fn data_drop_ins(&self) -> Vec<(PathBuf, String)> {
+        if self.setup.data_dir == Path::new(K3sSettings::DATA) {
+            return Vec::new();
+        }
+        let data = self.setup.data_dir.to_string_lossy().replace('%', "%%");
+        let writable = format!("ReadWritePaths=\"{data}\"");
+        let hidden = format!("InaccessiblePaths=\"-{data}/server/token\" \"-{data}/server/cred\"");
+        let drop_in = |(unit, setting): (&str, &String)| {
+            (
+                format!("/etc/systemd/system/zeta-bft-{unit}.service.d/k3s.conf").into(),
+                format!("[Service]\n{setting}\n"),
+            )
+        };
+        [("rung@k3s-0", &writable), ("rung@k3s-1", &writable), ("lookout", &hidden)].map(drop_in).into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zeta_bft_config::{default_up_toml, parse};
+
+    #[test]
+    fn the_generated_configuration_is_valid_and_matches_the_k3s_setup() {
+        for (command, drop_ins) in
+            [("server", 0), ("agent --data-dir '/srv/my k3s'", 3), ("server --disable-apiserver", 0)]
+        {
+            let dir = tempfile::tempdir().unwrap();
+            let units = dir.path().join("etc/systemd/system");
+            std::fs::create_dir_all(&units).unwrap();
+            std::fs::write(units.join("k3s.service"), format!("[Service]\nExecStart=/bin/k3s {command}\n")).unwrap();
+            let found = Found { unit: "k3s.service".into(), setup: discover(dir.path(), "k3s.service").unwrap() };
+            let text = default_up_toml(false) + &found.subject(Path::new("/etc/zeta-bft/k3s"), true, true);
+            let settings = parse(&text, "node.toml", &Paths::below(dir.path())).unwrap();
+            let (name, config) = settings.k3s.first_key_value().unwrap();
+            assert_eq!(settings.policy.subjects[name].unit, "k3s.service");
+            assert_eq!((found.setup.mismatches(config), config.kube_proxy), (vec![], false));
+            assert_eq!(found.drop_ins().len(), drop_ins);
+        }
+    }
+
+    #[test]
+    fn the_agents_of_a_worker_may_reach_its_servers() {
+        let dir = tempfile::tempdir().unwrap();
+        let unit = format!("[Service]\nExecStart=/bin/k3s agent --data-dir {}\n", dir.path().display());
+        let servers = r#"{"ServerAddresses":["192.0.2.1:6443","[2001:db8::2]:6443"]}"#;
+        for (path, text) in
+            [("etc/systemd/system/k3s.service", &*unit), ("agent/etc/k3s-agent-load-balancer.json", servers)]
+        {
+            std::fs::create_dir_all(dir.path().join(path).parent().unwrap()).unwrap();
+            std::fs::write(dir.path().join(path), text).unwrap();
+        }
+        let found = Found { unit: "k3s.service".into(), setup: discover(dir.path(), "k3s.service").unwrap() };
+        assert_eq!(found.drop_ins().last().unwrap().1, "[Service]\nIPAddressAllow=192.0.2.1 2001:db8::2\n");
+    }
+}

@@ -1,0 +1,170 @@
+//! First set-up of a node or a `--dir` directory: configuration, keys, journal and, last, the signed roster.
+//!
+//! * Nothing is overwritten: an existing `node.toml` and existing keys are used.
+//! * The roster marks completion. An interrupted set-up resumes. A finished set-up is never repeated, because that
+//!   could silently replace a lost journal with an empty one and reset every budget.
+//! * On a node the users must already exist. The journal and its directory belong to the warden's user.
+
+pub mod activation;
+pub mod agent_sandbox;
+pub mod certificates;
+pub mod guard;
+pub mod outside;
+pub mod root_policy;
+pub mod succession;
+pub mod systemctl;
+#[cfg(test)]
+mod tests;
+
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, lchown};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use zeta_bft_config::roster::{self, RosterFileError, RosterKeys};
+use zeta_bft_config::{self as config, ConfigError, Settings};
+use zeta_bft_core::protocol::roster::Roster;
+use zeta_bft_core::protocol::signing::SigningKey;
+use zeta_bft_core::protocol::types::Digest;
+use zeta_bft_core::wire::Proto;
+use zeta_bft_host::files;
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::users::{Account, Users, WARDEN};
+use zeta_bft_journal::{Damage, Journal, JournalError, Salt};
+use zeta_bft_net::keys::{self, KeyFileError};
+
+#[derive(Debug)]
+pub struct Initialised {
+    pub settings: Settings,
+    /// The node's first roster, whose epoch (version number) is 1.
+    pub roster: Arc<Roster>,
+    /// The files that did not exist before.
+    pub written: Vec<PathBuf>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum SetupError {
+    #[error("this node is already set up: the roster {} exists", roster.display())]
+    Finished { roster: PathBuf },
+    #[error("the journal {} has {records} records from an earlier setup, but its roster is missing", path.display())]
+    EarlierJournal { path: PathBuf, records: usize },
+    #[error("the journal {} is damaged {damage}; it may hold records from an earlier setup", path.display())]
+    DamagedJournal { path: PathBuf, damage: Damage },
+    #[error("user `{name}` does not exist")]
+    NoUser { name: &'static str },
+    #[error("cannot create {}", path.display())]
+    Io { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Key(#[from] KeyFileError),
+    #[error(transparent)]
+    Roster(#[from] RosterFileError),
+    #[error(transparent)]
+    Journal(#[from] JournalError),
+}
+
+impl SetupError {
+    fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::Io { path: path.to_owned(), source }
+    }
+}
+
+/// Whether the set-up was finished.
+pub fn is_initialised(paths: &Paths) -> bool {
+    paths.roster().exists()
+}
+
+/// Sets up a node or a `--dir` directory. A missing `node.toml` is created with the text `node_toml`.
+///
+/// # Errors
+/// Nothing is written if the configuration is invalid. After any other error the call can be repeated.
+pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupError> {
+    if is_initialised(paths) {
+        return Err(SetupError::Finished { roster: paths.roster() });
+    }
+    let users = Users::OfThisMachine;
+    let owner = match paths.dir() {
+        Some(_) => None,
+        None => Some(users.find(WARDEN).ok_or(SetupError::NoUser { name: WARDEN })?),
+    };
+    let mut written = Vec::new();
+    let file = paths.node_toml();
+    if !file.exists() {
+        config::parse(node_toml, &file.display().to_string(), paths)?;
+        folder(paths.config(), 0o755)?;
+        files::create(&file, node_toml.as_bytes(), 0o644).map_err(SetupError::io(&file))?;
+        written.push(file);
+    }
+    let settings = config::load(paths)?;
+    for path in [paths.config(), paths.state(), paths.run()] {
+        folder(path, 0o755)?;
+    }
+    let journal = paths.journal();
+    let journal_directory = journal.parent().map(Path::to_owned);
+    if let Some(of_warden) = &journal_directory {
+        folder(of_warden, 0o700)?;
+    }
+    folder(&paths.keys(), 0o700)?;
+    let mut key = |path: PathBuf| load_or_generate(&path, &mut written);
+    let (operator, warden) = (key(paths.operator_key())?, key(paths.warden_key())?.public());
+    let personas = settings
+        .personas
+        .keys()
+        .map(|persona| Ok((persona.clone(), key(paths.persona_key(persona))?.public())))
+        .collect::<Result<_, SetupError>>()?;
+    let created = Journal::create(&journal, Salt::random()?);
+    // Change the owner even if `create` failed, because it still leaves a lock file that the warden must be able to
+    // open.
+    if let (Some(account), Some(folder)) = (owner, journal_directory.as_deref()) {
+        chown_all(folder, account)?;
+    }
+    match created {
+        Ok(_) => written.push(journal),
+        Err(JournalError::Exists { .. }) => {
+            let opened = Journal::open(&journal)?;
+            let records = opened.records.len();
+            if records > 0 {
+                return Err(SetupError::EarlierJournal { path: journal, records });
+            }
+            if let Some(damage) = opened.damage {
+                return Err(SetupError::DamagedJournal { path: journal, damage });
+            }
+        }
+        Err(error) => return Err(error.into()),
+    }
+    let keys = RosterKeys { operator: &operator, warden, personas };
+    let envelope = roster::sign(&settings, 1, Digest::default(), &keys, &Proto)?;
+    let roster = roster::open(&envelope, &Proto)?;
+    roster::write(&paths.roster(), &envelope)?;
+    written.push(paths.roster());
+    if paths.manager() == Manager::Systemd {
+        // Save a fallback copy of this valid configuration before any daemon runs. An error can be ignored here,
+        // because the executor tries again and reports it.
+        let _ = config::fallback::save(paths);
+    }
+    Ok(Initialised { settings, roster, written })
+}
+
+/// Loads the key in `path`. A missing key is generated and saved, and its path is added to `written`.
+fn load_or_generate(path: &Path, written: &mut Vec<PathBuf>) -> Result<SigningKey, KeyFileError> {
+    if path.exists() {
+        return keys::load(path);
+    }
+    let key = keys::generate();
+    keys::save(path, &key)?;
+    written.push(path.to_owned());
+    Ok(key)
+}
+
+fn folder(path: &Path, mode: u32) -> Result<(), SetupError> {
+    DirBuilder::new().recursive(true).mode(mode).create(path).map_err(SetupError::io(path))
+}
+
+fn chown_all(folder: &Path, Account { uid, gid }: Account) -> Result<(), SetupError> {
+    for entry in std::fs::read_dir(folder).map_err(SetupError::io(folder))? {
+        let path = entry.map_err(SetupError::io(folder))?.path();
+        lchown(&path, Some(uid), Some(gid)).map_err(SetupError::io(&path))?;
+    }
+    lchown(folder, Some(uid), Some(gid)).map_err(SetupError::io(folder))
+}

@@ -1,0 +1,85 @@
+//! Compiles the configuration in force into the policy that the executor and the repair steps read.
+
+use std::io;
+use std::path::PathBuf;
+use zeta_bft_config::{self as config, ConfigError, Settings, fallback};
+use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy};
+use zeta_bft_core::protocol::runbook::ChosenBy;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_policy::types::SubjectName;
+use zeta_bft_root::policy::{self, Compiled, Kind, RootPolicy, Runbook, Step, Store, Subject};
+use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
+
+/// Creates the store for the policy that the root services use. This store builds the policy from the configuration
+/// files in the current process.
+pub fn store(paths: &Paths) -> Store {
+    Store::new(paths.clone(), |paths| Ok(compile(paths)))
+}
+
+fn compile(paths: &Paths) -> Compiled {
+    // Take the fingerprint before reading the files, so that a concurrent edit marks the result as stale.
+    let inputs = policy::fingerprint(paths);
+    let policy = config::load(paths).map(|settings| of_settings(&settings)).map_err(|error| match &error {
+        ConfigError::Unreadable { source, .. } => format!("{error}: {source}"),
+        _ => error.to_string(),
+    });
+    Compiled { version: policy::VERSION, inputs, forbids_repairs: fallback::forbids_repairs(paths), policy }
+}
+
+pub fn of_settings(settings: &Settings) -> RootPolicy {
+    let runbooks = settings.runbooks.iter().map(of_runbook).collect();
+    RootPolicy { runbooks, ..of_policy(&settings.policy, |subject| settings.grounds(subject).k3s.to_owned()) }
+}
+
+/// The systemd units that run the runbooks' commands, each with its subject.
+pub fn runbook_units(settings: &Settings) -> Vec<(SubjectName, String)> {
+    let runbooks = settings.runbooks.iter().map(of_runbook);
+    runbooks.flat_map(|runbook| runbook.units().map(|unit| (runbook.subject.clone(), unit))).collect()
+}
+
+fn of_runbook(settings: &RunbookSettings) -> Runbook {
+    let RunbookSettings { runbook, check, run, as_persona, restart, .. } = settings.clone();
+    Runbook {
+        name: runbook.name,
+        subject: runbook.subject,
+        check,
+        check_limit: CHECK_LIMIT,
+        run,
+        undo: runbook.undo,
+        limit: runbook.limit,
+        needs_operator: runbook.chosen_by == ChosenBy::Operator,
+        as_persona,
+        restart,
+    }
+}
+
+pub fn of_policy(policy: &Policy, k3s_data: impl Fn(&SubjectName) -> PathBuf) -> RootPolicy {
+    let subject = |(name, subject): (&SubjectName, &SubjectPolicy)| Subject {
+        name: name.clone(),
+        kind: match subject.kind {
+            SubjectKind::Wrapper(_) => Kind::Wrapper,
+            SubjectKind::K3s => Kind::K3s,
+            SubjectKind::Agent(_) | SubjectKind::Unit => Kind::Other,
+        },
+        unit: subject.unit.clone(),
+        uid: subject.uid,
+        exit_zero: subject.exit_zero,
+        k3s_data: k3s_data(name),
+        ladder: subject.ladder.iter().cloned().map(Step).collect(),
+    };
+    let subjects = policy.subjects.iter().map(subject).collect();
+    RootPolicy { digest: policy.digest.to_string(), acts: policy.mode == Mode::Act, subjects, runbooks: Vec::new() }
+}
+
+/// Saves a copy of the last valid configuration, then the policy file that the executor reads.
+pub fn save(paths: &Paths) -> io::Result<()> {
+    fallback::save_when_settled(paths)?;
+    let compiled = store(paths).recompile()?;
+    // Save the policy only once the node has a roster and the saved copy of the last valid configuration is up to date.
+    // The executor retries this function only until the policy is saved. Saving it sooner would leave that copy
+    // outdated.
+    if !paths.roster().exists() || fallback::is_behind(paths) {
+        return Ok(());
+    }
+    fallback::write(&paths.root_policy(), &serde_json::to_vec(&compiled)?, 0o600)
+}

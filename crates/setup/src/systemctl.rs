@@ -1,0 +1,103 @@
+//! Runs `systemctl` with a time limit, for the commands that set up or change a node.
+
+pub use zeta_bft_cli::tools::{CommandError, ask, capture, output};
+
+use std::collections::BTreeMap;
+use zeta_bft_backend::systemd::wrapper::Definition;
+use zeta_bft_core::protocol::types::Timestamp;
+
+const PROPERTIES: &str = "--property=LoadState,ActiveState,UnitFileState,FreezerState,MainPID,ExecStart,PartOf,\
+                          DropInPaths,Job,ExecMainStatus,ExecMainStartTimestampMonotonic";
+
+/// Whether systemd is the service manager (`sd_booted(3)`).
+pub fn is_booted() -> bool {
+    std::path::Path::new(super::outside::SYSTEMD).is_dir()
+}
+
+/// Runs `systemctl` without letting it ask for a password.
+pub fn run(args: &[&str]) -> Result<String, CommandError> {
+    output("systemctl", &[args, &["--no-ask-password"]].concat())
+}
+
+/// What `systemctl show` reports about one unit.
+#[derive(Clone, Debug, Default)]
+pub struct UnitStatus(BTreeMap<String, String>);
+
+impl UnitStatus {
+    pub fn read(unit: &str) -> Result<Self, CommandError> {
+        output("systemctl", &["show", PROPERTIES, "--", unit]).map(|text| Self::parse(&text))
+    }
+
+    pub fn parse(text: &str) -> Self {
+        let mut properties = BTreeMap::new();
+        // The last value of a property wins. An inline script in `ExecStart=` can contain lines that look like
+        // properties, but the real properties come later.
+        for (name, value) in text.lines().filter_map(|line| line.split_once('=')) {
+            properties.insert(name.to_owned(), value.to_owned());
+        }
+        Self(properties)
+    }
+
+    fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    pub fn is_missing(&self) -> bool {
+        self.get("LoadState") == "not-found"
+    }
+
+    pub fn is_masked(&self) -> bool {
+        self.get("LoadState") == "masked" || self.get("UnitFileState").starts_with("masked")
+    }
+
+    pub fn is_enabled(&self) -> bool {
+        self.get("UnitFileState").starts_with("enabled")
+    }
+
+    /// Whether the unit is running, starting, or waiting for systemd to restart it.
+    pub fn is_started(&self) -> bool {
+        matches!(self.get("ActiveState"), "active" | "activating" | "reloading")
+    }
+
+    /// Whether the unit has a pending job, or is starting or stopping.
+    pub fn is_changing(&self) -> bool {
+        !matches!(self.get("Job"), "" | "0") || matches!(self.get("ActiveState"), "activating" | "deactivating")
+    }
+
+    pub fn main_pid(&self) -> Option<u32> {
+        self.get("MainPID").parse().ok().filter(|pid| *pid != 0)
+    }
+
+    /// When the main process started, on `CLOCK_MONOTONIC`.
+    pub fn started_at(&self) -> Timestamp {
+        let micros: u64 = self.get("ExecMainStartTimestampMonotonic").parse().unwrap_or(0);
+        Timestamp::from_nanos(micros.saturating_mul(1000))
+    }
+
+    pub fn exited_with(&self, status: u8) -> bool {
+        self.get("ExecMainStatus").parse() == Ok(status)
+    }
+
+    pub fn is_failed(&self) -> bool {
+        self.get("ActiveState") == "failed"
+    }
+
+    pub fn is_frozen(&self) -> bool {
+        !matches!(self.get("FreezerState"), "" | "running")
+    }
+
+    /// Whether `ExecStart=` names the wrapper of `persona`.
+    pub fn starts_wrapper(&self, persona: &str) -> bool {
+        Definition::of(self.get("ExecStart")).names_wrapper(persona)
+    }
+
+    /// Whether the main process is the wrapper; `None` if there is no main process.
+    pub fn runs_wrapper(&self) -> Option<bool> {
+        Definition::of(self.get("ExecStart")).is_wrapper_process(self.main_pid()?)
+    }
+
+    /// Whether `word` is an item of the list property `name`.
+    pub fn lists(&self, name: &str, word: &str) -> bool {
+        self.get(name).split_whitespace().any(|item| item == word)
+    }
+}

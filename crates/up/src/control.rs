@@ -1,0 +1,126 @@
+//! The control socket through which commands such as `zeta-bft apply` restart, add and remove the units of a running
+//! `up`.
+//!
+//! Only the user that runs `up` can open it. Each connection carries one JSON [`Request`] and one [`Reply`].
+
+use super::pid1::{Pid1, UnitName, UnitSpec};
+use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::io::BufReader;
+use tokio::net::{UnixListener, UnixStream};
+use zeta_bft_backend::process::protocol::{self, LineError};
+use zeta_bft_config::ConfigError;
+use zeta_bft_core::protocol::evidence::Activity;
+use zeta_bft_host::paths::Paths;
+
+const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+
+/// A request to `zeta-bft up`. Units are named as in its log: `warden`, `otto`, `otto/agent`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Request {
+    List,
+    /// Restarts the unit if it is running.
+    Restart(String),
+    /// Starts a unit that was added to the configuration.
+    Add(String),
+    /// Stops a unit and removes it from the supervisor.
+    Remove(String),
+}
+
+/// The state of every unit after the request, or an error message.
+pub type Reply = Result<Vec<Unit>, String>;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Unit {
+    pub name: String,
+    pub pid: Option<u32>,
+    /// The unit is being repaired or restarted.
+    pub changing: bool,
+}
+
+pub fn socket(paths: &Paths) -> PathBuf {
+    paths.run().join("control.sock")
+}
+
+/// Sends one request. `None` if `up` is not running.
+pub async fn ask(paths: &Paths, request: &Request) -> Result<Option<Reply>, LineError> {
+    use std::io::ErrorKind::{ConnectionRefused, NotFound};
+    let mut stream = match UnixStream::connect(socket(paths)).await {
+        Err(error) if matches!(error.kind(), NotFound | ConnectionRefused) => return Ok(None),
+        stream => BufReader::new(stream?),
+    };
+    protocol::write_line(stream.get_mut(), request).await?;
+    let reply = protocol::read_line(&mut stream).await?;
+    Ok(Some(reply.unwrap_or_else(|| Err("it closed the connection".to_owned()))))
+}
+
+/// Serves one request at a time, and finishes it even if the client disconnects. `configured` returns the units in the
+/// current configuration.
+pub(super) async fn serve(
+    listener: UnixListener,
+    pid1: &Pid1,
+    configured: impl Fn() -> Result<Vec<(UnitName, UnitSpec)>, ConfigError>,
+) -> Infallible {
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            continue;
+        };
+        let mut stream = BufReader::new(stream);
+        let Ok(Ok(Some(request))) = tokio::time::timeout(REQUEST_LIMIT, protocol::read_line(&mut stream)).await else {
+            continue;
+        };
+        let done = carry_out(&request, pid1, &configured).await;
+        let reply: Reply = done.map(|()| list(pid1)).map_err(|error| error.to_string());
+        let _ = tokio::time::timeout(REQUEST_LIMIT, protocol::write_line(stream.get_mut(), &reply)).await;
+    }
+}
+
+async fn carry_out(
+    request: &Request,
+    pid1: &Pid1,
+    configured: impl Fn() -> Result<Vec<(UnitName, UnitSpec)>, ConfigError>,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let find = |name: &str| pid1.units().into_iter().find(|(unit, _)| unit.to_string() == name);
+    match request {
+        Request::List => {}
+        Request::Restart(name) => {
+            // Reset the restart delays. Agents exit on purpose to load a change, and several changes in a row must not
+            // look like a crash loop.
+            pid1.reset_restart_delays();
+            if let Some((unit, state)) = find(name).filter(|(_, state)| state.main_pid.is_some() && !state.job_pending)
+            {
+                tracing::info!("{unit}: restarting to load the changed configuration");
+                pid1.restart(&pid1.claim(unit, state.incarnation)?, false).await?;
+            }
+        }
+        Request::Add(name) if find(name).is_some() => {}
+        Request::Add(name) => {
+            let found = configured()?.into_iter().find(|(unit, _)| unit.to_string() == *name);
+            let (unit, spec) = found.ok_or_else(|| format!("`{name}` is not in the configuration"))?;
+            tracing::info!("{unit}: added to the configuration; starting");
+            pid1.add(unit.clone(), spec);
+            pid1.start(&unit)?;
+        }
+        Request::Remove(name) => {
+            if let Some((unit, state)) = find(name) {
+                tracing::info!("{unit}: removed from the configuration; stopping");
+                pid1.stop(&pid1.claim(unit.clone(), state.incarnation)?, false).await?;
+                pid1.forget(&unit);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn list(pid1: &Pid1) -> Vec<Unit> {
+    let units = pid1.units().into_iter().map(|(name, state)| Unit {
+        name: name.to_string(),
+        pid: state.main_pid,
+        changing: state.job_pending || matches!(state.activity, Activity::AutoRestart { .. }),
+    });
+    units.collect()
+}

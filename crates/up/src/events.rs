@@ -1,0 +1,272 @@
+//! Logs one line per event while `up` runs: process exits, changes of health, repairs, holds and loss of quorum.
+//!
+//! Process exits come from the supervisor, and runbook events from the warden's history. All other events are found by
+//! comparing successive status views from the warden. Views arrive at most every 100 ms, so a shorter-lived state can
+//! be missed; `zeta-bft history` lists every repair. The warden logs pages itself.
+
+use super::pid1::{Change, Pid1, UnitName};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use tokio::sync::broadcast::error::RecvError;
+use zeta_bft_core::protocol::evidence::{LastExit, UnitState};
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::client::Backoff;
+use zeta_bft_net::v1::{HistoryRequest, QuorumRequest, QuorumView, SubjectView};
+use zeta_bft_report::client::inspector;
+use zeta_bft_status::health::{self, Health};
+use zeta_bft_status::overview::Overview;
+use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
+use zeta_bft_status::runbooks::{self, progress};
+use zeta_bft_status::wording;
+
+pub const TARGET: &str = module_path!();
+
+/// Logs events until the future is dropped.
+pub(super) async fn report(pid1: &Pid1, paths: &Paths) -> Infallible {
+    tokio::select! {
+        never = report_processes(pid1) => never,
+        never = report_views(paths) => never,
+    }
+}
+
+async fn report_processes(pid1: &Pid1) -> Infallible {
+    let (_, mut changes) = pid1.watch();
+    let mut pids = BTreeMap::new();
+    loop {
+        match changes.recv().await {
+            Ok(Change::Unit(unit, state)) => {
+                let before = pids.insert(unit.clone(), state.main_pid).flatten();
+                if let Some(line) = process_event(&unit, before, &state) {
+                    tracing::info!("{line}");
+                }
+            }
+            Err(RecvError::Lagged(_)) => {}
+            Ok(Change::Stopping) | Err(RecvError::Closed) => return std::future::pending().await,
+        }
+    }
+}
+
+fn process_event(unit: &UnitName, before: Option<u32>, state: &UnitState) -> Option<String> {
+    match (before, state.main_pid, state.last_exit) {
+        (Some(pid), None, LastExit::Signal(signal)) => Some(format!("{unit}: pid {pid} was killed by signal {signal}")),
+        (Some(pid), None, LastExit::Code(code)) => Some(format!("{unit}: pid {pid} exited with status {code}")),
+        (None, Some(pid), _) if state.restarts > 0 => Some(format!("{unit}: restarted automatically as pid {pid}")),
+        _ => None,
+    }
+}
+
+async fn report_views(paths: &Paths) -> Infallible {
+    let (mut reported, mut backoff) = (Reported::since(clock::unix_ms()), Backoff::new());
+    loop {
+        // Retry silently while the warden is starting or restarting, because `report_processes` already logs the
+        // warden's exits.
+        if let Some(mut views) = subscribe(paths).await {
+            while let Ok(Some(view)) = views.message().await {
+                backoff.reset();
+                let Overview { view, results, .. } = Overview::decode(view, true);
+                if results.newest_runbook_receipt > reported.runbooks_until {
+                    reported.update_runbooks(paths, results.newest_runbook_receipt).await;
+                }
+                if view.subjects.iter().any(|subject| subject.held_by.is_some()) {
+                    let all = runbooks::read(paths).into_iter().flat_map(|status| status.runbooks);
+                    reported.with_runbooks = all.map(|it| it.runbook.subject.to_string()).collect();
+                }
+                reported.update(&view).iter().for_each(|line| tracing::info!("{line}"));
+            }
+        }
+        tokio::time::sleep(backoff.next_delay()).await;
+    }
+}
+
+async fn subscribe(paths: &Paths) -> Option<tonic::Streaming<QuorumView>> {
+    inspector(&paths.inspect_socket())
+        .await?
+        .watch(Overview::request(QuorumRequest::default()))
+        .await
+        .ok()
+        .map(tonic::Response::into_inner)
+}
+
+/// A part of the node's status whose changes `up` logs.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Topic {
+    Quorum,
+    Health(String),
+    Repair(String),
+    Pause(String),
+    /// A hold on the named subject, or on all subjects if `None`.
+    Hold(Option<String>),
+    Quarantine(String),
+}
+
+/// The states that have already been logged, so that each change is logged once.
+#[derive(Debug, Default)]
+struct Reported {
+    /// Repairs before this time belong to a previous run of `up`.
+    since_ms: u64,
+    /// The journal sequence number up to which runbook events have already been logged.
+    runbooks_until: u64,
+    /// The subjects that have a runbook.
+    with_runbooks: Vec<String>,
+    had_quorum: bool,
+    /// The last reported state of each topic that is not in its normal state.
+    states: BTreeMap<Topic, String>,
+    lines: Vec<String>,
+}
+
+impl Reported {
+    fn since(since_ms: u64) -> Self {
+        Self { since_ms, ..Self::default() }
+    }
+
+    /// The log lines for the changes since the previous view.
+    fn update(&mut self, view: &QuorumView) -> Vec<String> {
+        let (live, needed) = (view.vendors_live, view.threshold);
+        if live >= needed {
+            self.had_quorum = true;
+            self.leave(&Topic::Quorum, format!("quorum restored: {live} vendors can vote"));
+        } else if self.had_quorum {
+            self.enter(
+                Topic::Quorum,
+                "",
+                format!("quorum lost: {live} of {needed} required vendors can vote; nothing is repaired"),
+            );
+        }
+        for persona in &view.personas {
+            let (name, topic) = (&persona.persona, Topic::Quarantine(persona.persona.clone()));
+            if persona.quarantined {
+                self.enter(topic, "", format!("{name}: quarantined; it cannot vote until `zeta-bft readmit {name}`"));
+            } else {
+                self.leave(&topic, format!("{name}: readmitted"));
+            }
+        }
+        self.update_hold(view, None);
+        for subject in &view.subjects {
+            self.update_hold(view, Some(&subject.name));
+            self.update_repair(subject);
+            self.update_health(view, subject);
+            self.update_pause(view, subject);
+        }
+        std::mem::take(&mut self.lines)
+    }
+
+    /// Fetches the warden's history and queues a log line for each new runbook event. `newest` is the journal position
+    /// of the latest such event. `None` if the query fails; it is retried when the next view arrives.
+    async fn update_runbooks(&mut self, paths: &Paths, newest: u64) -> Option<()> {
+        let mut warden = inspector(&paths.inspect_socket()).await?;
+        let mut entries = warden.history(HistoryRequest::default()).await.ok()?.into_inner();
+        while let Some(entry) = entries.message().await.ok()? {
+            if entry.seq > self.runbooks_until
+                && let Some(record) = RunbookRecord::of(&entry)
+                && record.receipt.wall_ms >= self.since_ms
+                && record.event != Kind::Checkpoint
+            {
+                self.lines.push(record.line());
+                self.lines.extend(record.details().iter().map(|detail| format!("  {detail}")));
+                self.runbooks_until = entry.seq;
+            }
+        }
+        self.runbooks_until = self.runbooks_until.max(newest);
+        Some(())
+    }
+
+    fn update_hold(&mut self, view: &QuorumView, subject: Option<&str>) {
+        let (name, topic) = (subject.unwrap_or("all subjects"), Topic::Hold(subject.map(str::to_owned)));
+        match view.holds.iter().find(|hold| hold.subject.as_deref() == subject) {
+            Some(hold) => {
+                let until = hold.until.as_deref().unwrap_or("released");
+                let line = format!(
+                    "{name}: held by {} until {until}: {}",
+                    zeta_bft_status::wording::holder(hold),
+                    hold.reason
+                );
+                // `enter` logs the line whenever its second argument changes, so leave the hold's end time out of that
+                // argument. The end time comes from the wall clock, and its jitter would log the same hold again.
+                self.enter(topic, &format!("{} {}", hold.until.is_some(), hold.reason), line);
+            }
+            None => self.leave(&topic, format!("{name}: hold ended")),
+        }
+    }
+
+    fn update_repair(&mut self, subject: &SubjectView) {
+        let Some(last) = subject.last_action.as_ref().filter(|last| !runbooks::is_step_number(last.rung)) else {
+            return;
+        };
+        let at = last.at.parse::<jiff::Timestamp>().ok().and_then(|at| u64::try_from(at.as_millisecond()).ok());
+        if at.is_some_and(|at| at >= self.since_ms) {
+            let (name, outcome) = (&subject.name, wording::outcome(&last.outcome));
+            let line = format!("{name}: repair: {}, {outcome} (episode {})", last.action, last.episode);
+            self.enter(Topic::Repair(name.clone()), &last.certificate, line);
+        }
+    }
+
+    fn update_health(&mut self, view: &QuorumView, subject: &SubjectView) {
+        let (name, found) = (&subject.name, health::assess(view, subject));
+        let topic = Topic::Health(name.clone());
+        match found.health {
+            // Health is briefly unknown after every start, so do not report it.
+            Health::Unknown => {}
+            Health::Ok => self.leave(&topic, format!("{name}: healthy again")),
+            health => self.enter(topic, health.as_str(), wording::headline(subject, found)),
+        }
+    }
+
+    fn update_pause(&mut self, view: &QuorumView, subject: &SubjectView) {
+        let (name, topic) = (&subject.name, Topic::Pause(subject.name.clone()));
+        match (subject.held_by.as_deref(), wording::repair(subject, view.threshold as usize, false, false)) {
+            (Some(cause @ "ladder"), _) if self.with_runbooks.contains(name) => {
+                let line = format!("{name}: no repair step is left, but a runbook may follow. See `zeta-bft runbooks`");
+                self.enter(topic, cause, line);
+            }
+            (Some(cause @ ("ladder" | "budget")), Some(text)) => self.enter(topic, cause, format!("{name}: {text}")),
+            (None, _) if progress::is_under_way(subject) => drop(self.states.remove(&topic)),
+            (None, _) => self.leave(&topic, format!("{name}: repairs resumed")),
+            _ => {}
+        }
+    }
+
+    /// Reports `line` unless the topic is already in `state`.
+    fn enter(&mut self, topic: Topic, state: &str, line: String) {
+        if self.states.insert(topic, state.to_owned()).as_deref() != Some(state) {
+            self.lines.push(line);
+        }
+    }
+
+    /// Marks `topic` as back to normal. Reports `line` unless the topic was already normal.
+    fn leave(&mut self, topic: &Topic, line: String) {
+        if self.states.remove(topic).is_some() {
+            self.lines.push(line);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zeta_bft_net::v1::ActionView;
+
+    #[test]
+    fn a_quorum_is_reported_lost_only_after_it_has_formed_and_only_once() {
+        let mut reported = Reported::since(0);
+        let mut live = |vendors_live| reported.update(&QuorumView { vendors_live, threshold: 2, ..Default::default() });
+        assert!(live(0).is_empty() && live(3).is_empty());
+        assert_eq!(live(1), ["quorum lost: 1 of 2 required vendors can vote; nothing is repaired"]);
+        assert!(live(0).is_empty());
+        assert_eq!(live(2), ["quorum restored: 2 vendors can vote"]);
+    }
+
+    #[test]
+    fn a_repair_is_reported_once_and_repairs_of_earlier_runs_are_ignored() {
+        let mut reported = Reported::since(5_000);
+        let mut repaired = |at: &str| {
+            let (action, outcome, episode) = ("restart".into(), "ok".into(), "1.2".into());
+            let last = ActionView { action, outcome, episode, at: at.into(), certificate: at.into(), rung: 0 };
+            let lior = SubjectView { name: "lior".into(), last_action: Some(last), ..Default::default() };
+            reported.update(&QuorumView { subjects: vec![lior], ..Default::default() })
+        };
+        assert!(repaired("1970-01-01T00:00:04Z").is_empty());
+        assert_eq!(repaired("1970-01-01T00:00:06Z"), ["lior: repair: restart, ran (episode 1.2)"]);
+        assert!(repaired("1970-01-01T00:00:06Z").is_empty());
+    }
+}

@@ -1,0 +1,230 @@
+//! `zeta-bft up`: runs the whole committee as child processes, with this process as their service manager.
+//!
+//! * [`folder`] locks and initialises the state directory, [`pid1`] supervises the units, and [`act`] runs the repairs
+//!   that the warden authorises. [`server`] is the socket through which the warden and agents query units and request
+//!   repairs.
+//! * [`parent`] and [`parent_guard`] make sure that no child outlives `up`.
+//! * `banner` and `events` print the output for the operator.
+//! * If a unit fails before the committee is ready, `up` stops all units and exits, so that a port in use does not
+//!   cause a restart loop.
+//! * SIGTERM, SIGINT or SIGHUP stops the wrappers, then the agents, then the warden.
+
+pub mod act;
+mod banner;
+pub mod control;
+mod delivery;
+pub mod events;
+pub mod folder;
+pub mod parent;
+pub mod parent_guard;
+pub mod pid1;
+pub mod runbook;
+pub mod server;
+mod tree;
+
+use folder::Folder;
+use pid1::{Change, Pid1, Pid1Error, Restart, UnitName, UnitSpec};
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::broadcast::Receiver;
+use zeta_bft_config::{self as config, ConfigError, Settings};
+use zeta_bft_core::protocol::evidence::LastExit;
+use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_net::v1::QuorumView;
+use zeta_bft_posts as posts;
+use zeta_bft_status::Status;
+
+/// How long to wait for a healthy committee before printing the banner anyway.
+const READY_LIMIT: Duration = Duration::from_secs(15);
+const READY_POLL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, thiserror::Error)]
+pub enum UpError {
+    #[error("another `zeta-bft up` is running in this directory (it holds the lock {})", lock.display())]
+    InUse { lock: PathBuf },
+    #[error("socket {} is still in use by another process", path.display())]
+    StillServed { path: PathBuf },
+    #[error("socket path {} is too long for a Unix socket ({} bytes)", path.display(), path.as_os_str().len())]
+    PathTooLong { path: PathBuf },
+    #[error("cannot use {}", path.display())]
+    Io { path: PathBuf, source: std::io::Error },
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Setup(#[from] zeta_bft_setup::SetupError),
+    /// The roster is invalid or does not match the configuration.
+    #[error(transparent)]
+    Roster(#[from] config::roster::RosterFileError),
+    #[error(transparent)]
+    Key(#[from] zeta_bft_net::keys::KeyFileError),
+    #[error(transparent)]
+    Journal(#[from] zeta_bft_journal::JournalError),
+    #[error(transparent)]
+    Pid1(#[from] Pid1Error),
+    #[error("`{unit}` exited with status {code} during start-up; its error is printed above")]
+    DiedAtOnce { unit: UnitName, code: i32 },
+}
+
+impl UpError {
+    fn io(path: &Path) -> impl FnOnce(std::io::Error) -> Self {
+        move |source| Self::Io { path: path.to_owned(), source }
+    }
+}
+
+/// How much `up` and its children write to standard error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verbosity {
+    /// One line per event (see [`events`]), and the daemons' warnings and errors.
+    Events,
+    /// Every process's full log, and the output of ticks.
+    Full,
+}
+
+/// Runs the committee until it is asked to stop or fails during start-up. No child outlives the call.
+///
+/// `dir` is the absolute state directory. `say` gets each line that is meant for the operator.
+pub async fn run(folder: Folder, dir: &Path, verbosity: Verbosity, say: impl Fn(&str)) -> Result<(), UpError> {
+    let stop = StopSignals::catch()?;
+    let program = std::env::current_exe().map_err(UpError::io(Path::new("/proc/self/exe")))?;
+    let pid1 = Pid1::new(&program)?;
+    let socket = folder.paths.pid1_socket();
+    let listener = server::bind(&socket).map_err(UpError::io(&socket))?;
+    let page = folder.settings.page.command.clone();
+    let served = server::Served { pid1: pid1.clone(), dir: dir.to_owned(), page };
+    let server = tokio::spawn(server::serve(listener, served));
+    let socket = control::socket(&folder.paths);
+    let control = server::bind(&socket).map_err(UpError::io(&socket))?;
+    let configured = || Ok(units(&config::load(&folder.paths)?, &program, dir, verbosity));
+    let control = control::serve(control, &pid1, configured);
+    let units = units(&folder.settings, &program, dir, verbosity);
+    let run = tokio::select! {
+        // Poll the event reporter first, so that it subscribes before any unit starts.
+        biased;
+        never = events::report(&pid1, &folder.paths), if verbosity == Verbosity::Events => match never {},
+        run = committee(&pid1, units, &folder, dir, stop, say) => run,
+        never = control => match never {},
+    };
+    let drained = pid1.drain().await;
+    server.abort();
+    folder.clear();
+    run.and(drained.map_err(UpError::from))
+}
+
+async fn committee(
+    pid1: &Pid1,
+    units: Vec<(UnitName, UnitSpec)>,
+    folder: &Folder,
+    dir: &Path,
+    mut stop: StopSignals,
+    say: impl Fn(&str),
+) -> Result<(), UpError> {
+    let (_, mut changes) = pid1.watch();
+    for (unit, spec) in units {
+        pid1.add(unit.clone(), spec);
+        pid1.start(&unit)?;
+    }
+    let view = tokio::select! {
+        view = readiness(folder) => view,
+        error = first_failure(&mut changes) => return Err(error),
+        () = stop.received() => return Ok(()),
+    };
+    banner::lines(folder, dir, view.as_ref()).iter().for_each(|line| say(line));
+    stop.received().await;
+    say("stopping");
+    Ok(())
+}
+
+/// The committee's units, in start order.
+fn units(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbosity) -> Vec<(UnitName, UnitSpec)> {
+    let spec = |words: &[&str], restart, stop_order| {
+        let mut args: Vec<OsString> = vec!["--dir".into(), dir.into()];
+        args.extend(words.iter().map(Into::into));
+        args.extend(["--parent".into(), std::process::id().to_string().into()]);
+        UnitSpec { program: program.to_owned(), args, restart, stop_order }
+    };
+    let mut units = vec![(UnitName::Warden, spec(&["warden"], Restart::Always, 2))];
+    for persona in settings.personas.keys() {
+        let agent = spec(&["agent", "--persona", persona.as_str()], Restart::Always, 1);
+        units.push((UnitName::Subject(SubjectName::agent(persona)), agent));
+    }
+    for persona in settings.personas.keys() {
+        let wrapper = spec(&["wrap", "--persona", persona.as_str()], Restart::OnWord, 0);
+        units.push((UnitName::Subject(SubjectName::wrapper(persona)), wrapper));
+    }
+    if settings.fleet.is_some() {
+        // `UnitName` has no variant for the fleet process, so name it as a subject. That is harmless, because the
+        // warden ignores unknown subjects.
+        let name = SubjectName::new(zeta_bft_fleet::settings::USER).expect("a user's name is a label");
+        units.push((UnitName::Subject(name), spec(&["fleet", "serve"], Restart::Always, 1)));
+    }
+    for post in 1..=posts::layout::count(&settings.policy) {
+        let spec = spec(&["post", &post.to_string()], Restart::OnWord, 0);
+        units.push((UnitName::Subject(posts::layout::subject(post)), spec));
+    }
+    if verbosity == Verbosity::Events {
+        // Pass a flag instead of setting RUST_LOG, because the CLIs and repair commands would inherit the variable.
+        for (unit, spec) in &mut units {
+            spec.args.push(format!("--brief-log={unit}").into());
+        }
+    }
+    if let Some(flag) = zeta_bft_host::log::format_flag() {
+        units.iter_mut().for_each(|(_, spec)| spec.args.push(flag.into()));
+    }
+    units
+}
+
+/// Waits until the committee is healthy and any guard posts are staffed, for at most [`READY_LIMIT`]. Returns the
+/// warden's last view.
+async fn readiness(folder: &Folder) -> Option<QuorumView> {
+    let mut last = None;
+    let watch = async {
+        loop {
+            if let Some(view) = zeta_bft_report::client::quorum(&folder.paths).await {
+                let healthy = view.status == Status::Healthy.as_str();
+                last = Some(view);
+                let count = posts::layout::count(&folder.settings.policy);
+                if healthy && (count == 0 || !posts::status::summary(&folder.paths, count).is_understaffed()) {
+                    return;
+                }
+            }
+            tokio::time::sleep(READY_POLL).await;
+        }
+    };
+    let _ = tokio::time::timeout(READY_LIMIT, watch).await;
+    last
+}
+
+/// Waits for a unit to exit with an error status. A unit killed by a signal does not count, because the kill is assumed
+/// to be deliberate.
+async fn first_failure(changes: &mut Receiver<Change>) -> UpError {
+    loop {
+        match changes.recv().await {
+            Ok(Change::Unit(unit, state)) => {
+                if let LastExit::Code(code @ 1..) = state.last_exit {
+                    return UpError::DiedAtOnce { unit, code };
+                }
+            }
+            Ok(Change::Stopping) | Err(_) => std::future::pending().await,
+        }
+    }
+}
+
+struct StopSignals([Signal; 3]);
+
+impl StopSignals {
+    fn catch() -> Result<Self, UpError> {
+        let catch = |kind| signal(kind).map_err(Pid1Error::kernel("cannot install the stop signal handlers"));
+        Ok(Self([catch(SignalKind::terminate())?, catch(SignalKind::interrupt())?, catch(SignalKind::hangup())?]))
+    }
+
+    async fn received(&mut self) {
+        let [terminate, interrupt, hangup] = &mut self.0;
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+            _ = hangup.recv() => {}
+        }
+    }
+}

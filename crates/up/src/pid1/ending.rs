@@ -1,0 +1,147 @@
+//! Stops or kills one unit or all of them, including their descendants.
+
+use super::{Change, Claim, Pid1, Pid1Error, STOP_LIMIT, SWEEP_LIMIT, Unit, UnitName, kernel_pid};
+use crate::tree;
+use rustix::process::Signal;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use zeta_bft_core::protocol::evidence::Activity;
+use zeta_bft_host::clock;
+
+impl Pid1 {
+    /// Stops a unit, kills its whole process tree, and starts it again.
+    pub(crate) async fn restart(&self, claim: &Claim, kill_first: bool) -> Result<(), Pid1Error> {
+        self.update(&claim.unit, |unit| unit.generation += 1);
+        self.end(&claim.unit, kill_first).await?;
+        self.kill_orphans().await?;
+        self.start_if(&claim.unit, None)
+    }
+
+    /// Stops a unit and cancels its automatic restart.
+    pub(crate) async fn stop(&self, claim: &Claim, kill_first: bool) -> Result<(), Pid1Error> {
+        self.update(&claim.unit, Unit::request_stop);
+        self.end(&claim.unit, kill_first).await?;
+        self.kill_orphans().await
+    }
+
+    /// Stops all units in their stop order, then kills the orphans. Fails if a process survives SIGKILL.
+    pub async fn drain(&self) -> Result<(), Pid1Error> {
+        let mut orders: BTreeMap<u8, Vec<UnitName>> = BTreeMap::new();
+        {
+            let mut table = self.table();
+            table.stopping = true;
+            let commands: Vec<u32> = table.commands.keys().copied().collect();
+            commands.into_iter().for_each(|pid| table.kill_command(pid));
+            for (name, unit) in &mut table.units {
+                orders.entry(unit.spec.stop_order).or_default().push(name.clone());
+                unit.request_stop();
+            }
+        }
+        let _ = self.shared.changes.send(Change::Stopping);
+        let mut worst = Ok(());
+        for units in orders.into_values() {
+            // Signal all units of this group before waiting for any, so that their timeouts run concurrently.
+            units.iter().for_each(|unit| self.ask_to_stop(unit));
+            let deadline = clock::deadline(STOP_LIMIT);
+            for unit in units {
+                let gone = self.wait_until_gone(&unit, deadline).await;
+                if !gone && let Err(error) = self.end(&unit, true).await {
+                    worst = Err(error);
+                }
+            }
+        }
+        let killed = self.kill_orphans().await;
+        worst.and(killed)
+    }
+
+    /// Stops a unit's main process with SIGTERM, then SIGKILL. With `kill_first`, sends SIGKILL at once.
+    async fn end(&self, unit: &UnitName, kill_first: bool) -> Result<(), Pid1Error> {
+        if !kill_first {
+            self.ask_to_stop(unit);
+            if self.wait_until_gone(unit, clock::deadline(STOP_LIMIT)).await {
+                return Ok(());
+            }
+        }
+        self.signal(unit, Signal::KILL);
+        if self.wait_until_gone(unit, clock::deadline(STOP_LIMIT)).await {
+            return Ok(());
+        }
+        match self.state(unit).and_then(|state| state.main_pid) {
+            Some(pid) => Err(Pid1Error::WillNotDie { unit: unit.clone(), pid }),
+            None => Ok(()),
+        }
+    }
+
+    fn ask_to_stop(&self, unit: &UnitName) {
+        self.update(unit, |unit| {
+            if unit.state.main_pid.is_some() {
+                unit.state.activity = Activity::Deactivating;
+            }
+        });
+        self.signal(unit, Signal::TERM);
+        // Send SIGCONT too, because a stopped process cannot handle SIGTERM.
+        self.signal(unit, Signal::CONT);
+    }
+
+    fn signal(&self, unit: &UnitName, signal: Signal) {
+        let table = self.table();
+        // Nothing is reaped while the lock is held, so the pid cannot have been reused.
+        if let Some(pid) = table.units.get(unit).and_then(|unit| unit.state.main_pid).and_then(kernel_pid) {
+            let _ = rustix::process::kill_process(pid, signal);
+        }
+    }
+
+    async fn wait_until_gone(&self, unit: &UnitName, deadline: tokio::time::Instant) -> bool {
+        let mut reaps = self.shared.reaps.subscribe();
+        loop {
+            if self.state(unit).is_none_or(|state| state.main_pid.is_none()) {
+                return true;
+            }
+            if tokio::time::timeout_at(deadline, reaps.changed()).await.is_err() {
+                return false;
+            }
+        }
+    }
+
+    /// Kills the orphans of exited units, repeating until none is left.
+    pub(crate) async fn kill_orphans(&self) -> Result<(), Pid1Error> {
+        let mut reaps = self.shared.reaps.subscribe();
+        let deadline = clock::deadline(SWEEP_LIMIT);
+        loop {
+            self.reap();
+            reaps.mark_unchanged();
+            let strays = self.kill_strays()?;
+            let Some(example) = strays.first().copied() else { return Ok(()) };
+            if clock::is_past(deadline) {
+                return Err(Pid1Error::StraysRemain { left: strays.len(), example });
+            }
+            // Wait until a child is reaped, or at most 20 ms in case that notification was missed.
+            let _ = tokio::time::timeout(Duration::from_millis(20), reaps.changed()).await;
+        }
+    }
+
+    /// Kills every child that belongs to no running unit or command, and returns their pids.
+    fn kill_strays(&self) -> Result<Vec<u32>, Pid1Error> {
+        let table = self.table();
+        let running = table.units.values().filter(|unit| unit.state.main_pid.is_some() && !table.stopping);
+        let mut living: Vec<_> = running.map(|unit| unit.state.incarnation.invocation).collect();
+        living.extend(table.commands.values().map(|command| command.invocation));
+        let is_known = |pid: &u32| {
+            table.inherited.contains(pid)
+                || table.commands.contains_key(pid)
+                || table.units.values().any(|unit| unit.state.main_pid == Some(*pid))
+        };
+        let mut strays = tree::children_except(std::process::id(), is_known)
+            .map_err(Pid1Error::kernel("cannot list processes in /proc"))?;
+        strays.retain(|pid| tree::invocation_of(*pid).is_none_or(|run| !living.contains(&run)));
+        for pid in &strays {
+            let Some(target) = kernel_pid(*pid) else { continue };
+            // These children are not reaped yet, so their pids and process group IDs cannot have been reused.
+            if tree::leads_a_group(*pid) {
+                let _ = rustix::process::kill_process_group(target, Signal::KILL);
+            }
+            let _ = rustix::process::kill_process(target, Signal::KILL);
+        }
+        Ok(strays)
+    }
+}

@@ -1,0 +1,82 @@
+//! Runs a runbook's step or undo under `up`, by the same rules as the executor.
+
+use super::act::{describe, run_command};
+use super::pid1::{Claim, Pid1, Pid1Error, UnitName};
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use tokio::sync::Mutex;
+use zeta_bft_backend::process::protocol;
+use zeta_bft_backend::process::runbook::{Commands, NotDone, RunbookRequest};
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, UnitReading, UnitState, classify_unit};
+use zeta_bft_host::clock;
+use zeta_bft_policy::steps::FollowUp;
+use zeta_bft_root::step::plain_command;
+use zeta_bft_root::step::runbook::{sync, unmet};
+use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
+
+/// Lets only one runbook step or undo run at a time, even if the warden restarts meanwhile. An in-process lock is
+/// enough, because no command outlives `up`.
+static LOCK: Mutex<()> = Mutex::const_new(());
+
+/// Converts the configured runbooks to the form in which the warden sends them to `up`.
+pub fn commands(settings: &Settings) -> Vec<Commands> {
+    let commands = settings.runbooks.iter().cloned().map(|RunbookSettings { runbook, check, run, restart, .. }| {
+        let subject = settings.policy.subject(&runbook.subject);
+        let exit_zero_is_fault = subject.is_some_and(|subject| subject.exit_zero == ExitZero::Fault);
+        Commands { check, run, undo: runbook.undo, limit: runbook.limit, restart, exit_zero_is_fault }
+    });
+    commands.collect()
+}
+
+pub(super) async fn act(pid1: &Pid1, dir: &Path, request: &RunbookRequest) -> Result<String, NotDone> {
+    let RunbookRequest { runbook, undo, order } = request;
+    let busy = |_| NotDone::Untouched("another runbook is running".into());
+    let _alone = if *undo { LOCK.lock().await } else { LOCK.try_lock().map_err(busy)? };
+    let claim = prepare(pid1, request).await.map_err(|error| NotDone::Untouched(error.to_string()))?;
+    let argv = if *undo { &runbook.undo } else { &runbook.run };
+    tracing::info!(unit = %claim.unit, ?argv, undo, "running a runbook");
+    let command = plain_command(argv).map_err(|error| NotDone::Untouched(error.to_string()))?;
+    let ran = run_command(pid1, &command, runbook.limit).await;
+    if ran.is_err() && pid1.is_stopping() {
+        return Err(NotDone::Interrupted);
+    }
+    let mut output = ran.map_err(|error| NotDone::Failed(describe(&error)))?;
+
+    let paths: Vec<_> = argv.iter().map(PathBuf::from).chain([dir.to_owned()]).chain(std::env::home_dir()).collect();
+    let synced = tokio::task::spawn_blocking(move || sync(paths.iter().map(PathBuf::as_path))).await;
+    synced.unwrap_or_else(|error| Err(error.to_string())).map_err(NotDone::Failed)?;
+
+    // Ignore `job_pending`. It is true only because this runbook has locked the unit, not because of another job.
+    let state = pid1.state(&claim.unit).map(|state| UnitState { job_pending: false, ..state });
+    let wanted = state.map(|state| FollowUp::of(&state, exit_zero(runbook), runbook.restart, clock::now()));
+    let hangs = order.class().is_ok_and(|class| class == FaultClass::Hang)
+        && order.incarnation().ok() == state.map(|state| state.incarnation);
+    if matches!(wanted, Some(FollowUp::Start | FollowUp::Restart))
+        && let Err(error) = pid1.restart(&claim, hangs).await
+    {
+        output += &format!("\n{} was not started: {error}", claim.unit);
+    }
+    Ok(output)
+}
+
+/// Locks the unit. Unless the request is an undo, also checks that the unit is not under operator control, that it has
+/// not restarted since the vote (safety rule S3), and that the runbook's precondition holds.
+async fn prepare(pid1: &Pid1, request: &RunbookRequest) -> Result<Claim, Box<dyn Error + Send + Sync>> {
+    let RunbookRequest { runbook, undo, order } = request;
+    let unit = UnitName::Subject(protocol::subject(&order.subject)?);
+    let state = pid1.state(&unit).ok_or_else(|| Pid1Error::NoSuchUnit(unit.to_string()))?;
+    if *undo {
+        return Ok(pid1.claim(unit, state.incarnation)?);
+    }
+    if let UnitReading::Operator(reason) = classify_unit(&state, exit_zero(runbook), clock::now()) {
+        return Err(format!("`{unit}` is under operator control ({reason})").into());
+    }
+    let (claim, check) = (pid1.claim(unit, order.incarnation()?)?, plain_command(&runbook.check)?);
+    run_command(pid1, &check, CHECK_LIMIT).await.map_err(unmet)?;
+    Ok(claim)
+}
+
+fn exit_zero(runbook: &Commands) -> ExitZero {
+    if runbook.exit_zero_is_fault { ExitZero::Fault } else { ExitZero::Operator }
+}

@@ -1,0 +1,196 @@
+//! Serves the socket through which the daemons reach `zeta-bft up`, their supervisor.
+//! [`zeta_bft_backend::process::protocol`] defines the messages.
+
+use super::pid1::{Change, Pid1, UnitName};
+use super::{act, delivery, runbook};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::broadcast::error::RecvError;
+use zeta_bft_backend::process::protocol::{self, Answer, LineError, OwnerReport, Request, UnitReport};
+use zeta_bft_backend::process::runbook::{NotDone, RunbookRequest};
+use zeta_bft_config::settings::CommandSettings;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_host::rate::Sparing;
+use zeta_bft_host::{clock, files};
+use zeta_bft_paging::notice::DeliveryRequest;
+
+/// How long a client may take to send its request.
+const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+/// Before `up` sends a page, it asks the daemons for details. This is the time limit for each daemon. It is short,
+/// because the warden waits only 2 s for `up` to answer a page request.
+const PAGE_DETAILS: Duration = Duration::from_millis(700);
+
+/// The state shared by the request handlers.
+#[derive(Clone)]
+pub struct Served {
+    pub pid1: Pid1,
+    /// Repair steps may move or copy aside only the files below this directory.
+    pub dir: PathBuf,
+    pub page: Option<CommandSettings>,
+}
+
+/// Binds the socket with mode 0600. It is safe to replace a stale socket, because the caller holds the directory's
+/// lock.
+pub fn bind(socket: &Path) -> std::io::Result<UnixListener> {
+    files::remove(socket)?;
+    let listener = UnixListener::bind(socket)?;
+    std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600))?;
+    Ok(listener)
+}
+
+/// Accepts and serves connections until the future is dropped.
+pub async fn serve(listener: UnixListener, served: Served) {
+    let served = Arc::new(served);
+    let (mut failed, intruders) = (Sparing::default(), Arc::new(Mutex::new(Sparing::default())));
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => {
+                let (served, intruders) = (Arc::clone(&served), Arc::clone(&intruders));
+                tokio::spawn(async move {
+                    if let Err(error) = handle_connection(stream, &served, &intruders).await {
+                        tracing::debug!(error = %error, "supervisor client disconnected");
+                    }
+                });
+            }
+            Err(error) => {
+                if let Some(unsaid) = failed.say(clock::now()) {
+                    tracing::warn!(error = %error, unsaid, "cannot accept a connection on the supervisor socket");
+                }
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }
+}
+
+enum Asked {
+    Request(Request),
+    Delivery(DeliveryRequest),
+    Runbook(RunbookRequest),
+}
+
+async fn read_request(from: &mut (impl tokio::io::AsyncBufRead + Unpin)) -> Result<Option<Asked>, LineError> {
+    let Some(line) = protocol::read_line::<serde_json::Value, _>(from).await? else { return Ok(None) };
+    Ok(Some(match line.get("deliver") {
+        Some(_) => Asked::Delivery(serde_json::from_value(line)?),
+        None if line.get("runbook").is_some() => Asked::Runbook(serde_json::from_value(line)?),
+        None => Asked::Request(serde_json::from_value(line)?),
+    }))
+}
+
+async fn handle_connection(
+    stream: UnixStream,
+    served: &Arc<Served>,
+    intruders: &Mutex<Sparing>,
+) -> Result<(), LineError> {
+    let peer = stream.peer_cred()?.pid().and_then(|pid| u32::try_from(pid).ok());
+    let (reading, mut writing) = stream.into_split();
+    let mut reading = BufReader::new(reading);
+    let asked = tokio::time::timeout(REQUEST_LIMIT, read_request(&mut reading)).await;
+    let request = match asked {
+        Ok(Ok(Some(Asked::Request(request)))) => request,
+        Ok(Ok(Some(Asked::Delivery(request)))) => {
+            let delivered = if peer.is_some_and(|pid| served.pid1.is_the_warden(pid)) {
+                delivery::deliver(&served.pid1, &served.dir, &request.deliver).await
+            } else {
+                Err("only the warden started by `up` may send pages".to_owned())
+            };
+            let answer =
+                delivered.map_or_else(|why| Answer::Refused { why }, |()| Answer::Done { output: String::new() });
+            return protocol::write_line(&mut writing, &answer).await;
+        }
+        Ok(Ok(Some(Asked::Runbook(request)))) => {
+            let result = if peer.is_some_and(|pid| served.pid1.is_the_warden(pid)) {
+                runbook::act(&served.pid1, &served.dir, &request).await
+            } else {
+                Err(NotDone::Untouched("only the warden started by `up` may request actions".into()))
+            };
+            return protocol::write_line(&mut writing, &result).await;
+        }
+        Ok(Ok(None)) | Err(_) => return Ok(()),
+        Ok(Err(error)) => {
+            return protocol::write_line(&mut writing, &Answer::Refused { why: error.to_string() }).await;
+        }
+    };
+    let answer = match request {
+        Request::Watch => {
+            // A watcher sends nothing more, so a completed read means that it has disconnected.
+            let mut end = [0; 1];
+            return tokio::select! {
+                result = stream_changes(&mut writing, &served.pid1) => result,
+                _ = reading.read(&mut end) => Ok(()),
+            };
+        }
+        Request::Read { subject } => read(&served.pid1, &subject)?,
+        Request::UnitOf { pid } => Answer::Owner(served.pid1.unit_of(pid).as_ref().map(OwnerReport::from)),
+        Request::Act(_) | Request::Page(_) if !peer.is_some_and(|pid| served.pid1.is_the_warden(pid)) => {
+            if let Some(unsaid) = intruders.lock().unwrap_or_else(PoisonError::into_inner).say(clock::now()) {
+                tracing::warn!(?peer, unsaid, "refused an action request from a process other than the warden");
+            }
+            Answer::Refused { why: "only the warden started by `up` may request actions".into() }
+        }
+        Request::Act(order) => {
+            // Use a separate task, so that the action finishes even if the warden disconnects.
+            let shared = Arc::clone(served);
+            let acting = tokio::spawn(async move { act::act(&shared.pid1, &shared.dir, &order).await });
+            match acting.await {
+                Ok(Ok(output)) => Answer::Done { output },
+                Ok(Err(_)) if served.pid1.is_stopping() => Answer::Stopping,
+                Ok(Err(error)) => refused(&error),
+                // Close the connection without a reply, because the result is unknown.
+                Err(_) => return Ok(()),
+            }
+        }
+        Request::Page(page) => {
+            let page = zeta_bft_report::page::complete(
+                &Paths::below(&served.dir).with_fallback(),
+                page,
+                zeta_bft_host::clock::unix_ms(),
+                PAGE_DETAILS,
+            )
+            .await;
+            let paged = served.page.as_ref().map_or(Ok(()), |settings| act::page(&served.pid1, settings, &page));
+            paged.map_or_else(|error| refused(&error), |()| Answer::Done { output: String::new() })
+        }
+    };
+    protocol::write_line(&mut writing, &answer).await
+}
+
+fn refused(error: &act::ActError) -> Answer {
+    Answer::Refused { why: act::describe(error) }
+}
+
+fn read(pid1: &Pid1, subject: &str) -> Result<Answer, LineError> {
+    let name = protocol::subject(subject)?;
+    let state = pid1.state(&UnitName::Subject(name.clone()));
+    Ok(state.map_or_else(
+        || Answer::Refused { why: format!("unknown unit `{name}`") },
+        |state| Answer::Unit(UnitReport::new(&name, &state)),
+    ))
+}
+
+/// Sends every subject's state, then each change. If the client falls behind, sends all states again.
+async fn stream_changes(to: &mut (impl tokio::io::AsyncWrite + Unpin), pid1: &Pid1) -> Result<(), LineError> {
+    loop {
+        let (units, mut changes) = pid1.watch();
+        let reports = units.iter().map(|(subject, state)| UnitReport::new(subject, state)).collect();
+        protocol::write_line(to, &Answer::Units(reports)).await?;
+        if pid1.is_stopping() {
+            protocol::write_line(to, &Answer::Stopping).await?;
+        }
+        loop {
+            match changes.recv().await {
+                Ok(Change::Unit(UnitName::Subject(subject), state)) => {
+                    protocol::write_line(to, &Answer::Unit(UnitReport::new(&subject, &state))).await?;
+                }
+                Ok(Change::Unit(UnitName::Warden, _)) => {}
+                Ok(Change::Stopping) => protocol::write_line(to, &Answer::Stopping).await?,
+                Err(RecvError::Lagged(_)) => break,
+                Err(RecvError::Closed) => return Ok(()),
+            }
+        }
+    }
+}

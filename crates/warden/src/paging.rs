@@ -1,0 +1,72 @@
+//! Connects the pager to the warden's protocol core, timelines and metrics.
+
+use crate::mailbox::Mailbox;
+use crate::metrics::WardenMetrics;
+use crate::settings::Settings;
+use std::collections::BTreeSet;
+use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::runbook::ChosenBy;
+use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_core::protocol::warden::Page;
+use zeta_bft_core::protocol::warden::causes::CauseState;
+use zeta_bft_paging::notice::Topic;
+use zeta_bft_paging::pager::{self, WardenLink};
+use zeta_bft_status::causes::Cause;
+
+#[derive(Clone)]
+pub(crate) struct Link {
+    pub mailbox: Mailbox,
+    pub metrics: WardenMetrics,
+}
+
+impl WardenLink for Link {
+    async fn cause_states(&self, topics: BTreeSet<Topic>) -> Option<Vec<(CauseState, Topic)>> {
+        let states = self.mailbox.with_core(move |core| {
+            let state = |topic: Topic| (core.cause_state(&topic.cause, subject_of(&topic).as_ref()), topic);
+            topics.into_iter().map(state).collect()
+        });
+        states.await.ok()
+    }
+
+    async fn lift_page_limits(&self, topics: Vec<Topic>) {
+        let lifted = self.mailbox.with_core(move |core| {
+            topics.iter().for_each(|topic| core.lift_page_limit(&topic.cause, subject_of(topic).as_ref()));
+        });
+        let _ = lifted.await;
+    }
+
+    async fn outage(&self) -> Option<&'static str> {
+        self.mailbox.with_core(|core| core.outage()).await.unwrap_or(Some("the warden is stopping"))
+    }
+
+    fn paged(&self, topic: &Topic, text: &str) {
+        self.metrics.on_page(&topic.cause);
+
+        let cause = Cause::from_word(&topic.cause).unwrap_or(Cause::Other).as_str();
+        self.mailbox.note_page(Page { cause, subject: subject_of(topic), text: text.to_owned() });
+    }
+
+    fn set_undelivered(&self, count: u32) {
+        self.metrics.set_pages_undelivered(count);
+    }
+}
+
+pub(crate) fn settings(warden: &Settings) -> pager::Settings {
+    pager::Settings {
+        paths: warden.paths.clone(),
+        routes: warden.routes.clone(),
+        read_routes: warden.sources.routes,
+        courier: warden.courier.clone(),
+        may_need_approval: may_need_approval(warden),
+    }
+}
+
+fn may_need_approval(settings: &Settings) -> BTreeSet<String> {
+    let preventive = settings.runbooks.iter().filter(|runbook| runbook.preventive);
+    let manual = preventive.filter(|it| it.chosen_by == ChosenBy::Operator || settings.policy.mode == Mode::Observe);
+    manual.map(|runbook| runbook.subject.to_string()).collect()
+}
+
+fn subject_of(topic: &Topic) -> Option<SubjectName> {
+    SubjectName::new(topic.subject.as_deref()?).ok()
+}
