@@ -9,13 +9,13 @@ use super::{fallback, roster};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use toml::{Table, Value};
 use zeta_bft_core::protocol::types::{Digest, PersonaId};
-use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::polled::PolledFile;
 use zeta_bft_settings::toml_source::Source;
 
 const MAX_BYTES: u64 = 16 * 1024;
@@ -130,6 +130,10 @@ fn directory(paths: &Paths, daemon: &Daemon) -> PathBuf {
     })
 }
 
+fn file(paths: &Paths, daemon: &Daemon) -> PolledFile<Loaded> {
+    PolledFile::new(directory(paths, daemon).join("loaded.json"), MAX_BYTES)
+}
+
 /// Writes `loaded.json`, which tells `zeta-bft apply` which settings this daemon started with. Errors are ignored,
 /// because they cost only one needless restart at the next `apply`.
 pub fn publish(paths: &Paths, daemon: &Daemon) {
@@ -142,9 +146,12 @@ pub fn publish(paths: &Paths, daemon: &Daemon) {
             personas: snapshot.personas(),
             program: Program::running(),
         };
-        let directory = directory(paths, daemon);
-        std::fs::DirBuilder::new().recursive(true).mode(0o755).create(&directory)?;
-        files::make_anew(&directory.join("loaded.json"), 0o644)?.write_all(&serde_json::to_vec(&loaded)?)
+
+        std::fs::DirBuilder::new().recursive(true).mode(0o755).create(directory(paths, daemon))?;
+        let file = file(paths, daemon);
+        // If the write fails, the file of an earlier process must not describe this one.
+        file.remove()?;
+        file.write(&loaded)
     };
     let _ = write();
 }
@@ -152,6 +159,5 @@ pub fn publish(paths: &Paths, daemon: &Daemon) {
 /// Reads `loaded.json`, in which the daemon recorded the settings that it started with. A persona can forge its
 /// wrapper's file, but that only affects whether that wrapper counts as outdated.
 pub fn read(paths: &Paths, daemon: &Daemon) -> Option<Loaded> {
-    let file = files::open_plain(&directory(paths, daemon).join("loaded.json")).ok()?;
-    serde_json::from_slice(&files::read_limited(file, MAX_BYTES).ok()?).ok()
+    file(paths, daemon).read().ok()
 }

@@ -13,6 +13,8 @@ pub mod ownership;
 pub mod paths;
 pub mod permissions;
 #[cfg(feature = "node")]
+pub mod polled;
+#[cfg(feature = "node")]
 pub mod runtime;
 #[cfg(feature = "node")]
 pub mod service_manager;

@@ -17,11 +17,11 @@ use super::pressure::Usage;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{BootId, InvocationId, SubjectName, Timestamp};
-use zeta_bft_host::{clock, files};
+use zeta_bft_host::clock;
+use zeta_bft_host::polled::{Dated, PolledFile, Rejected};
 
 const VERSION: u32 = 1;
 /// Maximum age of the collector's report: four of its sampling intervals.
@@ -108,6 +108,27 @@ pub enum Disbelief {
     Ahead { ahead: Duration },
 }
 
+fn disbelief(rejected: Rejected) -> Disbelief {
+    match rejected {
+        Rejected::Missing => Disbelief::Missing,
+        Rejected::Unreadable(error) => Disbelief::Unreadable(error),
+        Rejected::WrongOwner { uid } => Disbelief::NotRoots(uid),
+        Rejected::WritableByOthers { mode } => Disbelief::Writable(mode),
+        Rejected::TooLarge => Disbelief::TooLong,
+        Rejected::Malformed(error) => Disbelief::Malformed(error.to_string()),
+        Rejected::Stale { age } => Disbelief::Stale { age },
+        Rejected::InFuture { ahead } => Disbelief::Ahead { ahead },
+    }
+}
+
+/// Checks the age of a file that was read after `now`, and so may also have been written a little after it.
+fn check_age(content: &impl Dated, now: Timestamp) -> Result<(), Disbelief> {
+    match content.check_age(now) {
+        Err(Rejected::InFuture { ahead }) if ahead <= FRESH => Ok(()),
+        checked => checked.map_err(disbelief),
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Published {
@@ -121,6 +142,14 @@ struct Published {
     journal: bool,
     files: FileFacts,
     fatal: Option<PublishedFatal>,
+}
+
+impl Dated for Published {
+    const MAX_AGE: Duration = FRESH;
+
+    fn date(&self) -> Timestamp {
+        Timestamp::from_nanos(self.taken_at)
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -162,13 +191,17 @@ pub fn publish(
     // Report paths that are not UTF-8 as unreadable, because JSON cannot hold them. k3s itself creates no such files.
     let not_utf8 = listed.empty_files.extract_if(.., |path| path.to_str().is_none());
     listed.unseen.extend(not_utf8.map(|path| format!("{}: the file name is not UTF-8", path.display())));
-    let mut text = serde_json::to_vec(&published)?;
-    if text.len() as u64 > TEXT_MAX {
-        let why = format!("the file report is too large: {} bytes, limit {TEXT_MAX}", text.len());
+
+    let size = serde_json::to_vec(&published)?.len();
+    if size as u64 > TEXT_MAX {
+        let why = format!("the file report is too large: {size} bytes, limit {TEXT_MAX}");
         published.files = FileFacts::unavailable(why);
-        text = serde_json::to_vec(&published)?;
     }
-    files::replace(path, &text, 0o644)
+    report_file(path).write(&published)
+}
+
+fn report_file(path: &Path) -> PolledFile<Published> {
+    PolledFile::new(path, TEXT_MAX)
 }
 
 /// The content of the `.details` file beside the report. It is a separate file because older agents, which may run with
@@ -180,15 +213,22 @@ struct PublishedDetails {
     details: RootDetails,
 }
 
-fn details_path(path: &Path) -> PathBuf {
-    path.with_added_extension("details")
+impl Dated for PublishedDetails {
+    const MAX_AGE: Duration = FRESH;
+
+    fn date(&self) -> Timestamp {
+        Timestamp::from_nanos(self.taken_at)
+    }
+}
+
+fn details_file(report: &Path) -> PolledFile<PublishedDetails> {
+    PolledFile::new(report.with_added_extension("details"), TEXT_MAX)
 }
 
 /// Writes the details file beside the report at `path`. Call before [`publish`], so the details are never older than
 /// the report.
 pub(crate) fn publish_details(path: &Path, taken_at: Timestamp, details: RootDetails) -> io::Result<()> {
-    let text = serde_json::to_vec(&PublishedDetails { taken_at: taken_at.as_nanos(), details })?;
-    files::replace(&details_path(path), &text, 0o644)
+    details_file(path).write(&PublishedDetails { taken_at: taken_at.as_nanos(), details })
 }
 
 /// Reads the collector's report for one subject.
@@ -210,7 +250,8 @@ impl CollectedFile {
     /// Reads and validates the collector's report. Pass a fresh [`clock::now`] as `now`, because the report's age is
     /// checked against it.
     pub fn believed(&self, now: Timestamp) -> Result<RootFacts, Disbelief> {
-        self.understood(&self.text(&self.path)?, || clock::boot_id().map_err(Disbelief::Unreadable), now)
+        let text = report_file(&self.path).owned_by(self.owner).read_bytes().map_err(disbelief)?;
+        self.understood(&text, || clock::boot_id().map_err(Disbelief::Unreadable), now)
     }
 
     /// Parses and validates the text of a report. The caller has checked the file's owner and mode.
@@ -231,15 +272,8 @@ impl CollectedFile {
         if published.boot != boot()?.to_string() {
             return Err(Disbelief::OtherBoot);
         }
-        let taken_at = Timestamp::from_nanos(published.taken_at);
-        let (age, ahead) = (now.saturating_since(taken_at), taken_at.saturating_since(now));
-        if age > FRESH {
-            return Err(Disbelief::Stale { age });
-        }
-        // Allow a timestamp slightly in the future: the file may have been written after `now` was read.
-        if ahead > FRESH {
-            return Err(Disbelief::Ahead { ahead });
-        }
+        check_age(&published, now)?;
+
         let known = |text: String| {
             invocation(&text)
                 .ok_or_else(|| Disbelief::Malformed("an invocation id must be 32 hexadecimal digits".to_owned()))
@@ -261,9 +295,9 @@ impl CollectedFile {
     /// Reads the details file. Returns `None` if it is missing, malformed, older than [`FRESH`] or writable by a user
     /// other than root.
     pub(crate) fn details(&self, now: Timestamp) -> Option<RootDetails> {
-        let published: PublishedDetails = serde_json::from_slice(&self.text(&details_path(&self.path)).ok()?).ok()?;
-        (now.as_nanos().abs_diff(published.taken_at) <= u64::try_from(FRESH.as_nanos()).ok()?)
-            .then_some(published.details)
+        let published = details_file(&self.path).owned_by(self.owner).read().ok()?;
+        check_age(&published, now).ok()?;
+        Some(published.details)
     }
 
     /// Accepts reports owned by the uid `owner` instead of root.
@@ -274,24 +308,6 @@ impl CollectedFile {
 
     pub(crate) fn why(&self, disbelief: &Disbelief) -> String {
         format!("{}: {disbelief}", self.path.display())
-    }
-
-    fn text(&self, path: &Path) -> Result<Vec<u8>, Disbelief> {
-        let file = files::open_plain(path).map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => Disbelief::Missing,
-            _ => Disbelief::Unreadable(error),
-        })?;
-        let metadata = file.metadata().map_err(Disbelief::Unreadable)?;
-        if metadata.uid() != self.owner {
-            return Err(Disbelief::NotRoots(metadata.uid()));
-        }
-        if metadata.mode() & 0o022 != 0 {
-            return Err(Disbelief::Writable(metadata.mode() & 0o7777));
-        }
-        files::read_limited(file, TEXT_MAX).map_err(|error| match error.kind() {
-            io::ErrorKind::FileTooLarge => Disbelief::TooLong,
-            _ => Disbelief::Unreadable(error),
-        })
     }
 }
 

@@ -7,21 +7,18 @@ pub use zeta_bft_status::staffing::Summary;
 
 use super::layout;
 use crate::board::Board;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::io;
-use std::path::Path;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::{clock, files};
+use zeta_bft_host::polled::{Dated, PolledFile};
 use zeta_bft_status::problems::disk::FullDisk;
 
 /// A post counts as down once its heartbeat is older than this.
 const STALE: Duration = Duration::from_secs(5);
-const HEARTBEAT_FILE: &str = "heartbeat.json";
-const BOARD_FILE: &str = "board.json";
 const MAX_HEARTBEAT: u64 = 1024;
 const MAX_BOARD: u64 = 1024 * 1024;
 
@@ -32,17 +29,33 @@ struct Heartbeat {
     summary: Summary,
 }
 
+impl Dated for Heartbeat {
+    const MAX_AGE: Duration = STALE;
+
+    fn date(&self) -> Timestamp {
+        Timestamp::from_nanos(self.at_ns)
+    }
+}
+
+fn heartbeat_file(paths: &Paths, post: u32) -> PolledFile<Heartbeat> {
+    PolledFile::new(layout::run_dir(paths, post).join("heartbeat.json"), MAX_HEARTBEAT)
+}
+
+fn board_file(paths: &Paths, post: u32) -> PolledFile<Board> {
+    PolledFile::new(layout::run_dir(paths, post).join("board.json"), MAX_BOARD)
+}
+
 pub fn publish_board(paths: &Paths, post: u32, board: &Board) -> io::Result<()> {
-    write(&layout::run_dir(paths, post).join(BOARD_FILE), board)
+    board_file(paths, post).write(board)
 }
 
 pub fn publish_heartbeat(paths: &Paths, post: u32, summary: Summary) -> io::Result<()> {
-    write(&layout::run_dir(paths, post).join(HEARTBEAT_FILE), &Heartbeat { at_ns: clock::now().as_nanos(), summary })
+    heartbeat_file(paths, post).write(&Heartbeat { at_ns: clock::now().as_nanos(), summary })
 }
 
 /// Removes a guard post's heartbeat file, so that the post counts as down at once.
 pub fn withdraw(paths: &Paths, post: u32) -> io::Result<()> {
-    files::remove(&layout::run_dir(paths, post).join(HEARTBEAT_FILE))
+    heartbeat_file(paths, post).remove()
 }
 
 /// The posts with a fresh heartbeat and what each reports, newest first.
@@ -62,11 +75,7 @@ pub fn all_posts_hold(paths: &Paths, count: u32, names: &[String], since: Timest
 }
 
 fn fresh_heartbeats(paths: &Paths, count: u32) -> impl Iterator<Item = (u32, Heartbeat)> {
-    (1..=count).filter_map(|post| {
-        let beat: Heartbeat = read(&layout::run_dir(paths, post).join(HEARTBEAT_FILE), MAX_HEARTBEAT)?;
-        let age = Timestamp::from_nanos(beat.at_ns).age_at(clock::now())?;
-        (age < STALE).then_some((post, beat))
-    })
+    (1..=count).filter_map(|post| Some((post, heartbeat_file(paths, post).read_fresh().ok()?)))
 }
 
 pub fn summary(paths: &Paths, count: u32) -> Summary {
@@ -85,16 +94,5 @@ pub fn board(paths: &Paths, count: u32) -> Option<Board> {
 }
 
 fn board_of(paths: &Paths, post: u32) -> Option<Board> {
-    read(&layout::run_dir(paths, post).join(BOARD_FILE), MAX_BOARD)
-}
-
-/// Replaces a file atomically. It is not synced to disk, because these files are useless after a reboot.
-fn write(path: &Path, value: &impl Serialize) -> io::Result<()> {
-    let new = path.with_extension("new");
-    std::fs::write(&new, serde_json::to_vec(value)?)?;
-    std::fs::rename(new, path)
-}
-
-fn read<T: DeserializeOwned>(path: &Path, limit: u64) -> Option<T> {
-    serde_json::from_slice(&files::read_limited(files::open_plain(path).ok()?, limit).ok()?).ok()
+    board_file(paths, post).read().ok()
 }

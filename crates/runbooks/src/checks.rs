@@ -18,6 +18,7 @@ use zeta_bft_core::protocol::runbook::ballot::Call;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::backoff::doubled;
 use zeta_bft_host::clock;
+use zeta_bft_host::polled::Dated;
 use zeta_bft_root::step::runbook::trusted_part;
 use zeta_bft_untrusted as untrusted;
 
@@ -63,10 +64,17 @@ pub(crate) struct Round {
     pub(crate) log: Vec<String>,
 }
 
+impl Dated for Round {
+    const MAX_AGE: Duration = MAX_AGE;
+
+    fn date(&self) -> Timestamp {
+        Timestamp::from_nanos(self.ended_at)
+    }
+}
+
 impl Round {
     pub(crate) fn counts_for(&self, call: &Call, now: Timestamp) -> bool {
-        let is_fresh = Timestamp::from_nanos(self.ended_at).age_at(now).is_some_and(|age| age <= MAX_AGE);
-        self.nonce == call.nonce && self.open == call.open && is_fresh
+        self.nonce == call.nonce && self.open == call.open && self.check_age(now).is_ok()
     }
 }
 

@@ -11,14 +11,14 @@ use crate::node::{Node, POLL};
 use crate::settings::RunbookSettings;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::path::PathBuf;
 use std::time::Duration;
 use tokio::task::JoinSet;
+use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_core::protocol::runbook::ballot::Call;
 use zeta_bft_core::protocol::runbook::status::Status;
-use zeta_bft_core::protocol::runbook::{ChosenBy, to_json};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::polled::PolledFile;
 use zeta_bft_host::rate::Sparing;
 use zeta_bft_host::{clock, files};
 
@@ -35,14 +35,13 @@ pub fn serves(runbook: &RunbookSettings) -> bool {
 }
 
 /// The file in which the collector publishes its latest check results. Only root can write to the file's directory.
-pub(crate) fn file(paths: &Paths) -> PathBuf {
-    paths.run().join("checks/rounds.json")
+pub(crate) fn file(paths: &Paths) -> PolledFile<Vec<Round>> {
+    PolledFile::new(paths.run().join("checks/rounds.json"), files::SMALL_FILE)
 }
 
 /// Reads the precondition results that the collector has published for `call`, the warden's request for runbook votes.
 pub(crate) fn read(paths: &Paths, call: &Call) -> Option<Round> {
-    let bytes = files::read_regular(&file(paths), files::SMALL_FILE).ok()?;
-    serde_json::from_slice::<Vec<Round>>(&bytes).ok()?.into_iter().find(|round| round.counts_for(call, clock::now()))
+    file(paths).read().ok()?.into_iter().find(|round| round.counts_for(call, clock::now()))
 }
 
 pub async fn run(node: Node) -> Infallible {
@@ -62,7 +61,7 @@ pub async fn run(node: Node) -> Infallible {
         }
         let rounds: Vec<_> = checkers.iter().filter_map(Checker::latest).collect();
         if rounds != published {
-            match files::replace(&file(&node.paths), to_json(&rounds).as_bytes(), 0o644) {
+            match file(&node.paths).write(&rounds) {
                 Ok(()) => published = rounds,
                 Err(error) if errors.say(clock::now()).is_some() => {
                     tracing::error!(%error, "cannot publish the results of the runbooks' checks");

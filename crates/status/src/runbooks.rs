@@ -5,12 +5,9 @@ pub mod progress;
 pub mod record;
 
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
 use zeta_bft_core::protocol::runbook::status::Status;
-use zeta_bft_core::protocol::runbook::to_json;
-use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::polled::PolledFile;
 use zeta_bft_policy::steps::RunbookStep;
 
 const MAX_BYTES: u64 = 2 * 1024 * 1024;
@@ -20,22 +17,21 @@ pub fn is_step_number(rung: u32) -> bool {
     RunbookStep::of(rung as usize).is_some()
 }
 
-fn file(paths: &Paths) -> PathBuf {
-    paths.warden_socket().with_file_name("runbooks.json")
+fn file(paths: &Paths) -> PolledFile<Status> {
+    PolledFile::new(paths.warden_socket().with_file_name("runbooks.json"), MAX_BYTES)
 }
 
 pub fn publish(paths: &Paths, status: &Status) -> io::Result<()> {
-    files::replace(&file(paths), to_json(status).as_bytes(), 0o644)?;
-    std::fs::set_permissions(file(paths), std::fs::Permissions::from_mode(0o644))
+    file(paths).write(status)
 }
 
 /// Removes the runbook status file that an earlier warden may have left.
 pub fn withdraw(paths: &Paths) {
-    let _ = files::remove(&file(paths));
+    let _ = file(paths).remove();
 }
 
 /// Reads the runbook state that the warden published. `None` if the warden has no runbooks. The state may be stale,
 /// because the file can outlive the warden.
 pub fn read(paths: &Paths) -> Option<Status> {
-    serde_json::from_slice(&files::read_limited(files::open_plain(&file(paths)).ok()?, MAX_BYTES).ok()?).ok()
+    file(paths).read().ok()
 }

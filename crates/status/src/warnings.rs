@@ -23,8 +23,8 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp, VendorId};
-use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::polled::{Dated, PolledFile};
 use zeta_bft_untrusted as untrusted;
 
 /// Maximum number of warnings per cause.
@@ -113,7 +113,7 @@ fn sanitise(warnings: &mut Vec<Warning>) {
 }
 
 /// The content of one agent's warnings file.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Published {
     /// When the file was written, in nanoseconds on `CLOCK_BOOTTIME`.
     taken_at: u64,
@@ -126,13 +126,20 @@ struct Published {
     unknown: BTreeMap<String, Vec<String>>,
 }
 
+impl Dated for Published {
+    const MAX_AGE: Duration = FRESH;
+
+    fn date(&self) -> Timestamp {
+        Timestamp::from_nanos(self.taken_at)
+    }
+}
+
 impl Published {
-    fn read(path: &Path, now: Timestamp) -> Option<Self> {
-        let bytes = files::read_limited(files::open_plain(path).ok()?, MAX_BYTES).ok()?;
-        let mut published: Self = serde_json::from_slice(&bytes).ok()?;
+    fn read(path: &Path) -> Option<Self> {
+        let mut published: Self = PolledFile::new(path, MAX_BYTES).read_fresh().ok()?;
         published.causes.retain(|cause, _| Cause::from_word(cause).is_some());
         published.causes.values_mut().flatten().for_each(sanitise);
-        (Duration::from_nanos(now.as_nanos().abs_diff(published.taken_at)) <= FRESH).then_some(published)
+        Some(published)
     }
 
     /// The part of an agent's [`probes_file`] that concerns `subject`. It says nothing about other causes.
@@ -238,8 +245,10 @@ impl Board {
             return None;
         }
         state.published.taken_at = now.as_nanos();
-        let (file, bytes) = (state.file.clone(), serde_json::to_vec(&state.published));
-        Some(move || files::replace(&file, &bytes?, 0o644))
+
+        let file = PolledFile::new(&state.file, MAX_BYTES);
+        let published = state.published.clone();
+        Some(move || file.write(&published))
     }
 }
 
@@ -254,10 +263,10 @@ pub struct Reports {
 impl Reports {
     /// Reads the file of warnings that each agent published about `subject`. Skips files that are missing, invalid or
     /// stale.
-    pub fn read(paths: &Paths, roster: &Roster, subject: &SubjectName, now: Timestamp) -> Self {
+    pub fn read(paths: &Paths, roster: &Roster, subject: &SubjectName) -> Self {
         let files = roster.members().filter_map(|member| {
-            let of_probe = || Some(Published::read(&probes_file(paths, &member.persona), now)?.about_probe(subject));
-            let published = Published::read(&file(paths, &member.persona, subject), now).or_else(of_probe)?;
+            let of_probe = || Some(Published::read(&probes_file(paths, &member.persona))?.about_probe(subject));
+            let published = Published::read(&file(paths, &member.persona, subject)).or_else(of_probe)?;
             Some((member.vendor.clone(), published))
         });
         Self { files: files.collect(), quorum: roster.q() }
@@ -405,9 +414,12 @@ mod tests {
         assert_eq!([0, 5, 30].map(writes), [true, false, true]);
         board.set(CAUSE, Some(vec![warning("free\u{1b}[2J space"); 100]));
         assert_eq!([35, 40].map(writes), [true, false]);
-        let read = Published::read(&path, at(40)).unwrap();
+        let read = PolledFile::<Published>::new(&path, MAX_BYTES).read().unwrap();
         assert_eq!(read.of(CAUSE), Some(&vec![warning("free space"); MAX_WARNINGS][..]));
         assert_eq!(read.of(Cause::Workload), Some(&[][..]));
-        assert!(Published::read(&path, at(126)).is_none());
+        assert_eq!([40, 126].map(|seconds| read.check_age(at(seconds)).is_ok()), [true, false]);
+
+        assert!(writes(u32::MAX.into()));
+        assert!(Published::read(&path).is_none(), "the file is dated in the future");
     }
 }

@@ -6,11 +6,9 @@ use crate::recent_ticks::FailingTicks;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_host::polled::PolledFile;
 use zeta_bft_untrusted as untrusted;
 
 const MAX_BYTES: u64 = 4096;
@@ -74,16 +72,15 @@ pub enum Idle {
     DailyLimit,
 }
 
-fn file(paths: &Paths, persona: &PersonaId) -> PathBuf {
-    paths.wrapper_socket(persona).with_file_name("notes.json")
+fn file(paths: &Paths, persona: &PersonaId) -> PolledFile<Notes> {
+    PolledFile::new(paths.wrapper_socket(persona).with_file_name("notes.json"), MAX_BYTES)
 }
 
 impl Notes {
     /// Reads the status details that a persona's wrapper publishes, and sanitises their text. `None` if the file is
     /// missing or invalid.
     pub fn read(paths: &Paths, persona: &PersonaId) -> Option<Self> {
-        let bytes = files::read_limited(files::open_plain(&file(paths, persona)).ok()?, MAX_BYTES).ok()?;
-        let mut notes: Self = serde_json::from_slice(&bytes).ok()?;
+        let mut notes = file(paths, persona).read().ok()?;
         let versions = notes.cli.iter_mut().flat_map(|cli| [&mut cli.new_version, &mut cli.old_version]);
         let tick_error = notes.failing_ticks.iter_mut().flat_map(|ticks| &mut ticks.error);
         versions.chain(&mut notes.failed_check).chain(tick_error).for_each(|text| *text = untrusted::line(text));
@@ -91,10 +88,7 @@ impl Notes {
     }
 
     pub fn write(&self, paths: &Paths, persona: &PersonaId) -> io::Result<()> {
-        let file = file(paths, persona);
-        files::replace(&file, &serde_json::to_vec(self)?, 0o644)?;
-        // Set the mode explicitly, because a unit that the operator wrote may have a strict umask.
-        std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o644))
+        file(paths, persona).write(self)
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) async fn watch(settings: Arc<Settings>, roster: Arc<Roster>, pager: P
         let mut problems = Vec::new();
         let mut all = BTreeMap::new();
         for subject in &probed {
-            let reports = Reports::read(&settings.paths, &roster, subject, clock::now());
+            let reports = Reports::read(&settings.paths, &roster, subject);
             problems.extend(reports.agreed().into_iter().map(|(cause, warning)| warning.problem(cause, subject)));
             all.insert(subject.to_string(), reports);
         }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::{PublicKey, Timestamp};
 use zeta_bft_core::protocol::warden::gate::Alert;
-use zeta_bft_host::{clock, files};
+use zeta_bft_host::clock;
 use zeta_bft_net::v1::FleetReport;
 use zeta_bft_status::problems::fleet::{MemberDown, MemberFault};
 
@@ -73,10 +73,10 @@ pub(super) async fn run(
 /// Writes or deletes the file from which the warden lists this node's member as down.
 fn publish(paths: &FleetPaths, own: Option<&Diagnosis>) -> std::io::Result<()> {
     let file = MemberDown::file(&paths.0);
-    let Some(own) = own else { return files::remove(&file) };
+    let Some(own) = own else { return file.remove() };
 
     let down = MemberDown { fault: own.fault, valid_until_ms: clock::unix_ms() + FAULT_LIFE_MS };
-    files::replace(&file, &serde_json::to_vec(&down)?, 0o644)
+    file.write(&down)
 }
 
 impl Findings {

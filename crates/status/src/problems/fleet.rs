@@ -5,10 +5,10 @@
 
 use super::{Kind, Node, Problem, Severity};
 use serde::{Deserialize, Serialize};
-use std::path::PathBuf;
 use zeta_bft_core::protocol::warden::gate::Alert;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::{clock, files};
+use zeta_bft_host::polled::PolledFile;
 
 /// The gRPC header of a fleet report whose value changes whenever a further node goes silent.
 pub const SILENCE_HEADER: &str = "zeta-bft-newest-silence";
@@ -73,14 +73,12 @@ pub struct MemberDown {
 }
 
 impl MemberDown {
-    pub fn file(paths: &Paths) -> PathBuf {
-        paths.run().join("fleet/member-down.json")
+    pub fn file(paths: &Paths) -> PolledFile<Self> {
+        PolledFile::new(paths.run().join("fleet/member-down.json"), MAX_FILE_BYTES)
     }
 
     fn read(paths: &Paths) -> Option<Self> {
-        let file = files::open_plain(&Self::file(paths)).ok()?;
-        let bytes = files::read_limited(file, MAX_FILE_BYTES).ok()?;
-        serde_json::from_slice::<Self>(&bytes).ok().filter(|down| clock::unix_ms() < down.valid_until_ms)
+        Self::file(paths).read().ok().filter(|down| clock::unix_ms() < down.valid_until_ms)
     }
 }
 

@@ -12,8 +12,9 @@ use std::time::Duration;
 use zeta_bft_core::protocol::failure_detector::SelfHealth;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::{clock, files};
+use zeta_bft_host::polled::{Dated, PolledFile};
 
 /// How often an agent whose timers run late rewrites its report, `late.json`.
 pub const REWRITE: Duration = Duration::from_secs(5);
@@ -31,15 +32,24 @@ struct Report {
     late_ms: u32,
 }
 
+impl Dated for Report {
+    const MAX_AGE: Duration = FRESH;
+
+    fn date(&self) -> Timestamp {
+        Timestamp::from_nanos(self.at_ns)
+    }
+}
+
 pub fn file(paths: &Paths, persona: &PersonaId) -> PathBuf {
     paths.agent_socket(persona).with_file_name(FILE)
 }
 
 /// Writes an agent's longest recent delay, or removes the file if the agent is on time. May block.
 pub fn publish(file: &Path, delay: Option<Duration>) -> io::Result<()> {
-    let Some(delay) = delay else { return files::remove(file) };
+    let file = PolledFile::new(file, MAX_BYTES);
+    let Some(delay) = delay else { return file.remove() };
     let report = Report { at_ns: clock::now().as_nanos(), late_ms: delay.as_millis().try_into().unwrap_or(u32::MAX) };
-    files::replace(file, &serde_json::to_vec(&report)?, 0o644)
+    file.write(&report)
 }
 
 /// For tests: makes two agents report `delay`, which is enough for the node to count as slow.
@@ -52,9 +62,8 @@ pub fn simulate(paths: &Paths, delay: Option<Duration>) -> io::Result<()> {
 }
 
 fn read(file: &Path) -> Option<Duration> {
-    let bytes = files::read_limited(files::open_plain(file).ok()?, MAX_BYTES).ok()?;
-    let Report { at_ns, late_ms } = serde_json::from_slice(&bytes).ok()?;
-    (Timestamp::from_nanos(at_ns).age_at(clock::now())? <= FRESH).then(|| Duration::from_millis(late_ms.into()))
+    let report: Report = PolledFile::new(file, MAX_BYTES).read_fresh().ok()?;
+    Some(Duration::from_millis(report.late_ms.into()))
 }
 
 pub fn problem(paths: &Paths, policy: &Policy) -> Option<Problem> {

@@ -1,0 +1,143 @@
+//! JSON files that one daemon publishes in its runtime directory, and that other processes poll.
+//!
+//! The writer may be faulty or gone, so every reader applies the same rules:
+//!
+//! * **Type.** Only a regular file is read. A symbolic link is not followed, and a pipe does not block.
+//! * **Size.** A file above its limit is rejected whole.
+//! * **Owner.** Only the daemon's user can write to its runtime directory, and the content deserves no more trust than
+//!   that user. With [`PolledFile::owned_by`], the file's own owner and mode are checked too.
+//! * **Age.** [`Dated`] content is rejected once it is too old, and while it is dated in the future.
+
+use crate::{clock, files};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fs::Permissions;
+use std::io::{self, ErrorKind, Write as _};
+use std::marker::PhantomData;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use zeta_bft_policy::types::Timestamp;
+
+const MODE: u32 = 0o644;
+
+/// Why a reader ignores a file.
+#[derive(Debug)]
+pub enum Rejected {
+    Missing,
+    Unreadable(io::Error),
+    WrongOwner { uid: u32 },
+    WritableByOthers { mode: u32 },
+    TooLarge,
+    Malformed(serde_json::Error),
+    Stale { age: Duration },
+    InFuture { ahead: Duration },
+}
+
+impl From<io::Error> for Rejected {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            ErrorKind::NotFound => Self::Missing,
+            ErrorKind::FileTooLarge => Self::TooLarge,
+            _ => Self::Unreadable(error),
+        }
+    }
+}
+
+/// Content that expires unless its writer renews it.
+pub trait Dated {
+    const MAX_AGE: Duration;
+
+    /// When the content was produced, on `CLOCK_BOOTTIME`.
+    fn date(&self) -> Timestamp;
+
+    /// Checks the content's age at `now`, which must be read from the clock after the content was read.
+    fn check_age(&self, now: Timestamp) -> Result<(), Rejected> {
+        match self.date().age_at(now) {
+            Some(age) if age <= Self::MAX_AGE => Ok(()),
+            Some(age) => Err(Rejected::Stale { age }),
+            None => Err(Rejected::InFuture { ahead: self.date().saturating_since(now) }),
+        }
+    }
+}
+
+/// The place and limits of a file that holds one `T`. All reads and writes are synchronous.
+#[derive(Clone, Debug)]
+pub struct PolledFile<T> {
+    path: PathBuf,
+    max_bytes: u64,
+    owner: Option<u32>,
+    content: PhantomData<T>,
+}
+
+impl<T: Serialize + DeserializeOwned> PolledFile<T> {
+    pub fn new(path: impl Into<PathBuf>, max_bytes: u64) -> Self {
+        Self { path: path.into(), max_bytes, owner: None, content: PhantomData }
+    }
+
+    /// Accepts the file only if `uid` owns it and no other user can write it.
+    #[must_use]
+    pub fn owned_by(self, uid: u32) -> Self {
+        Self { owner: Some(uid), ..self }
+    }
+
+    /// Replaces the file atomically. It is not synced to disk, because it is useless after a reboot.
+    pub fn write(&self, content: &T) -> io::Result<()> {
+        let bytes = serde_json::to_vec(content)?;
+        let temporary = self.path.with_added_extension("new");
+
+        let written = create_readable(&temporary, &bytes).and_then(|()| std::fs::rename(&temporary, &self.path));
+        if written.is_err() {
+            // Do not leave a partial file on a full disk.
+            let _ = files::remove(&temporary);
+        }
+        written
+    }
+
+    /// Removes the file. A missing file is not an error.
+    pub fn remove(&self) -> io::Result<()> {
+        files::remove(&self.path)
+    }
+
+    /// Reads the content, whatever its age.
+    pub fn read(&self) -> Result<T, Rejected> {
+        serde_json::from_slice(&self.read_bytes()?).map_err(Rejected::Malformed)
+    }
+
+    /// Reads the content, and checks its age.
+    pub fn read_fresh(&self) -> Result<T, Rejected>
+    where
+        T: Dated,
+    {
+        let content = self.read()?;
+        content.check_age(clock::now())?;
+        Ok(content)
+    }
+
+    /// Checks the file's type, owner and size, and leaves the parsing to the caller.
+    pub fn read_bytes(&self) -> Result<Vec<u8>, Rejected> {
+        let file = files::open_plain(&self.path)?;
+
+        if let Some(owner) = self.owner {
+            let metadata = file.metadata()?;
+            if metadata.uid() != owner {
+                return Err(Rejected::WrongOwner { uid: metadata.uid() });
+            }
+            if metadata.mode() & 0o022 != 0 {
+                return Err(Rejected::WritableByOthers { mode: metadata.mode() & 0o7777 });
+            }
+        }
+
+        Ok(files::read_limited(file, self.max_bytes)?)
+    }
+}
+
+fn create_readable(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = files::make_anew(path, MODE)?;
+    // A unit that the operator wrote may have a strict umask, and the readers are other users.
+    file.set_permissions(Permissions::from_mode(MODE))?;
+    file.write_all(bytes)
+}
+
+#[cfg(test)]
+mod tests;
