@@ -74,8 +74,6 @@ pub struct Runtime {
     pub failing_for: Duration,
     /// The failure that containerd logged since k3s started. `None` while containerd is ready.
     pub failure: Option<Failure>,
-    /// Whether any container or shim runs. Checked only while containerd is not ready.
-    pub containers_run: Option<bool>,
 }
 
 /// bbolt's errors for a file whose header is damaged or cut off.

@@ -103,7 +103,6 @@ impl Replay<'_> {
             was_ready: false,
             failing_for: Duration::ZERO,
             failure: Some(failure),
-            containers_run: None,
         });
         let mut samples = self.config.failed_looks;
         loop {

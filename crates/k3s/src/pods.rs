@@ -72,8 +72,6 @@ pub struct FailingPod {
     pub detail: String,
     /// The kubelet's or scheduler's message, as untrusted text. Omitted if it might contain a Secret's value.
     pub message: Option<String>,
-    /// Whether a crash-looping container is ready now, but has not yet run for long enough to count as recovered.
-    pub is_ready: bool,
 }
 
 /// A workload with at least one failing pod that is on this node or not yet scheduled.
@@ -116,22 +114,13 @@ pub struct Report {
     /// kept.
     pub failing: Vec<Failing>,
     pub unreadable: Vec<Unreadable>,
-    /// The namespaces that are being watched right now. It may hold [`ALL_NAMESPACES`].
-    pub current: Vec<String>,
     /// Whether every Kubernetes API watch is running.
     pub is_complete: bool,
-    /// The number of this node's pods in the `current` namespaces.
+    /// The number of this node's pods in the namespaces that are being watched right now.
     pub watched: usize,
 }
 
 impl Report {
-    /// The pods of `workload` that are in a crash loop and not ready. `None` if its namespace is not being watched.
-    pub fn crash_looping(&self, workload: &Workload) -> Option<Vec<&FailingPod>> {
-        let is_current = self.current.iter().any(|name| name == ALL_NAMESPACES || *name == workload.namespace);
-        let pods = self.failing.iter().filter(|failing| failing.workload == *workload).flat_map(|found| &found.pods);
-        is_current.then(|| pods.filter(|pod| pod.fault == Fault::CrashLoop && !pod.is_ready).collect())
-    }
-
     /// The number of workloads with this fault. `None` if none was found but some pods cannot be read.
     pub fn count(&self, fault: Fault) -> Option<usize> {
         let count = self.failing.iter().filter(|failing| failing.pods.iter().any(|pod| pod.fault == fault)).count();

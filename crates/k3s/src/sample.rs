@@ -159,11 +159,6 @@ impl Sample {
     /// Maximum bytes of a response body that are kept.
     pub const SAID_MAX: usize = 2048;
 
-    /// Whether a file system is close to an eviction threshold of the kubelet, or beyond it.
-    pub fn disk_pressure_near(&self) -> bool {
-        self.levels.iter().flatten().any(|level| level.near && level.usage.resource.is_disk())
-    }
-
     pub(crate) fn containerd_failure(&self) -> Option<&Failure> {
         self.runtime.as_ref()?.failure.as_ref()
     }
@@ -176,11 +171,6 @@ impl Sample {
     /// Whether containerd cannot start because `meta.db` or the snapshotter's database is damaged.
     pub fn containerd_database_damaged(&self) -> bool {
         self.containerd_failure().is_some_and(|failure| failure.fault != Fault::Other)
-    }
-
-    /// Whether no container is running. `None` if unknown; this is checked only while containerd is not ready.
-    pub fn no_container_runs(&self) -> Option<bool> {
-        self.runtime.as_ref()?.containers_run.map(|run| !run)
     }
 
     /// The errors that k3s logged. `None` if there is no log, or it is from another invocation than the sampled one.

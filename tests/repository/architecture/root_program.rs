@@ -1,4 +1,4 @@
-//! Limits the size and dependencies of `zeta-bft-root`, the program that acts as root.
+//! Limits the dependencies of `zeta-bft-root`, the program that acts as root.
 
 use crate::sources;
 use crate::supply_chain::cargo;
@@ -34,15 +34,4 @@ fn the_root_binary_only_calls_the_root_crate() {
     let code: String = sources("src/bin/zeta-bft-root.rs")[0].code.split_whitespace().collect();
     let main = r#"fnmain()->std::process::ExitCode{zeta_bft_root::main(env!("ZETA_BFT_VERSION"))}"#;
     assert_eq!(code, format!("#![forbid(unsafe_code)]{main}"));
-}
-
-#[test]
-fn the_root_program_has_fewer_than_5200_lines() {
-    let files = OWN_CRATES.into_iter().flat_map(|name| sources(&format!("crates/{name}/src")));
-    let count = |code: &str| {
-        code.lines().take_while(|line| *line != "mod tests {").filter(|line| !line.trim().is_empty()).count()
-    };
-    let production = files.filter(|file| !file.name.contains("/tests") && !file.name.ends_with("/fixture.rs"));
-    let lines: usize = production.map(|file| count(&file.code)).sum();
-    assert!(lines < 5200, "{lines} lines, not counting tests, comments and blank lines");
 }

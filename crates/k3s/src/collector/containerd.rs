@@ -1,7 +1,7 @@
 //! Probes the containerd that k3s starts. Only root may connect to its socket.
 //!
-//! The only request is the CRI's `Version`, on a connection that stays open. containerd's log and the process list are
-//! read only while that request fails.
+//! The only request is the CRI's `Version`, on a connection that stays open. containerd's log is read only while
+//! that request fails.
 
 use crate::containerd::{Failure, Runtime, Scanner, State};
 use crate::worker::Worker;
@@ -42,7 +42,7 @@ impl ContainerdWatch {
     /// Watches the containerd of the k3s in `unit`. `root` is the root of the file system: `/`, except in tests.
     pub(super) fn new(root: &Path, unit: &str, data_dir: &Path) -> Self {
         let run_link = root.join(format!("run/systemd/units/invocation:{unit}"));
-        let host = Host { root: root.into(), log: data_dir.join(LOG), run_link, run_began: None, read: None };
+        let host = Host { log: data_dir.join(LOG), run_link, run_began: None, read: None };
         Self {
             socket: root.join(SOCKET),
             channel: None,
@@ -59,13 +59,10 @@ impl ContainerdWatch {
         self.failing_since = (state.passes() == Some(false)).then(|| self.failing_since.unwrap_or(now));
         self.was_ready |= state == State::Ready;
         let failing_for = self.failing_since.map_or(Duration::ZERO, |since| now.saturating_since(since));
-        let mut runtime =
-            Runtime { state, was_ready: self.was_ready, failing_for, failure: None, containers_run: None };
+        let mut runtime = Runtime { state, was_ready: self.was_ready, failing_for, failure: None };
         if runtime.state != State::Ready {
             match self.host.work(limit, Host::evidence).await.flatten() {
-                Some(evidence) => {
-                    (runtime.failure, runtime.containers_run) = (evidence.failure, evidence.containers_run)
-                }
+                Some(evidence) => runtime.failure = evidence.failure,
                 None if runtime.state == State::Absent && !self.was_ready => return None,
                 None => {}
             }
@@ -120,12 +117,10 @@ async fn version(channel: &Channel) -> Result<(), Status> {
 
 struct Evidence {
     failure: Option<Failure>,
-    containers_run: Option<bool>,
 }
 
-/// Reads containerd's log and the process list. These reads may block, so they run in a [`Worker`].
+/// Reads containerd's log. That may block, so it runs in a [`Worker`].
 struct Host {
-    root: PathBuf,
     log: PathBuf,
     /// The path of the link that systemd creates when k3s starts and removes when it exits. The link's modification
     /// time gives k3s's start time.
@@ -136,8 +131,7 @@ struct Host {
 }
 
 impl Host {
-    /// Looks for a failure in containerd's log, and checks whether containers still run. `None` if the log is missing
-    /// or unreadable.
+    /// Looks for a failure in containerd's log. `None` if the log is missing or unreadable.
     fn evidence(&mut self) -> Option<Evidence> {
         let began = || std::fs::symlink_metadata(&self.run_link).and_then(|link| link.modified()).ok();
         self.run_began = self.run_began.or_else(began);
@@ -156,20 +150,8 @@ impl Host {
         // since.
         let is_current = self.run_began.is_none_or(|began| metadata.modified().is_ok_and(|written| written >= began));
         let failure = self.read.as_ref().and_then(|(_, failure)| failure.clone()).filter(|_| is_current);
-        Some(Evidence { failure, containers_run: containers_run(&self.root) })
+        Some(Evidence { failure })
     }
-}
-
-/// Whether any container is still running, judged by a `containerd-shim` process or a non-empty `kubepods` cgroup. Both
-/// remain after containerd exits.
-fn containers_run(root: &Path) -> Option<bool> {
-    let has = |path: PathBuf, text: &str| std::fs::read_to_string(path).is_ok_and(|content| content.contains(text));
-    let is_populated = |group: &str| has(root.join("sys/fs/cgroup").join(group).join("cgroup.events"), "populated 1");
-    if ["kubepods.slice", "kubepods"].into_iter().any(is_populated) {
-        return Some(true);
-    }
-    let mut processes = std::fs::read_dir(root.join("proc")).ok()?.flatten();
-    Some(processes.any(|process| has(process.path().join("comm"), "containerd-shim")))
 }
 
 #[cfg(test)]
@@ -184,20 +166,15 @@ mod tests {
         let collect = async || ContainerdWatch::new(root, "k3s.service", root).collect(Duration::from_secs(30)).await;
         assert_eq!(collect().await, None, "containerd has never run");
 
-        for directory in ["run/systemd/units", "agent/containerd", "proc/7"] {
+        for directory in ["run/systemd/units", "agent/containerd"] {
             std::fs::create_dir_all(root.join(directory)).unwrap();
         }
         std::os::unix::fs::symlink("0", root.join("run/systemd/units/invocation:k3s.service")).unwrap();
         std::fs::write(&log, include_str!("../../../../tests/fixtures/k3s/containerd/truncated.log")).unwrap();
-        let Runtime { state, failure, containers_run, .. } = collect().await.unwrap();
-        assert_eq!(
-            (state, failure.unwrap().fault, containers_run),
-            (State::Absent, Fault::MetadataDamaged, Some(false))
-        );
+        let Runtime { state, failure, .. } = collect().await.unwrap();
+        assert_eq!((state, failure.unwrap().fault), (State::Absent, Fault::MetadataDamaged));
 
         std::fs::File::open(&log).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
-        std::fs::write(root.join("proc/7/comm"), "containerd-shim\n").unwrap();
-        let Runtime { failure, containers_run, .. } = collect().await.unwrap();
-        assert_eq!((failure, containers_run), (None, Some(true)));
+        assert_eq!(collect().await.unwrap().failure, None);
     }
 }

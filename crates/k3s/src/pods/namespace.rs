@@ -123,7 +123,6 @@ impl Namespace {
             }
         }
         if state.is_watched && !self.is_unscheduled {
-            report.current.push(self.name.clone());
             report.watched += state.pods.0.len();
         }
         let is_listed = report.unreadable.iter().any(|other| other.namespace == self.name);

@@ -216,7 +216,6 @@ impl Object {
             container: container.map(|container| name(&container.name)),
             detail,
             message: (!message.is_empty()).then(|| untrusted::line(message)),
-            is_ready: container.is_some_and(|container| container.ready),
         }
     }
 

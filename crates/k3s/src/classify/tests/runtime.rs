@@ -12,7 +12,7 @@ use crate::sample::CutOff;
 fn with_runtime(base: Sample, state: State, was_ready: bool, seconds: u64, fault: Option<Fault>) -> Sample {
     let failure = fault.map(|fault| Failure { fault, line: "the reason".into() });
     let failing_for = Duration::from_secs(seconds);
-    Sample { runtime: Some(Runtime { state, was_ready, failing_for, failure, containers_run: Some(false) }), ..base }
+    Sample { runtime: Some(Runtime { state, was_ready, failing_for, failure }), ..base }
 }
 
 fn outcome(finding: &Finding) -> (&str, Act, bool) {
@@ -27,7 +27,6 @@ fn a_damaged_database_pages_at_once_and_vetoes_a_restart_in_every_state() {
         assert_eq!(outcome(&finding), ("containerd-database-damaged", Act::None, true), "{finding}");
         assert_eq!(finding.log_line(), Some("the reason"));
         assert!(sample.containerd_database_damaged() && sample.containerd_cannot_start());
-        assert_eq!(sample.no_container_runs(), Some(true));
     }
 }
 
@@ -106,7 +105,6 @@ fn pressure_changes_no_finding() {
     let conditions = Some(crate::node::PROBLEMS.map(condition).to_vec());
     for (base, word) in [(well(), UnitWord::Active), (silent(), UnitWord::Active), (ended(1), UnitWord::Failed)] {
         let pressed = Sample { levels: levels.clone(), conditions: conditions.clone(), ..base.clone() };
-        assert!(pressed.disk_pressure_near() && !base.disk_pressure_near());
         let [with, without] = [pressed, base].map(|sample| Driver::new(judge()).samples(4, &sample, &unit(word)));
         assert_eq!(with, without);
     }
