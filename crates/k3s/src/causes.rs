@@ -162,21 +162,20 @@ fn search<'a>(
         || entries().iter().filter(|entry| entry.only_for.is_empty() || entry.only_for.contains(&rule.name));
     let by_entry = |line: &'a str, fallback: bool| {
         let mut entries = applicable().filter(|entry| entry.fallback == fallback);
-        entries.find(|entry| entry.patterns().any(|pattern| pattern.is_match(line))).map(|entry| (&entry.says, line))
+        entries
+            .find(|entry| entry.patterns().any(|pattern| pattern.is_match(line)))
+            .map(|entry| (entry.says.as_str(), line))
     };
-    let by_rule = |line: &'a str| table.specific_for(line).map(|rule| (&rule.says, line));
+    let by_rule = |line: &'a str| table.specific_for(line).map(|rule| (table.as_cause(rule), line));
     let by_any_error = |entry: &'static Entry| {
         let pattern = entry.log.as_ref()?;
-        errors.iter().find(|line| pattern.is_match(line)).map(|line| (&entry.says, *line))
+        errors.iter().find(|line| pattern.is_match(line)).map(|line| (entry.says.as_str(), *line))
     };
     let (cause, line) = blocking
         .iter()
         .find_map(|line| by_rule(line).or_else(|| by_entry(line, false)))
         .or_else(|| applicable().find_map(by_any_error))
         .or_else(|| blocking.iter().find_map(|line| by_entry(line, true)))?;
-    // Drop any advice about restarting from the cause's text. That text may come from another rule, and only `rule`
-    // decides whether k3s is restarted.
-    let cause = cause.split(" A restart ").next()?;
     Some(Explanation { says: format!("{symptom}. {cause}"), line })
 }
 

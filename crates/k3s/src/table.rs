@@ -74,6 +74,8 @@ pub(crate) struct BuiltIn {
     detected: Option<Detected>,
     /// Whether the rule recognises a symptom that has many causes.
     general: bool,
+    /// The rule's text without its `restart_advice`, if it has that key.
+    cause: Option<String>,
     /// The name of a rule that reports the same fault in less detail. If the operator ignores that rule, this rule is
     /// ignored too.
     ignored_with: Option<String>,
@@ -114,6 +116,11 @@ impl Table {
 
     pub(crate) fn is_built_in(&self, name: &str) -> bool {
         self.built_in.contains_key(name)
+    }
+
+    /// The text of `row` as the cause behind another rule. It has no advice on restarting, which that rule decides.
+    pub(crate) fn as_cause<'a>(&'a self, row: &'a Row) -> &'a str {
+        self.built_in.get(&row.name).and_then(|keys| keys.cause.as_deref()).unwrap_or(&row.says)
     }
 
     pub(crate) fn is_general(&self, row: &Row) -> bool {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::Roster;
-use zeta_bft_host::clock;
 use zeta_bft_paging::pager::Pager;
 use zeta_bft_status::tracker::Tracker;
 use zeta_bft_status::warnings::Reports;

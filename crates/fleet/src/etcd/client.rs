@@ -2,7 +2,7 @@
 
 use super::api::kv_client::KvClient;
 use super::api::{Compare, Delete, Put, Range, RequestOp, TxnRequest, TxnResponse, compare, request_op};
-use super::connect::{Credential, EtcdError, connect, unavailable};
+use super::connect::{Credential, EtcdError, connect, out_of_space, unavailable};
 use crate::settings::Endpoint;
 use std::time::Duration;
 use tonic::transport::Channel;
@@ -71,7 +71,7 @@ impl Client {
             }
         }
         problems.drain(..problems.len().saturating_sub(self.endpoints.len()));
-        problems.sort();
+        problems.sort_by_key(ToString::to_string);
         Err(EtcdError::Unavailable(problems))
     }
 
@@ -105,11 +105,9 @@ async fn send_txn(channel: Channel, request: Request<TxnRequest>) -> Result<Resp
 }
 
 fn failure(endpoint: &Endpoint, status: &Status) -> EtcdError {
-    let mut message = untrusted::line(status.message());
-    if status.code() == Code::ResourceExhausted && message.contains("database space exceeded") {
-        message += " (alarm NOSPACE)";
-    }
+    let message = untrusted::line(status.message());
     match status.code() {
+        Code::ResourceExhausted if message.contains("database space exceeded") => out_of_space(endpoint, &message),
         code @ (Code::PermissionDenied | Code::FailedPrecondition | Code::InvalidArgument) => {
             EtcdError::Refused { endpoint: endpoint.clone(), code, message }
         }

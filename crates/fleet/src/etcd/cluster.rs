@@ -80,7 +80,7 @@ impl Store {
             endpoint: endpoint.to_string(),
             never_started: listed.iter().any(|member| !member.has_started() && member.is_on_host(&endpoint.host)),
             healthy: answer.problem.is_none(),
-            problem: answer.problem.map(|problem| problem.replace(&format!("{endpoint}: "), "")),
+            problem: answer.problem,
         };
         let members = self.client.endpoints().iter().zip(answers).map(member).collect();
         (EtcdHealth { members, alarms, is_restricted }, listed)
@@ -121,7 +121,7 @@ async fn ask(mut client: Client, key: String, limit: Duration) -> Answer {
         // A "permission denied" error also shows that the member is healthy: etcd checks permissions only after it has
         // reached a quorum.
         Ok(Ok(()) | Err(EtcdError::Refused { .. })) => None,
-        Ok(Err(error)) => Some(error.to_string()),
+        Ok(Err(error)) => Some(error.problem()),
         Err(_) => Some(format!("no answer within {limit:?}")),
     };
     // Ask for members and alarms even if the read above failed. An alarm may be the cause: every read fails under

@@ -17,8 +17,8 @@ pub enum EtcdError {
     #[error("cannot use {}: {problem}", path.display())]
     Credential { path: PathBuf, problem: String },
     /// No etcd member could serve the request. Holds one error for each member that was tried.
-    #[error("{}", .0.join("; "))]
-    Unavailable(Vec<String>),
+    #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
+    Unavailable(Vec<MemberError>),
     /// etcd received the request and rejected it.
     #[error("{endpoint}: {message}")]
     Refused { endpoint: Endpoint, code: tonic::Code, message: String },
@@ -27,8 +27,23 @@ pub enum EtcdError {
 impl EtcdError {
     /// Whether the call failed because of etcd's NOSPACE alarm.
     pub fn is_out_of_space(&self) -> bool {
-        self.to_string().contains("(alarm NOSPACE)")
+        matches!(self, Self::Unavailable(members) if members.iter().any(|member| member.is_out_of_space))
     }
+
+    /// The error without the members' addresses.
+    pub(super) fn problem(&self) -> String {
+        let Self::Unavailable(members) = self else { return self.to_string() };
+        members.iter().map(|member| member.problem.as_str()).collect::<Vec<_>>().join("; ")
+    }
+}
+
+/// Why one member could not serve a request.
+#[derive(Debug, thiserror::Error)]
+#[error("{endpoint}: {problem}")]
+pub struct MemberError {
+    endpoint: Endpoint,
+    problem: String,
+    is_out_of_space: bool,
 }
 
 /// PEM files, read again for every connection so that a renewed certificate is picked up.
@@ -74,7 +89,13 @@ fn unusable(path: &Path, problem: impl ToString) -> EtcdError {
 }
 
 pub(super) fn unavailable(endpoint: &Endpoint, problem: impl std::fmt::Display) -> EtcdError {
-    EtcdError::Unavailable(vec![format!("{endpoint}: {problem}")])
+    let problem = problem.to_string();
+    EtcdError::Unavailable(vec![MemberError { endpoint: endpoint.clone(), problem, is_out_of_space: false }])
+}
+
+pub(super) fn out_of_space(endpoint: &Endpoint, message: &str) -> EtcdError {
+    let problem = format!("{message} (alarm NOSPACE)");
+    EtcdError::Unavailable(vec![MemberError { endpoint: endpoint.clone(), problem, is_out_of_space: true }])
 }
 
 /// Opens a channel that does not reconnect after an error.

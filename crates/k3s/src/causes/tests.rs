@@ -124,3 +124,13 @@ fn no_advice_is_shortened_or_masked_in_a_page() {
         assert_eq!(zeta_bft_untrusted::line(&text), text);
     }
 }
+
+#[test]
+fn a_rule_that_explains_another_gives_no_advice_on_restarting() {
+    let table = Table::built_in();
+    assert!(table.row("sqlite-damaged").unwrap().says.ends_with(". A restart will not help."));
+
+    for rule in table.rows().iter().filter(|rule| table.is_specific(rule)) {
+        assert!(!table.as_cause(rule).contains(" A restart "), "{}: use `restart_advice`", rule.name);
+    }
+}

@@ -37,6 +37,7 @@ pub struct FaultFragment {
     pub ignorable: Written<bool>,
     ignored_with: Written<String>,
     general: Written<bool>,
+    restart_advice: Written<String>,
     pub reason: Written<Word<Reason>>,
     pub says: Spanned<String>,
 }
@@ -216,6 +217,7 @@ fn built_in_keys(fault: &FaultFragment) -> BuiltIn {
     BuiltIn {
         detected: fault.when.get_ref().detected.as_ref().map(|detected| *detected.get_ref()),
         general: fault.general.as_ref().is_some_and(|general| *general.get_ref()),
+        cause: fault.restart_advice.is_some().then(|| fault.says.get_ref().clone()),
         ignored_with: fault.ignored_with.as_ref().map(|name| name.get_ref().clone()),
     }
 }
@@ -257,6 +259,7 @@ pub(crate) fn rows(
         }
         for (key, span) in [
             ("detected", fault.when.get_ref().detected.as_ref().map(Spanned::span)),
+            ("restart_advice", fault.restart_advice.as_ref().map(Spanned::span)),
             ("general", fault.general.as_ref().map(Spanned::span)),
             ("ignored_with", fault.ignored_with.as_ref().map(Spanned::span)),
         ] {
@@ -291,7 +294,10 @@ fn row(
     if !taken.insert(name.clone()) {
         return Err(at(fault.name.span()).complain(format!("two rules are named `{name}`")));
     }
-    let says = fault.says.get_ref();
+    let says = match &fault.restart_advice {
+        Some(advice) => format!("{} {}", fault.says.get_ref(), advice.get_ref()),
+        None => fault.says.get_ref().clone(),
+    };
     if says.trim().is_empty() || says.chars().count() > 200 || says.chars().any(char::is_control) {
         return Err(at(fault.says.span()).complain("`says` must be one line of 1 to 200 characters"));
     }
@@ -342,7 +348,7 @@ fn row(
         veto,
         ignorable: flag(&fault.ignorable),
         reason,
-        says: says.clone(),
+        says,
     })
 }
 
