@@ -51,7 +51,7 @@ where
         event.record(&mut text);
         let (Text { message, fields }, process) = (text, self.process);
         let line = match *event.metadata().level() {
-            _ if message.starts_with("page: ") => message,
+            _ if event.metadata().name() == zeta_bft_paging::page::LOG_EVENT => message,
             Level::ERROR => format!("{process}: error: {message}{fields}"),
             Level::WARN => format!("{process}: warning: {message}{fields}"),
             _ => message + &fields,

@@ -205,7 +205,8 @@ fn render(
     let summary =
         plain(&explanation.summary).replacen(&format!(": {health}"), &format!(": {}", terminal.word(health)), 1);
     let mut text = terminal.fit(&summary) + "\n";
-    for (label, detail) in [("Node", report.node.clone())].into_iter().chain(report.lines()) {
+    let details = report.lines().into_iter().map(|(label, detail)| (label.as_str(), detail));
+    for (label, detail) in [("Node", report.node.clone())].into_iter().chain(details) {
         text += &terminal.field(label, &plain(&detail));
     }
     text += &section("Warnings", indented(warnings.iter().flat_map(warning_lines), terminal), terminal);

@@ -99,8 +99,8 @@ async fn of_overview(paths: &Paths, settings: Option<&Settings>, overview: &Over
         && health::assess(view, subject).health == Health::Ok
     {
         let report = Report::collect(paths, view, subject, PATIENCE).await;
-        let ticks = report.lines().into_iter().find(|(label, _)| *label == "Ticks");
-        notes.push(report.headline + &ticks.map(|(_, ticks)| format!("; ticks: {ticks}")).unwrap_or_default());
+        let ticks = report.ticks().map(|ticks| format!("; ticks: {ticks}")).unwrap_or_default();
+        notes.push(report.headline + &ticks);
     }
     if view.mode == Mode::Observe.as_str() {
         notes.push("observe mode: faults are recorded but not repaired".to_owned());

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use zeta_bft_core::protocol::evidence::{ServiceReading, UnitState};
 use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::types::{Incarnation, Nonce, SubjectName, Timestamp};
-use zeta_bft_core::wire::v1::LookView;
+use zeta_bft_k3s::observation::Observation;
 use zeta_bft_k3s::{Sample, pods, sampler};
 use zeta_bft_runbooks::diagnosis::Diagnosis;
 use zeta_bft_status::warnings::Board;
@@ -40,8 +40,8 @@ impl sampler::Agent for Link {
         let _ = self.sender.send(Message::Input(input)).await;
     }
 
-    fn show(&self, at: Timestamp, entries: Vec<LookView>) {
-        self.results.lock().insert(self.subject.clone(), (at, entries));
+    fn show(&self, at: Timestamp, observation: Observation) {
+        self.results.lock().insert(self.subject.clone(), (at, observation));
     }
 
     fn diagnose(&self, run: Incarnation, rule: Option<&str>, has_failed: bool) {

@@ -28,6 +28,8 @@ use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::policy::ClassTiming;
 use zeta_bft_core::protocol::types::{Digest, Incarnation, Nonce, PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
+use zeta_bft_k3s::changes::Changes;
+use zeta_bft_k3s::observation::Observation;
 use zeta_bft_net::v1::LookView;
 use zeta_bft_runbooks::diagnosis::Diagnosis;
 use zeta_bft_untrusted as untrusted;
@@ -44,7 +46,7 @@ pub(super) fn max_age(probe: &Probe) -> Duration {
 }
 
 /// When a subject was last probed, and the results as `zeta-bft explain` shows them.
-type Latest = (Timestamp, Vec<LookView>);
+type Latest = (Timestamp, Observation);
 
 /// The latest result of every probe and k3s sample, for `explain` and the runbook voter. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -63,9 +65,18 @@ impl ProbeResults {
     }
 
     pub(super) fn views(&self, subject: &SubjectName, me: &PersonaId) -> Vec<LookView> {
-        let Some((at, views)) = self.lock().get(subject).cloned() else { return Vec::new() };
-        let age_ms = u64::try_from(clock::now().saturating_since(at).as_millis()).unwrap_or(u64::MAX);
-        views.into_iter().map(|view| LookView { persona: me.to_string(), age_ms, ..view }).collect()
+        let Some((at, mut observation)) = self.lock().get(subject).cloned() else { return Vec::new() };
+        observation.finding.persona = me.to_string();
+        observation.finding.age_ms = u64::try_from(clock::now().saturating_since(at).as_millis()).unwrap_or(u64::MAX);
+        observation.encode()
+    }
+
+    /// What has changed in each k3s subject since it was last stable.
+    pub(super) fn changes(&self) -> BTreeMap<String, Changes> {
+        self.lock()
+            .iter()
+            .filter_map(|(subject, (_, seen))| Some((subject.to_string(), seen.changes.clone()?)))
+            .collect()
     }
 }
 
@@ -207,8 +218,10 @@ impl Prober {
             seen: untrusted::line(&seen),
             ..LookView::default()
         };
-        let before = self.results.lock().insert(subject.clone(), (now, vec![view.clone()]));
-        if before.is_none_or(|(_, before)| before.iter().all(|before| before.row != view.row)) {
+
+        let observation = Observation { finding: view.clone(), ..Observation::default() };
+        let before = self.results.lock().insert(subject.clone(), (now, observation));
+        if before.is_none_or(|(_, before)| before.finding.row != view.row) {
             match status {
                 Status::Passing | Status::Starting => info!(%subject, probe = view.seen, "{}", view.says),
                 _ => warn!(%subject, probe = view.seen, "{}", view.says),

@@ -6,7 +6,7 @@ use super::status_page::TickLog;
 use zeta_bft_core::protocol::evidence::Attestation;
 use zeta_bft_core::protocol::runbook::question::{Note, NoteKind};
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_k3s::changes;
+use zeta_bft_k3s::observation::Observation;
 use zeta_bft_runbooks::diagnosis::Diagnosis;
 use zeta_bft_runbooks::voter::Observer;
 
@@ -28,12 +28,10 @@ impl Observer for Observations {
 
     fn notes(&self, subject: &SubjectName) -> Vec<Note> {
         let mut notes = Vec::new();
-        for view in self.results.lock().get(subject).into_iter().flat_map(|(_, views)| views) {
-            if view.row == changes::ROW {
-                notes.insert(0, Note { kind: NoteKind::Change, text: view.says.clone() });
-            } else {
-                notes.extend([&view.says, &view.seen].map(|text| Note { kind: NoteKind::Probe, text: text.clone() }));
-            }
+        if let Some((_, Observation { finding, changes, facts })) = self.results.lock().get(subject).cloned() {
+            notes.extend(changes.map(|changes| Note { kind: NoteKind::Change, text: changes.what }));
+            let probed = facts.into_iter().chain([finding.says, finding.seen]);
+            notes.extend(probed.map(|text| Note { kind: NoteKind::Probe, text }));
         }
         notes.extend(self.ticks.error_line(subject).map(|text| Note { kind: NoteKind::Log, text }));
         notes

@@ -21,15 +21,14 @@ use std::time::Duration;
 pub(crate) const STABLE: Duration = Duration::from_secs(10 * 60);
 /// Maximum number of changed files that a message names. Further files are only counted.
 const FILES_NAMED: usize = 3;
-/// An agent sends [`Changes`] in its `Explain` reply as if they were the result of a diagnosis rule with this name. No
-/// real rule can have this name.
-pub const ROW: &str = "(changes)";
 
 /// The differences between two invocations of k3s and how to undo them, as sentences for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Changes {
     pub what: String,
     pub way_back: String,
+    #[serde(skip)]
+    pub has_new_binary: bool,
 }
 
 impl Changes {
@@ -73,13 +72,11 @@ impl Changes {
         }
         steps
             .extend(unclean.then(|| "Check the disk, and k3s's data directory for empty or damaged files.".to_owned()));
-        (!what.is_empty()).then(|| Self { what: what.join("; ") + ".", way_back: steps.join(" ") })
-    }
-
-    /// Whether the k3s binary changed. This searches the text of `what`, because agents report changes only as text.
-    #[doc(hidden)]
-    pub fn has_new_binary(&self) -> bool {
-        self.what.contains("k3s changed from ") || self.what.contains("the k3s binary changed")
+        (!what.is_empty()).then(|| Self {
+            what: what.join("; ") + ".",
+            way_back: steps.join(" "),
+            has_new_binary: new_binary,
+        })
     }
 
     pub(crate) fn since(self, when: &str) -> Self {

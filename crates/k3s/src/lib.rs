@@ -31,6 +31,7 @@ pub mod history;
 mod listener;
 pub mod log;
 pub mod node;
+pub mod observation;
 mod observer;
 pub mod options;
 mod pattern;

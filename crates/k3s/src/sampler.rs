@@ -10,11 +10,12 @@
 //!   unknown and is repeated soon.
 
 use crate::blame::Blame;
-use crate::changes::{self, record::Record};
+use crate::changes::{Changes, record::Record};
 use crate::classify::{Finding, Judge, Unit};
 use crate::collected::CollectedFile;
 use crate::credential::Monitor;
 use crate::history::History;
+use crate::observation::Observation;
 use crate::options::K3sConfig;
 use crate::pods::{Target, Watcher};
 use crate::reading::reading;
@@ -35,9 +36,6 @@ use zeta_bft_status::warnings::{Board, Cause};
 /// Delay before an incomplete sample is retried, and the maximum number of consecutive retries.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 const MAX_RETRIES: u32 = 8;
-/// Used in place of a rule name in an entry for `zeta-bft explain` that only states a fact about the node, such as
-/// containerd's state.
-pub const FACT_ROW: &str = "node-fact";
 
 /// What a [`Sampler`] needs from the agent that runs it.
 pub trait Agent: Clone {
@@ -47,9 +45,8 @@ pub trait Agent: Clone {
     fn unit_changed(&mut self) -> impl Future<Output = ()> + Send;
     /// Passes a classified sample to the protocol core.
     fn report(&self, reading: ServiceReading, challenge: Option<Nonce>) -> impl Future<Output = ()> + Send;
-    /// Stores the entries that `zeta-bft explain` shows for the sample taken `at`: any [`changes`], then facts about
-    /// the node, then the finding. The finding must be last, because older clients read only the last entry.
-    fn show(&self, at: Timestamp, entries: Vec<LookView>);
+    /// Stores what `zeta-bft explain` shows for the sample taken `at`.
+    fn show(&self, at: Timestamp, observation: Observation);
     /// Tells the runbook voter which built-in rule matched, if any, and whether `run` itself has failed.
     fn diagnose(&self, run: Incarnation, rule: Option<&str>, has_failed: bool);
     /// Updates the metrics from a new sample.
@@ -264,7 +261,7 @@ impl Sampler {
         let changes = self.changes(sample, &shown);
         agent.show(
             sample.at,
-            changes.into_iter().chain(facts(sample)).chain([view(&shown, self.observer.unseen())]).collect(),
+            Observation { finding: view(&shown, self.observer.unseen()), changes, facts: facts(sample) },
         );
 
         let rule = Some(finding.row.as_str()).filter(|name| self.judge.table().is_built_in(name));
@@ -275,9 +272,8 @@ impl Sampler {
         Some(finding)
     }
 
-    /// Updates the record of k3s's last stable setup. Returns an `explain` entry that lists what has changed since
-    /// then.
-    fn changes(&mut self, sample: &Sample, finding: &Finding) -> Option<LookView> {
+    /// Updates the record of k3s's last stable setup. Returns what has changed since then.
+    fn changes(&mut self, sample: &Sample, finding: &Finding) -> Option<Changes> {
         let record = self.record.as_mut()?;
         if let Some(seen) = &self.observer.fingerprint {
             let healthy = finding.class.is_none() && seen.run == sample.run.map(|run| run.invocation.to_string());
@@ -285,8 +281,7 @@ impl Sampler {
                 tokio::task::spawn_blocking(save);
             }
         }
-        let changes::Changes { what, way_back } = record.changes()?;
-        Some(LookView { row: changes::ROW.to_owned(), says: what, seen: way_back, ..LookView::default() })
+        record.changes()
     }
 
     /// Logs the finding if it differs from the last one in its rule, its fault class or whether it may be acted on.
@@ -306,16 +301,14 @@ impl Sampler {
     }
 }
 
-/// Builds `explain` entries for the Node's conditions, the state of containerd and the free resources, whether or not
-/// they show a problem.
-fn facts(sample: &Sample) -> Vec<LookView> {
+/// Describes the Node's conditions, the state of containerd and the free resources, whether or not they show a problem.
+fn facts(sample: &Sample) -> Vec<String> {
     let conditions = sample.conditions.as_ref().map(|conditions| {
         format!("conditions: {}", conditions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
     });
     let runtime = sample.runtime.as_ref().map(|runtime| runtime.state.to_string());
     let levels = sample.levels.iter().flatten().map(pressure::Level::describe);
-    let entry = |says| LookView { row: FACT_ROW.to_owned(), says, ..LookView::default() };
-    conditions.into_iter().chain(runtime).chain(levels).map(entry).collect()
+    conditions.into_iter().chain(runtime).chain(levels).collect()
 }
 
 fn view(finding: &Finding, unseen: &[String]) -> LookView {

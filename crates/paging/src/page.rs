@@ -8,6 +8,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+/// The name of the log event that records a page.
+pub const LOG_EVENT: &str = "page";
+
 /// Maximum size of a page file, in bytes.
 const MAX_BYTES: u64 = 16 * 1024;
 

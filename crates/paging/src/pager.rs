@@ -188,7 +188,7 @@ pub async fn run(
 }
 
 fn log_page(topic: &Topic, text: &str) {
-    error!(cause = topic.cause, subject = topic.subject_or_node(), "page: {text}");
+    error!(name: crate::page::LOG_EVENT, cause = topic.cause, subject = topic.subject_or_node(), "page: {text}");
 }
 
 /// Those of `destinations` that should get a message. A page about a failing destination goes only to the others.

@@ -4,6 +4,7 @@
 
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_k3s::changes::Changes;
+use zeta_bft_k3s::observation::Observation;
 use zeta_bft_net::v1::{LookView, QuorumView};
 use zeta_bft_status::agreement;
 use zeta_bft_status::health::{Assessment, Health};
@@ -18,14 +19,16 @@ pub(super) fn agreed<'a>(
     looks: &'a [LookView],
     alike: impl Fn(&LookView, &LookView) -> bool,
 ) -> Option<&'a LookView> {
-    let with_vendor = |look: &'a LookView| {
-        let author = view.personas.iter().find(|agent| agent.persona == look.persona && !agent.quarantined)?;
-        Some((author.vendor.as_str(), look))
-    };
-    let reports: Vec<_> = looks.iter().filter_map(with_vendor).collect();
+    let reports: Vec<_> = looks.iter().filter_map(|look| Some((vendor_of(view, look)?, look))).collect();
 
     let group = agreement::agreed(&reports, view.threshold as usize, alike)?;
     agreement::largest_group(&group, |one, other| one.seen == other.seen).last().map(|(_, look)| *look)
+}
+
+/// The vendor of a finding's author. `None` if that agent is unknown or quarantined.
+fn vendor_of<'a>(view: &'a QuorumView, finding: &LookView) -> Option<&'a str> {
+    let author = view.personas.iter().find(|agent| agent.persona == finding.persona && !agent.quarantined)?;
+    Some(&author.vendor)
 }
 
 /// Whether undoing a change could help. It cannot if k3s answers, or if the host's clock, network or disk is at fault.
@@ -37,9 +40,14 @@ pub(super) fn may_go_back(view: &QuorumView, found: Assessment, looks: &[LookVie
 }
 
 /// What changed in k3s since it was last stable, and how to undo it.
-pub(super) fn changes(view: &QuorumView, entries: &[LookView]) -> Option<Changes> {
-    let entry = agreed(view, entries, |one, other| one.says == other.says && one.seen == other.seen)?;
-    Some(Changes { what: untrusted::line(&entry.says), way_back: untrusted::line(&entry.seen) })
+pub(super) fn changes(view: &QuorumView, observations: &[Observation]) -> Option<Changes> {
+    let reports: Vec<_> = observations
+        .iter()
+        .filter_map(|seen| Some((vendor_of(view, &seen.finding)?, seen.changes.as_ref()?)))
+        .collect();
+
+    let (_, agreed) = *agreement::agreed(&reports, view.threshold as usize, Changes::eq)?.first()?;
+    Some(Changes { what: untrusted::line(&agreed.what), way_back: untrusted::line(&agreed.way_back), ..*agreed })
 }
 
 #[cfg(test)]
@@ -56,10 +64,10 @@ mod tests {
             vendor: vendor.into(),
             ..PersonaView::default()
         });
-        let entries = agents.map(|(persona, _, seen)| LookView {
-            persona: persona.into(),
-            seen: seen.into(),
-            ..LookView::default()
+        let entries = agents.map(|(persona, _, way_back)| Observation {
+            finding: LookView { persona: persona.into(), ..LookView::default() },
+            changes: Some(Changes { what: String::new(), way_back: way_back.into(), has_new_binary: false }),
+            facts: Vec::new(),
         });
         let view = QuorumView { threshold: 2, personas: personas.into(), ..QuorumView::default() };
 

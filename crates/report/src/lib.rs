@@ -10,7 +10,7 @@ mod sources;
 mod tried;
 
 use std::time::Duration;
-use zeta_bft_core::protocol::evidence::{LastExit, Reason, TickState};
+use zeta_bft_core::protocol::evidence::{LastExit, Reason, TickState, closed_set};
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::changes::Changes;
@@ -24,6 +24,26 @@ use zeta_bft_status::runbooks::progress;
 use zeta_bft_status::site::Site;
 use zeta_bft_status::wording;
 use zeta_bft_status::wrapper_notes::{Notes, Stage, Stall};
+
+closed_set!(
+    /// The heading of one line of a [`Report`].
+    Label {
+        Changed = "Changed",
+        WayBack = "Way back",
+        Since = "Since",
+        Error = "Error",
+        Exit = "Exit",
+        Ticks = "Ticks",
+        Cli = "CLI",
+        Stalled = "Stalled",
+        Idle = "Idle",
+        Check = "Check",
+        Hint = "Hint",
+        Tried = "Tried",
+        Action = "Action",
+        NextStep = "Next step",
+    }
+);
 
 /// A subject's health with its details. The serialised fields are part of `explain --json`.
 #[derive(Debug, Default, serde::Serialize)]
@@ -87,16 +107,19 @@ impl Report {
         };
         let has_fault = is_k3s_finding(found) || found.first_tick == Some(health::FirstTick::Failed);
         let receipts = async { if has_fault { sources::receipts(paths, subject, limit).await } else { None } };
-        let (overview, receipts, ticks, (looks, changes, node_facts), crash, is_frozen) = tokio::join!(
+        let (overview, receipts, ticks, observations, crash, is_frozen) = tokio::join!(
             client::within(limit, client::overview(paths)),
             receipts,
             sources::ticks(paths, subject, limit),
-            sources::looks(paths, subject, limit),
+            sources::observations(paths, subject, limit),
             crash,
             is_frozen
         );
 
-        let changes = findings::changes(view, &changes).filter(|_| findings::may_go_back(view, found, &looks));
+        let looks: Vec<_> = observations.iter().map(|seen| seen.finding.clone()).collect();
+        let node_facts = observations.iter().take(1).flat_map(|seen| &seen.facts);
+        let node_facts = node_facts.map(|fact| zeta_bft_untrusted::line(fact)).collect();
+        let changes = findings::changes(view, &observations).filter(|_| findings::may_go_back(view, found, &looks));
         let mut report = Self { looks, node_facts, changes, ..Self::new(view, subject, found) };
         if let Some((ticks, line, failing_since_ms)) = ticks {
             report.since_ms = failing_since_ms.filter(|_| has_fault);
@@ -196,7 +219,7 @@ impl Report {
         self.next_step = Some(steps.join(" "));
     }
 
-    pub fn lines(&self) -> Vec<(&'static str, String)> {
+    pub fn lines(&self) -> Vec<(Label, String)> {
         let exit = self.exit_code.map(|code| format!("status {code}"));
         let exit = exit.or_else(|| self.signal.map(|signal| format!("killed by signal {signal}")));
         let error = self.error_line.as_ref().map(|line| format!("\"{line}\""));
@@ -205,25 +228,26 @@ impl Report {
             format!("its last {count} ticks gave the same answer and called no tool. To detect a stall, set `progress`")
         });
         let lines = [
-            ("Changed", self.changes.as_ref().map(|changes| changes.what.clone())),
-            ("Way back", self.changes.as_ref().map(|changes| changes.way_back.clone())),
-            ("Since", self.since_ms.map(|ms| wording::since(ms, zeta_bft_host::clock::unix_ms()))),
-            ("Error", error),
-            ("Exit", exit),
-            ("Ticks", self.ticks()),
-            ("CLI", cli.as_ref().map(ToString::to_string)),
-            ("Stalled", stall.map(|stall| stall.to_string())),
-            ("Idle", idle.map(|idle| idle.to_string())),
-            ("Check", failed_check.clone()),
-            ("Hint", hint),
-            ("Tried", self.tried.clone()),
-            ("Action", self.attention.map(|attention| attention.text().to_owned())),
-            ("Next step", self.next_step.clone()),
+            (Label::Changed, self.changes.as_ref().map(|changes| changes.what.clone())),
+            (Label::WayBack, self.changes.as_ref().map(|changes| changes.way_back.clone())),
+            (Label::Since, self.since_ms.map(|ms| wording::since(ms, zeta_bft_host::clock::unix_ms()))),
+            (Label::Error, error),
+            (Label::Exit, exit),
+            (Label::Ticks, self.ticks()),
+            (Label::Cli, cli.as_ref().map(ToString::to_string)),
+            (Label::Stalled, stall.map(|stall| stall.to_string())),
+            (Label::Idle, idle.map(|idle| idle.to_string())),
+            (Label::Check, failed_check.clone()),
+            (Label::Hint, hint),
+            (Label::Tried, self.tried.clone()),
+            (Label::Action, self.attention.map(|attention| attention.text().to_owned())),
+            (Label::NextStep, self.next_step.clone()),
         ];
         lines.into_iter().filter_map(|(label, text)| Some((label, text?))).collect()
     }
 
-    fn ticks(&self) -> Option<String> {
+    /// Describes the last tick and the running one.
+    pub fn ticks(&self) -> Option<String> {
         let age = |ms| span(Duration::from_millis(ms));
         let failed = (self.last_tick_failed == Some(true)).then(|| "the last one failed".to_owned());
         let running = self.running_tick_age_ms.map(|ms| format!("one has been running for {}", age(ms)));
@@ -241,11 +265,13 @@ impl Report {
 pub async fn k3s_changes(paths: &Paths, limit: Duration) -> Result<Option<Changes>, &'static str> {
     let view = client::within(limit, client::quorum(paths)).await.ok_or("the warden does not answer")?;
     let k3s = view.subjects.iter().find(|subject| subject.kind == "k3s").ok_or("it guards no k3s")?;
-    let (looks, changes, _) = sources::looks(paths, k3s, limit).await;
+    let observations = sources::observations(paths, k3s, limit).await;
+    let looks: Vec<_> = observations.iter().map(|seen| seen.finding.clone()).collect();
+
     if findings::agreed(&view, &looks, |_, _| true).is_none() {
         Err("too few agents answer")
     } else {
-        Ok(findings::changes(&view, &changes))
+        Ok(findings::changes(&view, &observations))
     }
 }
 

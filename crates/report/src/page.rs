@@ -1,11 +1,10 @@
 //! Completes a page when it is delivered, so that it says what is broken, since when, what was tried, whether a person
 //! must act, and the next step.
 
-use super::{Report, findings, is_k3s_finding};
+use super::{Label, Report, findings, is_k3s_finding};
 use crate::client;
 use std::time::Duration;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_k3s::changes::Changes;
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_paging::page::Page;
 use zeta_bft_runbooks::hints;
@@ -100,11 +99,11 @@ impl Report {
     fn page_fields(&self) -> Vec<String> {
         let details = self.lines().into_iter().map(|(label, text)| {
             let text = match (label, &self.error_line) {
-                ("Error", Some(line)) => untrusted::quoted(line),
-                ("Check", _) => untrusted::quoted(&text),
+                (Label::Error, Some(line)) => untrusted::quoted(line),
+                (Label::Check, _) => untrusted::quoted(&text),
                 // Do not sanitise these two fields, because they hold commands for the operator to copy. Their text is
                 // safe: it comes from a quorum of agents or from this program.
-                ("Way back" | "Next step", _) => text,
+                (Label::WayBack | Label::NextStep, _) => text,
                 _ => untrusted::field(&text),
             };
             format!("{label}: {text}")
@@ -116,7 +115,7 @@ impl Report {
     /// Names the shipped runbooks for the k3s rule that a quorum has matched.
     fn runbook_hint(&self, view: &QuorumView, runbooks: &[RunbookSettings]) -> Option<String> {
         let look = findings::agreed(view, &self.looks, |one, other| one.row == other.row)?;
-        hints::hint_for_fault(&look.row, self.changes.as_ref().is_some_and(Changes::has_new_binary), runbooks)
+        hints::hint_for_fault(&look.row, self.changes.as_ref().is_some_and(|changes| changes.has_new_binary), runbooks)
     }
 }
 

@@ -12,8 +12,9 @@ use zeta_bft_core::protocol::evidence::{LastExit, TickState, UnitState};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_k3s::observation::Observation;
 use zeta_bft_net::grpc::{ERROR_LINE_HEADER, FAILING_SINCE_HEADER};
-use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, LookView, SubjectView};
+use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, SubjectView};
 use zeta_bft_untrusted as untrusted;
 
 /// The maximum number of bytes to read from `journalctl`.
@@ -41,31 +42,25 @@ pub(super) async fn ticks(
     Some((response.into_inner().try_into().ok()?, line, since))
 }
 
-/// Asks the agents about k3s or another watched service. Returns three lists: each agent's latest finding or probe
-/// result; each agent's report of what changed in k3s; and facts about the node, from the first agent only.
-pub(super) async fn looks(
-    paths: &Paths,
-    subject: &SubjectView,
-    limit: Duration,
-) -> (Vec<LookView>, Vec<LookView>, Vec<String>) {
+/// Asks the agents about k3s or another watched service. The answers are sorted by persona.
+pub(super) async fn observations(paths: &Paths, subject: &SubjectView, limit: Duration) -> Vec<Observation> {
     let mut requests = tokio::task::JoinSet::new();
     let probed = [SubjectKind::K3s, SubjectKind::Unit].iter().any(|kind| subject.kind == kind.as_str());
     let verdicts = subject.verdicts.iter().filter(|_| probed);
     for persona in verdicts.filter_map(|verdict| PersonaId::new(&verdict.persona).ok()) {
         let (socket, request) = (paths.agent_socket(&persona), ExplainRequest { about: subject.name.clone() });
         requests.spawn(within(limit, async move {
-            let mut looks = inspector(&socket).await?.explain(request).await.ok()?.into_inner().looks;
-            // Trust the socket for an entry's author, not the entry.
-            looks.iter_mut().for_each(|look| look.persona = persona.to_string());
-            Some((looks.pop()?, looks))
+            let entries = inspector(&socket).await?.explain(request).await.ok()?.into_inner().looks;
+            let mut observation = Observation::decode(entries)?;
+            // Trust the socket for the author, not the reply.
+            observation.finding.persona = persona.to_string();
+            Some(observation)
         }));
     }
+
     let mut answers: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
-    answers.sort_by(|(a, _), (b, _)| a.persona.cmp(&b.persona));
-    let (looks, entries): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
-    let changes = entries.iter().filter_map(|own| own.iter().find(|entry| entry.row == zeta_bft_k3s::changes::ROW));
-    let facts = entries.iter().take(1).flatten().filter(|entry| entry.row == zeta_bft_k3s::sampler::FACT_ROW);
-    (looks, changes.cloned().collect(), facts.map(|fact| untrusted::line(&fact.says)).collect())
+    answers.sort_by(|a, b| a.finding.persona.cmp(&b.finding.persona));
+    answers
 }
 
 /// The exit status of a stopped subject, and its last error line if this user may read the system journal.

@@ -166,7 +166,9 @@ fn leftovers(paths: &Paths) -> std::io::Result<Vec<PathBuf>> {
     let left = |path: &PathBuf| {
         path.extension().is_some_and(|kind| kind == "sock")
             || path.file_name().is_some_and(|name| {
-                ["metrics", "loaded.json", "notes.json", "notes.json.new"].iter().any(|own| name == *own)
+                ["metrics", "loaded.json", "loaded.json.new", "notes.json", "notes.json.new"]
+                    .iter()
+                    .any(|own| name == *own)
             })
     };
     found.retain(left);

@@ -26,8 +26,8 @@ pub(crate) async fn publish(board: Board, subjects: Vec<SubjectName>, results: P
 
 fn warning(subject: &SubjectName, results: &ProbeResults) -> Option<Warning> {
     let results = results.lock();
-    let (_, views) = results.get(subject)?;
-    let view = views.iter().find(|view| view.row == Status::Unable.name())?;
+    let (_, observation) = results.get(subject)?;
+    let view = Some(&observation.finding).filter(|view| view.row == Status::Unable.name())?;
     Some(Warning {
         key: subject.to_string(),
         text: format!("the agents cannot run the probe of {subject}, so a hang would go unnoticed"),

@@ -10,7 +10,8 @@ use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd};
 use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
-use zeta_bft_net::v1::{HistoryEntry, LookView, SubjectView};
+use zeta_bft_k3s::changes::Changes;
+use zeta_bft_net::v1::{HistoryEntry, SubjectView};
 use zeta_bft_posts::layout;
 use zeta_bft_posts::status::{self, Summary};
 use zeta_bft_status::health::{self, Assessment, FirstTick, Health};
@@ -77,16 +78,14 @@ fn problem(facts: &Facts, problem: &Problem) -> Value {
     let remedy = error.as_deref().and_then(zeta_bft_harness::login_remedy).map(str::to_owned);
     let next_step = remedy.or_else(|| problem.next_step.clone());
     let mut json = Problem { error: error.or_else(|| problem.error.clone()), next_step, ..problem.clone() }.to_json();
-    json["changes"] = changes(&facts.looks, problem).unwrap_or_default();
+    json["changes"] = changes(&facts.changes, problem).unwrap_or_default();
     json
 }
 
 /// If `problem` is about k3s's own health, returns what changed since k3s was last stable, and how to undo it.
-fn changes(looks: &BTreeMap<String, Vec<LookView>>, problem: &Problem) -> Option<Value> {
+fn changes(by_subject: &BTreeMap<String, Changes>, problem: &Problem) -> Option<Value> {
     let is_about_health = matches!(problem.kind, Kind::Failing | Kind::Blocked | Kind::Stopped | Kind::Unknown);
-    let looks = looks.get(problem.subject.as_ref()?).filter(|_| is_about_health)?;
-    let entry = looks.iter().find(|look| look.row == zeta_bft_k3s::changes::ROW)?;
-    Some(json!({ "what": entry.says, "way_back": entry.seen }))
+    by_subject.get(problem.subject.as_ref()?).filter(|_| is_about_health).map(|changes| json!(changes))
 }
 
 fn ticks_of<'a>(facts: &'a Facts, subject: &SubjectView) -> Option<&'a Ticks> {
@@ -197,12 +196,10 @@ mod tests {
 
     #[test]
     fn what_changed_is_shown_with_a_fault_of_k3s_but_not_with_a_warning() {
-        let entry =
-            |row: &str| LookView { row: row.into(), says: row.into(), seen: "undo".into(), ..LookView::default() };
-        let row = zeta_bft_k3s::changes::ROW;
-        let looks = BTreeMap::from([("k3s".to_owned(), vec![entry("crash-loop"), entry(row)])]);
-        let shown = |kind, subject: &str| changes(&looks, &Problem::new(kind, Severity::Error, "", "").about(subject));
-        assert_eq!(shown(Kind::Failing, "k3s"), Some(json!({ "what": row, "way_back": "undo" })));
+        let upgrade = Changes { what: "upgraded".into(), way_back: "undo".into(), has_new_binary: true };
+        let all = BTreeMap::from([("k3s".to_owned(), upgrade)]);
+        let shown = |kind, subject: &str| changes(&all, &Problem::new(kind, Severity::Error, "", "").about(subject));
+        assert_eq!(shown(Kind::Failing, "k3s"), Some(json!({ "what": "upgraded", "way_back": "undo" })));
         assert_eq!([shown(Kind::Workload, "k3s"), shown(Kind::Failing, "otto")], [None, None]);
     }
 }

@@ -14,10 +14,11 @@ use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_fleet::paths::FleetPaths;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_k3s::changes::Changes;
 use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
-use zeta_bft_net::v1::{ActionView, HistoryEntry, HistoryRequest, LookView, QuorumRequest};
+use zeta_bft_net::v1::{ActionView, HistoryEntry, HistoryRequest, QuorumRequest};
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::runbooks::record::is_checkpoint;
 
@@ -37,8 +38,8 @@ pub(super) struct Facts {
     /// The repair history, newest first; `None` if the warden did not provide it.
     pub(super) repairs: Option<Vec<HistoryEntry>>,
     pub(super) ticks: BTreeMap<SubjectName, Ticks>,
-    /// This agent's latest findings about each subject. For k3s, they include what changed since it was last stable.
-    pub(super) looks: BTreeMap<String, Vec<LookView>>,
+    /// For each k3s subject, what this agent has seen change since it was last stable.
+    pub(super) changes: BTreeMap<String, Changes>,
     /// The fleet's status as JSON, fetched from the fleet process. `None` if this node is not in a fleet.
     pub(super) fleet: Option<Result<Vec<u8>, String>>,
 }
@@ -80,9 +81,9 @@ impl Sources {
         };
         let (policy, agent) = (Arc::clone(&self.inspector.policy), self.inspector.me.clone());
         let ticks = self.ticks.snapshot();
-        let looks_at = |name: &SubjectName| (name.to_string(), self.inspector.probe_results.views(name, &agent));
-        let (now, looks) = (clock::now(), policy.subjects.keys().map(looks_at).collect());
-        Ok(Facts { paths, policy, agent, now, overview, warden_problem, repairs, ticks, looks, fleet })
+        let changes = self.inspector.probe_results.changes();
+        let now = clock::now();
+        Ok(Facts { paths, policy, agent, now, overview, warden_problem, repairs, ticks, changes, fleet })
     }
 
     async fn ask_warden(&mut self) -> Result<(Overview, Option<Vec<HistoryEntry>>), String> {

@@ -236,7 +236,8 @@ fn a_k3s_upgrade_and_an_unclean_reboot_are_detected_in_the_log() {
 
     let upgrade =
         changes(&[&run("v1.32.0+k3s1", 0, 30), &run(old, 1, 30), stop, boot, &run(new, 2, 1), &run(new, 3, 1)]);
-    let Changes { what, way_back } = upgrade.unwrap();
+    let Changes { what, way_back, has_new_binary } = upgrade.unwrap();
+    assert!(has_new_binary);
     assert_eq!(what, "Since an earlier run in this log, k3s changed from v1.33.4+k3s1 to v1.34.1+k3s1.");
     assert!(
         way_back.starts_with("On a server, copy server/db first. Reinstall k3s v1.33.4+k3s1. A server may also need"),
