@@ -18,6 +18,7 @@ mod k3s;
 mod lateness;
 mod mailbox;
 pub mod metrics;
+mod observers;
 mod outbox;
 mod pace;
 mod peers;
@@ -26,6 +27,7 @@ mod probes;
 mod pulses;
 mod receipt;
 mod runbooks;
+mod servers;
 mod status_page;
 mod tcp;
 mod units;
@@ -36,41 +38,30 @@ mod wrappers;
 mod tests;
 
 use crate::metrics::AgentMetrics;
-use std::collections::BTreeMap;
+use event_loop::EventLoop;
+use observers::Observers;
+use peers::Gossip;
+use servers::Servers;
 use std::future::Future;
 use std::sync::Arc;
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use tokio::task::{self, JoinSet};
 use tracing::info;
 use zeta_bft_backend::Backend;
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::guardian::{Guardian, GuardianConfig};
-use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::SigningKey;
-use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::protocol::types::{PersonaId, VendorId};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::Manager;
 use zeta_bft_host::service_manager::notify;
 use zeta_bft_k3s::SettingsError;
-use zeta_bft_k3s::changes::record::Record;
-use zeta_bft_k3s::collected::CollectedFile;
-use zeta_bft_k3s::sampler::Sampler;
 use zeta_bft_net::grpc::error::ServeError;
-use zeta_bft_net::grpc::limits::unit_users;
-use zeta_bft_net::grpc::{server, tls};
+use zeta_bft_net::grpc::tls;
 use zeta_bft_net::http;
 use zeta_bft_net::keys;
-use zeta_bft_net::v1::inspect_service_server::SERVICE_NAME as INSPECT;
-use zeta_bft_net::v1::peer_service_server::SERVICE_NAME as PEER;
 use zeta_bft_runbooks::node::Node;
 use zeta_bft_runbooks::voter::Voter;
-use zeta_bft_status::warnings::Board;
-
-/// The mode of the agent's socket. Any local user may connect, because peers are identified by their process, and
-/// statements by their signatures.
-const SOCKET_MODE: u32 = 0o666;
 
 /// Why an agent exited on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,145 +119,43 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
     if roster.member(&persona).is_none_or(|member| member.key != key.public()) {
         return Err(AgentError::NotTheRosters(persona));
     }
-    let (paths, policy) = (&settings.paths, &settings.policy);
-    let personas: Vec<_> = roster.members().map(|member| member.persona.clone()).collect();
-    let metrics = AgentMetrics::new(policy, &personas, settings.isolation);
-    let health = http::Health::starting();
-    let receipt = paths.last_receipt(&persona);
-    let tcp = tcp::Tcp::of(&settings, &persona, &key)?;
-    let ballot_key = (!settings.runbooks.is_empty()).then(|| SigningKey::from_seed(&key.seed()));
-    let mut guardian = Guardian::new(GuardianConfig {
-        persona: persona.clone(),
-        persona_key: key,
-        session_key: keys::generate(),
-        roster: Arc::clone(&roster),
-        policy: Arc::clone(policy),
-        boot: clock::boot_id().map_err(AgentError::Boot)?,
-        codec: Proto,
-        last_receipt: receipt::load(&receipt),
-    });
 
     let (sender, receiver) = mailbox::open();
     let (units, known_units) = units::Units::new();
-    let mut tasks = JoinSet::new();
-    let mut observers = BTreeMap::new();
-    let mut boards = BTreeMap::new();
-    let tick_log = status_page::TickLog::default();
-    let probe_results = probes::ProbeResults::default();
-    let pace = pace::Pace::default();
-    let mut schedule = ping_schedule::PingSchedule::new(policy.timing.ping, guardian.idle_round(), pace.clone());
-    for (subject, config) in &settings.k3s {
-        let Some(configured) = policy.subject(subject) else { continue };
-        let (observe, challenges) = mpsc::channel(4);
-        observers.insert(subject.clone(), observe);
-        let collector =
-            (paths.manager() == Manager::Systemd).then(|| CollectedFile::new(paths.lookout(subject), subject.clone()));
-        let boot = collector.as_ref().and_then(|_| zeta_bft_host::clock::boot_id().ok());
-        let record = boot.map(|boot| Record::open(paths.last_stable_run(&persona, subject), boot));
-        let sampler = Sampler::new(subject.clone(), configured.exit_zero, config, collector, record)?;
-        let (units, results, metrics) = (known_units.clone(), probe_results.clone(), metrics.clone());
-        let board = Board::new(paths, &persona, subject);
-        boards.insert(subject.clone(), board.clone());
-        let (reports, pods) = tokio::sync::watch::channel(None);
-        let link = k3s::Link { subject: subject.clone(), units, sender: sender.clone(), results, metrics, board, pods };
-        if let Some(namespaces) = settings.pod_namespaces.get(subject) {
-            let publish = move |report| drop(reports.send_replace(Some(report)));
-            tasks.spawn(sampler.pod_watcher(namespaces).run(link.board.clone(), publish));
-        }
-        tasks.spawn(sampler.run(link, challenges));
-    }
-    for (subject, configured) in &policy.subjects {
-        let SubjectKind::Wrapper(watched) = &configured.kind else { continue };
-        let (observe, challenges) = mpsc::channel(4);
-        observers.insert(subject.clone(), observe);
-        let wrapper = wrappers::Wrapper {
-            subject: subject.clone(),
-            persona: watched.clone(),
-            socket: paths.wrapper_socket(watched),
-            tick_log: tick_log.clone(),
-            pings: schedule.add(subject, &paths.wrapper_socket(watched)),
-            pace: pace.clone(),
-            vote_ttl: policy.timing.broken.vote_ttl,
-            sender: sender.clone(),
-            units: known_units.clone(),
-            metrics: metrics.clone(),
-        };
-        tasks.spawn(wrapper.watch(challenges));
-    }
-    tasks.spawn(schedule.run());
-    for (subject, probe) in settings.probes.clone() {
-        let (observe, challenges) = mpsc::channel(4);
-        observers.insert(subject.clone(), observe);
-        guardian.require_probe(&subject, probes::max_age(&probe));
-        let (timing, root_owned) = (policy.timing.broken_k3s, paths.manager() == Manager::Systemd);
-        let prober = probes::Prober { subject, probe, timing, root_owned, results: probe_results.clone() };
-        tasks.spawn(prober.watch(sender.clone(), known_units.clone(), challenges));
-    }
-    // This also runs if no unit has a probe, so that removing a probe ends its warning.
-    if policy.subjects.values().any(|subject| matches!(subject.kind, SubjectKind::Unit)) {
-        let probed = settings.probes.keys().cloned().collect();
-        tasks.spawn(probes::warnings::publish(Board::of_probes(paths, &persona), probed, probe_results.clone()));
-    }
-    if let Some(key) = ballot_key {
-        let node = Node { paths: paths.clone(), policy: Arc::clone(policy), runbooks: settings.runbooks.clone() };
-        let observer =
-            runbooks::Observations { sender: sender.clone(), results: probe_results.clone(), ticks: tick_log.clone() };
-        tasks.spawn(Voter { node, persona: persona.clone(), vendor: me.vendor.clone(), key, boards, observer }.run());
-    }
-    tasks.spawn(units::watch(backend, units, sender.clone()));
-    let (signed, roster_digest) = (paths.roster(), roster.digest());
-    let is_outdated =
-        move || config::roster::load(&signed, &Proto).is_ok_and(|signed| signed.digest() != roster_digest);
-    let end_when_outdated = [
-        tasks.spawn(warden::keep_connected(paths.warden_socket(), sender.clone(), is_outdated)).id(),
-        tasks.spawn(configuration::outdated(paths.clone(), policy.digest, sender.clone())).id(),
-    ];
-    let gossip = Arc::new(peers::Gossip {
+    let personas: Vec<_> = roster.members().map(|member| member.persona.clone()).collect();
+    let metrics = AgentMetrics::new(&settings.policy, &personas, settings.isolation);
+    let gossip = Arc::new(Gossip {
         me: persona.clone(),
-        roster: Arc::clone(&roster),
-        policy: Arc::clone(policy),
-        paths: paths.clone(),
-        tcp: tcp.clone(),
+        roster,
+        policy: Arc::clone(&settings.policy),
+        paths: settings.paths.clone(),
+        tcp: tcp::Tcp::of(&settings, &persona, &key)?,
         units: known_units,
         sender: sender.clone(),
         metrics: metrics.clone(),
         fetches: peers::Fetches::from_each(&personas),
         admissions: std::sync::Mutex::default(),
     });
+    let ballot_key = (!settings.runbooks.is_empty()).then(|| SigningKey::from_seed(&key.seed()));
+    let guardian = state_machine(&settings, &gossip, key)?;
+
+    let mut tasks = JoinSet::new();
+    let observers = Observers::start(&settings, &gossip, guardian.idle_round(), &mut tasks)?;
+    if let Some(key) = ballot_key {
+        tasks.spawn(voter(&settings, &gossip, &observers, &me.vendor, key).run());
+    }
+    tasks.spawn(units::watch(backend, units, sender));
+    let end_when_outdated = follow_warden(&gossip, &mut tasks);
     for peer in personas.iter().filter(|peer| gossip.dials(peer)) {
         tasks.spawn(Arc::clone(&gossip).keep_connected(peer.clone()));
     }
 
-    let inspector = inspect::Inspector {
-        me: persona.clone(),
-        roster: Arc::clone(&roster),
-        policy: Arc::clone(policy),
-        isolation: settings.isolation,
-        sender: sender.clone(),
-        probe_results,
-    };
-    let routes = || peers::routes(Arc::clone(&gossip)).add_service(inspect::service(inspector.clone()));
-    let place = paths.agent_socket(&persona);
-    let socket =
-        server::serve(&place, SOCKET_MODE, unit_users(policy), &[PEER, INSPECT], routes(), server::QUIET_KEEP_ALIVE)?;
-    let mut tcp_server = None;
-    if let Some(tcp) = tcp {
-        tcp_server = tcp.serve(routes(), metrics.clone())?;
-        tasks.spawn(tcp.follow(metrics.clone()));
-    }
-    let (drain, draining) = tokio::sync::oneshot::channel::<()>();
-    let announce = paths.metrics_address(&format!("agent-{persona}"));
-    let page = status_page::routes(&settings, inspector.clone(), tick_log);
-    let web = http::routes(metrics.exposition(), health.clone()).merge(page);
-    let drained = async {
-        let _ = draining.await;
-    };
-    let scrape = http::serve(me.agent_metrics, paths.manager().into(), announce, web, drained).await?;
-    info!(%persona, socket = %socket.path().display(), metrics = %scrape.addr, "agent started");
+    let health = http::Health::starting();
+    let servers = Servers::start(&settings, me.agent_metrics, &gossip, &observers, &health, &mut tasks).await?;
     notify(&[sd_notify::NotifyState::Ready]);
 
-    let event_loop =
-        event_loop::EventLoop::new(guardian, gossip, observers, metrics, health, receipt::keeper(receipt), pace);
+    let receipts = receipt::keeper(settings.paths.last_receipt(&persona));
+    let event_loop = EventLoop::new(guardian, gossip, observers.challenges, metrics, health, receipts, observers.pace);
     let ended = tokio::select! {
         () = shutdown => Ok(Exit::Requested),
         () = event_loop.run(receiver) => Err(AgentError::Ended("guardian")),
@@ -275,6 +164,7 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
             _ => Err(AgentError::Ended("observer")),
         },
     };
+
     info!(%persona, "agent stopping");
     if matches!(ended, Ok(Exit::Requested)) {
         // Send STOPPING=1 only if the stop was requested. Sending it when the agent exits by itself would make that
@@ -282,11 +172,54 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
         notify(&[sd_notify::NotifyState::Stopping]);
     }
     tasks.abort_all();
-    drop(drain);
-    if let Some(tcp_server) = tcp_server {
-        tcp_server.stop().await;
-    }
-    socket.stop().await;
-    let _ = scrape.task.await;
+    servers.stop().await;
     ended
+}
+
+fn state_machine(settings: &Settings, agent: &Gossip, key: SigningKey) -> Result<Guardian<Proto>, AgentError> {
+    let mut guardian = Guardian::new(GuardianConfig {
+        persona: agent.me.clone(),
+        persona_key: key,
+        session_key: keys::generate(),
+        roster: Arc::clone(&agent.roster),
+        policy: Arc::clone(&agent.policy),
+        boot: clock::boot_id().map_err(AgentError::Boot)?,
+        codec: Proto,
+        last_receipt: receipt::load(&agent.paths.last_receipt(&agent.me)),
+    });
+
+    for (subject, probe) in &settings.probes {
+        guardian.require_probe(subject, probes::max_age(probe));
+    }
+    Ok(guardian)
+}
+
+/// The task that votes on runbooks.
+fn voter(
+    settings: &Settings,
+    agent: &Gossip,
+    observers: &Observers,
+    vendor: &VendorId,
+    key: SigningKey,
+) -> Voter<runbooks::Observations> {
+    let node =
+        Node { paths: agent.paths.clone(), policy: Arc::clone(&agent.policy), runbooks: settings.runbooks.clone() };
+    let observer = runbooks::Observations {
+        sender: agent.sender.clone(),
+        results: observers.probe_results.clone(),
+        ticks: observers.tick_log.clone(),
+    };
+    Voter { node, persona: agent.me.clone(), vendor: vendor.clone(), key, boards: observers.boards.clone(), observer }
+}
+
+/// Connects to the warden. The returned tasks end when this agent's roster or configuration is outdated.
+fn follow_warden(agent: &Gossip, tasks: &mut JoinSet<()>) -> [task::Id; 2] {
+    let file = agent.paths.roster();
+    let digest = agent.roster.digest();
+    let is_outdated = move || config::roster::load(&file, &Proto).is_ok_and(|signed| signed.digest() != digest);
+
+    [
+        tasks.spawn(warden::keep_connected(agent.paths.warden_socket(), agent.sender.clone(), is_outdated)).id(),
+        tasks.spawn(configuration::outdated(agent.paths.clone(), agent.policy.digest, agent.sender.clone())).id(),
+    ]
 }

@@ -1,0 +1,135 @@
+//! Starts the tasks that observe the subjects: k3s, the wrappers and the units' probes.
+
+use crate::pace::Pace;
+use crate::peers::Gossip;
+use crate::ping_schedule::PingSchedule;
+use crate::probes::{self, ProbeResults, Prober};
+use crate::status_page::TickLog;
+use crate::{k3s, wrappers};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::types::{Nonce, SubjectName};
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Manager;
+use zeta_bft_k3s::SettingsError;
+use zeta_bft_k3s::changes::record::Record;
+use zeta_bft_k3s::collected::CollectedFile;
+use zeta_bft_k3s::sampler::Sampler;
+use zeta_bft_status::warnings::Board;
+
+/// What the observer tasks share with the rest of the agent.
+#[derive(Default)]
+pub(super) struct Observers {
+    /// Asks a subject's observer for a fresh observation.
+    pub challenges: BTreeMap<SubjectName, mpsc::Sender<Nonce>>,
+    pub boards: BTreeMap<SubjectName, Board>,
+    pub tick_log: TickLog,
+    pub probe_results: ProbeResults,
+    pub pace: Pace,
+}
+
+impl Observers {
+    pub fn start(
+        settings: &Settings,
+        agent: &Gossip,
+        idle_round: Duration,
+        tasks: &mut JoinSet<()>,
+    ) -> Result<Self, SettingsError> {
+        let mut observers = Self::default();
+        observers.watch_k3s(settings, agent, tasks)?;
+        observers.watch_wrappers(agent, idle_round, tasks);
+        observers.watch_probes(settings, agent, tasks);
+        Ok(observers)
+    }
+
+    fn register(&mut self, subject: &SubjectName) -> mpsc::Receiver<Nonce> {
+        let (sender, receiver) = mpsc::channel(4);
+        self.challenges.insert(subject.clone(), sender);
+        receiver
+    }
+
+    fn watch_k3s(&mut self, settings: &Settings, agent: &Gossip, tasks: &mut JoinSet<()>) -> Result<(), SettingsError> {
+        let paths = &settings.paths;
+        for (subject, config) in &settings.k3s {
+            let Some(configured) = settings.policy.subject(subject) else { continue };
+
+            let collector = (paths.manager() == Manager::Systemd)
+                .then(|| CollectedFile::new(paths.lookout(subject), subject.clone()));
+            let boot = collector.as_ref().and_then(|_| clock::boot_id().ok());
+            let record = boot.map(|boot| Record::open(paths.last_stable_run(&agent.me, subject), boot));
+            let sampler = Sampler::new(subject.clone(), configured.exit_zero, config, collector, record)?;
+
+            let board = Board::new(paths, &agent.me, subject);
+            self.boards.insert(subject.clone(), board.clone());
+
+            let (reports, pods) = watch::channel(None);
+            if let Some(namespaces) = settings.pod_namespaces.get(subject) {
+                let publish = move |report| drop(reports.send_replace(Some(report)));
+                tasks.spawn(sampler.pod_watcher(namespaces).run(board.clone(), publish));
+            }
+
+            let link = k3s::Link {
+                subject: subject.clone(),
+                units: agent.units.clone(),
+                sender: agent.sender.clone(),
+                results: self.probe_results.clone(),
+                metrics: agent.metrics.clone(),
+                board,
+                pods,
+            };
+            tasks.spawn(sampler.run(link, self.register(subject)));
+        }
+        Ok(())
+    }
+
+    fn watch_wrappers(&mut self, agent: &Gossip, idle_round: Duration, tasks: &mut JoinSet<()>) {
+        let timing = &agent.policy.timing;
+        let mut schedule = PingSchedule::new(timing.ping, idle_round, self.pace.clone());
+
+        for (subject, configured) in &agent.policy.subjects {
+            let SubjectKind::Wrapper(watched) = &configured.kind else { continue };
+
+            let socket = agent.paths.wrapper_socket(watched);
+            let wrapper = wrappers::Wrapper {
+                subject: subject.clone(),
+                persona: watched.clone(),
+                pings: schedule.add(subject, &socket),
+                socket,
+                tick_log: self.tick_log.clone(),
+                pace: self.pace.clone(),
+                vote_ttl: timing.broken.vote_ttl,
+                sender: agent.sender.clone(),
+                units: agent.units.clone(),
+                metrics: agent.metrics.clone(),
+            };
+            tasks.spawn(wrapper.watch(self.register(subject)));
+        }
+
+        tasks.spawn(schedule.run());
+    }
+
+    fn watch_probes(&mut self, settings: &Settings, agent: &Gossip, tasks: &mut JoinSet<()>) {
+        for (subject, probe) in settings.probes.clone() {
+            let challenges = self.register(&subject);
+            let prober = Prober {
+                subject,
+                probe,
+                timing: settings.policy.timing.broken_k3s,
+                root_owned: settings.paths.manager() == Manager::Systemd,
+                results: self.probe_results.clone(),
+            };
+            tasks.spawn(prober.watch(agent.sender.clone(), agent.units.clone(), challenges));
+        }
+
+        // This also runs if no unit has a probe, so that removing a probe ends its warning.
+        if settings.policy.subjects.values().any(|subject| matches!(subject.kind, SubjectKind::Unit)) {
+            let board = Board::of_probes(&settings.paths, &agent.me);
+            let probed = settings.probes.keys().cloned().collect();
+            tasks.spawn(probes::warnings::publish(board, probed, self.probe_results.clone()));
+        }
+    }
+}

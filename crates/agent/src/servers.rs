@@ -1,0 +1,83 @@
+//! The agent's listeners: its Unix socket, its optional TCP port, and the HTTP port for metrics and the status page.
+
+use crate::inspect::{self, Inspector};
+use crate::observers::Observers;
+use crate::peers::{self, Gossip};
+use crate::{AgentError, status_page};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tracing::info;
+use zeta_bft_config::Settings;
+use zeta_bft_net::grpc::limits::unit_users;
+use zeta_bft_net::grpc::server::{self, Server};
+use zeta_bft_net::grpc::tls::TcpServer;
+use zeta_bft_net::http;
+use zeta_bft_net::v1::inspect_service_server::SERVICE_NAME as INSPECT;
+use zeta_bft_net::v1::peer_service_server::SERVICE_NAME as PEER;
+
+/// The mode of the agent's socket. Any local user may connect, because peers are identified by their process, and
+/// statements by their signatures.
+const SOCKET_MODE: u32 = 0o666;
+
+pub(super) struct Servers {
+    socket: Server,
+    tcp: Option<TcpServer>,
+    web: http::Bound,
+    /// Dropping this makes the HTTP server finish its requests and end.
+    drain: oneshot::Sender<()>,
+}
+
+impl Servers {
+    pub async fn start(
+        settings: &Settings,
+        web_address: SocketAddr,
+        agent: &Arc<Gossip>,
+        observers: &Observers,
+        health: &http::Health,
+        tasks: &mut JoinSet<()>,
+    ) -> Result<Self, AgentError> {
+        let paths = &settings.paths;
+        let inspector = Inspector {
+            me: agent.me.clone(),
+            roster: Arc::clone(&agent.roster),
+            policy: Arc::clone(&agent.policy),
+            isolation: settings.isolation,
+            sender: agent.sender.clone(),
+            probe_results: observers.probe_results.clone(),
+        };
+        let routes = || peers::routes(Arc::clone(agent)).add_service(inspect::service(inspector.clone()));
+
+        let path = paths.agent_socket(&agent.me);
+        let users = unit_users(&agent.policy);
+        let socket = server::serve(&path, SOCKET_MODE, users, &[PEER, INSPECT], routes(), server::QUIET_KEEP_ALIVE)?;
+
+        let mut tcp = None;
+        if let Some(configured) = agent.tcp.clone() {
+            tcp = configured.serve(routes(), agent.metrics.clone())?;
+            tasks.spawn(configured.follow(agent.metrics.clone()));
+        }
+
+        let (drain, draining) = oneshot::channel();
+        let drained = async {
+            let _ = draining.await;
+        };
+        let announce = paths.metrics_address(&format!("agent-{}", agent.me));
+        let page = status_page::routes(settings, inspector.clone(), observers.tick_log.clone());
+        let router = http::routes(agent.metrics.exposition(), health.clone()).merge(page);
+        let web = http::serve(web_address, paths.manager().into(), announce, router, drained).await?;
+
+        info!(persona = %agent.me, socket = %socket.path().display(), metrics = %web.addr, "agent started");
+        Ok(Self { socket, tcp, web, drain })
+    }
+
+    pub async fn stop(self) {
+        drop(self.drain);
+        if let Some(tcp) = self.tcp {
+            tcp.stop().await;
+        }
+        self.socket.stop().await;
+        let _ = self.web.task.await;
+    }
+}
