@@ -41,7 +41,9 @@ impl Login {
             path.push(":");
             path.push(self.home.join(dir));
         }
-        path.push(":/run/current-system/sw/bin");
+        path.push(":/etc/profiles/per-user/");
+        path.push(&self.name);
+        path.push("/bin:/run/current-system/sw/bin");
         path
     }
 }

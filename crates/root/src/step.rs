@@ -128,9 +128,9 @@ pub async fn carry_out(
             if let Some(step) = PersonaStep::of_argv(argv) {
                 let mut command = persona::command(step, subject.name.as_str(), program, paths.dir());
                 if paths.manager() == Manager::Systemd {
-                    let login = persona::login(subject.uid)
+                    persona::switch_user(&mut command, subject)
+                        .await
                         .map_err(|source| RungError::NotRun { program: argv.join(" "), source })?;
-                    persona::switch_user(&mut command, &login);
                 }
                 return run(command, *limit).await;
             }
@@ -205,7 +205,7 @@ fn check_program(node: &Node, program: &Path) -> Result<(), RungError> {
     };
     let steps = match node.steps(program) {
         Ok(steps) => steps,
-        Err(error) => return refused(program, error.to_string(), "install it, or change argv in node.toml".into()),
+        Err(error) => return refused(program, error.to_string(), "install it, or change the step's argv".into()),
     };
     if let Some(weak) = weaknesses(&steps).first() {
         let why = match weak.writer {
@@ -217,7 +217,7 @@ fn check_program(node: &Node, program: &Path) -> Result<(), RungError> {
     }
     match steps.last() {
         Some(end) if end.kind == Kind::File => Ok(()),
-        _ => refused(program, "is not a regular file".into(), "change argv in node.toml".into()),
+        _ => refused(program, "is not a regular file".into(), "change the step's argv".into()),
     }
 }
 

@@ -8,6 +8,7 @@ use symptoms::{API, BAD_RELEASE, CONTAINERD, EXITS, NODE, STUCK_START};
 pub const SCRIPT: &str = "/usr/share/zeta-bft/k3s/runbook";
 /// The name of the built-in runbook that expands into one runbook per item of its `workloads` setting.
 pub(crate) const RESTART_WORKLOAD: &str = "restart-workload";
+pub(crate) const PRUNE_IMAGES: &str = "prune-images";
 pub(crate) const ROLL_BACK: &str = "roll-back-k3s";
 /// The (cause, key prefix) that matches a low-disk-space warning. The cause alone would also match memory warnings. A
 /// disk warning's key begins with its mount point, hence `/`.
@@ -129,7 +130,7 @@ pub const ENTRIES: &[Entry] = &[
         ..PREVENT
     },
     Entry {
-        name: "prune-images",
+        name: PRUNE_IMAGES,
         description: "Delete unused images that came from a registry, when the disk fills up.",
         rules: &["disk-full", "inodes-used-up"],
         symptoms: &[&["disk-was-full"], NODE],

@@ -4,7 +4,7 @@
 //! checked, at growing intervals. Otherwise only preventive runbooks, which may run on a healthy subject, are checked.
 //! A result counts only for the call under which its check started.
 
-use crate::command::{self, Error};
+use crate::command::{self, Error, Exit};
 use crate::settings::{CHECK_LIMIT, RunbookSettings};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -124,15 +124,19 @@ async fn repeat(
 ) {
     let mut logged = BTreeMap::new();
     for number in 0..u32::MAX {
-        let running: Vec<_> = runbooks.iter().map(|(_, runbook)| check(&runbook.check, runner)).collect();
+        let running: Vec<_> = runbooks.iter().map(|(_, runbook)| check(runbook, runner)).collect();
         let (results, log) = tokio::join!(join_all(running), crate::unit_log::last_lines(log_unit.as_deref()));
         let mut checks = BTreeMap::new();
         for ((index, settings), result) in runbooks.iter().zip(results) {
-            let (runbook, holds) = (&settings.runbook.name, result.as_ref().ok().copied());
+            let runbook = &settings.runbook.name;
+            let holds = result.as_ref().ok().map(|exit| exit.code == 0);
             checks.extend(holds.map(|holds| (*index, holds)));
             match result {
                 _ if logged.insert(*index, holds) == Some(holds) => {}
-                Ok(holds) => tracing::info!(runbook, holds, "checked a runbook's precondition"),
+                Ok(exit) => {
+                    let result = untrusted::line(&exit.to_string());
+                    tracing::info!(runbook, holds, result, "checked a runbook's precondition");
+                }
                 Err(error) => {
                     tracing::error!(runbook, error, "cannot check the precondition, so the runbook will not run")
                 }
@@ -145,14 +149,17 @@ async fn repeat(
     }
 }
 
-/// Whether a precondition holds, or why that is unknown.
-async fn check(argv: &[String], runner: Runner) -> Result<bool, String> {
+/// Runs a precondition. Returns its exit, with status 0 or 1, or why the result is unknown.
+async fn check(runbook: &RunbookSettings, runner: Runner) -> Result<Exit, String> {
+    let argv = &runbook.check;
+    let unit = runbook.persona_unit.as_deref().filter(|_| runner != Runner::Up);
+
     let _slot = SLOTS.acquire().await;
     if runner == Runner::Agent {
         require_visible_paths(argv).await?;
     }
-    match command::run(argv, (runner != Runner::Up).then_some(trusted_part(argv)), CHECK_LIMIT).await {
-        Ok(exit) if matches!(exit.code, 0 | 1) => Ok(exit.code == 0),
+    match command::run_for(unit, argv, (runner != Runner::Up).then_some(trusted_part(argv)), CHECK_LIMIT).await {
+        Ok(exit) if matches!(exit.code, 0 | 1) => Ok(exit),
         Ok(exit) => Err(untrusted::line(&exit.to_string())),
         Err(Error::NotExecuted(why)) if runner == Runner::Agent => Err(format!(
             "{}. If the sandbox forbids the program, run `zeta-bft apply --restart-all` or set check_as_root = true",

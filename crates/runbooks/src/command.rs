@@ -4,10 +4,12 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::os::unix::process::ExitStatusExt as _;
+use std::path::{Component, Path};
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::{Child, Command};
 use zeta_bft_host::ownership::Node;
+use zeta_bft_host::systemd::bus;
 use zeta_bft_root::step::{Output, RungError, check_argv};
 
 const PATH: &str = "/usr/local/bin:/usr/bin:/bin:/run/current-system/sw/bin";
@@ -55,9 +57,25 @@ impl Drop for Running {
 /// Runs a command with a time limit. `trusted`, if given, holds the leading words of `argv` that only root may control.
 /// The command is refused if another user can replace a file that they name.
 pub async fn run(argv: &[String], trusted: Option<&[String]>, limit: Duration) -> Result<Exit, Error> {
+    run_for(None, argv, trusted, limit).await
+}
+
+/// As [`run`], and the command also finds the Nix packages in the `PATH` of `unit`.
+pub async fn run_for(
+    unit: Option<&str>,
+    argv: &[String],
+    trusted: Option<&[String]>,
+    limit: Duration,
+) -> Result<Exit, Error> {
+    let of_unit = match unit {
+        Some(unit) => bus::search_path(unit).await.map_err(other)?,
+        None => None,
+    };
+    let path = search_path(&[of_unit, std::env::var("PATH").ok()]);
+
     let (argv, trusted) = (argv.to_vec(), trusted.map(<[String]>::to_vec));
     // Start the command on a blocking thread, so that a slow file system cannot stall the event loop.
-    let started = tokio::task::spawn_blocking(move || start(&argv, trusted.as_deref())).await;
+    let started = tokio::task::spawn_blocking(move || start(&argv, trusted.as_deref(), &path)).await;
     let (mut running, output) = started.map_err(other)??;
     let ended = tokio::time::timeout(limit, running.child.wait()).await;
     drop(running);
@@ -71,6 +89,17 @@ pub async fn run(argv: &[String], trusted: Option<&[String]>, limit: Duration) -
     }
 }
 
+/// [`PATH`], then those directories of `others` that are in the read-only Nix store. The rest may belong to a persona,
+/// whose programs must not run as root or with an agent's key.
+fn search_path(others: &[Option<String>]) -> String {
+    let is_in_store = |directory: &&str| {
+        directory.starts_with("/nix/store/")
+            && Path::new(directory).components().all(|part| part != Component::ParentDir)
+    };
+    let packages = others.iter().flatten().flat_map(|path| path.split(':')).filter(is_in_store);
+    [PATH].into_iter().chain(packages).collect::<Vec<_>>().join(":")
+}
+
 fn other(error: impl ToString) -> Error {
     Error::Other(error.to_string())
 }
@@ -80,7 +109,7 @@ fn last_line(output: &str) -> String {
     output.lines().rfind(|line| !line.trim().is_empty()).map(|line| format!(": {line}")).unwrap_or_default()
 }
 
-fn start(argv: &[String], trusted: Option<&[String]>) -> Result<(Running, Output), Error> {
+fn start(argv: &[String], trusted: Option<&[String]>, path: &str) -> Result<(Running, Output), Error> {
     std::fs::metadata(&argv[0]).map_err(other)?;
     // Refuse a program that a non-root user can replace. Every agent runs it, and it can read that agent's signing key.
     // A user who can replace it would thus control all votes.
@@ -95,18 +124,29 @@ fn start(argv: &[String], trusted: Option<&[String]>) -> Result<(Running, Output
             })
             .map_err(Error::Other)?;
     }
-    spawn(argv).map_err(|error| match error.kind() {
+    spawn(argv, path).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => Error::NotExecuted(error.to_string()),
         _ => other(error),
     })
 }
 
-fn spawn(argv: &[String]) -> io::Result<(Running, Output)> {
+fn spawn(argv: &[String], path: &str) -> io::Result<(Running, Output)> {
     let (reader, writer) = io::pipe()?;
     let mut command = Command::new(&argv[0]);
-    command.args(&argv[1..]).env_clear().env("PATH", PATH).process_group(0).kill_on_drop(true);
+    command.args(&argv[1..]).env_clear().env("PATH", path).process_group(0).kill_on_drop(true);
     let child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
     let group = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
     let running = Running { child, group };
     Ok((running, Output::collect(reader)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_finds_a_personas_nix_packages_but_nothing_that_the_persona_can_write() {
+        let persona = "/nix/store/a-claude/bin:/var/lib/zeta/otto/.local/bin::.:/nix/store/../../tmp".to_owned();
+        assert_eq!(search_path(&[Some(persona), None]), format!("{PATH}:/nix/store/a-claude/bin"));
+    }
 }

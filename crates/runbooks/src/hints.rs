@@ -2,6 +2,7 @@
 
 use crate::catalogue::{DISK_WARNING, ENTRIES, Entry, RESTART_WORKLOAD, ROLL_BACK, SCRIPT, split_workload};
 use crate::settings::RunbookSettings;
+use zeta_bft_settings::platform::platform;
 
 impl Entry {
     /// Whether this built-in runbook is among the `configured` ones. A runbook that is enabled per Kubernetes workload
@@ -37,7 +38,10 @@ pub fn hint_for_warning(cause: &str, text: &str, configured: &[RunbookSettings])
     Some(match configured.iter().find(|it| it.warning.as_ref().is_some_and(|(_, key)| key == workload)) {
         Some(settings) => format!("{} is on; see `zeta-bft runbooks`.", settings.runbook.name),
         None => {
-            format!("{RESTART_WORKLOAD} may help: list {workload} in `workloads` of [runbooks.{RESTART_WORKLOAD}].")
+            format!(
+                "{RESTART_WORKLOAD} may help: list {workload} in `workloads` of {}.",
+                platform().table("runbooks.restart-workload")
+            )
         }
     })
 }
@@ -45,8 +49,8 @@ pub fn hint_for_warning(cause: &str, text: &str, configured: &[RunbookSettings])
 fn hint<'a>(entries: impl Iterator<Item = &'a Entry>, configured: &[RunbookSettings]) -> Option<String> {
     let sentences = entries.map(|entry| match (entry.name, entry.is_on(configured), entry.remembers) {
         (name, true, _) => format!("{name} is on; see `zeta-bft runbooks`."),
-        (name, false, true) => format!("{name} is off. For next time, add [runbooks.{name}] to node.toml."),
-        (name, false, false) => format!("{name} may help, but is off: add [runbooks.{name}] to node.toml."),
+        (name, false, true) => format!("{name} is off. For next time, {}.", platform().add_runbook(name)),
+        (name, false, false) => format!("{name} may help, but is off: {}.", platform().add_runbook(name)),
     });
     sentences.reduce(|all, next| format!("{all} {next}"))
 }

@@ -2,7 +2,7 @@
 
 mod built_in;
 
-use crate::catalogue::RESTART_WORKLOAD;
+use crate::catalogue::{PRUNE_IMAGES, RESTART_WORKLOAD};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,6 +31,9 @@ pub struct RunbookSettings {
     pub run: Vec<String>,
     /// The step and the undo run as the subject's persona instead of root.
     pub as_persona: bool,
+    /// With `as_persona`, the persona's unit. The digest covers it as part of the subject.
+    #[serde(skip)]
+    pub persona_unit: Option<String>,
     /// Restart a running unit after the step and after the undo. A crashed unit is always started.
     pub restart: bool,
     /// A command that saves the subject's healthy state, for the runbook to restore later; empty if there is none. The
@@ -68,6 +71,7 @@ pub struct RunbookFragment {
     chosen_by: Written<ChosenBy>,
     harmless_to_repeat: Written<bool>,
     workloads: Written<Vec<String>>,
+    air_gapped: Written<bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -90,6 +94,10 @@ pub fn read(
         if let Some(at) = table.get(|it| &it.workloads).filter(|_| is_custom || name != RESTART_WORKLOAD) {
             return at.refuse(format!("`workloads` belongs to the built-in [runbooks.{RESTART_WORKLOAD}]"));
         }
+        if let Some(at) = table.get(|it| &it.air_gapped).filter(|_| is_custom || name != PRUNE_IMAGES) {
+            return at.refuse(format!("`air_gapped` belongs to the built-in [runbooks.{PRUNE_IMAGES}]"));
+        }
+
         let runbooks = if is_custom {
             vec![custom(name, &header, &table, subjects)?]
         } else {
@@ -157,6 +165,7 @@ fn custom(
         check_as_root: is_set(table.get(|it| &it.check_as_root)),
         run: command(&table.get(|it| &it.run).ok_or_else(|| missing("run"))?, is_approved)?,
         as_persona: as_persona.is_some(),
+        persona_unit: as_persona.map(|_| policy.unit.clone()),
         restart: is_set(table.get(|it| &it.restart)),
         remember: Vec::new(),
         warning: None,

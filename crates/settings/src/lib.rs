@@ -3,4 +3,5 @@
 pub mod duration;
 pub mod merged;
 pub mod ownership;
+pub mod platform;
 pub mod toml_source;

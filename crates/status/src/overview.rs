@@ -35,18 +35,16 @@ impl Overview {
         Self { view, problems, results }
     }
 
-    /// The overview as it would be without the warnings about a k3s node's resources and pods.
+    /// The overview as it would be without the warnings about a k3s node's resources, pods and rollback.
     pub fn without_warnings(mut self) -> Self {
-        self.problems.retain(|problem| !problem.kind.is_node_warning());
+        self.problems.retain(|problem| !is_mere_warning(problem));
         Self::new(self.view, self.problems, self.results)
     }
 
-    /// Whether the node is degraded, but only by warnings about a k3s node's resources and pods.
+    /// Whether the node is degraded, but only by warnings about a k3s node's resources and pods, or by a rollback of k3s.
     pub fn has_only_warnings(&self) -> bool {
         let mut degrading = self.problems.iter().filter(|problem| problem.severity > Severity::Notice).peekable();
-        self.view.status == Status::Degraded.as_str()
-            && degrading.peek().is_some()
-            && degrading.all(|problem| problem.kind.is_node_warning())
+        self.view.status == Status::Degraded.as_str() && degrading.peek().is_some() && degrading.all(is_mere_warning)
     }
 
     /// Whether the node or a persona is starting, and nothing else degrades the node.
@@ -123,4 +121,9 @@ pub fn settings_notes(view: &QuorumView) -> impl Iterator<Item = &'static str> +
         (!view.isolation, "isolation off: personas share a user, and one could stop another or read its key"),
     ];
     notes.into_iter().filter_map(|(applies, note)| applies.then_some(note))
+}
+
+/// Whether the problem leaves every subject and the committee working.
+fn is_mere_warning(problem: &Problem) -> bool {
+    problem.kind.is_node_warning() || problem.kind == Kind::RolledBack
 }

@@ -27,6 +27,7 @@ pub mod disk;
 mod executor;
 pub mod fleet;
 mod handling;
+mod overrides;
 mod pages;
 pub mod slowness;
 pub mod ticks;
@@ -101,6 +102,8 @@ closed_set!(
         Unknown = "unknown",
         /// The subject is healthy now, but its repair is still in progress or is paused.
         Repair = "repair",
+        /// A runbook has put back an earlier k3s, which still runs in place of the installed one.
+        RolledBack = "rolled_back",
         TooFewVotes = "too_few_votes",
         Budget = "budget",
         /// The repair policy was edited, and the daemons still run with the old one.
@@ -259,6 +262,7 @@ pub fn survey(node: &Node) -> Vec<Problem> {
         .chain(slowness)
         .chain(fleet::problems(node))
         .chain(disk::problems(node))
+        .chain(overrides::problems(node))
         .chain(pages::problems(node))
         .chain(wrappers::problems(node))
         .collect()

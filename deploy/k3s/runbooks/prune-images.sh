@@ -27,14 +27,28 @@ find_unused() {
     done
 }
 
-check() {
+may_be_air_gapped() {
+    does_not_apply "the node may be air-gapped: $1. If it can pull images, set air_gapped = false for this runbook"
+}
+
+# $1 holds the runbook's setting `air_gapped`, if it has one.
+require_registry() {
     local file routes
-    require_filling_disk "$data/agent/containerd"
+    case ${1-} in
+        air_gapped=false) return ;;
+        air_gapped=true) does_not_apply "this runbook has air_gapped = true" ;;
+    esac
+
     for file in "$data"/agent/images/*; do
-        [[ $file == *.txt ]] || does_not_apply "the node may be air-gapped: it has archives in agent/images"
+        [[ $file == *.txt ]] || may_be_air_gapped "it has archives in agent/images"
     done
     routes=$(ip -4 route show default && ip -6 route show default)
-    [[ -n $routes ]] || does_not_apply "the node may be air-gapped: it has no default route"
+    [[ -n $routes ]] || may_be_air_gapped "it has no default route"
+}
+
+check() {
+    require_registry "$@"
+    require_filling_disk "$data/agent/containerd"
     find_unused
     [[ -n $unused ]] || does_not_apply "no unused image came from a registry"
 }

@@ -6,15 +6,15 @@
 
 # shellcheck source=/dev/null
 source "$entries/unpacked-release.sh"
+# shellcheck source=/dev/null
+source "$entries/override.sh"
 
 healthy=$state/k3s
-drop_in=/run/systemd/system/$unit.d/zz-zeta-bft-roll-back.conf
+# Earlier releases wrote the override here, with an ExecStartPre= that calls `expire`.
+old_drop_in=/run/systemd/system/$unit.d/zz-zeta-bft-roll-back.conf
 
-property() { systemctl show --timestamp=us+utc --value --property "$1" -- "$unit"; }
 is_in_store() { [[ $1 == /nix/store/* ]]; }
 checksum() { sha256sum <"$1"; }
-# Unlike a stamp, this survives a rename.
-identity() { stat -c '%i %.9Y' -- "$1"; }
 version() { timeout 5 "$1" --version 2>/dev/null | sed -En 's/^.* version (v[0-9]+\.[0-9]+\.[0-9]+).*k3s.*/\1/p' || true; }
 minor_version() { version "$1" | cut -d. -f1,2; }
 
@@ -114,7 +114,7 @@ check() {
 run() {
     local release
     release=$(release_of "$healthy")
-    if is_in_store "$program"; then override_unit; else replace_program; fi
+    if is_in_store "$program"; then start_healthy_store_path; else replace_program; fi
     select_release "$release"
     echo "$unit now starts the last healthy binary"
 }
@@ -123,6 +123,7 @@ replace_program() {
     install -T -m 755 "$healthy" "$program.zeta-bft-new"
     identity "$program.zeta-bft-new" | write "$healthy.identity"
     checksum "$program.zeta-bft-new" | write "$healthy.installed"
+    announce_replacement roll-back "$program"
     sync "$program.zeta-bft-new"
     if [[ $(stamp "$program") != "$rejected" ]]; then
         rm "$program.zeta-bft-new" "$begun"
@@ -135,34 +136,32 @@ replace_program() {
     sync "${program%/*}"
 }
 
-# The text of the unit and its drop-ins, apart from this entry's.
+# The text of the unit and its drop-ins, in the order in which systemd reads them.
 unit_text() {
     local file
     for file in $(property FragmentPath) $(property DropInPaths); do
-        [[ $file == "$drop_in" ]] || { cat "$file"; echo; }
+        [[ $file == "$old_drop_in" ]] || { cat "$file"; echo; }
     done
 }
 
-override_unit() {
-    local command
+start_healthy_store_path() {
+    local files command
+    files=$(unit_files)
+
     # Join continuation lines, and take the last ExecStart= as written, with its quoting.
     command=$(unit_text | sed -e '/^\s*[#;]/d' | sed -e ':a' -e '/\\$/{N;s/\\\n/ /;ba}' | grep '^ExecStart=' | tail -1)
     [[ $command == *"$program"* ]] || die "cannot find $program in ExecStart= of $unit"
-    unit_text | sha256sum | write "$healthy.unit"
-    install -d -m 755 "${drop_in%/*}"
-    printf '%s\n' '[Service]' "ExecStartPre=-$0 expire roll-back-k3s %n /" 'ExecStart=' \
-        "${command/"$program"/$(readlink "$healthy")}" | write "$drop_in"
-    chmod --reference="$(property FragmentPath)" "$drop_in"
-    systemctl daemon-reload
+
+    printf '%s\n' '[Service]' 'ExecStart=' "${command/"$program"/$(readlink "$healthy")}" |
+        override_unit roll-back "$files"
 }
 
-remove_override() {
-    rm -f "$drop_in"
-    [[ $(property DropInPaths) != *"$drop_in"* ]] || systemctl daemon-reload
+end_override() {
+    rm -f "$old_drop_in"
+    remove_override roll-back
 }
 
-# Runs before each start under the drop-in, so that the drop-in never overrides the operator's next version or flags.
-expire() { [[ -f $healthy.unit && $(unit_text | sha256sum) == "$(<"$healthy.unit")" ]] || remove_override; }
+expire() { [[ -f $healthy.unit && $(unit_text | sha256sum) == "$(<"$healthy.unit")" ]] || end_override; }
 
 # Whether the program is still the file that the step installed. The operator may have installed the same version since.
 is_our_copy() {
@@ -172,7 +171,7 @@ is_our_copy() {
 }
 
 undo() {
-    remove_override
+    end_override
     find_program || return 0
     if exists "$program.zeta-bft-aside" && is_our_copy; then
         mv -T "$program.zeta-bft-aside" "$program"

@@ -8,6 +8,7 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::entry::Mark;
 use zeta_bft_core::protocol::runbook::status::RunbookStatus;
 use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook};
+use zeta_bft_settings::platform::platform;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::runbooks::progress;
 
@@ -94,7 +95,10 @@ pub(super) fn print(node: &Node<'_>, json: bool) -> Result<(), Failure> {
     }
     ask::print(&match &rows[..] {
         _ if json => json_line(&serde_json::json!({ "runbooks": rows }))?,
-        [] => "no runbooks are configured; add a [runbooks.NAME] table to node.toml\n".to_owned(),
+        [] => format!(
+            "no runbooks are configured; add {}\n",
+            platform().setting("a [runbooks.NAME] table to node.toml", "runbooks.NAME")
+        ),
         rows => rows.iter().map(|row| row.render(Terminal::stdout())).collect::<Vec<_>>().join("\n"),
     })
 }

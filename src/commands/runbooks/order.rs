@@ -17,6 +17,7 @@ use zeta_bft_root::step::runbook::trusted_part;
 use zeta_bft_runbooks::command;
 use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
 use zeta_bft_settings::duration::span;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
 
 const POLL: Duration = Duration::from_millis(300);
@@ -43,7 +44,8 @@ pub(super) async fn give(node: &Node<'_>, args: &Args, undo: bool) -> Result<(),
     let loaded = node.status.runbooks.iter().map(|it| &it.runbook);
     let known: Vec<_> = loaded.chain(settings.runbooks.iter().map(|it| &it.runbook)).collect();
     if known.is_empty() {
-        return Err(Failure::new("no runbooks are configured").hint("add a [runbooks.NAME] table to node.toml"));
+        return Err(Failure::new("no runbooks are configured")
+            .hint(format!("add {}", platform().setting("a [runbooks.NAME] table to node.toml", "runbooks.NAME"))));
     }
     let name = Names::runbooks(known.iter().map(|runbook| runbook.name.as_str())).resolve(&args.name, 1)?;
     let is_applied = settings.policy.digest.to_string() == node.status.policy;
@@ -75,8 +77,12 @@ async fn dry_run(paths: &Paths, own: &RunbookSettings, request: OrderRequest) ->
     let mut holds = Ok(true);
     if !request.undo {
         field("Check", &to_json(&own.check))?;
-        holds = check(paths, own).await;
+        let checked = check(paths, own).await;
+        holds = checked.as_ref().map(|exit| exit.code == 0).map_err(String::clone);
         field("Result", &holds.as_ref().map_or_else(|why| format!("unknown: {why}"), bool::to_string))?;
+        if let Some(reason) = checked.iter().flat_map(|exit| exit.output.lines()).next_back() {
+            field("Reason", &zeta_bft_untrusted::line(reason))?;
+        }
         field("Run", &to_json(&own.run))?;
     }
     field("Undo", &if undo.is_empty() { "none".to_owned() } else { to_json(undo) })?;
@@ -93,13 +99,15 @@ async fn dry_run(paths: &Paths, own: &RunbookSettings, request: OrderRequest) ->
 
 /// Runs the runbook's precondition in this process, for a dry run. The agents may have no result to reuse, because they
 /// check a non-preventive runbook's precondition only during a fault.
-async fn check(paths: &Paths, own: &RunbookSettings) -> Result<bool, String> {
+async fn check(paths: &Paths, own: &RunbookSettings) -> Result<command::Exit, String> {
     let on_node = paths.manager() == Manager::Systemd;
     if on_node && !rustix::process::geteuid().is_root() {
         return Err("run this command as root".to_owned());
     }
-    match command::run(&own.check, on_node.then_some(trusted_part(&own.check)), CHECK_LIMIT).await {
-        Ok(exit) if matches!(exit.code, 0 | 1) => Ok(exit.code == 0),
+
+    let unit = own.persona_unit.as_deref().filter(|_| on_node);
+    match command::run_for(unit, &own.check, on_node.then_some(trusted_part(&own.check)), CHECK_LIMIT).await {
+        Ok(exit) if matches!(exit.code, 0 | 1) => Ok(exit),
         Ok(exit) => Err(zeta_bft_untrusted::line(&exit.to_string())),
         Err(error) => Err(zeta_bft_untrusted::line(&error.to_string())),
     }

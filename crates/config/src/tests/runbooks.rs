@@ -110,3 +110,13 @@ fn a_hint_names_the_fitting_runbooks_and_says_whether_they_are_on() {
     assert!(workload("shop/Deployment/web2 is in a crash loop").contains("list shop/Deployment/web2"));
     assert_eq!(workload("shop/Deployment/web cannot pull an image | Error: \"x is in a crash loop\""), "");
 }
+
+#[test]
+fn air_gapped_reaches_the_commands_of_prune_images_only_if_it_is_set() {
+    let unset = read("[runbooks.prune-images]").remove(0);
+    let set = read("[runbooks.prune-images]\nair_gapped = false").remove(0);
+
+    assert_eq!(set.check[unset.check.len()..], ["air_gapped=false"]);
+    assert_eq!(set.run[unset.run.len()..], ["air_gapped=false"]);
+    assert!(complaint(&with("[runbooks.vacuum-journal]\nair_gapped = false")).contains("`air_gapped` belongs"));
+}

@@ -133,6 +133,18 @@ async fn of_unit(connection: &Connection, path: String) -> zbus::Result<Properti
     unit.cache_properties(CacheProperties::No).build().await
 }
 
+/// Reads the `PATH` in a service's `Environment=`, over a connection of its own.
+pub async fn search_path(unit: &str) -> Result<Option<String>, Lost> {
+    let systemd = Arc::new(OnceLock::new());
+    let connection = connect(Arc::clone(&systemd)).await?;
+    let owner = bus(&connection).await?.get_name_owner(SYSTEMD.try_into()?).await?;
+    systemd.get_or_init(|| owner.to_string());
+
+    let variables = of_unit(&connection, object_of(unit)).await?.get(SERVICE.try_into()?, "Environment").await?;
+    let variables = Vec::<String>::try_from(variables).map_err(|_| Lost::NoUnit(unit.to_owned()))?;
+    Ok(variables.iter().rev().find_map(|variable| variable.strip_prefix("PATH=")).map(str::to_owned))
+}
+
 /// Reads all of a unit's Unit and Service properties.
 pub(super) async fn properties(connection: Connection, path: String) -> Result<Facts, Lost> {
     let unit = of_unit(&connection, path.clone()).await?;
@@ -153,7 +165,7 @@ pub(super) async fn properties(connection: Connection, path: String) -> Result<F
 
 /// Why the connection was dropped.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Lost {
+pub enum Lost {
     #[error("{0}")]
     Bus(#[from] zbus::Error),
     #[error("{0}")]

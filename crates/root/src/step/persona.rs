@@ -1,9 +1,12 @@
 //! Builds the command of a step that runs as a persona's user.
 
+use crate::policy::Subject;
+use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
+use zeta_bft_host::systemd::bus;
 use zeta_bft_host::users::Login;
 use zeta_bft_policy::steps::PersonaStep;
 
@@ -35,11 +38,20 @@ pub fn login(uid: Option<u32>) -> io::Result<Login> {
     Login::of(uid).ok_or_else(|| io::Error::other(format!("uid {uid} has no home directory in the user database")))
 }
 
-/// Makes `command` run as this user, in its home, without root's environment.
+/// Makes `command` run as the persona's user, in its home, without root's environment. `PATH` begins with that of the
+/// persona's unit.
 ///
 /// The child drops its supplementary groups and changes user before it enters the home directory or opens the program.
-pub(super) fn switch_user(command: &mut Command, login: &Login) {
+pub(super) async fn switch_user(command: &mut Command, persona: &Subject) -> io::Result<()> {
+    let login = login(persona.uid)?;
+    let of_unit = bus::search_path(&persona.unit).await;
+    let of_unit = of_unit.map_err(|error| io::Error::other(format!("cannot read the persona's PATH: {error}")))?;
+
+    let mut path = OsString::from(of_unit.filter(|path| !path.is_empty()).map_or_else(String::new, |path| path + ":"));
+    path.push(login.search_path());
+
     command.uid(login.uid).gid(login.gid).current_dir(&login.home).env_clear();
     command.env("HOME", &login.home).env("USER", &login.name).env("LOGNAME", &login.name);
-    command.env("PATH", login.search_path());
+    command.env("PATH", path);
+    Ok(())
 }

@@ -61,24 +61,25 @@ impl<'a> Task<'a> {
     async fn prepare(&self, paths: &Paths) -> Result<(File, Command), Box<dyn Error>> {
         let Runbook { check, check_limit, run: step, undo, limit, .. } = self.runbook;
         if self.undo {
-            return Ok((lock(paths, *limit + *check_limit).await?, self.command(undo, paths)?));
+            return Ok((lock(paths, *limit + *check_limit).await?, self.command(undo, paths).await?));
         }
         // Fail at once if the lock is taken. The executor has just checked the unit's state, and that state could
         // change during a wait.
         let lock = lock(paths, Duration::ZERO).await?;
         if !undo.is_empty() {
-            self.command(undo, paths)?;
+            self.command(undo, paths).await?;
         }
-        run(self.command(check, paths)?, *check_limit).await.map_err(unmet)?;
-        Ok((lock, self.command(step, paths)?))
+        let check = self.command(check, paths).await?;
+        run(check, *check_limit).await.map_err(unmet)?;
+        Ok((lock, self.command(step, paths).await?))
     }
 
-    fn command(&self, argv: &[String], paths: &Paths) -> Result<Command, Box<dyn Error>> {
+    async fn command(&self, argv: &[String], paths: &Paths) -> Result<Command, Box<dyn Error>> {
         never::check_command(argv, self.runbook.needs_operator)?;
         let mut command = plain_command(argv)?;
         match paths.manager() {
             Manager::Up => {}
-            _ if self.runbook.as_persona => persona::switch_user(&mut command, &persona::login(self.subject.uid)?),
+            _ if self.runbook.as_persona => persona::switch_user(&mut command, self.subject).await?,
             Manager::Systemd => {
                 check_argv(&Node::this(), trusted_part(argv))?;
                 if let Some((uid, gid)) = file_tool_user(&Node::this(), argv) {

@@ -7,6 +7,7 @@ use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook};
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_policy::never;
 use zeta_bft_settings::merged::{ConfigError, Merged};
+use zeta_bft_settings::platform::platform;
 use zeta_bft_settings::toml_source::{Place, remark_on};
 
 /// The maximum length of a runbook's name.
@@ -31,7 +32,12 @@ pub(super) fn read(
         }
     };
     let k3s = subject(name, header, table, all_k3s)?;
-    let command = |verb| [SCRIPT, verb, name, k3s.unit, &k3s.data_dir.to_string_lossy()].map(str::to_owned).to_vec();
+    let option = table.get(|it| &it.air_gapped).map(|at| format!("air_gapped={}", at.value));
+    let command = |verb| -> Vec<String> {
+        let words = [SCRIPT, verb, name, k3s.unit, &k3s.data_dir.to_string_lossy()].map(str::to_owned);
+        words.into_iter().chain(option.clone()).collect()
+    };
+
     let settings = RunbookSettings {
         runbook: Runbook {
             name: name.to_owned(),
@@ -47,6 +53,7 @@ pub(super) fn read(
         check_as_root: true,
         run: command("run"),
         as_persona: false,
+        persona_unit: None,
         restart: entry.restart,
         remember: if entry.remembers { command("remember") } else { Vec::new() },
         warning: entry.warning.map(|(cause, key)| (cause.to_owned(), key.to_owned())),
@@ -92,7 +99,7 @@ fn subject<'a>(
 ) -> Result<&'a K3s<'a>, ConfigError> {
     let names: Vec<_> = all.iter().map(|k3s| k3s.subject.as_str()).collect();
     match (table.get(|it| &it.subject), all) {
-        (_, []) => header.refuse(format!("{name} needs a k3s subject: run `zeta-bft guard k3s` before you add it")),
+        (_, []) => header.refuse(format!("{name} needs a k3s subject: {} before you add it", platform().guard_k3s())),
         (None, [only]) => Ok(only),
         (None, _) => header.refuse(format!("{name} needs `subject`: one of {}", names.join(", "))),
         (Some(at), _) => {

@@ -41,6 +41,7 @@ fn runbook(check: &str) -> RunbookSettings {
         check_as_root: false,
         run: Vec::new(),
         as_persona: false,
+        persona_unit: None,
         restart: false,
         remember: Vec::new(),
         warning: None,

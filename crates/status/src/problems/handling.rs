@@ -24,6 +24,8 @@ impl Cause {
             // These kinds have several causes, so the problem's source names one.
             Kind::Pressure | Kind::Workload => problem.cause.filter(|_| degrades),
             Kind::Post | Kind::Fleet => problem.cause,
+            // The repair worked. If k3s fails again when the rollback ends, that is a new fault.
+            Kind::RolledBack => None,
             // The operator's own doing.
             Kind::Hold | Kind::Stopped | Kind::Unapplied | Kind::OldVersion => None,
             // The protocol core pages if one of these gets in the way of a repair.

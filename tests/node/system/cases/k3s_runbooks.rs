@@ -87,6 +87,11 @@ fn a_k3s_runbook_rolls_back_a_bad_patch_release_but_leaves_an_unknown_one_to_the
     assert!(!kube.file("/var/lib/cni/results/stale").exists());
     kube.await_state("k3s", "healthy");
     assert_eq!((binary(), kube.intents("k3s")), (healthy, 2));
+
+    let is_listed = || kube.sh("zeta-bft status --json").out.contains("rolled_back");
+    kube.await_until("status lists the rollback", is_listed);
+    kube.sh("cp /usr/local/bin/k3s /root/k3s && mv /root/k3s /usr/local/bin/k3s").expect_ok();
+    kube.await_until("a newly installed k3s ends it", || !is_listed());
     kube.verify();
     Ok(())
 }

@@ -92,7 +92,7 @@ subject = "lior"
 description = "Print the user."
 user = "persona"
 check = ["/bin/sh", "-c", "test $(id -un) = zeta-lior"]
-run = ["/usr/bin/id", "-un"]
+run = ["/bin/sh", "-c", "own-id -un"]
 
 [runbooks.c-sandbox]
 subject = "worker"
@@ -104,6 +104,12 @@ run = ["/bin/sh", "-ec", """
     readlink /proc/$(pgrep -ou zeta-bft-otto)/fd/0
     journalctl --vacuum-size=1G"""]
 "#;
+/// Installs a program that only the `PATH` of lior's unit leads to.
+const PERSONAS_OWN_PROGRAM: &str = r"set -e
+install -D /usr/bin/id /opt/lior/own-id
+mkdir -p /etc/systemd/system/zeta-lior.service.d
+printf '[Service]\nEnvironment=PATH=/opt/lior:/usr/bin\n' >/etc/systemd/system/zeta-lior.service.d/path.conf
+systemctl daemon-reload";
 /// The step numbers of the runbooks in `BY_REQUEST`. Add 1 to get the number of a runbook's undo.
 const SLOW: u32 = 1000;
 const PERSONA: u32 = 1002;
@@ -116,6 +122,7 @@ fn the_executor_checks_a_runbook_again_runs_one_at_a_time_and_yields_to_the_oper
         ExecStartPost=/bin/sh -c 'while test -e /srv/stuck; do sleep 0.1; done'\n";
     let node = Node::healthy_with(stage, &Config::acting().service("worker", unit, PAGE_ONLY).with(BY_REQUEST))?;
     driver::put(&node)?;
+    node.sh(PERSONAS_OWN_PROGRAM).expect_ok();
     let worker = || node.unit("worker.service");
     let request = |number| order(&node, "worker", number, worker().run()).replace("CRASH", "ENVIRONMENT");
     let outdated = |number| order(&node, "worker", number, &"1".repeat(32));

@@ -91,8 +91,35 @@ roll_back_in_the_nix_store() {
     undo_twice
     starts_as v1.34.6
     runbook run
+    systemctl daemon-reload
+    starts_as v1.34.5
     define_unit /nix/store/7-k3s/bin/k3s agent
     starts_as "v1.34.7 1 agent"
+    # The override does not return with the unit that it was made for.
+    define_unit /nix/store/6-k3s/bin/k3s "server 'a b'"
+    starts_as v1.34.6
+    # A new drop-in ends it too. This one leaves the unit without bash, as on NixOS.
+    runbook run
+    printf '[Service]\nEnvironment=PATH=/nowhere\n' | install -D -m 644 /dev/stdin "/etc/systemd/system/$unit.d/path.conf"
+    systemctl daemon-reload
+    starts_as v1.34.6
+    # It ends even if none of our code can run.
+    runbook run
+    echo '#!/nowhere' >/run/systemd/system-generators/zeta-bft-overrides
+    define_unit /nix/store/7-k3s/bin/k3s agent
+    starts_as "v1.34.7 1 agent"
+    end_the_override_of_an_earlier_release
+}
+
+end_the_override_of_an_earlier_release() {
+    { cat "/etc/systemd/system/$unit" && echo && cat "/etc/systemd/system/$unit.d/path.conf" && echo; } |
+        sha256sum >"/var/lib/zeta-bft-runbooks/$unit/k3s.unit"
+    printf '%s\n' '[Service]' "ExecStartPre=-$script expire roll-back-k3s %n /" ExecStart= ExecStart=/nix/store/5-k3s/bin/k3s |
+        install -D -m 644 /dev/stdin "/run/systemd/system/$unit.d/zz-zeta-bft-roll-back.conf"
+    systemctl daemon-reload
+    starts_as v1.34.5
+    define_unit /nix/store/7-k3s/bin/k3s server
+    starts_as "v1.34.7 1 server"
 }
 
 roll_back_k3s_minor() {
@@ -316,14 +343,18 @@ prune_images() {
     ctr images remove images.test/untagged:1
     ctr images label images.test/pinned:1 io.cri-containerd.pinned=pinned
     before=$(ctr images list -q)
-    left_alone "less than 70%"
-    fallocate -l 54M filler
     left_alone "no default route"
     add_uplink wan 198.51.100.7
     ip route add default dev wan
+    left_alone "less than 70%"
+    fallocate -l 54M filler
+    runbook check
+    options=(air_gapped=true)
+    left_alone "air_gapped = true"
+    options=()
     touch agent/images/k3s.tar.zst
-    left_alone "has archives"
-    rm agent/images/k3s.tar.zst
+    left_alone "has archives in agent/images. If it can pull images, set air_gapped = false"
+    options=(air_gapped=false)
     repairs
     [[ $(ctr images list -q) == "$(grep -v /unused <<<"$before")" ]]
     left_alone "no unused image"
@@ -368,14 +399,14 @@ END
             -o 'jsonpath={.items[?(@.metadata.deletionTimestamp)].metadata.name}'
     }
     for name in coredns web slow; do
-        workload=("kube-system/Deployment/$name")
+        options=("kube-system/Deployment/$name")
         left_alone "no pod"
     done
-    workload=(kube-system/Deployment/slow-crash)
+    options=(kube-system/Deployment/slow-crash)
     repairs
     [[ $(deleted) == slow-crash ]]
     left_alone "no pod"
-    workload=(kube-system/DaemonSet/storage-manager)
+    options=(kube-system/DaemonSet/storage-manager)
     install -D /dev/null /var/log/pods/kube-system_storage-manager_uid/main/0.log
     left_alone "restarted recently"
     touch /var/log/pods/kube-system_storage-manager_uid/main/5.log

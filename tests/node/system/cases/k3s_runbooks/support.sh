@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Helpers for entries.sh.
 
-entry=$1 workload=()
+entry=$1 options=()
 script=/opt/deploy/k3s/runbook
 data=/srv/$entry unit=$entry.service
 socket=/run/k3s/containerd/containerd.sock
@@ -18,7 +18,7 @@ runbook() {
     sandbox=$(sed -En '/^(State|Memory|Tasks)/p; /^(Inaccessible|Capability)/,${/^[A-Z]/p}' "/opt/deploy/systemd/$file")
     mapfile -t sandbox <<<"$sandbox"
     systemd-run --quiet --wait --pipe --collect "${sandbox[@]/#/--property=}" \
-        "$script" "$1" "$entry" "$unit" "$data" "${workload[@]}" </dev/null
+        "$script" "$1" "$entry" "$unit" "$data" "${options[@]}" </dev/null
 }
 
 exits_with() {

@@ -1,0 +1,100 @@
+//! Reports that a runbook has rolled k3s back, so that it does not run as the operator installed it.
+//!
+//! `deploy/k3s/runbooks/override.sh` makes the overrides. This looks at the drop-in or the replaced file itself, so the
+//! problem ends with the override, whatever ended it.
+
+use super::{Kind, Node, Problem, Severity};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_host::files;
+use zeta_bft_host::paths::Manager;
+
+const DROP_IN_PREFIX: &str = "zz-zeta-bft-";
+
+pub(super) fn problems(node: &Node) -> Vec<Problem> {
+    if node.paths.manager() == Manager::Up {
+        return Vec::new();
+    }
+
+    let mut problems = Vec::new();
+    for (name, subject) in node.policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s) {
+        let unit = &subject.unit;
+        let records = files_in(&Path::new("/var/lib/zeta-bft-replaced").join(unit));
+        let replaced = records.filter_map(|record| replaced_file(&record));
+
+        for found in drop_ins(Path::new("/run"), unit).into_iter().chain(replaced) {
+            let text = format!("{name} is rolled back: {}", found.text);
+            let problem = Problem::new(Kind::RolledBack, Severity::Warning, text, found.next_step);
+            problems.push(problem.about(name.as_str()));
+        }
+    }
+    problems
+}
+
+struct Override {
+    text: String,
+    next_step: String,
+}
+
+fn files_in(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+fn drop_ins(run: &Path, unit: &str) -> Vec<Override> {
+    let generated = run.join(format!("systemd/generator/{unit}.d"));
+    let sources = run.join(format!("zeta-bft-overrides/{unit}"));
+    // Earlier releases wrote the drop-in directly.
+    let written = run.join(format!("systemd/system/{unit}.d"));
+
+    let describe = |drop_in: PathBuf, sources: &Path| {
+        let name = drop_in.file_name()?.to_str().filter(|name| name.starts_with(DROP_IN_PREFIX))?;
+        Some(Override {
+            text: format!("{} overrides its unit until the unit changes or the node reboots", drop_in.display()),
+            next_step: format!(
+                "Deploy a k3s that works before the next reboot. To end the rollback now, run \
+                 `rm {} && systemctl daemon-reload && systemctl try-restart {unit}`.",
+                sources.join(name).display()
+            ),
+        })
+    };
+    let current = files_in(&generated).filter_map(|drop_in| describe(drop_in, &sources));
+    current.chain(files_in(&written).filter_map(|drop_in| describe(drop_in, &written))).collect()
+}
+
+/// `record` holds a file's path, and on the next line the inode and modification time of its replacement.
+fn replaced_file(record: &Path) -> Option<Override> {
+    let record = files::read_text(record, files::SMALL_FILE).ok()?;
+    let (file, identity) = record.trim_end().split_once('\n')?;
+    let rejected = format!("{file}.zeta-bft-aside");
+
+    let found = std::fs::symlink_metadata(file).ok()?;
+    let is_ours = identity == format!("{} {}.{:09}", found.ino(), found.mtime(), found.mtime_nsec());
+
+    (is_ours && std::fs::symlink_metadata(&rejected).is_ok()).then(|| Override {
+        text: format!("{file} was replaced with its last healthy version"),
+        next_step: format!("Install a version that works. To stay with this one, delete the rejected {rejected}."),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn only_our_drop_ins_are_listed_each_with_the_file_that_ends_it() {
+        let run = tempfile::tempdir().unwrap();
+        for directory in ["generator", "system"] {
+            let directory = run.path().join(format!("systemd/{directory}/k3s.service.d"));
+            fs::create_dir_all(&directory).unwrap();
+            fs::write(directory.join("zz-zeta-bft-roll-back.conf"), "").unwrap();
+            fs::write(directory.join("override.conf"), "").unwrap();
+        }
+
+        let found = drop_ins(run.path(), "k3s.service");
+        assert_eq!(found.len(), 2);
+        assert!(found[0].next_step.contains("/zeta-bft-overrides/k3s.service/zz-zeta-bft-roll-back.conf &&"));
+        assert!(found[1].next_step.contains("/systemd/system/k3s.service.d/zz-zeta-bft-roll-back.conf &&"));
+    }
+}
