@@ -10,6 +10,7 @@ use zeta_bft_adopt::{AdoptError, root_access};
 use zeta_bft_config::default_node_toml;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId};
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_settings::platform::platform;
 use zeta_bft_setup::{self as setup, systemctl};
 use zeta_bft_untrusted as untrusted;
 
@@ -122,7 +123,7 @@ fn check_node(paths: &Paths, args: &Args) -> Result<(), Failure> {
         ("only root can change units", "run it with sudo")
     } else if args.undo {
         return Ok(());
-    } else if Path::new("/etc/NIXOS").exists() {
+    } else if platform().is_nixos() {
         ("units on NixOS come from its configuration", "set the personas' options in the zeta-bft NixOS module")
     } else if !systemctl::is_booted() {
         ("systemd is not running", "run `adopt` on the node that has the units")

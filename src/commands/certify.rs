@@ -12,6 +12,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::tls::InspectorName;
 use zeta_bft_net::grpc::tls::issue::LEAF_LIFE;
 use zeta_bft_net::keys::KeyFileError;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_setup::certificates::{Ca, CertifyError, check_agents};
 
 /// Issue or renew TLS certificates for the agents, or for a read-only remote client.
@@ -57,7 +58,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         say!("  running agents load the certificates automatically; renew them within {} days", args.days);
     }
     if settings.tcp.is_empty() {
-        say!("  no agent listens on TCP yet: add [tcp.NAME] to {}", paths.node_toml().display());
+        say!("  no agent listens on TCP yet: {}", platform().add_table("tcp.NAME", paths.node_toml()));
     }
     Ok(ExitCode::SUCCESS)
 }

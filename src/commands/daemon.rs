@@ -60,11 +60,11 @@ pub(super) fn start_log_to(writer: impl for<'a> MakeWriter<'a> + Send + Sync + '
     };
 }
 
-/// Loads the configuration and the roster, and checks that they match.
+/// Loads the configuration and the roster, and checks that the committee can run on them.
 pub(crate) fn load_committee(paths: &Paths) -> Result<(Settings, Arc<Roster>), Failure> {
     let settings = config::load(paths).map_err(super::misconfigured)?;
     let roster = config::roster::load(&paths.roster(), &Proto)?;
-    config::roster::check_fits(&roster, &settings).map_err(super::misconfigured)?;
+    config::roster::absent_voters(&roster, &settings).map_err(super::misconfigured)?;
     Ok((settings, roster))
 }
 

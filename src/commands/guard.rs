@@ -9,6 +9,7 @@ use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::Role;
 use zeta_bft_k3s::credential::renewal::Holder;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_setup::guard::{self, Found};
 use zeta_bft_setup::systemctl;
 
@@ -61,7 +62,10 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let found = guard::find(unit.as_deref())
         .ok_or_else(|| Failure::new("found no k3s unit on this node").hint("name the unit with --unit"))?
         .map_err(|error| {
-            Failure::new(error).hint("run it as root, or add [subjects.k3s] to node.toml as k3s.md describes")
+            Failure::new(error).hint(format!(
+                "run it as root, or {} as k3s.md describes",
+                platform().add_table("subjects.k3s", "node.toml")
+            ))
         })?;
     let (file, credentials) = (paths.conf_d().join("k3s.toml"), guard::credential_directory(paths));
     let subject = |has_certificate| found.subject(&credentials, has_certificate, found.lacks_kube_proxy());
@@ -71,10 +75,8 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         found.drop_ins().iter().for_each(|(path, text)| say!("# {}\n{text}", path.display()));
         return Ok(ExitCode::SUCCESS);
     }
-    if Path::new("/etc/NIXOS").exists() {
-        return Err(
-            Failure::new("NixOS manages this node's configuration").hint("enable k3s in the zeta-bft NixOS module")
-        );
+    if platform().is_nixos() {
+        return Err(Failure::new("NixOS manages this node's configuration").hint(platform().guard_k3s()));
     }
     if file.exists() {
         return Err(Failure::new(format!("{} exists but configures no k3s", file.display())).hint("move it away first"));
@@ -117,7 +119,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         );
     }
     if settings.policy.mode == Mode::Observe {
-        say!("This node is in observe mode: nothing is repaired until you run `zeta-bft mode act`.");
+        say!("This node is in observe mode: nothing is repaired until you {}.", platform().set_mode("zeta-bft", "act"));
     }
     list_runbooks(&settings);
     Ok(ExitCode::SUCCESS)
@@ -125,7 +127,9 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 
 fn list_runbooks(settings: &config::Settings) {
     say!(
-        "\nRunbooks fix more than a restart can. To turn one on, add [runbooks.NAME] to node.toml and run `zeta-bft apply`:"
+        "\nRunbooks fix more than a restart can. To turn one on, {} and {}:",
+        platform().add_runbook("NAME"),
+        platform().apply()
     );
     for entry in zeta_bft_runbooks::catalogue::ENTRIES {
         let state = if entry.is_on(&settings.runbooks) { "on" } else { "off" };

@@ -12,6 +12,7 @@ use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::v1::QuorumRequest;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_setup::outside::{self, RuleFile};
 use zeta_bft_setup::systemctl::{self, UnitStatus};
 use zeta_bft_setup::{self as setup, SetupError, activation};
@@ -98,12 +99,18 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     if paths.ca_key().exists() {
         say!("  move {} off this node too: this key signs the TLS certificates", paths.ca_key().display());
     }
-    say!("  review {}; after editing it, run `{again} apply`", paths.node_toml().display());
+    if !platform().is_nixos() {
+        say!("  review {}; after editing it, run `{again} apply`", paths.node_toml().display());
+    }
     match made.settings.policy.mode {
         Mode::Observe => say!(
-            "  mode is observe, so nothing is repaired yet. When `{again} history` shows the repairs that you expect, run `{again} mode act`"
+            "  mode is observe, so nothing is repaired yet. When `{again} history` shows the repairs that you expect, {}",
+            platform().set_mode(&again, "act")
         ),
-        Mode::Act => say!("  mode is act, so faults are repaired. To only record them, run `{again} mode observe`"),
+        Mode::Act => say!(
+            "  mode is act, so faults are repaired. To only record them, {}",
+            platform().set_mode(&again, "observe")
+        ),
     }
     zeta_bft_setup::guard::hint(&made.settings).inspect(|hint| say!("  {hint}"));
     Ok(if certified.is_ok() { done } else { ExitCode::FAILURE })
@@ -136,6 +143,11 @@ fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
         return Err(Failure::new(message).hint("use `--refresh` without `--dir`"));
     }
     let settings = config::load(paths).map_err(super::misconfigured)?;
+    if platform().is_nixos() {
+        say!("nothing to refresh: NixOS manages the units and the polkit rule. To change them, {}", platform().apply());
+        return Ok(ExitCode::SUCCESS);
+    }
+
     let fits = roster::load(&paths.roster(), &Proto).and_then(|roster| roster::check_fits(&roster, &settings));
     fits.map_err(super::misconfigured)?;
     let done = follow(&settings, no_start, true);
@@ -170,6 +182,8 @@ fn follow(settings: &Settings, no_start: bool, take_back: bool) -> ExitCode {
     }
     if no_start {
         say!("no units were enabled or started (--no-start)");
+    } else if platform().is_nixos() {
+        say!("NixOS enables the units. To start them, run `systemctl restart zeta-bft.target`");
     } else if !systemctl::is_booted() {
         say!("systemd is not running, so no units were enabled or started");
     } else if let Err(failure) = activate(settings, take_back) {
@@ -219,15 +233,17 @@ fn run_systemctl(verb: &[&str], units: &[String]) -> bool {
 
 fn explained(paths: &Paths, error: SetupError) -> Failure {
     let hint = match &error {
-        SetupError::Finished { .. } if paths.manager() == Manager::Systemd => {
-            "check it with `zeta-bft check-config`; after changing node.toml, run `zeta-bft apply`"
-        }
+        SetupError::Finished { .. } if paths.manager() == Manager::Systemd => &format!(
+            "check it with `zeta-bft check-config`; after changing {}, {}",
+            platform().configuration(),
+            platform().apply()
+        ),
         SetupError::Finished { .. } => "check it with `zeta-bft check-config`",
         SetupError::EarlierJournal { .. } => "restore the roster, or move the journal away to start over",
         SetupError::DamagedJournal { .. } => {
             "restore the journal and the roster, or move the journal away to start over"
         }
-        SetupError::NoUser { .. } => "run `systemd-sysusers` to create the users in /usr/lib/sysusers.d/zeta-bft.conf",
+        SetupError::NoUser { .. } => platform().create_users(),
         SetupError::Io { .. } if paths.manager() == Manager::Systemd => "run it as root, or with `--dir DIR`",
         _ => return Failure::new(error),
     };

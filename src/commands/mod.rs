@@ -193,6 +193,10 @@ impl Cli {
             (None, Command::Init(_) | Command::Adopt(_)) => Paths::system(),
             (None, _) => Paths::found(),
         };
+        if paths.dir().is_some() {
+            zeta_bft_settings::platform::select_standalone();
+        }
+
         let paths = if self.command.needs_valid_files() { paths } else { paths.with_fallback() };
         match self.command {
             Command::Agent(args) => daemon::patiently(agent::run(&paths, args)),

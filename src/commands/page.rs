@@ -11,6 +11,7 @@ use zeta_bft_paging::page::Page;
 use zeta_bft_paging::send;
 use zeta_bft_paging::settings::PageSettings;
 use zeta_bft_report::page as page_text;
+use zeta_bft_settings::platform::platform;
 
 /// The maximum size of a queued page's file.
 const MAX_BYTES: u64 = 16 * 1024;
@@ -70,7 +71,11 @@ fn notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<No
         return Ok(vec![serde_json::from_str(json).map_err(|error| format!("invalid notice: {error}"))?]);
     }
     if settings.destinations().is_empty() && settings.heartbeat_interval.is_none() {
-        return Err("no page destination is configured; add a [page] table to node.toml".into());
+        return Err(format!(
+            "no page destination is configured; add {}",
+            platform().setting("a [page] table to node.toml", "page")
+        )
+        .into());
     }
     let file = paths.page(&args.number);
     let unreadable = |error: std::io::Error| format!("cannot read page {}: {error}", file.display());

@@ -8,6 +8,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::connect_with;
 use zeta_bft_net::v1::page_service_client::PageServiceClient;
 use zeta_bft_net::v1::{PageResult, TestPageRequest};
+use zeta_bft_settings::platform::platform;
 
 /// Time allowed for the page unit to start. It is added to the longest delivery timeout in `[page]`.
 const START_LIMIT: Duration = Duration::from_secs(45);
@@ -34,7 +35,8 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         complain!("warning: {fault}. {}", fault.next_step());
     }
     if page.destinations().is_empty() && page.heartbeat_interval.is_none() {
-        let hint = format!("add a destination under [page] in {}; see docs/paging.md", paths.node_toml().display());
+        let table = format!("[page] in {}", paths.node_toml().display());
+        let hint = format!("add a destination under {}; see docs/paging.md", platform().setting(&table, "page"));
         return Err(Failure::new("no page destination is configured").hint(hint));
     }
     let limit = page.command.map_or(Duration::ZERO, |command| command.limit).max(page.http_limit) + START_LIMIT;

@@ -11,6 +11,8 @@ use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_config::{self as config, Settings, fallback};
 use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::roster::Roster;
+use zeta_bft_core::wire::Proto;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::keys;
 use zeta_bft_paging::courier::Courier;
@@ -31,7 +33,7 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
     loaded::publish(paths, &Daemon::Warden);
-    let (mut settings, roster) = daemon::load_committee(paths)?;
+    let (mut settings, roster) = load(paths)?;
     let mode_changed = follow_mode(&mut settings);
     let key = keys::load(&keys::place(paths, paths.warden_key()))?;
     let journal = OpenJournal::open(paths, &key).map_err(explained)?;
@@ -65,6 +67,19 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         }
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Loads the configuration and the roster. Under systemd, the warden starts even if their personas conflict, because only
+/// it can page about that. No agent starts then, so no repair gets a vote.
+fn load(paths: &Paths) -> Result<(Settings, Arc<Roster>), Failure> {
+    if paths.manager() == Manager::Up {
+        return daemon::load_committee(paths);
+    }
+
+    let settings = config::load(paths).map_err(super::misconfigured)?;
+    let roster = config::roster::load(&paths.roster(), &Proto)?;
+    config::roster::check_place(&roster, &settings).map_err(super::misconfigured)?;
+    Ok((settings, roster))
 }
 
 /// If the configuration files are invalid, `settings` come from the last valid copy. The operator must still be able to

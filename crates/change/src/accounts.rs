@@ -10,6 +10,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::users::{Account, PAGE, Users, WARDEN};
+use zeta_bft_settings::platform::platform;
 use zeta_bft_settings::toml_source::Source;
 use zeta_bft_setup::systemctl::{self, UnitStatus};
 
@@ -35,7 +36,7 @@ pub(super) fn persona_names(sources: &[Source]) -> BTreeSet<String> {
 
 /// Whether this node runs NixOS, which creates users and units itself.
 pub(super) fn is_nixos(paths: &Paths) -> bool {
-    paths.manager() == Manager::Systemd && Path::new("/etc/NIXOS").exists()
+    paths.manager() == Manager::Systemd && platform().is_nixos()
 }
 
 fn home(name: &str) -> PathBuf {

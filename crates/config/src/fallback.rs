@@ -2,6 +2,8 @@
 //!
 //! * The files are valid if they load, match the roster and, under systemd, are world-readable. Only valid files are
 //!   copied, so the copy exposes nothing private.
+//! * Files that only lack members of the roster are valid, unless a valid copy has more of them. On NixOS they always are,
+//!   because an earlier generation has neither the units nor the users of a persona that was added since.
 //! * The copy stands in for all the files, never for just the invalid one. It is used only through
 //!   [`Paths::with_fallback`], and only if it is valid itself.
 //! * Under systemd, only root can write the copy. It is kept outside `/var/lib/zeta-bft`, which most units cannot see.
@@ -21,6 +23,7 @@ use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::users::Users;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_settings::toml_source::Source;
 
 const SETTLE: std::time::Duration = std::time::Duration::from_millis(200);
@@ -95,6 +98,9 @@ impl fmt::Display for Fault {
             Substitute::ObservingCopy => {
                 "the last valid configuration is in use, without repairs because the files say mode = \"observe\""
             }
+            Substitute::None if matches!(self.invalid, Invalid::Roster { .. }) => {
+                "there is no valid copy, so agents cannot start and repairs stop"
+            }
             Substitute::None => "there is no valid copy, so daemons cannot restart and pages may fail",
         };
         write!(f, "{}; {consequence}", self.invalid)
@@ -138,9 +144,9 @@ pub fn sources_in_force(paths: &Paths) -> Result<Vec<Source>, ConfigError> {
 
 /// The configuration files as written, if they are valid and differ from the saved copy.
 fn unsaved(paths: &Paths) -> Option<Vec<Source>> {
-    let written =
-        sources(paths).ok().filter(|written| paths.roster().exists() && read(paths).as_ref() != Some(written))?;
-    check_public(paths, &written).and_then(|()| validate(paths, &written)).is_ok().then_some(written)
+    let copy = read(paths);
+    let written = sources(paths).ok().filter(|written| paths.roster().exists() && copy.as_ref() != Some(written))?;
+    check_edit(paths, &written, copy.as_deref()).is_ok().then_some(written)
 }
 
 /// Whether the configuration files have a valid edit that is not in the saved copy yet.
@@ -204,19 +210,31 @@ fn read(paths: &Paths) -> Option<Vec<Source>> {
 /// every start and poll.
 fn check(paths: &Paths, written: &Result<Vec<Source>, ConfigError>, copy: Option<&[Source]>) -> Result<(), Invalid> {
     let written = written.as_ref()?;
-    check_public(paths, written)?;
-    if copy == Some(written) { Ok(()) } else { validate(paths, written) }
+    if copy == Some(written) { check_public(paths, written) } else { check_edit(paths, written, copy) }
 }
 
-fn validate(paths: &Paths, sources: &[Source]) -> Result<(), Invalid> {
+/// Validates configuration files that differ from the saved copy.
+fn check_edit(paths: &Paths, written: &[Source], copy: Option<&[Source]>) -> Result<(), Invalid> {
+    check_public(paths, written)?;
+    let absent = validate(paths, written)?;
+
+    let has_more_voters = |copy| validate(paths, copy).is_ok_and(|absent_in_copy| absent_in_copy < absent);
+    if absent > 0 && !platform().is_nixos() && copy.is_some_and(has_more_voters) {
+        return Err(roster_mismatch(paths));
+    }
+    Ok(())
+}
+
+fn roster_mismatch(paths: &Paths) -> Invalid {
+    Invalid::Roster { file: paths.node_toml().display().to_string() }
+}
+
+/// Checks that the committee can run on `sources`, and returns the number of absent voters.
+fn validate(paths: &Paths, sources: &[Source]) -> Result<usize, Invalid> {
     let settings = check_sources(sources, paths, &Users::OfThisMachine).map_err(|error| Invalid::from(&error))?;
     // Ignore a damaged roster, because it does not make the configuration invalid.
-    match roster::load(&paths.roster(), &Proto) {
-        Ok(signed) if roster::check_fits(&signed, &settings).is_err() => {
-            Err(Invalid::Roster { file: paths.node_toml().display().to_string() })
-        }
-        _ => Ok(()),
-    }
+    let Ok(signed) = roster::load(&paths.roster(), &Proto) else { return Ok(0) };
+    roster::absent_voters(&signed, &settings).map(|absent| absent.len()).map_err(|_| roster_mismatch(paths))
 }
 
 /// Under systemd, rejects configuration files that are not world-readable. The unprivileged daemons could not read them

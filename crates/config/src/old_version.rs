@@ -1,9 +1,9 @@
 //! Reports the daemons that have not restarted since zeta-bft was upgraded.
 
 use crate::loaded::{self, Daemon};
-use std::path::Path;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_posts::layout;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
 
 pub(crate) fn problems(node: &Node) -> Vec<Problem> {
@@ -17,7 +17,7 @@ pub(crate) fn problems(node: &Node) -> Vec<Problem> {
     }
 
     let text = format!("the previous version of zeta-bft still runs in {}", old.join(", "));
-    let next_step = if Path::new("/etc/NIXOS").exists() && node.paths.dir().is_none() {
+    let next_step = if platform().is_nixos() && node.paths.dir().is_none() {
         "Wait for the rollout. If this lasts, see `journalctl -u zeta-bft-rollout`."
     } else {
         "Run `zeta-bft apply`. It waits for running ticks."

@@ -25,6 +25,13 @@ pub fn check_place(roster: &Roster, settings: &Settings) -> Result<(), RosterFil
 
 /// Checks that a roster has the configured cluster, node, personas and vendors, and reports the first difference.
 pub fn check_fits(roster: &Roster, settings: &Settings) -> Result<(), RosterFileError> {
+    let absent = absent_voters(roster, settings)?;
+    absent.into_iter().next().map_or(Ok(()), |persona| Err(RosterFileError::MissingPersona(persona)))
+}
+
+/// The roster's members that are not configured. The committee can run without them: they never vote, and the roster's
+/// quorum still applies. Any other difference is an error, because it could change whose vote counts.
+pub fn absent_voters(roster: &Roster, settings: &Settings) -> Result<Vec<PersonaId>, RosterFileError> {
     check_place(roster, settings)?;
     for (persona, configured) in &settings.personas {
         let member = roster.member(persona).ok_or_else(|| RosterFileError::MissingMember(persona.clone()))?;
@@ -33,10 +40,9 @@ pub fn check_fits(roster: &Roster, settings: &Settings) -> Result<(), RosterFile
             return Err(RosterFileError::OtherVendor { persona: persona.clone(), roster, configured });
         }
     }
-    match roster.members().find(|member| !settings.personas.contains_key(&member.persona)) {
-        Some(member) => Err(RosterFileError::MissingPersona(member.persona.clone())),
-        None => Ok(()),
-    }
+
+    let members = roster.members().map(|member| member.persona.clone());
+    Ok(members.filter(|persona| !settings.personas.contains_key(persona)).collect())
 }
 
 #[derive(Debug)]

@@ -15,6 +15,7 @@ use zeta_bft_core::protocol::policy::SubjectPolicy;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::users::{PAGE, Users, WARDEN};
 use zeta_bft_settings::merged::At;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_settings::toml_source::Place;
 
 pub fn of_wrapper(persona: &str) -> String {
@@ -48,7 +49,7 @@ pub(super) fn resolve(
         (None, None) => return Ok(None),
     };
     let Some(account) = users.find(&name) else {
-        let remark = "run `systemd-sysusers` to create zeta-bft's users, or set user = \"NAME\"";
+        let remark = format!("{}, or set user = \"NAME\"", platform().create_users());
         return place.refuse_with(format!("user `{name}` does not exist"), remark);
     };
     Ok(Some(account.uid))

@@ -5,6 +5,7 @@ use super::rights::OUR_RULE;
 use super::units::{UnitFacts, property};
 use std::path::Path;
 use zeta_bft_host::ownership::{Kind, Node, Unread};
+use zeta_bft_settings::platform::platform;
 
 pub const SOCKET: &str = "/run/dbus/system_bus_socket";
 /// The oldest supported systemd: the first version with `LoadCredential=`.
@@ -72,7 +73,7 @@ fn systemd(output: &Result<String, Unread>, section: &mut Section) {
 }
 
 fn bus(node: &Node, connected: &Result<(), Unread>, section: &mut Section) {
-    let start = "run `systemctl start dbus.socket`, or install D-Bus with `apt-get install dbus`";
+    let start = format!("run `systemctl start dbus.socket`, or {}", platform().install_dbus());
     match (node.look(Path::new(SOCKET)), connected) {
         (Err(Unread::Absent), _) => {
             let text = format!("{SOCKET} does not exist, so agents cannot see units and no repair is possible");
@@ -90,7 +91,6 @@ fn bus(node: &Node, connected: &Result<(), Unread>, section: &mut Section) {
 }
 
 fn polkit(answers: &Answers, section: &mut Section) {
-    let install = "`apt-get install polkitd` (NixOS: security.polkit.enable = true)";
     let without = "the warden needs polkit to send pages";
     match answers.polkit_unit.as_ref().map(|unit| (property(unit, "LoadState"), property(unit, "ActiveState"))) {
         None => section.skipped("polkit", "polkit", "cannot query systemd about polkit.service"),
@@ -102,7 +102,8 @@ fn polkit(answers: &Answers, section: &mut Section) {
         Some(("loaded", _)) => {}
         Some(("", _)) => section.skipped("polkit", "polkit", "systemd reported no LoadState for polkit.service"),
         Some((state, _)) => {
-            let fix = if state == "masked" { "systemctl unmask polkit.service" } else { install };
+            let can_unmask = state == "masked" && !platform().is_nixos();
+            let fix = if can_unmask { "systemctl unmask polkit.service" } else { platform().install_polkit() };
             section.error("polkit-absent", "polkit", format!("polkit.service is {state}: {without}"), fix);
         }
     }
@@ -117,7 +118,7 @@ fn polkit(answers: &Answers, section: &mut Section) {
 }
 
 fn compare(node: &Node, rule: &str, section: &mut Section) {
-    let write = "run `zeta-bft init --refresh` to write the rule";
+    let write = platform().write_polkit_rule();
     for folder in RULE_DIRECTORIES {
         let path = format!("{folder}/{OUR_RULE}");
         match node.read(&path) {

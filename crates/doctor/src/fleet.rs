@@ -13,6 +13,7 @@ use zeta_bft_fleet::paths::FleetPaths;
 use zeta_bft_fleet::settings::{FleetSettings, UNIT};
 use zeta_bft_host::paths::Manager;
 use zeta_bft_host::{clock, files};
+use zeta_bft_settings::platform::platform;
 
 const SUBJECT: &str = "fleet";
 const JOIN: &str = "run `zeta-bft fleet join` with this node's bundle";
@@ -22,6 +23,7 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
     if committee_runs && tokio::time::timeout(PATIENCE, process_answers(paths)).await != Ok(Some(true)) {
         let fix = match paths.0.dir() {
             Some(_) => "restart `zeta-bft up`".to_owned(),
+            None if platform().is_nixos() => format!("check `journalctl -u {UNIT}`, then run `systemctl start {UNIT}`"),
             None => format!("check `journalctl -u {UNIT}`, then run `systemctl enable --now {UNIT}`"),
         };
         let text = "the fleet process does not answer, so a running k3s cannot be restarted";

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 use zeta_bft_host::ownership::{Node, Unread};
 use zeta_bft_journal::{MAX_FILE, RESERVE};
+use zeta_bft_settings::platform::platform;
 
 /// 2026-01-01 as Unix time. This program was released later, so an earlier system time must be wrong.
 const FIRST_RELEASE: Duration = Duration::from_secs(1_767_225_600);
@@ -62,7 +63,7 @@ pub fn clock(node: &Node, clocks: &Clocks) -> Section {
                 "{is} is earlier than this program's build date ({earliest}); TLS certificates and vendor logins \
                  will fail, and receipts get wrong dates"
             ),
-            "run `timedatectl set-ntp true`; if this recurs, replace the hardware clock's battery",
+            format!("{}; if this recurs, replace the hardware clock's battery", platform().synchronise_clock()),
         );
     }
     match clocks.synchronised.or_else(|| node.look(Path::new(SYNCHRONISED)).is_ok().then_some(true)) {
@@ -71,7 +72,7 @@ pub fn clock(node: &Node, clocks: &Clocks) -> Section {
             "clock-unsynchronised",
             "system time",
             "not synchronised; drift makes receipt dates wrong and can break vendor logins",
-            "run `timedatectl set-ntp true`, or install chrony",
+            format!("{}, or install chrony", platform().synchronise_clock()),
         ),
         None => section.skipped(
             "clock-unsynchronised",

@@ -17,11 +17,11 @@ use zeta_bft_k3s::credential::renewal::{self, Holder};
 use zeta_bft_k3s::discovery::servers_read_by;
 use zeta_bft_k3s::options::K3sConfig;
 use zeta_bft_k3s::{Credential, K3sSettings, ends_of};
+use zeta_bft_settings::platform::platform;
 use zeta_bft_status::rfc3339_s;
 
 /// The agents' supplementary group, which may read the client key for k3s's API server.
 const GROUP: &str = "zeta-bft-agents";
-const MINT: &str = "/usr/share/zeta-bft/k3s/mint-credential";
 /// The client certificate of the personas' read-only kubeconfig, written by `mint-credential --personas`.
 const PERSONAS_CERTIFICATE: &str = "/etc/zeta-bft/k3s-personas/client.crt";
 /// How long before a certificate expires the warning starts, in seconds.
@@ -107,7 +107,7 @@ fn personas_kubeconfig(facts: &Facts<'_>, section: &mut Section) {
         }
         Some(_) => return,
     };
-    section.warning(ID, PERSONAS_CERTIFICATE, text, format!("run {MINT} --personas again"));
+    section.warning(ID, PERSONAS_CERTIFICATE, text, format!("run {} --personas again", platform().mint_program()));
 }
 
 /// The finding IDs to report if a file that the agents need is missing or unreadable.
@@ -130,7 +130,11 @@ struct Check<'a> {
 impl Check<'_> {
     fn nobody(&mut self) {
         let text = "no credential is configured, so the API server answers 401 and its readiness is unknown";
-        let fix = format!("run {MINT} on a k3s server and add its output to node.toml");
+        let fix = format!(
+            "run {} on a k3s server and add its output to {}",
+            platform().mint_program(),
+            platform().configuration()
+        );
         self.section.warning("k3s-no-credential", self.subject, text, fix);
     }
 
@@ -152,7 +156,12 @@ impl Check<'_> {
         let Some(pinned) = self.text(path, CA) else { return };
         if ends_of(pinned.as_bytes()).is_empty() {
             let text = "contains no certificate, so agents cannot verify the API server";
-            return self.section.error("k3s-ca-bad", &place, text, format!("run {MINT} to copy k3s's current CA"));
+            return self.section.error(
+                "k3s-ca-bad",
+                &place,
+                text,
+                format!("run {} to copy k3s's current CA", platform().mint_program()),
+            );
         }
         // Compare the pinned CA with k3s's own CA file, unless they are the same file or k3s's file cannot be read.
         if own != path
@@ -163,7 +172,12 @@ impl Check<'_> {
                 "differs from k3s's CA in {} (was it rotated?), so agents cannot verify the API server",
                 own.display()
             );
-            self.section.error("k3s-ca-other", &place, text, format!("run {MINT} to copy k3s's current CA"));
+            self.section.error(
+                "k3s-ca-other",
+                &place,
+                text,
+                format!("run {} to copy k3s's current CA", platform().mint_program()),
+            );
         }
     }
 
@@ -224,7 +238,7 @@ impl Check<'_> {
         let steps = self.facts.node.steps(path);
         if matches!(steps, Err(Unread::Absent)) {
             let task = if file == CA { "verify" } else { "authenticate to" };
-            let fix = format!("run {MINT} on a k3s server (add `--for NODE` for a worker)");
+            let fix = format!("run {} on a k3s server (add `--for NODE` for a worker)", platform().mint_program());
             self.section.error(file.missing, &place, format!("not found, so agents cannot {task} the API server"), fix);
         }
         let steps = self.section.if_present(file.unreadable, &place, steps)?;
@@ -241,7 +255,11 @@ impl Check<'_> {
             let fix = if file == SECRET {
                 format!("{}; the agent unit also needs SupplementaryGroups={GROUP}", only_for_agents(path))
             } else {
-                format!("run {MINT}, which makes world-readable copies, and put the paths it prints in node.toml")
+                format!(
+                    "run {}, which makes world-readable copies, and put the paths it prints in {}",
+                    platform().mint_program(),
+                    platform().configuration()
+                )
             };
             self.section.error(file.unreadable, &place, format!("{who} cannot read it: {UNKNOWN}"), fix);
         } else if unknown {
@@ -294,9 +312,9 @@ impl Check<'_> {
                 let folder = "/etc/systemd/system/zeta-bft-agent@.service.d";
                 let fix = format!(
                     "mkdir -p {folder} && printf '[Service]\\nIPAddressAllow={blocked}\\n' > {folder}/k3s.conf, \
-                     then run `systemctl daemon-reload` and restart the agents (NixOS: set \
-                     zeta.bft.k3s.otherServers)"
+                     then run `systemctl daemon-reload` and restart the agents"
                 );
+                let fix = platform().allow_addresses(fix, "k3s.otherServers");
                 self.section.error("k3s-others-blocked", agent.unit, text, fix);
             }
         }
@@ -331,9 +349,9 @@ impl Check<'_> {
                 );
                 let fix = format!(
                     "mkdir -p {FOLDER} && printf '[Service]\\nIPAddressAllow={all}\\n' > {FOLDER}/k3s-servers.conf && \
-                     systemctl daemon-reload, then restart the agents one at a time (NixOS: list the servers in \
-                     zeta.bft.k3s.otherServers)"
+                     systemctl daemon-reload, then restart the agents one at a time"
                 );
+                let fix = platform().allow_addresses(fix, "k3s.otherServers");
                 self.section.warning(ID, agent.unit, text, fix);
             }
         }

@@ -13,6 +13,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::holders;
+use zeta_bft_settings::platform::platform;
 
 /// The error in `Daemon::scrape` when another process holds the metrics port. An enum variant would be cleaner, but the
 /// type of that field is part of the released API.
@@ -67,16 +68,27 @@ pub(super) fn report(role: &Role, unit: &str, scraped: &(SocketAddr, Result<(), 
     let who = role.to_string();
     if why == TAKEN {
         let setting = match role {
-            Role::Agent(persona) => format!("agent_metrics in [personas.{persona}]"),
-            Role::Wrapper(persona) => format!("wrapper_metrics in [personas.{persona}]"),
-            Role::Warden | Role::Page => "`warden` in [metrics] (under systemd: in zeta-bft-warden.socket)".to_owned(),
+            Role::Agent(persona) => {
+                platform().setting(&format!("agent_metrics in [personas.{persona}]"), "metrics.agents")
+            }
+            Role::Wrapper(persona) => {
+                platform().setting(&format!("wrapper_metrics in [personas.{persona}]"), "metrics.wrappers")
+            }
+            Role::Warden | Role::Page => {
+                platform().setting("`warden` in [metrics] (under systemd: in zeta-bft-warden.socket)", "metrics.warden")
+            }
         };
         let text = format!("metrics address {address} is {TAKEN}, so this daemon cannot be scraped");
         let fix = format!("find the process with `ss -ltnp 'sport = :{}'`, or change {setting}", address.port());
         section.error("scrape-port-taken", &who, text, fix);
     } else {
         let text = format!("cannot scrape {address}: {why}");
-        section.warning("scrape-silent", &who, text, format!("check the log of {unit}, and [metrics] in node.toml"));
+        section.warning(
+            "scrape-silent",
+            &who,
+            text,
+            format!("check the log of {unit}, and {}", platform().setting("[metrics] in node.toml", "metrics")),
+        );
     }
 }
 

@@ -8,6 +8,7 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::ReceiptKind;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_net::v1::HistoryEntry;
+use zeta_bft_settings::platform::platform;
 
 const APPLY: &str = "run `zeta-bft apply`";
 
@@ -26,7 +27,11 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
             "drill",
             "policy",
             "drill mode disables budgets or cool-downs, so a failing repair can repeat without limit",
-            "remove [policy.drill] from node.toml, then run `zeta-bft apply`",
+            format!(
+                "remove {}, then {}",
+                platform().setting("[policy.drill] from node.toml", "policy.drill"),
+                platform().apply()
+            ),
         );
     }
     // Warn about a missing page destination only on an installed node, because `zeta-bft up` is just for trials in a
@@ -34,7 +39,8 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
     if settings.page.destinations().is_empty() && settings.paths.manager() == Manager::Systemd {
         let text = "no page destination is configured; pages appear only in the log and metrics";
         let file = settings.paths.node_toml();
-        let fix = format!("add [page] to {}, then run `zeta-bft apply` and `zeta-bft test-page`", file.display());
+        let fix =
+            format!("{}, then {} and `zeta-bft test-page`", platform().add_table("page", file), platform().apply());
         section.warning("no-page", "page", text, fix);
     }
     match settings.policy.mode {
@@ -45,7 +51,7 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
 }
 
 fn report_would_act(history: &Result<Vec<HistoryEntry>, String>, section: &mut Section) {
-    let switch = "to enable repairs, run `zeta-bft mode act`".to_owned();
+    let switch = format!("to enable repairs, {}", platform().set_mode("zeta-bft", "act"));
     let entries = match history {
         Ok(entries) => entries.iter().filter_map(zeta_bft_status::runbooks::record::as_repair).collect::<Vec<_>>(),
         Err(why) => {

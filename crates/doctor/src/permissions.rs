@@ -3,6 +3,7 @@
 use super::finding::{Group, Section};
 use crate::clis;
 use zeta_bft_config::Settings;
+use zeta_bft_settings::platform::platform;
 
 /// Adds a note for each persona whose CLI runs read-only, and a warning if personas share a model family. `None` if
 /// there is nothing to report.
@@ -25,8 +26,9 @@ pub(super) fn check(settings: &Settings) -> Option<Section> {
             None => format!("replace `command` with harness = \"{cli}\" and"),
         };
         let fix = format!(
-            "to let it run any command as its user, {change} permissions = \"full\" in [personas.{name}], \
-             then restart the persona"
+            "to let it run any command as its user, {change} permissions = \"full\" in {}, \
+             then restart the persona",
+            platform().persona(name)
         );
         section.note("persona-read-only", name.as_str(), text, Some(fix));
     }

@@ -16,6 +16,7 @@ use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::ownership::{Kind, Node, Unread};
 use zeta_bft_host::paths::Manager;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
 /// The `PATH` of a unit that sets none (systemd.exec(5)).
@@ -117,7 +118,12 @@ impl Context<'_> {
             && self.node.look(dir).map_or_else(|error| error == Unread::Absent, |look| look.kind != Kind::Folder)
         {
             let text = format!("working_dir {} is not a directory, so every tick fails", dir.display());
-            section.error("working-dir-missing", id.as_str(), text, format!("create it, or correct [personas.{id}]"));
+            section.error(
+                "working-dir-missing",
+                id.as_str(),
+                text,
+                format!("create it, or correct {}", platform().persona(id)),
+            );
         }
         let Some(program) = persona.command.first() else { return };
         let file = match self.find(program) {
@@ -148,8 +154,9 @@ impl Context<'_> {
         for part in foreign {
             let owner = accounts.name_of(part.uid);
             let text = format!("{} belongs to {owner}, so a bad update cannot be rolled back", part.path.display());
+            let table = platform().persona(id);
             let fix = format!(
-                "install the CLI as user {} and set `program` in [personas.{id}] (see docs/rollback.md), or take \
+                "install the CLI as user {} and set `program` in {table} (see docs/rollback.md), or take \
                  `rollback` out of its ladder",
                 user.name
             );
@@ -183,7 +190,8 @@ impl Context<'_> {
 
     fn report(&self, id: &PersonaId, what: &str, program: &str, problem: Problem, section: &mut Section) {
         let user = self.user.as_ref().map_or(String::new(), |(user, _)| format!(" for user {}", user.name));
-        let fix = format!("install it{user}, or correct `program` or `command` in [personas.{id}]");
+        let install = platform().install_cli(id.as_str(), &user);
+        let fix = format!("{install}, or correct `program` or `command` in {}", platform().persona(id));
         match problem {
             Problem::Missing => {
                 let place = match program.contains('/') {

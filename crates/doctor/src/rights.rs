@@ -18,6 +18,7 @@ use zeta_bft_host::ownership::{Kind, Node, Unread, Writer, weaknesses_to_report}
 use zeta_bft_host::permissions;
 use zeta_bft_policy::steps::PersonaStep;
 use zeta_bft_root::step::runbook::trusted_part;
+use zeta_bft_settings::platform::platform;
 
 /// The consequence that is appended to each finding of root access.
 const GIVES_ROOT: &str = "this gives it root access and defeats the committee's isolation";
@@ -129,8 +130,9 @@ fn groups(account: &Account, role: &Role, accounts: &Accounts, section: &mut Sec
             format!("give {user} its own primary group")
         } else {
             format!(
-                "if you do not administer this node as {user}, run `gpasswd --delete {user} {name}` (--add undoes it), \
-                 then restart its units"
+                "if you do not administer this node as {user}, {}, \
+                 then restart its units",
+                platform().leave_group(user, name)
             )
         };
         if let Some(why) = find(ROOT_GROUPS, name) {
@@ -231,7 +233,7 @@ pub fn check_files(
     let mut trust = |what: &str, path: &str, id: &'static str, must_exist: bool| {
         let steps = node.steps(Path::new(path));
         if must_exist && matches!(steps, Err(Unread::Absent)) {
-            let fix = "install it, or correct the path in node.toml";
+            let fix = format!("install it, or correct the path in {}", platform().configuration());
             return section.error("command-missing", path, format!("{what} does not exist"), fix);
         }
         let Some(mut steps) = section.if_present(id, path, steps) else { return };

@@ -16,6 +16,7 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::{clock, files, permissions};
 use zeta_bft_journal as journal;
 use zeta_bft_net::keys::{self, KeyFileError};
+use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
 /// The section for a configuration that could not be loaded.
@@ -82,14 +83,20 @@ pub fn check(node: &Node, settings: &Settings) -> Section {
 
 fn check_roster(roster: &Roster, settings: &Settings, section: &mut Section) {
     if let Err(error) = roster::check_fits(roster, settings) {
-        let fix = "correct node.toml, or run `zeta-bft apply` if the personas changed";
-        section.error("roster-misfit", "roster", error.to_string(), fix);
+        let fix = format!("correct {}, or run `zeta-bft apply` if the personas changed", platform().configuration());
+        let is_in_force =
+            roster::absent_voters(roster, settings).is_ok() && config::fallback::fault(&settings.paths).is_none();
+        if is_in_force && settings.paths.manager() == Manager::Systemd {
+            section.warning("roster-absent", "roster", format!("{error}. Until then it is an absent voter"), fix);
+        } else {
+            section.error("roster-misfit", "roster", error.to_string(), fix);
+        }
     }
     let (f, q) = (settings.f as usize, settings.q as usize);
     if (roster.f(), roster.q()) != (f, q) {
         let counts = format!("the signed roster's f = {}, q = {} apply", roster.f(), roster.q());
-        let text = format!("{counts}, not f = {f}, q = {q} from node.toml");
-        let fix = "set the roster's values in node.toml, or run `zeta-bft apply`";
+        let text = format!("{counts}, not f = {f}, q = {q} from {}", platform().configuration());
+        let fix = format!("set the roster's values in {}, or run `zeta-bft apply`", platform().configuration());
         section.warning("roster-counts", "roster", text, fix);
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_setup::outside;
 
 const TARGET: &str = "zeta-bft.target";
@@ -47,7 +48,8 @@ impl StartAdvice {
     /// The fix if no daemon is running.
     pub(super) fn for_all(&self) -> String {
         // After `init --no-start`, no unit is enabled, so the target would start nothing.
-        if [TARGET, WARDEN].iter().all(|unit| self.reported.get(*unit).is_some_and(units::is_disabled)) {
+        let is_disabled = [TARGET, WARDEN].iter().all(|unit| self.reported.get(*unit).is_some_and(units::is_disabled));
+        if is_disabled && !platform().is_nixos() {
             return format!("to start everything, run `systemctl enable --now {}`", self.everything.join(" "));
         }
 
@@ -69,9 +71,9 @@ impl StartAdvice {
         steps.join(" && ")
     }
 
-    /// The command that a masked or disabled unit needs first.
+    /// The command that a masked or disabled unit needs first. NixOS has none; the check of the units names its option.
     fn preparation(&self, unit: &str) -> Option<String> {
-        let facts = self.reported.get(unit)?;
+        let facts = self.reported.get(unit).filter(|_| !platform().is_nixos())?;
         match property(facts, "UnitFileState") {
             "masked" | "masked-runtime" => Some(units::unmask_command(unit, facts)),
             _ => units::is_disabled(facts).then(|| format!("systemctl enable {unit}")),

@@ -16,6 +16,7 @@ use zeta_bft_host::paths::Manager;
 use zeta_bft_host::permissions;
 use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
 use zeta_bft_net::grpc::tls::{Material, MaterialError, Place};
+use zeta_bft_settings::platform::platform;
 
 const RENEW: &str = "run `zeta-bft certify --ca-key FILE`; agents reload certificates automatically";
 const DAY: u64 = 24 * 3600;
@@ -148,18 +149,16 @@ pub fn filters(settings: &Settings, said: &BTreeMap<String, UnitFacts>, section:
             let blocked: Vec<_> = blocked.iter().map(IpAddr::to_string).collect();
             let blocked = blocked.join(" ");
             let text = format!("the unit's IP filter blocks {blocked}, so {persona} cannot reach the agents there");
-            let fix = format!(
-                "run `systemctl edit {unit}`, add IPAddressAllow={blocked} under [Service], and restart it \
-                 (NixOS: set zeta.bft.tcpAllow)"
-            );
-            section.warning("tcp-filtered", unit, text, fix);
+            let fix =
+                format!("run `systemctl edit {unit}`, add IPAddressAllow={blocked} under [Service], and restart it");
+            section.warning("tcp-filtered", unit, text, platform().allow_addresses(fix, "tcpAllow"));
         } else if let Some(own) = own.filter(|own| filter.allows_loopback_alone() && filter.blocks(own.ip())) {
             let text = format!("{persona} listens on {own}, but the unit's IP filter allows only loopback");
             let fix = format!(
                 "run `systemctl edit {unit}`, add the addresses of peers and inspectors to IPAddressAllow= under \
                  [Service], and restart it"
             );
-            section.warning("tcp-filtered", unit, text, fix);
+            section.warning("tcp-filtered", unit, text, platform().allow_addresses(fix, "tcpAllow"));
         }
     }
 }

@@ -10,6 +10,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::{Action, SubjectKind};
 use zeta_bft_host::ownership::{Node, Unread};
 use zeta_bft_policy::steps::PersonaStep;
+use zeta_bft_settings::platform::platform;
 
 const PROPERTIES: &str = "Id,LoadState,ActiveState,LoadError,UnitFileState,NeedDaemonReload,FragmentPath,DropInPaths,User,DynamicUser,Type,\
     StartLimitIntervalUSec,TimeoutStopUSec,WatchdogUSec,Restart,After,Requires,Requisite,BindsTo,PartOf,WantedBy,RequiredBy,SupplementaryGroups,\
@@ -17,7 +18,6 @@ const PROPERTIES: &str = "Id,LoadState,ActiveState,LoadError,UnitFileState,NeedD
 
 /// The highest `TimeoutStopSec=` that is accepted for a daemon's unit.
 const STOP_LIMIT: Duration = Duration::from_secs(15);
-const REINSTALL: &str = "reinstall the package (NixOS: import the module)";
 
 /// One unit's properties, by name.
 pub type UnitFacts = BTreeMap<String, String>;
@@ -209,7 +209,7 @@ impl<'a> Unit<'a> {
 
     fn drop_in(&self, lines: &str) -> String {
         let unit = self.unit.replace("@doctor.", "@.");
-        format!("run `systemctl edit {unit}` and set {lines}, or {REINSTALL}")
+        format!("{}, or {}", platform().edit_unit(&unit, lines), platform().reinstall())
     }
 
     fn check(mut self, k3s: &[&str], cast: &Cast, accounts: &Accounts) {
@@ -223,11 +223,7 @@ impl<'a> Unit<'a> {
         // setting Type=notify, would make systemd kill the unit's current program.
         if is_unadopted(self.part, self.facts) {
             let text = "the unit does not run `zeta-bft wrap`, so its persona is not checked or restarted";
-            return self.error(
-                "unit-not-adopted",
-                text,
-                "run `zeta-bft adopt`, which shows how to switch it to the wrapper",
-            );
+            return self.error("unit-not-adopted", text, platform().adopt());
         }
         if self.part.is_ours() {
             self.ordering(k3s);
@@ -263,7 +259,15 @@ impl<'a> Unit<'a> {
     }
 
     fn masked(&mut self) {
-        let fix = format!("if this is not intended, run `{}`", unmask_command(self.unit, self.facts));
+        let persona = match self.part {
+            Part::Of(Role::Wrapper(persona)) => Some(persona.as_str()),
+            _ => None,
+        };
+        let command = unmask_command(self.unit, self.facts);
+        let fix = format!(
+            "if this is not intended, {}",
+            platform().unmask(&self.unit.replace("@doctor.", "@."), persona, &command)
+        );
         self.warning("unit-masked", "the unit is masked, so it is not repaired", fix);
     }
 
@@ -271,8 +275,11 @@ impl<'a> Unit<'a> {
         match self.get("LoadState") {
             "loaded" => return true,
             "not-found" => {
-                let fix =
-                    if self.part.is_ours() { REINSTALL } else { "install the service, or remove it from node.toml" };
+                let fix = if self.part.is_ours() {
+                    platform().reinstall().to_owned()
+                } else {
+                    format!("install the service, or remove it from {}", platform().configuration())
+                };
                 let text = "the unit does not exist, so it cannot be watched or repaired";
                 self.error("unit-missing", text, fix);
             }
@@ -304,7 +311,7 @@ impl<'a> Unit<'a> {
         }
         if self.unit.starts_with("k3s") {
             let text = "the name starts with k3s, so k3s-killall.sh would stop it";
-            self.error("unit-name", text, "rename the unit and set `unit` in node.toml");
+            self.error("unit-name", text, format!("rename the unit and set `unit` in {}", platform().configuration()));
         }
     }
 
@@ -312,7 +319,8 @@ impl<'a> Unit<'a> {
         match self.get("UnitFileState") {
             _ if is_disabled(self.facts) && *self.part != Part::Instance => {
                 let text = "the unit is disabled, so it is not repaired and does not start at boot";
-                let fix = format!("if this is not intended, run `systemctl enable {}`", self.unit);
+                let command = format!("systemctl enable {}", self.unit);
+                let fix = format!("if this is not intended, {}", platform().enable(self.unit, &command));
                 self.warning("unit-disabled", text, fix);
             }
             "masked" | "masked-runtime" => self.masked(),
@@ -342,7 +350,7 @@ impl<'a> Unit<'a> {
             };
             let text = format!("runs as {is} instead of {wanted}, so {why}");
             let fix = self.drop_in(&format!("User={wanted}"));
-            self.error("unit-user", text, format!("{fix}; or set user = \"{is}\" in node.toml"));
+            self.error("unit-user", text, format!("{fix}; or set user = \"{is}\" in {}", platform().configuration()));
         }
     }
 
@@ -383,7 +391,7 @@ impl<'a> Unit<'a> {
         if span(watchdog) != Some(Duration::ZERO) && !watchdog.is_empty() {
             let text =
                 format!("WatchdogSec={watchdog}, but k3s sends no watchdog pings, so systemd will keep killing it");
-            self.error("k3s-watchdog", text, format!("run `systemctl edit {}` and set WatchdogSec=0", self.unit));
+            self.error("k3s-watchdog", text, platform().edit_unit(self.unit, "WatchdogSec=0"));
         }
     }
 }

@@ -4,8 +4,7 @@
 use super::accounts::{Accounts, Cast};
 use super::finding::{Group, Section};
 use std::collections::BTreeMap;
-
-const MAKE: &str = "run `systemd-sysusers` to create the users in /usr/lib/sysusers.d/zeta-bft.conf";
+use zeta_bft_settings::platform::platform;
 
 /// Checks the daemons' users. `may_share` is `allow_shared_uid` from the configuration.
 pub fn check(cast: &Cast, accounts: &Accounts, may_share: bool) -> Section {
@@ -14,12 +13,17 @@ pub fn check(cast: &Cast, accounts: &Accounts, may_share: bool) -> Section {
     for (role, name) in &cast.names {
         let Some(account) = accounts.user(name) else {
             let text = format!("the user does not exist, so {role} cannot start");
-            section.error("user-missing", name, text, MAKE);
+            section.error("user-missing", name, text, platform().create_users());
             continue;
         };
         if account.uid == 0 {
             let text = format!("{role} would run as root, without any isolation");
-            section.error("user-is-root", name, text, "create a system user for it and set `user` in node.toml");
+            section.error(
+                "user-is-root",
+                name,
+                text,
+                format!("create a system user for it and set `user` in {}", platform().configuration()),
+            );
         }
         holders.entry(account.uid).or_default().push(role.to_string());
     }
@@ -28,7 +32,15 @@ pub fn check(cast: &Cast, accounts: &Accounts, may_share: bool) -> Section {
         let text = format!("isolation off: {roles} share this user and can read, trace and kill each other");
         let fix = "give each its own system user";
         if may_share {
-            section.warning("shared-uid", &name, text, format!("{fix} and remove `allow_shared_uid` from node.toml"));
+            section.warning(
+                "shared-uid",
+                &name,
+                text,
+                format!(
+                    "{fix} and remove {}",
+                    platform().setting("`allow_shared_uid` from node.toml", "allowSharedUid")
+                ),
+            );
         } else {
             section.error("shared-uid", &name, text, fix);
         }

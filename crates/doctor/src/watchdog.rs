@@ -6,10 +6,10 @@ use super::finding::{Group, Section};
 use super::tools;
 use std::path::Path;
 use zeta_bft_host::ownership::{Node, Unread};
+use zeta_bft_settings::platform::platform;
 
 const ID: &str = "hardware-watchdog";
 const SUBJECT: &str = "hardware watchdog";
-const ENABLE: &str = "set RuntimeWatchdogSec= in /etc/systemd/system.conf (see \"A hung kernel\" in docs/recovery.md)";
 const LOAD_DRIVER: &str = "load the board's watchdog driver, or give the virtual machine a watchdog device";
 
 pub(super) async fn ask() -> Result<String, Unread> {
@@ -37,7 +37,7 @@ pub(super) fn check(node: &Node, answer: Result<String, Unread>) -> Section {
         _ if node.look(Path::new(device)).is_err() => off(format!("there is no {device}"), LOAD_DRIVER),
         _ if has("identity", "Software Watchdog") => off(format!("{device} is only a kernel timer"), LOAD_DRIVER),
         "0" if has("state", "active") => (format!("on: a program other than systemd uses {device}"), None),
-        "0" => off(format!("systemd does not use {device}"), ENABLE),
+        "0" => off(format!("systemd does not use {device}"), platform().enable_watchdog()),
         _ if has("state", "inactive") => {
             off(format!("systemd has not started {device}"), "check `journalctl -b -g watchdog`")
         }

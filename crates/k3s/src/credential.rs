@@ -177,9 +177,10 @@ impl Monitor {
         let warning = Warning {
             key: "probes".to_owned(),
             text: format!("the agents cannot run the {port} probe of k3s, so a hang would not be repaired"),
-            next_step: "Fix what the error names. The agents must be able to read the `ca` file that node.toml gives \
+            next_step:
+                "Fix what the error names. The agents must be able to read the `ca` file that the configuration gives \
                         for k3s, and to connect to loopback."
-                .to_owned(),
+                    .to_owned(),
             error: Some(why.to_owned()),
             page: true,
         };

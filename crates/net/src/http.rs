@@ -91,7 +91,7 @@ impl Health {
 
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
-    #[error("cannot listen for metrics on {addr} (set another address under [metrics] in node.toml)")]
+    #[error("cannot listen for metrics on {addr} (set another address in the `metrics` settings)")]
     Bind { addr: SocketAddr, source: std::io::Error },
     /// The file descriptor from systemd is not a listening TCP socket.
     #[error("the metrics socket passed by systemd is not a listening TCP socket")]

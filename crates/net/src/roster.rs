@@ -41,16 +41,16 @@ pub enum RosterFileError {
     Elsewhere { what: &'static str, roster: String, configured: String },
     #[error(
         "persona {0} is in node.toml but not in the roster: sign a new roster (`zeta-bft apply`), or remove \
-         it from node.toml"
+         it from the configuration"
     )]
     MissingMember(PersonaId),
     #[error(
-        "persona {0} is in the roster but not in node.toml: add [personas.{0}], or sign a new roster (`zeta-bft \
+        "persona {0} is in the roster but not configured: configure it again, or sign a new roster (`zeta-bft \
          apply`)"
     )]
     MissingPersona(PersonaId),
     #[error(
-        "persona {persona} has vendor {roster} in the roster but {configured} in node.toml: correct node.toml, or \
+        "persona {persona} has vendor {roster} in the roster but {configured} in node.toml: correct the vendor, or \
          sign a new roster (`zeta-bft apply`)"
     )]
     OtherVendor { persona: PersonaId, roster: VendorId, configured: VendorId },

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::wire::v1::TickName;
+use zeta_bft_settings::platform::platform;
 
 pub use zeta_bft_harness::settings::Limits;
 
@@ -87,8 +88,9 @@ pub struct RefusedPlacement {
 impl RefusedPlacement {
     pub fn fix(&self) -> String {
         format!(
-            "replace `command` with `harness` and `prompt` in [personas.{}], then run `zeta-bft apply`",
-            self.culprit
+            "replace `command` with `harness` and `prompt` in {}, then {}",
+            platform().persona(&self.culprit),
+            platform().apply()
         )
     }
 }

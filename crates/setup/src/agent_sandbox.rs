@@ -8,6 +8,7 @@ use zeta_bft_cli::error::Failure;
 use zeta_bft_config::Settings;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Manager;
+use zeta_bft_settings::platform::platform;
 
 const DIRECTORY: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
 const FILE: &str = "zeta-bft-runbooks.conf";
@@ -28,7 +29,7 @@ pub fn is_outdated(settings: &Settings) -> bool {
     // The drop-in applies only under systemd. NixOS does not need it, because there the agents may already execute
     // everything in the Nix store.
     settings.paths.manager() == Manager::Systemd
-        && !Path::new("/etc/NIXOS").exists()
+        && !platform().is_nixos()
         && wanted(settings) != files::read_text(&Path::new(DIRECTORY).join(FILE), files::SMALL_FILE).ok()
 }
 

@@ -6,6 +6,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::discovery::{DiscoveryError, Setup, discover, servers};
 use zeta_bft_k3s::{K3sSettings, holders};
+use zeta_bft_settings::platform::platform;
 
 /// The units that k3s's install script and NixOS create. NixOS runs workers as `k3s.service` too.
 const UNITS: [&str; 2] = ["k3s.service", "k3s-agent.service"];
@@ -35,6 +36,7 @@ pub fn hint(settings: &Settings) -> Option<String> {
         return None;
     }
     Some(match find(None)? {
+        _ if platform().is_nixos() => format!("Found k3s. To guard it, {}.", platform().guard_k3s()),
         Ok(Found { unit, .. }) => format!("Found k3s ({unit}). To guard it, run: zeta-bft guard k3s"),
         Err(error) => {
             format!("Found k3s, but {error}. To guard it, add [subjects.k3s] to node.toml as k3s.md describes.")

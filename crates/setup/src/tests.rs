@@ -94,14 +94,14 @@ fn a_tampered_or_mismatched_roster_is_refused() {
     let error = roster::check_fits(&made.roster, &settings).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "persona vara is in node.toml but not in the roster: sign a new roster (`zeta-bft apply`), or remove it from node.toml"
+        "persona vara is in node.toml but not in the roster: sign a new roster (`zeta-bft apply`), or remove it from the configuration"
     );
     let other = default_up_toml(false).replace("\"openai\"", "\"mistral\"");
     let settings = config::parse(&other, "node.toml", &paths).unwrap();
     let error = roster::check_fits(&made.roster, &settings).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "persona vera has vendor openai in the roster but mistral in node.toml: correct node.toml, or sign a new roster (`zeta-bft apply`)"
+        "persona vera has vendor openai in the roster but mistral in node.toml: correct the vendor, or sign a new roster (`zeta-bft apply`)"
     );
 }
 

@@ -10,6 +10,7 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::{Outcome, StateName};
 use zeta_bft_core::protocol::warden::gate::{FLEET_HOLD_UID, WAITS_FOR_SLOT};
 use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView};
+use zeta_bft_settings::platform::platform;
 
 pub const RESET_DAILY_LIMITS: &str =
     "To reset the daily limits and resume all paused repairs now, run `zeta-bft release --all`.";
@@ -63,16 +64,28 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
         (Health::Ok, _) => return None,
         _ if found.first_tick == Some(FirstTick::Running) => return None,
         (_, Some(Reason::TickNotStarted)) if found.first_tick.is_some() => {
-            format!("Install the CLI, or correct `program` or `command` in [personas.{name}].")
+            format!("Install the CLI, or correct `program` or `command` in {}.", platform().persona(name))
         }
         _ if found.first_tick.is_some() => format!("Run the CLI{as_user} and fix what it reports, or see {log}."),
+        (_, Some(Reason::NotFound)) if subject.kind == "persona" && platform().is_nixos() => {
+            format!("See `systemctl cat {unit}`, and {}.", platform().adopt())
+        }
         (_, Some(Reason::NotFound)) if subject.kind == "persona" => format!(
             "`zeta-bft adopt` shows what {unit} runs and how to switch it to the wrapper. If it is the wrong unit, correct `unit` in node.toml."
         ),
-        (_, Some(Reason::NotFound)) => format!("Install {unit}, or correct `unit` in node.toml."),
-        (_, Some(Reason::Disabled)) => format!("To guard it again, {}.", systemctl("enable --now")),
+        (_, Some(Reason::NotFound)) => format!("Install {unit}, or correct `unit` in {}.", platform().configuration()),
+        (_, Some(Reason::Disabled)) => match site.unit(name) {
+            Some(unit) => {
+                format!("To guard it again, {}.", platform().enable(unit, &format!("systemctl enable --now {unit}")))
+            }
+            None => "To guard it again, enable its unit and start it.".to_owned(),
+        },
         (_, Some(Reason::Masked)) => match site.unit(name) {
-            Some(unit) => format!("To guard it again, run `{} && systemctl start {unit}`.", unmask_command(unit)),
+            Some(unit) => {
+                let persona = (subject.kind == "persona").then_some(name.as_str());
+                let command = format!("{} && systemctl start {unit}", unmask_command(unit));
+                format!("To guard it again, {}.", platform().unmask(unit, persona, &command))
+            }
             None => "To guard it again, unmask its unit and start it.".to_owned(),
         },
         (_, Some(Reason::FrozenUnit)) => format!("To resume it, {}.", systemctl("thaw")),
@@ -161,7 +174,9 @@ fn unblock(reason: Reason, persona: &str, as_user: &str, site: &Site) -> String 
         }
         _ => format!(
             "Run the CLI{as_user} and fix what it reports, such as the model name or unaccepted terms. If you change \
-             node.toml, run `zeta-bft apply`. {for_variable}"
+             {}, {}. {for_variable}",
+            platform().configuration(),
+            platform().apply()
         ),
     }
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_settings::platform::platform;
 
 #[derive(Clone, Debug, Default)]
 pub struct Site {
@@ -58,6 +59,11 @@ impl Site {
         self.subjects.get(subject)?.user.as_deref()
     }
 
+    /// Whether the configuration is known and lacks this member of the roster.
+    pub(crate) fn lacks_persona(&self, persona: &str) -> bool {
+        !self.subjects.is_empty() && !self.subjects.contains_key(&format!("{persona}/agent"))
+    }
+
     pub fn is_rollback(&self, subject: &str, rung: u32) -> bool {
         self.subjects.get(subject).is_some_and(|subject| subject.rollback_steps.contains(&rung))
     }
@@ -82,9 +88,10 @@ pub fn executor_down(paths: &Paths) -> Option<String> {
             |unit: &&str| Path::new(directory).join(unit).canonicalize().is_ok_and(|to| to == Path::new("/dev/null"));
         let masked: Vec<_> = ["zeta-bft-hand.service", "zeta-bft-hand.socket"].into_iter().filter(is_masked).collect();
         if !masked.is_empty() {
+            let command = format!("systemctl unmask {flag}{}", masked.join(" "));
             return Some(format!(
-                "To allow repairs again, run `systemctl unmask {flag}{}`, then {START}.",
-                masked.join(" ")
+                "To allow repairs again, {}, then {START}.",
+                platform().unmask(masked[0], None, &command)
             ));
         }
     }

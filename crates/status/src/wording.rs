@@ -13,6 +13,7 @@ use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::warden::gate::{FLEET_HOLD_UID, WAITS_FOR_SLOT};
 use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView, VerdictView};
 use zeta_bft_settings::duration::span;
+use zeta_bft_settings::platform::platform;
 
 /// The display text for [`Reason::NotFound`] when the subject is a persona.
 pub const NO_WRAPPER: &str = "its unit does not run `zeta-bft wrap`, or does not exist";
@@ -23,7 +24,8 @@ pub fn headline(subject: &SubjectView, found: Assessment) -> String {
     let (name, health) = (&subject.name, found.health.as_str());
     match (found.health, found.reason) {
         (_, Some(Reason::NotFound)) if subject.kind == "persona" => {
-            format!("{name}: misconfigured: {NO_WRAPPER}, so it is not checked or restarted. Run `zeta-bft adopt`")
+            let advice = if platform().is_nixos() { "" } else { ". Run `zeta-bft adopt`" };
+            format!("{name}: misconfigured: {NO_WRAPPER}, so it is not checked or restarted{advice}")
         }
         _ if found.first_tick == Some(FirstTick::Running) => format!("{name}: starting: its first tick is running"),
         (_, reason) if found.first_tick.is_some() => {

@@ -34,7 +34,7 @@ const HEADERS: [(&str, &str); 5] = [
 ];
 
 const REFUSAL: &str = "The status page is not served under this host name or to this client. Open it through an SSH tunnel as \
-                       localhost, or add the name to `status_hosts` under [metrics] in node.toml.\n";
+                       localhost, or add the name to `status_hosts` under [metrics] (NixOS: zeta.bft.metrics.statusHosts).\n";
 
 pub(super) struct Gate {
     hosts: BTreeSet<String>,

@@ -32,7 +32,7 @@ fn a_missing_user_or_both_user_and_uid_give_an_error_with_location_and_fix() {
     assert_eq!(
         on_a_node(&otto("user = \"zeta-ottto\"\n")).unwrap_err(),
         "node.toml:7:8: user `zeta-ottto` does not exist\n  7 | user = \"zeta-ottto\"\n    |        ^^^^^^^^^^^^ \
-         run `systemd-sysusers` to create zeta-bft's users, or set user = \"NAME\""
+         run `systemd-sysusers` to create the users in /usr/lib/sysusers.d/zeta-bft.conf, or set user = \"NAME\""
     );
     assert!(
         on_a_node(&GOOD.replace("otto]", "otta]"))

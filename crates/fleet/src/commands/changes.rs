@@ -17,6 +17,7 @@ use std::time::Duration;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::tls::issue::LEAF_LIFE;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
 /// The extra time that a node gets to confirm a change. The whole wait is this plus twice the interval at which the
@@ -74,7 +75,7 @@ fn next_steps(done: &Done, directory: &Path) {
     say!("next: copy {} to {node} and run there: zeta-bft fleet join --delete {node}", bundle.display());
     say!("--delete removes that copy once the node has joined; keep the original");
     if steps.adds_member.is_some() {
-        say!("it needs etcd: systemctl mask etcd && apt-get install etcd-server");
+        say!("it needs etcd: {}", platform().install_etcd());
     }
     if steps.plan.nodes.get(node) == Some(&Group::Server) {
         say!("until {node} reports, it counts as a server that is down, which can hold up the restarts of the others");

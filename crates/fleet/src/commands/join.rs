@@ -13,6 +13,7 @@ use zeta_bft_cli::tools::ask;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
 /// An etcd member that runs this long counts as started, because a member that cannot start exits much sooner.
@@ -33,7 +34,7 @@ pub async fn run(
     bundle: &Path,
     Options { no_start, delete }: Options,
 ) -> Result<ExitCode, Failure> {
-    let on_nixos = paths.0.manager() == Manager::Systemd && Path::new("/etc/NIXOS").exists();
+    let on_nixos = paths.0.manager() == Manager::Systemd && platform().is_nixos();
     let units = if paths.0.manager() == Manager::Up { paths.public() } else { "/etc/systemd/system".into() };
     let owner = format!("{cluster}/{node}");
     bundle::check_owner(bundle, &owner)?;

@@ -13,6 +13,7 @@ use std::process::ExitCode;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::types::NodeId;
 use zeta_bft_host::files;
+use zeta_bft_settings::platform::platform;
 
 pub fn init(directory: &Path, changes: &Changes) -> Result<ExitCode, Failure> {
     let _lock = directory.join("authority").exists().then(|| lock(directory)).transpose()?;
@@ -21,9 +22,7 @@ pub fn init(directory: &Path, changes: &Changes) -> Result<ExitCode, Failure> {
     let (shown, bundle) = (directory.display(), bundle::directory_of(directory, "NAME"));
     say!("wrote {shown}: {} nodes, {} etcd members, certificates for one year", plan.nodes.len(), plan.members.len());
     say!("\nnext:");
-    say!(
-        "  on the members: systemctl mask etcd && apt-get install etcd-server   (Debian's own unit would take k3s's ports)"
-    );
+    say!("  on the members: {}", platform().install_etcd());
     say!("  copy {} to each node and run there: zeta-bft fleet join --delete NAME", bundle.display());
     say!("  (--delete removes that copy once the node has joined; keep the original)");
     say!("  then, here: zeta-bft fleet authorize {shown}");

@@ -3,6 +3,7 @@
 use crate::options::K3sConfig;
 use crate::{K3sSettings, Role};
 use std::path::{Path, PathBuf};
+use zeta_bft_settings::platform::platform;
 
 /// The next step if a server has not renewed a certificate in time.
 pub const RENEW_STEP: &str = "Run `systemctl start zeta-bft-renew.service zeta-bft-renew.timer`. If the renewal fails, \
@@ -34,7 +35,7 @@ impl Holder {
 
     /// Tells the operator how to issue this credential again for the Kubernetes node `node`.
     pub fn mint_step(self, config: &K3sConfig, node: Option<&str>) -> String {
-        let program = if is_nixos() { "zeta-bft-k3s-credential" } else { "/usr/share/zeta-bft/k3s/mint-credential" };
+        let program = platform().mint_program();
         let command = self.flag().map_or_else(|| program.to_owned(), |flag| format!("{program} {flag}"));
 
         if config.role == Role::Agent {
@@ -60,17 +61,10 @@ pub fn replace_step(certificate: &Path) -> String {
 
 /// The next step for a credential that has lost its rights.
 pub(super) fn grant_step() -> String {
-    let grant = if is_nixos() {
-        "set zeta.bft.k3s.giveRights = true"
-    } else {
-        "run `k3s kubectl apply -f /usr/share/zeta-bft/k3s/rbac.yaml`"
-    };
+    let grant = platform().grant_rights();
     format!(
-        "If the rights were removed on purpose, remove `credential` from the k3s subject and run `zeta-bft apply`. \
-         Otherwise {grant} on a server."
+        "If the rights were removed on purpose, remove `credential` from the k3s subject and {}. \
+         Otherwise {grant} on a server.",
+        platform().apply()
     )
-}
-
-fn is_nixos() -> bool {
-    Path::new("/etc/NIXOS").exists()
 }

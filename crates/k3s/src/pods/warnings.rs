@@ -8,6 +8,7 @@ use super::{ALL_NAMESPACES, Failing, FailingPod, Fault, ReadError, Report, Unrea
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_status::warnings::Warning;
 
 /// Within [`BURST_TIME`], at most this many workloads get a page of their own.
@@ -131,19 +132,23 @@ pub(super) fn of_unreadable(report: &Report) -> Option<Vec<Warning>> {
 }
 
 fn remedy(Unreadable { namespace, error, .. }: &Unreadable) -> String {
-    const INSTALL: &str = "On a server, copy /usr/share/zeta-bft/k3s/rbac-pods.yaml to server/manifests/zeta-bft-pods.yaml \
-                           in k3s's data directory";
     const BINDING: &str = "zeta-bft-pods --clusterrole zeta-bft-pods --group zeta-bft";
+    let install = format!("On a server, {}", platform().grant_pod_rights());
+
     match (error, namespace.as_str()) {
-        (ReadError::Forbidden, "kube-system") => format!("{INSTALL}."),
+        // The module binds every listed namespace.
+        (ReadError::Forbidden, _) if platform().is_nixos() => format!("{install}."),
+        (ReadError::Forbidden, "kube-system") => format!("{install}."),
         (ReadError::Forbidden, ALL_NAMESPACES) => {
-            format!("{INSTALL}, then run `kubectl create clusterrolebinding {BINDING}`.")
+            format!("{install}, then run `kubectl create clusterrolebinding {BINDING}`.")
         }
         (ReadError::Forbidden, _) => {
             format!("Run `kubectl -n {namespace} create rolebinding {BINDING}`, or correct `pod_namespaces`.")
         }
         (ReadError::Credential(_), _) => "Replace the agents' credential; `zeta-bft status` says how.".to_owned(),
-        (ReadError::NoNodeName, _) => "Set `node_name` for k3s in node.toml, then run `zeta-bft apply`.".to_owned(),
+        (ReadError::NoNodeName, _) => {
+            format!("Set `node_name` for k3s in {}, then {}.", platform().place_of("subjects.k3s"), platform().apply())
+        }
         (ReadError::Unreachable | ReadError::Response(_), _) => "Run `zeta-bft explain k3s`.".to_owned(),
     }
 }

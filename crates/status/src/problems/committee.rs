@@ -15,6 +15,7 @@ use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::view::WardenView;
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, QuorumView, SubjectView};
 use zeta_bft_settings::duration::span;
+use zeta_bft_settings::platform::platform;
 
 const RESTORE_JOURNAL: &str = "restore the journal from a backup and restart the warden. Without a backup: stop the committee, move \
     the journal, roster and warden key away, and run `zeta-bft init` or `up`. That resets budgets and quarantines";
@@ -81,6 +82,16 @@ fn too_few_votes(view: &QuorumView, site: &Site) -> Option<Problem> {
 fn of_agent(persona: &PersonaView, site: &Site) -> Vec<Problem> {
     let (name, mut problems) = (&persona.persona, Vec::new());
     let problem = |text: String, next_step: String| Problem::new(Kind::Agent, Severity::Warning, text, next_step);
+    if site.lacks_persona(name) {
+        let text =
+            format!("{name} is an absent voter: it is in the roster but not configured. The quorum is unchanged");
+        let next_step = format!(
+            "To bring it back, {}. To remove it from the roster, run `zeta-bft apply --operator-key FILE`.",
+            platform().add_persona(name)
+        );
+        return vec![Problem { attention: Some(Attention::Needed), ..problem(text, next_step) }];
+    }
+
     if persona.quarantined {
         problems.push(problem(
             format!("{name} has no vote: its agent signed two conflicting statements"),

@@ -9,6 +9,7 @@ use zeta_bft_core::protocol::warden::gate::Alert;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
+use zeta_bft_settings::platform::platform;
 
 /// The gRPC header of a fleet report whose value changes whenever a further node goes silent.
 pub const SILENCE_HEADER: &str = "zeta-bft-newest-silence";
@@ -45,11 +46,14 @@ impl MemberFault {
         }
     }
 
-    pub const fn next_step(self) -> &'static str {
+    pub fn next_step(self) -> &'static str {
         match self {
             Self::NotRunning => {
                 "Run `systemctl start zeta-bft-etcd`. If it exits, see `journalctl -u zeta-bft-etcd`; if its data is \
                  lost, `zeta-bft fleet replace --help`."
+            }
+            Self::Masked if platform().is_nixos() => {
+                "Set systemd.services.zeta-bft-etcd.enable = true and run `nixos-rebuild switch`."
             }
             // The mask has taken the place of the unit file that `fleet join` installed.
             Self::Masked => {

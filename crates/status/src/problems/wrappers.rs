@@ -6,6 +6,7 @@ use crate::wrapper_notes::{CliChange, Idle, Notes, Stage, Stall};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Manager;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
 const NOTHING: &str = "No action is needed.";
@@ -28,7 +29,7 @@ fn of_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<
         Problem::new(Kind::Stalled, Severity::Warning, text, Stall::NEXT_STEP).since(Some(stall.since_ms))
     });
     let check = notes.failed_check.as_ref().map(|error| {
-        let next_step = format!("Correct the command in [personas.{name}], then run `zeta-bft apply`.");
+        let next_step = format!("Correct the command in {}, then {}.", platform().persona(name), platform().apply());
         // Quote the error, because the persona can write it and it becomes the headline of a page.
         let text = format!("{name} reports: {}", untrusted::quoted(error));
         Problem::new(Kind::CheckFails, Severity::Warning, text, next_step)

@@ -1,13 +1,16 @@
 //! Tests the commands `mode`, `apply`, `member` and `rotate-key` on a systemd node.
 
+mod going_back;
 mod invalid;
 
 use crate::lab::Unavailable;
 use crate::node::{Config, Node, PATIENCE};
 use crate::stage::Stage;
+use going_back::an_earlier_configuration_boots_with_the_newest_roster;
 use invalid::a_config_typo_stops_no_daemon_and_failures_do_not_block_the_boot;
 
 super::tests! {
+    an_earlier_configuration_boots_with_the_newest_roster,
     a_config_typo_stops_no_daemon_and_failures_do_not_block_the_boot,
     reconfiguring_a_running_node_causes_no_repair_or_page,
 }

@@ -147,7 +147,7 @@ impl<C: StatementCodec> Warden<C> {
             return Err(format!("the journal is unusable: {trouble}"));
         }
         if self.policy.mode == Mode::Observe {
-            return Err("this node is in observe mode and runs no runbook. Run `zeta-bft mode act` first".to_owned());
+            return Err("this node is in observe mode and runs no runbook. Set the mode to act first".to_owned());
         }
         if order.undo && self.runbooks.list[index].undo.is_empty() {
             return Err(format!("runbook {name} has no undo"));

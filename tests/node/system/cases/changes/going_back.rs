@@ -1,0 +1,61 @@
+//! Tests a return to a configuration from before the newest roster, as a NixOS rollback makes it.
+
+use super::change;
+use crate::lab::Unavailable;
+use crate::node::{Config, Node};
+use crate::stage::Stage;
+
+const GO_BACK: &str = "set -e
+rm /etc/zeta-bft/keys/operator.pem
+systemctl disable --now zeta-nova.service zeta-bft-agent@nova.service
+userdel zeta-nova
+userdel zeta-bft-nova
+grep -rl nova /etc/sysusers.d /etc/zeta-bft/conf.d | xargs rm -f
+cp /root/node.toml /etc/zeta-bft/node.toml
+touch /etc/NIXOS";
+
+/// Leaves no configuration that agrees with the roster on otto's vendor.
+const CONFLICT: &str = "set -e
+systemctl stop zeta-bft.target zeta-bft-hand.service
+sed -i s/anthropic/mistral/ /etc/zeta-bft/node.toml /var/lib/zeta-bft-config/last-valid.json
+echo '# edited' >>/etc/zeta-bft/node.toml
+systemctl start --no-block zeta-bft.target";
+
+pub fn an_earlier_configuration_boots_with_the_newest_roster(stage: &'static Stage) -> Result<(), Unavailable> {
+    let node = Node::healthy_with(stage, &Config::acting())?;
+    let status = || node.sh("zeta-bft status --json").out;
+
+    node.ask(&["cp", "/etc/zeta-bft/node.toml", "/root"]);
+    change(&node, "member add nova --vendor mistral --quorum 3 -- /bin/date");
+    node.sh(GO_BACK).expect_ok();
+    node.off()?;
+    node.boot()?;
+
+    node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
+    node.await_until("nova is listed", || status().contains("nova is an absent voter"));
+    assert_eq!(node.quorum().view["threshold"], 3, "the roster's quorum applies, not node.toml's");
+    assert!(change(&node, "check-config").contains("absent voter"));
+    assert_advice_suits_nixos(&node);
+
+    node.await_until("the files become the last valid copy", || {
+        !node.ask(&["cat", "/var/lib/zeta-bft-config/last-valid.json"]).contains("nova")
+    });
+    node.sh(CONFLICT).expect_ok();
+    node.await_until("the warden reports the conflict", || {
+        node.sh("journalctl -b -u zeta-bft-warden").out.contains("agents cannot start")
+    });
+    node.await_until("it answers, and has no votes", || node.quorum().view["vendors_live"] == 0);
+    Ok(())
+}
+
+fn assert_advice_suits_nixos(node: &Node) {
+    node.ask(&["systemctl", "mask", "--now", "zeta-vera.service"]);
+
+    let script =
+        "for command in doctor status init 'init --refresh' runbooks posts test-page; do zeta-bft $command; done 2>&1";
+    let advice = node.sh(script).out;
+    assert!(advice.contains("zeta.bft.personas.vera.stopped"), "{advice}");
+    for unfit in ["/usr/share", "apt-get", "node.toml", "systemctl enable", "systemctl unmask", "is disabled"] {
+        assert!(!advice.contains(unfit), "{unfit}: {advice}");
+    }
+}
