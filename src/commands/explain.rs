@@ -98,7 +98,8 @@ async fn explain(
     explanation.looks.clone_from(&report.looks);
     warnings.retain(|problem| {
         let is_in_headline = problem.text.starts_with(&report.headline);
-        let is_warning = problem.kind.is_node_warning() || matches!(problem.kind, Kind::Credential | Kind::CheckFails);
+        let is_warning = problem.kind.is_node_warning()
+            || matches!(problem.kind, Kind::Credential | Kind::CheckFails | Kind::RolledBack);
         is_warning && !is_in_headline && problem.subject.as_ref() == Some(&subject.name)
     });
     let past_episode = about != subject.name && about != subject.episode;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tracing::warn;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::clock;
+use zeta_bft_settings::platform::platform;
 use zeta_bft_status::warnings::{Board, Cause, Warning};
 
 const POLL: Duration = Duration::from_secs(5);
@@ -32,7 +33,9 @@ fn warning(subject: &SubjectName, results: &ProbeResults) -> Option<Warning> {
         key: subject.to_string(),
         text: format!("the agents cannot run the probe of {subject}, so a hang would go unnoticed"),
         next_step: format!(
-            "Fix what the error names, or correct `probe` in [subjects.{subject}] and run `zeta-bft apply`."
+            "Fix what the error names, or correct `probe` in {} and {}.",
+            platform().table(&format!("subjects.{subject}")),
+            platform().apply()
         ),
         error: Some(view.seen.clone()),
         page: true,
