@@ -41,7 +41,6 @@ pub mod observe {
 }
 
 mod simulated_node;
-#[doc(hidden)]
 pub use simulated_node::SimulatedNode;
 
 pub mod service_manager {

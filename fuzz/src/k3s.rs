@@ -11,7 +11,7 @@ use zeta_bft::protocol::evidence::{
     Activity, Enablement, Evidence, ExitZero, FaultClass, LastExit, UnitReading, UnitState, Verdict, classify_unit,
 };
 use zeta_bft::protocol::types::{Incarnation, InvocationId};
-use zeta_bft_k3s::classify::{Finding, Judge, Unit};
+use zeta_bft_k3s::classify::{self, Finding, Judge, Unit};
 use zeta_bft_k3s::fatal::{FATAL_MAX, Fatal, is_fatal, last_fatal};
 use zeta_bft_k3s::history::{History, signature};
 use zeta_bft_k3s::log::Tally;
@@ -178,7 +178,7 @@ pub(crate) fn look(data: &[u8]) {
         let finding = judge.finding(at, &sample, unit, &history);
         assert_eq!(finding, judge.finding(at, &sample, unit, &history), "classification is deterministic");
         check_invariants(&finding, &sample, &state, classify_unit(&state, ExitZero::Operator, at));
-        finding.record_in(&mut history, &sample, &state);
+        classify::record(&finding, &mut history, &sample, &state);
         assert_eq!(judge.finding(at, &sample, unit, &history).verdict, finding.verdict, "judged again");
     }
 }

@@ -6,6 +6,7 @@ use std::io::IsTerminal as _;
 use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::Role;
+use zeta_bft_k3s::classify;
 use zeta_bft_k3s::diagnose::{State, diagnose};
 use zeta_bft_k3s::log::input;
 use zeta_bft_k3s::options::K3sConfig;
@@ -98,7 +99,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         RoleArg::Agent => Role::Agent,
     };
     let finding = diagnose(&K3sConfig::new(role), state, &log.runs);
-    let line = finding.log_line().map(|line| line.replace(untrusted::is_invisible, ""));
+    let line = classify::log_line(&finding).map(|line| line.replace(untrusted::is_invisible, ""));
     let exit = log.last_exit.filter(|_| matches!(state, State::CrashLoop | State::Failed));
     let cause = match (&line, exit) {
         (Some(line), Some(exit)) if exit.contains("code=killed") => {

@@ -15,6 +15,7 @@ use jiff::Timestamp;
 use std::process::ExitCode;
 use tonic::Streaming;
 use trail::{Event, Trail};
+use zeta_bft_cli::error::with_default_hint;
 use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
@@ -105,8 +106,9 @@ pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
 
 fn resolve(paths: &Paths, typed: &str, offline: bool) -> Result<String, Failure> {
     if !offline {
-        return names::subject(paths, typed, 3)
-            .map_err(|failure| failure.or_hint("for a subject that is no longer configured, add --offline"));
+        return names::subject(paths, typed, 3).map_err(|failure| {
+            with_default_hint(failure, "for a subject that is no longer configured, add --offline")
+        });
     }
     // If the journal has repairs under exactly this name, use it as typed. Otherwise a removed subject's name could be
     // taken for the unit name of a current subject, and its history could not be shown.

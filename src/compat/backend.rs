@@ -9,7 +9,20 @@ pub mod cpu {
     pub use zeta_bft_backend::cpu::read;
 }
 pub mod process {
-    pub use zeta_bft_backend::process::ProcessBackend;
+    use std::path::PathBuf;
+    use zeta_bft_core::protocol::types::SubjectName;
+
+    /// The backend for units that `zeta-bft up` runs as its children.
+    #[derive(Clone, Debug)]
+    pub struct ProcessBackend(pub(super) zeta_bft_backend::process::ProcessBackend);
+
+    impl ProcessBackend {
+        /// Creates a client that reports on `subjects` and connects on first use.
+        pub fn new(socket: PathBuf, subjects: impl IntoIterator<Item = SubjectName>) -> Self {
+            Self(zeta_bft_backend::process::ProcessBackend::new(socket, subjects))
+        }
+    }
+
     pub mod protocol {
         pub use zeta_bft_backend::process::protocol::{
             ActOrder, ActionOrder, Answer, LINE_MAX, LineError, OwnerReport, Request, UnitReport, read_line, subject,
@@ -70,10 +83,10 @@ impl<B: Backend> Current for Adapter<B> {
 }
 
 impl Backend for process::ProcessBackend {
-    forward!(Current, self => self);
+    forward!(Current, self => &self.0);
 
     async fn page(&self, page: &Page) -> Result<(), BackendError> {
-        match self.ask_with_timeout(&process::protocol::Request::Page(page.clone())).await? {
+        match self.0.ask_with_timeout(&process::protocol::Request::Page(page.clone())).await? {
             process::protocol::Answer::Done { .. } => Ok(()),
             other => Err(BackendError::Nonsense(format!("{other:?}"))),
         }

@@ -9,12 +9,39 @@ pub use zeta_bft_k3s::{
 
 released! {
     check = zeta_bft_k3s::check::{Check};
-    classify = zeta_bft_k3s::classify::{Finding, Judge, NO_ROW, Unit, Withheld};
     collected = zeta_bft_k3s::collected::{CollectedFile, CollectedFile as Lookout, Disbelief, FRESH, RootFacts, SeenRun,
         publish};
     fatal = zeta_bft_k3s::fatal::{FATAL_MAX, Fatal, arguments, is_fatal, last_fatal};
     history = zeta_bft_k3s::history::{Cause, FORGET, History, Noted, Streak, signature};
     words = zeta_bft_k3s::words::{Answer, ClockWord, Port, UnitWord};
+}
+
+pub mod classify {
+    pub use zeta_bft_k3s::classify::{Finding, NO_ROW, Unit, Withheld};
+
+    use zeta_bft_core::protocol::types::Timestamp;
+    use zeta_bft_k3s::compat::{Look, sample};
+    use zeta_bft_k3s::history::History;
+    use zeta_bft_k3s::options::K3sConfig;
+    use zeta_bft_k3s::table::Table;
+
+    /// Classifies samples of k3s by a table of rules.
+    #[derive(Clone, Debug)]
+    pub struct Judge(zeta_bft_k3s::classify::Judge);
+
+    impl Judge {
+        pub fn new(config: &K3sConfig) -> Self {
+            Self(zeta_bft_k3s::classify::Judge::new(config))
+        }
+
+        pub fn table(&self) -> &Table {
+            self.0.table()
+        }
+
+        pub fn classify(&self, now: Timestamp, look: &Look, unit: Unit<'_>, history: &History) -> Finding {
+            self.0.finding(now, &sample(look), unit, history)
+        }
+    }
 }
 
 pub mod reading {

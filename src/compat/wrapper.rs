@@ -4,11 +4,42 @@ use super::config::paths::Paths;
 use super::config::settings::PersonaSettings;
 use crate::protocol::policy::Timing;
 use crate::protocol::types::PersonaId;
+use std::io;
+use zeta_bft_harness::relay::{self, Sink, Written};
 use zeta_bft_wrapper as wrapper;
 
 pub use zeta_bft_wrapper::WrapperError;
 
-pub use zeta_bft_harness::relay::Relay;
+/// A handle for queueing lines of output. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Relay(relay::Relay);
+
+impl Relay {
+    /// Starts the thread that writes to this process's stdout and stderr.
+    pub fn start() -> io::Result<(Self, Written)> {
+        relay::Relay::start().map(|(relay, written)| (Self(relay), written))
+    }
+
+    /// Queues a line, or drops it if the queue stays full.
+    pub async fn pass(&self, sink: Sink, line: Vec<u8>) {
+        self.0.pass(sink, line).await;
+    }
+
+    /// Stops the writer after the lines that are already queued.
+    pub async fn close(&self) {
+        self.0.close().await;
+    }
+}
+
+impl io::Write for Relay {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
 
 #[derive(Clone, Debug)]
 pub struct WrapperConfig {
@@ -27,5 +58,5 @@ pub async fn run(
     let WrapperConfig { persona, paths, settings, users } = config;
     let (settings, ping) = (settings.current(), Timing::default().ping);
     let config = wrapper::WrapperConfig { persona, paths, settings, users, agent_uid: None, posts: None, ping };
-    wrapper::run(config, Default::default(), relay, shutdown).await
+    wrapper::run(config, Default::default(), relay.0, shutdown).await
 }

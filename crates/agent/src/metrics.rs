@@ -10,7 +10,7 @@ use zeta_bft_k3s::check::Check;
 use zeta_bft_k3s::pods::{Fault, Report};
 use zeta_bft_k3s::pressure::Resource;
 use zeta_bft_k3s::{Sample, node};
-use zeta_bft_net::exposition::Exposition;
+use zeta_bft_net::exposition::{Exposition, expose};
 use zeta_bft_net::grpc::tls::{Material, Outcome};
 use zeta_bft_net::metrics::committee::{CommitteeMetrics, Meanings};
 use zeta_bft_net::metrics::{Closed, FloatGauge, register, registry, unix_seconds};
@@ -90,7 +90,7 @@ impl AgentMetrics {
              certificate";
         let tls_end =
             Closed::of(&mut r, "zeta_bft_tls_certificate_end_timestamp_seconds", help, "certificate", &["own", "ca"]);
-        let exposition = Exposition::new(r);
+        let exposition = expose(r);
         Self {
             exposition,
             committee,
@@ -143,7 +143,7 @@ impl AgentMetrics {
     /// Records the probe results of a k3s sample.
     pub fn k3s_sampled(&self, subject: &SubjectName, sample: &Sample) {
         for check in Check::ALL {
-            let value = check.passes(sample).map_or(-1, i64::from);
+            let value = sample.passes(*check).map_or(-1, i64::from);
             self.k3s_probe.set([subject.as_str(), check.as_str()], value);
         }
         let containerd = sample.runtime.as_ref().and_then(|runtime| runtime.state.passes());

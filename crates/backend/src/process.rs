@@ -48,14 +48,12 @@ impl ProcessBackend {
     }
 
     /// Refuses actions while `forbids_repairs` returns true, even before the warden notices the configuration change.
-    #[doc(hidden)]
     pub fn with_veto(self, paths: &Paths, forbids_repairs: Veto) -> Self {
         Self { veto: Some((paths.clone(), forbids_repairs)), ..self }
     }
 
     /// Sets the node's runbooks. They must be in the same order as the warden's, because a permit names a runbook by
     /// index.
-    #[doc(hidden)]
     pub fn with_runbooks(self, runbooks: Vec<Commands>) -> Self {
         Self { runbooks, ..self }
     }
@@ -95,7 +93,6 @@ impl ProcessBackend {
     }
 
     /// Asks `up` to deliver a notice, and waits for the result.
-    #[doc(hidden)]
     pub async fn deliver(&self, notice: Notice) -> Result<(), BackendError> {
         match self.ask(&DeliveryRequest { deliver: notice }).await? {
             Answer::Done { .. } => Ok(()),
@@ -103,7 +100,6 @@ impl ProcessBackend {
         }
     }
 
-    #[doc(hidden)]
     pub async fn ask_with_timeout(&self, request: &Request) -> Result<Answer, BackendError> {
         let late = |_| self.unreachable(format!("no reply within {} s", REPLY_TIMEOUT.as_secs()));
         tokio::time::timeout(REPLY_TIMEOUT, self.ask(request)).await.map_err(late)?

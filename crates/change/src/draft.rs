@@ -18,7 +18,7 @@ use zeta_bft_core::protocol::roster::{Roster, check_counts};
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::wire::Proto;
-use zeta_bft_harness::Harness;
+use zeta_bft_harness::{Harness, preset};
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::keys;
@@ -248,7 +248,7 @@ fn add(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Result<Vec<
         // caller asks for a real CLI.
         if paths.manager() == Manager::Up && member.model.is_none() {
             keys.push(("command", vec!["/bin/sh", "-c", "date; cat /proc/loadavg"].into()));
-        } else if let Some(harness) = Harness::of_vendor(&member.vendor) {
+        } else if let Some(harness) = preset::of_vendor(&member.vendor) {
             keys.push(("harness", harness.name().into()));
         } else {
             let known: BTreeSet<_> = Harness::ALL.iter().map(|harness| harness.vendor()).collect();

@@ -27,13 +27,6 @@ impl Failure {
         self
     }
 
-    /// Adds a hint unless there is one already.
-    #[doc(hidden)]
-    pub fn or_hint(mut self, hint: &str) -> Self {
-        self.hint.get_or_insert_with(|| hint.to_owned());
-        self
-    }
-
     #[must_use]
     pub fn code(mut self, code: u8) -> Self {
         self.code = code;
@@ -55,6 +48,12 @@ impl Failure {
         let _ = writeln!(std::io::stderr(), "{}", text.split('\n').map(fit).collect::<Vec<_>>().join("\n"));
         ExitCode::from(self.code)
     }
+}
+
+/// Adds a hint unless there is one already.
+pub fn with_default_hint(mut failure: Failure, hint: &str) -> Failure {
+    failure.hint.get_or_insert_with(|| hint.to_owned());
+    failure
 }
 
 impl fmt::Display for Failure {

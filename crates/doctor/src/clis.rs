@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::{Harness, model_family, selected_model};
+use zeta_bft_harness::{Harness, default_family, model_family, preset, selected_model};
 use zeta_bft_untrusted as untrusted;
 
 pub const SHARED_FAMILY_FIX: &str = "set `model` so that each member runs a different vendor's model";
@@ -45,8 +45,8 @@ fn families_of<'a>(persona: &'a PersonaSettings, settings: &Settings) -> Vec<(&'
     };
     let own = match selected_model(&persona.command).filter(|model| !model.eq_ignore_ascii_case("auto")) {
         Some(model) => named(model),
-        None if cli == Harness::Kiro => (cli.default_family(), Some("kiro, which can choose Claude".to_owned())),
-        None => (cli.default_family(), Some(cli.name().to_owned())),
+        None if cli == Harness::Kiro => (default_family(cli), Some("kiro, which can choose Claude".to_owned())),
+        None => (default_family(cli), Some(cli.name().to_owned())),
     };
     let tiers = settings.posts.iter().filter_map(|posts| posts.catalogue.models.get(vendor));
     [own].into_iter().chain(tiers.flat_map(BTreeMap::values).map(|model| named(model))).collect()
@@ -63,7 +63,7 @@ pub fn notes(settings: &Settings) -> Vec<String> {
                     .to_owned()
             }
             Harness::Kiro => "kiro needs KIRO_API_KEY for headless runs, and serves no Nova model".to_owned(),
-            cli if cli.stops_at_denial() && !cli.grants_shell(&persona.command) => format!(
+            cli if preset::stops_at_denial(cli) && !preset::grants_shell(cli, &persona.command) => format!(
                 "{} ends a tick at the first tool that needs approval; a prompt that needs shell commands also needs \
                  permissions = \"full\" or allow rules in the CLI's settings",
                 cli.name()

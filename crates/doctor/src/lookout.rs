@@ -50,7 +50,7 @@ mod tests {
     use std::time::Duration;
     use zeta_bft_host::clock;
     use zeta_bft_k3s::FileFacts;
-    use zeta_bft_k3s::collected::{FRESH, RootFacts, publish};
+    use zeta_bft_k3s::collected::{FRESH, RootFacts, owned_by, publish};
 
     fn found(lookout: &CollectedFile, subject: &SubjectName, now: Timestamp) -> Vec<(&'static str, Level)> {
         let mut section = Section::new(Group::Runtime);
@@ -63,7 +63,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (path, subject) = (dir.path().join("k3s.json"), SubjectName::new("k3s").unwrap());
         let me = rustix::process::getuid().as_raw();
-        let lookout = CollectedFile::new(path.clone(), subject.clone()).of_user(me);
+        let lookout = owned_by(CollectedFile::new(path.clone(), subject.clone()), me);
         let now = clock::now();
         assert_eq!(found(&lookout, &subject, now), [("lookout-silent", Level::Warning)]);
         let publish_sample = |unseen: &[&str]| {
@@ -75,7 +75,7 @@ mod tests {
         assert_eq!(found(&lookout, &subject, now), []);
         let late = now + FRESH + Duration::from_secs(1);
         assert_eq!(found(&lookout, &subject, late), [("lookout-silent", Level::Warning)]);
-        assert_eq!(found(&lookout.clone().of_user(me + 1), &subject, now), [("lookout-forged", Level::Error)]);
+        assert_eq!(found(&owned_by(lookout.clone(), me + 1), &subject, now), [("lookout-forged", Level::Error)]);
         let facts = RootFacts::default();
         publish(&path, &subject, zeta_bft_core::protocol::types::BootId([1; 16]), now, &facts).unwrap();
         assert_eq!(found(&lookout, &subject, now), [("lookout-unread", Level::Skipped)]);

@@ -65,37 +65,31 @@ impl Capture {
         Outcome { ended, duration, stdout: self.stdout(), stderr: self.stderr() }
     }
 
-    #[doc(hidden)]
     pub fn stdout(&self) -> &Tail {
         &self.stdout
     }
 
-    #[doc(hidden)]
     pub fn stderr(&self) -> &Tail {
         &self.stderr
     }
 
     /// The start of the model's last message, which is untrusted text. Empty unless the output is structured.
-    #[doc(hidden)]
     pub fn answer(&self) -> &str {
         self.work.answer()
     }
 
     /// The number of tool calls, including failed and denied ones. `None` if the output format omits them.
-    #[doc(hidden)]
     pub fn tool_calls(&self) -> Option<u32> {
         self.work.tool_calls()
     }
 
     /// Whether the CLI has reported success and has no work left.
-    #[doc(hidden)]
     pub fn is_finished(&self) -> bool {
         matches!(self.last_event, Some(Event::Succeeded)) && !self.result_left_tasks
     }
 
     /// Stops parsing JSON events. Call this before killing the CLI, because a result that it prints in response to the
     /// signal says nothing about the tick.
-    #[doc(hidden)]
     pub fn ignore_further_events(&mut self) {
         self.adapter = None;
     }

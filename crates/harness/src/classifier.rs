@@ -15,9 +15,10 @@ use super::adapter::{Adapter, Layout};
 use super::capture::Capture;
 use super::error_text::{self, CliError};
 use super::events::Event;
-use super::outcome::{Ended, HOLLOW, Outcome, Reading};
-use super::pattern::FaultPattern;
-use super::preset::Harness;
+use super::outcome::{Ended, HOLLOW, Outcome};
+use super::pattern::{FaultPattern, configured_patterns};
+use super::preset::{self, Harness};
+use super::reading::{self, Reading};
 use super::tail::Tail;
 use super::usage::Usage;
 use super::work::{self, Shortfall};
@@ -44,9 +45,8 @@ pub struct Report {
 }
 
 impl Report {
-    const GOOD: Self = Self::new(Reading::GOOD, None);
+    const GOOD: Self = Self::new(reading::GOOD, None);
 
-    #[doc(hidden)]
     pub const fn new(reading: Reading, error_line: Option<String>) -> Self {
         Self { reading, error_line, usage: None }
     }
@@ -72,7 +72,7 @@ impl<'a> Classifier<'a> {
     /// `command`, else by `vendor`.
     pub fn new(harness: Option<Harness>, command: &[String], vendor: &str, patterns: &'a [FaultPattern]) -> Self {
         let cli = harness.or_else(|| Harness::of_command(command));
-        let adapter = cli.or_else(|| Harness::of_vendor(vendor)).map(Harness::adapter);
+        let adapter = cli.or_else(|| preset::of_vendor(vendor)).map(Harness::adapter);
         let expects_json = cli.is_some_and(|cli| cli.adapter().selects_json(command));
         Self { adapter, runs_cli: cli.is_some(), expects_json, patterns }
     }
@@ -83,7 +83,6 @@ impl<'a> Classifier<'a> {
 
     /// Whether the command runs the CLI directly, not through a script. This matters because a script may keep working
     /// after the CLI prints its result.
-    #[doc(hidden)]
     pub fn runs_cli(&self) -> bool {
         self.runs_cli
     }
@@ -184,7 +183,7 @@ impl<'a> Classifier<'a> {
                 return self.claimed_success(adapter, capture, tick, now);
             }
             (Ended::Exited(0), _) if error.is_none() => return clean_exit(adapter, event, tick),
-            (Ended::TimedOut, Some(Event::Failed(_))) => Reading::broken(Reason::TickFailed),
+            (Ended::TimedOut, Some(Event::Failed(_))) => reading::broken(Reason::TickFailed),
             (ended, _) => unexplained(ended),
         };
         Report::new(reading, error.and_then(|error| error.line()))
@@ -207,7 +206,7 @@ impl<'a> Classifier<'a> {
         if tick.ended == Ended::Exited(0) && error.is_some_and(|error| !error.unmarked) {
             tick.ended = Ended::Exited(1);
         }
-        match_patterns(self.patterns.iter().filter(|pattern| pattern.regex.is_configured()), tick, &stdout, now)
+        match_patterns(configured_patterns(self.patterns), tick, &stdout, now)
     }
 }
 
@@ -291,12 +290,12 @@ fn blocked(adapter: &Adapter, error: &CliError, now: &Zoned) -> Option<Report> {
 
 fn environment(adapter: &Adapter, reason: Reason, error: &CliError, now: &Zoned) -> Report {
     let resume_at = error.text.lines().find_map(|line| resume::resume_at(line, now));
-    Report::new(Reading { resume_at, ..Reading::environment(reason) }, explanation(adapter, error))
+    Report::new(Reading { resume_at, ..reading::environment(reason) }, explanation(adapter, error))
 }
 
 /// The fallback report for a run that did no work, used when no error message explains why.
 fn describe(adapter: &Adapter, shortfall: &Shortfall<'_>) -> Report {
-    let (hollow, setup) = (Reading::broken(Reason::TickHollow), Reading::environment(Reason::Setup));
+    let (hollow, setup) = (reading::broken(Reason::TickHollow), reading::environment(Reason::Setup));
     let (reading, line) = match shortfall {
         Shortfall::NoOutput if adapter.hides_api_errors => return silent(adapter),
         Shortfall::NoOutput => (hollow, "ended without an error, but with no answer and no tool call".to_owned()),
@@ -329,7 +328,7 @@ fn without_events(adapter: &Adapter, tick: Outcome<'_>) -> Report {
         // success, because no result confirms one.
         let hint =
             format!("{} printed JSON with no known result; check that its version is supported", adapter.program);
-        return Report::new(Reading::environment(Reason::Setup), Some(hint));
+        return Report::new(reading::environment(Reason::Setup), Some(hint));
     }
     let Some(line) = tick.stdout.lines().into_iter().next() else { return hollow() };
     Report { error_line: Some(format!("exited with status 0 but printed text instead of JSON: {line}")), ..hollow() }
@@ -363,23 +362,23 @@ fn sandbox_error_in_transcript(adapter: &Adapter, tick: Outcome<'_>) -> Option<S
 
 fn silent(adapter: &Adapter) -> Report {
     let hint = format!("{} printed no result; check its own log for a quota or login error", adapter.program);
-    Report::new(Reading::environment(Reason::VendorSilent), Some(hint))
+    Report::new(reading::environment(Reason::VendorSilent), Some(hint))
 }
 
 fn hollow() -> Report {
-    Report::new(Reading::broken(Reason::TickHollow), Some("exited with status 0 but printed no result".to_owned()))
+    Report::new(reading::broken(Reason::TickHollow), Some("exited with status 0 but printed no result".to_owned()))
 }
 
 /// Classifies a failed tick whose output names no external cause.
 fn unexplained(ended: Ended) -> Reading {
     match ended {
-        Ended::NotStarted => Reading::broken(Reason::TickNotStarted),
-        Ended::TimedOut => Reading::broken(Reason::TickTimeout),
-        Ended::OutOfMemory { left_taken: false } => Reading::environment(Reason::OutOfMemory),
+        Ended::NotStarted => reading::broken(Reason::TickNotStarted),
+        Ended::TimedOut => reading::broken(Reason::TickTimeout),
+        Ended::OutOfMemory { left_taken: false } => reading::environment(Reason::OutOfMemory),
         // `left_taken` means that earlier ticks used up the memory with files in the unit's private /tmp. A restart
         // frees that memory, so this is BROKEN rather than ENVIRONMENT.
         Ended::OutOfMemory { left_taken: true } | Ended::Signalled(_) | Ended::Exited(_) => {
-            Reading::broken(Reason::TickFailed)
+            reading::broken(Reason::TickFailed)
         }
     }
 }
@@ -406,7 +405,7 @@ fn match_patterns<'a>(
             let at = lines.iter().rposition(|line| pattern.regex.is_match(line))?;
             let mut nearby = lines[at..].iter().take(NEARBY + 1).chain(lines[..at].iter().rev().take(NEARBY));
             let resume_at = nearby.find_map(|line| resume::resume_at(line, now));
-            Some(Report::new(Reading { resume_at, ..Reading::environment(pattern.reason) }, Some(lines[at].clone())))
+            Some(Report::new(Reading { resume_at, ..reading::environment(pattern.reason) }, Some(lines[at].clone())))
         })
     })
 }

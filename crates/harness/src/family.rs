@@ -32,12 +32,9 @@ pub fn selected_model(argv: &[String]) -> Option<&str> {
     option_words(argv).windows(2).rfind(|pair| matches!(pair[0], "--model" | "-m")).map(|pair| pair[1])
 }
 
-impl Harness {
-    /// The vendor of the model that this CLI uses by default.
-    #[doc(hidden)]
-    pub fn default_family(self) -> &'static str {
-        // Kiro is Amazon's CLI, but counts as Anthropic: its default model setting, "Auto", picks from a list of mostly
-        // Claude models. It offers none of Amazon's own Nova models.
-        if self == Self::Kiro { Self::Claude.vendor() } else { self.vendor() }
-    }
+/// The vendor of the model that this CLI uses by default.
+pub fn default_family(cli: Harness) -> &'static str {
+    // Kiro is Amazon's CLI, but counts as Anthropic: its default model setting, "Auto", picks from a list of mostly
+    // Claude models. It offers none of Amazon's own Nova models.
+    if cli == Harness::Kiro { Harness::Claude.vendor() } else { cli.vendor() }
 }

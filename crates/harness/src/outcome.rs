@@ -2,7 +2,6 @@
 
 use super::tail::Tail;
 use std::time::Duration;
-use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 
 /// A command that exits 0 within this time and prints nothing is assumed to have done no work, like an empty
 /// executable.
@@ -49,30 +48,5 @@ impl Outcome<'_> {
     /// Bytes printed on both streams.
     pub(super) fn printed(&self) -> u64 {
         self.stdout.total().saturating_add(self.stderr.total())
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reading {
-    /// `None` for a good tick. Otherwise BROKEN (a repair may help) or ENVIRONMENT (the cause is external).
-    pub fault: Option<FaultClass>,
-    pub reason: Reason,
-    /// For an ENVIRONMENT fault such as a spent quota: when work can resume, in Unix seconds, if the CLI's output says
-    /// so.
-    pub resume_at: Option<u64>,
-}
-
-impl Reading {
-    #[doc(hidden)]
-    pub const GOOD: Self = Self { fault: None, reason: Reason::TickOk, resume_at: None };
-
-    #[doc(hidden)]
-    pub const fn broken(reason: Reason) -> Self {
-        Self { fault: Some(FaultClass::Broken), reason, resume_at: None }
-    }
-
-    #[doc(hidden)]
-    pub const fn environment(reason: Reason) -> Self {
-        Self { fault: Some(FaultClass::Environment), reason, resume_at: None }
     }
 }

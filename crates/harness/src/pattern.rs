@@ -90,11 +90,11 @@ impl LineRegex {
             Source::Configured(regex) => regex.is_match(line),
         }
     }
+}
 
-    #[doc(hidden)]
-    pub fn is_configured(&self) -> bool {
-        matches!(self.0, Source::Configured(_))
-    }
+/// The patterns that the operator wrote, without the built-in ones.
+pub fn configured_patterns(patterns: &[FaultPattern]) -> impl Iterator<Item = &FaultPattern> + Clone {
+    patterns.iter().filter(|pattern| matches!(pattern.regex.0, Source::Configured(_)))
 }
 
 impl From<Regex> for LineRegex {

@@ -96,11 +96,6 @@ impl Harness {
         Self::ALL.iter().copied().find(|harness| harness.program() == name)
     }
 
-    #[doc(hidden)]
-    pub fn of_vendor(vendor: &str) -> Option<Self> {
-        Self::ALL.iter().copied().find(|harness| harness.vendor() == vendor)
-    }
-
     /// The value of the `harness` setting.
     pub fn name(self) -> &'static str {
         self.adapter().name
@@ -136,49 +131,14 @@ impl Harness {
         }
         argv.extend(invocation.extra_args.iter().map(String::as_str));
         let mut argv: Vec<_> = argv.into_iter().map(str::to_owned).collect();
-        adapter.push_prompt(&mut argv, invocation.prompt.unwrap_or(self.default_prompt_for(invocation)));
+        adapter.push_prompt(&mut argv, invocation.prompt.unwrap_or(default_prompt_for(self, invocation)));
         Ok(argv)
-    }
-
-    #[doc(hidden)]
-    pub fn default_prompt(self) -> &'static str {
-        self.adapter().default_prompt
-    }
-
-    /// The default prompt for `invocation`. Some CLIs exit when a shell command is denied. If such a CLI is given no
-    /// shell access, the prompt tells the model not to run commands.
-    #[doc(hidden)]
-    pub fn default_prompt_for(self, invocation: &Invocation<'_>) -> &'static str {
-        let extra_argv = [&[String::new()], invocation.extra_args].concat();
-        let has_shell = invocation.permissions == Permissions::Full || self.grants_shell(&extra_argv);
-        if self.stops_at_denial() && !has_shell { PROMPT_WITHOUT_SHELL } else { self.default_prompt() }
-    }
-
-    /// Whether the headless CLI exits when a tool call needs approval, instead of only failing that call.
-    #[doc(hidden)]
-    pub fn stops_at_denial(self) -> bool {
-        matches!(self, Self::Grok | Self::Agy)
     }
 
     /// Whether the user may pass `flag` in `extra_args` to override the value that the preset sets. Only
     /// `--output-format` of the Antigravity CLI (`agy`) is allowed, because older configurations pass it that way.
-    #[doc(hidden)]
-    pub fn lets_override(self, flag: &str) -> bool {
+    pub(crate) fn lets_override(self, flag: &str) -> bool {
         self == Self::Agy && flag == "--output-format"
-    }
-
-    /// The argument that lets the model use `dir` like its working directory, if the CLI needs one.
-    #[doc(hidden)]
-    pub fn extra_directory(self, dir: &std::path::Path, permissions: Permissions) -> Option<String> {
-        let flag = match self {
-            Self::Claude | Self::Agy => "--add-dir",
-            // Codex needs the flag only with `edit` permissions, to make the directory writable. It can already read
-            // any directory.
-            Self::Codex if permissions == Permissions::Edit => "--add-dir",
-            Self::Gemini | Self::Qwen => "--include-directories",
-            Self::Codex | Self::Grok | Self::Kiro => return None,
-        };
-        Some(format!("{flag}={}", dir.display()))
     }
 
     /// The command that checks whether the CLI starts.
@@ -190,12 +150,6 @@ impl Harness {
     /// still allow that; they are not checked.
     pub fn is_read_only(self, argv: &[String]) -> bool {
         !self.has_grant(argv, |_| true)
-    }
-
-    /// Whether `argv` has a flag that permits the CLI to do more than edit files.
-    #[doc(hidden)]
-    pub fn grants_shell(self, argv: &[String]) -> bool {
-        self.has_grant(argv, |grant| !self.adapter().edit.is_some_and(|edit| edit.contains(&grant)))
     }
 
     fn has_grant(self, argv: &[String], counts: impl Fn(&str) -> bool) -> bool {
@@ -211,10 +165,50 @@ impl Harness {
     }
 }
 
+/// The CLI that normally talks to `vendor`.
+pub fn of_vendor(vendor: &str) -> Option<Harness> {
+    Harness::ALL.iter().copied().find(|harness| harness.vendor() == vendor)
+}
+
+pub fn default_prompt(cli: Harness) -> &'static str {
+    cli.adapter().default_prompt
+}
+
+/// The default prompt for `invocation`. Some CLIs exit when a shell command is denied. If such a CLI is given no
+/// shell access, the prompt tells the model not to run commands.
+pub fn default_prompt_for(cli: Harness, invocation: &Invocation<'_>) -> &'static str {
+    let extra_argv = [&[String::new()], invocation.extra_args].concat();
+    let has_shell = invocation.permissions == Permissions::Full || grants_shell(cli, &extra_argv);
+    if stops_at_denial(cli) && !has_shell { PROMPT_WITHOUT_SHELL } else { default_prompt(cli) }
+}
+
+/// Whether the headless CLI exits when a tool call needs approval, instead of only failing that call.
+pub fn stops_at_denial(cli: Harness) -> bool {
+    matches!(cli, Harness::Grok | Harness::Agy)
+}
+
+/// The argument that lets the model use `dir` like its working directory, if the CLI needs one.
+pub fn extra_directory(cli: Harness, dir: &std::path::Path, permissions: Permissions) -> Option<String> {
+    let flag = match cli {
+        Harness::Claude | Harness::Agy => "--add-dir",
+        // Codex needs the flag only with `edit` permissions, to make the directory writable. It can already read
+        // any directory.
+        Harness::Codex if permissions == Permissions::Edit => "--add-dir",
+        Harness::Gemini | Harness::Qwen => "--include-directories",
+        Harness::Codex | Harness::Grok | Harness::Kiro => return None,
+    };
+    Some(format!("{flag}={}", dir.display()))
+}
+
+/// Whether `argv` has a flag that permits the CLI to do more than edit files.
+pub fn grants_shell(cli: Harness, argv: &[String]) -> bool {
+    cli.has_grant(argv, |grant| !cli.adapter().edit.is_some_and(|edit| edit.contains(&grant)))
+}
+
 /// The default patterns for recognising faults in the output of a custom tick command. They are the patterns of
 /// `vendor`'s own CLI, followed by the generic ones.
 pub fn default_patterns(vendor: &str) -> Vec<FaultPattern> {
-    let own = Harness::of_vendor(vendor).into_iter().flat_map(|harness| harness.adapter().rules);
+    let own = of_vendor(vendor).into_iter().flat_map(|harness| harness.adapter().rules);
     let generic = wordings::GENERIC.iter().map(|rule| rule.to_fault_pattern(true));
     own.map(|rule| rule.to_fault_pattern(false)).chain(generic).collect()
 }

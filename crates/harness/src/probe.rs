@@ -2,7 +2,8 @@
 //! vendor's API is down, its CLI retries silently for minutes. So if a tick times out but the probe succeeds, the fault
 //! is classed as ENVIRONMENT.
 
-use super::outcome::{Ended, Outcome, Reading};
+use super::outcome::{Ended, Outcome};
+use super::reading::{self, Reading};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,8 +50,8 @@ pub fn wants_probe(tick: Outcome<'_>, reading: Reading) -> bool {
 #[must_use]
 pub fn probed(reading: Reading, probe: Probe) -> Reading {
     match (probe, reading.reason) {
-        (Probe::Fails, _) => Reading::broken(Reason::CliBroken),
-        (Probe::Starts, Reason::TickTimeout) => Reading::environment(Reason::VendorSilent),
+        (Probe::Fails, _) => reading::broken(Reason::CliBroken),
+        (Probe::Starts, Reason::TickTimeout) => reading::environment(Reason::VendorSilent),
         (Probe::Starts | Probe::Late, _) => reading,
     }
 }

@@ -63,7 +63,6 @@ impl Relay {
     }
 
     /// A relay whose lines go to the returned stream. The stream ends when every clone of the relay is dropped.
-    #[doc(hidden)]
     pub fn stream() -> (Self, impl Stream<Item = (Sink, Vec<u8>)> + Send + 'static) {
         let (lines, queue) = mpsc::channel(QUEUE_LINES);
         let stream = ReceiverStream::new(queue).map_while(|message| match message {
@@ -74,7 +73,6 @@ impl Relay {
     }
 
     /// Completes when the receiving side is gone.
-    #[doc(hidden)]
     pub async fn closed(&self) {
         self.lines.closed().await;
     }
@@ -90,7 +88,6 @@ impl Relay {
     }
 
     /// A relay that drops every line.
-    #[doc(hidden)]
     pub fn discard() -> Self {
         Self { lines: mpsc::channel(1).0, dropped: Arc::default() }
     }

@@ -27,29 +27,26 @@ closed_set!(
     }
 );
 
-impl Check {
+impl Sample {
     /// Whether the check passes; `None` if unknown.
-    #[doc(hidden)]
-    pub fn passes(self, sample: &Sample) -> Option<bool> {
+    pub fn passes(&self, check: Check) -> Option<bool> {
         let probe = |probe: &Probe| match probe {
             Probe::Status { code: 401 | 403 | 404, .. } | Probe::Off | Probe::Stranger | Probe::Unable(_) => None,
             Probe::Status { .. } | Probe::Refused | Probe::TimedOut => Some(probe.is_ok()),
         };
-        match self {
-            Self::Ping => probe(&sample.ping),
-            Self::Livez => probe(&sample.livez),
-            Self::Readyz => probe(&sample.readyz),
-            Self::Kubelet => probe(&sample.kubelet),
-            Self::KubeProxy => probe(&sample.kube_proxy),
-            Self::NodeReady => sample.node_ready,
-            Self::Certificates if sample.certificates.is_empty() => None,
-            Self::Certificates => {
-                Some(sample.certificates.iter().all(|certificate| certificate.not_after > sample.unix))
-            }
+        match check {
+            Check::Ping => probe(&self.ping),
+            Check::Livez => probe(&self.livez),
+            Check::Readyz => probe(&self.readyz),
+            Check::Kubelet => probe(&self.kubelet),
+            Check::KubeProxy => probe(&self.kube_proxy),
+            Check::NodeReady => self.node_ready,
+            Check::Certificates if self.certificates.is_empty() => None,
+            Check::Certificates => Some(self.certificates.iter().all(|certificate| certificate.not_after > self.unix)),
             // The result is unknown if the key directory was unreadable, because empty key files could not have been
             // found.
-            Self::KeyFiles => sample.keys_seen.then_some(sample.empty_files.is_empty()),
-            Self::Clock => sample.clock_synchronised,
+            Check::KeyFiles => self.keys_seen.then_some(self.empty_files.is_empty()),
+            Check::Clock => self.clock_synchronised,
         }
     }
 }
@@ -65,15 +62,15 @@ mod tests {
         for (code, shown) in
             [(200, Some(true)), (401, None), (403, None), (404, None), (429, Some(false)), (500, Some(false))]
         {
-            assert_eq!(Check::Ping.passes(&ping(code)), shown, "{code}");
+            assert_eq!(ping(code).passes(Check::Ping), shown, "{code}");
         }
     }
 
     #[test]
     fn unreadable_key_files_neither_pass_nor_fail() {
         let empty_files = vec!["/x/client-kubelet.key".into()];
-        assert_eq!(Check::KeyFiles.passes(&well()), Some(true));
-        assert_eq!(Check::KeyFiles.passes(&Sample { empty_files, ..well() }), Some(false));
-        assert_eq!(Check::KeyFiles.passes(&Sample { keys_seen: false, ..well() }), None, "the directory was not read");
+        assert_eq!(well().passes(Check::KeyFiles), Some(true));
+        assert_eq!(Sample { empty_files, ..well() }.passes(Check::KeyFiles), Some(false));
+        assert_eq!(Sample { keys_seen: false, ..well() }.passes(Check::KeyFiles), None, "the directory was not read");
     }
 }

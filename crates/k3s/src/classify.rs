@@ -138,12 +138,6 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// The whole log line that `detail` quotes. Untrusted text with secrets masked.
-    #[doc(hidden)]
-    pub fn log_line(&self) -> Option<&str> {
-        self.log_line.as_deref()
-    }
-
     /// A finding with no rule, repair or page.
     pub(super) fn unknown() -> Self {
         Self {
@@ -172,13 +166,6 @@ impl Finding {
         self.verdict == Verdict::Down && self.act != Act::None && self.class.is_some_and(FaultClass::is_votable)
     }
 
-    /// Adds this finding and its sample to `history`.
-    #[doc(hidden)]
-    pub fn record_in(&self, history: &mut History, sample: &Sample, unit: &UnitState) {
-        history.count_restarts(unit, sample.at);
-        history.record(sample, self.noted(), self.exit_line.as_deref());
-    }
-
     /// The part of the finding that [`History`] keeps.
     pub fn noted(&self) -> Noted<'_> {
         let about_to_ask = matches!(self.withheld, Some(Withheld::FewLooks { .. }));
@@ -186,6 +173,17 @@ impl Finding {
         let in_vain = self.lasting.as_ref().filter(|_| self.class.is_none());
         Noted { well: self.verdict == Verdict::Up, unwell: self.counts, ended: self.ended, asked, in_vain }
     }
+}
+
+/// The whole log line that [`Finding::detail`] quotes. Untrusted text with secrets masked.
+pub fn log_line(finding: &Finding) -> Option<&str> {
+    finding.log_line.as_deref()
+}
+
+/// Adds a finding and its sample to `history`.
+pub fn record(finding: &Finding, history: &mut History, sample: &Sample, unit: &UnitState) {
+    history.count_restarts(unit, sample.at);
+    history.record(sample, finding.noted(), finding.exit_line.as_deref());
 }
 
 /// Formats the finding as one line: the rule, the fault class and the observations. If the finding is not acted on, the
@@ -253,7 +251,6 @@ impl Judge {
     }
 
     /// Classifies a sample. The same sample may be classified again when the unit's state changes.
-    #[doc(hidden)]
     pub fn finding(&self, now: Timestamp, sample: &Sample, unit: Unit<'_>, history: &History) -> Finding {
         let reading = classify_unit(unit.state, unit.exit_zero, now);
         let run = unit.state.incarnation;

@@ -300,15 +300,14 @@ impl CollectedFile {
         Some(published.details)
     }
 
-    /// Accepts reports owned by the uid `owner` instead of root.
-    #[doc(hidden)]
-    pub fn of_user(self, owner: u32) -> Self {
-        Self { owner, ..self }
-    }
-
     pub(crate) fn why(&self, disbelief: &Disbelief) -> String {
         format!("{}: {disbelief}", self.path.display())
     }
+}
+
+/// For tests: makes `file` accept reports owned by the uid `owner` instead of root.
+pub fn owned_by(file: CollectedFile, owner: u32) -> CollectedFile {
+    CollectedFile { owner, ..file }
 }
 
 #[cfg(test)]

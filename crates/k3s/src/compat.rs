@@ -4,7 +4,6 @@
 //! type. [`Look`] and [`Facts`] are here because those methods use them.
 
 use crate::check::Check;
-use crate::classify::{Finding, Judge, Unit};
 use crate::collected::{CollectedFile, RootFacts};
 use crate::fatal::Fatal;
 use crate::history::{Cause, History, Noted};
@@ -82,14 +81,7 @@ impl CollectedFile {
 impl Check {
     /// Whether the check passes; `None` if unknown.
     pub fn of(self, look: &Look) -> Option<bool> {
-        self.passes(&sample(look))
-    }
-}
-
-impl Judge {
-    /// Classifies a sample.
-    pub fn classify(&self, now: Timestamp, look: &Look, unit: Unit<'_>, history: &History) -> Finding {
-        self.finding(now, &sample(look), unit, history)
+        sample(look).passes(self)
     }
 }
 
@@ -209,6 +201,7 @@ pub fn read_rules(text: &str, name: &str) -> Result<Vec<Row>, Complaint> {
 mod tests {
     use super::*;
     use crate::classify::tests::bench::{silent, unit, words};
+    use crate::classify::{Judge, Unit};
     use crate::options::K3sConfig;
     use crate::table::Act;
     use zeta_bft_core::protocol::evidence::ExitZero;
@@ -220,7 +213,7 @@ mod tests {
         let acts = [0, 5, 10].map(|seconds| {
             let look = Look { at: silent().at + Duration::from_secs(seconds), ..to_look(silent()) };
             let unit = Unit { state: &state, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
-            let finding = judge.classify(look.at, &look, unit, &history);
+            let finding = judge.finding(look.at, &sample(&look), unit, &history);
             history.note(&look, finding.noted());
             let recorded = history.clone();
             history.note(&look, Noted { ended: true, ..Noted::default() });

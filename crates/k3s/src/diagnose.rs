@@ -3,7 +3,7 @@
 //! A log contains no probe results, so the caller names the [`State`] that k3s was in, and each state implies fixed
 //! results. Disks, clock and certificates are assumed to be fine.
 
-use super::classify::{Finding, Judge, Unit};
+use super::classify::{self, Finding, Judge, Unit};
 use super::containerd::{self, Runtime};
 use super::fatal::Fatal;
 use super::history::{CRASH_LOOP, FORGET, History};
@@ -110,7 +110,7 @@ impl Replay<'_> {
             sample.at = self.now;
             let unit = Unit { state: &unit, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
             let finding = self.judge.finding(self.now, &sample, unit, &self.history);
-            finding.record_in(&mut self.history, &sample, unit.state);
+            classify::record(&finding, &mut self.history, &sample, unit.state);
             samples = samples.saturating_sub(1);
             if samples == 0 {
                 return finding;

@@ -11,7 +11,7 @@
 
 use crate::blame::Blame;
 use crate::changes::{Changes, record::Record};
-use crate::classify::{Finding, Judge, Unit};
+use crate::classify::{self, Finding, Judge, Unit};
 use crate::collected::CollectedFile;
 use crate::credential::Monitor;
 use crate::history::History;
@@ -190,7 +190,7 @@ impl Sampler {
         }
         self.credential.note(&sample, self.observer.target().identity.map(|identity| identity.expires));
         if let Some((finding, unit)) = self.report(agent, &sample, challenge).await.zip(self.unit) {
-            finding.record_in(&mut self.history, &sample, &unit);
+            classify::record(&finding, &mut self.history, &sample, &unit);
         }
         self.publish_warnings(agent.board(), &sample);
         self.target.send_replace(Some(self.observer.target()));

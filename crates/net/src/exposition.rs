@@ -66,11 +66,6 @@ pub fn text_of_open_metrics(open: &str) -> String {
 pub struct Exposition(Arc<Registry>);
 
 impl Exposition {
-    #[doc(hidden)]
-    pub fn new(registry: Registry) -> Self {
-        Self(Arc::new(registry))
-    }
-
     pub fn render(&self, format: Format) -> String {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.0).expect("writing to a String does not fail");
@@ -79,4 +74,8 @@ impl Exposition {
             Format::Text => text_of_open_metrics(&text),
         }
     }
+}
+
+pub fn expose(registry: Registry) -> Exposition {
+    Exposition(Arc::new(registry))
 }

@@ -15,7 +15,7 @@ use zeta_bft_core::protocol::policy::{Mode, Policy};
 use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::WardenEvent;
-use zeta_bft_net::exposition::Exposition;
+use zeta_bft_net::exposition::{Exposition, expose};
 use zeta_bft_net::metrics::committee::{CommitteeMetrics, Meanings};
 use zeta_bft_net::metrics::{Closed, register, registry, seconds_histogram};
 use zeta_bft_net::v1::QuorumView;
@@ -100,7 +100,7 @@ impl WardenMetrics {
             health.set([subject.as_str(), Health::Unknown.as_str()], 1);
         }
         Self {
-            exposition: Exposition::new(r),
+            exposition: expose(r),
             committee,
             status,
             problems,

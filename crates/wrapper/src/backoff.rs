@@ -50,8 +50,9 @@ impl TickWait {
 mod tests {
     use super::*;
     use zeta_bft_core::protocol::evidence::Reason;
+    use zeta_bft_harness::reading;
 
-    const BLOCKED: Reading = Reading::environment(Reason::Quota);
+    const BLOCKED: Reading = reading::environment(Reason::Quota);
 
     fn waits(interval: u64, readings: &[Reading], random: u32) -> Vec<u64> {
         let mut backoff = TickWait::new(Duration::from_secs(interval), Duration::from_secs(900));
@@ -68,7 +69,7 @@ mod tests {
 
     #[test]
     fn a_good_or_broken_tick_ends_the_back_off() {
-        for other in [Reading::GOOD, Reading::broken(Reason::TickFailed)] {
+        for other in [reading::GOOD, reading::broken(Reason::TickFailed)] {
             assert_eq!(waits(60, &[BLOCKED, BLOCKED, other, BLOCKED], 0), [60, 120, 60, 60]);
         }
     }

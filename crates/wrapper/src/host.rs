@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, watch};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::relay::Relay;
-use zeta_bft_harness::{Reading, Report};
+use zeta_bft_harness::{Report, reading};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::grpc::server::SocketFile;
@@ -223,7 +223,7 @@ fn clear_spool(spool: &Path, keep: &[String]) -> io::Result<()> {
 /// Reports a failure to create the workspace as ENVIRONMENT, because a restart would not help.
 fn not_prepared(workspace: &Workspace, error: &io::Error) -> Report {
     let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-    let reading = Reading::environment(if is_full { Reason::DiskFull } else { Reason::Setup });
+    let reading = reading::environment(if is_full { Reason::DiskFull } else { Reason::Setup });
     let error_line = Some(format!("cannot create {}: {error}", workspace.dir.display()));
     Report::new(reading, error_line)
 }

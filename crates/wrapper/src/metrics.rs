@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use zeta_bft_core::protocol::evidence::{FaultClass, TickEnd};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::Usage;
-use zeta_bft_net::exposition::Exposition;
+use zeta_bft_net::exposition::{Exposition, expose};
 use zeta_bft_net::metrics::{Closed, info, register, registry, seconds_histogram, unix_seconds};
 
 const GOOD: &str = "good";
@@ -49,7 +49,7 @@ impl WrapperMetrics {
         let tokens = Closed::of(&mut r, "zeta_bft_tick_tokens", help, "kind", &TOKEN_KINDS);
         let help = "Cost of ticks in US dollars, if the CLI reports it";
         let cost = register(&mut r, "zeta_bft_tick_cost_usd", help, Counter::<f64, AtomicU64>::default());
-        Self { exposition: Exposition::new(r), ticks, duration, running, last_good, resume_at, tokens, cost }
+        Self { exposition: expose(r), ticks, duration, running, last_good, resume_at, tokens, cost }
     }
 
     pub fn exposition(&self) -> Exposition {

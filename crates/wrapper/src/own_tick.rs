@@ -6,7 +6,7 @@ use super::rollback::Evidence;
 use super::tick::{Finished, Job, Tick, TickLoop};
 use super::{probe, repair, until};
 use zeta_bft_core::protocol::evidence::{ON_TRIAL, Reason};
-use zeta_bft_harness::{Probe, Reading, Report};
+use zeta_bft_harness::{Probe, Report, configured_patterns, reading};
 use zeta_bft_host::clock;
 use zeta_bft_status::wrapper_notes::Notes;
 
@@ -67,13 +67,13 @@ impl TickLoop {
 
     fn apply_trial(&mut self, Finished { end, report, ended, .. }: &mut Finished) {
         // If a configured pattern matches the error, the cause is outside the CLI, so do not blame a CLI update.
-        let configured = self.config.settings.patterns.iter().filter(|pattern| pattern.regex.is_configured());
+        let configured = configured_patterns(&self.config.settings.patterns);
         let is_explained = report.error_line.as_ref().is_some_and(|line| {
             configured.filter(|pattern| pattern.reason == end.reason).any(|pattern| pattern.regex.is_match(line))
         });
         let evidence = if is_explained { Evidence::Unrelated } else { Evidence::of(report.reading, *ended) };
         if let (true, Evidence::Suspect(reason)) = (self.keeper.after_tick(evidence), evidence) {
-            report.reading = Reading::broken(reason);
+            report.reading = reading::broken(reason);
             (end.fault, end.reason, end.resume_at) = (report.reading.fault, reason, ON_TRIAL);
         }
     }
@@ -96,7 +96,7 @@ impl TickLoop {
             self.progress.end_idle(clock::now());
             return Some(Tick::Skipped);
         };
-        let report = Report::new(Reading::broken(Reason::CliBroken), failed.error_line);
+        let report = Report::new(reading::broken(Reason::CliBroken), failed.error_line);
         Some(Tick::Ran(Box::new(Finished::without_run(self.progress.begin(clock::now()), report))))
     }
 

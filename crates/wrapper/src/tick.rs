@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use zeta_bft_core::protocol::evidence::{FaultClass, TickEnd};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::relay::Relay;
-use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Harness, Reading, Report};
+use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Harness, Report, reading};
 use zeta_bft_net::grpc::server::SocketFile;
 use zeta_bft_status::recent_ticks::RecentTicks;
 use zeta_bft_status::wrapper_notes::Notes;
@@ -117,7 +117,7 @@ impl TickLoop {
 
             let reading = match tick {
                 Tick::Ran(finished) => finished.report.reading,
-                Tick::Skipped => Reading::GOOD,
+                Tick::Skipped => reading::GOOD,
             };
             let wait = backoff.after(reading, zeta_bft_host::clock::unix(), getrandom::u32().unwrap_or(0));
             if wait > interval {

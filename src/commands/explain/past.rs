@@ -64,27 +64,38 @@ pub(super) fn extend_timeline(
     let time = |entry: &TimelineEntry| entry.at.parse::<jiff::Timestamp>().ok();
     let first_live = timeline.first().and_then(time);
     let is_earlier = |entry: &TimelineEntry| first_live.is_none_or(|first| time(entry).is_some_and(|at| at < first));
+    let mut approvals: Vec<_> = approvals.iter().filter(|approval| is_earlier(approval)).cloned().collect();
+
     let mut rebuilt = Vec::new();
-    for (votes, repair) in actions.iter().filter_map(entries) {
-        if repair.first().is_some_and(is_earlier) {
-            rebuilt.extend(votes.into_iter().chain(repair));
+    for RepairEntries { votes, certificate, progress } in actions.iter().filter_map(entries) {
+        if !certificate.as_ref().or(progress.first()).is_some_and(is_earlier) {
+            continue;
         }
-    }
-    // Place each operator approval just before the next certificate entry, which starts a repair. Sorting by time could
-    // misplace it, because approval times are only accurate to a second.
-    for approval in approvals.iter().filter(|approval| is_earlier(approval)) {
-        let started = |entry: &TimelineEntry| entry.text.starts_with("certificate") && time(entry) >= time(approval);
-        if let Some(place) = rebuilt.iter().position(started) {
-            rebuilt.insert(place, approval.clone());
+
+        rebuilt.extend(votes);
+        if let Some(certificate) = certificate {
+            // Place each operator approval just before the next certificate, which starts a repair. Sorting by time
+            // could misplace it, because approval times are only accurate to a second.
+            rebuilt.extend(approvals.extract_if(.., |approval| time(approval) <= time(&certificate)));
+            rebuilt.push(certificate);
         }
+        rebuilt.extend(progress);
     }
     timeline.splice(0..0, rebuilt);
 }
 
-/// Returns two lists of timeline entries for one repair: the votes, and then the certificate, start and outcome.
-fn entries(action: &HistoryEntry) -> Option<(Vec<TimelineEntry>, Vec<TimelineEntry>)> {
+/// The timeline entries for one repair.
+struct RepairEntries {
+    votes: Vec<TimelineEntry>,
+    certificate: Option<TimelineEntry>,
+    /// The start and the outcome.
+    progress: Vec<TimelineEntry>,
+}
+
+fn entries(action: &HistoryEntry) -> Option<RepairEntries> {
     if let Some(record) = RunbookRecord::of(action) {
-        return Some((Vec::new(), vec![TimelineEntry { at: action.at.clone(), text: record.headline() }]));
+        let progress = vec![TimelineEntry { at: action.at.clone(), text: record.headline() }];
+        return Some(RepairEntries { votes: Vec::new(), certificate: None, progress });
     }
     let end = decode_receipt(&action.receipt)?;
     let start = action.intent.as_deref().and_then(decode_receipt).unwrap_or_else(|| end.clone());
@@ -92,14 +103,15 @@ fn entries(action: &HistoryEntry) -> Option<(Vec<TimelineEntry>, Vec<TimelineEnt
     let (name, episode) = (&action.action, &action.episode);
     let step =
         if name == "rollback" { "the rollback".to_owned() } else { format!("step {}", action.rung.saturating_add(1)) };
-    let mut repair = Vec::new();
-    if start.certificate.is_some() {
+    let certificate = start.certificate.is_some().then(|| {
         let (voters, class) = (action.voters.join(", "), &action.fault_class);
         let text = format!("certificate for episode {episode}: the votes of {voters} allow {step} for {class}");
-        repair.push(entry(start.wall_ms, text));
-    }
+        entry(start.wall_ms, text)
+    });
+
+    let mut progress = Vec::new();
     if start.kind == ReceiptKind::Intent {
-        repair.push(entry(start.wall_ms, format!("{name} started")));
+        progress.push(entry(start.wall_ms, format!("{name} started")));
     }
     let outcome = action.outcome.as_deref().map_or("no outcome is recorded yet", wording::outcome);
     let restart = match (start.boot == end.boot, start.warden == end.warden) {
@@ -107,8 +119,10 @@ fn entries(action: &HistoryEntry) -> Option<(Vec<TimelineEntry>, Vec<TimelineEnt
         (true, false) => " (recorded after a restart of the warden)",
         (true, true) => "",
     };
-    repair.push(entry(end.wall_ms, format!("{name}: {outcome}{restart}")));
-    Some((votes(&start).into_iter().map(|(ms, text)| entry(ms, text)).collect(), repair))
+    progress.push(entry(end.wall_ms, format!("{name}: {outcome}{restart}")));
+
+    let votes = votes(&start).into_iter().map(|(ms, text)| entry(ms, text)).collect();
+    Some(RepairEntries { votes, certificate, progress })
 }
 
 /// The votes in a receipt's certificate, each with the time of its observation.

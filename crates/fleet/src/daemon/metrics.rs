@@ -3,7 +3,7 @@
 use crate::members::{Alarm, EtcdHealth};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use zeta_bft_net::exposition::Exposition;
+use zeta_bft_net::exposition::{Exposition, expose};
 use zeta_bft_net::metrics::{Closed, Labels, register, registry};
 
 const NODE_STATES: [&str; 3] = ["enrolled", "stale", "failing"];
@@ -50,7 +50,7 @@ impl FleetMetrics {
         let help = "1 while the fleet's etcd has raised this alarm";
         let kinds = Alarm::ALL.iter().map(|alarm| [alarm.as_str()]);
         let alarms = Closed::new(&mut r, "zeta_bft_fleet_etcd_alarm", help, ["alarm"], kinds);
-        Self { exposition: Exposition::new(r), gauges, nodes, members, alarms }
+        Self { exposition: expose(r), gauges, nodes, members, alarms }
     }
 
     pub fn exposition(&self) -> Exposition {

@@ -60,7 +60,7 @@ fn read_of(vendor: &str, ended: Ended, text: &str) -> Reading {
 }
 
 fn environment(reason: Reason) -> Reading {
-    Reading::environment(reason)
+    reading::environment(reason)
 }
 
 #[test]
@@ -90,15 +90,15 @@ fn a_failure_with_no_known_error_text_counts_as_broken() {
         (Ended::NotStarted, 0, Reason::TickNotStarted),
         (Ended::Exited(0), 3, Reason::TickHollow),
     ] {
-        assert_eq!(read(ended, millis, "", ""), Reading::broken(reason));
+        assert_eq!(read(ended, millis, "", ""), reading::broken(reason));
     }
-    assert_eq!(read(Ended::Signalled(11), 3, "quota exceeded", ""), Reading::broken(Reason::TickFailed));
+    assert_eq!(read(Ended::Signalled(11), 3, "quota exceeded", ""), reading::broken(Reason::TickFailed));
 }
 
 #[test]
 fn an_oom_killed_tick_is_an_environment_fault() {
     for ended in [Ended::Signalled(9), Ended::Exited(137)] {
-        assert_eq!(read(ended, 9000, "working", ""), Reading::broken(Reason::TickFailed));
+        assert_eq!(read(ended, 9000, "working", ""), reading::broken(Reason::TickFailed));
         assert_eq!(read(ended.without_memory(false), 9000, "working", ""), environment(Reason::OutOfMemory));
     }
     // An OOM kill during the tick must not reclassify these outcomes. The tick did not end with SIGKILL or exit 137, so
@@ -111,7 +111,7 @@ fn an_oom_killed_tick_is_an_environment_fault() {
 #[test]
 fn an_oom_kill_caused_by_tmpfs_files_of_earlier_ticks_counts_as_broken() {
     let ended = Ended::Signalled(9).without_memory(true);
-    let broken = Reading::broken(Reason::TickFailed);
+    let broken = reading::broken(Reason::TickFailed);
     assert_eq!(read(ended, 9000, "working", ""), broken);
     // If the version probe also runs out of memory, the tick's classification must stay unchanged.
     let (stdout, stderr) = (Tail::new(), Tail::new());
@@ -128,7 +128,7 @@ fn a_probe_distinguishes_a_broken_cli_from_an_unreachable_vendor() {
         if wants_probe(tick, reading) { probed(reading, probe) } else { reading }
     };
     let silent = environment(Reason::VendorSilent);
-    let broken = Reading::broken;
+    let broken = reading::broken;
     for (ended, millis, stdout, starts, fails, late) in [
         (Ended::TimedOut, 45_000, "", silent, broken(Reason::CliBroken), broken(Reason::TickTimeout)),
         (Ended::TimedOut, 45_000, "working …\n", silent, broken(Reason::CliBroken), broken(Reason::TickTimeout)),
@@ -142,7 +142,7 @@ fn a_probe_distinguishes_a_broken_cli_from_an_unreachable_vendor() {
             broken(Reason::TickFailed),
         ),
         (Ended::Exited(0), 3, "", broken(Reason::TickHollow), broken(Reason::CliBroken), broken(Reason::TickHollow)),
-        (Ended::Exited(0), 9000, "", Reading::GOOD, broken(Reason::CliBroken), Reading::GOOD),
+        (Ended::Exited(0), 9000, "", reading::GOOD, broken(Reason::CliBroken), reading::GOOD),
     ] {
         for (probe, expected) in [(Probe::Starts, starts), (Probe::Fails, fails), (Probe::Late, late)] {
             assert_eq!(reading(ended, millis, stdout, probe), expected, "{ended:?} {probe:?}");
@@ -150,7 +150,7 @@ fn a_probe_distinguishes_a_broken_cli_from_an_unreachable_vendor() {
     }
     // These tick results are conclusive, so even a failing probe of the CLI must not change their classification.
     for (ended, stdout, expected) in [
-        (Ended::Exited(0), "ok\n", Reading::GOOD),
+        (Ended::Exited(0), "ok\n", reading::GOOD),
         (Ended::Exited(1), "Not logged in\n", environment(Reason::Auth)),
         (Ended::TimedOut, "network is unreachable\n", environment(Reason::NetworkDown)),
         (Ended::NotStarted, "", broken(Reason::TickNotStarted)),
@@ -178,9 +178,9 @@ fn a_probe_passes_only_with_exit_0_and_some_output() {
 #[test]
 fn exit_0_is_a_good_tick_even_if_the_output_mentions_quotas() {
     let report = "I looked at the ingress: its rate limit and the namespace quota are fine.\n".repeat(40);
-    assert_eq!(read(Ended::Exited(0), 9000, &report, ""), Reading::GOOD);
-    assert_eq!(read(Ended::Exited(0), 9000, "", ""), Reading::GOOD, "slow and silent is not hollow");
-    assert_eq!(read(Ended::Exited(0), 3, "ok\n", ""), Reading::GOOD);
+    assert_eq!(read(Ended::Exited(0), 9000, &report, ""), reading::GOOD);
+    assert_eq!(read(Ended::Exited(0), 9000, "", ""), reading::GOOD, "slow and silent is not hollow");
+    assert_eq!(read(Ended::Exited(0), 3, "ok\n", ""), reading::GOOD);
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn a_short_answer_that_mentions_another_systems_error_is_a_good_tick() {
         ("Blocked 5 unauthenticated requests at the rate limit.", Reason::Quota),
     ] {
         for vendor in ["anthropic", "google-gemini", "openai", "other"] {
-            assert_eq!(read_of(vendor, Ended::Exited(0), text), Reading::GOOD, "{vendor}: {text}");
+            assert_eq!(read_of(vendor, Ended::Exited(0), text), reading::GOOD, "{vendor}: {text}");
             assert_eq!(read_of(vendor, Ended::Exited(1), text), environment(failed), "{vendor}: {text}");
         }
     }
@@ -212,7 +212,7 @@ fn a_short_quota_error_with_exit_0_is_an_environment_fault() {
     let reading = read(Ended::Exited(0), 900, "You've hit your limit · resets 3pm\n", "");
     assert_eq!(reading, Reading { resume_at: at(27, 15, 0), ..environment(Reason::Quota) });
     let reading = read(Ended::Exited(0), 900, "no space left, cleaned up\n", "");
-    assert_eq!(reading, Reading::GOOD, "with exit 0, only quota and login patterns apply");
+    assert_eq!(reading, reading::GOOD, "with exit 0, only quota and login patterns apply");
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn the_output_buffer_returns_unread_bytes_and_counts_dropped_bytes() {
 #[test]
 fn a_timed_out_tick_is_judged_by_its_last_lines_only() {
     let early = format!("the quota of team a is 5\n{}", "step done\n".repeat(30));
-    assert_eq!(read(Ended::TimedOut, 9000, &early, ""), Reading::broken(Reason::TickTimeout));
+    assert_eq!(read(Ended::TimedOut, 9000, &early, ""), reading::broken(Reason::TickTimeout));
 }
 
 #[test]

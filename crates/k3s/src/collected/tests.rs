@@ -65,7 +65,7 @@ impl Fixture {
     }
 
     fn lookout(&self) -> CollectedFile {
-        CollectedFile::new(self.path(), subject()).of_user(me())
+        owned_by(CollectedFile::new(self.path(), subject()), me())
     }
 
     fn believed(&self) -> Result<RootFacts, Disbelief> {
@@ -116,7 +116,7 @@ fn a_report_from_another_boot_is_rejected() {
 #[test]
 fn a_report_that_another_user_could_have_written_is_rejected() {
     let fixture = Fixture::new();
-    let of_another = fixture.lookout().of_user(me() + 1);
+    let of_another = owned_by(fixture.lookout(), me() + 1);
     assert!(matches!(of_another.believed(fixture.at), Err(Disbelief::NotRoots(uid)) if uid == me()));
     fixture.unseen(&of_another, fixture.at, "not by root");
     for mode in [0o664, 0o646, 0o666] {

@@ -3,6 +3,7 @@
 use super::*;
 use crate::Role;
 use crate::collected::CollectedFile;
+use crate::collected::owned_by;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::mpsc;
@@ -62,7 +63,7 @@ impl Fixture {
     }
 
     fn read(&self) -> RootFacts {
-        let lookout = CollectedFile::new(self.watched.place.clone(), self.watched.subject.clone()).of_user(me());
+        let lookout = owned_by(CollectedFile::new(self.watched.place.clone(), self.watched.subject.clone()), me());
         lookout.believed(clock::now()).unwrap()
     }
 }

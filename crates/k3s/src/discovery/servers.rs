@@ -27,7 +27,6 @@ pub fn servers(data_dir: &Path) -> Vec<SocketAddr> {
 }
 
 /// Like [`servers`], but reads files through `read_file`.
-#[doc(hidden)]
 pub fn servers_read_by(data_dir: &Path, mut read_file: impl FnMut(&Path) -> Option<Vec<u8>>) -> Vec<SocketAddr> {
     let read = |file: &&str| serde_json::from_slice(&read_file(&data_dir.join(file))?).ok();
     let Some(LoadBalancer { url, addresses }) = FILES.iter().find_map(read) else { return Vec::new() };

@@ -7,6 +7,7 @@ use super::super::options::K3sConfig;
 use super::super::{FileFacts, UnitRun};
 use super::server::{Reply, Server, answer};
 use super::*;
+use crate::collected::owned_by;
 use std::cell::Cell;
 use std::path::PathBuf;
 use zeta_bft_core::protocol::types::{BootId, Incarnation, InvocationId, SubjectName};
@@ -47,7 +48,7 @@ struct Root {
 
 impl Root {
     fn observer(&self, place: &Place, config: Option<K3sConfig>) -> Observer {
-        let report = CollectedFile::new(self.published.clone(), self.subject.clone()).of_user(me());
+        let report = owned_by(CollectedFile::new(self.published.clone(), self.subject.clone()), me());
         Observer::start(place.settings.clone(), Some(report), config).unwrap()
     }
 

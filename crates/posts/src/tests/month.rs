@@ -8,7 +8,7 @@ use super::world::{MEMBERS, MINUTE, SECOND, START, World, catalogue, lines, plan
 use crate::scheduler::Scheduler;
 use std::ops::Range;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_harness::Reading;
+use zeta_bft_harness::{Reading, reading};
 
 const SEED: u64 = 1;
 const HOUR: u64 = 60 * MINUTE;
@@ -37,7 +37,7 @@ fn outages(dice: &mut Dice) -> Vec<Outage> {
             outages.push(Outage {
                 line,
                 during: start..end,
-                reading: Reading { resume_at, ..Reading::environment(reason) },
+                reading: Reading { resume_at, ..reading::environment(reason) },
             });
         }
     }
@@ -72,7 +72,7 @@ fn simulate(scheduled: bool) -> Totals {
         let now = world.facts.now;
         world.step(&mut |claim, now| match outage(&claim.placement.model_line, now) {
             Some(outage) => (FAILED_TICK + REACTION, outage.reading),
-            None => ((10 + dice.below(41)) * SECOND, Reading::GOOD),
+            None => ((10 + dice.below(41)) * SECOND, reading::GOOD),
         });
         for tick in world.log.iter().rev().take_while(|tick| tick.began == now) {
             let gap = &mut gaps[tick.claim.post as usize - 1];

@@ -12,7 +12,7 @@ use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_harness::Reading;
+use zeta_bft_harness::{Reading, reading};
 
 const SEEDS: u64 = 60;
 const STEPS: usize = 400;
@@ -89,9 +89,9 @@ fn random_rotation(dice: &mut Dice) -> Rotation {
 
 fn random_result(dice: &mut Dice) -> Reading {
     match dice.below(12) {
-        0 => Reading::environment(dice.pick(&[Reason::Quota, Reason::Auth, Reason::VendorDown, Reason::Setup])),
-        1 => Reading::broken(Reason::TickFailed),
-        _ => Reading::GOOD,
+        0 => reading::environment(dice.pick(&[Reason::Quota, Reason::Auth, Reason::VendorDown, Reason::Setup])),
+        1 => reading::broken(Reason::TickFailed),
+        _ => reading::GOOD,
     }
 }
 
@@ -206,8 +206,8 @@ fn failures_of_other_personas_never_move_or_starve_a_persona_whose_vendor_works(
             }
             let began = world.step(&mut |claim, _| {
                 let is_ottos_own = claim.persona == "otto" && claim.placement.member == "otto";
-                let hostile = Reading::environment(dice.pick(&[Reason::Quota, Reason::Auth, Reason::VendorDown]));
-                (dice.below(longest_tick), if is_ottos_own || dice.below(2) == 0 { Reading::GOOD } else { hostile })
+                let hostile = reading::environment(dice.pick(&[Reason::Quota, Reason::Auth, Reason::VendorDown]));
+                (dice.below(longest_tick), if is_ottos_own || dice.below(2) == 0 { reading::GOOD } else { hostile })
             });
             let now = world.facts.now;
             if let Some(tick) = world.log[world.log.len() - began..].iter().find(|tick| tick.claim.persona == "otto") {
@@ -237,7 +237,7 @@ fn a_persona_fails_over_once_another_wrapper_is_free_and_fails_back_only_after_a
             is_down ^= dice.below(60) == 0;
             world.step(&mut |claim, _| {
                 let fails = is_down && claim.placement.member == "otto";
-                ((1 + dice.below(10)) * SECOND, if fails { Reading::environment(Reason::Auth) } else { Reading::GOOD })
+                ((1 + dice.below(10)) * SECOND, if fails { reading::environment(Reason::Auth) } else { reading::GOOD })
             });
             world.facts.now += SECOND;
         }

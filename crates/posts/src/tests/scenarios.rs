@@ -10,21 +10,21 @@ use crate::state::Claim;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_harness::Reading;
+use zeta_bft_harness::{Reading, reading};
 
-const OUTAGE: Reading = Reading::environment(Reason::VendorDown);
-const BROKEN: Reading = Reading::broken(Reason::TickFailed);
+const OUTAGE: Reading = reading::environment(Reason::VendorDown);
+const BROKEN: Reading = reading::broken(Reason::TickFailed);
 
 fn otto_may_use_openai() -> World {
     World::new(plan(&catalogue(), &[("otto", lines(&["anthropic", "openai"]))]))
 }
 
 fn good(_: &Claim, _: u64) -> Reading {
-    Reading::GOOD
+    reading::GOOD
 }
 
 fn fails_on(line: &'static str, reading: Reading) -> impl Fn(&Claim, u64) -> Reading {
-    move |claim, _| if claim.placement.model_line == line { reading } else { Reading::GOOD }
+    move |claim, _| if claim.placement.model_line == line { reading } else { reading::GOOD }
 }
 
 /// The start times of `persona`'s ticks, in seconds since the simulation began. `line` names a vendor; only ticks that
@@ -42,7 +42,7 @@ fn rotation(dimensions: &[Dimension], policy: RotationPolicy) -> Option<Rotation
 fn a_quota_login_or_outage_error_causes_immediate_failover() {
     for reason in [Reason::Quota, Reason::Auth, Reason::VendorDown, Reason::VendorSilent, Reason::NetworkDown] {
         let mut world = otto_may_use_openai();
-        let ticks = world.run(30 * SECOND, fails_on("anthropic", Reading::environment(reason)));
+        let ticks = world.run(30 * SECOND, fails_on("anthropic", reading::environment(reason)));
         assert_eq!(
             (starts(&ticks, "otto", "anthropic"), starts(&ticks, "otto", "openai")),
             (vec![0], vec![5]),
@@ -78,14 +78,14 @@ fn the_retry_wait_doubles_up_to_a_cap_when_no_vendor_is_available() {
 
 #[test]
 fn a_persona_waits_for_the_quota_reset_but_at_most_for_blocked_retry_max() {
-    let quota = Reading { resume_at: Some(START / SECOND + 2000), ..Reading::environment(Reason::Quota) };
+    let quota = Reading { resume_at: Some(START / SECOND + 2000), ..reading::environment(Reason::Quota) };
     let ticks = World::new(plan(&catalogue(), &[])).run(2001 * SECOND, fails_on("anthropic", quota));
     assert_eq!(starts(&ticks, "otto", "anthropic"), [0, 905, 1810, 2000]);
 }
 
 #[test]
 fn the_release_command_or_a_wrapper_restart_triggers_one_immediate_vendor_retry() {
-    let quota = Reading { resume_at: Some(START / SECOND + 80_000), ..Reading::environment(Reason::Quota) };
+    let quota = Reading { resume_at: Some(START / SECOND + 80_000), ..reading::environment(Reason::Quota) };
     for wanted in [&["anthropic"][..], &["anthropic", "openai"]] {
         let mut world = World::new(plan(&catalogue(), &[("otto", lines(wanted))]));
         let mut tries = world.run(30 * SECOND, fails_on("anthropic", quota));
@@ -119,11 +119,11 @@ fn unsaved_memory_files_are_reported_until_a_successful_tick_saves_them_all() {
         Outcome::Ended(TickResult { reading, error: None, cost_micros: 0, pace, diagnosis: Vec::new() })
     };
     for (outcome, notes, shown) in [
-        (ended(Reading::GOOD, false), &["a was not saved".to_owned()][..], 1),
+        (ended(reading::GOOD, false), &["a was not saved".to_owned()][..], 1),
         (Outcome::Interrupted, &[], 1),
         (ended(OUTAGE, false), &[], 1),
-        (ended(Reading::GOOD, true), &[], 1),
-        (ended(Reading::GOOD, false), &[], 0),
+        (ended(reading::GOOD, true), &[], 1),
+        (ended(reading::GOOD, false), &[], 0),
     ] {
         Scheduler { plan: &world.plan, facts: &world.facts }.note_memory(&mut world.state, &claim, &outcome, notes);
         assert_eq!(world.board().unsaved_memory.len(), shown, "{outcome:?}");
@@ -133,7 +133,7 @@ fn unsaved_memory_files_are_reported_until_a_successful_tick_saves_them_all() {
 #[test]
 fn a_persona_waits_out_three_short_rate_limits_and_then_fails_over() {
     let limited = |claim: &Claim, now| {
-        let quota = Reading { resume_at: Some(now / SECOND + 20), ..Reading::environment(Reason::Quota) };
+        let quota = Reading { resume_at: Some(now / SECOND + 20), ..reading::environment(Reason::Quota) };
         fails_on("anthropic", quota)(claim, now)
     };
     let ticks = otto_may_use_openai().run(2 * MINUTE, limited);
@@ -157,7 +157,7 @@ fn failed_ticks_cause_failover_only_once_a_quorum_finds_the_wrapper_broken() {
 
 #[test]
 fn after_a_slow_repair_a_post_is_staffed_before_its_next_tick_unless_its_last_tick_failed() {
-    for (last_tick, staffed) in [(Reading::GOOD, 3), (BROKEN, 2)] {
+    for (last_tick, staffed) in [(reading::GOOD, 3), (BROKEN, 2)] {
         let mut world = World::new(plan(&catalogue(), &[]));
         world.run(20 * SECOND, fails_on("anthropic", last_tick));
         world.committee().broken.insert("otto".into());
@@ -205,7 +205,7 @@ fn a_persona_whose_agent_is_quarantined_fails_over_if_it_accepts_another_vendor(
 fn an_outage_seen_by_a_visiting_persona_does_not_fail_over_the_wrappers_own_persona() {
     let wanted = [("otto", lines(&["anthropic", "openai"])), ("vera", lines(&["openai", "google-gemini"]))];
     let mut world = World::new(plan(&catalogue(), &wanted));
-    let ticks = world.run(10 * MINUTE, |claim, _| if claim.persona == "otto" { OUTAGE } else { Reading::GOOD });
+    let ticks = world.run(10 * MINUTE, |claim, _| if claim.persona == "otto" { OUTAGE } else { reading::GOOD });
     assert!(!starts(&ticks, "otto", "openai").is_empty());
     assert_eq!((starts(&ticks, "vera", "openai").len(), starts(&ticks, "vera", "google-gemini").len()), (10, 0));
 }

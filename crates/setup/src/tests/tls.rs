@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::task::{Context, Waker};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -157,7 +158,11 @@ struct Served {
 impl Served {
     /// The expiry of the server's certificate in Unix seconds; `None` while its files are unusable.
     fn certificate_end(&self) -> Option<u64> {
-        self.identity.loaded().map(|loaded| loaded.material.own_end())
+        // `follow` reports the current files at its first poll, before it reloads them.
+        let mut end = None;
+        let following = self.identity.clone().follow(|material| end = material.map(Material::own_end));
+        let _ = Box::pin(following).as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        end
     }
 
     async fn outcome(&mut self) -> Outcome {

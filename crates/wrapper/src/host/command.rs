@@ -5,7 +5,7 @@ use crate::WrapperConfig;
 use std::ffi::OsString;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::{Harness, Invocation, Permissions};
+use zeta_bft_harness::{Harness, Invocation, Permissions, preset};
 use zeta_bft_net::v1::TickName;
 use zeta_bft_posts::memory::workspace::Workspace;
 use zeta_bft_posts::memory::{MAX_FILES, MAX_TOTAL_BYTES};
@@ -77,14 +77,16 @@ impl TickCommand {
         };
         let permissions = lesser(profile.permissions, config.profiles.get(name)?.permissions);
         let mut extra_args = preset.map(|preset| preset.extra_args.clone()).unwrap_or_default();
-        extra_args.extend(harness.extra_directory(&workspace.dir, permissions));
+        extra_args.extend(preset::extra_directory(harness, &workspace.dir, permissions));
         // The default prompt depends on the permissions, because for some CLIs it must tell the model not to run shell
         // commands.
-        let default =
-            harness.default_prompt_for(&Invocation { permissions, extra_args: &extra_args, ..Invocation::default() });
+        let default = preset::default_prompt_for(
+            harness,
+            &Invocation { permissions, extra_args: &extra_args, ..Invocation::default() },
+        );
         let prompt = format!(
             "{}\n\nFirst read your brief: {}\n{}",
-            profile.prompt.as_deref().filter(|prompt| *prompt != harness.default_prompt()).unwrap_or(default),
+            profile.prompt.as_deref().filter(|prompt| *prompt != preset::default_prompt(harness,)).unwrap_or(default),
             workspace.brief().display(),
             command.introduction
         );

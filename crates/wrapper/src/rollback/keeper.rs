@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, oneshot};
 use zeta_bft_core::protocol::policy::Consent;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
-use zeta_bft_harness::{Harness, Probe};
+use zeta_bft_harness::{Harness, Probe, preset};
 use zeta_bft_host::clock;
 use zeta_bft_status::wrapper_notes::CliChange;
 
@@ -57,7 +57,7 @@ impl Keeper {
         let needs_approval = step.consent == Consent::QuorumAndOperator;
         let own = &members.personas[persona];
         let harness = own.cli();
-        let switch = harness.or_else(|| Harness::of_vendor(own.vendor.as_str())).and_then(update_switch);
+        let switch = harness.or_else(|| preset::of_vendor(own.vendor.as_str())).and_then(update_switch);
         match Target::new(members, persona, &std::env::var_os("PATH").unwrap_or_default()) {
             Ok(target) if target.uid == rustix::process::geteuid().as_raw() => {
                 return Self { needs_approval, ..Self::of(target, switch) };

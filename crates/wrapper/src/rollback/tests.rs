@@ -9,7 +9,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::PathBuf;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::{Ended, Probe, Reading};
+use zeta_bft_harness::{Ended, Probe, reading};
 use zeta_bft_status::wrapper_notes::Stage;
 
 const PACKAGE: &str = "lib/node_modules/@v/cli";
@@ -353,9 +353,9 @@ async fn a_rollback_step_replaces_only_the_failed_version_and_an_operator_restor
 
 #[test]
 fn only_failures_that_a_release_can_cause_count_against_an_update() {
-    let failed = |reason| Evidence::of(Reading::environment(reason), Ended::Exited(1));
+    let failed = |reason| Evidence::of(reading::environment(reason), Ended::Exited(1));
     assert_eq!(failed(Reason::Setup), REFUSED);
-    let hung = Evidence::of(Reading::environment(Reason::VendorSilent), Ended::TimedOut);
+    let hung = Evidence::of(reading::environment(Reason::VendorSilent), Ended::TimedOut);
     assert_eq!(hung, Evidence::Suspect(Reason::TickTimeout));
     for reason in ["quota", "auth", "vendor_down", "vendor_silent", "network_down", "disk_full", "out_of_memory"] {
         assert_eq!(failed(Reason::from_word(reason).unwrap()), Evidence::Unrelated, "{reason}");

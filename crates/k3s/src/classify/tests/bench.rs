@@ -128,7 +128,7 @@ impl Driver {
         let finding = self.judge.finding(sample.at, &sample, unit, &self.history);
         let again = self.judge.finding(sample.at, &sample, unit, &self.history);
         assert_eq!(finding, again, "classification is deterministic");
-        finding.record_in(&mut self.history, &sample, state);
+        record(&finding, &mut self.history, &sample, state);
         let noted = self.judge.finding(sample.at, &sample, unit, &self.history);
         assert_eq!(finding.verdict, noted.verdict, "a reclassified sample is not counted twice");
         finding

@@ -109,8 +109,7 @@ impl Identity {
     }
 
     /// The current TLS configuration; `None` while the files are invalid.
-    #[doc(hidden)]
-    pub fn loaded(&self) -> Option<Arc<Loaded>> {
+    pub(super) fn loaded(&self) -> Option<Arc<Loaded>> {
         self.versions.borrow().now.clone()
     }
 

@@ -7,9 +7,9 @@ use crate::settings::Preset;
 use crate::settings::fragments::Inputs;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::Harness;
 use zeta_bft_harness::checks::{VENDORS, limits, word};
 use zeta_bft_harness::settings::PersonaSettings;
+use zeta_bft_harness::{Harness, preset};
 use zeta_bft_settings::merged::{At, ConfigError};
 use zeta_bft_settings::toml_source::Place;
 
@@ -35,7 +35,7 @@ pub(super) fn catalogue(
         let vendor = member.vendor.as_str();
         // If the wrapper runs a custom script, assume that the script calls the vendor's usual CLI, as the output
         // classifier does.
-        let own = member.cli().or_else(|| Harness::of_vendor(vendor)).map_or(PLAIN_COMMAND, Harness::name);
+        let own = member.cli().or_else(|| preset::of_vendor(vendor)).map_or(PLAIN_COMMAND, Harness::name);
         let mut harnesses = vec![own.to_owned()];
         if let Some(at) = inputs.last(|file| file.model_lines.get(vendor)?.harnesses.as_ref()) {
             if at.value.iter().any(|name| name == PLAIN_COMMAND) {

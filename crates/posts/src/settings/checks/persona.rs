@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use zeta_bft_core::protocol::types::{NodeId, PersonaId};
 use zeta_bft_harness::checks::{self, INTERVALS, TICK_INTERVAL, TICK_LIMIT, TICK_LIMITS};
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::{BLOCKED_RETRY_MAX, Harness};
+use zeta_bft_harness::{BLOCKED_RETRY_MAX, Harness, preset};
 use zeta_bft_settings::merged::{At, ConfigError, Merged, duration};
 use zeta_bft_settings::toml_source::Place;
 
@@ -84,7 +84,7 @@ pub(super) fn add(
     // Take the default prompt from the persona's own CLI, or else from the CLI that the persona prefers most. The
     // persona keeps that prompt on every vendor.
     let harness = preset.map(|preset| preset.harness).or_else(|| Harness::from_name(&placements.first()?.harness));
-    let default_prompt = harness.filter(|_| has_prompt).map(|harness| harness.default_prompt().to_owned());
+    let default_prompt = harness.filter(|_| has_prompt).map(|harness| preset::default_prompt(harness).to_owned());
     let permissions = keys.get(|p| p.tick.permissions).filter(|_| has_prompt).map(|at| *at.value);
     let text = |key, at: Option<At<'_, String>>| at.map(|at| checks::text(key, &at).map(str::to_owned)).transpose();
     if let Some(at) = identity.get(|p| &p.rules).filter(|at| at.value.len() > MAX_RULES) {

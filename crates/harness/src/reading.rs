@@ -1,0 +1,23 @@
+//! The classification of one tick.
+
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reading {
+    /// `None` for a good tick. Otherwise BROKEN (a repair may help) or ENVIRONMENT (the cause is external).
+    pub fault: Option<FaultClass>,
+    pub reason: Reason,
+    /// For an ENVIRONMENT fault such as a spent quota: when work can resume, in Unix seconds, if the CLI's output says
+    /// so.
+    pub resume_at: Option<u64>,
+}
+
+pub const GOOD: Reading = Reading { fault: None, reason: Reason::TickOk, resume_at: None };
+
+pub const fn broken(reason: Reason) -> Reading {
+    Reading { fault: Some(FaultClass::Broken), reason, resume_at: None }
+}
+
+pub const fn environment(reason: Reason) -> Reading {
+    Reading { fault: Some(FaultClass::Environment), reason, resume_at: None }
+}
