@@ -47,7 +47,9 @@ pub mod verify;
 pub mod warden;
 pub mod wrap;
 
-pub use zeta_bft_cli::error;
+pub mod error {
+    pub use zeta_bft_cli::error::Failure;
+}
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 use error::Failure;

@@ -101,7 +101,10 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered>
     notice.text = match notice.ended_ms {
         _ if notice.destination == Destination::Heartbeat => String::new(),
         Some(_) => format!("{}: resolved: {}", node.node, page_text::headline(&notice.text)),
-        None => page_text::complete(&node.paths, notice.page(), notice.started_ms, super::ask::PATIENCE).await.text,
+        None => {
+            let reason = notice.topic.reason.as_deref();
+            page_text::complete(&node.paths, notice.page(), reason, notice.started_ms, super::ask::PATIENCE).await.text
+        }
     };
 
     let origin = send::Origin { cluster: node.cluster.as_str(), node: node.node.as_str() };

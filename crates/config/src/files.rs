@@ -4,7 +4,7 @@ use super::{ConfigError, is_fragment};
 use std::io;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
-use zeta_bft_settings::toml_source::{Complaint, Source};
+use zeta_bft_settings::toml_source::{Place, Source};
 
 pub const MAX_BYTES: u64 = 4 * 1024 * 1024;
 const MAX_FRAGMENTS: usize = 256;
@@ -35,7 +35,7 @@ fn decode(path: &Path, bytes: io::Result<Vec<u8>>) -> Result<Source, ConfigError
         Err(error) => {
             let at = error.valid_up_to();
             let message = format!("byte {:#04x} is not valid UTF-8: save the file as UTF-8", bytes[at]);
-            Err(Complaint::new(&source, at..at, message, None).into())
+            Err(Place { source: source.into(), span: at..at }.complain(message).into())
         }
     }
 }

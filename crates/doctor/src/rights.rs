@@ -251,7 +251,7 @@ pub fn check_files(
             };
             let place = weak.path.display();
             let text = format!("{who} can replace {what} through {place}, and so run code with its privileges");
-            let as_persona = if id == "rung-writable" && weak.is_users_own() {
+            let as_persona = if id == "rung-writable" && zeta_bft_host::ownership::is_users_own(&weak) {
                 "; or, in a persona's ladder, add user = \"persona\" to the step"
             } else {
                 ""

@@ -17,6 +17,7 @@ use zeta_bft_host::{clock, files, permissions};
 use zeta_bft_journal as journal;
 use zeta_bft_net::keys::{self, KeyFileError};
 use zeta_bft_settings::platform::platform;
+use zeta_bft_settings::toml_source;
 use zeta_bft_untrusted as untrusted;
 
 /// The section for a configuration that could not be loaded.
@@ -24,7 +25,7 @@ pub fn unreadable(error: &ConfigError) -> Section {
     let mut section = Section::new(Group::Configuration);
     let text = match (error, std::error::Error::source(error)) {
         // Use the one-line form, because a finding is one line. `check-config` shows the file excerpt.
-        (ConfigError::Written(complaint), _) => complaint.one_line(),
+        (ConfigError::Written(complaint), _) => toml_source::one_line(complaint),
         (_, Some(cause)) if !error.to_string().contains(&cause.to_string()) => format!("{error}: {cause}"),
         _ => error.to_string(),
     };

@@ -1,4 +1,4 @@
-//! How a tick ended, and its classification.
+//! How a tick ended, and what it printed.
 
 use super::tail::Tail;
 use std::time::Duration;

@@ -99,27 +99,12 @@ pub struct Weakness {
 }
 
 impl Weakness {
-    /// Whether a non-root user legitimately owns the path, as with a home directory. A `chown` to root would lock that
-    /// user out.
-    #[doc(hidden)]
-    pub fn is_users_own(&self) -> bool {
-        let Writer::User(uid) = self.writer else { return false };
-        let is_system = self.path == Path::new("/") || SYSTEM_DIRS.iter().any(|dir| self.path.starts_with(dir));
-        // Require that the user owns the home directory, because system accounts often have `/`, `/bin` or `/usr/sbin`
-        // as a placeholder home.
-        let is_in_home = |user: uzers::User| {
-            let home = user.home_dir();
-            self.path.starts_with(home) && home.metadata().is_ok_and(|meta| meta.uid() == uid)
-        };
-        !is_system || uzers::get_user_by_uid(uid).is_some_and(is_in_home)
-    }
-
     /// The advice that removes this weakness.
     pub fn fix(&self) -> String {
         let place = self.path.display();
         let change = |command: &str| crate::permissions::advice(&self.path, "only root needs to change it", &[command]);
         match self.writer {
-            Writer::User(_) if self.is_users_own() => {
+            Writer::User(_) if is_users_own(self) => {
                 format!(
                     "leave {place} as it is; review the file, install a root-owned copy under /usr/local, and use that"
                 )
@@ -130,6 +115,20 @@ impl Weakness {
             Writer::Everybody => change("chmod o-w"),
         }
     }
+}
+
+/// Whether a non-root user legitimately owns the path, as with a home directory. A `chown` to root would lock that
+/// user out.
+pub fn is_users_own(weakness: &Weakness) -> bool {
+    let Writer::User(uid) = weakness.writer else { return false };
+    let is_system = weakness.path == Path::new("/") || SYSTEM_DIRS.iter().any(|dir| weakness.path.starts_with(dir));
+    // Require that the user owns the home directory, because system accounts often have `/`, `/bin` or `/usr/sbin`
+    // as a placeholder home.
+    let is_in_home = |user: uzers::User| {
+        let home = user.home_dir();
+        weakness.path.starts_with(home) && home.metadata().is_ok_and(|meta| meta.uid() == uid)
+    };
+    !is_system || uzers::get_user_by_uid(uid).is_some_and(is_in_home)
 }
 
 /// A read-only view of the node's file system, or of a fake one in tests.
@@ -289,7 +288,7 @@ pub fn weaknesses(steps: &[Look]) -> Vec<Weakness> {
 /// directory, only that one is reported. The fix is then to move the file out, so the others do not matter.
 pub fn weaknesses_to_report(steps: &[Look]) -> Vec<Weakness> {
     let all = weaknesses(steps);
-    all.iter().find(|weak| weak.is_users_own()).cloned().map_or(all, |own| vec![own])
+    all.iter().find(|weak| is_users_own(weak)).cloned().map_or(all, |own| vec![own])
 }
 
 #[cfg(test)]

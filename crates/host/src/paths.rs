@@ -175,11 +175,6 @@ impl Paths {
     pub fn last_receipt(&self, persona: &PersonaId) -> PathBuf {
         self.state.join(format!("agent-{persona}/last.receipt"))
     }
-    /// The file in which an agent records the setup that k3s had when it was last stable.
-    #[doc(hidden)]
-    pub fn last_stable_run(&self, persona: &PersonaId, subject: &SubjectName) -> PathBuf {
-        self.state.join(format!("agent-{persona}/stable-{}.json", subject.as_str().replace('/', "@")))
-    }
     /// The warden's socket for agents and wrappers: `WardenService`.
     pub fn warden_socket(&self) -> PathBuf {
         self.run.join("warden/warden.sock")

@@ -13,6 +13,8 @@ mod splitter;
 mod status;
 mod warnings;
 
+pub use warnings::reports_crash_loop;
+
 pub(crate) use client::Target;
 
 use crate::Role;

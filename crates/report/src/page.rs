@@ -5,6 +5,7 @@ use super::{Label, Report, findings, is_k3s_finding};
 use crate::client;
 use std::time::Duration;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_k3s::pods;
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_paging::page::Page;
 use zeta_bft_runbooks::hints;
@@ -24,8 +25,8 @@ pub fn headline(text: &str) -> &str {
 }
 
 /// Adds the node's name and the details to a page, on one line. `started_ms` is the time of the first page on this
-/// problem. Takes at most twice `limit`.
-pub async fn complete(paths: &Paths, page: Page, started_ms: u64, limit: Duration) -> Page {
+/// problem, and `reason` is that of its topic. Takes at most twice `limit`.
+pub async fn complete(paths: &Paths, page: Page, reason: Option<&str>, started_ms: u64, limit: Duration) -> Page {
     let Overview { view, problems, .. } = client::within(limit, client::overview(paths)).await.unwrap_or_default();
     let settings = zeta_bft_config::load(paths).ok();
     let runbooks = settings.as_ref().map(|settings| &settings.runbooks[..]).unwrap_or_default();
@@ -33,7 +34,10 @@ pub async fn complete(paths: &Paths, page: Page, started_ms: u64, limit: Duratio
     let cause = Cause::from_word(&page.cause);
 
     let mut fields = vec![page.text.clone()];
-    let mut hint = hints::hint_for_warning(&page.cause, &page.text, runbooks);
+    let mut hint = reason.and_then(|key| match cause {
+        Some(Cause::Workload) if pods::reports_crash_loop(key, &page.text) => hints::hint_for_crash_loop(key, runbooks),
+        _ => hints::hint_for_warning(&page.cause, key, runbooks),
+    });
     let case =
         |cause| Case { cause, has_subject: subject.is_some(), subject_kind: None, detail: None, is_error: false };
     let next_step = cause.map(|cause| case(cause).rule().next_step);

@@ -26,14 +26,17 @@ pub fn hint_for_fault(rule: &str, binary_changed: bool, configured: &[RunbookSet
     hint(fitting.into_iter(), configured)
 }
 
-/// Suggests the built-in runbooks that may resolve a warning, given the warning's cause and the text of its page.
-pub fn hint_for_warning(cause: &str, text: &str, configured: &[RunbookSettings]) -> Option<String> {
-    // Low-disk and low-memory warnings share one `cause`, so only the text tells them apart. Recognise a disk warning
-    // by its advice to run `du -x`.
-    if cause == DISK_WARNING.0 && text.contains("`du -x") {
-        return hint(ENTRIES.iter().filter(|entry| entry.warning == Some(DISK_WARNING)), configured);
+/// Suggests the built-in runbooks that free disk space, if a warning's cause and key meet their precondition.
+pub fn hint_for_warning(cause: &str, key: &str, configured: &[RunbookSettings]) -> Option<String> {
+    let (disk_cause, key_prefix) = DISK_WARNING;
+    if cause != disk_cause || !key.starts_with(key_prefix) {
+        return None;
     }
-    let (workload, _) = text.split_once(" is in a crash loop").filter(|_| cause == "workload")?;
+    hint(ENTRIES.iter().filter(|entry| entry.warning == Some(DISK_WARNING)), configured)
+}
+
+/// Suggests the runbook that restarts `workload`, if its kind can be restarted.
+pub fn hint_for_crash_loop(workload: &str, configured: &[RunbookSettings]) -> Option<String> {
     split_workload(workload)?;
     Some(match configured.iter().find(|it| it.warning.as_ref().is_some_and(|(_, key)| key == workload)) {
         Some(settings) => format!("{} is on; see `zeta-bft runbooks`.", settings.runbook.name),

@@ -57,8 +57,7 @@ pub struct Complaint {
 }
 
 impl Complaint {
-    #[doc(hidden)]
-    pub fn new(source: &Source, span: Range<usize>, message: String, remark: Option<String>) -> Self {
+    fn new(source: &Source, span: Range<usize>, message: String, remark: Option<String>) -> Self {
         let text = &source.text;
         let start = text.floor_char_boundary(span.start);
         let line_start = text[..start].rfind('\n').map_or(0, |at| at + 1);
@@ -79,13 +78,12 @@ impl Complaint {
             remark: remark.as_deref().map(shorten),
         }
     }
+}
 
-    /// Formats the error as `file:line:column: message (remark)`, without quoting the offending line.
-    #[doc(hidden)]
-    pub fn one_line(&self) -> String {
-        let remark = self.remark.as_ref().map(|remark| format!(" ({remark})")).unwrap_or_default();
-        format!("{}:{}:{}: {}{remark}", self.file, self.line, self.column, self.message)
-    }
+/// Formats the error as `file:line:column: message (remark)`, without quoting the offending line.
+pub fn one_line(complaint: &Complaint) -> String {
+    let remark = complaint.remark.as_ref().map(|remark| format!(" ({remark})")).unwrap_or_default();
+    format!("{}:{}:{}: {}{remark}", complaint.file, complaint.line, complaint.column, complaint.message)
 }
 
 /// The part of `line` around character `at`, with `…` where it is cut, and the position of `at` in that part.

@@ -148,6 +148,7 @@ async fn handle_connection(
             let page = zeta_bft_report::page::complete(
                 &Paths::below(&served.dir).with_fallback(),
                 page,
+                None,
                 zeta_bft_host::clock::unix_ms(),
                 PAGE_DETAILS,
             )

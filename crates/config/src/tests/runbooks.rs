@@ -5,7 +5,7 @@ use crate::parse;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_k3s::table::Table;
 use zeta_bft_runbooks::catalogue::ENTRIES;
-use zeta_bft_runbooks::hints::{hint_for_fault, hint_for_warning};
+use zeta_bft_runbooks::hints::{hint_for_crash_loop, hint_for_fault, hint_for_warning};
 use zeta_bft_runbooks::settings::RunbookSettings;
 
 const K3S: &str = "[subjects.k3s]\nkind = 'k3s'\ndata_dir = '/srv/k3s'\npod_namespaces = ['shop']\n\
@@ -99,16 +99,17 @@ fn an_invalid_runbook_is_refused_with_the_reason() {
 #[test]
 fn a_hint_names_the_fitting_runbooks_and_says_whether_they_are_on() {
     let on = read(&format!("[runbooks.prune-images]\n{}", workloads("'shop/Deployment/web'")));
-    assert_eq!(hint_for_warning("eviction_near", "memory is low", &on), None);
-    let disk = hint_for_warning("eviction_near", "Find what grows with `du -xh -d 3`", &on).unwrap();
+    assert_eq!(hint_for_warning("eviction_near", "node memory near", &on), None);
+    let disk = hint_for_warning("eviction_near", "/var bytes near", &on).unwrap();
     assert!(disk.starts_with("prune-images is on") && disk.contains("add [runbooks.vacuum-journal]"), "{disk}");
     assert_eq!(hint_for_fault("disk-full", true, &on), Some(disk));
     assert!(hint_for_fault("crash-loop", true, &on).unwrap().starts_with("roll-back-k3s is off"));
     assert_eq!(hint_for_fault("crash-loop", false, &on), None);
-    let workload = |text| hint_for_warning("workload", text, &on).unwrap_or_default();
-    assert!(workload("shop/Deployment/web is in a crash loop").starts_with("restart-shop.deployment.web is on"));
-    assert!(workload("shop/Deployment/web2 is in a crash loop").contains("list shop/Deployment/web2"));
-    assert_eq!(workload("shop/Deployment/web cannot pull an image | Error: \"x is in a crash loop\""), "");
+    let workload = |name| hint_for_crash_loop(name, &on).unwrap_or_default();
+    assert!(workload("shop/Deployment/web").starts_with("restart-shop.deployment.web is on"));
+    assert!(workload("shop/Deployment/web2").contains("list shop/Deployment/web2"));
+    assert_eq!(workload("shop/Job/web"), "");
+    assert_eq!(hint_for_warning("workload", "shop/Deployment/web", &on), None);
 }
 
 #[test]

@@ -10,8 +10,9 @@ use super::{Changes, Fingerprint, STABLE};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use tracing::warn;
-use zeta_bft_core::protocol::types::{BootId, Timestamp};
+use zeta_bft_core::protocol::types::{BootId, PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::files;
+use zeta_bft_host::paths::Paths;
 
 /// Maximum size of the file in which a [`Record`] is stored, in bytes.
 const MAX_RECORD: u64 = 256 * 1024;
@@ -37,6 +38,11 @@ pub struct Record {
 }
 
 impl Record {
+    /// The file in which a persona's agent keeps its record of `subject`.
+    pub fn path(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> PathBuf {
+        paths.state().join(format!("agent-{persona}/stable-{}.json", subject.as_str().replace('/', "@")))
+    }
+
     pub fn open(path: PathBuf, boot: BootId) -> Self {
         let read = files::read_regular(&path, MAX_RECORD).ok();
         let mut stored: Stored = read.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();

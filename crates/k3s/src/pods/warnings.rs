@@ -76,20 +76,31 @@ impl Pages {
 /// Builds the warning for a failing workload, with `pod` as the example.
 fn of_workload(Failing { workload, pods }: &Failing, pod: &FailingPod, page: bool) -> Warning {
     let (namespace, name) = (&workload.namespace, &pod.name);
-    let what = match pod.fault {
-        Fault::CrashLoop => "is in a crash loop",
-        Fault::ImagePull => "cannot pull an image",
-        Fault::Pending | Fault::Evicted => "does not start",
-    };
     let next_step = match (pod.fault, &pod.container) {
         (Fault::CrashLoop, Some(container)) => {
             format!("Run `kubectl -n {namespace} logs --previous {name} -c {container}`.")
         }
         _ => format!("Run `kubectl -n {namespace} describe pod {name}`, and read its events."),
     };
+
+    let key = workload.to_string();
     let alike = count(pods.iter().filter(|other| other.fault == pod.fault).count(), "pod");
-    let text = format!("{workload} {what} ({alike}): {}", pod.detail);
-    Warning { key: workload.to_string(), text, next_step, error: pod.message.clone(), page }
+    let text = format!("{} ({alike}): {}", headline(&key, pod.fault), pod.detail);
+    Warning { key, text, next_step, error: pod.message.clone(), page }
+}
+
+fn headline(workload: &str, fault: Fault) -> String {
+    match fault {
+        Fault::CrashLoop => format!("{workload} is in a crash loop"),
+        Fault::ImagePull => format!("{workload} cannot pull an image"),
+        Fault::Pending | Fault::Evicted => format!("{workload} does not start"),
+    }
+}
+
+/// Whether the workload warning with this key and text reports a crash loop. A stored page has no field for the fault,
+/// so this builds the headline again and compares.
+pub fn reports_crash_loop(key: &str, text: &str) -> bool {
+    text.starts_with(&headline(key, Fault::CrashLoop))
 }
 
 fn evictions(report: &Report) -> Option<Warning> {
@@ -163,5 +174,30 @@ fn some_of(mut names: impl Iterator<Item = String>) -> String {
     match names.count() {
         0 => first,
         more => format!("{first} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_warning_about_a_crash_loop_is_recognised_as_one() {
+        let workload = Workload { namespace: "shop".into(), kind: "Deployment".into(), name: "web".into() };
+        let misleading = headline(&workload.to_string(), Fault::CrashLoop);
+        let failing = Failing { workload, pods: Vec::new() };
+
+        for &fault in Fault::ALL {
+            let pod = FailingPod {
+                name: "web-1".into(),
+                uid: String::new(),
+                fault,
+                container: None,
+                detail: misleading.clone(),
+                message: None,
+            };
+            let warning = of_workload(&failing, &pod, true);
+            assert_eq!(reports_crash_loop(&warning.key, &warning.text), fault == Fault::CrashLoop, "{fault}");
+        }
     }
 }

@@ -24,6 +24,7 @@ use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::tls::Material;
 use zeta_bft_net::grpc::tls::issue::{Authority, CA_LIFE, LEAF_LIFE, Validity};
 use zeta_bft_net::grpc::tls::{
     ConnectError, Holder, Identity, InspectorName, Outcome, Place, TcpServer, Wanted, holder, serve,
