@@ -115,7 +115,7 @@ fn personas(paths: &Paths, args: &Args) -> Result<Vec<PersonaId>, Failure> {
 }
 
 fn check_node(paths: &Paths, args: &Args) -> Result<(), Failure> {
-    let (problem, hint) = if paths.manager() == Manager::Up {
+    let (problem, hint) = if Manager::of(paths) == Manager::Up {
         ("`adopt` works on this node's systemd units", "run it without `--dir` and ZETA_BFT_DIR")
     } else if !args.command.is_empty() && args.personas.len() != 1 {
         ("a command applies to exactly one persona", "zeta-bft adopt PERSONA -- PROGRAM ARGUMENTS")

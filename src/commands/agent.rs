@@ -34,7 +34,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let code_after_run = &mut code;
     daemon::block_on(args.parent, |shutdown| async move {
         let policy = Arc::clone(&settings.policy);
-        let ended = if paths.manager() == Manager::Up {
+        let ended = if Manager::of(paths) == Manager::Up {
             let backend = ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned());
             agent::run(Agent { persona, key, settings, roster, backend }, shutdown).await
         } else {

@@ -139,7 +139,7 @@ pub(super) fn apply(paths: &Paths, args: ApplyArgs) -> Result<ExitCode, Failure>
 
 pub(super) fn member(paths: &Paths, args: MemberArgs) -> Result<ExitCode, Failure> {
     match args.command {
-        MemberCommand::Add { no_start: true, .. } if paths.manager() == Manager::Up => {
+        MemberCommand::Add { no_start: true, .. } if Manager::of(paths) == Manager::Up => {
             Err(Failure::new("--no-start needs systemd; `up` starts every persona").code(2))
         }
         MemberCommand::Add { name, vendor, harness, model, quorum, no_start, options, command } => {

@@ -16,7 +16,7 @@ pub struct Args {}
 
 pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
-    if paths.manager() == Manager::Up {
+    if Manager::of(paths) == Manager::Up {
         return Err(Failure::new("the runbook collector cannot run with --dir or under `zeta-bft up`")
             .hint("there the agents run every check themselves"));
     }

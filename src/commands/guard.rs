@@ -46,7 +46,7 @@ enum Service {
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let Service::K3s { unit, dry_run, renew } = &args.service;
-    if paths.manager() == Manager::Up {
+    if Manager::of(paths) == Manager::Up {
         return Err(Failure::new("`guard` needs a node that was set up with `zeta-bft init`, without --dir"));
     }
     if *renew {

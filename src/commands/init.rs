@@ -233,7 +233,7 @@ fn run_systemctl(verb: &[&str], units: &[String]) -> bool {
 
 fn explained(paths: &Paths, error: SetupError) -> Failure {
     let hint = match &error {
-        SetupError::Finished { .. } if paths.manager() == Manager::Systemd => &format!(
+        SetupError::Finished { .. } if Manager::of(paths) == Manager::Systemd => &format!(
             "check it with `zeta-bft check-config`; after changing {}, {}",
             platform().configuration(),
             platform().apply()
@@ -244,7 +244,7 @@ fn explained(paths: &Paths, error: SetupError) -> Failure {
             "restore the journal and the roster, or move the journal away to start over"
         }
         SetupError::NoUser { .. } => platform().create_users(),
-        SetupError::Io { .. } if paths.manager() == Manager::Systemd => "run it as root, or with `--dir DIR`",
+        SetupError::Io { .. } if Manager::of(paths) == Manager::Systemd => "run it as root, or with `--dir DIR`",
         _ => return Failure::new(error),
     };
     Failure::new(error).hint(hint)

@@ -43,7 +43,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let config = PostConfig { number, paths: paths.clone(), posts: Arc::new(posts), evidence, policy, relay: output };
     daemon::block_on(args.parent, |shutdown| async move {
         let policy = settings.policy;
-        let result = if paths.manager() == Manager::Up {
+        let result = if Manager::of(paths) == Manager::Up {
             post::run(config, ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned()), shutdown).await
         } else {
             post::run(config, SystemdBackend::new(policy, paths.clone()), shutdown).await

@@ -27,7 +27,7 @@ pub(super) fn run(paths: &Paths, Args { persona, step }: &Args) -> Result<ExitCo
     // Pass an empty PATH: the saved copy's manifest supplies the real one.
     let target = Target::new(super::wrap::members(&settings), persona, OsStr::new(""))?;
     // With `--dir`, the personas run as the owner of the state directory.
-    let uid = if paths.manager() == Manager::Up { rustix::fs::stat(paths.state())?.st_uid } else { target.uid };
+    let uid = if Manager::of(paths) == Manager::Up { rustix::fs::stat(paths.state())?.st_uid } else { target.uid };
     if uid != rustix::process::geteuid().as_raw() {
         return Err(Failure::new(format!("only the user of {persona} (uid {uid}) may restore its CLI"))
             .hint(format!("run this command with `sudo -u '#{uid}'`")));

@@ -31,8 +31,9 @@ fn host(text: &str) -> Result<String, &'static str> {
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let settings = zeta_bft_config::load(paths).map_err(super::misconfigured)?;
     // Under systemd the warden's address comes from its socket unit, not from the configuration.
-    let warden =
-        announced(paths, "warden").filter(|_| paths.manager() == Manager::Systemd).unwrap_or(settings.warden_metrics);
+    let warden = announced(paths, "warden")
+        .filter(|_| Manager::of(paths) == Manager::Systemd)
+        .unwrap_or(settings.warden_metrics);
     let mut daemons = vec![("warden".to_owned(), warden, json!({ "daemon": "warden" }))];
     for (name, persona) in &settings.personas {
         let labels = |daemon| json!({ "daemon": daemon, "member": name.as_str() });

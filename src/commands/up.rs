@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use zeta_bft_config::fallback;
-use zeta_bft_host::paths::Paths;
+use zeta_bft_host::paths::{Paths, with_fallback};
 use zeta_bft_root::policy::keep_saving;
 use zeta_bft_up::folder::{self, Options};
 use zeta_bft_up::{self as up, UpError, Verbosity};
@@ -50,7 +50,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let options = Options { drill: args.drill, vendor_clis: args.vendor_clis, config: args.config };
     super::ask::block_on(async {
         let mut folder = folder::take(&paths, &options).await.map_err(explained)?;
-        folder.paths = paths.clone().with_fallback();
+        folder.paths = with_fallback(paths.clone());
         // Daemons fall back to a saved copy of the last valid configuration. Refresh it before they start, because it
         // may hold the settings of an earlier `up --drill`. Ignore an error here: `keep_saving` below retries and
         // reports it.

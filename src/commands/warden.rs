@@ -45,7 +45,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             }
         };
         let policy = Arc::clone(&settings.policy);
-        let ended = if paths.manager() == Manager::Up {
+        let ended = if Manager::of(paths) == Manager::Up {
             let backend = ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned())
                 .with_runbooks(zeta_bft_up::runbook::commands(&settings))
                 .with_veto(paths, fallback::forbids_repairs);
@@ -72,7 +72,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 /// Loads the configuration and the roster. Under systemd, the warden starts even if their personas conflict, because only
 /// it can page about that. No agent starts then, so no repair gets a vote.
 fn load(paths: &Paths) -> Result<(Settings, Arc<Roster>), Failure> {
-    if paths.manager() == Manager::Up {
+    if Manager::of(paths) == Manager::Up {
         return daemon::load_committee(paths);
     }
 

@@ -57,7 +57,7 @@ impl Observers {
         for (subject, config) in &settings.k3s {
             let Some(configured) = settings.policy.subject(subject) else { continue };
 
-            let collector = (paths.manager() == Manager::Systemd)
+            let collector = (Manager::of(paths) == Manager::Systemd)
                 .then(|| CollectedFile::new(paths.lookout(subject), subject.clone()));
             let boot = collector.as_ref().and_then(|_| clock::boot_id().ok());
             let record = boot.map(|boot| Record::open(Record::path(&paths, &agent.me, subject), boot));
@@ -119,7 +119,7 @@ impl Observers {
                 subject,
                 probe,
                 timing: settings.policy.timing.broken_k3s,
-                root_owned: settings.paths.manager() == Manager::Systemd,
+                root_owned: Manager::of(&settings.paths) == Manager::Systemd,
                 results: self.probe_results.clone(),
             };
             tasks.spawn(prober.watch(agent.sender.clone(), agent.units.clone(), challenges));

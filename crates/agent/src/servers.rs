@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::info;
 use zeta_bft_config::Settings;
+use zeta_bft_host::paths::Manager;
 use zeta_bft_net::grpc::limits::unit_users;
 use zeta_bft_net::grpc::server::{self, Server};
 use zeta_bft_net::grpc::tls::TcpServer;
@@ -66,7 +67,7 @@ impl Servers {
         let announce = paths.metrics_address(&format!("agent-{}", agent.me));
         let page = status_page::routes(settings, inspector.clone(), observers.tick_log.clone());
         let router = http::routes(agent.metrics.exposition(), health.clone()).merge(page);
-        let web = http::serve(web_address, paths.manager().into(), announce, router, drained).await?;
+        let web = http::serve(web_address, Manager::of(paths).into(), announce, router, drained).await?;
 
         info!(persona = %agent.me, socket = %socket.path().display(), metrics = %web.addr, "agent started");
         Ok(Self { socket, tcp, web, drain })

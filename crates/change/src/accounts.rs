@@ -36,7 +36,7 @@ pub(super) fn persona_names(sources: &[Source]) -> BTreeSet<String> {
 
 /// Whether this node runs NixOS, which creates users and units itself.
 pub(super) fn is_nixos(paths: &Paths) -> bool {
-    paths.manager() == Manager::Systemd && platform().is_nixos()
+    Manager::of(paths) == Manager::Systemd && platform().is_nixos()
 }
 
 fn home(name: &str) -> PathBuf {
@@ -46,7 +46,7 @@ fn home(name: &str) -> PathBuf {
 impl Accounts {
     pub(super) fn missing(paths: &Paths, sources: &[Source], roster: &Roster) -> Result<Self, Failure> {
         let mut missing = Self::default();
-        if paths.manager() == Manager::Up || is_nixos(paths) || !systemctl::is_booted() {
+        if Manager::of(paths) == Manager::Up || is_nixos(paths) || !systemctl::is_booted() {
             return Ok(missing);
         }
         let files: Vec<_> = tables(sources).collect();

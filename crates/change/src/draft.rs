@@ -120,7 +120,7 @@ impl Draft {
         let mut writes = Vec::new();
         for (old, new) in before.iter().zip(&sources).filter(|(old, new)| old.text != new.text) {
             let path = Path::new(&old.name);
-            if paths.manager() == Manager::Up && path.ends_with(zeta_bft_up::folder::RUN_OVERRIDE) {
+            if Manager::of(paths) == Manager::Up && path.ends_with(zeta_bft_up::folder::RUN_OVERRIDE) {
                 return Err(refusal(
                     "this setting comes from `up --config`, so the next start would undo the change. Nothing was changed",
                     "edit that file and restart `up`, or start `up` without --config",
@@ -186,7 +186,7 @@ impl Draft {
 fn check_readable(paths: &Paths, sources: &[Source]) -> Result<(), Failure> {
     let files = sources.iter().map(|source| (PathBuf::from(&source.name), 0o004, "644"));
     for (path, needed, mode) in files.chain([(paths.conf_d(), 0o005, "755")]) {
-        if paths.manager() == Manager::Systemd && path.metadata().is_ok_and(|meta| meta.mode() & needed != needed) {
+        if Manager::of(paths) == Manager::Systemd && path.metadata().is_ok_and(|meta| meta.mode() & needed != needed) {
             let problem = format!("{} is not world-readable, so the daemons could not load it", path.display());
             let hint = zeta_bft_host::permissions::advice(&path, "it holds no secret", &[&format!("chmod {mode}")]);
             return Err(refusal(problem, hint));
@@ -246,7 +246,7 @@ fn add(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Result<Vec<
     if member.harness.is_none() && member.command.is_empty() {
         // Under `zeta-bft up`, default to a demo command, so that the caller's vendor credentials are used only if the
         // caller asks for a real CLI.
-        if paths.manager() == Manager::Up && member.model.is_none() {
+        if Manager::of(paths) == Manager::Up && member.model.is_none() {
             keys.push(("command", vec!["/bin/sh", "-c", "date; cat /proc/loadavg"].into()));
         } else if let Some(harness) = preset::of_vendor(&member.vendor) {
             keys.push(("harness", harness.name().into()));
@@ -287,13 +287,13 @@ fn remove(
     check_removal(persona, q, sources, roster)?;
     let shipped = format!("zeta-{name}.service");
     let unit = written(sources, &["personas", name, "unit"]).and_then(|unit| unit.as_str().map(str::to_owned));
-    if paths.manager() == Manager::Systemd && adoption_drop_in(unit.as_deref().unwrap_or(&shipped)).exists() {
+    if Manager::of(paths) == Manager::Systemd && adoption_drop_in(unit.as_deref().unwrap_or(&shipped)).exists() {
         return Err(refusal(
             format!("{name} runs in a unit of yours that was adopted"),
             format!("give the unit back with `zeta-bft adopt --undo {name}`, then run this command again"),
         ));
     }
-    if let Some(unit) = unit.filter(|unit| *unit != shipped && paths.manager() == Manager::Systemd) {
+    if let Some(unit) = unit.filter(|unit| *unit != shipped && Manager::of(paths) == Manager::Systemd) {
         notes.push(format!("{unit} is your own unit and is left as it is. To stop it: systemctl disable --now {unit}"));
     }
     for source in sources {

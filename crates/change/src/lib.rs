@@ -89,7 +89,7 @@ pub fn run(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(&st
     }
     // The executor normally saves the last valid configuration as a fallback. Save it here too, because the executor
     // may be stopped.
-    if paths.manager() == Manager::Systemd
+    if Manager::of(paths) == Manager::Systemd
         && !options.dry_run
         && let Err(error) = zeta_bft_config::fallback::save(paths)
     {

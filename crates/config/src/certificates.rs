@@ -6,7 +6,7 @@ use crate::Settings;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Manager, Paths, last_valid_config};
 use zeta_bft_host::{clock, files};
 use zeta_bft_k3s::certificates::validity_of;
 use zeta_bft_k3s::credential::renewal::{self, Holder};
@@ -42,7 +42,7 @@ pub(crate) fn problems(node: &Node) -> Vec<Problem> {
     static CACHE: Mutex<Option<Cached>> = Mutex::new(None);
 
     let paths = &node.paths;
-    let edited = paths.last_valid_config().metadata().and_then(|file| file.modified()).ok();
+    let edited = last_valid_config(paths).metadata().and_then(|file| file.modified()).ok();
     let version = (paths.config().to_owned(), edited);
     let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     if cache.as_ref().is_none_or(|cached| cached.version != version)
@@ -58,7 +58,7 @@ pub(crate) fn problems(node: &Node) -> Vec<Problem> {
 fn groups(settings: &Settings) -> Vec<Group> {
     let paths = &settings.paths;
     let mut groups: Vec<_> = settings.k3s.values().filter_map(of_agents).collect();
-    if paths.manager() == Manager::Systemd {
+    if Manager::of(paths) == Manager::Systemd {
         groups.push(of_personas(settings.k3s.values().next()));
     }
     if !settings.tcp.is_empty() {

@@ -35,7 +35,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         Some(ModeWord::Observe) => Mode::Observe,
         None => return Err(inputs.complain("`mode` is missing: write mode = \"observe\" or mode = \"act\"")),
     };
-    let on_a_node = paths.manager() == Manager::Systemd;
+    let on_a_node = Manager::of(paths) == Manager::Systemd;
     let shared_allowed = inputs.last(|file| file.allow_shared_uid.as_ref()).is_some_and(|at| *at.value);
     let users = on_a_node.then_some(users);
     let mut personas = personas(inputs, paths)?;

@@ -5,7 +5,7 @@
 //! * Files that only lack members of the roster are valid, unless a valid copy has more of them. On NixOS they always are,
 //!   because an earlier generation has neither the units nor the users of a persona that was added since.
 //! * The copy stands in for all the files, never for just the invalid one. It is used only through
-//!   [`Paths::with_fallback`], and only if it is valid itself.
+//!   [`zeta_bft_host::paths::with_fallback`], and only if it is valid itself.
 //! * Under systemd, only root can write the copy. It is kept outside `/var/lib/zeta-bft`, which most units cannot see.
 //! * No repair runs while the copy is in use and the invalid files say `mode = "observe"`.
 
@@ -21,7 +21,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Manager, Paths, has_fallback, last_valid_config};
 use zeta_bft_host::users::Users;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_settings::toml_source::Source;
@@ -135,7 +135,7 @@ pub fn forbids_repairs(paths: &Paths) -> bool {
 /// The configuration files as written. If they are invalid and `paths` allows a fallback, the last valid copy instead.
 pub fn sources_in_force(paths: &Paths) -> Result<Vec<Source>, ConfigError> {
     let written = sources(paths);
-    let copy = (paths.has_fallback() && paths.roster().exists()).then(|| read(paths)).flatten();
+    let copy = (has_fallback(paths) && paths.roster().exists()).then(|| read(paths)).flatten();
     match copy {
         Some(copy) if check(paths, &written, Some(&copy)).is_err() && validate(paths, &copy).is_ok() => Ok(copy),
         _ => written,
@@ -172,7 +172,7 @@ fn save_sources(paths: &Paths, written: Vec<Source>) -> io::Result<()> {
     let relative = |name: &str| Path::new(name).strip_prefix(paths.config()).unwrap_or(name.as_ref()).to_owned();
     let files = written.into_iter().map(|source| (relative(&source.name), source.text)).collect();
     let bytes = serde_json::to_vec(&Saved { version: VERSION, files })?;
-    write(&paths.last_valid_config(), &bytes, if paths.manager() == Manager::Up { 0o600 } else { 0o644 })
+    write(&last_valid_config(paths), &bytes, if Manager::of(paths) == Manager::Up { 0o600 } else { 0o644 })
 }
 
 /// Replaces a file atomically. Unlike [`files::replace`], it ignores the umask and is safe with concurrent writers.
@@ -196,8 +196,8 @@ pub fn write(file: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 }
 
 fn read(paths: &Paths) -> Option<Vec<Source>> {
-    let file = paths.last_valid_config();
-    if paths.manager() == Manager::Systemd {
+    let file = last_valid_config(paths);
+    if Manager::of(paths) == Manager::Systemd {
         owned_by_root(file.parent()?).and_then(|()| owned_by_root(&file)).ok()?;
     }
     let saved: Saved = serde_json::from_slice(&files::read_regular(&file, MAX_BYTES).ok()?).ok()?;
@@ -240,7 +240,7 @@ fn validate(paths: &Paths, sources: &[Source]) -> Result<usize, Invalid> {
 /// Under systemd, rejects configuration files that are not world-readable. The unprivileged daemons could not read them
 /// and would fall back to the saved copy, so their configuration would differ from root's.
 fn check_public(paths: &Paths, sources: &[Source]) -> Result<(), Invalid> {
-    if paths.manager() == Manager::Up {
+    if Manager::of(paths) == Manager::Up {
         return Ok(());
     }
     let mut files = sources.iter().map(|source| PathBuf::from(&source.name)).chain([paths.conf_d()]);

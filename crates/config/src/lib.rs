@@ -71,7 +71,7 @@ pub fn check_syntax(sources: &[Source]) -> Result<(), ConfigError> {
 pub fn sources(paths: &Paths) -> Result<Vec<Source>, ConfigError> {
     let mut files = vec![paths.node_toml()];
     files.extend(files::fragments_in(&paths.conf_d())?);
-    if paths.manager() == Manager::Systemd {
+    if Manager::of(paths) == Manager::Systemd {
         owned_by_root(paths.config())?;
         if paths.conf_d().exists() {
             owned_by_root(&paths.conf_d())?;

@@ -81,7 +81,7 @@ impl Snapshot {
     pub fn outdates(&self, loaded: &Loaded, daemon: &Daemon, paths: &Paths) -> bool {
         // Under systemd, each agent has its own user, and a wrapper reserves connections for each of those users.
         // Adding a persona adds a user, so every wrapper must restart. Under `zeta-bft up` all agents share one user.
-        let reserves = matches!(daemon, Daemon::Wrapper(_)) && paths.manager() == Manager::Systemd;
+        let reserves = matches!(daemon, Daemon::Wrapper(_)) && Manager::of(paths) == Manager::Systemd;
         loaded.digest != self.digest(daemon) || (reserves && !self.personas().is_subset(&loaded.personas))
     }
 

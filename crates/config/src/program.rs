@@ -30,7 +30,7 @@ impl Program {
     /// The build that this process would run after a restart.
     pub(crate) fn installed(paths: &Paths) -> Option<Self> {
         let mut path = OWN_PATH.clone()?;
-        if path.starts_with(NIX_STORE) && paths.manager() == Manager::Systemd {
+        if path.starts_with(NIX_STORE) && Manager::of(paths) == Manager::Systemd {
             path = Path::new(NIXOS_LINK).canonicalize().ok()?;
         }
         Self::read(&path, &path)

@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::Digest;
-use zeta_bft_host::paths::Paths;
+use zeta_bft_host::paths::{Paths, last_valid_config};
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
 
 /// After a configuration edit, how long the operator has to run `zeta-bft apply` before the edit is reported as not
@@ -21,7 +21,7 @@ const GRACE: Duration = Duration::from_secs(60);
 pub(crate) fn problem(node: &Node, now: Duration) -> Option<Problem> {
     // Find when the configuration was last edited. Each valid edit rewrites the saved copy of the last valid
     // configuration, so use that copy's modification time.
-    let edited = node.paths.last_valid_config().metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
+    let edited = last_valid_config(&node.paths).metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
     if now.abs_diff(edited) < GRACE || digest_on_disk(&node.paths, edited)? == node.policy.digest {
         return None;
     }

@@ -30,7 +30,7 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
         section.error("fleet-process", SUBJECT, text, fix);
     }
     let (mut expiries, now) = (expiry::read(paths, settings), clock::unix().as_secs());
-    if paths.0.manager() == Manager::Systemd && !rustix::process::geteuid().is_root() {
+    if Manager::of(&paths.0) == Manager::Systemd && !rustix::process::geteuid().is_root() {
         // Skip the client certificate, because only root can see whether it was renewed.
         expiries.retain(|expiry| !expiry.file.ends_with(identity::CLIENT_CERTIFICATE));
         certificates(&expiries, now, section);

@@ -42,7 +42,7 @@ use units::UnitFacts;
 use zeta_bft_config::{self as config, Settings, polkit};
 use zeta_bft_host::clock;
 use zeta_bft_host::ownership::{Node, Unread};
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Manager, Paths, with_fallback};
 use zeta_bft_net::v1::{HistoryEntry, QuorumView};
 use zeta_bft_status::problems::{Problem, committee};
 use zeta_bft_status::site::Site;
@@ -77,7 +77,7 @@ pub async fn examine(paths: &Paths, asked: &Asked) -> Vec<Section> {
 /// Like [`examine`], but reports the `problems` that the warden has listed.
 pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) -> Vec<Section> {
     let node = Node::this();
-    let on_node = paths.manager() == Manager::Systemd;
+    let on_node = Manager::of(paths) == Manager::Systemd;
     let loaded = config::load(paths);
     let mut accounts = Accounts::of(&node);
     let settings = loaded.as_ref().ok();
@@ -138,7 +138,7 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
             // The warden runs on the last valid configuration, so its problems can still be shown.
             let mut section = Section::skipped_whole(Group::Runtime, NO_SETTINGS);
             if let Ok(view) = &asked.view {
-                health::check(&paths.clone().with_fallback(), view, problems, &mut section).await;
+                health::check(&with_fallback(paths.clone()), view, problems, &mut section).await;
             }
             section
         }

@@ -57,7 +57,7 @@ fn is_from(role: &Role, response: &str, is_bound: bool) -> bool {
 /// Checks that a stopped daemon's metrics port is free, or in the warden's case held by systemd. Reads `/proc` instead
 /// of connecting, because a connection would socket-activate the warden.
 pub(super) fn is_free(role: &Role, address: SocketAddr, paths: &Paths) -> Result<(), String> {
-    let systemd_holds_it = *role == Role::Warden && paths.manager() == Manager::Systemd;
+    let systemd_holds_it = *role == Role::Warden && Manager::of(paths) == Manager::Systemd;
     let uids = holders(Path::new("/proc/self/net"), address).unwrap_or_default();
     if uids.iter().any(|uid| !systemd_holds_it || *uid != 0) { Err(TAKEN.to_owned()) } else { Ok(()) }
 }

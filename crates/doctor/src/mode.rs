@@ -36,7 +36,7 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
     }
     // Warn about a missing page destination only on an installed node, because `zeta-bft up` is just for trials in a
     // terminal.
-    if settings.page.destinations().is_empty() && settings.paths.manager() == Manager::Systemd {
+    if settings.page.destinations().is_empty() && Manager::of(&settings.paths) == Manager::Systemd {
         let text = "no page destination is configured; pages appear only in the log and metrics";
         let file = settings.paths.node_toml();
         let fix =

@@ -64,7 +64,7 @@ pub(super) async fn check(
                 continue;
             }
             (None, Some(unit)) => of_unit(node, unit),
-            (None, None) if settings.paths.manager() == Manager::Up => {
+            (None, None) if Manager::of(&settings.paths) == Manager::Up => {
                 Ok((std::env::var("PATH").unwrap_or_default(), std::env::current_dir().unwrap_or_default()))
             }
             (None, None) => Err(Unread::Other("systemd did not report its unit".into())),

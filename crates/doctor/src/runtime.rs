@@ -122,7 +122,7 @@ pub(super) fn check_with(
     start: &StartAdvice,
 ) -> Section {
     let mut section = Section::new(Group::Runtime);
-    if paths.manager() == Manager::Systemd {
+    if Manager::of(paths) == Manager::Systemd {
         directories(node, paths, daemons, known, &mut section);
         separate_mounts(node, daemons, &mut section);
     }
@@ -234,7 +234,7 @@ fn answers(daemon: &Daemon, paths: &Paths, start: &StartAdvice, section: &mut Se
 
 /// Returns `fix` under systemd, and a generic hint under `up`, which has no units.
 fn on_systemd(paths: &Paths, fix: String) -> String {
-    if paths.manager() == Manager::Systemd { fix } else { "check the output of `zeta-bft up`".to_owned() }
+    if Manager::of(paths) == Manager::Systemd { fix } else { "check the output of `zeta-bft up`".to_owned() }
 }
 
 fn sessions(view: &QuorumView, paths: &Paths, section: &mut Section) {

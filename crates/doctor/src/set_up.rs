@@ -12,7 +12,7 @@ use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::PublicKey;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::ownership::{Kind, Node};
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Manager, Paths, last_valid_config};
 use zeta_bft_host::{clock, files, permissions};
 use zeta_bft_journal as journal;
 use zeta_bft_net::keys::{self, KeyFileError};
@@ -54,7 +54,7 @@ pub fn unreadable(error: &ConfigError) -> Section {
 pub fn check(node: &Node, settings: &Settings) -> Section {
     let paths = &settings.paths;
     let mut section = Section::new(Group::Configuration);
-    if paths.manager() == Manager::Systemd {
+    if Manager::of(paths) == Manager::Systemd {
         check_readable(node, paths, &mut section);
         if paths.roster().exists()
             && let Err(error) = config::owned_by_root(&paths.roster())
@@ -87,7 +87,7 @@ fn check_roster(roster: &Roster, settings: &Settings, section: &mut Section) {
         let fix = format!("correct {}, or run `zeta-bft apply` if the personas changed", platform().configuration());
         let is_in_force =
             roster::absent_voters(roster, settings).is_ok() && config::fallback::fault(&settings.paths).is_none();
-        if is_in_force && settings.paths.manager() == Manager::Systemd {
+        if is_in_force && Manager::of(&settings.paths) == Manager::Systemd {
             section.warning("roster-absent", "roster", format!("{error}. Until then it is an absent voter"), fix);
         } else {
             section.error("roster-misfit", "roster", error.to_string(), fix);
@@ -105,7 +105,7 @@ fn check_roster(roster: &Roster, settings: &Settings, section: &mut Section) {
 /// Reports an error if the directory that holds the last valid configuration is missing. The executor saves that copy,
 /// but its sandbox does not let it create the directory.
 pub(super) fn check_copy_directory(paths: &Paths, section: &mut Section) {
-    if let Some(directory) = paths.last_valid_config().parent().filter(|directory| !directory.exists()) {
+    if let Some(directory) = last_valid_config(paths).parent().filter(|directory| !directory.exists()) {
         let text = "the directory is missing, so the last valid configuration is not saved and an invalid edit would stop the daemons";
         let fix = "systemd-tmpfiles --create; systemctl restart zeta-bft-hand.service";
         section.error("copy-missing", &directory.display().to_string(), text, fix);

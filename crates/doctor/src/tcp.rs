@@ -28,7 +28,7 @@ pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &m
     if settings.tcp.is_empty() {
         return;
     }
-    if paths.manager() == Manager::Systemd {
+    if Manager::of(paths) == Manager::Systemd {
         for path in [paths.tls(), paths.tls_ca(), paths.tls_inspectors()].iter().filter(|path| path.exists()) {
             if let Err(error) = config::owned_by_root(path) {
                 let place = path.display();

@@ -68,7 +68,7 @@ pub fn read_enrolment(paths: &FleetPaths) -> Result<Enrolment, IdentityError> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Enrolment::default()),
         text => text.map_err(|error| unusable(error.to_string()))?,
     };
-    if paths.0.manager() == Manager::Systemd {
+    if Manager::of(&paths.0) == Manager::Systemd {
         owned_by_root(&paths.public()).and_then(|()| owned_by_root(&file))?;
     }
     Enrolment::parse(&text).map_err(|error| unusable(error.to_string()))

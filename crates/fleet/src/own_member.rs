@@ -42,5 +42,6 @@ async fn is_closed(url: &Endpoint) -> bool {
 /// A mask in `/run` has no effect, because the unit file is in `/etc`.
 fn is_masked(paths: &FleetPaths) -> bool {
     let unit = Path::new("/etc/systemd/system").join(ETCD_UNIT);
-    paths.0.manager() == Manager::Systemd && unit.canonicalize().is_ok_and(|target| target == Path::new("/dev/null"))
+    Manager::of(&paths.0) == Manager::Systemd
+        && unit.canonicalize().is_ok_and(|target| target == Path::new("/dev/null"))
 }

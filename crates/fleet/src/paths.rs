@@ -29,7 +29,7 @@ impl FleetPaths {
     /// The path of a private key. For the unprivileged systemd service, this is the copy in `$CREDENTIALS_DIRECTORY`;
     /// otherwise it is in [`Self::secrets`].
     pub fn secret(&self, name: &str) -> PathBuf {
-        let is_service = self.0.manager() == Manager::Systemd && !rustix::process::geteuid().is_root();
+        let is_service = Manager::of(&self.0) == Manager::Systemd && !rustix::process::geteuid().is_root();
         match std::env::var_os("CREDENTIALS_DIRECTORY").filter(|_| is_service) {
             Some(directory) => PathBuf::from(directory).join(format!("fleet_{name}")),
             None => self.secrets().join(name),

@@ -24,10 +24,26 @@ pub enum Manager {
     Up,
 }
 
+impl Manager {
+    pub fn of(paths: &Paths) -> Self {
+        if paths.dir.is_some() { Self::Up } else { Self::Systemd }
+    }
+}
+
 impl Paths {
     #[doc(hidden)]
     pub fn manager(&self) -> Manager {
-        if self.dir.is_some() { Manager::Up } else { Manager::Systemd }
+        Manager::of(self)
+    }
+
+    #[doc(hidden)]
+    pub fn last_valid_config(&self) -> PathBuf {
+        last_valid_config(self)
+    }
+
+    #[doc(hidden)]
+    pub fn root_policy(&self) -> PathBuf {
+        root_policy(self)
     }
 
     /// The paths of an installed node.
@@ -68,34 +84,6 @@ impl Paths {
             dir: Some(dir.to_owned()),
             fallback: false,
         }
-    }
-
-    /// Returns the same paths, with a flag that lets the process use the last valid configuration while the current
-    /// configuration files are invalid.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn with_fallback(self) -> Self {
-        Self { fallback: true, ..self }
-    }
-
-    #[doc(hidden)]
-    pub fn has_fallback(&self) -> bool {
-        self.fallback
-    }
-
-    /// The copy of the last valid configuration.
-    #[doc(hidden)]
-    pub fn last_valid_config(&self) -> PathBuf {
-        match self.dir {
-            Some(_) => self.state.join("last-valid-config.json"),
-            None => "/var/lib/zeta-bft-config/last-valid.json".into(),
-        }
-    }
-
-    /// The policy that the executor and the repair steps read.
-    #[doc(hidden)]
-    pub fn root_policy(&self) -> PathBuf {
-        self.last_valid_config().with_file_name("root-policy.json")
     }
 
     /// The one directory that holds all files: the `--dir` argument or `zeta-bft up`'s default. `None` for an installed
@@ -221,4 +209,28 @@ impl Paths {
     pub fn page(&self, instance: &str) -> PathBuf {
         self.run.join("warden/pages").join(instance)
     }
+}
+
+/// Returns the same paths, with a flag that lets the process use the last valid configuration while the current
+/// configuration files are invalid.
+#[must_use]
+pub fn with_fallback(paths: Paths) -> Paths {
+    Paths { fallback: true, ..paths }
+}
+
+pub fn has_fallback(paths: &Paths) -> bool {
+    paths.fallback
+}
+
+/// The copy of the last valid configuration.
+pub fn last_valid_config(paths: &Paths) -> PathBuf {
+    match paths.dir {
+        Some(_) => paths.state.join("last-valid-config.json"),
+        None => "/var/lib/zeta-bft-config/last-valid.json".into(),
+    }
+}
+
+/// The policy that the executor and the repair steps read.
+pub fn root_policy(paths: &Paths) -> PathBuf {
+    last_valid_config(paths).with_file_name("root-policy.json")
 }

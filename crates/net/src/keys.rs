@@ -62,7 +62,7 @@ pub fn place(paths: &Paths, file: PathBuf) -> PathBuf {
 fn place_among(paths: &Paths, file: PathBuf, credentials: Option<PathBuf>) -> PathBuf {
     // Use systemd credentials only on an installed node. With `--dir`, keys are always in that directory, even if
     // `zeta-bft up` runs as a service with credentials.
-    let credentials = credentials.filter(|folder| paths.manager() == Manager::Systemd && folder.is_absolute());
+    let credentials = credentials.filter(|folder| Manager::of(paths) == Manager::Systemd && folder.is_absolute());
     credentials.map_or(file, |folder| folder.join("key"))
 }
 

@@ -155,7 +155,7 @@ pub async fn run(
 ) {
     let (saved, to_save) = watch::channel(Vec::new());
     let keeper = tokio::spawn(spool::keep(spool::file(&settings.paths), pager.clone(), to_save));
-    let boot = if settings.paths.manager() == Manager::Systemd { pager.rules.limit(BOOT) } else { Duration::ZERO };
+    let boot = if Manager::of(&settings.paths) == Manager::Systemd { pager.rules.limit(BOOT) } else { Duration::ZERO };
     let mut task = Task {
         listed: Listed::new(pager.rules.clone(), clock::now() + boot, settings.may_need_approval.clone()),
         deferred: Deferred::default(),

@@ -71,7 +71,7 @@ pub(super) async fn crash(
     limit: Duration,
 ) -> Option<(LastExit, Option<String>)> {
     let name = policy.named(&subject.name).ok().filter(|_| subject.pid.is_none())?;
-    if paths.manager() == Manager::Up {
+    if Manager::of(paths) == Manager::Up {
         let pid1 = ProcessBackend::new(paths.pid1_socket(), [name.clone()]);
         return within(limit, async { Some((pid1.read(&name).await.ok()?.last_exit, None)) }).await;
     }
@@ -83,7 +83,7 @@ pub(super) async fn crash(
 
 pub(super) async fn is_frozen(paths: &Paths, policy: &Arc<Policy>, subject: &SubjectView, limit: Duration) -> bool {
     let name =
-        policy.named(&subject.name).ok().filter(|_| paths.manager() == Manager::Systemd && subject.pid.is_some());
+        policy.named(&subject.name).ok().filter(|_| Manager::of(paths) == Manager::Systemd && subject.pid.is_some());
     within(limit, async { unit(paths, policy, &name?).await }).await.is_some_and(|unit| unit.frozen)
 }
 

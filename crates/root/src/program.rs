@@ -144,7 +144,7 @@ fn loaded(compiled: io::Result<Compiled>) -> Result<RootPolicy, Failure> {
 
 /// Runs the executor until SIGTERM or SIGINT. It calls `save` whenever the saved policy is stale.
 pub fn run_executor(store: &Store, save: fn(&Paths) -> io::Result<()>) -> Result<(), Failure> {
-    if store.paths.manager() == Manager::Up {
+    if Manager::of(&store.paths) == Manager::Up {
         let message = "the executor only runs under systemd, without --dir";
         return Err(Failure::new(message, "`zeta-bft up` carries out repairs itself"));
     }

@@ -93,7 +93,7 @@ impl<O: Observer> Voter<O> {
     }
 
     fn runner(&self) -> Runner {
-        if self.node.paths.manager() == Manager::Up { Runner::Up } else { Runner::Agent }
+        if Manager::of(&self.node.paths) == Manager::Up { Runner::Up } else { Runner::Agent }
     }
 
     fn may_vote_on(&self, subject: &SubjectName) -> bool {

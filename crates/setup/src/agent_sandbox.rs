@@ -28,7 +28,7 @@ pub fn update(settings: &Settings) -> Result<(), Failure> {
 pub fn is_outdated(settings: &Settings) -> bool {
     // The drop-in applies only under systemd. NixOS does not need it, because there the agents may already execute
     // everything in the Nix store.
-    settings.paths.manager() == Manager::Systemd
+    Manager::of(&settings.paths) == Manager::Systemd
         && !platform().is_nixos()
         && wanted(settings) != files::read_text(&Path::new(DIRECTORY).join(FILE), files::SMALL_FILE).ok()
 }

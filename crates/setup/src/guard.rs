@@ -32,7 +32,7 @@ pub fn find(unit: Option<&str>) -> Option<Result<Found, DiscoveryError>> {
 
 /// The hint that `init` prints if k3s is installed but not yet a subject.
 pub fn hint(settings: &Settings) -> Option<String> {
-    if !settings.k3s.is_empty() || settings.paths.manager() == Manager::Up {
+    if !settings.k3s.is_empty() || Manager::of(&settings.paths) == Manager::Up {
         return None;
     }
     Some(match find(None)? {

@@ -138,7 +138,7 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupEr
     let roster = roster::open(&envelope, &Proto)?;
     roster::write(&paths.roster(), &envelope)?;
     written.push(paths.roster());
-    if paths.manager() == Manager::Systemd {
+    if Manager::of(paths) == Manager::Systemd {
         // Save a fallback copy of this valid configuration before any daemon runs. An error can be ignored here,
         // because the executor tries again and reports it.
         let _ = config::fallback::save(paths);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use zeta_bft_config::{self as config, ConfigError, Settings, fallback};
 use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::ChosenBy;
-use zeta_bft_host::paths::Paths;
+use zeta_bft_host::paths::{Paths, root_policy};
 use zeta_bft_policy::types::SubjectName;
 use zeta_bft_root::policy::{self, Compiled, Kind, RootPolicy, Runbook, Step, Store, Subject};
 use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
@@ -81,5 +81,5 @@ pub fn save(paths: &Paths) -> io::Result<()> {
     if !paths.roster().exists() || fallback::is_behind(paths) {
         return Ok(());
     }
-    fallback::write(&paths.root_policy(), &serde_json::to_vec(&compiled)?, 0o600)
+    fallback::write(&root_policy(paths), &serde_json::to_vec(&compiled)?, 0o600)
 }

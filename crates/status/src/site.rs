@@ -33,7 +33,7 @@ impl Site {
     /// Collects the facts about this node, such as each subject's unit and user. `policy` is `None` if the
     /// configuration cannot be loaded. May block, because it looks up user names.
     pub fn read(paths: &Paths, policy: Option<&Policy>) -> Self {
-        let on_systemd = paths.manager() == Manager::Systemd;
+        let on_systemd = Manager::of(paths) == Manager::Systemd;
         let describe = |subject: &SubjectPolicy| {
             let uid = subject.uid.filter(|_| on_systemd && matches!(subject.kind, SubjectKind::Wrapper(_)));
             let steps = (0..).zip(&subject.ladder);
@@ -80,7 +80,7 @@ pub(crate) fn unmask_command(unit: &str) -> String {
 /// While systemd listens on the socket, a request starts the executor, unless the executor's unit is masked.
 pub fn executor_down(paths: &Paths) -> Option<String> {
     const START: &str = "run `systemctl start zeta-bft-hand.socket`";
-    if paths.manager() == Manager::Up {
+    if Manager::of(paths) == Manager::Up {
         return None;
     }
     for (directory, flag) in [("/etc/systemd/system", ""), ("/run/systemd/system", "--runtime ")] {

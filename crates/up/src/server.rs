@@ -13,7 +13,7 @@ use tokio::sync::broadcast::error::RecvError;
 use zeta_bft_backend::process::protocol::{self, Answer, LineError, OwnerReport, Request, UnitReport};
 use zeta_bft_backend::process::runbook::{NotDone, RunbookRequest};
 use zeta_bft_config::settings::CommandSettings;
-use zeta_bft_host::paths::Paths;
+use zeta_bft_host::paths::{Paths, with_fallback};
 use zeta_bft_host::rate::Sparing;
 use zeta_bft_host::{clock, files};
 use zeta_bft_paging::notice::DeliveryRequest;
@@ -146,7 +146,7 @@ async fn handle_connection(
         }
         Request::Page(page) => {
             let page = zeta_bft_report::page::complete(
-                &Paths::below(&served.dir).with_fallback(),
+                &with_fallback(Paths::below(&served.dir)),
                 page,
                 None,
                 zeta_bft_host::clock::unix_ms(),

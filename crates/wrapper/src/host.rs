@@ -66,7 +66,7 @@ pub(super) struct Accepted {
 
 impl Host {
     pub fn new(config: Arc<PostsConfig>, paths: &Paths, member: &PersonaId) -> Self {
-        let spool = if paths.manager() == Manager::Up {
+        let spool = if Manager::of(paths) == Manager::Up {
             paths.state().join(format!("wrap-{member}/ticks"))
         } else {
             super::own_home().join(".local/state/zeta-bft-ticks").join(member.as_str())

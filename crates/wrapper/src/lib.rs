@@ -43,7 +43,7 @@ use tokio::sync::{mpsc, watch};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_host::paths::Paths;
+use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::service_manager::{feed_watchdog, notify, set_status};
 use zeta_bft_host::users::Login;
 use zeta_bft_net::grpc::error::ServeError;
@@ -129,7 +129,7 @@ pub async fn run(
     let addr = config.settings.wrapper_metrics;
     let scrape = http::serve(
         addr,
-        config.paths.manager().into(),
+        Manager::of(&config.paths).into(),
         announce,
         http::routes(exposition, health.clone()),
         until(stopped.clone()),

@@ -205,7 +205,7 @@ impl Work {
 }
 
 fn state_file(paths: &Paths, persona: &PersonaId) -> PathBuf {
-    if paths.manager() == Manager::Up {
+    if Manager::of(paths) == Manager::Up {
         return paths.state().join(format!("wrap-{persona}/work.json"));
     }
     super::own_home().join(format!(".local/state/zeta-bft-work/{persona}.json"))

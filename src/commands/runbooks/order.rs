@@ -100,7 +100,7 @@ async fn dry_run(paths: &Paths, own: &RunbookSettings, request: OrderRequest) ->
 /// Runs the runbook's precondition in this process, for a dry run. The agents may have no result to reuse, because they
 /// check a non-preventive runbook's precondition only during a fault.
 async fn check(paths: &Paths, own: &RunbookSettings) -> Result<command::Exit, String> {
-    let on_node = paths.manager() == Manager::Systemd;
+    let on_node = Manager::of(paths) == Manager::Systemd;
     if on_node && !rustix::process::geteuid().is_root() {
         return Err("run this command as root".to_owned());
     }

@@ -116,7 +116,7 @@ pub(super) async fn no_warden(paths: &Paths, bad_config: Option<&ConfigError>) -
     let next_step = if bad_config.is_some() { CHECK_CONFIG.to_owned() } else { next_step };
     let text = format!("the warden {text}, so nothing is repaired");
     Problem {
-        since_ms: if paths.manager() == Manager::Systemd {
+        since_ms: if Manager::of(paths) == Manager::Systemd {
             since::unit_down("zeta-bft-warden.service").await
         } else {
             None

@@ -15,7 +15,7 @@ use zeta_bft_setup::systemctl;
 
 /// When a stopped subject's unit went down.
 pub(super) async fn subject_down(paths: &Paths, policy: Option<&Policy>, subject: &SubjectView) -> Option<u64> {
-    let policy = policy.filter(|_| paths.manager() == Manager::Systemd && subject.pid.is_none())?;
+    let policy = policy.filter(|_| Manager::of(paths) == Manager::Systemd && subject.pid.is_none())?;
     unit_down(&policy.subject(&policy.named(&subject.name).ok()?)?.unit).await
 }
 

@@ -1,5 +1,6 @@
 use super::*;
 use crate::{default_up_toml, load};
+use zeta_bft_host::paths::{last_valid_config, with_fallback};
 
 struct Node {
     paths: Paths,
@@ -11,7 +12,7 @@ impl Node {
     /// Sets up a node in act mode, and saves its configuration as the last valid copy.
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (paths, text) = (Paths::below(dir.path()).with_fallback(), default_up_toml(false));
+        let (paths, text) = (with_fallback(Paths::below(dir.path())), default_up_toml(false));
         assert!(text.contains("mode = \"act\""));
         for directory in [&paths.conf_d(), paths.state()] {
             fs::create_dir_all(directory).unwrap();
@@ -84,10 +85,10 @@ fn files_that_are_missing_empty_or_do_not_match_the_roster_are_invalid() {
 fn a_config_error_is_reported_if_the_last_valid_copy_is_unusable_too() {
     let node = Node::new();
     node.write("conf.d/typo.toml", "moed = 1");
-    let copy = fs::read_to_string(node.paths.last_valid_config()).unwrap();
+    let copy = fs::read_to_string(last_valid_config(&node.paths)).unwrap();
     let newer = copy.replace("\"version\":1", "\"version\":2");
     for damaged in [&copy[..100], &newer, &copy.replace("personas.otto", "personas.oto")] {
-        fs::write(node.paths.last_valid_config(), damaged).unwrap();
+        fs::write(last_valid_config(&node.paths), damaged).unwrap();
         assert!(load(&node.paths).unwrap_err().to_string().contains("typo.toml:1"));
         assert_eq!(fault(&node.paths).unwrap().substitute, Substitute::None);
     }

@@ -35,7 +35,7 @@ pub(super) async fn check(node: &Node, settings: &Settings, section: &mut Sectio
     for (id, persona) in &settings.personas {
         let Some(subject) = settings.policy.subject(&SubjectName::wrapper(id)) else { continue };
         let show = ["systemctl", "show", "--property=WorkingDirectory,UMask,SupplementaryGroups,Group", &subject.unit];
-        let unit = if paths.manager() == Manager::Systemd {
+        let unit = if Manager::of(paths) == Manager::Systemd {
             tools::ask(&show).await.unwrap_or_default()
         } else {
             String::new()

@@ -34,8 +34,8 @@ pub async fn run(
     bundle: &Path,
     Options { no_start, delete }: Options,
 ) -> Result<ExitCode, Failure> {
-    let on_nixos = paths.0.manager() == Manager::Systemd && platform().is_nixos();
-    let units = if paths.0.manager() == Manager::Up { paths.public() } else { "/etc/systemd/system".into() };
+    let on_nixos = Manager::of(&paths.0) == Manager::Systemd && platform().is_nixos();
+    let units = if Manager::of(&paths.0) == Manager::Up { paths.public() } else { "/etc/systemd/system".into() };
     let owner = format!("{cluster}/{node}");
     bundle::check_owner(bundle, &owner)?;
     let mut member = Membership::read(bundle, paths, cluster.as_str())?;
@@ -58,7 +58,7 @@ pub async fn run(
     if on_nixos {
         let etcd = if member.is_some() { " and zeta.bft.fleet.etcd.enable" } else { "" };
         say!("set zeta.bft.fleet.endpoints{etcd}, then rebuild");
-    } else if paths.0.manager() == Manager::Up || no_start {
+    } else if Manager::of(&paths.0) == Manager::Up || no_start {
         say!("it takes effect when the warden and the fleet process next start");
     } else {
         start(member).await?;

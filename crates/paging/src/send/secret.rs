@@ -22,7 +22,7 @@ impl SecretFile {
     pub(super) fn new(paths: &Paths, destination: Destination, kind: &str) -> Self {
         let name = format!("page-{}-{kind}", destination.key());
         let source = paths.keys().join(&name);
-        let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").filter(|_| paths.manager() == Manager::Systemd);
+        let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").filter(|_| Manager::of(paths) == Manager::Systemd);
         Self { readable: credentials.map_or_else(|| source.clone(), |dir| PathBuf::from(dir).join(name)), source }
     }
 }

@@ -183,7 +183,7 @@ impl<B: Backend> Post<B> {
         // Under systemd, these states mean that all of the unit's processes are gone. `zeta-bft up` reports these
         // states before it kills the processes, so under `up` also check that no process of the tick remains.
         let has_exited = matches!(unit.activity, Activity::Inactive | Activity::Failed | Activity::AutoRestart { .. });
-        has_exited && !(self.config.paths.manager() == Manager::Up && instance.is_some_and(has_process))
+        has_exited && !(Manager::of(&self.config.paths) == Manager::Up && instance.is_some_and(has_process))
     }
 }
 

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::Paths;
+use zeta_bft_host::paths::{Paths, last_valid_config, root_policy};
 use zeta_bft_policy::types::Digest;
 
 /// Size limit for each file read here. It must fit the largest one: the copy of the last valid configuration.
@@ -76,7 +76,7 @@ impl Compiled {
 
 /// A digest of the content, owner and mode of every file that decides which configuration is in force.
 pub fn fingerprint(paths: &Paths) -> String {
-    let mut inputs = vec![paths.roster(), paths.last_valid_config(), paths.conf_d(), PathBuf::from("/etc/passwd")];
+    let mut inputs = vec![paths.roster(), last_valid_config(paths), paths.conf_d(), PathBuf::from("/etc/passwd")];
     for directory in [paths.config(), &paths.conf_d()] {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
         inputs.extend(entries.filter(|path| path.extension().is_some_and(|extension| extension == "toml")));
@@ -95,7 +95,7 @@ pub fn fingerprint(paths: &Paths) -> String {
 
 /// The saved policy, if it was compiled from `inputs` and only this user can change it.
 fn read(paths: &Paths, inputs: &str) -> Option<Compiled> {
-    let path = paths.root_policy();
+    let path = root_policy(paths);
     let file = files::open_plain(&path).ok()?;
     let is_ours = |meta: Metadata| meta.uid() == rustix::process::geteuid().as_raw() && meta.mode() & 0o022 == 0;
     if !is_ours(file.metadata().ok()?) || !is_ours(path.parent()?.metadata().ok()?) {

@@ -77,7 +77,7 @@ impl<'a> Task<'a> {
     async fn command(&self, argv: &[String], paths: &Paths) -> Result<Command, Box<dyn Error>> {
         never::check_command(argv, self.runbook.needs_operator)?;
         let mut command = plain_command(argv)?;
-        match paths.manager() {
+        match Manager::of(paths) {
             Manager::Up => {}
             _ if self.runbook.as_persona => persona::switch_user(&mut command, self.subject).await?,
             Manager::Systemd => {

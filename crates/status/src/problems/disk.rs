@@ -32,7 +32,7 @@ enum Shortage {
 
 pub(super) fn problems(node: &Node) -> Vec<Problem> {
     let mut directories = vec![node.paths.state()];
-    if node.paths.manager() == Manager::Systemd {
+    if Manager::of(&node.paths) == Manager::Systemd {
         directories.extend(SYSTEM_DIRECTORIES.map(Path::new));
     }
 

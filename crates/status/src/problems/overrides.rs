@@ -13,7 +13,7 @@ use zeta_bft_host::paths::Manager;
 const DROP_IN_PREFIX: &str = "zz-zeta-bft-";
 
 pub(super) fn problems(node: &Node) -> Vec<Problem> {
-    if node.paths.manager() == Manager::Up {
+    if Manager::of(&node.paths) == Manager::Up {
         return Vec::new();
     }
 

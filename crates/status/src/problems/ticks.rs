@@ -8,7 +8,7 @@ use zeta_bft_untrusted as untrusted;
 
 /// `unit` names the unit or units whose log has the ticks' output, as an argument for `journalctl -u`.
 pub fn problem(node: &Node, persona: &PersonaId, ticks: &FailingTicks, unit: &str) -> Problem {
-    let log = match node.paths.manager() {
+    let log = match Manager::of(&node.paths) {
         Manager::Systemd => format!("`journalctl -u {unit}`"),
         Manager::Up => "the output of `zeta-bft up --verbose`".to_owned(),
     };

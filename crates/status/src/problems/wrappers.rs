@@ -16,7 +16,7 @@ pub(super) fn problems(node: &Node) -> Vec<Problem> {
     for subject in node.policy.subjects.values() {
         let SubjectKind::Wrapper(name) = &subject.kind else { continue };
         let Some(notes) = Notes::read(&node.paths, name) else { continue };
-        let uid = subject.uid.filter(|_| node.paths.manager() == Manager::Systemd);
+        let uid = subject.uid.filter(|_| Manager::of(&node.paths) == Manager::Systemd);
         problems.extend(of_notes(name, &notes, uid).map(|problem| problem.about(name.as_str())));
         problems.extend(notes.failing_ticks.map(|failing| ticks::problem(node, name, &failing, &subject.unit)));
     }
