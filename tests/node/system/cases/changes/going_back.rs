@@ -10,7 +10,7 @@ rm /etc/zeta-bft/keys/operator.pem
 systemctl disable --now zeta-nova.service zeta-bft-agent@nova.service
 userdel zeta-nova
 userdel zeta-bft-nova
-grep -rl nova /etc/sysusers.d /etc/zeta-bft/conf.d | xargs rm -f
+grep -rl -e zeta-nova -e personas.nova /etc/sysusers.d /etc/zeta-bft/conf.d | xargs rm -f
 cp /root/node.toml /etc/zeta-bft/node.toml
 touch /etc/NIXOS";
 
@@ -38,7 +38,7 @@ pub fn an_earlier_configuration_boots_with_the_newest_roster(stage: &'static Sta
     assert_advice_suits_nixos(&node);
 
     node.await_until("the files become the last valid copy", || {
-        !node.ask(&["cat", "/var/lib/zeta-bft-config/last-valid.json"]).contains("nova")
+        !node.ask(&["cat", "/var/lib/zeta-bft-config/last-valid.json"]).contains("personas.nova")
     });
     node.sh(CONFLICT).expect_ok();
     node.await_until("the warden reports the conflict", || {
