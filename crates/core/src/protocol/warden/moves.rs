@@ -9,12 +9,12 @@
 
 use super::{State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::episode::{Certified, Phase};
+use crate::protocol::episode::{Acting, Attempt, Certified, Phase};
 use crate::protocol::evidence::{Activity, FaultClass, Remedy, UnitReading, classify_unit};
 use crate::protocol::ladder::BudgetSpent;
 use crate::protocol::policy::{Action, Consent, Mode, RungPolicy, SubjectKind};
 use crate::protocol::statement::Outcome;
-use crate::protocol::types::{Nonce, Rung, SubjectName, Timestamp};
+use crate::protocol::types::{Incarnation, Nonce, Rung, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
 use crate::protocol::vote_keeper::Tally;
 use std::time::Duration;
@@ -70,8 +70,39 @@ pub(super) enum Move {
 impl<C: StatementCodec> Warden<C> {
     /// Picks the subject's next transition, if one is due.
     pub(super) fn next_move(&self, subject: &Subject) -> Option<Move> {
-        let now = self.now;
         let reading = self.reading(subject);
+        if let Some(next) = self.yield_to_operator(subject, reading) {
+            return Some(next);
+        }
+        if self.damage.is_some() || !self.booted {
+            return None;
+        }
+
+        match &subject.state {
+            State::Healthy | State::Operator(_) if self.is_retrying(&subject.name) => Some(Move::EndRetry),
+            State::Suspect if self.is_retrying(&subject.name) && !self.quorum_wants_retry(subject) => {
+                Some(Move::EndRetry)
+            }
+            State::Healthy | State::Held(_) if self.runbooks.blocks_ladder(&subject.name) => None,
+            State::Healthy => self.healthy_move(subject),
+            State::Suspect => self.suspect_move(subject, reading),
+            State::Challenged(challenged) => self.challenged_move(subject, challenged, reading),
+            State::Certified(certified) => self.certified_move(subject, certified, reading),
+            State::AwaitingApproval { class, until } => self.approval_move(subject, *class, *until, reading),
+            State::Acting(acting) => self.acting_move(acting),
+            State::Settling { class, until, attempt } => self.settling_move(subject, *class, *until, *attempt, reading),
+            State::Unconfirmed { class, until, incarnation, .. } => {
+                self.unconfirmed_move(subject, *class, *until, *incarnation, reading)
+            }
+            State::Reconciling { closing: Some(_), .. } => None,
+            State::Reconciling { before, until, .. } => self.reconciling_move(subject, *before, *until),
+            State::Held(held_by) => self.held_move(subject, *held_by),
+            State::Operator(stopped) => Self::stopped_move(subject, *stopped, reading),
+        }
+    }
+
+    /// Abandons the episode if the operator has stopped or held the subject. A running action is not interrupted.
+    fn yield_to_operator(&self, subject: &Subject, reading: Option<UnitReading>) -> Option<Move> {
         if subject.state.is_open() || matches!(subject.state, State::Settling { .. } | State::Unconfirmed { .. }) {
             if let Some(UnitReading::Operator(reason)) = reading {
                 return Some(Move::NewRound(State::Operator(subject.episode.incarnation), reason.as_str()));
@@ -80,120 +111,12 @@ impl<C: StatementCodec> Warden<C> {
                 return Some(Move::NewRound(State::Healthy, "hold"));
             }
         }
-        if self.damage.is_some() || !self.booted {
-            return None;
-        }
-        let timing = &self.policy.timing;
-        match &subject.state {
-            State::Healthy | State::Operator(_) if self.is_retrying(&subject.name) => Some(Move::EndRetry),
-            State::Suspect if self.is_retrying(&subject.name) && !self.quorum_wants_retry(subject) => {
-                Some(Move::EndRetry)
-            }
-            State::Healthy | State::Held(_) if self.runbooks.blocks_ladder(&subject.name) => None,
-            State::Healthy => {
-                let held = self.hold_on(&subject.name).is_some();
-                (!held && self.is_accused(subject)).then_some(Move::To(State::Suspect, "accused"))
-            }
-            State::Suspect => self.suspect_move(subject, reading),
-            State::Challenged(challenged) => self.challenged_move(subject, challenged, reading),
-            State::Certified(certified) => self.certified_move(subject, certified, reading),
-            State::AwaitingApproval { class, until } => {
-                // With many vendors, one quorum may report UP from outdated observations while another reports DOWN. In
-                // that case the subject counts as down.
-                let is_down =
-                    matches!(reading, Some(UnitReading::Crashed(_))) || self.quorum_reports_down(subject, *class);
-                if !is_down && self.quorum_reports_up(subject, *class) {
-                    Some(Move::NewRound(State::Healthy, "recovered"))
-                } else {
-                    (now >= *until).then_some(Move::NewRound(State::Suspect, "approval_expired"))
-                }
-            }
-            State::Acting(acting) => {
-                let due = match acting.phase {
-                    Phase::Rereading => now >= acting.slot_until,
-                    Phase::Executing => now >= acting.deadline,
-                    Phase::Intending | Phase::Closing { .. } => false,
-                };
-                due.then_some(Move::TimeOut)
-            }
-            State::Settling { class, until, attempt } => {
-                if matches!(reading, Some(UnitReading::Crashed(_))) {
-                    return Some(Move::NextStep("crashed_while_settling"));
-                }
-                let due = now >= *until;
-                // A BROKEN persona's repair can be judged as soon as a tick ends. Other repairs first get their
-                // recovery time (`settle`). The `not_helped` check below ignores BROKEN verdicts from just after the
-                // step. They may be stale: if the step started no new process, agents repeat them until they learn that
-                // the step has ended.
-                let can_judge =
-                    due || (*class == FaultClass::Broken && matches!(subject.policy.kind, SubjectKind::Wrapper(_)));
-                // For a service with a health probe, accept the repair as soon as the probe passes. A failing probe
-                // counts against the repair only once the recovery time is over.
-                let probed = *class == FaultClass::Broken && subject.policy.kind == SubjectKind::Unit;
-                if (can_judge || probed) && self.quorum_reports_up(subject, *class) {
-                    Some(Move::Recover)
-                } else if can_judge && self.is_hung_instead(subject, *class) {
-                    Some(Move::DeferJudgement)
-                } else if can_judge
-                    && self.quorum_reports_not_helped(subject, *class, subject.since + self.verdict_ttl())
-                {
-                    Some(Move::NextStep("not_helped"))
-                } else {
-                    due.then(|| {
-                        let state = State::Unconfirmed {
-                            attempt: *attempt,
-                            class: *class,
-                            until: now + timing.unconfirmed_max,
-                            incarnation: subject.episode.incarnation,
-                        };
-                        Move::To(state, "no_quorum_of_verdicts")
-                    })
-                }
-            }
-            State::Unconfirmed { class, until, incarnation, .. } => {
-                if matches!(reading, Some(UnitReading::Crashed(_))) {
-                    Some(Move::NextStep("crashed_while_settling"))
-                } else if self.quorum_reports_up(subject, *class) {
-                    Some(Move::Recover)
-                } else if self.is_hung_instead(subject, *class) {
-                    Some(Move::DeferJudgement)
-                } else if self.quorum_reports_not_helped(subject, *class, Timestamp::ZERO) {
-                    Some(Move::NextStep("not_helped"))
-                } else if now < *until || reading.is_none() {
-                    None
-                } else if reading == Some(UnitReading::Running) && subject.episode.incarnation == *incarnation {
-                    Some(Move::Unconfirmed)
-                } else {
-                    Some(Move::NextStep("not_active"))
-                }
-            }
-            State::Reconciling { before, closing, until, .. } => {
-                let unit = subject.unit.as_ref().filter(|_| closing.is_none())?;
-                // Wait for the unit's pending systemd job before deciding whether the repair ran. A start may hang for
-                // ever, so wait for it only until the deadline. A stop has no deadline, because a start may still
-                // follow it.
-                let start_is_overdue = unit.activity == Activity::Activating && now >= *until;
-                let carried_out = unit.incarnation != *before;
-                (start_is_overdue || !unit.job_pending).then_some(Move::Reconcile(if carried_out {
-                    Outcome::Inferred
-                } else {
-                    Outcome::Abandoned
-                }))
-            }
-            State::Held(HeldBy::Budget) if self.budget_allows(subject).is_ok() => {
-                Some(Move::NewRound(State::Healthy, "budget_refilled"))
-            }
-            State::Held(HeldBy::Budget) => self.retry_move(subject),
-            State::Held(_) if !subject.is_ladder_spent() => Some(Move::NewRound(State::Healthy, "well_again")),
-            State::Held(_) => self.late_rollback_move(subject).or_else(|| self.retry_move(subject)),
-            State::Operator(stopped) => {
-                let restarted = subject.episode.incarnation != *stopped;
-                let running = matches!(reading, Some(UnitReading::Running));
-                let stopped_or_unknown = matches!(reading, Some(UnitReading::Operator(_)) | None);
-                (running || (restarted && !stopped_or_unknown))
-                    .then_some(Move::NewRound(State::Healthy, "started_again"))
-            }
-        }
+        None
+    }
+
+    fn healthy_move(&self, subject: &Subject) -> Option<Move> {
+        let held = self.hold_on(&subject.name).is_some();
+        (!held && self.is_accused(subject)).then_some(Move::To(State::Suspect, "accused"))
     }
 
     fn suspect_move(&self, subject: &Subject, reading: Option<UnitReading>) -> Option<Move> {
@@ -290,6 +213,137 @@ impl<C: StatementCodec> Warden<C> {
             return self.gated_move(subject);
         }
         (cooled_down && !self.stopping && self.has_slot(subject, certified)).then_some(Move::WriteIntent)
+    }
+
+    fn approval_move(
+        &self,
+        subject: &Subject,
+        class: FaultClass,
+        until: Timestamp,
+        reading: Option<UnitReading>,
+    ) -> Option<Move> {
+        // With many vendors, one quorum may report UP from outdated observations while another reports DOWN. In
+        // that case the subject counts as down.
+        let is_down = matches!(reading, Some(UnitReading::Crashed(_))) || self.quorum_reports_down(subject, class);
+        if !is_down && self.quorum_reports_up(subject, class) {
+            Some(Move::NewRound(State::Healthy, "recovered"))
+        } else {
+            (self.now >= until).then_some(Move::NewRound(State::Suspect, "approval_expired"))
+        }
+    }
+
+    fn acting_move(&self, acting: &Acting) -> Option<Move> {
+        let due = match acting.phase {
+            Phase::Rereading => self.now >= acting.slot_until,
+            Phase::Executing => self.now >= acting.deadline,
+            Phase::Intending | Phase::Closing { .. } => false,
+        };
+        due.then_some(Move::TimeOut)
+    }
+
+    /// Judges a repair during its recovery time.
+    fn settling_move(
+        &self,
+        subject: &Subject,
+        class: FaultClass,
+        until: Timestamp,
+        attempt: Attempt,
+        reading: Option<UnitReading>,
+    ) -> Option<Move> {
+        if matches!(reading, Some(UnitReading::Crashed(_))) {
+            return Some(Move::NextStep("crashed_while_settling"));
+        }
+
+        let due = self.now >= until;
+
+        // A BROKEN persona's repair can be judged as soon as a tick ends. Other repairs first get their
+        // recovery time (`settle`). The `not_helped` check below ignores BROKEN verdicts from just after the
+        // step. They may be stale: if the step started no new process, agents repeat them until they learn that
+        // the step has ended.
+        let can_judge = due || (class == FaultClass::Broken && matches!(subject.policy.kind, SubjectKind::Wrapper(_)));
+
+        // For a service with a health probe, accept the repair as soon as the probe passes. A failing probe
+        // counts against the repair only once the recovery time is over.
+        let probed = class == FaultClass::Broken && subject.policy.kind == SubjectKind::Unit;
+
+        if (can_judge || probed) && self.quorum_reports_up(subject, class) {
+            Some(Move::Recover)
+        } else if can_judge && self.is_hung_instead(subject, class) {
+            Some(Move::DeferJudgement)
+        } else if can_judge && self.quorum_reports_not_helped(subject, class, subject.since + self.verdict_ttl()) {
+            Some(Move::NextStep("not_helped"))
+        } else {
+            due.then(|| {
+                let state = State::Unconfirmed {
+                    attempt,
+                    class,
+                    until: self.now + self.policy.timing.unconfirmed_max,
+                    incarnation: subject.episode.incarnation,
+                };
+                Move::To(state, "no_quorum_of_verdicts")
+            })
+        }
+    }
+
+    /// Judges a repair on which no quorum agreed within its recovery time.
+    fn unconfirmed_move(
+        &self,
+        subject: &Subject,
+        class: FaultClass,
+        until: Timestamp,
+        incarnation: Incarnation,
+        reading: Option<UnitReading>,
+    ) -> Option<Move> {
+        if matches!(reading, Some(UnitReading::Crashed(_))) {
+            Some(Move::NextStep("crashed_while_settling"))
+        } else if self.quorum_reports_up(subject, class) {
+            Some(Move::Recover)
+        } else if self.is_hung_instead(subject, class) {
+            Some(Move::DeferJudgement)
+        } else if self.quorum_reports_not_helped(subject, class, Timestamp::ZERO) {
+            Some(Move::NextStep("not_helped"))
+        } else if self.now < until || reading.is_none() {
+            None
+        } else if reading == Some(UnitReading::Running) && subject.episode.incarnation == incarnation {
+            Some(Move::Unconfirmed)
+        } else {
+            Some(Move::NextStep("not_active"))
+        }
+    }
+
+    /// Decides whether a repair that began before the warden restarted was carried out.
+    fn reconciling_move(&self, subject: &Subject, before: Incarnation, until: Timestamp) -> Option<Move> {
+        let unit = subject.unit.as_ref()?;
+
+        // Wait for the unit's pending systemd job before deciding whether the repair ran. A start may hang for
+        // ever, so wait for it only until the deadline. A stop has no deadline, because a start may still
+        // follow it.
+        let start_is_overdue = unit.activity == Activity::Activating && self.now >= until;
+        let carried_out = unit.incarnation != before;
+        (start_is_overdue || !unit.job_pending).then_some(Move::Reconcile(if carried_out {
+            Outcome::Inferred
+        } else {
+            Outcome::Abandoned
+        }))
+    }
+
+    fn held_move(&self, subject: &Subject, held_by: HeldBy) -> Option<Move> {
+        match held_by {
+            HeldBy::Budget if self.budget_allows(subject).is_ok() => {
+                Some(Move::NewRound(State::Healthy, "budget_refilled"))
+            }
+            HeldBy::Budget => self.retry_move(subject),
+            _ if !subject.is_ladder_spent() => Some(Move::NewRound(State::Healthy, "well_again")),
+            _ => self.late_rollback_move(subject).or_else(|| self.retry_move(subject)),
+        }
+    }
+
+    /// Resumes guarding a unit that the operator had stopped, once it has started again.
+    fn stopped_move(subject: &Subject, stopped: Incarnation, reading: Option<UnitReading>) -> Option<Move> {
+        let restarted = subject.episode.incarnation != stopped;
+        let running = matches!(reading, Some(UnitReading::Running));
+        let stopped_or_unknown = matches!(reading, Some(UnitReading::Operator(_)) | None);
+        (running || (restarted && !stopped_or_unknown)).then_some(Move::NewRound(State::Healthy, "started_again"))
     }
 
     /// Applies the transition that [`Self::next_move`] picked.
