@@ -36,6 +36,8 @@ mod permit;
 mod publication;
 mod quorum;
 mod records;
+mod refusal;
+mod page_cause;
 mod retries;
 mod rollback;
 mod runbooks;
@@ -50,6 +52,8 @@ pub use api::{
     WardenEvent, WardenInput,
 };
 pub use permit::ActionPermit;
+pub use refusal::Refusal;
+pub use page_cause::PageCause;
 
 use super::codec::StatementCodec;
 use super::episode::{State, Subject};
@@ -119,7 +123,7 @@ pub struct Warden<C: StatementCodec> {
     known_receipts: VecDeque<(u64, Digest)>,
     /// The journal position from which `known_receipts` is complete. Older receipts may be missing from that list.
     known_from: u64,
-    pages: BTreeMap<(&'static str, Option<SubjectName>), Timestamp>,
+    pages: BTreeMap<(PageCause, Option<SubjectName>), Timestamp>,
     /// HANG and BROKEN reports are ignored until this time, the end of the grace period after a start or resume.
     soft_from: Timestamp,
     mass_accusation: Option<MassAccusation>,
@@ -420,7 +424,7 @@ impl<C: StatementCodec> Warden<C> {
         subject.ledger.exhausted = is_exhausted;
         self.journal_ledger(name);
         if is_exhausted {
-            self.report_refusal(name, "ladder");
+            self.report_refusal(name, Refusal::Ladder);
             self.enter(name, State::Held(HeldBy::Ladder), reason);
         } else {
             self.enter(name, State::Suspect, reason);
@@ -458,7 +462,8 @@ impl<C: StatementCodec> Warden<C> {
         self.enter(name, State::Healthy, "unconfirmed");
     }
 
-    fn report_refusal(&mut self, name: &SubjectName, reason: &'static str) {
+    fn report_refusal(&mut self, name: &SubjectName, refusal: Refusal) {
+let reason = refusal.as_str();
         self.out.push(WardenEffect::Event(WardenEvent::Refused { subject: name.clone(), reason }));
     }
 }

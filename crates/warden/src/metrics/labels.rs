@@ -1,56 +1,43 @@
 //! The fixed sets of metric label values for refused repairs and for page causes.
 
+use zeta_bft_core::protocol::warden::Refusal;
 use zeta_bft_status::causes::Cause;
 
+/// The names of all variants of a closed set, as a constant.
+macro_rules! names {
+    ($set:ident) => {{
+        let mut names = [OTHER; $set::ALL.len()];
+        let mut index = 0;
+        while index < names.len() {
+            names[index] = $set::ALL[index].as_str();
+            index += 1;
+        }
+        names
+    }};
+}
+
 /// The reasons that `zeta_bft_repairs_refused_total` uses as label values. Any other reason is counted as `other`.
-pub const REFUSED: &[&str] = &[
-    "budget",
-    "budget_day",
-    "budget_node",
-    "budget_vendor",
-    "ladder",
-    "challenge_answered",
-    "starved",
-    "connection_refused",
-    "blocked",
-    "traced",
-    "cpu_time_unknown",
-    "not_acting",
-    "unit_unseen",
-    "journal",
-    "system_stopping",
-    "hold",
-    "other_incarnation",
-    "job_pending",
-    "state_changed",
-    "too_late",
-    "untouched",
-    "not_asked",
-    // The remaining reasons, except `OTHER`, mean that the final check before a repair found the unit under the
-    // operator's control.
-    "stopped",
-    "disabled",
-    "masked",
-    "not_found",
-    "dependency",
-    "frozen_unit",
-    OTHER,
-];
+pub const REFUSED: &[&str] = &names!(Refusal);
 
 /// Labels of `zeta_bft_pages_total`; anything else is counted as `other`.
-pub const PAGES: &[&str] = &{
-    let mut names = [OTHER; Cause::ALL.len()];
-    let mut index = 0;
-    while index < names.len() {
-        names[index] = Cause::ALL[index].as_str();
-        index += 1;
-    }
-    names
-};
+pub const PAGES: &[&str] = &names!(Cause);
 
 const OTHER: &str = "other";
 
 /// Returns `word` if it is in `set`, otherwise the label value `"other"`.
 pub(super) fn closed(set: &[&'static str], word: &str) -> &'static str {
     set.iter().copied().find(|member| *member == word).unwrap_or(OTHER)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zeta_bft_core::protocol::warden::PageCause;
+
+    #[test]
+    fn every_page_cause_of_the_core_has_a_row_in_the_table_and_a_label() {
+        for cause in PageCause::ALL {
+            assert!(PAGES.contains(&cause.as_str()), "{cause}");
+        }
+    }
 }

@@ -14,7 +14,7 @@
 use super::api::NotDone;
 use super::budgets::Cost;
 use super::permit::ActionPermit;
-use super::{State, Subject, Warden, WardenEffect, WardenEvent};
+use super::{PageCause, Refusal, State, Subject, Warden, WardenEffect, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, Attempt, Fruitless, Phase};
 use crate::protocol::evidence::{Activity, FaultClass, LastExit, UnitReading, UnitState, classify_unit};
@@ -36,7 +36,7 @@ impl<C: StatementCodec> Warden<C> {
         let is_retry = self.is_retrying(name);
         if !self.subjects[name].is_ladder_spent() {
             // If this ladder fails too, page at once, however recently the last one did.
-            self.lift_page_limit("ladder_spent", Some(name));
+            self.lift_page_limit(PageCause::LadderSpent, Some(name));
         }
         let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
         if !is_retry {
@@ -109,7 +109,7 @@ impl<C: StatementCodec> Warden<C> {
         let now = self.now;
         let Some(name) = self.subject_of(attempt, &Phase::Rereading) else { return };
         if let Some(why) = self.abort_reason(&name, state.as_ref()) {
-            self.abort(&name, why, why);
+            self.abort(&name, why, why.as_str());
             return;
         }
         // Do not store the unit state that was just read, because systemd's D-Bus signals may already have delivered a
@@ -118,7 +118,7 @@ impl<C: StatementCodec> Warden<C> {
         let action = subject.policy.ladder.get(attempt.rung.0 as usize).map(|rung| rung.action.clone());
         let State::Acting(acting) = &mut subject.state else { return };
         let Some(action) = action.filter(|_| now < acting.slot_until) else {
-            self.abort(&name, "too_late", "too_late");
+            self.abort(&name, Refusal::TooLate, "too_late");
             return;
         };
         acting.phase = Phase::Executing;
@@ -127,10 +127,10 @@ impl<C: StatementCodec> Warden<C> {
         self.out.push(WardenEffect::Act(permit));
     }
 
-    fn abort_reason(&self, name: &SubjectName, state: Option<&UnitState>) -> Option<&'static str> {
+    fn abort_reason(&self, name: &SubjectName, state: Option<&UnitState>) -> Option<Refusal> {
         let subject = &self.subjects[name];
-        let State::Acting(acting) = &subject.state else { return Some("not_acting") };
-        let Some(unit) = state else { return Some("unit_unseen") };
+        let State::Acting(acting) = &subject.state else { return Some(Refusal::NotActing) };
+        let Some(unit) = state else { return Some(Refusal::UnitUnseen) };
         let reading = classify_unit(unit, subject.policy.exit_zero, self.now);
         let as_certified = match acting.class {
             FaultClass::Crash => matches!(reading, UnitReading::Crashed(_)),
@@ -139,19 +139,19 @@ impl<C: StatementCodec> Warden<C> {
         // A pending systemd job blocks the repair, except for the start job of a unit that hangs while starting.
         let is_hung_start = unit.activity == Activity::Activating && as_certified;
         if self.damage.is_some() {
-            Some("journal")
+            Some(Refusal::Journal)
         } else if self.stopping {
-            Some("system_stopping")
+            Some(Refusal::SystemStopping)
         } else if self.hold_on(name).is_some() {
-            Some("hold")
+            Some(Refusal::Hold)
         } else if unit.incarnation != acting.incarnation {
-            Some("other_incarnation")
+            Some(Refusal::OtherIncarnation)
         } else if unit.job_pending && !is_hung_start {
-            Some("job_pending")
+            Some(Refusal::JobPending)
         } else if let UnitReading::Operator(reason) = reading {
-            Some(reason.as_str())
+            Some(Refusal::by_operator(reason))
         } else if !as_certified {
-            Some("state_changed")
+            Some(Refusal::StateChanged)
         } else {
             None
         }
@@ -170,10 +170,10 @@ impl<C: StatementCodec> Warden<C> {
         };
         match result {
             // The executor changed nothing, so abort this attempt without counting the step as tried.
-            Err(NotDone::Untouched(text)) => self.abort(&name, "untouched", &text),
+            Err(NotDone::Untouched(text)) => self.abort(&name, Refusal::Untouched, &text),
             Err(NotDone::NotAsked(text)) => {
-                self.page("not_asked", Some(&name), &format!("{name}: cannot start the authorised repair: {text}"));
-                self.abort(&name, "not_asked", &text);
+                self.page(PageCause::NotAsked, Some(&name), &format!("{name}: cannot start the authorised repair: {text}"));
+                self.abort(&name, Refusal::NotAsked, &text);
             }
             Err(NotDone::Failed(text)) if text.trim().is_empty() => {
                 self.close(&name, Outcome::Failed, "the executor reported a failure without a message");
@@ -227,7 +227,7 @@ impl<C: StatementCodec> Warden<C> {
     /// returned, and otherwise records a failure.
     pub(super) fn time_out(&mut self, name: &SubjectName) {
         match &self.subjects[name].state {
-            State::Acting(acting) if acting.phase == Phase::Rereading => self.abort(name, "too_late", "too_late"),
+            State::Acting(acting) if acting.phase == Phase::Rereading => self.abort(name, Refusal::TooLate, "too_late"),
             _ if self.subjects[name].unit.is_none() => {
                 self.close(name, Outcome::Unconfirmed, "no result within act_timeout, and the unit's state is unknown");
             }
@@ -252,7 +252,7 @@ impl<C: StatementCodec> Warden<C> {
                         format!("{name} may be stopped; check its unit. Copying its datastore failed: {detail}")
                     }
                 };
-                self.page("copied_aside", Some(name), &text);
+                self.page(PageCause::CopiedAside, Some(name), &text);
             }
             Some(Action::Stop) => self.page_for_stopped(name),
             Some(action) if action.is_rollback() => self.note_rollback(name, outcome),
@@ -274,10 +274,10 @@ impl<C: StatementCodec> Warden<C> {
     /// because it looks like a stop by the operator.
     fn page_for_stopped(&mut self, name: &SubjectName) {
         let text = format!("{name} was stopped by a repair step. Fix the fault, then start its unit.");
-        self.page("left_stopped", Some(name), &text);
+        self.page(PageCause::LeftStopped, Some(name), &text);
     }
 
-    fn abort(&mut self, name: &SubjectName, why: &'static str, detail: &str) {
+    fn abort(&mut self, name: &SubjectName, why: Refusal, detail: &str) {
         let State::Acting(acting) = self.subjects[name].state.clone() else { return };
         let is_retry = self.is_retrying(name);
         let accumulated = self.accumulated();
@@ -392,9 +392,9 @@ impl<C: StatementCodec> Warden<C> {
         if let Some(class) = subject.state.class() {
             subject.would_have_acted(class);
         }
-        self.report_refusal(name, "ladder");
+        self.report_refusal(name, Refusal::Ladder);
         let text = format!("{name}: no repair step applies to this fault. See `zeta-bft explain {name}`.");
-        self.page("ladder_spent", Some(name), &text);
+        self.page(PageCause::LadderSpent, Some(name), &text);
         self.enter(name, State::Suspect, "ladder_spent");
     }
 
@@ -454,7 +454,7 @@ impl<C: StatementCodec> Warden<C> {
                 "the warden was restarted while the datastore of {name} was being copied. Check that the copy exists and \
                  whether {name} is stopped."
             );
-            self.page("copied_aside", Some(name), &text);
+            self.page(PageCause::CopiedAside, Some(name), &text);
         }
         if action == ActionKind::Stop && !self.subjects[name].unit.is_some_and(|unit| unit.is_running()) {
             self.page_for_stopped(name);

@@ -4,7 +4,7 @@
 //! A cause ends only on evidence of recovery. Silence, a hold, a stopped unit or a warden restart is not such evidence.
 
 use super::gate::Alert;
-use super::{State, Subject, Warden};
+use super::{PageCause, State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{FaultClass, Reason};
 use crate::protocol::types::{SubjectName, VendorId};
@@ -18,44 +18,42 @@ pub enum CauseState {
 }
 
 impl<C: StatementCodec> Warden<C> {
-    #[doc(hidden)]
+    /// Whether the cause of a page persists. It is `Unknown` for a cause that the core does not page for.
     pub fn cause_state(&self, cause: &str, subject: Option<&SubjectName>) -> CauseState {
-        if !self.booted || self.journal_trouble().is_some() {
-            return CauseState::Unknown;
-        }
+let Some(cause) = PageCause::from_word(cause) else { return CauseState::Unknown };
+if !self.booted || self.journal_trouble().is_some() {
+return CauseState::Unknown;
+}
+
         let mut problems = self.ongoing_problems();
         if let Some((_, reason)) = problems.find(|((ongoing, name, _), _)| *ongoing == cause && Some(name) == subject) {
             return CauseState::Lasts(reason);
         }
         let ended = match (cause, subject) {
-            ("no_vote" | "equivocation", Some(name)) => {
+            (PageCause::NoVote | PageCause::Equivocation, Some(name)) => {
                 let mut agents = self.agents.iter();
                 let found = agents.find(|(persona, _)| SubjectName::agent(persona) == *name);
                 found.is_none_or(|(_, agent)| {
                     self.is_live(agent, self.now) && self.now.saturating_since(agent.counted_at) <= self.verdict_ttl()
                 })
             }
-            // A stalled persona's ticks succeed but make no progress, so this state machine cannot see it recover. The
-            // daemon detects that. Here the problem counts as ended only if the subject was removed from the
-            // configuration.
-            ("stalled", Some(name)) => !self.subjects.contains_key(name),
-            ("runbook_undo_failed", Some(name)) if self.local_hold_on(name).is_some() => false,
+            (PageCause::RunbookUndoFailed, Some(name)) if self.local_hold_on(name).is_some() => false,
             // Keep these pages open while the runbook is still needed, even if the subject works. A preventive runbook
             // handles a problem, such as a filling disk, that has not caused a fault yet.
-            ("runbook_approval" | "runbook_failed", Some(name)) if self.needs_preventive_runbook(name) => false,
+            (PageCause::RunbookApproval | PageCause::RunbookFailed, Some(name)) if self.needs_preventive_runbook(name) => false,
             (_, Some(name)) => self.subjects.get(name).is_none_or(|subject| self.is_working(subject)),
-            ("journal" | "journal_waits", None) => true,
-            ("mass_accusation", None) => self.now >= self.soft_from && self.mass_accusation.is_none(),
-            ("mutual_accusation", None) => self.now >= self.soft_from && self.disputes_have_ended(),
-            ("fleet_process", None) => self.fleet_has_cleared(None),
-            (_, None) => Alert::from_word(cause).is_some_and(|alert| self.fleet_has_cleared(Some(alert))),
+            (PageCause::Journal | PageCause::JournalWaits, None) => true,
+            (PageCause::MassAccusation, None) => self.now >= self.soft_from && self.mass_accusation.is_none(),
+            (PageCause::MutualAccusation, None) => self.now >= self.soft_from && self.disputes_have_ended(),
+            (PageCause::FleetProcess, None) => self.fleet_has_cleared(None),
+            (_, None) => Alert::from_word(cause.as_str()).is_some_and(|alert| self.fleet_has_cleared(Some(alert))),
         };
         if ended { CauseState::Ended } else { CauseState::Unknown }
     }
 
     /// Resets the rate limit, so that the next page for this cause and subject is sent at once.
     #[doc(hidden)]
-    pub fn lift_page_limit(&mut self, cause: &str, subject: Option<&SubjectName>) {
+    pub fn lift_page_limit(&mut self, cause: PageCause, subject: Option<&SubjectName>) {
         self.pages.retain(|(paged, about), _| (*paged, about.as_ref()) != (cause, subject));
     }
 

@@ -11,7 +11,7 @@
 //!   ([`crate::protocol::cpu`]) or the warden itself was late. A process that repeatedly cannot run causes a page.
 
 use super::moves::Move;
-use super::{State, Subject, VOTABLE, Warden, WardenEffect, WardenEvent};
+use super::{PageCause, Refusal, State, Subject, VOTABLE, Warden, WardenEffect, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::cpu::CpuReading;
 use crate::protocol::episode::{Challenged, Fruitless};
@@ -100,7 +100,7 @@ impl<C: StatementCodec> Warden<C> {
         if !self.broken.contains(&name) {
             self.downtime_mut(&name).since = None;
         }
-        self.report_refusal(&name, "challenge_answered");
+        self.report_refusal(&name, Refusal::ChallengeAnswered);
         self.enter(&name, State::Healthy, "challenge_answered");
     }
 
@@ -138,8 +138,8 @@ impl<C: StatementCodec> Warden<C> {
             "{name} is not responding, but the warden refused its connection, so it is not restarted. \
              Search the warden's log for \"connection rejected\""
         );
-        self.page("kept_from_answering", Some(&name), &text);
-        self.dismiss_challenge(&name, "connection_refused");
+        self.page(PageCause::KeptFromAnswering, Some(&name), &text);
+        self.dismiss_challenge(&name, Refusal::ConnectionRefused);
     }
 
     /// Handles a CPU reading. A reading from before the challenge is stored as the baseline. A reading from after the
@@ -161,8 +161,8 @@ impl<C: StatementCodec> Warden<C> {
                 "{name} does not answer, but its CPU time cannot be read, so it is not restarted. Check the process \
                  manually"
             );
-            self.page("cpu_time_unknown", Some(&name), &text);
-            return self.dismiss_challenge(&name, "cpu_time_unknown");
+            self.page(PageCause::CpuTimeUnknown, Some(&name), &text);
+            return self.dismiss_challenge(&name, Refusal::CpuTimeUnknown);
         };
         match after.kept_since(before, time) {
             None => {
@@ -182,20 +182,20 @@ impl<C: StatementCodec> Warden<C> {
                         subject.kept,
                         kept.text()
                     );
-                    self.page("kept_from_answering", Some(&name), &text);
+                    self.page(PageCause::KeptFromAnswering, Some(&name), &text);
                 }
-                self.dismiss_challenge(&name, kept.as_str());
+                self.dismiss_challenge(&name, kept.into());
             }
         }
     }
 
     /// Ends an inconclusive challenge: discards the votes and delays the next challenge.
-    fn dismiss_challenge(&mut self, name: &SubjectName, reason: &'static str) {
+    fn dismiss_challenge(&mut self, name: &SubjectName, reason: Refusal) {
         self.report_refusal(name, reason);
         self.new_round(name);
         self.delay_next_challenge(name, self.policy.timing.hang.patience);
         self.subjects.get_mut(name).expect("callers pass a configured subject").accused = None;
-        self.enter(name, State::Suspect, reason);
+        self.enter(name, State::Suspect, reason.as_str());
     }
 
     pub(super) fn challenged_move(

@@ -5,7 +5,7 @@
 //! * A subject that has not recovered after [`PAGE_AFTER`] is *overdue*: its page no longer waits for any repair.
 //! * A crash loop counts as down, although the unit runs between crashes.
 
-use super::{State, Subject, Warden};
+use super::{PageCause, State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::crash_loop::CrashLoop;
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading};
@@ -190,7 +190,7 @@ impl<C: StatementCodec> Warden<C> {
             let downtime = self.downtime_mut(name);
             downtime.since = None;
             downtime.up_since.take_if(|_| is_done);
-            self.lift_page_limit("still_down", Some(name));
+            self.lift_page_limit(PageCause::StillDown, Some(name));
         }
     }
 

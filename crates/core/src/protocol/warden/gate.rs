@@ -12,7 +12,7 @@
 
 use super::moves::Move;
 use super::orders::Hold;
-use super::{Recovered, State, Subject, VOTABLE, Warden};
+use super::{PageCause, Recovered, State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, Phase};
 use crate::protocol::evidence::{FaultClass, Reason, UnitReading, closed_set};
@@ -58,6 +58,18 @@ closed_set!(
         EtcdAlarm = "fleet_etcd_alarm",
     }
 );
+
+impl Alert {
+    pub(super) const fn cause(self) -> PageCause {
+        match self {
+Self::Unreachable => PageCause::FleetUnreachable,
+Self::Breaker => PageCause::FleetBreaker,
+Self::StuckSlot => PageCause::FleetSlotStuck,
+Self::Stale => PageCause::FleetStale,
+Self::Credential => PageCause::FleetCredential,
+Self::EtcdMember => PageCause::FleetEtcdMember,
+Self::EtcdAlarm => PageCause::FleetEtcdAlarm,
+}}}
 
 /// The fleet process's permission for one k3s restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -174,7 +186,7 @@ impl<C: StatementCodec> Warden<C> {
             gate.grant = Some(grant);
         }
         for (alert, text) in report.alerts {
-            self.page(alert.as_str(), None, &text);
+            self.page(alert.cause(), None, &text);
         }
         status
     }
@@ -296,9 +308,9 @@ impl<C: StatementCodec> Warden<C> {
             let why = if silent { Some("the fleet process is silent") } else { gate.blocker.as_deref() };
             let renews = self.quorum_reports(k3s, |verdict| verdict.reason == Reason::CertificateEnds);
             let (cause, what) = if renews {
-                ("fleet_certificate", "a certificate expires soon, and the restart that renews it")
+                (PageCause::FleetCertificate, "a certificate expires soon, and the restart that renews it")
             } else {
-                ("fleet_wait", "its repair")
+                (PageCause::FleetWait, "its repair")
             };
             let (name, seconds, why) =
                 (k3s.name.clone(), waited.as_secs(), why.unwrap_or("the fleet process has given no reason"));
@@ -309,7 +321,7 @@ impl<C: StatementCodec> Warden<C> {
             self.page(cause, Some(&name), &text);
         }
         if silent && self.node_wide_hold().is_none() {
-            self.page("fleet_process", None, &format!("{SILENT_MESSAGE}. Check zeta-bft-fleet.service"));
+            self.page(PageCause::FleetProcess, None, &format!("{SILENT_MESSAGE}. Check zeta-bft-fleet.service"));
         }
     }
 

@@ -7,7 +7,7 @@
 //! [`super::challenge`], unit restarts and resumes in [`super`], operator commands in [`super::orders`], and the stages
 //! of an action in [`super::action`].
 
-use super::{State, Subject, VOTABLE, Warden};
+use super::{PageCause, State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, Attempt, Certified, Phase};
 use crate::protocol::evidence::{Activity, FaultClass, Remedy, UnitReading, classify_unit};
@@ -352,7 +352,7 @@ impl<C: StatementCodec> Warden<C> {
             Move::To(state, reason) => {
                 if matches!(state, State::Unconfirmed { .. }) && !self.is_retrying(name) {
                     self.page(
-                        "unconfirmed",
+                        PageCause::Unconfirmed,
                         Some(name),
                         &format!("no quorum has confirmed that the repair of {name} helped"),
                     );
@@ -369,7 +369,7 @@ impl<C: StatementCodec> Warden<C> {
                 if matches!(self.subjects[name].state, State::Held(HeldBy::Ladder)) {
                     // Reset the rate limit of the `ladder_spent` page, so that the operator is paged at once if all
                     // steps fail again.
-                    self.pages.remove(&("ladder_spent", Some(name.clone())));
+                    self.pages.remove(&(PageCause::LadderSpent, Some(name.clone())));
                 }
                 if matches!(state, State::Healthy | State::Operator(_)) && self.subjects[name].acted {
                     self.new_episode(name);
@@ -397,7 +397,7 @@ impl<C: StatementCodec> Warden<C> {
                 let next = rung.0 as usize + 1;
                 if next < subject.policy.ladder.len() {
                     self.page(
-                        "ladder_page",
+                        PageCause::LadderPage,
                         Some(name),
                         &format!("the repair of {name} reached a page step. See `zeta-bft explain {name}`"),
                     );
@@ -405,7 +405,7 @@ impl<C: StatementCodec> Warden<C> {
                 self.go_to_step(name, next, "called_human");
             }
             Move::OutOfBudget(spent) => {
-                self.report_refusal(name, spent.as_str());
+                self.report_refusal(name, spent.into());
                 self.enter(name, State::Held(HeldBy::Budget), spent.as_str());
             }
             Move::TimeOut => self.time_out(name),

@@ -2,7 +2,7 @@
 //!
 //! Each command is written to the journal with its user and reason. The reply is sent once the record is on disk.
 
-use super::{Answer, Deferred, PlacedHold, Recovered, ReplyTo, State, Subject, Warden, WardenEffect};
+use super::{PageCause, Answer, Deferred, PlacedHold, Recovered, ReplyTo, State, Subject, Warden, WardenEffect};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Approved, Asked};
 use crate::protocol::evidence::{FaultClass, UnitReading};
@@ -252,7 +252,7 @@ impl<C: StatementCodec> Warden<C> {
                 Some(Approved { class, rung: subject.episode.rung, until: self.now + cool_down + SAME_FAULT_WINDOW });
         }
         // Pages that ask for approval are rate-limited. Reset that limit, so that the next request pages at once.
-        self.pages.remove(&("approval_wanted", Some(name.clone())));
+        self.pages.remove(&(PageCause::ApprovalWanted, Some(name.clone())));
         self.enter(&name, State::Suspect, "approved");
         format!("episode {episode} of {name} is approved; the repair starts when a quorum votes for it again")
     }
@@ -329,7 +329,7 @@ impl<C: StatementCodec> Warden<C> {
         if let Some(agent) = self.agents.get_mut(persona) {
             agent.readmit(forgiven);
         }
-        self.pages.remove(&("equivocation", Some(SubjectName::agent(persona))));
+        self.pages.remove(&(PageCause::Equivocation, Some(SubjectName::agent(persona))));
         self.raise_set_epoch();
         format!(
             "{persona} is readmitted and can vote again; restart its agent if it has not restarted since the \

@@ -5,7 +5,7 @@
 //! * Other events are paged when they occur, but at most once per `page_interval` for each cause and subject.
 //! * The daemon can reset that rate limit when a problem recurs or its reason changes: see [`super::causes`].
 
-use super::{Page, State, Subject, VOTABLE, Warden, WardenEffect};
+use super::{PageCause, Page, State, Subject, VOTABLE, Warden, WardenEffect};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Accused, Fruitless};
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading};
@@ -26,26 +26,26 @@ pub(super) const FORGET_REPORTS_AFTER: Duration = Duration::from_secs(60);
 const MAX_FRUITLESS_QUORUMS: u32 = 3;
 
 /// The causes that report how a repair ended. After a release, they are about a new attempt.
-const REPAIR_RESULTS: [&str; 6] =
-    ["ladder_spent", "budget_spent", "ladder_page", "unconfirmed", "left_stopped", "copied_aside"];
+const REPAIR_RESULTS: [PageCause; 6] =
+    [PageCause::LadderSpent, PageCause::BudgetSpent, PageCause::LadderPage, PageCause::Unconfirmed, PageCause::LeftStopped, PageCause::CopiedAside];
 /// The causes that report a subject's fault, as a request to approve a runbook for it also does.
-const FAULTS: [&str; 7] =
-    ["ladder_spent", "budget_spent", "environment", "wants_human", "failing", "crash_loop", "still_down"];
+const FAULTS: [PageCause; 7] =
+    [PageCause::LadderSpent, PageCause::BudgetSpent, PageCause::Environment, PageCause::WantsHuman, PageCause::Failing, PageCause::CrashLoop, PageCause::StillDown];
 
 /// A page's cause, subject and text.
-pub(super) type Problem = (&'static str, SubjectName, String);
+pub(super) type Problem = (PageCause, SubjectName, String);
 
 impl<C: StatementCodec> Warden<C> {
     /// Pages, at most once per `page_interval` for each cause and subject.
-    pub(super) fn page(&mut self, cause: &'static str, subject: Option<&SubjectName>, text: &str) {
+    pub(super) fn page(&mut self, cause: PageCause, subject: Option<&SubjectName>, text: &str) {
         if !self.is_page_due(cause, subject) {
             return;
         }
         self.pages.insert((cause, subject.cloned()), self.now);
-        self.out.push(WardenEffect::Page(Page { cause, subject: subject.cloned(), text: text.to_owned() }));
+        self.out.push(WardenEffect::Page(Page { cause: cause.as_str(), subject: subject.cloned(), text: text.to_owned() }));
     }
 
-    pub(super) fn is_page_due(&self, cause: &'static str, subject: Option<&SubjectName>) -> bool {
+    pub(super) fn is_page_due(&self, cause: PageCause, subject: Option<&SubjectName>) -> bool {
         let last = self.pages.get(&(cause, subject.cloned()));
         last.is_none_or(|last| self.now.saturating_since(*last) >= self.policy.timing.page_interval)
     }
@@ -55,7 +55,7 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn expect_new_repairs(&mut self, which: Option<&SubjectName>) {
         self.pages.retain(|(cause, name), _| {
             let Some(subject) = name.as_ref().and_then(|name| self.subjects.get(name)) else { return true };
-            let asks_anew = *cause == "approval_wanted" && !matches!(subject.state, State::AwaitingApproval { .. });
+            let asks_anew = *cause == PageCause::ApprovalWanted && !matches!(subject.state, State::AwaitingApproval { .. });
             let is_released = which.is_none_or(|released| *released == subject.name);
             !(is_released && (asks_anew || REPAIR_RESULTS.contains(cause)))
         });
@@ -66,10 +66,10 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn page_for_ongoing_problems(&mut self) {
         if let Some(damage) = &self.damage {
             let text = format!("all repairs are paused because the journal is unusable: {damage}");
-            return self.page("journal", None, &text);
+            return self.page(PageCause::Journal, None, &text);
         }
         if let Some(text) = self.journal_stall() {
-            self.page("journal_waits", None, &text);
+            self.page(PageCause::JournalWaits, None, &text);
         }
         if !self.booted {
             return;
@@ -79,13 +79,13 @@ impl<C: StatementCodec> Warden<C> {
             if self.local_hold_on(&name).is_some() || (FAULTS.contains(&cause) && self.approval_reports_fault(&name)) {
                 continue;
             }
-            let waits = !matches!(cause, "equivocation" | "no_vote") && self.expects_runbook(&name);
+            let waits = !matches!(cause, PageCause::Equivocation | PageCause::NoVote) && self.expects_runbook(&name);
             if waits && !self.is_overdue(&name) {
                 continue;
             }
 
             let text = if waits { format!("{text}. {}", self.runbook_progress(&name)) } else { text };
-            if matches!(cause, "ladder_spent" | "budget_spent") {
+            if matches!(cause, PageCause::LadderSpent | PageCause::BudgetSpent) {
                 self.page_for_pause(cause, &name, &text);
             } else {
                 self.page(cause, Some(&name), &text);
@@ -132,7 +132,7 @@ impl<C: StatementCodec> Warden<C> {
             let name = &subject.name;
             let State::AwaitingApproval { .. } = subject.state else { return self.paused_repairs(subject) };
             let text = format!("the repair of {name} needs approval: zeta-bft approve {}", subject.episode.id);
-            Some(("approval_wanted", name.clone(), text))
+            Some((PageCause::ApprovalWanted, name.clone(), text))
         })
     }
 
@@ -157,7 +157,7 @@ impl<C: StatementCodec> Warden<C> {
                 FaultClass::Hang => "is hung",
                 _ => "is broken",
             };
-            Some(("failing", name.clone(), format!("{name} {fault}. This node is in observe mode and repairs nothing")))
+            Some((PageCause::Failing, name.clone(), format!("{name} {fault}. This node is in observe mode and repairs nothing")))
         })
     }
 
@@ -169,14 +169,14 @@ impl<C: StatementCodec> Warden<C> {
                     "{persona} signed two conflicting statements and has no vote until `zeta-bft readmit \
                      {persona}`"
                 );
-                return Some(("equivocation", subject, text));
+                return Some((PageCause::Equivocation, subject, text));
             }
             let missed = self.now.saturating_since(agent.counted_at) >= MAX_ABSENCE;
             missed.then(|| {
                 let text = format!(
                     "the agent of {persona} has been unable to vote for 5 min, which can block repairs. See `zeta-bft quorum`"
                 );
-                ("no_vote", subject, text)
+                (PageCause::NoVote, subject, text)
             })
         })
     }
@@ -260,20 +260,20 @@ impl<C: StatementCodec> Warden<C> {
             };
             let (cause, text) = match fruitless {
                 None => (
-                    "no_quorum",
+                    PageCause::NoQuorum,
                     format!(
                         "{name} is reported down, but too few vendors agree on a repair. See `zeta-bft quorum {name}`"
                     ),
                 ),
                 Some(Fruitless::Answer) => (
-                    "unheard",
+                    PageCause::Unheard,
                     format!(
                         "{name} answers the warden but not the agents. See `zeta-bft quorum`, or restart it manually"
                     ),
                 ),
-                Some(Fruitless::Abort) if !self.is_page_due("not_asked", Some(name)) => return None,
+                Some(Fruitless::Abort) if !self.is_page_due(PageCause::NotAsked, Some(name)) => return None,
                 Some(Fruitless::Abort) => {
-                    ("aborted", format!("several repairs of {name} were aborted. See `zeta-bft explain {name}`"))
+                    (PageCause::Aborted, format!("several repairs of {name} were aborted. See `zeta-bft explain {name}`"))
                 }
             };
             Some((cause, name.clone(), text))
@@ -297,7 +297,7 @@ impl<C: StatementCodec> Warden<C> {
                 if self.has_crashed(subject) && subject.auto_restart().is_none() {
                     text += ". A person must act: fix the cause, then start it";
                 }
-                (("environment", name.clone(), text), why.copied())
+                ((PageCause::Environment, name.clone(), text), why.copied())
             });
             let has_quorum = |why: &&Reason| {
                 agreed_on(&|verdict: &Attestation| verdict.repairable_fault().is_none() && verdict.reason == **why)
@@ -310,7 +310,7 @@ impl<C: StatementCodec> Warden<C> {
             let needs_operator = Reason::ALL.iter().filter(pages).find(has_quorum).map(|why| {
                 let text =
                     format!("{name} needs attention; no automatic repair applies. See `zeta-bft explain {name}`");
-                (("wants_human", name.clone(), text), Some(*why))
+                ((PageCause::WantsHuman, name.clone(), text), Some(*why))
             });
             environment.into_iter().chain(needs_operator)
         })

@@ -2,7 +2,7 @@
 
 use super::pages::Problem;
 use super::retries::Outlook;
-use super::{State, Subject, Warden};
+use super::{PageCause, State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::ladder::BudgetSpent;
 use crate::protocol::policy::Mode;
@@ -19,8 +19,8 @@ impl<C: StatementCodec> Warden<C> {
         }
         let spent = self.budget_allows(subject).err();
         let (cause, why) = match paused_by {
-            HeldBy::Budget => ("budget_spent", spent?.to_string()),
-            _ => ("ladder_spent", "no repair step is left".to_owned()),
+            HeldBy::Budget => (PageCause::BudgetSpent, spent?.to_string()),
+            _ => (PageCause::LadderSpent, "no repair step is left".to_owned()),
         };
 
         let must_act = |spent| {
@@ -50,7 +50,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Sends the page of [`Self::paused_repairs`]. It goes out early if a limit has ended what the last one promised.
-    pub(super) fn page_for_pause(&mut self, cause: &'static str, name: &SubjectName, text: &str) {
+    pub(super) fn page_for_pause(&mut self, cause: PageCause, name: &SubjectName, text: &str) {
         let subject = &self.subjects[name];
         let outlook = self.outlook(subject);
         let promises_repair = self.expects_runbook(name) || outlook.next_attempt().is_some();
@@ -72,11 +72,11 @@ impl<C: StatementCodec> Warden<C> {
         let since = self.downtimes[name].since?;
         let (cause, text) = if self.has_lasting_crash_loop(subject) {
             let restarts = subject.unit?.restarts;
-            ("crash_loop", format!("{name} is in a crash loop: systemd has restarted it {restarts} times"))
+            (PageCause::CrashLoop, format!("{name} is in a crash loop: systemd has restarted it {restarts} times"))
         } else if self.is_overdue(name) {
             let minutes = self.now.saturating_since(since).as_secs() / 60;
             let progress = self.progress(subject).map(|text| format!(". {text}")).unwrap_or_default();
-            ("still_down", format!("{name} has not recovered for {minutes} min{progress}"))
+            (PageCause::StillDown, format!("{name} has not recovered for {minutes} min{progress}"))
         } else {
             return None;
         };

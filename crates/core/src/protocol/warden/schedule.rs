@@ -10,7 +10,7 @@
 //!   vendors report most of the node's subjects down. "Most" leaves out the subjects of any f vendors, since f vendors
 //!   may fail on a healthy host.
 
-use super::{State, Subject, VOTABLE, Warden};
+use super::{PageCause, State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Certified;
 use crate::protocol::evidence::{Attestation, Evidence, FaultClass, Reason};
@@ -157,7 +157,7 @@ impl<C: StatementCodec> Warden<C> {
         if accusers >= self.roster.q() {
             if self.mass_accusation.is_none() {
                 self.page(
-                    "mass_accusation",
+                    PageCause::MassAccusation,
                     None,
                     "most subjects are reported down at once. Check the host's load and disks",
                 );
@@ -182,7 +182,7 @@ impl<C: StatementCodec> Warden<C> {
             if mutual && !self.disputes.contains_key(&pair) {
                 self.disputes.insert(pair, now);
                 let text = format!("{accuser} and {accused} report each other as BROKEN; their repairs are delayed");
-                self.page("mutual_accusation", None, &text);
+                self.page(PageCause::MutualAccusation, None, &text);
             }
         }
     }

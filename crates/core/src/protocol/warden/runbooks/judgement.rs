@@ -16,9 +16,8 @@
 //! | UndoLost | the subject did not recover | ended: the subject is held |
 //! | any of these | the subject was held or stopped for an hour | ended: left in place |
 
-use super::super::{State, Subject, Warden};
+use super::super::{PageCause, State, Subject, Warden};
 use super::blame::BLAME_WINDOW;
-use super::reporting::FAILED;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Activity, FaultClass};
 use crate::protocol::policy::{Mode, SubjectKind};
@@ -214,7 +213,7 @@ impl<C: StatementCodec> Warden<C> {
             }
             _ => format!("It was not undone, because {because}"),
         };
-        self.page_failure(FAILED, open, &result);
+        self.page_failure(PageCause::RunbookFailed, open, &result);
     }
 
     /// Ends a runbook after which the subject worked, and the earlier ones of its chain. Those end first, so that a

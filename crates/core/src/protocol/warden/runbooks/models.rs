@@ -5,7 +5,7 @@
 //!   answers.
 //! * Unless q vendors choose the same runbook, only the operator can start the offered runbooks in this episode.
 
-use super::super::{Subject, Warden};
+use super::super::{PageCause, Subject, Warden};
 use super::limits::Blocker;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{LastExit, Reason, Verdict};
@@ -127,7 +127,7 @@ impl<C: StatementCodec> Warden<C> {
         if let Some(case) = self.runbooks.cases.get_mut(name) {
             (case.poll, case.declined_because) = (None, Some(why));
         }
-        self.lift_page_limit(super::reporting::APPROVAL, Some(name));
+        self.lift_page_limit(PageCause::RunbookApproval, Some(name));
     }
 
     fn members_to_ask(&self, subject: &Subject) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! Tells the agents and the operator about the runbooks. Nothing here changes the warden's state.
 
-use super::super::{Subject, Warden};
+use super::super::{PageCause, Subject, Warden};
 use super::limits::Blocker;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::policy::Mode;
@@ -13,9 +13,6 @@ use crate::protocol::types::SubjectName;
 use std::time::Duration;
 
 // The `cause` labels of pages about runbooks.
-pub(super) const APPROVAL: &str = "runbook_approval";
-pub(super) const FAILED: &str = "runbook_failed";
-pub(super) const UNDO_FAILED: &str = "runbook_undo_failed";
 
 /// How long a page or an undo waits for the agents to check the runbooks' preconditions.
 const CHECK_WAIT: Duration = Duration::from_secs(20);
@@ -103,7 +100,7 @@ impl<C: StatementCodec> Warden<C> {
         let untried = self.runbooks.of(name).filter(|(_, runbook)| self.runbooks.mark(runbook) != Some(Mark::Tried));
         let mut untried = untried.map(|(index, _)| index);
 
-        if self.is_page_due(APPROVAL, Some(name)) {
+        if self.is_page_due(PageCause::RunbookApproval, Some(name)) {
             let may_wait = self.now < opened_at + CHECK_WAIT && !self.is_overdue(name);
             return untried.any(|index| {
                 self.needs_operator(subject, index) || (may_wait && self.precondition(subject, index) != Some(false))
@@ -111,7 +108,7 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         let still_applies = |index| case.applied_at.get(&index).is_some_and(|at| self.now < *at + CHECK_WAIT);
-        let asked_at = self.pages.get(&(APPROVAL, Some(name.clone())));
+        let asked_at = self.pages.get(&(PageCause::RunbookApproval, Some(name.clone())));
         asked_at.is_some_and(|at| *at >= down_since) && (untried.any(still_applies) || self.expects_runbook(name))
     }
 
@@ -171,7 +168,7 @@ impl<C: StatementCodec> Warden<C> {
             if let Some(why) = case.declined_because.clone().or(blocker.map(|blocker| format!("Reason: {blocker}"))) {
                 text = format!("{text}. {why}");
             }
-            Some((APPROVAL, name.clone(), text))
+            Some((PageCause::RunbookApproval, name.clone(), text))
         })
     }
 }

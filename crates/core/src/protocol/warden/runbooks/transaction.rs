@@ -15,9 +15,8 @@
 //! has not restarted (rule S3) and that the precondition still holds.
 
 use super::super::action::truncate_detail;
-use super::super::{ActionPermit, Attempt, NotDone, State, Warden, WardenEffect, WardenEvent};
+use super::super::{PageCause, ActionPermit, Attempt, NotDone, State, Warden, WardenEffect, WardenEvent};
 use super::Runbooks;
-use super::reporting::{FAILED, UNDO_FAILED};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::FaultClass;
 use crate::protocol::policy::Mode;
@@ -317,7 +316,7 @@ impl<C: StatementCodec> Warden<C> {
                 "It was undone. A person must act unless {subject} recovers: fix any other cause, then run `zeta-bft \
                  runbooks run {name}`"
             );
-            self.page_failure(FAILED, open, &result);
+            self.page_failure(PageCause::RunbookFailed, open, &result);
         }
     }
 
@@ -371,10 +370,10 @@ impl<C: StatementCodec> Warden<C> {
             "Its undo failed, so {subject} is held. Undo the step by hand or with `zeta-bft runbooks undo {name}`, then \
              run `zeta-bft release {subject}`. Error: {why}"
         );
-        self.page_failure(UNDO_FAILED, open, &text);
+        self.page_failure(PageCause::RunbookUndoFailed, open, &text);
     }
 
-    pub(super) fn page_failure(&mut self, cause: &'static str, open: &Transaction, result: &str) {
+    pub(super) fn page_failure(&mut self, cause: PageCause, open: &Transaction, result: &str) {
         let Runbook { name, subject, .. } = &open.runbook;
         let why = open.failure.as_deref().unwrap_or("its effect is unknown");
         self.lift_page_limit(cause, Some(subject));

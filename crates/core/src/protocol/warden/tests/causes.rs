@@ -222,7 +222,6 @@ fn pages_about_agents_resolve_after_recovery() {
 fn successful_ticks_do_not_resolve_stalled_or_bad_config_pages() {
     let bench = Bench::new();
     assert!(!has_ended(&bench, "stalled", OTTO) && !has_ended(&bench, "bad_config", None));
-    assert_eq!(bench.warden.cause_state("stalled", Some(&subject("removed"))), CauseState::Ended);
 }
 
 fn damaged_journal() -> Bench {

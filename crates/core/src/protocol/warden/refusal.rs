@@ -1,0 +1,76 @@
+//! The reasons for which the warden declines or aborts a repair.
+
+use crate::protocol::cpu::Kept;
+use crate::protocol::evidence::{Reason, closed_set};
+use crate::protocol::ladder::BudgetSpent;
+
+closed_set!(
+    /// Why a repair did not run. Each is a label of `zeta_bft_repairs_refused_total`.
+    Refusal {
+        Budget = "budget",
+        BudgetDay = "budget_day",
+        BudgetNode = "budget_node",
+        BudgetVendor = "budget_vendor",
+        Ladder = "ladder",
+        ChallengeAnswered = "challenge_answered",
+        Starved = "starved",
+        ConnectionRefused = "connection_refused",
+        Blocked = "blocked",
+        Traced = "traced",
+        CpuTimeUnknown = "cpu_time_unknown",
+        NotActing = "not_acting",
+        UnitUnseen = "unit_unseen",
+        Journal = "journal",
+        SystemStopping = "system_stopping",
+        Hold = "hold",
+        OtherIncarnation = "other_incarnation",
+        JobPending = "job_pending",
+        StateChanged = "state_changed",
+        TooLate = "too_late",
+        Untouched = "untouched",
+        NotAsked = "not_asked",
+        Stopped = "stopped",
+        Disabled = "disabled",
+        Masked = "masked",
+        NotFound = "not_found",
+        Dependency = "dependency",
+        FrozenUnit = "frozen_unit",
+        Other = "other",
+    }
+);
+
+impl Refusal {
+    /// The final check found the unit under the operator's control, for this reason.
+    pub(super) const fn by_operator(reason: Reason) -> Self {
+        match reason {
+Reason::Stopped => Self::Stopped,
+Reason::Disabled => Self::Disabled,
+Reason::Masked => Self::Masked,
+Reason::NotFound => Self::NotFound,
+Reason::Dependency => Self::Dependency,
+Reason::FrozenUnit => Self::FrozenUnit,
+_ => Self::Other,
+        }
+    }
+}
+
+impl From<BudgetSpent> for Refusal {
+    fn from(spent: BudgetSpent) -> Self {
+        match spent {
+            BudgetSpent::Subject { .. } => Self::Budget,
+            BudgetSpent::Day { .. } => Self::BudgetDay,
+            BudgetSpent::Node { .. } => Self::BudgetNode,
+            BudgetSpent::Vendor { .. } => Self::BudgetVendor,
+        }
+    }
+}
+
+impl From<Kept> for Refusal {
+    fn from(kept: Kept) -> Self {
+        match kept {
+            Kept::Starved => Self::Starved,
+            Kept::Blocked => Self::Blocked,
+            Kept::Traced => Self::Traced,
+        }
+    }
+}
