@@ -56,12 +56,12 @@ use zeta_bft_backend::Backend;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::{KeyError, SigningKey};
 use zeta_bft_core::protocol::types::{BootId, PersonaId, PublicKey};
-use zeta_bft_core::protocol::warden::{Warden, WardenConfig, gate};
+use zeta_bft_core::protocol::warden::{Recovered, Warden, WardenConfig, WardenEffect, WardenInput, gate};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::service_manager::notify;
-use zeta_bft_journal::JournalError;
+use zeta_bft_journal::{Journal, JournalError};
 use zeta_bft_net::grpc::limits::unit_users;
 use zeta_bft_net::grpc::server::{KEEP_ALIVE, QUIET_KEEP_ALIVE, ServeError, Server, serve};
 use zeta_bft_net::http::{self, Health, HttpError};
@@ -118,23 +118,16 @@ pub async fn run<B: Backend>(
     backend: B,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), WardenError> {
-    let named = roster.statement().warden;
-    if named != key.public() {
-        return Err(WardenError::NotTheRosters { named, held: key.public() });
-    }
-    let (settings, backend) = (Arc::new(settings), Arc::new(backend));
+    check_key(&roster, &key)?;
+    let settings = Arc::new(settings);
+    let backend = Arc::new(backend);
     let Settings { paths, policy, isolation, fleet, .. } = &*settings;
-    let personas: Vec<PersonaId> = roster.members().map(|member| member.persona.clone()).collect();
-    let metrics = WardenMetrics::new(policy, &personas, *isolation);
-    settings.runbooks.iter().for_each(|runbook| metrics.add_runbook_series(&runbook.subject));
+
+    let stop = watch::Sender::new(false);
+    let metrics = register_metrics(&settings, &roster);
     let health = Health::starting();
-    let (stop, stopped) = watch::channel(false);
-    let (announce, web) = (paths.metrics_address("warden"), http::routes(metrics.exposition(), health.clone()));
-    // On an installed node the warden has no network access, so systemd passes in the listening socket.
-    let scrape = match http::passed_in()? {
-        Some(listener) => http::serve_on(listener, announce, web, ended(stopped))?,
-        None => http::serve(settings.metrics, paths.manager().into(), announce, web, ended(stopped)).await?,
-    };
+    let scrape = serve_metrics(&settings, &metrics, &health, stop.subscribe()).await?;
+
     let (mailbox, inbox) = Mailbox::open(Site::read(paths, Some(policy)));
     let (pager, page_events) = Pager::new(Arc::clone(policy));
     let committee = Committee {
@@ -154,27 +147,21 @@ pub async fn run<B: Backend>(
         health.not_ready(damage.clone());
     }
     let returns = mpsc::unbounded_channel();
-    let (marker, boot) = (paths.journal_failure(), boot()?);
-    let failed = move |error| fail_closed(&error, &marker, boot);
-    let journal = open.journal.map(|journal| JournalThread::start(journal, returns.0.clone(), failed));
-    let journal = journal.transpose().map_err(|source| WardenError::System { what: "start a thread", source })?;
-    let mut receipts = Receipts::default();
-    open.recovered.receipts.iter().cloned().for_each(|receipt| receipts.insert(receipt));
+    let journal = open.journal.map(|journal| start_journal(journal, paths, returns.0.clone())).transpose()?;
 
-    let (mut monitors, tracker) = (JoinSet::new(), mailbox.tracker.clone());
-    monitors.spawn(survey::run(Arc::clone(&settings), pager.clone(), tracker.clone(), metrics.clone()));
-    monitors.spawn(warnings::watch(Arc::clone(&settings), Arc::clone(&roster), pager.clone(), tracker.clone()));
-    monitors.spawn(runbooks::publish(Arc::clone(&settings), mailbox.clone()));
+    let mut monitors = start_monitors(&settings, &roster, &mailbox, &pager, &metrics);
+    let tracker = mailbox.tracker.clone();
     let link = paging::Link { mailbox, metrics: metrics.clone() };
     let paging = pager::run(paging::settings(&settings), pager.clone(), link, page_events, ended(stop.subscribe()));
     let paging = tokio::spawn(paging);
+
     let parts = Parts {
         committee,
         backend,
         pager,
         journal,
         bytes_until_compaction: RESTART_AFTER_BYTES,
-        receipts,
+        receipts: recent_receipts(&open.recovered),
         durable: open.recovered.head,
         metrics,
         health: health.clone(),
@@ -182,18 +169,9 @@ pub async fn run<B: Backend>(
         refusals: agents.refusals(),
         tracker,
     };
-    let fleet_k3s = fleet.as_ref().and_then(|fleet| fleet.k3s.as_ref());
-    let last_restart = fleet_k3s.map_or(0, |k3s| gate::last_restart(&open.recovered, k3s, &Proto));
-    drill::lift(&mut open.recovered.ledgers, policy);
-    let (policy, recovered) = (Arc::clone(policy), open.recovered);
-    let config = WardenConfig { key, roster, policy, boot, codec: Proto, entropy: entropy()?, recovered };
-    let (mut core, initial_effects) = Warden::new(config, clock::now(), clock::unix_ms());
-    core.use_default_limits(settings.default_limits.clone());
-    core.use_runbooks(settings.runbooks.clone(), zeta_bft_untrusted::quoted);
-    if let Some(fleet) = fleet {
-        fleet_socket::install_gate(&mut core, fleet, last_restart);
-    }
+    let (core, initial_effects) = start_core(&settings, roster, key, open.recovered)?;
     info!(scrape = %scrape.addr, operator = %paths.operator_socket().display(), "warden listening");
+
     let engine = Engine::new(core, initial_effects, parts);
     let ended = tokio::select! {
         ended = engine.run(inbox, shutdown) => ended.map_err(WardenError::from),
@@ -201,18 +179,109 @@ pub async fn run<B: Backend>(
     };
 
     monitors.abort_all();
-    health.not_ready("stopping");
-    if ended.is_ok() {
-        // Send STOPPING=1 only on a requested stop, because it would make an exit after an error look deliberate to
-        // systemd.
-        notify(&[sd_notify::NotifyState::Stopping]);
-    }
+    announce_stop(&health, &ended);
     let _ = stop.send(true);
     // Stop the servers concurrently, so that clients that stay connected delay the exit by only one second in total.
     tokio::join!(agents.stop(), operator.stop(), inspect.stop());
     let _ = tokio::join!(scrape.task, paging);
     info!("warden stopped");
     ended
+}
+
+fn check_key(roster: &Roster, key: &SigningKey) -> Result<(), WardenError> {
+    let named = roster.statement().warden;
+    let held = key.public();
+    if named == held { Ok(()) } else { Err(WardenError::NotTheRosters { named, held }) }
+}
+
+fn register_metrics(settings: &Settings, roster: &Roster) -> WardenMetrics {
+    let personas: Vec<PersonaId> = roster.members().map(|member| member.persona.clone()).collect();
+    let metrics = WardenMetrics::new(&settings.policy, &personas, settings.isolation);
+    for runbook in &settings.runbooks {
+        metrics.add_runbook_series(&runbook.subject);
+    }
+    metrics
+}
+
+async fn serve_metrics(
+    settings: &Settings,
+    metrics: &WardenMetrics,
+    health: &Health,
+    stopped: watch::Receiver<bool>,
+) -> Result<http::Bound, HttpError> {
+    let announce = settings.paths.metrics_address("warden");
+    let routes = http::routes(metrics.exposition(), health.clone());
+
+    // On an installed node the warden has no network access, so systemd passes in the listening socket.
+    match http::passed_in()? {
+        Some(listener) => http::serve_on(listener, announce, routes, ended(stopped)),
+        None => http::serve(settings.metrics, settings.paths.manager().into(), announce, routes, ended(stopped)).await,
+    }
+}
+
+fn start_journal(
+    journal: Journal,
+    paths: &Paths,
+    synced: mpsc::UnboundedSender<WardenInput>,
+) -> Result<JournalThread, WardenError> {
+    let marker = paths.journal_failure();
+    let boot = boot()?;
+    let failed = move |error| fail_closed(&error, &marker, boot);
+    JournalThread::start(journal, synced, failed)
+        .map_err(|source| WardenError::System { what: "start a thread", source })
+}
+
+/// Starts the tasks that poll for the problem list.
+fn start_monitors(
+    settings: &Arc<Settings>,
+    roster: &Arc<Roster>,
+    mailbox: &Mailbox,
+    pager: &Pager,
+    metrics: &WardenMetrics,
+) -> JoinSet<()> {
+    let tracker = &mailbox.tracker;
+    let mut monitors = JoinSet::new();
+    monitors.spawn(survey::run(Arc::clone(settings), pager.clone(), tracker.clone(), metrics.clone()));
+    monitors.spawn(warnings::watch(Arc::clone(settings), Arc::clone(roster), pager.clone(), tracker.clone()));
+    monitors.spawn(runbooks::publish(Arc::clone(settings), mailbox.clone()));
+    monitors
+}
+
+fn recent_receipts(recovered: &Recovered) -> Receipts {
+    let mut receipts = Receipts::default();
+    for receipt in &recovered.receipts {
+        receipts.insert(receipt.clone());
+    }
+    receipts
+}
+
+fn start_core(
+    settings: &Settings,
+    roster: Arc<Roster>,
+    key: SigningKey,
+    mut recovered: Recovered,
+) -> Result<(Warden<Proto>, Vec<WardenEffect>), WardenError> {
+    drill::lift(&mut recovered.ledgers, &settings.policy);
+
+    let fleet_k3s = settings.fleet.as_ref().and_then(|fleet| fleet.k3s.as_ref());
+    let last_restart = fleet_k3s.map_or(0, |k3s| gate::last_restart(&recovered, k3s, &Proto));
+    let policy = Arc::clone(&settings.policy);
+    let config = WardenConfig { key, roster, policy, boot: boot()?, codec: Proto, entropy: entropy()?, recovered };
+    let (mut core, initial_effects) = Warden::new(config, clock::now(), clock::unix_ms());
+    core.use_default_limits(settings.default_limits.clone());
+    core.use_runbooks(settings.runbooks.clone(), zeta_bft_untrusted::quoted);
+    if let Some(fleet) = &settings.fleet {
+        fleet_socket::install_gate(&mut core, fleet, last_restart);
+    }
+    Ok((core, initial_effects))
+}
+
+fn announce_stop(health: &Health, ended: &Result<(), WardenError>) {
+    health.not_ready("stopping");
+    // Send STOPPING=1 only on a requested stop, because it would make an exit after an error look deliberate to systemd.
+    if ended.is_ok() {
+        notify(&[sd_notify::NotifyState::Stopping]);
+    }
 }
 
 /// Serves the agents', operator and inspect sockets, and returns them in that order.
