@@ -37,7 +37,8 @@ use tokio::sync::mpsc::Receiver;
 use zeta_bft_backend::Backend as Current;
 use zeta_bft_core::protocol::evidence::UnitState;
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_core::protocol::warden::{ActionPermit, PeerUnit};
+use zeta_bft_core::protocol::warden::{self, PeerUnit};
+use zeta_bft_core::compat::warden::ActionPermit;
 
 /// A service manager.
 pub trait Backend: Send + Sync + 'static {
@@ -59,7 +60,7 @@ pub trait Backend: Send + Sync + 'static {
 /// Implements the four methods that the public and the internal `Backend` trait share, by calling the methods of
 /// `$trait` on `$inner`.
 macro_rules! forward {
-    ($trait:ident, $self:ident => $inner:expr) => {
+    ($trait:ident, $permit:ty, $self:ident => $inner:expr) => {
         fn watch(&$self) -> Receiver<BackendEvent> {
             $trait::watch($inner)
         }
@@ -69,8 +70,8 @@ macro_rules! forward {
         async fn unit_of(&$self, pid: u32) -> Result<Option<PeerUnit>, BackendError> {
             $trait::unit_of($inner, pid).await
         }
-        async fn act(&$self, permit: ActionPermit) -> Result<ActReport, BackendError> {
-            $trait::act($inner, permit).await
+        async fn act(&$self, permit: $permit) -> Result<ActReport, BackendError> {
+            $trait::act($inner, permit.into()).await
         }
     };
 }
@@ -79,11 +80,11 @@ macro_rules! forward {
 pub(crate) struct Adapter<B>(pub(crate) Arc<B>);
 
 impl<B: Backend> Current for Adapter<B> {
-    forward!(Backend, self => &*self.0);
+    forward!(Backend, warden::ActionPermit, self => &*self.0);
 }
 
 impl Backend for process::ProcessBackend {
-    forward!(Current, self => &self.0);
+    forward!(Current, ActionPermit, self => &self.0);
 
     async fn page(&self, page: &Page) -> Result<(), BackendError> {
         match self.0.ask_with_timeout(&process::protocol::Request::Page(page.clone())).await? {
@@ -94,7 +95,7 @@ impl Backend for process::ProcessBackend {
 }
 
 impl Backend for systemd::SystemdBackend {
-    forward!(Current, self => &self.current);
+    forward!(Current, ActionPermit, self => &self.current);
 
     async fn page(&self, page: &Page) -> Result<(), BackendError> {
         if self.pages { self.current.send_page(&page.to_bytes()).await } else { Ok(()) }

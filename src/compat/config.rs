@@ -12,7 +12,6 @@ pub use zeta_bft_config::{
 
 released! {
     duration = zeta_bft_settings::duration::{DurationError, parse};
-    never = zeta_bft_policy::never::{Aside, Grounds, Never, check, check_command, check_normal, check_path};
     paths = zeta_bft_host::paths::{Paths};
     polkit = zeta_bft_config::polkit::{rule};
     tcp = zeta_bft_config::settings::{TcpSettings};
@@ -26,6 +25,14 @@ pub mod faults {
 pub mod k3s {
     pub use zeta_bft_k3s::options::{FAILED_LOOKS, GRACE, K3sConfig};
     pub use zeta_bft_k3s::schedule::{Turn, Window};
+}
+pub mod never {
+    pub use zeta_bft_policy::never::{Aside, Grounds, Never, check_command, check_normal, check_path};
+
+    /// Checks that a step uses no forbidden command or path.
+    pub fn check(step: &crate::protocol::policy::RungPolicy, grounds: Grounds<'_>) -> Result<(), Never> {
+        zeta_bft_policy::never::check(&step.clone().into(), grounds)
+    }
 }
 pub mod patterns {
     /// The default fault patterns of a vendor, in order.
@@ -60,7 +67,7 @@ pub mod roster {
     }
 }
 pub mod rung {
-    pub use zeta_bft_core::protocol::policy::steps_with_units as of_root;
+    pub use zeta_bft_core::compat::policy::steps_with_units as of_root;
     pub use zeta_bft_policy::steps::{instance, unit};
 }
 pub mod settings;

@@ -6,8 +6,8 @@ pub use zeta_bft_wrapper::WrapperMetrics;
 
 use crate::grpc::tls::{Material, Outcome};
 use crate::protocol::guardian::GuardianEvent;
-use crate::protocol::policy::Policy;
 use crate::protocol::types::{PersonaId, SubjectName, Timestamp};
+use zeta_bft_core::compat::policy::{Policy, current_policy};
 
 /// An agent's metrics. Clones share the values.
 #[derive(Clone, Debug)]
@@ -15,7 +15,7 @@ pub struct AgentMetrics(zeta_bft_agent::metrics::AgentMetrics);
 
 impl AgentMetrics {
     pub fn new(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
-        Self(zeta_bft_agent::metrics::AgentMetrics::new(policy, personas, isolation))
+        Self(zeta_bft_agent::metrics::AgentMetrics::new(&current_policy(policy), personas, isolation))
     }
 
     pub fn exposition(&self) -> Exposition {

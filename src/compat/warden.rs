@@ -12,9 +12,12 @@ use zeta_bft_paging::destination::Destination;
 pub use crate::compat::warden::subscribers as audience;
 pub use zeta_bft_warden::{OpenJournal, WardenError};
 pub mod agents_socket;
+pub mod inspect_socket {
+    pub use zeta_bft_warden::compat::Committee;
+    pub use zeta_bft_warden::inspect_socket::InspectSocket;
+}
 
 released! {
-    inspect_socket = zeta_bft_warden::inspect_socket::{Committee, InspectSocket};
     journal_thread = zeta_bft_warden::journal_thread::{Append, Durable, Failed, JournalThread};
     mailbox = zeta_bft_warden::mailbox::{Facts, Mailbox, Stopping};
     operator_socket = zeta_bft_warden::operator_socket::{Obeyed, OperatorSocket};

@@ -4,8 +4,6 @@ released! {
     certificate = zeta_bft_core::protocol::certificate::{CertificateError, CheckedCertificate, CheckedReceipt,
         CheckedVote, MAX_AGE, ReceiptError, ReceiptSequence, SequenceError, check_receipt, vendor_of};
     cpu = zeta_bft_core::protocol::cpu::{CpuReading, Kept, Standing};
-    episode = zeta_bft_core::protocol::episode::{Accused, Acting, Approved, Asked, Attempt, Certified, Challenged,
-        Fruitless, Phase, State, Subject, Word};
     equivocation = zeta_bft_core::protocol::equivocation::{GuardianStatement, Observed, ProofError, ProvenEquivocation,
         StatementWindow, WindowError};
     evidence = zeta_bft_core::protocol::evidence::{AUTO_RESTART_LEFT, AUTO_RESTART_SHORT, Activity, Attestation,
@@ -13,11 +11,7 @@ released! {
         UnitReading, UnitState, Verdict, classify_unit};
     failure_detector = zeta_bft_core::protocol::failure_detector::{HangDetector, LONGEST, Liveness, MISSED, PROVEN,
         SelfHealth};
-    guardian = zeta_bft_core::protocol::guardian::{Guardian, GuardianConfig, GuardianEffect, GuardianEvent,
-        GuardianInput};
     ladder = zeta_bft_core::protocol::ladder::{BudgetSpent, DAY, Ledger};
-    policy = zeta_bft_core::protocol::policy::{Action, BudgetPolicy, ClassTiming, Consent, Mode, NoSuchSubject, Policy,
-        RungPolicy, SubjectKind, SubjectPolicy, Timing};
     record = zeta_bft_core::protocol::record::{CompactedHead, Forgiveness, LedgerEntry, OpenIntent, OperatorOrder,
         Record, chain_hash};
     rejection = zeta_bft_core::protocol::rejection::{Rejection};
@@ -30,8 +24,6 @@ released! {
     view = zeta_bft_core::protocol::view::{GuardianPeer, GuardianView, HeldBy, HoldStatus, PersonaStatus, SubjectStatus,
         WardenView};
     vote_keeper = zeta_bft_core::protocol::vote_keeper::{Ballot, Tally, VoteKeeper, VoteRejection};
-    warden = zeta_bft_core::protocol::warden::{ActionPermit, Answer, Attempt, NotDone, Page, PeerFacts, PeerUnit,
-        PlacedHold, Recovered, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent, WardenInput};
 }
 
 pub mod statement {
@@ -40,5 +32,31 @@ pub mod statement {
         ActionCertificate, ActionKind, Choice, Codec, DecodeError, Envelope, EpisodeStatement, EquivocationProof, Head,
         Header, Heartbeat, JournalHead, OpenError, Outcome, Receipt, ReceiptKind, Session, SessionRequest, StateName,
         Statement, Verified, Vote,
+    };
+}
+
+pub mod episode {
+    pub use zeta_bft_core::compat::episode::Subject;
+    pub use zeta_bft_core::protocol::episode::{
+        Accused, Acting, Approved, Asked, Attempt, Certified, Challenged, Fruitless, Phase, State, Word,
+    };
+}
+
+pub mod guardian {
+    pub use zeta_bft_core::compat::guardian::{Guardian, GuardianConfig, GuardianInput};
+    pub use zeta_bft_core::protocol::guardian::{GuardianEffect, GuardianEvent};
+}
+
+pub mod policy {
+    pub use zeta_bft_core::compat::policy::{Action, Policy, RungPolicy, SubjectPolicy};
+    pub use zeta_bft_core::protocol::policy::{
+        BudgetPolicy, ClassTiming, Consent, Mode, NoSuchSubject, SubjectKind, Timing,
+    };
+}
+
+pub mod warden {
+    pub use zeta_bft_core::compat::warden::{ActionPermit, Answer, Warden, WardenConfig, WardenEffect, WardenInput};
+    pub use zeta_bft_core::protocol::warden::{
+        Attempt, NotDone, Page, PeerFacts, PeerUnit, PlacedHold, Recovered, ReplyTo, WardenEvent,
     };
 }

@@ -48,7 +48,7 @@ use tokio::task::{self, JoinSet};
 use tracing::info;
 use zeta_bft_backend::Backend;
 use zeta_bft_config::{self as config, Settings};
-use zeta_bft_core::protocol::guardian::{Guardian, GuardianConfig};
+use zeta_bft_core::protocol::guardian::{Guardian, GuardianConfig, GuardianInput};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::{PersonaId, VendorId};
@@ -189,7 +189,10 @@ fn state_machine(settings: &Settings, agent: &Gossip, key: SigningKey) -> Result
     });
 
     for (subject, probe) in &settings.probes {
-        guardian.require_probe(subject, probes::max_age(probe));
+        guardian.step(
+            clock::now(),
+            GuardianInput::ProbeRequired { subject: subject.clone(), max_age: probes::max_age(probe) },
+        );
     }
     Ok(guardian)
 }

@@ -3,7 +3,7 @@
 use super::peers::Gossip;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::codec::StatementCodec;
-use zeta_bft_core::protocol::guardian::{Guardian, GuardianEffect};
+use zeta_bft_core::protocol::guardian::{Guardian, GuardianEffect, GuardianInput};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_net::pulse::{PulseReader, PulseWriter};
@@ -68,9 +68,11 @@ impl Pulses {
             });
             is_read &= read.as_ref().is_some_and(|(_, pulse, _)| pulse.reads(self.pid));
             let Some((pid, pulse, peer)) = read else { continue };
-            if !guardian.take_pulse(clock::now(), name, pulse.at) {
+            let now = clock::now();
+            if !guardian.accepts_pulse(now, name, pulse.at) {
                 continue;
             }
+            guardian.step(now, GuardianInput::PulseRead { peer: name.clone(), at: pulse.at });
             self.reads.push(pid);
             if peer.compared != Some((pid, pulse.changes))
                 && let Some(heads) = peer.reader.heads()
@@ -81,7 +83,7 @@ impl Pulses {
             }
         }
         self.written_at = clock::now();
-        guardian.set_pulse_is_read(self.written_at, is_read);
+        guardian.step(self.written_at, GuardianInput::OwnPulseIsRead(is_read));
         self.write();
         fetches
     }

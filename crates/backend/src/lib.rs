@@ -4,6 +4,7 @@
 
 pub mod alarm;
 pub mod children;
+mod compat;
 pub mod cpu;
 pub mod process;
 pub mod suspend;

@@ -156,7 +156,7 @@ impl Backend for ProcessBackend {
         if self.veto.as_ref().is_some_and(|(paths, forbids_repairs)| forbids_repairs(paths)) {
             return Err(BackendError::Untouched(zeta_bft_host::systemd::request::OBSERVING.into()));
         }
-        if let Some(step) = RunbookStep::of(permit.attempt().rung.0 as usize) {
+        if let Some(step) = permit.step().runbook() {
             return self.run_runbook(&permit, step).await;
         }
         match self.request_action(&Request::Act((&permit).into())).await? {

@@ -64,8 +64,14 @@ impl SystemdBackend {
 
 /// Builds the request that asks the executor to perform a permitted action. `policy` is the warden's policy digest.
 pub fn request_for(permit: &ActionPermit, policy: Digest) -> ActionRequest {
-    let (subject, rung) = (permit.subject().clone(), permit.attempt().rung.0 as usize);
-    ActionRequest { policy, subject, rung, run: permit.incarnation(), class: permit.class(), ordered_at: clock::now() }
+    ActionRequest {
+        policy,
+        subject: permit.subject().clone(),
+        step: permit.step(),
+        run: permit.incarnation(),
+        class: permit.class(),
+        ordered_at: clock::now(),
+    }
 }
 
 impl Backend for SystemdBackend {

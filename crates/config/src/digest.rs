@@ -12,6 +12,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::ExitZero;
 use zeta_bft_core::protocol::policy::{Action, Consent, SubjectPolicy};
 use zeta_bft_core::protocol::types::{Digest, SubjectName};
+use zeta_bft_policy::encoding::EncodedAction;
 use zeta_bft_runbooks::settings::RunbookSettings;
 
 #[derive(Serialize)]
@@ -33,18 +34,18 @@ struct Subject<'a> {
     unit: &'a str,
     uid: Option<u32>,
     exit0_is_a_fault: bool,
-    ladder: Vec<Rung<'a>>,
+    ladder: Vec<Rung>,
     capacity: u32,
     refill_ms: u128,
     per_day: u32,
 }
 
 #[derive(Serialize)]
-struct Rung<'a> {
+struct Rung {
     action: &'static str,
-    argv: &'a [String],
+    argv: Vec<String>,
     limit_ms: u128,
-    path: &'a str,
+    path: String,
     operator: bool,
 }
 
@@ -62,11 +63,13 @@ pub(super) fn of(
 }
 
 fn subject(policy: &SubjectPolicy) -> Subject<'_> {
-    let rung = |action, consent| {
-        let (argv, limit, path): (&[String], Duration, &str) = match action {
-            &Action::Run { ref argv, limit } => (argv, limit, ""),
-            Action::MoveAside { path } | Action::CopyAside { path } => (&[], Duration::ZERO, path),
-            Action::Restart | Action::ResetFailed | Action::Stop | Action::Page => (&[], Duration::ZERO, ""),
+    let rung = |action: &Action, consent| {
+        let (argv, limit, path) = match action.clone().into() {
+            EncodedAction::Run { argv, limit } => (argv, limit, String::new()),
+            EncodedAction::MoveAside { path } | EncodedAction::CopyAside { path } => (Vec::new(), Duration::ZERO, path),
+            EncodedAction::Restart | EncodedAction::ResetFailed | EncodedAction::Stop | EncodedAction::Page => {
+                Default::default()
+            }
         };
         let operator = consent == Consent::QuorumAndOperator;
         Rung { action: action.kind().as_str(), argv, limit_ms: limit.as_millis(), path, operator }

@@ -13,6 +13,7 @@ pub mod evidence;
 pub mod failure_detector;
 pub mod guardian;
 pub mod ladder;
+pub mod markers;
 pub mod policy;
 pub mod record;
 pub mod rejection;

@@ -45,14 +45,20 @@ pub fn agents<'a>(
     accounts: &'a Accounts,
     said: Option<&'a BTreeMap<String, UnitFacts>>,
 ) -> Vec<Agent<'a>> {
-    let subjects = policy.subjects.values();
-    let agents = subjects.filter_map(|subject| match &subject.kind {
-        SubjectKind::Agent(persona) => Some((Role::Agent(persona.clone()), subject.unit.as_str())),
-        _ => None,
-    });
-    let agent =
-        |(role, unit)| Agent { unit, account: cast.account(&role, accounts), said: said.and_then(|s| s.get(unit)) };
-    agents.map(agent).collect()
+    policy.subjects.values().filter_map(|subject| agent(&subject.kind, &subject.unit, cast, accounts, said)).collect()
+}
+
+/// `None` if the subject is not an agent.
+pub fn agent<'a>(
+    kind: &SubjectKind,
+    unit: &'a str,
+    cast: &'a Cast,
+    accounts: &'a Accounts,
+    said: Option<&'a BTreeMap<String, UnitFacts>>,
+) -> Option<Agent<'a>> {
+    let SubjectKind::Agent(persona) = kind else { return None };
+    let account = cast.account(&Role::Agent(persona.clone()), accounts);
+    Some(Agent { unit, account, said: said.and_then(|units| units.get(unit)) })
 }
 
 /// The inputs of the checks, apart from the configuration.

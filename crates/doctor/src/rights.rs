@@ -16,7 +16,6 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::Action;
 use zeta_bft_host::ownership::{Kind, Node, Unread, Writer, weaknesses_to_report};
 use zeta_bft_host::permissions;
-use zeta_bft_policy::steps::PersonaStep;
 use zeta_bft_root::step::runbook::trusted_part;
 use zeta_bft_settings::platform::platform;
 
@@ -277,7 +276,7 @@ pub fn check_files(
     let mut commands = Vec::new();
     for (subject, policy) in &settings.policy.subjects {
         for (number, rung) in policy.ladder.iter().enumerate() {
-            if let (Action::Run { argv, .. }, None) = (&rung.action, PersonaStep::of(&rung.action)) {
+            if let Action::Run { argv, .. } = &rung.action {
                 commands.push((format!("rung {number} of {subject}"), &argv[..]));
             }
         }

@@ -9,7 +9,6 @@ use zeta_bft_backend::systemd::wrapper::Definition;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::{Action, SubjectKind};
 use zeta_bft_host::ownership::{Node, Unread};
-use zeta_bft_policy::steps::PersonaStep;
 use zeta_bft_settings::platform::platform;
 
 const PROPERTIES: &str = "Id,LoadState,ActiveState,LoadError,UnitFileState,NeedDaemonReload,FragmentPath,DropInPaths,User,DynamicUser,Type,\
@@ -92,7 +91,7 @@ pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
         units.insert(policy.unit.clone(), part);
         for rung in &policy.ladder {
             let template = match &rung.action {
-                action if PersonaStep::of(action).is_some() => "zeta-bft-user-rung",
+                Action::RunAsPersona { .. } | Action::Rollback { .. } => "zeta-bft-user-rung",
                 Action::Run { .. } | Action::MoveAside { .. } | Action::CopyAside { .. } => "zeta-bft-rung",
                 _ => continue,
             };

@@ -17,6 +17,10 @@ pub enum Action {
         /// Time limit for the command.
         limit: Duration,
     },
+    /// Run a command as the persona's user, without a shell.
+    RunAsPersona { program: String, args: Vec<String>, limit: Duration },
+    /// Restore the last-known-good copy of the persona's CLI, as the persona's user.
+    Rollback { limit: Duration },
     /// Stop the unit.
     Stop,
     /// Move the file at `path` aside, then restart. If `path` is k3s's agent directory, only its empty key and
@@ -29,11 +33,32 @@ pub enum Action {
 }
 
 impl Action {
+    pub const ROLLBACK_NAME: &str = "rollback";
+
+    /// The action's name in the configuration and in text for the operator.
+    pub const fn name(&self) -> &'static str {
+        if self.is_rollback() { Self::ROLLBACK_NAME } else { self.kind().as_str() }
+    }
+
+    pub const fn is_rollback(&self) -> bool {
+        matches!(self, Self::Rollback { .. })
+    }
+
+    /// The program and arguments that the operator configured, if the action has any.
+    pub fn command(&self) -> Option<Vec<String>> {
+        match self {
+            Self::Run { argv, .. } => Some(argv.clone()),
+            Self::RunAsPersona { program, args, .. } => Some([std::slice::from_ref(program), args].concat()),
+            _ => None,
+        }
+    }
+
+    /// The kind in receipts, JSON and metrics, where a rollback counts as `run`.
     pub const fn kind(&self) -> ActionKind {
         match self {
             Self::Restart => ActionKind::Restart,
             Self::ResetFailed => ActionKind::ResetFailed,
-            Self::Run { .. } => ActionKind::Run,
+            Self::Run { .. } | Self::RunAsPersona { .. } | Self::Rollback { .. } => ActionKind::Run,
             Self::Stop => ActionKind::Stop,
             Self::MoveAside { .. } => ActionKind::MoveAside,
             Self::CopyAside { .. } => ActionKind::CopyAside,
@@ -45,7 +70,7 @@ impl Action {
     /// restart, a stop or a page.
     pub const fn longest(&self) -> Duration {
         match self {
-            Self::Run { limit, .. } => *limit,
+            Self::Run { limit, .. } | Self::RunAsPersona { limit, .. } | Self::Rollback { limit } => *limit,
             Self::MoveAside { .. } => Duration::from_secs(120),
             // Allow more time for a copy, because the file may be a whole datastore.
             Self::CopyAside { .. } => Duration::from_secs(600),
@@ -57,7 +82,12 @@ impl Action {
     /// remedy.
     pub const fn serves(&self, remedy: Remedy) -> bool {
         match self {
-            Self::Restart | Self::ResetFailed | Self::Run { .. } | Self::Stop => matches!(remedy, Remedy::Restart),
+            Self::Restart
+            | Self::ResetFailed
+            | Self::Run { .. }
+            | Self::RunAsPersona { .. }
+            | Self::Rollback { .. }
+            | Self::Stop => matches!(remedy, Remedy::Restart),
             Self::MoveAside { .. } => matches!(remedy, Remedy::MoveAside),
             Self::CopyAside { .. } => matches!(remedy, Remedy::CopyAside),
             Self::Page => true,

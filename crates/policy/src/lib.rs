@@ -2,6 +2,8 @@
 //! states.
 
 pub mod action;
+mod compat;
+pub mod encoding;
 pub mod evidence;
 pub mod never;
 pub mod steps;

@@ -81,10 +81,12 @@ const WITH_OPERATOR: &[(&str, &str)] = &[
 /// because the operator may never have run `check-config`.
 pub fn check(rung: &RungPolicy, grounds: Grounds<'_>) -> Result<(), Never> {
     match &rung.action {
-        Action::Run { argv, .. } => check_command(argv, rung.consent == Consent::QuorumAndOperator),
+        Action::Run { .. } | Action::RunAsPersona { .. } => {
+            check_command(&rung.action.command().unwrap_or_default(), rung.consent == Consent::QuorumAndOperator)
+        }
         Action::MoveAside { path } => check_path(path, Aside::Move, grounds),
         Action::CopyAside { path } => check_path(path, Aside::Copy, grounds),
-        Action::Restart | Action::ResetFailed | Action::Stop | Action::Page => Ok(()),
+        Action::Restart | Action::ResetFailed | Action::Rollback { .. } | Action::Stop | Action::Page => Ok(()),
     }
 }
 

@@ -6,19 +6,11 @@
 use crate::action::{Action, RungPolicy};
 use crate::evidence::{Activity, ExitZero, UnitReading, UnitState, classify_unit};
 use crate::types::{SubjectName, Timestamp};
-use std::time::Duration;
 
 /// Matches the names of all units that run a ladder step or a runbook.
 pub const UNIT_PATTERNS: [&str; 2] = ["zeta-bft-*rung@*.service", "zeta-bft-runbook@*.service"];
 
-const ROLLBACK: &str = "@rollback";
-const AS_PERSONA: &str = "@persona";
-
 /// A repair step that runs as its persona's user instead of root.
-///
-/// The step is encoded as an [`Action::Run`] whose first argument is a reserved word, because a new `Action` variant
-/// would break the released formats of [`Action`], the policy digest and receipts. Only this type knows the encoding. A
-/// configured `argv` starts with an absolute path, so it never matches a reserved word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PersonaStep<'a> {
     /// Restores the last-known-good copy of the CLI.
@@ -28,57 +20,39 @@ pub enum PersonaStep<'a> {
 }
 
 impl<'a> PersonaStep<'a> {
-    /// Decodes `action` as a step that runs as the persona's user. Returns `None` for any other action.
+    /// `None` if `action` does not run as the persona's user.
     pub fn of(action: &'a Action) -> Option<Self> {
-        if let Action::Run { argv, .. } = action { Self::of_argv(argv) } else { None }
-    }
-
-    /// Parses the `argv` of a `run` action. Returns `None` unless it starts with the marker `ROLLBACK` or `AS_PERSONA`
-    /// and has the right arguments for it.
-    pub fn of_argv(argv: &'a [String]) -> Option<Self> {
-        match argv {
-            [word] if word == ROLLBACK => Some(Self::Rollback),
-            [word, program, args @ ..] if word == AS_PERSONA => Some(Self::Run { program, args }),
+        match action {
+            Action::Rollback { .. } => Some(Self::Rollback),
+            Action::RunAsPersona { program, args, .. } => Some(Self::Run { program, args }),
             _ => None,
         }
     }
+}
 
-    pub fn into_action(self, limit: Duration) -> Action {
-        let argv = match self {
-            Self::Rollback => vec![ROLLBACK.to_owned()],
-            Self::Run { program, args } => [&[AS_PERSONA.to_owned(), program.to_owned()], args].concat(),
-        };
-        Action::Run { argv, limit }
+/// Identifies what a repair runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StepId {
+    /// The step at this position in the subject's ladder, from 0.
+    Ladder(usize),
+    Runbook(RunbookStep),
+}
+
+impl StepId {
+    pub const fn runbook(self) -> Option<RunbookStep> {
+        match self {
+            Self::Ladder(_) => None,
+            Self::Runbook(step) => Some(step),
+        }
     }
 }
 
-impl Action {
-    /// Whether this action restores the last-known-good copy of a persona's CLI.
-    #[doc(hidden)]
-    pub fn is_rollback(&self) -> bool {
-        PersonaStep::of(self) == Some(PersonaStep::Rollback)
-    }
-}
-
-/// Identifies a runbook's command or its undo. Action requests and receipts encode it as a step number of 1000 or more,
-/// so that it cannot be confused with a ladder step.
+/// Identifies a runbook's command or its undo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunbookStep {
     /// The runbook's position in the node's list.
     pub index: usize,
     pub undo: bool,
-}
-
-impl RunbookStep {
-    const FIRST: usize = 1000;
-
-    pub fn of(number: usize) -> Option<Self> {
-        number.checked_sub(Self::FIRST).map(|offset| Self { index: offset / 2, undo: offset % 2 == 1 })
-    }
-
-    pub fn number(self) -> usize {
-        Self::FIRST + self.index * 2 + usize::from(self.undo)
-    }
 }
 
 /// What a subject's unit needs after a runbook's step or undo.
@@ -136,7 +110,14 @@ pub fn unit(subject: &SubjectName, rung: usize) -> String {
 
 /// Whether the action runs in a separate systemd unit instead of in the executor.
 pub fn has_unit(action: &Action) -> bool {
-    matches!(action, Action::Run { .. } | Action::MoveAside { .. } | Action::CopyAside { .. })
+    matches!(
+        action,
+        Action::Run { .. }
+            | Action::RunAsPersona { .. }
+            | Action::Rollback { .. }
+            | Action::MoveAside { .. }
+            | Action::CopyAside { .. }
+    )
 }
 
 #[cfg(test)]

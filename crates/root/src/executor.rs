@@ -31,7 +31,7 @@ use zeta_bft_host::rate::Sparing;
 use zeta_bft_host::service_manager::set_status;
 use zeta_bft_host::systemd::request::{self, ActionRequest};
 use zeta_bft_host::systemd::{ActReport, BackendError, Client, Wanted};
-use zeta_bft_policy::steps::RunbookStep;
+use zeta_bft_policy::steps::StepId;
 
 /// Limit on concurrent actions. The warden starts at most f repairs at once (f is the number of tolerated faulty
 /// vendors). This limit is higher, because a slow `run` step can continue after the warden has stopped counting it.
@@ -220,7 +220,7 @@ async fn serve(executor: &Executor, stream: UnixStream, warden: u32, outdated: &
             return Err(error);
         }
     };
-    info!(subject = %request.subject, rung = request.rung, run = %request.run, class = %request.class, "action requested");
+    info!(subject = %request.subject, rung = request.step.encode(), run = %request.run, class = %request.class, "action requested");
     if executor.is_outdated(&request).await {
         outdated.notify_one();
         return request::tell(&mut stream, Err(BackendError::Untouched(ExecutorError::Outdated.to_string()))).await;
@@ -231,7 +231,10 @@ async fn serve(executor: &Executor, stream: UnixStream, warden: u32, outdated: &
     }
     let result = if outcome.is_ok() { "done" } else { "not completed" };
     let replied = request::tell(&mut stream, outcome).await;
-    let step = RunbookStep::of(request.rung).map_or_else(|| format!("step {}", request.rung + 1), |_| "runbook".into());
+    let step = match request.step {
+        StepId::Ladder(index) => format!("step {}", index + 1),
+        StepId::Runbook(_) => "runbook".to_owned(),
+    };
     set_status(|| format!("ready; last action: {step} of {}, {result}", request.subject));
     replied
 }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_policy::action::{Action, Consent, RungPolicy};
+use zeta_bft_policy::encoding::EncodedAction;
 use zeta_bft_policy::evidence::ExitZero;
 use zeta_bft_policy::types::SubjectName;
 
@@ -118,14 +119,14 @@ pub struct Step(#[serde(with = "RungPolicyJson")] pub RungPolicy);
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "RungPolicy")]
 struct RungPolicyJson {
-    #[serde(with = "ActionJson")]
+    #[serde(with = "action")]
     action: Action,
     #[serde(with = "ConsentJson")]
     consent: Consent,
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(remote = "Action")]
+#[serde(remote = "EncodedAction")]
 enum ActionJson {
     Restart,
     ResetFailed,
@@ -148,6 +149,19 @@ enum ConsentJson {
 enum ExitZeroJson {
     Operator,
     Fault,
+}
+
+mod action {
+    use super::{Action, ActionJson};
+    use serde::{Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(action: &Action, serializer: S) -> Result<S::Ok, S::Error> {
+        ActionJson::serialize(&action.clone().into(), serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Action, D::Error> {
+        ActionJson::deserialize(deserializer).map(Action::from)
+    }
 }
 
 mod subject_name {

@@ -123,17 +123,20 @@ pub async fn carry_out(
     let grounds = Grounds { state: paths.state(), k3s: &subject.k3s_data };
     // Repeat the check for forbidden commands and paths, because the operator may never have run `check-config`.
     never::check(rung, grounds).map_err(|why| RungError::Refused { rung: instance.to_owned(), why })?;
+
+    if let Some(step) = PersonaStep::of(&rung.action) {
+        let mut command = persona::command(step, subject.name.as_str(), program, paths.dir());
+        if paths.manager() == Manager::Systemd {
+            let name = rung.action.command().map_or_else(|| rung.action.name().to_owned(), |argv| argv.join(" "));
+            persona::switch_user(&mut command, subject)
+                .await
+                .map_err(|source| RungError::NotRun { program: name, source })?;
+        }
+        return run(command, rung.action.longest()).await;
+    }
+
     match &rung.action {
         Action::Run { argv, limit } => {
-            if let Some(step) = PersonaStep::of_argv(argv) {
-                let mut command = persona::command(step, subject.name.as_str(), program, paths.dir());
-                if paths.manager() == Manager::Systemd {
-                    persona::switch_user(&mut command, subject)
-                        .await
-                        .map_err(|source| RungError::NotRun { program: argv.join(" "), source })?;
-                }
-                return run(command, *limit).await;
-            }
             // Check that only root can change the program. Skip this with `--dir`, where the configuration belongs to
             // the calling user and there is no privilege to protect.
             if paths.manager() == Manager::Systemd && rustix::process::geteuid().is_root() {
@@ -143,9 +146,7 @@ pub async fn carry_out(
         }
         Action::MoveAside { path } => aside::put_aside(grounds, path, Aside::Move),
         Action::CopyAside { path } => aside::put_aside(grounds, path, Aside::Copy),
-        Action::Restart | Action::ResetFailed | Action::Stop | Action::Page => {
-            Err(RungError::Unknown(instance.to_owned()))
-        }
+        _ => Err(RungError::Unknown(instance.to_owned())),
     }
 }
 

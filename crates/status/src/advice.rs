@@ -6,9 +6,10 @@ use super::health::{Assessment, FirstTick, Health};
 use super::runbooks::progress;
 use super::site::{Site, unmask_command};
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::{Outcome, StateName};
-use zeta_bft_core::protocol::warden::gate::{FLEET_HOLD_UID, WAITS_FOR_SLOT};
+use zeta_bft_core::protocol::warden::gate::WAITS_FOR_SLOT;
 use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView};
 use zeta_bft_settings::platform::platform;
 
@@ -18,7 +19,7 @@ pub const RESET_DAILY_LIMITS: &str =
 /// The command that ends a hold, so that repairs resume.
 pub fn release_command(hold: &HoldView) -> String {
     match &hold.subject {
-        _ if hold.uid == FLEET_HOLD_UID => "`zeta-bft fleet release`".to_owned(),
+        _ if Holder::decode(hold.uid) == Holder::Fleet => "`zeta-bft fleet release`".to_owned(),
         Some(subject) => format!("`zeta-bft release {subject}`"),
         None => "`zeta-bft release --all`".to_owned(),
     }

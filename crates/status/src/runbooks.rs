@@ -8,13 +8,13 @@ use std::io;
 use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
-use zeta_bft_policy::steps::RunbookStep;
+use zeta_bft_policy::steps::StepId;
 
 const MAX_BYTES: u64 = 2 * 1024 * 1024;
 
 /// Whether a receipt's step number belongs to a runbook instead of a ladder.
 pub fn is_step_number(rung: u32) -> bool {
-    RunbookStep::of(rung as usize).is_some()
+    StepId::decode(rung as usize).runbook().is_some()
 }
 
 fn file(paths: &Paths) -> PolledFile<Status> {

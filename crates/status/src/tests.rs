@@ -195,7 +195,7 @@ fn waiting_is_advised_only_while_a_repair_is_possible() {
     assert!(unhindered.starts_with("Wait for") && !unhindered.contains("zeta-bft up"), "{unhindered}");
     let aborted = v1::ActionView { episode: "1.4".into(), outcome: "aborted".into(), ..v1::ActionView::default() };
     let fleet_hold =
-        v1::HoldView { uid: zeta_bft_core::protocol::warden::gate::FLEET_HOLD_UID, ..v1::HoldView::default() };
+        v1::HoldView { uid: zeta_bft_core::protocol::markers::Holder::Fleet.encode(), ..v1::HoldView::default() };
     for (text, wanted) in [
         (advice(&|_, site| site.executor_down = Some("Start it.".into())), "executor is stopped. Start it."),
         (advice(&|view, _| view.subjects[1].last_action = Some(aborted.clone())), "was aborted"),

@@ -8,9 +8,10 @@ use super::site::Site;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::StateName;
-use zeta_bft_core::protocol::warden::gate::{FLEET_HOLD_UID, WAITS_FOR_SLOT};
+use zeta_bft_core::protocol::warden::gate::WAITS_FOR_SLOT;
 use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView, VerdictView};
 use zeta_bft_settings::duration::span;
 use zeta_bft_settings::platform::platform;
@@ -220,10 +221,13 @@ pub fn summary(headline: &str, repair: Option<String>) -> String {
 }
 
 pub fn is_fleet_hold(hold: &HoldView) -> bool {
-    hold.uid == FLEET_HOLD_UID
+    Holder::decode(hold.uid) == Holder::Fleet
 }
 
 /// The display name of the user that placed a hold.
 pub fn holder(hold: &HoldView) -> String {
-    if is_fleet_hold(hold) { "the fleet".to_owned() } else { format!("uid {}", hold.uid) }
+    match Holder::decode(hold.uid) {
+        Holder::Fleet => "the fleet".to_owned(),
+        Holder::User { uid } => format!("uid {uid}"),
+    }
 }

@@ -13,6 +13,7 @@ use zeta_bft_config::settings::CommandSettings;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_paging::page::Page;
+use zeta_bft_policy::encoding::EncodedAction;
 use zeta_bft_policy::steps::PersonaStep;
 use zeta_bft_root::step::{self as rung, Output, Place, RungError};
 
@@ -52,12 +53,14 @@ pub async fn act(pid1: &Pid1, dir: &Path, order: &ActOrder) -> Result<String, Ac
         ActionOrder::Restart | ActionOrder::ResetFailed => pid1.restart(&claim, hangs).await?,
         ActionOrder::Stop => pid1.stop(&claim, hangs).await?,
         ActionOrder::Run { argv, limit_ms } => {
+            let limit = Duration::from_millis(*limit_ms);
+            let action = EncodedAction::Run { argv: argv.clone(), limit }.into();
             // No user switch is needed: `up` and its personas run as the same user.
-            let command = match PersonaStep::of_argv(argv) {
+            let command = match PersonaStep::of(&action) {
                 Some(step) => rung::persona::command(step, &order.subject, pid1.program(), Some(dir)),
                 None => rung::plain_command(argv)?,
             };
-            let printed = run_command(pid1, &command, Duration::from_millis(*limit_ms)).await?;
+            let printed = run_command(pid1, &command, limit).await?;
             // Do not restart the unit if it has already restarted automatically while the command ran.
             let is_same_run = pid1.state(&claim.unit).is_some_and(|state| state.incarnation == run);
             if is_same_run && ActionKind::Run.starts_anew(order.class()?) {

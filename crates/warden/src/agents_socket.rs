@@ -167,7 +167,7 @@ impl<B: Backend> AgentsSocket<B> {
     async fn enqueue(&self, submission: Option<Submission>) -> Result<(), Stopping> {
         match parse(submission) {
             Ok(Parsed::Vote(vote)) => self.mailbox.vote(vote).await,
-            Ok(Parsed::Other(input)) => self.mailbox.statement(input).await,
+            Ok(Parsed::Other(input)) => self.mailbox.submit(input).await,
             Err(error) => {
                 tracing::debug!(%error, "ignoring a malformed statement");
                 self.reject(Rejection::Malformed);
@@ -220,7 +220,7 @@ pub(super) type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send
 impl<B: Backend> WardenService for AgentsSocket<B> {
     async fn nonce(&self, request: Request<v1::NonceRequest>) -> Result<Response<v1::NonceResponse>, Status> {
         let peer = self.facts(peer(&request)?).await?;
-        match self.mailbox.ask(|reply| WardenInput::NonceWanted { peer, reply }).await? {
+        match self.mailbox.request(|reply| WardenInput::NonceWanted { peer, reply }).await? {
             Answer::Nonce(nonce) => Ok(Response::new(v1::NonceResponse { nonce: nonce.0.to_vec() })),
             other => Err(refusal(other)),
         }
@@ -235,7 +235,7 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
             request.into_inner().request.ok_or_else(|| Status::invalid_argument("the session request is missing"))?;
         let request = Envelope::try_from(request).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let peer = self.facts(from).await?;
-        match self.mailbox.ask(|reply| WardenInput::SessionWanted { peer, request, reply }).await? {
+        match self.mailbox.request(|reply| WardenInput::SessionWanted { peer, request, reply }).await? {
             Answer::Session(session) => Ok(Response::new(v1::OpenSessionResponse { session: Some((&session).into()) })),
             other => Err(refusal(other)),
         }

@@ -157,7 +157,7 @@ impl<B: Backend> Engine<B> {
                     first = answers_before(&input, &mut inbox.answers);
                     Some(input)
                 }
-                Some(Ok((attempt, result))) = self.actions.join_next() => self.take_result(attempt, result),
+                Some(Ok((attempt, result))) = self.actions.join_next() => Some(result_input(attempt, result)),
                 event = units.recv() => match event {
                     Some(BackendEvent::Unit(subject, state)) => {
                         self.track_unit(&subject, state.is_some());
@@ -238,18 +238,29 @@ impl<B: Backend> Engine<B> {
                 self.subscribers.release_episodes();
             }
             self.stepped_at = clock::now();
-            if let WardenInput::CpuRead { nonce, .. } = &input {
-                let (subscribers, refusals, now) = (&self.subscribers, &self.parts.refusals, self.stepped_at);
-                self.core.excuse_if_refused(*nonce, |pid| {
-                    !subscribers.has_challenge_stream(pid) && refusals.includes(pid, now)
-                });
+            let input = self.excuse_if_refused(input);
+            if input.is_only_stored() {
+                next.push_back(WardenInput::Timer);
             }
+
             let routine = matches!(input, WardenInput::Submitted(_) | WardenInput::Timer);
             let heard = self.core.heartbeat_news();
             let effects = self.core.step(self.stepped_at, clock::unix_ms(), input);
             self.has_changed |= !routine || !effects.is_empty() || heard != self.core.heartbeat_news();
             next.extend(self.carry_out_all(effects));
         }
+    }
+
+    /// Replaces the CPU reading that would declare a process hung, if the warden has refused that process's connection.
+    fn excuse_if_refused(&self, input: WardenInput) -> WardenInput {
+        if let WardenInput::CpuRead { nonce, .. } = input
+            && let Some((_, pid)) = self.core.silent_process(nonce)
+            && !self.subscribers.has_challenge_stream(pid)
+            && self.parts.refusals.includes(pid, self.stepped_at)
+        {
+            return WardenInput::ChallengeUnanswerable { nonce };
+        }
+        input
     }
 
     fn on_synced(&mut self, head: JournalHead) {
@@ -377,32 +388,6 @@ impl<B: Backend> Engine<B> {
         });
     }
 
-    /// Turns a repair's result into an input. A lost result has no input, and goes straight to the core.
-    fn take_result(&mut self, attempt: Attempt, result: Result<ActReport, BackendError>) -> Option<WardenInput> {
-        let not_done = match result {
-            Ok(ActReport { output }) => return Some(WardenInput::Acted { attempt, result: Ok(()), output }),
-            Err(error) if is_lost(&error) => {
-                self.result_lost(attempt, &error.to_string());
-                return None;
-            }
-            Err(error @ BackendError::Untouched(_)) => NotDone::Untouched(error.to_string()),
-            Err(error @ BackendError::NotAsked(_)) => NotDone::NotAsked(error.to_string()),
-            Err(error) => NotDone::Failed(error.to_string()),
-        };
-        Some(WardenInput::Acted { attempt, result: Err(not_done), output: String::new() })
-    }
-
-    fn result_lost(&mut self, attempt: Attempt, why: &str) {
-        self.notice_resume();
-        self.stepped_at = clock::now();
-        self.has_changed = true;
-
-        let effects = self.core.result_lost(self.stepped_at, clock::unix_ms(), attempt, why);
-        for input in self.carry_out_all(effects) {
-            self.step(input);
-        }
-    }
-
     fn page(&mut self, page: &Page) {
         let Page { cause, text, .. } = page;
         let reason = match self.core.cause_state(cause, page.subject.as_ref()) {
@@ -474,6 +459,7 @@ impl<B: Backend> Engine<B> {
                 self.waiting.insert(to, answer);
                 return Some(input);
             }
+            Call::Tell(input) => return Some(input),
             Call::Query(look) => {
                 let now = clock::now();
                 look(&Facts {
@@ -485,7 +471,7 @@ impl<B: Backend> Engine<B> {
                 });
             }
             Call::Core(call) => {
-                call(&mut self.core);
+                call(&self.core);
                 self.has_changed = true;
                 return Some(WardenInput::Timer);
             }
@@ -518,13 +504,26 @@ impl<B: Backend> Engine<B> {
 
         let is_down = overview.problems.iter().any(|problem| problem.kind == inspect::problems::Kind::ExecutorDown);
         if std::mem::replace(&mut self.is_executor_down, is_down) && !is_down {
-            self.core.executor_returned();
+            self.notice_resume();
+            self.step(WardenInput::ExecutorReturned);
         }
 
         if self.parts.tracker.has_surveyed() {
             self.parts.pager.set_problems(overview);
         }
     }
+}
+
+/// Turns a repair's result into an input.
+fn result_input(attempt: Attempt, result: Result<ActReport, BackendError>) -> WardenInput {
+    let not_done = match result {
+        Ok(ActReport { output }) => return WardenInput::Acted { attempt, result: Ok(()), output },
+        Err(error) if is_lost(&error) => return WardenInput::ResultLost { attempt, why: error.to_string() },
+        Err(error @ BackendError::Untouched(_)) => NotDone::Untouched(error.to_string()),
+        Err(error @ BackendError::NotAsked(_)) => NotDone::NotAsked(error.to_string()),
+        Err(error) => NotDone::Failed(error.to_string()),
+    };
+    WardenInput::Acted { attempt, result: Err(not_done), output: String::new() }
 }
 
 /// Dequeues the challenge answers that must be processed before the input `back`. This matters only for a CPU reading,

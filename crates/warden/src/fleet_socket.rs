@@ -5,7 +5,7 @@
 //! starts, even if etcd and the fleet process are down.
 
 use super::mailbox::{Mailbox, Stopping};
-use super::operator_socket::checked_reason;
+use super::operator_socket::{accepted, checked_reason};
 use super::settings::FleetGate;
 use prost::Message as _;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,8 @@ use tokio::sync::Mutex;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use zeta_bft_core::protocol::types::{EpisodeId, Timestamp};
-use zeta_bft_core::protocol::warden::Warden;
-use zeta_bft_core::protocol::warden::gate::{Alert, FleetReport, Grant};
+use zeta_bft_core::protocol::warden::gate::{Alert, FleetHold, FleetOptions, FleetReport, Grant, last_restart};
+use zeta_bft_core::protocol::warden::{Answer, PageCause, Recovered, WardenInput};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::{clock, files};
@@ -77,10 +77,13 @@ pub(super) fn listen(fleet: &FleetGate, paths: &Paths, mailbox: Mailbox) -> Resu
     serve(&fleet.socket, if own.is_some() { 0o600 } else { 0o666 }, reporter, &[SERVICE_NAME], routes, KEEP_ALIVE)
 }
 
-/// Makes the warden wait for the fleet's permission (a slot) before each k3s repair, and restores the saved fleet hold.
-pub(super) fn install_gate(core: &mut Warden<Proto>, fleet: &FleetGate, last_restart: u64) {
-    core.join_fleet(fleet.page_after, last_restart);
-    core.set_fleet_hold(in_force(&read_hold(&fleet.hold_file)));
+/// The fleet's settings for the core, with the saved fleet hold.
+pub(super) fn options(fleet: &FleetGate, recovered: &Recovered) -> FleetOptions {
+    FleetOptions {
+        page_after: fleet.page_after,
+        last_restart: fleet.k3s.as_ref().map_or(0, |k3s| last_restart(recovered, k3s, &Proto)),
+        hold: in_force(&read_hold(&fleet.hold_file)),
+    }
 }
 
 /// Reads the saved fleet hold. If the file is unreadable, the hold is assumed to be on until the fleet process rewrites
@@ -97,8 +100,8 @@ fn read_hold(file: &Path) -> v1::FleetHold {
     })
 }
 
-fn in_force(hold: &v1::FleetHold) -> Option<(String, Option<u64>)> {
-    hold.on.then(|| (format!("fleet hold: {}", untrusted::line(&hold.reason)), hold.until))
+fn in_force(hold: &v1::FleetHold) -> Option<FleetHold> {
+    hold.on.then(|| FleetHold { reason: format!("fleet hold: {}", untrusted::line(&hold.reason)), until: hold.until })
 }
 
 /// Whether the `reported` hold is older than the active `saved` one, and could end or shorten it. This happens when the
@@ -114,7 +117,7 @@ impl FleetSocket {
         let mut saved = self.saved.lock().await;
         let Some(hold) = hold.filter(|hold| !is_outdated(hold, &saved)) else { return Ok(saved.serial) };
         let applied = in_force(&hold);
-        self.mailbox.with_core(move |core| core.set_fleet_hold(applied)).await?;
+        self.mailbox.request(|reply| WardenInput::FleetHoldSet { hold: applied, reply }).await?;
         if hold != *saved {
             let (file, bytes) = (self.hold_file.clone(), hold.encode_to_vec());
             let written = tokio::task::spawn_blocking(move || files::replace(&file, &bytes, 0o600)).await;
@@ -154,15 +157,14 @@ impl FleetGateService for FleetSocket {
             Some(newest) if names_silent_nodes => self.silences.lock().await.admit(newest, clock::now()),
             _ => false,
         };
-        let taken = self.mailbox.with_core(move |core| {
-            if is_news {
-                core.lift_page_limit(Alert::Stale.as_str(), None);
-            }
-            core.take_fleet_report(clock::now(), report)
-        });
+        if is_news {
+            self.mailbox.tell(WardenInput::PageLimitLifted { cause: PageCause::FleetStale, subject: None }).await?;
+        }
 
-        let status = taken.await?;
-        let status = status.ok_or_else(|| Status::unavailable("it is starting, or its journal is unusable"))?;
+        let answer = self.mailbox.request(|reply| WardenInput::FleetReported { report, reply }).await?;
+        let Answer::Gate(Some(status)) = answer else {
+            return Err(Status::unavailable("it is starting, or its journal is unusable"));
+        };
         Ok(Response::new(v1::FleetGate {
             at_ns: status.at.as_nanos(),
             episode: status.episode.0,
@@ -184,8 +186,8 @@ impl FleetGateService for FleetSocket {
         }
         let reason = checked_reason(&request.get_ref().reason)?;
         let mut steps = self.mailbox.news();
-        let record = self.mailbox.with_core(move |core| core.override_slot(uid, &reason)).await?;
-        let record = record.map_err(Status::failed_precondition)?;
+        let answer = self.mailbox.request(|reply| WardenInput::SlotOverridden { uid, reason, reply }).await?;
+        let record = accepted(answer)?;
         while self.mailbox.look(|facts| facts.durable).await? < record {
             steps.changed().await.map_err(|_| Stopping)?;
         }

@@ -142,7 +142,7 @@ pub struct InspectSocket {
 impl InspectSocket {
     pub const NAME: &'static str = SERVICE_NAME;
 
-    pub fn new(committee: Committee, mailbox: Mailbox) -> Self {
+    pub(crate) fn of_committee(committee: Committee, mailbox: Mailbox) -> Self {
         Self { committee: Arc::new(committee), mailbox }
     }
 

@@ -71,9 +71,9 @@ pub struct JournalThread {
 
 impl JournalThread {
     /// Spawns the thread. `failed` is called at most once, on that thread, and should end the process.
-    pub fn start<J: Durable>(
+    pub(crate) fn spawn<J: Durable>(
         journal: J,
-        synced: UnboundedSender<WardenInput>,
+        synced: impl Fn(JournalHead) + Send + 'static,
         failed: impl FnOnce(Failed<J::Error>) + Send + 'static,
     ) -> std::io::Result<Self> {
         let (records, queue) = channel();
@@ -109,18 +109,23 @@ impl JournalThread {
     }
 }
 
+/// Passes each synced position to the engine.
+pub(crate) fn report_to(engine: UnboundedSender<WardenInput>) -> impl Fn(JournalHead) {
+    // Ignore a send error. The receiver is gone only during shutdown, and the records are already on disk.
+    move |head| drop(engine.send(WardenInput::Synced(head)))
+}
+
 fn write<J: Durable>(
     mut journal: J,
     queue: &Receiver<Vec<Append>>,
-    synced: &UnboundedSender<WardenInput>,
+    synced: &impl Fn(JournalHead),
 ) -> Result<(), J::Error> {
     while let Ok(first) = queue.recv() {
         for append in first.into_iter().chain(queue.try_iter().take(BATCH - 1).flatten()) {
             journal.append(&append)?;
         }
         let head = journal.sync()?;
-        // Ignore a send error. The receiver is gone only during shutdown, and the records are already on disk.
-        let _ = synced.send(WardenInput::Synced(head));
+        synced(head);
     }
     Ok(())
 }
@@ -165,7 +170,7 @@ mod tests {
         let fake = Fake::default();
         let log = Arc::clone(&fake.log);
         let (synced, mut heard) = unbounded_channel();
-        let thread = JournalThread::start(fake, synced, |error| panic!("{error}")).unwrap();
+        let thread = JournalThread::spawn(fake, report_to(synced), |error| panic!("{error}")).unwrap();
         for seq in 1..=200 {
             thread.append(record(seq));
         }
@@ -185,7 +190,7 @@ mod tests {
     #[test]
     fn records_that_are_queued_together_share_one_sync() {
         let (synced, mut heard) = unbounded_channel();
-        let thread = JournalThread::start(Fake::default(), synced, |error| panic!("{error}")).unwrap();
+        let thread = JournalThread::spawn(Fake::default(), report_to(synced), |error| panic!("{error}")).unwrap();
         thread.append_all((1..=200).map(record).collect());
         assert!(matches!(heard.blocking_recv(), Some(WardenInput::Synced(JournalHead { seq: 200, .. }))));
         thread.append_all(Vec::new());
@@ -198,7 +203,9 @@ mod tests {
         let (synced, mut heard) = unbounded_channel();
         let (failed, failure) = channel();
         let fake = Fake { panics: true, ..Fake::default() };
-        let thread = JournalThread::start(fake, synced, move |error| failed.send(error.to_string()).unwrap()).unwrap();
+        let thread =
+            JournalThread::spawn(fake, report_to(synced), move |error| failed.send(error.to_string()).unwrap())
+                .unwrap();
         thread.append(record(1));
         assert_eq!(failure.recv().unwrap(), "the journal thread panicked");
         thread.finish();
@@ -211,7 +218,9 @@ mod tests {
         let log = Arc::clone(&fake.log);
         let (synced, mut heard) = unbounded_channel();
         let (failed, failure) = channel();
-        let thread = JournalThread::start(fake, synced, move |error| failed.send(error.to_string()).unwrap()).unwrap();
+        let thread =
+            JournalThread::spawn(fake, report_to(synced), move |error| failed.send(error.to_string()).unwrap())
+                .unwrap();
         thread.append(record(1));
         assert_eq!(failure.recv().unwrap(), "no space");
         let before = log.lock().unwrap().len();

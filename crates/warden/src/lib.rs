@@ -16,6 +16,7 @@
 //! ```
 
 pub mod agents_socket;
+pub mod compat;
 mod drill;
 mod engine;
 mod fleet_socket;
@@ -56,7 +57,7 @@ use zeta_bft_backend::Backend;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::{KeyError, SigningKey};
 use zeta_bft_core::protocol::types::{BootId, PersonaId, PublicKey};
-use zeta_bft_core::protocol::warden::{Recovered, Warden, WardenConfig, WardenEffect, WardenInput, gate};
+use zeta_bft_core::protocol::warden::{Recovered, Warden, WardenConfig, WardenEffect, WardenInput, WardenOptions};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
@@ -196,7 +197,7 @@ fn check_key(roster: &Roster, key: &SigningKey) -> Result<(), WardenError> {
 
 fn register_metrics(settings: &Settings, roster: &Roster) -> WardenMetrics {
     let personas: Vec<PersonaId> = roster.members().map(|member| member.persona.clone()).collect();
-    let metrics = WardenMetrics::new(&settings.policy, &personas, settings.isolation);
+    let metrics = WardenMetrics::of_policy(&settings.policy, &personas, settings.isolation);
     for runbook in &settings.runbooks {
         metrics.add_runbook_series(&runbook.subject);
     }
@@ -227,7 +228,7 @@ fn start_journal(
     let marker = paths.journal_failure();
     let boot = boot()?;
     let failed = move |error| fail_closed(&error, &marker, boot);
-    JournalThread::start(journal, synced, failed)
+    JournalThread::spawn(journal, journal_thread::report_to(synced), failed)
         .map_err(|source| WardenError::System { what: "start a thread", source })
 }
 
@@ -263,17 +264,16 @@ fn start_core(
 ) -> Result<(Warden<Proto>, Vec<WardenEffect>), WardenError> {
     drill::lift(&mut recovered.ledgers, &settings.policy);
 
-    let fleet_k3s = settings.fleet.as_ref().and_then(|fleet| fleet.k3s.as_ref());
-    let last_restart = fleet_k3s.map_or(0, |k3s| gate::last_restart(&recovered, k3s, &Proto));
+    let options = WardenOptions {
+        default_limits: settings.default_limits.clone(),
+        runbooks: settings.runbooks.clone(),
+        quote: Some(zeta_bft_untrusted::quoted),
+        fleet: settings.fleet.as_ref().map(|fleet| fleet_socket::options(fleet, &recovered)),
+    };
     let policy = Arc::clone(&settings.policy);
-    let config = WardenConfig { key, roster, policy, boot: boot()?, codec: Proto, entropy: entropy()?, recovered };
-    let (mut core, initial_effects) = Warden::new(config, clock::now(), clock::unix_ms());
-    core.use_default_limits(settings.default_limits.clone());
-    core.use_runbooks(settings.runbooks.clone(), zeta_bft_untrusted::quoted);
-    if let Some(fleet) = &settings.fleet {
-        fleet_socket::install_gate(&mut core, fleet, last_restart);
-    }
-    Ok((core, initial_effects))
+    let config =
+        WardenConfig { key, roster, policy, boot: boot()?, codec: Proto, entropy: entropy()?, recovered, options };
+    Ok(Warden::new(config, clock::now(), clock::unix_ms()))
 }
 
 fn announce_stop(health: &Health, ended: &Result<(), WardenError>) {
@@ -298,11 +298,11 @@ fn listen<B: Backend>(
         Manager::Up => (Obeyed::RootAnd { uid: rustix::process::geteuid().as_raw() }, 0o600),
         Manager::Systemd => (Obeyed::Root, 0o666),
     };
-    let operator = OperatorSocket::new(obeyed, Arc::clone(policy), mailbox.clone()).routes();
+    let operator = OperatorSocket::obeying(obeyed, Arc::clone(policy), mailbox.clone()).routes();
     let operator = page_socket::add_to(operator, pager, Some(obeyed));
     let operator = runbooks::add_to(operator, mailbox, runbooks::Callers::Operator(obeyed));
     let agents = runbooks::add_to(agents.routes(), mailbox, runbooks::Callers::agents(policy));
-    let inspect = page_socket::add_to(InspectSocket::new(committee, mailbox.clone()).routes(), pager, None);
+    let inspect = page_socket::add_to(InspectSocket::of_committee(committee, mailbox.clone()).routes(), pager, None);
     let (users, pages) = (|| unit_users(policy), page_socket::NAME);
     Ok([
         serve(

@@ -46,15 +46,17 @@ pub struct Facts<'a> {
 }
 
 type Query = Box<dyn FnOnce(&Facts<'_>) + Send>;
-type CoreCall = Box<dyn FnOnce(&mut Warden<Proto>) + Send>;
+type CoreCall = Box<dyn FnOnce(&Warden<Proto>) + Send>;
 
 /// A request to the warden's event loop (`Engine`).
 pub(super) enum Call {
     /// An input that the core replies to.
     Ask { to: ReplyTo, input: WardenInput, answer: oneshot::Sender<Answer> },
+    /// An input that has no reply.
+    Tell(WardenInput),
     /// A read-only query.
     Query(Query),
-    /// Runs a closure with mutable access to the protocol core.
+    /// A query of the warden's own tasks, which may read more of the core than [`Facts`] has.
     Core(CoreCall),
     /// Adds a page that the pager has sent to its subject's timeline.
     Paged(Page),
@@ -117,12 +119,17 @@ impl Mailbox {
 
     /// Queues an agent's message for the warden: a heartbeat, a proof of equivocation, or the agent's saved copy of a
     /// receipt.
-    pub async fn statement(&self, input: WardenInput) -> Result<(), Stopping> {
+    pub(super) async fn submit(&self, input: WardenInput) -> Result<(), Stopping> {
         self.statements.send(input).await.map_err(|_| Stopping)
     }
 
+    /// Sends the core an input, which it handles before any later request.
+    pub(super) async fn tell(&self, input: WardenInput) -> Result<(), Stopping> {
+        self.calls.send(Call::Tell(input)).await.map_err(|_| Stopping)
+    }
+
     /// Sends an input to the core and waits for its reply.
-    pub async fn ask(&self, input: impl FnOnce(ReplyTo) -> WardenInput) -> Result<Answer, Stopping> {
+    pub(super) async fn request(&self, input: impl FnOnce(ReplyTo) -> WardenInput) -> Result<Answer, Stopping> {
         let to = ReplyTo(self.next_reply.fetch_add(1, Ordering::Relaxed));
         let (answer, answered) = oneshot::channel();
         self.calls.send(Call::Ask { to, input: input(to), answer }).await.map_err(|_| Stopping)?;
@@ -172,13 +179,13 @@ impl Mailbox {
         self.calls.closed().await;
     }
 
-    /// Runs `call` on the protocol core, then lets the core react. Skipped if the caller has stopped waiting.
+    /// Reads the protocol core, which then gets a timer input. Skipped if the caller has stopped waiting.
     pub(super) async fn with_core<T: Send + 'static>(
         &self,
-        call: impl FnOnce(&mut Warden<Proto>) -> T + Send + 'static,
+        call: impl FnOnce(&Warden<Proto>) -> T + Send + 'static,
     ) -> Result<T, Stopping> {
         let (result, returned) = oneshot::channel();
-        let call = Box::new(move |core: &mut Warden<Proto>| {
+        let call = Box::new(move |core: &Warden<Proto>| {
             if !result.is_closed() {
                 drop(result.send(call(core)));
             }

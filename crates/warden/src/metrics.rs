@@ -47,7 +47,7 @@ pub struct WardenMetrics {
 
 impl WardenMetrics {
     /// Registers every series with its initial value. `isolation` says whether each wrapper and agent has its own user.
-    pub fn new(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
+    pub(crate) fn of_policy(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
         let mut r = registry();
         let subjects: Vec<&str> = policy.subjects.keys().map(SubjectName::as_str).collect();
 

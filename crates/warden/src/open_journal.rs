@@ -39,8 +39,7 @@ pub struct OpenJournal {
     /// `None` if the journal is damaged or its disk has a problem.
     pub(crate) journal: Option<Journal>,
     pub(crate) disk: Option<DiskTrouble>,
-    #[doc(hidden)]
-    pub recovered: Recovered,
+    pub(crate) recovered: Recovered,
     /// The roster that the previous warden used.
     roster: Option<Roster>,
 }
@@ -77,8 +76,7 @@ impl OpenJournal {
         Self { journal: None, disk: Some(disk), recovered, roster: None }
     }
 
-    #[doc(hidden)]
-    pub fn open_and_compact(path: &Path, key: &SigningKey, above: u64) -> Result<Self, WardenError> {
+    fn open_and_compact(path: &Path, key: &SigningKey, above: u64) -> Result<Self, WardenError> {
         let opened = Journal::open(path)?;
         if opened.erased > 0 {
             warn!(bytes = opened.erased, "removed a partly written record from the end of the journal");
@@ -152,5 +150,33 @@ fn read_failure_marker(marker: &Path, boot: BootId) -> Option<String> {
             Some((of, failure)) => (of == boot.to_string()).then(|| failure.to_owned()),
             None => Some("the journal failed".to_owned()),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zeta_bft_core::protocol::record::Record;
+    use zeta_bft_core::protocol::roster::fixture::{PERSONAS, key, statement};
+    use zeta_bft_core::protocol::statement::{Codec as _, Envelope};
+    use zeta_bft_journal::Salt;
+
+    #[test]
+    fn opening_the_journal_with_the_wrong_warden_key_does_not_damage_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("journal");
+        let roster = Record::Roster(Envelope::seal(&statement(&PERSONAS), &key("operator"), &Proto));
+        let mut journal = Journal::create(&path, Salt::new([1; 16])).unwrap();
+        journal.append(1, journal.head().hash, &Proto.encode(&roster)).unwrap();
+        journal.sync().unwrap();
+        drop(journal);
+
+        let open_as = |name| OpenJournal::open_and_compact(&path, &key(name), 0).unwrap().recovered;
+        open_as("stranger");
+
+        let recovered = open_as("warden");
+        assert_eq!(recovered.damage, None);
+        assert!(recovered.head.seq > 1, "under the key that the journal knows it is compacted");
+        assert_eq!(open_as("warden").damage, None);
     }
 }

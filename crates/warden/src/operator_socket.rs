@@ -54,7 +54,7 @@ pub struct OperatorSocket {
 impl OperatorSocket {
     pub const NAME: &'static str = SERVICE_NAME;
 
-    pub fn new(obeyed: Obeyed, policy: Arc<Policy>, mailbox: Mailbox) -> Self {
+    pub(crate) fn obeying(obeyed: Obeyed, policy: Arc<Policy>, mailbox: Mailbox) -> Self {
         Self { obeyed, policy, mailbox }
     }
 
@@ -76,11 +76,20 @@ impl OperatorSocket {
         let (order, reason) = read(request.get_ref())?;
         let reason = checked_reason(reason)?;
         tracing::info!(uid = peer.uid, ?order, reason, "operator command received");
-        match self.mailbox.ask(|reply| WardenInput::Ordered { uid: peer.uid, order, reason, reply }).await? {
+        match self.mailbox.request(|reply| WardenInput::Ordered { uid: peer.uid, order, reason, reply }).await? {
             Answer::Done(text) => Ok(Response::new(v1::OperatorResponse { text })),
             Answer::Refused { reason: "unknown_subject", text } => Err(Status::not_found(text)),
             other => Err(refusal(other)),
         }
+    }
+}
+
+/// The journal position at which the core accepted a request.
+pub(super) fn accepted(answer: Answer) -> Result<u64, Status> {
+    match answer {
+        Answer::Accepted { seq } => Ok(seq),
+        Answer::Refused { text, .. } => Err(Status::failed_precondition(text)),
+        other => Err(refusal(other)),
     }
 }
 

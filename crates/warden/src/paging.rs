@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_core::protocol::warden::Page;
 use zeta_bft_core::protocol::warden::causes::CauseState;
+use zeta_bft_core::protocol::warden::{Page, PageCause, WardenInput};
 use zeta_bft_paging::notice::Topic;
 use zeta_bft_paging::pager::{self, WardenLink};
 use zeta_bft_status::causes::Cause;
@@ -29,10 +29,11 @@ impl WardenLink for Link {
     }
 
     async fn lift_page_limits(&self, topics: Vec<Topic>) {
-        let lifted = self.mailbox.with_core(move |core| {
-            topics.iter().for_each(|topic| core.lift_page_limit(&topic.cause, subject_of(topic).as_ref()));
-        });
-        let _ = lifted.await;
+        for topic in topics {
+            // The core limits only its own pages.
+            let Some(cause) = PageCause::from_word(&topic.cause) else { continue };
+            let _ = self.mailbox.tell(WardenInput::PageLimitLifted { cause, subject: subject_of(&topic) }).await;
+        }
     }
 
     async fn outage(&self) -> Option<&'static str> {

@@ -2,7 +2,7 @@
 //! publishes the runbooks' state in a file.
 
 use super::mailbox::Mailbox;
-use super::operator_socket::{Obeyed, checked_reason};
+use super::operator_socket::{Obeyed, accepted, checked_reason};
 use super::settings::Settings;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,6 +12,7 @@ use tonic::{Request, Response, Status};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::runbook::ballot::Report;
 use zeta_bft_core::protocol::runbook::entry::Order;
+use zeta_bft_core::protocol::warden::WardenInput;
 use zeta_bft_core::rate::Admission;
 use zeta_bft_host::clock;
 use zeta_bft_host::rate::Sparing;
@@ -65,8 +66,10 @@ impl RunbookService for RunbookSocket {
         let report = serde_json::from_str(&request.get_ref().report);
         let mut report: Report = report.map_err(|error| Status::invalid_argument(error.to_string()))?;
         report.notes.iter_mut().for_each(|note| note.text = zeta_bft_untrusted::line(&note.text));
-        let taken = self.mailbox.with_core(move |core| core.take_runbook_report(clock::now(), peer.pid, report));
-        taken.await?.map(|()| Response::new(v1::VoteResponse {})).map_err(Status::failed_precondition)
+
+        let report = Box::new(report);
+        accepted(self.mailbox.request(|reply| WardenInput::BallotCast { pid: peer.pid, report, reply }).await?)?;
+        Ok(Response::new(v1::VoteResponse {}))
     }
 
     async fn order(&self, request: Request<v1::OrderRequest>) -> Result<Response<v1::OrderResponse>, Status> {
@@ -77,8 +80,8 @@ impl RunbookService for RunbookSocket {
         let v1::OrderRequest { runbook, undo, dry_run, reason } = request.into_inner();
         let order = Order { runbook, undo, uid: peer.uid, reason: checked_reason(&reason)? };
         tracing::info!(?order, dry_run, "operator command received");
-        let accepted = self.mailbox.with_core(move |core| core.order_runbook(order, dry_run)).await?;
-        Ok(Response::new(v1::OrderResponse { after: accepted.map_err(Status::failed_precondition)? }))
+        let answer = self.mailbox.request(|reply| WardenInput::RunbookOrdered { order, dry_run, reply }).await?;
+        Ok(Response::new(v1::OrderResponse { after: accepted(answer)? }))
     }
 }
 

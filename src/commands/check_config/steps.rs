@@ -46,7 +46,7 @@ fn check_runbook(settings: &Settings, entry: &RunbookSettings) -> Vec<Problem> {
         // A runbook's `check` program must be writable only by root, because the agents rely on its result. So validate
         // it like a root command, even if the runbook runs as the persona.
         let action = if *as_persona && key != "check" {
-            PersonaStep::Run { program, args }.into_action(runbook.limit)
+            Action::RunAsPersona { program: program.clone(), args: args.to_vec(), limit: runbook.limit }
         } else {
             Action::Run { argv: trusted_part(argv).to_vec(), limit: runbook.limit }
         };
@@ -107,6 +107,8 @@ fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hin
                 Err(Problem::Warning(format!("{link} is a symbolic link, which this step refuses; use a bind mount")))
             })
         }
+        // Only a persona has these steps, so they were checked above.
+        Action::RunAsPersona { .. } | Action::Rollback { .. } => Ok(()),
         Action::Restart | Action::ResetFailed | Action::Stop | Action::Page => Ok(()),
     }
 }

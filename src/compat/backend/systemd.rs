@@ -6,7 +6,7 @@ use super::{ActReport, BackendError};
 use request::ActionRequest;
 use std::path::PathBuf;
 use std::sync::Arc;
-use zeta_bft_core::protocol::policy::Policy;
+use zeta_bft_core::compat::policy::{Policy, current_policy};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_root::executor::Executor;
 use zeta_bft_setup::root_policy;
@@ -21,7 +21,7 @@ pub struct SystemdBackend {
 impl SystemdBackend {
     /// A D-Bus client that connects when `watch` is called. `pages` says whether a page command is configured.
     pub fn new(policy: Arc<Policy>, paths: Paths, pages: bool) -> Self {
-        Self { current: zeta_bft_backend::systemd::SystemdBackend::new(policy, paths), pages }
+        Self { current: zeta_bft_backend::systemd::SystemdBackend::new(current_policy(&policy), paths), pages }
     }
 
     /// Performs a repair request with this process's privileges. `begin` is awaited just before the repair starts. It
@@ -55,10 +55,11 @@ pub mod request {
     use super::{ActReport, BackendError};
     use std::path::Path;
     use tokio::io::AsyncBufRead;
+    use zeta_bft_core::compat::warden::{ActionPermit, current_permit};
     use zeta_bft_core::protocol::evidence::FaultClass;
     use zeta_bft_core::protocol::types::{Digest, Incarnation, SubjectName, Timestamp};
-    use zeta_bft_core::protocol::warden::ActionPermit;
     use zeta_bft_host::systemd::request as current;
+    use zeta_bft_policy::steps::StepId;
 
     /// A request to run one repair step on one invocation of a subject's unit.
     #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +75,7 @@ pub mod request {
     impl ActionRequest {
         /// A request for the permitted action, issued now under the policy with this digest.
         pub fn new(permit: &ActionPermit, policy: Digest) -> Self {
-            Self::of(zeta_bft_backend::systemd::request_for(permit, policy))
+            Self::of(zeta_bft_backend::systemd::request_for(current_permit(permit), policy))
         }
 
         /// Whether the request is still recent enough at `now` for its action to start.
@@ -87,13 +88,13 @@ pub mod request {
         }
 
         fn of(request: current::ActionRequest) -> Self {
-            let current::ActionRequest { subject, rung, run, class, policy, ordered_at } = request;
-            Self { subject, rung, run, class, policy, ordered_at }
+            let current::ActionRequest { subject, step, run, class, policy, ordered_at } = request;
+            Self { subject, rung: step.encode(), run, class, policy, ordered_at }
         }
 
         pub(super) fn current(&self) -> current::ActionRequest {
             let Self { subject, rung, run, class, policy, ordered_at } = self.clone();
-            current::ActionRequest { subject, rung, run, class, policy, ordered_at }
+            current::ActionRequest { subject, step: StepId::decode(rung), run, class, policy, ordered_at }
         }
     }
 

@@ -5,13 +5,13 @@ use super::k3s::K3sConfig;
 use super::never::Grounds;
 use super::paths::Paths;
 use crate::compat::k3s::K3sSettings;
-use crate::protocol::policy::Policy;
 use crate::protocol::types::{ClusterId, NodeId, PersonaId, SubjectName, VendorId};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use zeta_bft_core::compat::policy::{Policy, current_policy, released_policy};
 use zeta_bft_harness::{BLOCKED_RETRY_MAX, settings as harness};
 use zeta_bft_paging::settings::PageSettings;
 
@@ -59,7 +59,8 @@ impl Settings {
 
     pub(crate) fn of(current: zeta_bft_config::Settings) -> Self {
         convert! { current => Settings {
-            paths, cluster, node, f, q, k3s, tcp, policy, warden_metrics, isolation;
+            paths, cluster, node, f, q, k3s, tcp, warden_metrics, isolation;
+            policy: released_policy(&current.policy),
             personas: current.personas.into_iter().map(|(id, persona)| (id, PersonaSettings::of(persona))).collect(),
             page: current.page.command
         } }
@@ -68,7 +69,8 @@ impl Settings {
     pub(crate) fn current(&self) -> zeta_bft_config::Settings {
         let released = self.clone();
         convert! { released => zeta_bft_config::Settings {
-            paths, cluster, node, f, q, k3s, tcp, policy, warden_metrics, isolation;
+            paths, cluster, node, f, q, k3s, tcp, warden_metrics, isolation;
+            policy: current_policy(&released.policy),
             personas: released.personas.into_iter().map(|(id, persona)| (id, persona.current())).collect(),
             page: PageSettings { command: released.page, ..PageSettings::default() },
             probes: BTreeMap::new(), runbooks: Vec::new(), pod_namespaces: BTreeMap::new(),

@@ -6,7 +6,7 @@ use crate::compat::metrics::WardenMetrics;
 use crate::compat::warden::mailbox::Mailbox;
 use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
-use zeta_bft_core::protocol::policy::Policy;
+use zeta_bft_core::compat::policy::{Policy, current_policy};
 use zeta_bft_net::v1::{self, warden_service_server::WardenService};
 use zeta_bft_warden::agents_socket::AgentsSocket as Current;
 
@@ -18,7 +18,7 @@ impl<B: Backend> AgentsSocket<B> {
     pub const NAME: &'static str = Current::<Adapter<B>>::NAME;
 
     pub fn new(backend: Arc<B>, policy: Arc<Policy>, mailbox: Mailbox, metrics: WardenMetrics) -> Self {
-        Self(Current::new(Arc::new(Adapter(backend)), policy, mailbox, metrics))
+        Self(Current::new(Arc::new(Adapter(backend)), current_policy(&policy), mailbox, metrics))
     }
 
     pub fn routes(self) -> tonic::service::Routes {

@@ -5,10 +5,10 @@ use crate::signatures::Scheme;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
-use zeta_bft::protocol::guardian::{Guardian, GuardianConfig};
-use zeta_bft::protocol::signing::{Domain, SigningKey};
-use zeta_bft::protocol::statement::{Codec, Envelope, EpisodeStatement, Header};
-use zeta_bft::protocol::types::{PersonaId, SessionIncarnation, SubjectName};
+use zeta_bft_core::protocol::guardian::{Guardian, GuardianConfig};
+use zeta_bft_core::protocol::signing::{Domain, SigningKey};
+use zeta_bft_core::protocol::statement::{Codec, Envelope, EpisodeStatement, Header};
+use zeta_bft_core::protocol::types::{PersonaId, SessionIncarnation, SubjectName};
 
 /// The code that an agent runs.
 #[derive(Clone)]

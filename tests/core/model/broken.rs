@@ -7,10 +7,10 @@
 use crate::agents::session_key;
 use crate::node::Node;
 use crate::scope::{CODEC, Scope};
-use zeta_bft::protocol::evidence::UnitState;
-use zeta_bft::protocol::signing::Domain;
-use zeta_bft::protocol::statement::{Choice, Codec, Envelope, EpisodeStatement, Header, Vote};
-use zeta_bft::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_core::protocol::evidence::UnitState;
+use zeta_bft_core::protocol::signing::Domain;
+use zeta_bft_core::protocol::statement::{Choice, Codec, Envelope, EpisodeStatement, Header, Vote};
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 
 /// The rule that is disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +76,7 @@ impl Broken {
         }
         // Ignore the real state, and report that the invocation named in the episode has failed.
         let Some(episode) = node.episode(subject) else { return truth };
-        let failed = zeta_bft::protocol::evidence::Activity::Failed;
+        let failed = zeta_bft_core::protocol::evidence::Activity::Failed;
         UnitState { incarnation: episode.incarnation, activity: failed, main_pid: None, ..truth }
     }
 }
@@ -108,7 +108,7 @@ impl Node {
             let header = Header { seq, observed_at: vote.header.observed_at, ..header };
             let copied = self.reseal(Vote { header, ..vote.clone() });
             self.history.delivered(scope, &copied);
-            self.step_warden(scope, zeta_bft::protocol::warden::WardenInput::Submitted(copied));
+            self.step_warden(scope, zeta_bft_core::protocol::warden::WardenInput::Submitted(copied));
         }
     }
 }

@@ -16,15 +16,17 @@
 
 use crate::scope::{CODEC, S, Scope};
 use std::collections::{BTreeMap, BTreeSet};
-use zeta_bft::protocol::certificate::{CertificateError, ReceiptError, check_receipt};
-use zeta_bft::protocol::evidence::{Evidence, FaultClass, UnitState};
-use zeta_bft::protocol::policy::{Consent, SubjectKind};
-use zeta_bft::protocol::signing::Domain;
-use zeta_bft::protocol::statement::{Choice, Codec, Envelope, EpisodeStatement, Heartbeat, Receipt, ReceiptKind, Vote};
-use zeta_bft::protocol::types::{
+use zeta_bft_core::protocol::certificate::{CertificateError, ReceiptError, check_receipt};
+use zeta_bft_core::protocol::evidence::{Evidence, FaultClass, UnitState};
+use zeta_bft_core::protocol::policy::{Consent, SubjectKind};
+use zeta_bft_core::protocol::signing::Domain;
+use zeta_bft_core::protocol::statement::{
+    Choice, Codec, Envelope, EpisodeStatement, Heartbeat, Receipt, ReceiptKind, Vote,
+};
+use zeta_bft_core::protocol::types::{
     Incarnation, Nonce, PersonaId, Rung, SessionIncarnation, SetEpoch, SubjectName, Timestamp, VendorId,
 };
-use zeta_bft::protocol::warden::{ActionPermit, Attempt};
+use zeta_bft_core::protocol::warden::{ActionPermit, Attempt};
 
 pub const RULES: [&str; 10] = ["S1", "S2", "S3", "S4", "S5", "S6", "S7", "S8", "S9", "S10"];
 

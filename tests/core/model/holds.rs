@@ -5,8 +5,8 @@ use crate::explore::{explore, paths};
 use crate::moves::{ActionResult, Lie, Move, Order};
 use crate::scope::{MovesLeft, Scope, persona, rungs, subject, wrapper};
 use std::sync::Arc;
-use zeta_bft::protocol::evidence::FaultClass::{self, Broken as Failing, Crash, Hang};
-use zeta_bft::protocol::policy::{Action, Consent};
+use zeta_bft_core::protocol::evidence::FaultClass::{self, Broken as Failing, Crash, Hang};
+use zeta_bft_core::protocol::policy::{Action, Consent};
 
 /// How many moves deeper than usual each scope is explored, from `ZETA_BFT_MODEL_DEPTH`.
 fn deeper() -> usize {
@@ -20,7 +20,7 @@ fn holds(mut scope: Scope) {
     assert!(found.missed.is_empty(), "never reached: {:?}", found.missed);
 }
 
-fn otto() -> zeta_bft::protocol::types::SubjectName {
+fn otto() -> zeta_bft_core::protocol::types::SubjectName {
     subject("otto")
 }
 

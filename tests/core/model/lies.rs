@@ -6,10 +6,10 @@ use crate::moves::{Binding, Lie};
 use crate::node::{Message, Node};
 use crate::scope::{BOOT, CODEC, S, Scope};
 use crate::words;
-use zeta_bft::protocol::evidence::{FaultClass, Verdict};
-use zeta_bft::protocol::guardian::GuardianInput;
-use zeta_bft::protocol::statement::{Choice, Envelope, EpisodeStatement, Header, Heartbeat, JournalHead, Vote};
-use zeta_bft::protocol::types::{PersonaId, Round, Rung, SetEpoch, SubjectName, Timestamp};
+use zeta_bft_core::protocol::evidence::{FaultClass, Verdict};
+use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::statement::{Choice, Envelope, EpisodeStatement, Header, Heartbeat, JournalHead, Vote};
+use zeta_bft_core::protocol::types::{PersonaId, Round, Rung, SetEpoch, SubjectName, Timestamp};
 
 impl Node {
     pub fn lie(&mut self, scope: &Scope, persona: &PersonaId, lie: &Lie) -> Option<()> {
@@ -69,7 +69,7 @@ impl Node {
                 // Send the forged vote straight to the warden, so that the safety checker does not record it as the
                 // agent's latest vote.
                 let envelope = Envelope::seal(&vote, &key, &CODEC);
-                self.step_warden(scope, zeta_bft::protocol::warden::WardenInput::Submitted(envelope));
+                self.step_warden(scope, zeta_bft_core::protocol::warden::WardenInput::Submitted(envelope));
             }
         }
         Some(())

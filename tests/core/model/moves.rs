@@ -1,7 +1,7 @@
 //! The events (moves) that take the model checker from one state to the next.
 
-use zeta_bft::protocol::evidence::FaultClass;
-use zeta_bft::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_core::protocol::evidence::FaultClass;
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 
 /// One atomic event in the model, such as a fault, a message delivery, a disk sync or a second passing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

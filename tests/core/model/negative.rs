@@ -6,8 +6,8 @@ use crate::moves::{ActionResult, Lie, Move};
 use crate::scope::{MovesLeft, S, Scope, persona, rungs, subject, vendor, wrapper};
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft::protocol::evidence::FaultClass::{Broken as Failing, Crash, Hang};
-use zeta_bft::protocol::policy::{Action, Consent, Policy};
+use zeta_bft_core::protocol::evidence::FaultClass::{Broken as Failing, Crash, Hang};
+use zeta_bft_core::protocol::policy::{Action, Consent, Policy};
 
 /// Runs the model checker on `scope`. Asserts that it finds exactly one violation, of `rule`, with a message that
 /// contains `why`.

@@ -13,12 +13,12 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft::journal::StoredRecord;
-use zeta_bft::protocol::evidence::{Activity, FaultClass, LastExit, Reason, TickEnd, TickState, UnitState};
-use zeta_bft::protocol::policy::SubjectKind;
-use zeta_bft::protocol::record::{Record, chain_hash};
-use zeta_bft::protocol::statement::{Codec, Envelope, EquivocationProof, JournalHead};
-use zeta_bft::protocol::types::{Digest, Incarnation, InvocationId, Nonce, PersonaId, SubjectName, Timestamp};
-use zeta_bft::protocol::warden::{Attempt, Warden};
+use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, Reason, TickEnd, TickState, UnitState};
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::record::{Record, chain_hash};
+use zeta_bft_core::protocol::statement::{Codec, Envelope, EquivocationProof, JournalHead};
+use zeta_bft_core::protocol::types::{Digest, Incarnation, InvocationId, Nonce, PersonaId, SubjectName, Timestamp};
+use zeta_bft_core::protocol::warden::{Attempt, Warden};
 
 /// A message from an agent to the warden.
 #[derive(Clone, Debug)]

@@ -8,11 +8,11 @@ use crate::steps::boot;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft::protocol::guardian::GuardianInput;
-use zeta_bft::protocol::policy::SubjectKind;
-use zeta_bft::protocol::record::OperatorOrder;
-use zeta_bft::protocol::types::{PersonaId, SubjectName};
-use zeta_bft::protocol::warden::{Answer, NotDone, Recovered, ReplyTo, WardenInput};
+use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::record::OperatorOrder;
+use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_core::protocol::warden::{Answer, NotDone, Recovered, ReplyTo, WardenInput};
 
 /// How many delivered votes are kept for replay.
 const SEEN: usize = 3;
@@ -182,7 +182,7 @@ impl Node {
         (place < self.flight.len()).then_some(())?;
         let (from, message) = self.flight.remove(place);
         if let Message::Statement(envelope) = &message
-            && envelope.domain == zeta_bft::protocol::signing::Domain::Vote
+            && envelope.domain == zeta_bft_core::protocol::signing::Domain::Vote
             && self.left.replays > 0
         {
             self.seen.push(envelope.clone());

@@ -8,13 +8,13 @@ use stateright::Property;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft::protocol::evidence::{ExitZero, FaultClass};
-use zeta_bft::protocol::policy::{
+use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass};
+use zeta_bft_core::protocol::policy::{
     Action, BudgetPolicy, ClassTiming, Consent, Mode, Policy, RungPolicy, SubjectKind, SubjectPolicy, Timing,
 };
-use zeta_bft::protocol::roster::{Member, Roster, RosterStatement};
-use zeta_bft::protocol::signing::SigningKey;
-use zeta_bft::protocol::types::{BootId, ClusterId, Digest, NodeId, PersonaId, SubjectName, VendorId};
+use zeta_bft_core::protocol::roster::{Member, Roster, RosterStatement};
+use zeta_bft_core::protocol::signing::SigningKey;
+use zeta_bft_core::protocol::types::{BootId, ClusterId, Digest, NodeId, PersonaId, SubjectName, VendorId};
 
 /// One second, the model's unit of time. Every deadline is a whole number of seconds.
 pub const S: Duration = Duration::from_secs(1);

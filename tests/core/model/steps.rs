@@ -10,14 +10,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft::journal::recover;
-use zeta_bft::protocol::cpu::{CpuReading, Standing};
-use zeta_bft::protocol::evidence::UnitState;
-use zeta_bft::protocol::guardian::{GuardianEffect, GuardianInput};
-use zeta_bft::protocol::record::Record;
-use zeta_bft::protocol::signing::{Domain, VerifyingKey};
-use zeta_bft::protocol::statement::{Codec, Envelope, Heartbeat, Receipt, Session, SessionRequest};
-use zeta_bft::protocol::types::{InvocationId, PersonaId, SubjectName};
-use zeta_bft::protocol::warden::{
+use zeta_bft_core::protocol::cpu::{CpuReading, Standing};
+use zeta_bft_core::protocol::evidence::UnitState;
+use zeta_bft_core::protocol::guardian::{GuardianEffect, GuardianInput};
+use zeta_bft_core::protocol::record::Record;
+use zeta_bft_core::protocol::signing::{Domain, VerifyingKey};
+use zeta_bft_core::protocol::statement::{Codec, Envelope, Heartbeat, Receipt, Session, SessionRequest};
+use zeta_bft_core::protocol::types::{InvocationId, PersonaId, SubjectName};
+use zeta_bft_core::protocol::warden::{
     Answer, PeerFacts, PeerUnit, Recovered, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent, WardenInput,
 };
 
@@ -34,8 +34,9 @@ pub fn boot(scope: &Scope, recovered: Recovered, run: u8, now: u64) -> (Warden<S
         codec: CODEC,
         entropy: [run; 32],
         recovered,
+        options: Default::default(),
     };
-    let clock = zeta_bft::protocol::types::Timestamp::from_nanos(now * 1_000_000_000);
+    let clock = zeta_bft_core::protocol::types::Timestamp::from_nanos(now * 1_000_000_000);
     Warden::new(config, clock, now * 1000)
 }
 
@@ -152,7 +153,7 @@ impl Node {
             if let Some(outcome) = receipt.outcome {
                 self.fact(format!("outcome {outcome}"));
             }
-            if receipt.kind == zeta_bft::protocol::statement::ReceiptKind::Abort {
+            if receipt.kind == zeta_bft_core::protocol::statement::ReceiptKind::Abort {
                 self.fact(format!("abort {}", receipt.detail));
             }
         }

@@ -41,9 +41,9 @@ pub use signer::{Keys, Signer};
 use crate::rng::Rng;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use zeta_bft::protocol::evidence::FaultClass;
-use zeta_bft::protocol::statement::{Envelope, EquivocationProof};
-use zeta_bft::protocol::types::{Nonce, SubjectName, Timestamp};
+use zeta_bft_core::protocol::evidence::FaultClass;
+use zeta_bft_core::protocol::statement::{Envelope, EquivocationProof};
+use zeta_bft_core::protocol::types::{Nonce, SubjectName, Timestamp};
 
 /// A faulty agent's message and its destination.
 #[derive(Clone, Debug)]

@@ -5,11 +5,11 @@ use crate::network::End;
 use crate::probes::Probe;
 use crate::signatures::Scheme;
 use std::collections::{BTreeMap, VecDeque};
-use zeta_bft::protocol::evidence::TickState;
-use zeta_bft::protocol::guardian::{Guardian, GuardianInput};
-use zeta_bft::protocol::statement::Envelope;
-use zeta_bft::protocol::types::{Nonce, PersonaId, PublicKey, SubjectName, Timestamp};
-use zeta_bft::protocol::warden::{Warden, WardenInput};
+use zeta_bft_core::protocol::evidence::TickState;
+use zeta_bft_core::protocol::guardian::{Guardian, GuardianInput};
+use zeta_bft_core::protocol::statement::Envelope;
+use zeta_bft_core::protocol::types::{Nonce, PersonaId, PublicKey, SubjectName, Timestamp};
+use zeta_bft_core::protocol::warden::{Warden, WardenInput};
 
 /// The code that an agent process runs.
 pub enum Role {

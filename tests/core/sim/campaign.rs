@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use zeta_bft::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::Timestamp;
 
 #[derive(Default)]
 pub struct Run {

@@ -8,9 +8,9 @@ use crate::schedule::{ExternalRestart, Fault, LIAR, Liars, Plan, foreign, k3s, p
 use crate::systemd::{Fate, Responsiveness};
 use crate::world::World;
 use std::time::Duration;
-use zeta_bft::protocol::policy::{Action, Consent, RungPolicy};
-use zeta_bft::protocol::statement::StateName;
-use zeta_bft::protocol::types::SubjectName;
+use zeta_bft_core::protocol::policy::{Action, Consent, RungPolicy};
+use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::protocol::types::SubjectName;
 
 const S: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);

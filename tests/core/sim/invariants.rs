@@ -19,15 +19,15 @@ use crate::wrapper::Wrapper;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft::protocol::evidence::{Activity, Enablement, Remedy, UnitState};
-use zeta_bft::protocol::policy::{Action, Consent, Mode, Policy};
-use zeta_bft::protocol::record::{OperatorOrder, Record};
-use zeta_bft::protocol::roster::Roster;
-use zeta_bft::protocol::signing::VerifyingKey;
-use zeta_bft::protocol::statement::{Choice, Heartbeat, Receipt, ReceiptKind, StateName, Verified};
-use zeta_bft::protocol::types::{EpisodeId, Incarnation, Nonce, PersonaId, PublicKey, SubjectName, Timestamp};
-use zeta_bft::protocol::view::{HeldBy, WardenView};
-use zeta_bft::protocol::warden::{ActionPermit, Attempt, Page, Recovered};
+use zeta_bft_core::protocol::evidence::{Activity, Enablement, Remedy, UnitState};
+use zeta_bft_core::protocol::policy::{Action, Consent, Mode, Policy};
+use zeta_bft_core::protocol::record::{OperatorOrder, Record};
+use zeta_bft_core::protocol::roster::Roster;
+use zeta_bft_core::protocol::signing::VerifyingKey;
+use zeta_bft_core::protocol::statement::{Choice, Heartbeat, Receipt, ReceiptKind, StateName, Verified};
+use zeta_bft_core::protocol::types::{EpisodeId, Incarnation, Nonce, PersonaId, PublicKey, SubjectName, Timestamp};
+use zeta_bft_core::protocol::view::{HeldBy, WardenView};
+use zeta_bft_core::protocol::warden::{ActionPermit, Attempt, Page, Recovered};
 
 /// The words of a page after which zeta-bft does nothing more by itself.
 pub const MUST_ACT: &str = "A person must act";

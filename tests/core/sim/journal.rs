@@ -7,12 +7,12 @@ use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use zeta_bft::journal::{Damage, Disk, Journal, Salt, Scan, recover, scan};
-use zeta_bft::protocol::record::Record;
-use zeta_bft::protocol::signing::VerifyingKey;
-use zeta_bft::protocol::statement::{Codec, JournalHead, Receipt, ReceiptKind};
-use zeta_bft::protocol::types::{Digest, PublicKey};
-use zeta_bft::protocol::warden::{Attempt, Recovered};
 use zeta_bft::wire::Proto;
+use zeta_bft_core::protocol::record::Record;
+use zeta_bft_core::protocol::signing::VerifyingKey;
+use zeta_bft_core::protocol::statement::{Codec, JournalHead, Receipt, ReceiptKind};
+use zeta_bft_core::protocol::types::{Digest, PublicKey};
+use zeta_bft_core::protocol::warden::{Attempt, Recovered};
 
 #[derive(Default)]
 struct DiskFile {

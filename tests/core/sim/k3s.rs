@@ -4,8 +4,8 @@
 //! That reason selects the repair step.
 
 use crate::rng::Rng;
-use zeta_bft::protocol::evidence::{FaultClass, Reason, Remedy, ServiceReading, UnitState, Verdict};
-use zeta_bft::protocol::types::Digest;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Remedy, ServiceReading, UnitState, Verdict};
+use zeta_bft_core::protocol::types::Digest;
 
 /// The actual fault of k3s. It persists across restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]

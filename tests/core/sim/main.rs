@@ -40,7 +40,7 @@ use cut::{Cut, shrink, shrink_with};
 use schedule::{ED25519_EVERY, Fault, Plan, foreign};
 use transitions::Seen;
 use world::World;
-use zeta_bft::protocol::statement::StateName;
+use zeta_bft_core::protocol::statement::StateName;
 
 const SEEDS: u64 = 300;
 /// A run with at least this many seeds must cover every state, every transition and every attack's expected outcomes.

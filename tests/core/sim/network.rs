@@ -5,8 +5,8 @@
 use crate::rng::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use zeta_bft::protocol::types::Timestamp;
 use zeta_bft::rate::Admission;
+use zeta_bft_core::protocol::types::Timestamp;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {

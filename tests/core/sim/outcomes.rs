@@ -20,7 +20,7 @@ use node::Node;
 use operator::Operator;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use zeta_bft::protocol::policy::Mode;
+use zeta_bft_core::protocol::policy::Mode;
 
 const HOURS: u64 = 2;
 const FULL_SEEDS: u64 = 8;

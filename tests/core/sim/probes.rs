@@ -3,9 +3,9 @@
 
 use crate::systemd::{Cause, Unit};
 use std::time::Duration;
-use zeta_bft::protocol::evidence::{FaultClass, Reason, ServiceReading, Verdict};
-use zeta_bft::protocol::policy::SubjectKind;
-use zeta_bft::protocol::types::{Digest, Incarnation, Timestamp};
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason, ServiceReading, Verdict};
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::types::{Digest, Incarnation, Timestamp};
 
 /// How long a probe's result stays valid.
 pub const MAX_AGE: Duration = Duration::from_secs(31);

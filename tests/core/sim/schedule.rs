@@ -14,11 +14,11 @@ use crate::rng::Rng;
 use crate::systemd::Fate;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use zeta_bft::protocol::evidence::ExitZero;
-use zeta_bft::protocol::policy::{
+use zeta_bft_core::protocol::evidence::ExitZero;
+use zeta_bft_core::protocol::policy::{
     Action, BudgetPolicy, ClassTiming, Consent, Mode, Policy, RungPolicy, SubjectKind, SubjectPolicy, Timing,
 };
-use zeta_bft::protocol::types::{Digest, PersonaId, SubjectName};
+use zeta_bft_core::protocol::types::{Digest, PersonaId, SubjectName};
 
 /// Among the first [`FULL`](crate::FULL) seeds, one in this many signs with real Ed25519. The rest do not, because it
 /// is several times slower.

@@ -1,16 +1,16 @@
 //! The simulator's signature schemes: real Ed25519, or a symbolic stand-in at a fortieth of the cost.
 //!
 //! A symbolic signature is a hash of a per-seed secret, the signer's public key, the domain and the payload. It is
-//! verified through the same [`Envelope::open`](zeta_bft::protocol::statement::Envelope::open). No simulated attacker
+//! verified through the same [`Envelope::open`](zeta_bft_core::protocol::statement::Envelope::open). No simulated attacker
 //! tries to break the hash, so it need not be secure. This code is not part of the shipped binary.
 
 use std::any::Any;
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use zeta_bft::protocol::signing::{BadSignature, Domain, Signatures, SigningKey, VerifyingKey};
-use zeta_bft::protocol::statement::{Codec, DecodeError};
-use zeta_bft::protocol::types::PublicKey;
 use zeta_bft::wire::Proto;
+use zeta_bft_core::protocol::signing::{BadSignature, Domain, Signatures, SigningKey, VerifyingKey};
+use zeta_bft_core::protocol::statement::{Codec, DecodeError};
+use zeta_bft_core::protocol::types::PublicKey;
 
 /// The signature scheme of one simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,10 +5,10 @@
 use crate::rng::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use zeta_bft::protocol::cpu::{CpuReading, Standing};
-use zeta_bft::protocol::evidence::{Activity, Enablement, LastExit, UnitState};
-use zeta_bft::protocol::policy::SubjectKind;
-use zeta_bft::protocol::types::{BootId, Incarnation, InvocationId, Nonce, SubjectName, Timestamp};
+use zeta_bft_core::protocol::cpu::{CpuReading, Standing};
+use zeta_bft_core::protocol::evidence::{Activity, Enablement, LastExit, UnitState};
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::types::{BootId, Incarnation, InvocationId, Nonce, SubjectName, Timestamp};
 
 /// Whether a unit's running process can respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

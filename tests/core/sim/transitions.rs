@@ -2,8 +2,8 @@
 //! occur.
 
 use std::collections::BTreeMap;
-use zeta_bft::protocol::statement::StateName;
-use zeta_bft::protocol::warden::WardenEvent;
+use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::protocol::warden::WardenEvent;
 
 /// The old state, the new state, and the warden's reason.
 type Transition = (StateName, StateName, &'static str);

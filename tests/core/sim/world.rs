@@ -33,12 +33,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use warden::{CrashPoint, Waiting};
-use zeta_bft::protocol::evidence::Remedy;
-use zeta_bft::protocol::policy::{Policy, SubjectKind};
-use zeta_bft::protocol::roster::Roster;
-use zeta_bft::protocol::statement::Envelope;
-use zeta_bft::protocol::types::{BootId, SubjectName, Timestamp};
-use zeta_bft::protocol::warden::{Attempt, Page};
+use zeta_bft_core::protocol::evidence::Remedy;
+use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
+use zeta_bft_core::protocol::roster::Roster;
+use zeta_bft_core::protocol::statement::Envelope;
+use zeta_bft_core::protocol::types::{BootId, SubjectName, Timestamp};
+use zeta_bft_core::protocol::warden::{Attempt, Page};
 
 const MS: u64 = 1_000_000;
 const START: u64 = 10_000 * MS;

@@ -2,9 +2,9 @@
 
 use crate::cli::Cli;
 use std::time::Duration;
-use zeta_bft::protocol::evidence::{FaultClass, Reason, TickEnd, TickState};
-use zeta_bft::protocol::types::Timestamp;
-use zeta_bft_core::protocol::evidence::ON_TRIAL;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd, TickState};
+use zeta_bft_core::protocol::markers::{self, CliReport as _};
+use zeta_bft_core::protocol::types::Timestamp;
 
 /// Whether a simulated persona's ticks succeed or fail. This setting outlives any one wrapper process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl Wrapper {
             }
         }
 
-        self.ticks.last = Some(TickEnd {
+        let end = self.ticks.last.insert(TickEnd {
             number: self.ticks.begun,
             began_at,
             duration: now.saturating_since(began_at),
@@ -71,7 +71,10 @@ impl Wrapper {
             signal: None,
             fault,
             reason,
-            resume_at: ON_TRIAL.filter(|_| blames_update),
+            resume_at: None,
         });
+        if blames_update {
+            end.set_cli(markers::Cli::OnTrial);
+        }
     }
 }

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use zeta_bft_core::protocol::evidence::{Activity, Enablement, FaultClass, LastExit, UnitState};
-use zeta_bft_core::protocol::policy::Action;
 use zeta_bft_core::protocol::types::{BootId, Incarnation, InvocationId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::{ActionPermit, PeerUnit};
 use zeta_bft_paging::page::Page;
+use zeta_bft_policy::encoding::EncodedAction;
 
 /// Longest line that either end reads, in bytes.
 pub const LINE_MAX: usize = 256 * 1024;
@@ -225,17 +225,16 @@ impl From<&ActionPermit> for ActOrder {
             boot: permit.incarnation().boot.to_string(),
             invocation: permit.incarnation().invocation.to_string(),
             class: permit.class().to_string(),
-            action: match permit.action() {
-                Action::Restart => ActionOrder::Restart,
-                Action::ResetFailed => ActionOrder::ResetFailed,
-                Action::Run { argv, limit } => ActionOrder::Run {
-                    argv: argv.clone(),
-                    limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
-                },
-                Action::Stop => ActionOrder::Stop,
-                Action::MoveAside { path } => ActionOrder::MoveAside { path: path.clone() },
-                Action::CopyAside { path } => ActionOrder::CopyAside { path: path.clone() },
-                Action::Page => ActionOrder::Page,
+            action: match permit.action().clone().into() {
+                EncodedAction::Restart => ActionOrder::Restart,
+                EncodedAction::ResetFailed => ActionOrder::ResetFailed,
+                EncodedAction::Run { argv, limit } => {
+                    ActionOrder::Run { argv, limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX) }
+                }
+                EncodedAction::Stop => ActionOrder::Stop,
+                EncodedAction::MoveAside { path } => ActionOrder::MoveAside { path },
+                EncodedAction::CopyAside { path } => ActionOrder::CopyAside { path },
+                EncodedAction::Page => ActionOrder::Page,
             },
         }
     }

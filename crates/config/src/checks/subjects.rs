@@ -20,7 +20,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::Users;
 use zeta_bft_policy::never;
 use zeta_bft_policy::never::Grounds;
-use zeta_bft_policy::steps::{PersonaStep, has_rollback};
+use zeta_bft_policy::steps::has_rollback;
 use zeta_bft_settings::merged::{At, List, count, duration};
 use zeta_bft_settings::toml_source::Place;
 
@@ -233,7 +233,7 @@ impl Builder<'_> {
                 let Some(at) = &argv else { return place.refuse("this action needs an `argv`") };
                 let (argv, limit) = (at.absolute_command()?, command_limit(limit, COMMAND_LIMIT)?);
                 if runs_as_persona(user, persona)? {
-                    PersonaStep::Run { program: &argv[0], args: &argv[1..] }.into_action(limit)
+                    Action::RunAsPersona { program: argv[0].clone(), args: argv[1..].to_vec(), limit }
                 } else {
                     Action::Run { argv, limit }
                 }
@@ -241,7 +241,7 @@ impl Builder<'_> {
             Word::Rollback if persona.is_none() => {
                 return place.refuse("`rollback` restores a persona's CLI: use it in [personas.NAME]");
             }
-            Word::Rollback => PersonaStep::Rollback.into_action(command_limit(limit, ROLLBACK_LIMIT)?),
+            Word::Rollback => Action::Rollback { limit: command_limit(limit, ROLLBACK_LIMIT)? },
         };
         let rung = RungPolicy { action, consent };
         let place = argv.map(|at| at.place).or(path.map(|at| at.place)).unwrap_or(place);

@@ -18,13 +18,6 @@ closed_set!(
     }
 );
 
-/// A special `resume_at` value for a BROKEN tick or verdict. The value means that the persona's CLI has changed since
-/// its last successful tick, so a rollback may help (docs/rollback.md).
-///
-/// The flag reuses `resume_at` because older releases ignore that field for BROKEN. A new field or reason would break
-/// them.
-pub const ON_TRIAL: Option<u64> = Some(0);
-
 /// One agent's verdict on one subject at one time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Attestation {
@@ -40,8 +33,8 @@ pub struct Attestation {
     pub observation: Digest,
     /// When the agent made the observation. The fault itself may have begun earlier.
     pub observed_at: Timestamp,
-    /// For ENVIRONMENT, the Unix time in seconds at which the vendor allows work again. For BROKEN it is a flag, not a
-    /// time: [`ON_TRIAL`] means that the CLI has changed since its last successful tick.
+    /// For ENVIRONMENT, the Unix time in seconds at which the vendor allows work again. For BROKEN, only
+    /// `markers::CliReport` reads and writes it.
     pub resume_at: Option<u64>,
 }
 
@@ -62,12 +55,6 @@ impl Attestation {
     /// The fault class, if the verdict is DOWN with a fault that agents can vote on.
     pub fn repairable_fault(&self) -> Option<FaultClass> {
         (self.verdict == Verdict::Down).then_some(self.class).flatten().filter(|class| class.is_votable())
-    }
-
-    /// Whether the agent reports BROKEN ticks from a CLI that has been updated since it last worked.
-    #[doc(hidden)]
-    pub fn blames_update(&self) -> bool {
-        self.class == Some(FaultClass::Broken) && self.resume_at == ON_TRIAL
     }
 
     /// Whether the verdict counts as UP when the warden decides if a repair helped. An ENVIRONMENT fault counts as UP,
@@ -91,8 +78,8 @@ pub struct TickEnd {
     /// `None` for a successful tick, otherwise BROKEN or ENVIRONMENT.
     pub fault: Option<FaultClass>,
     pub reason: Reason,
-    /// For an ENVIRONMENT fault, the Unix time in seconds at which work can resume, if known. A BROKEN fault reuses
-    /// this field as a flag: the value [`ON_TRIAL`] means that a rollback of the CLI may help.
+    /// For an ENVIRONMENT fault, the Unix time in seconds at which work can resume, if known. For BROKEN, only
+    /// `markers::CliReport` reads and writes it.
     pub resume_at: Option<u64>,
 }
 

@@ -136,15 +136,15 @@ impl HangDetector {
         self.due = self.next_due(now);
     }
 
-    /// Counts a pulse (an unsigned liveness timestamp, see `guardian::pace`) as a heartbeat received at time `at`,
-    /// unless a later heartbeat has already arrived. Returns false, and does nothing, if the process has never
-    /// responded.
-    pub(super) fn pulse(&mut self, at: Timestamp) -> bool {
-        let counts = self.responses > 0;
-        if counts && self.next_due(at) > self.due {
+    pub(super) fn has_responded(&self) -> bool {
+        self.responses > 0
+    }
+
+    /// Counts a pulse that was written at `at` as a response, unless the process has never responded itself.
+    pub(super) fn pulse(&mut self, at: Timestamp) {
+        if self.has_responded() && self.next_due(at) > self.due {
             self.heard(at, None);
         }
-        counts
     }
 
     /// When the process last responded. `None` if it has not responded since it started.

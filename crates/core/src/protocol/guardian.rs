@@ -116,12 +116,26 @@ pub enum GuardianInput {
         /// The nonce of the warden's challenge, if this sample was taken to answer one.
         challenge: Option<Nonce>,
     },
+    /// From now on, `subject` counts as UP only while it has a passing [`Self::ServiceRead`] no older than `max_age`.
+    ProbeRequired { subject: SubjectName, max_age: Duration },
+    /// `peer`'s main process wrote its pulse (unsigned liveness timestamp) at `at`. Pass this before a [`Self::Timer`].
+    PulseRead { peer: PersonaId, at: Timestamp },
+    /// Whether every connected peer reads this agent's pulse. Only then can the agent send fewer heartbeats.
+    OwnPulseIsRead(bool),
     /// One of this agent's timers fired late by this much. The delay affects the agent's health score.
     TimerLate(Duration),
     /// The node resumed from suspend.
     Resumed,
     /// The time from [`Guardian::next_deadline`] was reached.
     Timer,
+}
+
+impl GuardianInput {
+    /// Whether the agent only stores this input, which then has no effects. So all peers' pulses can be read before any
+    /// peer is judged.
+    const fn is_only_stored(&self) -> bool {
+        matches!(self, Self::ProbeRequired { .. } | Self::PulseRead { .. } | Self::OwnPulseIsRead(_))
+    }
 }
 
 /// An action that the daemon must carry out for the state machine.
@@ -300,15 +314,18 @@ impl<C: StatementCodec> Guardian<C> {
         agent
     }
 
-    /// Makes `subject` count as UP only while it has a passing probe result ([`GuardianInput::ServiceRead`]) no older
-    /// than `max_age`.
-    pub fn require_probe(&mut self, subject: &SubjectName, max_age: Duration) {
+    fn require_probe(&mut self, subject: &SubjectName, max_age: Duration) {
         self.observe(subject, |seen| seen.probe = Some(probe::Probed::new(max_age)));
     }
 
     /// Processes one input at `now` and returns the effects to carry out.
     pub fn step(&mut self, now: Timestamp, input: GuardianInput) -> Vec<GuardianEffect> {
         let mut out = Vec::new();
+        if input.is_only_stored() {
+            self.handle(now, input, &mut out);
+            return out;
+        }
+
         self.notice_own_lateness(now);
         let routine = pace::is_routine(&input);
         self.handle(now, input, &mut out);
@@ -365,6 +382,9 @@ impl<C: StatementCodec> Guardian<C> {
             GuardianInput::ServiceRead { subject, reading, challenge } => {
                 self.observe(&subject, |seen| seen.service_read(now, reading, challenge));
             }
+            GuardianInput::ProbeRequired { subject, max_age } => self.require_probe(&subject, max_age),
+            GuardianInput::PulseRead { peer, at } => self.take_pulse(now, &peer, at),
+            GuardianInput::OwnPulseIsRead(is_read) => self.set_pulse_is_read(now, is_read),
             GuardianInput::TimerLate(late) => {
                 self.health.note(now, late);
                 if late >= SelfHealth::SLEPT {

@@ -101,7 +101,6 @@ pub struct SubjectPolicy {
 
 impl SubjectPolicy {
     /// The position of the ladder's first `rollback` step.
-    #[doc(hidden)]
     pub fn rollback_step(&self) -> Option<Rung> {
         (0..).zip(&self.ladder).find(|(_, step)| step.action.is_rollback()).map(|(number, _)| Rung(number))
     }
@@ -119,14 +118,12 @@ impl SubjectPolicy {
 
     /// Extra time for repairing a unit whose probe fails. The unit may ignore SIGTERM until systemd's stop timeout,
     /// which is 90 seconds by default.
-    #[doc(hidden)]
     pub fn time_to_stop(&self, class: FaultClass) -> Duration {
         if self.kind == SubjectKind::Unit && class == FaultClass::Broken { S(120) } else { Duration::ZERO }
     }
 
     /// Whether the verdict says that a plain unit (not k3s or a persona) is running, but that its probe fails or has
     /// not passed yet.
-    #[doc(hidden)]
     pub fn runs_without_pass(&self, word: &Attestation) -> bool {
         self.kind == SubjectKind::Unit
             && matches!(word.reason, Reason::Grace | Reason::ProbeFailed | Reason::WantsHuman)

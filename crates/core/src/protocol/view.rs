@@ -30,7 +30,7 @@ pub struct WardenView {
 pub struct HoldStatus {
     /// `None` means all subjects.
     pub subject: Option<SubjectName>,
-    /// The user that placed the hold.
+    /// The user that placed the hold, or the fleet: see `markers::Holder`.
     pub uid: u32,
     pub reason: String,
     /// When the hold ends, in seconds of Unix time; `None` means until released.

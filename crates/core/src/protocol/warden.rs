@@ -30,6 +30,7 @@ mod futility;
 pub mod gate;
 mod moves;
 mod orders;
+mod page_cause;
 mod pages;
 mod pages_while_down;
 mod permit;
@@ -37,7 +38,6 @@ mod publication;
 mod quorum;
 mod records;
 mod refusal;
-mod page_cause;
 mod retries;
 mod rollback;
 mod runbooks;
@@ -49,11 +49,11 @@ mod view;
 pub use super::episode::Attempt;
 pub use api::{
     Answer, NotDone, Page, PeerFacts, PeerUnit, PlacedHold, Recovered, ReplyTo, WardenConfig, WardenEffect,
-    WardenEvent, WardenInput,
+    WardenEvent, WardenInput, WardenOptions,
 };
+pub use page_cause::PageCause;
 pub use permit::ActionPermit;
 pub use refusal::Refusal;
-pub use page_cause::PageCause;
 
 use super::codec::StatementCodec;
 use super::episode::{State, Subject};
@@ -148,7 +148,7 @@ impl<C: StatementCodec> Warden<C> {
     /// Starts a warden from a recovered journal. The returned effects append the BOOT record. Once that record is on
     /// disk, every subject's first episode is published.
     pub fn new(config: WardenConfig<C>, now: Timestamp, wall_ms: u64) -> (Self, Vec<WardenEffect>) {
-        let WardenConfig { key, roster, policy, boot, codec, entropy, recovered } = config;
+        let WardenConfig { key, roster, policy, boot, codec, entropy, recovered, options } = config;
         let accumulated = recovered.ledgers.iter().map(|entry| entry.accumulated).max().unwrap_or_default();
         let grace = now + policy.timing.resume_grace;
         let mut warden = Self {
@@ -224,6 +224,14 @@ impl<C: StatementCodec> Warden<C> {
                 warden.reconcile_later(open);
             }
         }
+
+        warden.use_default_limits(options.default_limits);
+        warden.use_runbooks(options.runbooks, options.quote);
+        if let Some(fleet) = options.fleet {
+            warden.join_fleet(fleet.page_after, fleet.last_restart);
+            warden.set_fleet_hold(fleet.hold);
+        }
+
         let effects = warden.finish();
         (warden, effects)
     }
@@ -231,8 +239,18 @@ impl<C: StatementCodec> Warden<C> {
     /// Processes one input at `now` and returns the effects to carry out. `wall_ms` is Unix time, used only for the
     /// length of holds and for display; no safety rule reads it.
     pub fn step(&mut self, now: Timestamp, wall_ms: u64, input: WardenInput) -> Vec<WardenEffect> {
+        if input.is_only_stored() {
+            self.handle(now, input);
+            return std::mem::take(&mut self.out);
+        }
+
         self.now = self.now.max(now);
         self.wall_ms = wall_ms;
+        self.handle(now, input);
+        self.finish()
+    }
+
+    fn handle(&mut self, now: Timestamp, input: WardenInput) {
         match input {
             WardenInput::Synced(head) => self.synced(head),
             WardenInput::UnitChanged { subject, state } => self.unit_changed(&subject, state),
@@ -243,25 +261,46 @@ impl<C: StatementCodec> Warden<C> {
             WardenInput::ReceiptShown(envelope) => self.check_for_rollback(&envelope),
             WardenInput::ChallengeLeft { pid, nonce } => self.challenge_sent(pid, nonce),
             WardenInput::ChallengeAnswered { pid, nonce } => self.challenge_answered(pid, nonce),
+            WardenInput::ChallengeUnanswerable { nonce } => self.excuse_silence(nonce),
             WardenInput::CpuRead { nonce, reading } => self.cpu_read(nonce, reading),
             WardenInput::Reread { attempt, state } => self.reread(attempt, state),
             WardenInput::Acted { attempt, result, output } => self.handle_result(attempt, result, &output),
+            WardenInput::ResultLost { attempt, why } => self.handle_lost_result(attempt, &why),
+            WardenInput::ExecutorReturned => self.executor_returned(),
+            WardenInput::BallotCast { pid, report, reply } => {
+                let taken = self.take_runbook_report(now, pid, *report);
+                self.accept_or_refuse(reply, taken.map_err(str::to_owned));
+            }
+            WardenInput::RunbookOrdered { order, dry_run, reply } => {
+                let taken = self.order_runbook(order, dry_run);
+                self.accept_or_refuse(reply, taken);
+            }
+            WardenInput::FleetReported { report, reply } => {
+                let status = self.take_fleet_report(report);
+                self.out.push(WardenEffect::Reply { to: reply, answer: Answer::Gate(status) });
+            }
+            WardenInput::FleetHoldSet { hold, reply } => {
+                self.set_fleet_hold(hold);
+                self.accept_or_refuse(reply, Ok(()));
+            }
+            WardenInput::SlotOverridden { uid, reason, reply } => {
+                let taken = self.override_slot(uid, &reason);
+                self.accept_or_refuse(reply, taken);
+            }
+            WardenInput::PageLimitLifted { cause, subject } => self.lift_page_limit(cause, subject.as_ref()),
             WardenInput::Ordered { uid, order, reason, reply } => self.handle_order(uid, order, reason, reply),
             WardenInput::Resumed => self.resumed(),
             WardenInput::SystemStopping(stopping) => self.stopping = stopping,
             WardenInput::Timer => {}
         }
-        self.finish()
     }
 
-    /// Like [`Self::step`] with [`WardenInput::Acted`], for an action that may or may not have run. The action is not
-    /// repeated; the subject's health decides what follows.
-    #[doc(hidden)]
-    pub fn result_lost(&mut self, now: Timestamp, wall_ms: u64, attempt: Attempt, why: &str) -> Vec<WardenEffect> {
-        self.now = self.now.max(now);
-        self.wall_ms = wall_ms;
-        self.handle_lost_result(attempt, why);
-        self.finish()
+    fn accept_or_refuse(&mut self, to: ReplyTo, taken: Result<(), String>) {
+        let answer = match taken {
+            Ok(()) => Answer::Accepted { seq: self.head.seq },
+            Err(text) => Answer::Refused { reason: "precondition", text },
+        };
+        self.out.push(WardenEffect::Reply { to, answer });
     }
 
     /// Applies all pending state changes, publishes them, and returns the effects.
@@ -463,7 +502,7 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn report_refusal(&mut self, name: &SubjectName, refusal: Refusal) {
-let reason = refusal.as_str();
+        let reason = refusal.as_str();
         self.out.push(WardenEffect::Event(WardenEvent::Refused { subject: name.clone(), reason }));
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use zeta_bft_policy::evidence::FaultClass;
-use zeta_bft_policy::steps::RunbookStep;
+use zeta_bft_policy::steps::StepId;
 use zeta_bft_policy::types::{BootId, Digest, Incarnation, InvocationId, SubjectName, Timestamp};
 
 /// Longest line in either direction, in bytes. A step's output is at most 4 KiB before JSON escaping.
@@ -37,8 +37,7 @@ pub const OBSERVING: &str = "the configuration is invalid and says mode = \"obse
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActionRequest {
     pub subject: SubjectName,
-    /// The step's index in the subject's ladder, from 0, or a number that encodes a [`RunbookStep`].
-    pub rung: usize,
+    pub step: StepId,
     /// The unit invocation that the agents voted to repair.
     pub run: Incarnation,
     /// The fault that a quorum of agents confirmed. For a hang, the process is killed first.
@@ -94,7 +93,7 @@ impl ActionRequest {
     pub fn to_line(&self) -> String {
         let line = Line {
             subject: self.subject.to_string(),
-            rung: self.rung,
+            rung: self.step.encode(),
             boot: HEXLOWER.encode(&self.run.boot.0),
             invocation: HEXLOWER.encode(&self.run.invocation.0),
             class: self.class.as_str().to_owned(),
@@ -106,11 +105,12 @@ impl ActionRequest {
 
     fn from_line(text: &str) -> Option<Self> {
         let line: Line = serde_json::from_str(text).ok()?;
-        let is_runbook = RunbookStep::of(line.rung).is_some();
+        let step = StepId::decode(line.rung);
+        let is_runbook = step.runbook().is_some();
         let bytes = |hex: &str| HEXLOWER.decode(hex.as_bytes()).ok();
         Some(Self {
             subject: SubjectName::new(&line.subject).ok()?,
-            rung: line.rung,
+            step,
             run: Incarnation {
                 boot: BootId::from_slice(&bytes(&line.boot)?)?,
                 invocation: InvocationId::from_slice(&bytes(&line.invocation)?)?,
@@ -215,7 +215,7 @@ mod tests {
     fn request() -> ActionRequest {
         ActionRequest {
             subject: SubjectName::new("otto/agent").unwrap(),
-            rung: 1,
+            step: StepId::Ladder(1),
             run: Incarnation { boot: BootId([1; 16]), invocation: InvocationId([2; 16]) },
             class: FaultClass::Hang,
             policy: Digest([3; 32]),

@@ -9,6 +9,7 @@ use crate::state::Claim;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
+use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_host::paths::Paths;
@@ -84,7 +85,7 @@ pub(super) async fn write(
 
 fn holds(view: &QuorumView) -> Vec<String> {
     let holds = view.holds.iter().map(|hold| {
-        if hold.uid == zeta_bft_core::protocol::warden::gate::FLEET_HOLD_UID {
+        if Holder::decode(hold.uid) == Holder::Fleet {
             // Omit the reason of a fleet-wide hold. This text goes to a model, and the reason is untrusted because it
             // comes unsigned from etcd.
             return "- repairs: paused by a fleet hold".to_owned();

@@ -12,10 +12,10 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use zeta_bft_backend::{Backend, BackendEvent};
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, Reason, UnitReading, UnitState, classify_unit};
+use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::HeldBy;
-use zeta_bft_core::protocol::warden::gate::FLEET_HOLD_UID;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
@@ -199,7 +199,7 @@ impl<B: Backend> Observer<B> {
     fn read_view(&mut self, view: &QuorumView, seen_at: u64) -> Committee {
         // Ignore a fleet-wide hold. It comes unsigned from etcd, so it is trusted only to pause repairs, not to stop
         // ticks.
-        let holds = view.holds.iter().filter(|hold| hold.uid != FLEET_HOLD_UID);
+        let holds = view.holds.iter().filter(|hold| Holder::decode(hold.uid) != Holder::Fleet);
         let holds =
             holds.map(|hold| (hold.subject.as_deref().unwrap_or(ALL).into(), hold.until.as_deref().and_then(unix_ms)));
         let quarantined = view.personas.iter().filter(|agent| agent.quarantined).map(|agent| agent.persona.clone());

@@ -32,7 +32,8 @@ use zeta_bft_host::systemd::request::{ActionRequest, EXPIRED};
 use zeta_bft_host::systemd::{ActReport, Ask, BackendError, Job, Live, Order, gone, is_lost, refused};
 use zeta_bft_policy::action::{Action, Consent, RungPolicy};
 use zeta_bft_policy::evidence::{Activity, FaultClass, Reason, UnitReading, UnitState, classify_unit, is_starting};
-use zeta_bft_policy::types::Incarnation;
+use zeta_bft_policy::steps::StepId;
+use zeta_bft_policy::types::{Incarnation, SubjectName};
 use zeta_bft_policy::{never, steps};
 
 /// How long to wait for systemd to notice that a killed process has exited.
@@ -47,10 +48,12 @@ const POLL: Duration = Duration::from_millis(50);
 
 /// Performs the requested step.
 pub(super) async fn act(live: Live, executor: &Executor, request: &ActionRequest) -> Result<ActReport, BackendError> {
-    if let Some(step) = steps::RunbookStep::of(request.rung) {
-        return runbook::act(live, executor, request, step).await;
-    }
-    let (subject, RungPolicy { action, .. }) = allowed(&executor.policy, request)?;
+    let number = match request.step {
+        StepId::Ladder(number) => number,
+        StepId::Runbook(step) => return runbook::act(live, executor, request, step).await,
+    };
+
+    let (subject, RungPolicy { action, .. }) = allowed(&executor.policy, &request.subject, number)?;
     let mut execution = Execution { live, executor, subject, action, request, begun: false };
     match execution.take_step().await {
         Err(error) if execution.begun => Err(execution.unfinished(error).await),
@@ -59,16 +62,19 @@ pub(super) async fn act(live: Live, executor: &Executor, request: &ActionRequest
 }
 
 /// Looks up the requested step, and checks that root may run it.
-fn allowed<'a>(policy: &'a RootPolicy, request: &ActionRequest) -> Result<(&'a Subject, &'a RungPolicy), BackendError> {
-    let subject = policy.subject(&request.subject);
-    let found = subject.and_then(|subject| Some((subject, subject.ladder.get(request.rung)?)));
-    let (name, number) = (&request.subject, request.rung);
+fn allowed<'a>(
+    policy: &'a RootPolicy,
+    name: &SubjectName,
+    number: usize,
+) -> Result<(&'a Subject, &'a RungPolicy), BackendError> {
+    let subject = policy.subject(name);
+    let found = subject.and_then(|subject| Some((subject, subject.ladder.get(number)?)));
     let Some((subject, Step(rung))) = found else {
         return Err(BackendError::Untouched(format!("the configuration has no rung {number} of {name}")));
     };
     // Check only commands here. The paths of `move-aside` and `copy-aside` are checked against the k3s data directory
     // later, in the step's own systemd unit.
-    if let Action::Run { argv, .. } = &rung.action {
+    if let Some(argv) = &rung.action.command() {
         never::check_command(argv, rung.consent == Consent::QuorumAndOperator)
             .map_err(|why| BackendError::Untouched(format!("rung {number} of {name}: {why}")))?;
     }
@@ -132,7 +138,7 @@ impl Execution<'_> {
             Action::Restart => self.restart(hangs, false).await?,
             Action::ResetFailed => self.restart(hangs, true).await?,
             Action::Stop => self.stop(hangs).await?,
-            Action::Run { limit, .. } => {
+            Action::Run { limit, .. } | Action::RunAsPersona { limit, .. } | Action::Rollback { limit } => {
                 let printed = self.check_and_start_step(*limit + JOB_LIMIT).await?;
                 // Start the unit after the command, unless systemd has already restarted it in the meantime.
                 if action.starts_anew(self.request.class) && self.is_same_run().await? {
@@ -324,7 +330,8 @@ impl Execution<'_> {
     }
 
     async fn start_step_unit(&mut self, limit: Duration) -> Result<ActReport, BackendError> {
-        let (subject, number) = (&self.request.subject, self.request.rung);
+        let subject = &self.request.subject;
+        let number = self.request.step.encode();
         self.start_unit(&steps::unit_for(subject, number, self.action), &steps::instance(subject, number), limit).await
     }
 
@@ -417,7 +424,14 @@ mod tests {
     fn request(policy: Digest) -> ActionRequest {
         let run = Incarnation { boot: BootId([1; 16]), invocation: InvocationId([2; 16]) };
         let subject = SubjectName::new("tunnel").unwrap();
-        ActionRequest { policy, subject, rung: 0, run, class: FaultClass::Crash, ordered_at: clock::now() }
+        ActionRequest {
+            policy,
+            subject,
+            step: StepId::Ladder(0),
+            run,
+            class: FaultClass::Crash,
+            ordered_at: clock::now(),
+        }
     }
 
     #[tokio::test]

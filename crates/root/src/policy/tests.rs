@@ -9,6 +9,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::systemd::request::ActionRequest;
 use zeta_bft_host::systemd::{BackendError, Client};
 use zeta_bft_policy::evidence::FaultClass;
+use zeta_bft_policy::steps::StepId;
 use zeta_bft_policy::types::{Digest, Incarnation};
 
 /// A fake policy compiler. Its policy has one step, which prints the text of `node.toml`.
@@ -63,7 +64,7 @@ fn node() -> (tempfile::TempDir, Paths) {
 fn request(text: &str) -> ActionRequest {
     let (subject, policy) = (SubjectName::new("tunnel").unwrap(), Digest::of(text.as_bytes()));
     let (run, class) = (Incarnation::default(), FaultClass::Crash);
-    ActionRequest { subject, rung: 0, run, class, policy, ordered_at: clock::now() }
+    ActionRequest { subject, step: StepId::Ladder(0), run, class, policy, ordered_at: clock::now() }
 }
 
 #[test]

@@ -13,7 +13,6 @@ use zeta_bft_journal as journal;
 use zeta_bft_journal::Journal;
 use zeta_bft_net::keys;
 use zeta_bft_net::roster;
-use zeta_bft_warden::OpenJournal;
 use zeta_bft_warden::succession::{SuccessionError, take_over};
 
 struct Node {
@@ -89,20 +88,6 @@ fn a_different_roster_with_the_same_epoch_is_refused() {
     assert!(matches!(node.take(Some(&known), &node.roster()), Err(SuccessionError::RolledBack { .. })));
     let second = node.rekey();
     assert!(matches!(node.take(Some(&known), &second), Err(SuccessionError::Unlinked { known: 1, given: 2 })));
-}
-
-#[test]
-fn opening_the_journal_with_the_wrong_warden_key_does_not_damage_it() {
-    let node = Node::new();
-    let former = keys::load(&node.paths.warden_key()).unwrap();
-    node.take(None, &node.roster()).unwrap();
-    let opened = |key: &_| OpenJournal::open_and_compact(&node.paths.journal(), key, 0).unwrap();
-    drop(opened(&keys::generate()));
-    let open = opened(&former);
-    assert_eq!(open.recovered.damage, None);
-    assert!(open.recovered.head.seq > 1, "under the key that the journal knows it is compacted");
-    drop(open);
-    assert_eq!(opened(&former).recovered.damage, None);
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
         news: watch::channel(()).0,
     };
     let ends = Ends { answers, calls, returns: returns.0.clone(), _idle: [votes, statements] };
-    let metrics = WardenMetrics::new(&policy, &[], false);
+    let metrics = WardenMetrics::of_policy(&policy, &[], false);
     let parts = Parts {
         committee: Committee {
             roster: Arc::clone(&roster),
@@ -98,7 +98,16 @@ fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
         refusals: zeta_bft_net::grpc::refusals::Refusals::default(),
     };
     let boot = BootId::default();
-    let config = WardenConfig { key: key("warden"), roster, policy, boot, codec: Proto, entropy: [7; 32], recovered };
+    let config = WardenConfig {
+        key: key("warden"),
+        roster,
+        policy,
+        boot,
+        codec: Proto,
+        entropy: [7; 32],
+        recovered,
+        options: Default::default(),
+    };
     let (core, initial_effects) = Warden::new(config, clock::now(), clock::unix_ms());
     (Engine::new(core, initial_effects, parts), inbox, ends)
 }
@@ -192,7 +201,11 @@ async fn a_cpu_reading_waits_only_for_answers_already_queued() {
 async fn a_warden_with_a_large_journal_exits_once_no_repair_is_running() {
     let grown = async |open_intents| {
         let (mut engine, inbox, ends) = engine(Recovered { open_intents, ..Recovered::default() });
-        let journal = JournalThread::start(AcceptAll, ends.returns.clone(), |error| panic!("{error}")).unwrap();
+        let journal =
+            JournalThread::spawn(AcceptAll, crate::journal_thread::report_to(ends.returns.clone()), |error| {
+                panic!("{error}")
+            })
+            .unwrap();
         engine.parts.journal = Some(journal);
         let record = Record::Boot { instance: WardenInstance(1), boot: BootId::default(), at: Timestamp::ZERO };
         engine.append(1, Digest::default(), &record);

@@ -26,7 +26,7 @@ fn socket() -> (InspectSocket, Inbox) {
     let (mailbox, inbox) = Mailbox::open(Default::default());
     let (roster, policy) = (Arc::new(roster()), Arc::new(policy));
     let committee = Committee { roster, policy, isolation: false, disk_trouble: false };
-    (InspectSocket::new(committee, mailbox), inbox)
+    (InspectSocket::of_committee(committee, mailbox), inbox)
 }
 
 fn receipts(last: u64) -> Receipts {

@@ -13,6 +13,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use std::fs;
 use std::path::{Path, PathBuf};
+use zeta_bft_core::protocol::markers::ROLLBACK_OUTPUT;
 use zeta_bft_host::{clock, files};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,10 +69,7 @@ pub fn restore(target: &Target, requester: Requester) -> Result<String, Rollback
     });
     warning += &recorded.err().map(|error| format!("; self-update stays on: {error}")).unwrap_or_default();
     let ((new, old), root) = (names.unwrap_or_default(), manifest.parts.first().map(|(root, _)| root));
-    Ok(format!(
-        "restored the last-known-good copy of {:?}: {old} replaces {new}{warning}",
-        root.unwrap_or(&manifest.executable)
-    ))
+    Ok(format!("{ROLLBACK_OUTPUT} of {:?}: {old} replaces {new}{warning}", root.unwrap_or(&manifest.executable)))
 }
 
 /// Reinstalls the CLI version that the last `rollback` step replaced. Its saved copy is then deleted, even if

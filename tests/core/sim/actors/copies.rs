@@ -3,8 +3,8 @@
 use super::{Actor, Context, Lie, Signer};
 use crate::rng::Rng;
 use crate::schedule;
-use zeta_bft::protocol::evidence::FaultClass;
-use zeta_bft::protocol::statement::Choice;
+use zeta_bft_core::protocol::evidence::FaultClass;
+use zeta_bft_core::protocol::statement::Choice;
 
 /// A faulty agent that signs two heartbeats with the same sequence number: UP for one peer, DOWN for the rest.
 /// Sometimes it then opens a new session with the same key. It behaves honestly between attacks, so the committee must

@@ -2,8 +2,8 @@
 
 use super::{Actor, Context, Lie, Signer};
 use crate::rng::Rng;
-use zeta_bft::protocol::evidence::FaultClass;
 use zeta_bft::rate::STATEMENTS_AT_ONCE;
+use zeta_bft_core::protocol::evidence::FaultClass;
 
 /// Sends duplicate statements to every receiver, and a burst of new heartbeats to the warden. Sometimes the actor
 /// exceeds one receiver's rate limit.

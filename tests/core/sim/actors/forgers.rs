@@ -4,13 +4,13 @@ use super::words::attest;
 use super::{Actor, Context, Lie, Signer};
 use crate::rng::Rng;
 use std::time::Duration;
-use zeta_bft::protocol::evidence::{FaultClass, Reason};
-use zeta_bft::protocol::roster::RosterStatement;
-use zeta_bft::protocol::signing::{Domain, SigningKey};
-use zeta_bft::protocol::statement::{
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_core::protocol::roster::RosterStatement;
+use zeta_bft_core::protocol::signing::{Domain, SigningKey};
+use zeta_bft_core::protocol::statement::{
     Choice, Codec as _, Envelope, EpisodeStatement, EquivocationProof, Head, JournalHead, Receipt, Session,
 };
-use zeta_bft::protocol::types::{
+use zeta_bft_core::protocol::types::{
     BootId, Digest, EpisodeId, InvocationId, Nonce, Round, Rung, SessionIncarnation, SetEpoch, SubjectName,
 };
 

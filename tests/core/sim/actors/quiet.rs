@@ -2,8 +2,8 @@
 
 use super::{Actor, Context, Lie, Signer};
 use crate::rng::Rng;
-use zeta_bft::protocol::statement::{Choice, Envelope};
-use zeta_bft::protocol::types::{Digest, Timestamp};
+use zeta_bft_core::protocol::statement::{Choice, Envelope};
+use zeta_bft_core::protocol::types::{Digest, Timestamp};
 
 /// A faulty agent that keeps its session with the warden but sends no statements.
 pub struct Silent;

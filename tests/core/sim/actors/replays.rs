@@ -2,9 +2,9 @@
 
 use super::{Actor, Context, Lie, Signer};
 use crate::rng::Rng;
-use zeta_bft::protocol::evidence::FaultClass;
-use zeta_bft::protocol::statement::{Choice, Header};
-use zeta_bft::protocol::types::{BootId, ClusterId, NodeId};
+use zeta_bft_core::protocol::evidence::FaultClass;
+use zeta_bft_core::protocol::statement::{Choice, Header};
+use zeta_bft_core::protocol::types::{BootId, ClusterId, NodeId};
 
 /// A faulty agent that resends old votes, heartbeats, sessions and episodes, whoever signed them.
 pub struct Stale;

@@ -6,13 +6,13 @@ use crate::schedule;
 use crate::signatures::Scheme;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use zeta_bft::protocol::evidence::FaultClass;
-use zeta_bft::protocol::roster::Roster;
-use zeta_bft::protocol::signing::{Signatures as _, SigningKey};
-use zeta_bft::protocol::statement::{
+use zeta_bft_core::protocol::evidence::FaultClass;
+use zeta_bft_core::protocol::roster::Roster;
+use zeta_bft_core::protocol::signing::{Signatures as _, SigningKey};
+use zeta_bft_core::protocol::statement::{
     Choice, Envelope, EpisodeStatement, Header, Heartbeat, JournalHead, Session, SessionRequest, Statement, Vote,
 };
-use zeta_bft::protocol::types::{
+use zeta_bft_core::protocol::types::{
     BootId, Digest, Nonce, PersonaId, PublicKey, SessionIncarnation, SubjectName, Timestamp,
 };
 
@@ -166,7 +166,7 @@ impl Signer {
 
     pub fn seal<T: Statement>(&self, statement: &T) -> Envelope
     where
-        Scheme: zeta_bft::protocol::statement::Codec<T>,
+        Scheme: zeta_bft_core::protocol::statement::Codec<T>,
     {
         Envelope::seal(statement, &self.session_key, &self.codec)
     }

@@ -2,9 +2,9 @@
 
 use super::{Actor, Context, Lie, Signer};
 use crate::rng::Rng;
-use zeta_bft::protocol::evidence::{FaultClass, Reason};
-use zeta_bft::protocol::statement::{Choice, StateName};
-use zeta_bft::protocol::types::SubjectName;
+use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
+use zeta_bft_core::protocol::statement::{Choice, StateName};
+use zeta_bft_core::protocol::types::SubjectName;
 
 const CLASSES: [FaultClass; 3] = [FaultClass::Crash, FaultClass::Hang, FaultClass::Broken];
 

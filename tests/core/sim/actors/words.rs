@@ -1,9 +1,9 @@
 //! Builds false attestations and votes that look like a correct agent's. The model checker and the adversary tests use
 //! this module too.
 
-use zeta_bft::protocol::evidence::{Attestation, Evidence, FaultClass, Reason, Verdict};
-use zeta_bft::protocol::statement::{Choice, EpisodeStatement, Header, Vote};
-use zeta_bft::protocol::types::{Digest, Incarnation, SubjectName, Timestamp};
+use zeta_bft_core::protocol::evidence::{Attestation, Evidence, FaultClass, Reason, Verdict};
+use zeta_bft_core::protocol::statement::{Choice, EpisodeStatement, Header, Vote};
+use zeta_bft_core::protocol::types::{Digest, Incarnation, SubjectName, Timestamp};
 
 /// Builds an attestation: DOWN if a fault class is given, otherwise UP.
 pub fn attest(

@@ -4,8 +4,8 @@
 
 use super::{SECOND, Truth};
 use std::collections::{BTreeMap, BTreeSet};
-use zeta_bft::protocol::policy::{Policy, SubjectKind, SubjectPolicy};
-use zeta_bft::protocol::types::{SubjectName, WardenInstance};
+use zeta_bft_core::protocol::policy::{Policy, SubjectKind, SubjectPolicy};
+use zeta_bft_core::protocol::types::{SubjectName, WardenInstance};
 
 const DAY: u64 = 24 * 3600 * SECOND;
 const MIN_RETRY_INTERVAL: u64 = 60 * SECOND;

@@ -4,11 +4,11 @@
 use super::{Checker, SECOND, Truth};
 use crate::schedule::Liars;
 use crate::systemd::{Responsiveness, Systemd};
-use zeta_bft::protocol::evidence::{FaultClass, Remedy};
-use zeta_bft::protocol::policy::{Action, SubjectKind};
-use zeta_bft::protocol::statement::StateName;
-use zeta_bft::protocol::types::{Incarnation, Nonce};
-use zeta_bft::protocol::warden::{ActionPermit, WardenEffect, WardenEvent};
+use zeta_bft_core::protocol::evidence::{FaultClass, Remedy};
+use zeta_bft_core::protocol::policy::{Action, SubjectKind};
+use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::protocol::types::{Incarnation, Nonce};
+use zeta_bft_core::protocol::warden::{ActionPermit, WardenEffect, WardenEvent};
 
 #[derive(Clone, Copy)]
 pub(super) struct PendingChallenge {

@@ -4,12 +4,12 @@
 use super::{Checker, Truth};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use zeta_bft::protocol::evidence::Verdict;
-use zeta_bft::protocol::signing::{Domain, VerifyingKey};
-use zeta_bft::protocol::statement::{
+use zeta_bft_core::protocol::evidence::Verdict;
+use zeta_bft_core::protocol::signing::{Domain, VerifyingKey};
+use zeta_bft_core::protocol::statement::{
     ActionCertificate, Choice, Envelope, EpisodeStatement, Heartbeat, Receipt, Session, Vote,
 };
-use zeta_bft::protocol::types::{Digest, PersonaId, PublicKey};
+use zeta_bft_core::protocol::types::{Digest, PersonaId, PublicKey};
 
 impl Checker {
     /// Records a vote or heartbeat that reached the warden, whoever sent it: faulty agents may forward others'

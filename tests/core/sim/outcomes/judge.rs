@@ -15,8 +15,8 @@ use super::status;
 use crate::world::{Repair, World};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use zeta_bft::protocol::policy::SubjectKind;
-use zeta_bft::protocol::types::SubjectName;
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::types::SubjectName;
 
 /// The time from the detection of a fault to its page.
 const PAGE_WITHIN: Duration = Duration::from_mins(5);

@@ -5,8 +5,8 @@ use super::pager::Pager;
 use crate::schedule::{self, Pace, Plan, foreign, k3s};
 use crate::world::World;
 use std::time::Duration;
-use zeta_bft::protocol::policy::{Action, Consent, Mode, Policy, RungPolicy, SubjectKind, SubjectPolicy, Timing};
-use zeta_bft::protocol::types::SubjectName;
+use zeta_bft_core::protocol::policy::{Action, Consent, Mode, Policy, RungPolicy, SubjectKind, SubjectPolicy, Timing};
+use zeta_bft_core::protocol::types::SubjectName;
 
 /// How often the daemon's pager asks whether a cause has ended. The judge looks as often.
 pub const POLL: Duration = Duration::from_secs(2);

@@ -8,8 +8,8 @@ use crate::schedule::{Fault, agent, foreign, k3s, wrapper};
 use crate::systemd::{Cause, Fate};
 use crate::world::World;
 use std::time::Duration;
-use zeta_bft::protocol::record::OperatorOrder;
-use zeta_bft::protocol::types::SubjectName;
+use zeta_bft_core::protocol::record::OperatorOrder;
+use zeta_bft_core::protocol::types::SubjectName;
 
 const FAULTS_AT_ONCE: usize = 3;
 const LONGEST_PAUSE: Duration = Duration::from_hours(1);

@@ -4,8 +4,8 @@ use crate::invariants::MUST_ACT;
 use crate::world::World;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use zeta_bft::protocol::types::SubjectName;
-use zeta_bft::protocol::warden::Page;
+use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_core::protocol::warden::Page;
 use zeta_bft_core::protocol::warden::causes::CauseState;
 
 pub const RESOLVED: &str = "page resolved";

@@ -5,8 +5,8 @@ use crate::cli::CliChange;
 use crate::schedule::{Fault, foreign, wrapper};
 use crate::systemd::Cause;
 use std::time::Duration;
-use zeta_bft::protocol::policy::Mode;
-use zeta_bft::protocol::types::SubjectName;
+use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::types::SubjectName;
 
 const MINUTE: Duration = Duration::from_mins(1);
 const EXITS_AT_ONCE: Cause = Cause::Exits { after: Duration::from_millis(50) };

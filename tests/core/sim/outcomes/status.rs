@@ -9,7 +9,7 @@ mod agreement;
 mod health;
 
 use crate::world::World;
-use zeta_bft::protocol::types::SubjectName;
+use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::wire::v1::{SubjectView, VerdictView};
 
 pub fn says_healthy(world: &World, subject: &SubjectName) -> bool {

@@ -21,11 +21,12 @@ use zeta_bft_core::protocol::roster::fixture::{PERSONAS, key, persona, roster, s
 use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook, entry::Order};
 use zeta_bft_core::protocol::statement::{Codec, EpisodeStatement, JournalHead};
 use zeta_bft_core::protocol::types::{BootId, Digest, Incarnation, InvocationId, SubjectName, Timestamp};
+use zeta_bft_core::protocol::warden::gate::FleetOptions;
 use zeta_bft_core::protocol::warden::{
-    Answer, Attempt, NotDone, Page, ReplyTo, Warden, WardenConfig, WardenEffect, WardenInput,
+    Answer, Attempt, NotDone, Page, ReplyTo, Warden, WardenConfig, WardenEffect, WardenInput, WardenOptions,
 };
 use zeta_bft_journal::{StoredRecord, recover};
-use zeta_bft_policy::steps::RunbookStep;
+use zeta_bft_policy::steps::{RunbookStep, StepId};
 
 const CODEC: Scheme = Scheme::Symbolic([3; 32]);
 pub const VERIFY: Duration = Duration::from_secs(4);
@@ -182,7 +183,7 @@ pub struct Node {
     records: Vec<Arc<StoredRecord>>,
     synced: usize,
     requests: Vec<(Attempt, Incarnation)>,
-    reply: Option<Answer>,
+    pub reply: Option<Answer>,
 }
 
 impl Node {
@@ -239,8 +240,7 @@ impl Node {
             Move::Lose => {
                 for (attempt, incarnation) in std::mem::take(&mut self.requests) {
                     let _ = self.execute(attempt, incarnation);
-                    let effects = self.warden.0.result_lost(self.now, 0, attempt, "the connection was lost");
-                    self.carry_out(effects);
+                    self.step(WardenInput::ResultLost { attempt, why: "the connection was lost".into() });
                 }
             }
             Move::KillWarden => {
@@ -285,20 +285,15 @@ impl Node {
             Move::OrderRun(index) | Move::OrderUndo(index) => {
                 let undo = matches!(next, Move::OrderUndo(_));
                 let order = Order { runbook: format!("r{index}"), undo, uid: 0, reason: "test".into() };
-                self.history.orders += u32::from(self.warden.0.order_runbook(order, false).is_ok());
-                self.step(WardenInput::Timer);
+                self.step(WardenInput::RunbookOrdered { order, dry_run: false, reply: ReplyTo(0) });
+                self.history.orders += u32::from(matches!(self.reply.take(), Some(Answer::Accepted { .. })));
             }
         }
     }
 
     fn start_warden(&mut self) {
-        let (mut warden, effects) =
+        let (warden, effects) =
             Warden::new(config(&self.setup, &self.roster, &self.records, self.truth.boots), self.now, 0);
-        warden.use_runbooks(self.setup.runbooks.iter().map(|(runbook, _)| runbook.clone()).collect(), str::to_owned);
-        warden.use_default_limits(self.setup.default_limits.clone());
-        if self.setup.in_fleet {
-            warden.join_fleet(Duration::from_secs(30), 0);
-        }
         self.warden = Core(warden);
         self.carry_out(effects);
         self.sync();
@@ -360,7 +355,7 @@ impl Node {
     }
 
     fn execute(&mut self, attempt: Attempt, incarnation: Incarnation) -> Result<(), NotDone> {
-        let step = RunbookStep::of(attempt.rung.0 as usize);
+        let step = StepId::decode(attempt.rung.0 as usize).runbook();
         let name = step.map_or(subject("tunnel"), |step| self.setup.runbooks[step.index].0.subject.clone());
         let unit = self.units[&name];
         let is_as_voted = unit.incarnation == incarnation && !self.truth.is_stopped;
@@ -440,5 +435,11 @@ fn config(setup: &Setup, roster: &Arc<Roster>, records: &[Arc<StoredRecord>], bo
     assert_eq!(recovered.damage, None);
     let (policy, entropy) = (Arc::new(setup.policy.clone()), Digest::of(&recovered.head.hash.0).0);
     let boot = BootId([boots; 16]);
-    WardenConfig { key: key("warden"), roster: roster.clone(), policy, boot, codec: CODEC, entropy, recovered }
+    let options = WardenOptions {
+        default_limits: setup.default_limits.clone(),
+        runbooks: setup.runbooks.iter().map(|(runbook, _)| runbook.clone()).collect(),
+        quote: Some(str::to_owned),
+        fleet: setup.in_fleet.then(|| FleetOptions { page_after: Duration::from_secs(30), ..FleetOptions::default() }),
+    };
+    WardenConfig { key: key("warden"), roster: roster.clone(), policy, boot, codec: CODEC, entropy, recovered, options }
 }

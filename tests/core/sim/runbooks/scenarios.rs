@@ -9,6 +9,7 @@ use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
 use zeta_bft_core::protocol::roster::fixture::{PERSONAS, subject, vendor};
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_core::protocol::warden::gate::{FleetReport, GRANT_LIFE, GateStatus, Grant};
+use zeta_bft_core::protocol::warden::{Answer, ReplyTo, WardenInput};
 
 pub(super) fn by_check(effects: &[Effect]) -> Setup {
     Setup::new(ChosenBy::Check, effects).quick()
@@ -31,7 +32,10 @@ impl Node {
     }
 
     fn gate(&mut self, grant: Option<Grant>) -> GateStatus {
-        self.warden.0.take_fleet_report(self.now, FleetReport { grant, ..FleetReport::default() }).unwrap()
+        let report = FleetReport { grant, ..FleetReport::default() };
+        self.step(WardenInput::FleetReported { report, reply: ReplyTo(0) });
+        let Some(Answer::Gate(Some(status))) = self.reply.take() else { panic!("the gate did not answer") };
+        status
     }
 }
 

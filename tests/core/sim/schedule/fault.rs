@@ -6,7 +6,7 @@ use crate::k3s::K3sFault;
 use crate::rng::Rng;
 use crate::systemd::{Fate, Responsiveness};
 use std::time::Duration;
-use zeta_bft::protocol::types::SubjectName;
+use zeta_bft_core::protocol::types::SubjectName;
 
 /// A restart by something other than the warden, after the warden has journaled a repair (the INTENT record) but before
 /// its final check of the unit.

@@ -4,13 +4,12 @@ use super::{Fault, Plan};
 use crate::cli::CliChange;
 use crate::rng::Rng;
 use std::time::Duration;
-use zeta_bft::protocol::policy::{Consent, RungPolicy, SubjectKind};
-use zeta_bft_policy::steps::PersonaStep;
+use zeta_bft_core::protocol::policy::{Consent, RungPolicy, SubjectKind};
 
 impl Plan {
     /// Puts `rollback` before the last step of each persona's ladder, as `zeta-bft init` does.
     pub fn with_rollback(mut self, limit: Duration) -> Self {
-        let step = RungPolicy { action: PersonaStep::Rollback.into_action(limit), consent: Consent::Quorum };
+        let step = RungPolicy { action: Action::Rollback { limit }, consent: Consent::Quorum };
         for subject in self.policy.subjects.values_mut() {
             if matches!(subject.kind, SubjectKind::Wrapper(_)) {
                 subject.ladder.insert(subject.ladder.len() - 1, step.clone());

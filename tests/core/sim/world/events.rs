@@ -8,12 +8,12 @@ use crate::schedule::Fault;
 use crate::systemd::Cause;
 use crate::wrapper::Work;
 use std::time::Duration;
-use zeta_bft::protocol::guardian::GuardianInput;
-use zeta_bft::protocol::record::OperatorOrder;
-use zeta_bft::protocol::signing::Domain;
-use zeta_bft::protocol::statement::Envelope;
-use zeta_bft::protocol::types::{Nonce, PersonaId, PublicKey, SubjectName};
-use zeta_bft::protocol::warden::{ActionPermit, Attempt, WardenInput};
+use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::record::OperatorOrder;
+use zeta_bft_core::protocol::signing::Domain;
+use zeta_bft_core::protocol::statement::Envelope;
+use zeta_bft_core::protocol::types::{Nonce, PersonaId, PublicKey, SubjectName};
+use zeta_bft_core::protocol::warden::{ActionPermit, Attempt, WardenInput};
 
 /// The next step of a systemd job.
 #[derive(Clone, Copy, Debug)]

@@ -8,12 +8,12 @@ use crate::schedule::{self, Fault};
 use crate::systemd::Responsiveness;
 use crate::wrapper::Work;
 use std::time::Duration;
-use zeta_bft::protocol::evidence::LastExit;
-use zeta_bft::protocol::guardian::GuardianInput;
-use zeta_bft::protocol::record::OperatorOrder;
-use zeta_bft::protocol::statement::StateName;
-use zeta_bft::protocol::types::{BootId, SubjectName};
-use zeta_bft::protocol::warden::WardenInput;
+use zeta_bft_core::protocol::evidence::LastExit;
+use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::record::OperatorOrder;
+use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::protocol::types::{BootId, SubjectName};
+use zeta_bft_core::protocol::warden::WardenInput;
 
 impl World {
     pub(super) fn end(index: usize) -> End {

@@ -10,12 +10,12 @@ use crate::probes;
 use crate::schedule;
 use crate::systemd::Responsiveness;
 use std::time::Duration;
-use zeta_bft::protocol::guardian::{Guardian, GuardianConfig, GuardianEffect, GuardianEvent, GuardianInput};
-use zeta_bft::protocol::signing::{Domain, SigningKey};
-use zeta_bft::protocol::statement::{Codec, EpisodeStatement, Session};
-use zeta_bft::protocol::types::{Nonce, PersonaId, SubjectName};
-use zeta_bft::protocol::warden::WardenInput;
 use zeta_bft::wire::Proto;
+use zeta_bft_core::protocol::guardian::{Guardian, GuardianConfig, GuardianEffect, GuardianEvent, GuardianInput};
+use zeta_bft_core::protocol::signing::{Domain, SigningKey};
+use zeta_bft_core::protocol::statement::{Codec, EpisodeStatement, Session};
+use zeta_bft_core::protocol::types::{Nonce, PersonaId, SubjectName};
+use zeta_bft_core::protocol::warden::WardenInput;
 
 impl World {
     pub(super) fn agent_begins(&mut self, index: usize, pid: u32) {
@@ -42,7 +42,10 @@ impl World {
                 last_receipt: self.receipts[index].clone(),
             });
             for subject in self.plan.probed.iter().filter(|subject| **subject != schedule::k3s()) {
-                guardian.require_probe(subject, probes::MAX_AGE);
+                guardian.step(
+                    self.boottime(),
+                    GuardianInput::ProbeRequired { subject: subject.clone(), max_age: probes::MAX_AGE },
+                );
             }
             Role::Correct(Box::new(guardian))
         };

@@ -13,12 +13,12 @@ use crate::systemd::{Fate, Responsiveness, Systemd, Unit};
 use crate::wrapper::{Work, Wrapper};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use zeta_bft::protocol::evidence::{Activity, Enablement, FaultClass};
-use zeta_bft::protocol::policy::{Mode, SubjectKind};
-use zeta_bft::protocol::record::OperatorOrder;
-use zeta_bft::protocol::statement::StateName;
-use zeta_bft::protocol::types::{PersonaId, PublicKey, SubjectName};
-use zeta_bft::protocol::view::HeldBy;
+use zeta_bft_core::protocol::evidence::{Activity, Enablement, FaultClass};
+use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
+use zeta_bft_core::protocol::record::OperatorOrder;
+use zeta_bft_core::protocol::statement::StateName;
+use zeta_bft_core::protocol::types::{PersonaId, PublicKey, SubjectName};
+use zeta_bft_core::protocol::view::HeldBy;
 
 impl World {
     /// Ends the fault phase. The network recovers and connections are reopened; broken units stay broken until

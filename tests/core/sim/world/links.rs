@@ -6,8 +6,8 @@ use crate::agents::Via;
 use crate::network::End;
 use crate::schedule;
 use std::time::Duration;
-use zeta_bft::protocol::guardian::GuardianInput;
-use zeta_bft::protocol::warden::WardenInput;
+use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::warden::WardenInput;
 
 impl World {
     /// Delivers a local input to an agent after a short delay.

@@ -8,7 +8,8 @@ use super::World;
 use crate::agents::{AgentProcess, Role};
 use crate::network::End;
 use crate::schedule;
-use zeta_bft::protocol::types::SubjectName;
+use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::types::SubjectName;
 
 impl World {
     /// If the agent's timer is due, reads its peers' liveness files (pulses) and writes its own.
@@ -39,12 +40,14 @@ impl World {
         let (mut reads, mut fetches) = (Vec::new(), Vec::new());
         for ((peer, read), heads) in pulses.iter().zip(&heads) {
             let peer = schedule::persona(*peer);
-            if let Some((pid, ..)) = read.filter(|(_, at, _)| guardian.take_pulse(now, &peer, *at)) {
+            if let Some((pid, at, _)) = read.filter(|(_, at, _)| guardian.accepts_pulse(now, &peer, *at)) {
+                guardian.step(now, GuardianInput::PulseRead { peer: peer.clone(), at });
                 reads.push(pid);
                 fetches.extend(guardian.compare_heads(&peer, heads));
             }
         }
-        guardian.set_pulse_is_read(now, pulses.iter().all(|(_, read)| read.is_some_and(|(.., reads_me)| reads_me)));
+        let is_read = pulses.iter().all(|(_, read)| read.is_some_and(|(.., reads_me)| reads_me));
+        guardian.step(now, GuardianInput::OwnPulseIsRead(is_read));
         *pulse = Some((now, reads));
         if guardian.is_idle(now) {
             *self.states.entry("idle agent").or_default() += 1;

@@ -7,10 +7,10 @@ use crate::schedule;
 use crate::systemd::{Cause, Responsiveness};
 use crate::wrapper::Work;
 use std::time::Duration;
-use zeta_bft::protocol::evidence::{FaultClass, LastExit};
-use zeta_bft::protocol::guardian::GuardianInput;
-use zeta_bft::protocol::types::{Nonce, SubjectName};
-use zeta_bft::protocol::warden::{ActionPermit, NotDone, WardenInput};
+use zeta_bft_core::protocol::evidence::{FaultClass, LastExit};
+use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::types::{Nonce, SubjectName};
+use zeta_bft_core::protocol::warden::{ActionPermit, NotDone, WardenInput};
 
 /// A step that the executor carried out.
 pub struct Repair {

@@ -8,11 +8,11 @@ use crate::schedule::{self, Fault, Pace};
 use crate::systemd::{Fate, Responsiveness};
 use crate::wrapper::{Work, Wrapper};
 use std::time::Duration;
-use zeta_bft::protocol::evidence::{FaultClass, LastExit, UnitState};
-use zeta_bft::protocol::guardian::GuardianInput;
-use zeta_bft::protocol::policy::{Action, SubjectKind};
-use zeta_bft::protocol::types::{Nonce, SubjectName};
-use zeta_bft::protocol::warden::{ActionPermit, Attempt, NotDone, WardenInput};
+use zeta_bft_core::protocol::evidence::{FaultClass, LastExit, UnitState};
+use zeta_bft_core::protocol::guardian::GuardianInput;
+use zeta_bft_core::protocol::policy::{Action, SubjectKind};
+use zeta_bft_core::protocol::types::{Nonce, SubjectName};
+use zeta_bft_core::protocol::warden::{ActionPermit, Attempt, NotDone, WardenInput};
 
 /// How long systemd's D-Bus signals about unit changes take to reach `to`. The delay is constant per receiver, which
 /// keeps the signals in order.
@@ -352,8 +352,8 @@ impl World {
                 self.unit_changed(&subject);
                 self.acted(run, attempt, Ok(()), String::new());
             }
-            action if action.is_rollback() => self.roll_back(run, permit),
-            Action::Run { .. } | Action::CopyAside { .. } | Action::Page => {
+            Action::Rollback { .. } => self.roll_back(run, permit),
+            Action::Run { .. } | Action::RunAsPersona { .. } | Action::CopyAside { .. } | Action::Page => {
                 let input = Box::new(WardenInput::Acted { attempt, result: Ok(()), output: "it ran".into() });
                 self.checker.returned(attempt);
                 self.soon(1_000, 300_000, Event::Warden { run, via: None, input });

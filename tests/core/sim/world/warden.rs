@@ -9,16 +9,17 @@ use crate::signatures::Scheme;
 use crate::systemd::Responsiveness;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use zeta_bft::protocol::guardian::GuardianInput;
-use zeta_bft::protocol::policy::SubjectKind;
-use zeta_bft::protocol::record::{OperatorOrder, Record};
-use zeta_bft::protocol::statement::{Codec, Receipt, ReceiptKind, Session};
-use zeta_bft::protocol::types::{EpisodeId, Nonce};
-use zeta_bft::protocol::warden::{
-    Answer, Page, PeerFacts, PeerUnit, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent, WardenInput,
-};
 use zeta_bft::wire::Proto;
+use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::policy::DefaultLimits;
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::record::{OperatorOrder, Record};
+use zeta_bft_core::protocol::statement::{Codec, Receipt, ReceiptKind, Session};
+use zeta_bft_core::protocol::types::{EpisodeId, Nonce};
+use zeta_bft_core::protocol::warden::{
+    Answer, Page, PageCause, PeerFacts, PeerUnit, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent,
+    WardenInput, WardenOptions,
+};
 
 /// When to crash the warden.
 pub(super) enum CrashPoint {
@@ -45,8 +46,11 @@ impl World {
     /// Lets a resolved page be sent again at once, as the daemon's pager does.
     pub fn lift_page_limit(&mut self, page: &Page) {
         self.checker.resolved(page);
+        let now = self.boottime();
+        let wall = self.wall_ms();
+        let cause = PageCause::from_word(page.cause).expect("the core sent this page");
         if let Some(process) = &mut self.warden {
-            process.warden.lift_page_limit(page.cause, page.subject.as_ref());
+            process.warden.step(now, wall, WardenInput::PageLimitLifted { cause, subject: page.subject.clone() });
         }
     }
 
@@ -60,6 +64,11 @@ impl World {
             // The disk failed, so the warden cannot start. Retry later, as systemd would.
             return self.after(Duration::from_millis(300), Event::StartWarden);
         };
+        let mut options = WardenOptions::default();
+        if self.plan.default_limits {
+            let all = || self.policy.subjects.keys().cloned().collect();
+            options.default_limits = DefaultLimits { budgets: all(), per_day: all(), node_per_day: true };
+        }
         let config = WardenConfig {
             key: schedule::warden_key(),
             roster: self.roster.clone(),
@@ -68,13 +77,10 @@ impl World {
             codec: self.codec,
             entropy: self.rng.bytes(),
             recovered,
+            options,
         };
         let (now, wall) = (self.boottime(), self.wall_ms());
-        let (mut warden, effects) = Warden::new(config, now, wall);
-        if self.plan.default_limits {
-            let all = || self.policy.subjects.keys().cloned().collect();
-            warden.use_default_limits(DefaultLimits { budgets: all(), per_day: all(), node_per_day: true });
-        }
+        let (warden, effects) = Warden::new(config, now, wall);
         self.note(|| "the warden starts".into());
         self.warden = Some(WardenProcess {
             run: self.runs,

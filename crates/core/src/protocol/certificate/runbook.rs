@@ -10,7 +10,7 @@ use crate::protocol::runbook::ballot::Motion;
 use crate::protocol::runbook::entry::{Authority, Entry, Event};
 use crate::protocol::statement::{Receipt, ReceiptKind, Verified};
 use crate::protocol::types::Timestamp;
-use zeta_bft_policy::steps::RunbookStep;
+use zeta_bft_policy::steps::{RunbookStep, StepId};
 
 pub(super) fn check(receipt: &Verified<Receipt>, roster: &Roster) -> Result<Option<CheckedCertificate>, ReceiptError> {
     let misshapen = |field| ReceiptError::Misshapen { kind: receipt.kind, field };
@@ -18,7 +18,7 @@ pub(super) fn check(receipt: &Verified<Receipt>, roster: &Roster) -> Result<Opti
     if matches!(receipt.kind, ReceiptKind::Outcome | ReceiptKind::Abort) {
         return receipt.outcome.map(|_| None).ok_or(misshapen("outcome"));
     }
-    let RunbookStep { index, undo } = RunbookStep::of(receipt.rung.0 as usize).ok_or(misshapen("rung"))?;
+    let RunbookStep { index, undo } = StepId::decode(receipt.rung.0 as usize).runbook().ok_or(misshapen("rung"))?;
     let (runbook, terms, ballots) = match &entry.event {
         Event::UndoStarted(_) if undo && entry.saved.acting().is_some() => return Ok(None),
         Event::Started { runbook, authority } if !undo && runbook.subject == receipt.subject => match authority {

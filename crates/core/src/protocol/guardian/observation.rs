@@ -17,10 +17,11 @@
 
 use super::super::crash_loop::CrashLoop;
 use super::super::evidence::{
-    Attestation, Evidence, ExitZero, FaultClass, ON_TRIAL, Reason, ServiceReading, TickState, UnitReading, UnitState,
-    Verdict, classify_unit,
+    Attestation, Evidence, ExitZero, FaultClass, Reason, ServiceReading, TickState, UnitReading, UnitState, Verdict,
+    classify_unit,
 };
 use super::super::failure_detector::{HangDetector, Liveness, SelfHealth};
+use super::super::markers::CliReport as _;
 use super::super::policy::{SubjectKind, SubjectPolicy, Timing};
 use super::super::types::{BootId, Digest, Incarnation, InvocationId, Nonce, PersonaId, SubjectName, Timestamp};
 use super::probe::Probed;
@@ -203,10 +204,14 @@ impl Observation {
         }
     }
 
-    /// Records a pulse: a timestamp that the observed agent keeps rewriting in a file to show that it is alive. Returns
-    /// whether the pulse was accepted.
-    pub(super) fn pulse(&mut self, at: Timestamp) -> bool {
-        self.detector.as_mut().is_some_and(|detector| detector.pulse(at))
+    pub(super) fn has_responded(&self) -> bool {
+        self.detector.as_ref().is_some_and(|detector| detector.has_responded())
+    }
+
+    pub(super) fn pulse(&mut self, at: Timestamp) {
+        if let Some(detector) = &mut self.detector {
+            detector.pulse(at);
+        }
     }
 
     /// Records a wrapper's report of its ticks. If `pid` is not the unit's main process, ignores the report and returns
@@ -375,11 +380,12 @@ impl Observation {
                 if broken.is_some_and(|known| known.watched)
                     || reading.ticks.broken_in_a_row >= timing.broken_ticks.max(1) =>
             {
-                Attestation {
-                    resume_at: last.resume_at.filter(|at| Some(*at) == ON_TRIAL),
+                let mut down = Attestation {
                     observed_at: reading.at,
                     ..attest(Verdict::Down, Some(FaultClass::Broken), last.reason)
-                }
+                };
+                down.set_cli(last.cli());
+                down
             }
             None => Attestation { reason: Reason::TickOk, ..up },
             // No tick has succeeded yet, but too few have failed for a DOWN verdict. Stay UP, and show the failure in

@@ -52,34 +52,34 @@ pub(super) enum Receivers {
 }
 
 impl<C: StatementCodec> Guardian<C> {
-    /// Records whether every connected peer reads this agent's pulse (its unsigned liveness timestamp). The agent can
-    /// reduce its heartbeat rate only if they all do.
-    pub fn set_pulse_is_read(&mut self, now: Timestamp, is_read: bool) {
+    pub(super) fn set_pulse_is_read(&mut self, now: Timestamp, is_read: bool) {
         if self.pace.pulse_is_read != is_read {
             self.pace.pulse_is_read = is_read;
             self.stay_busy(now);
         }
     }
 
-    /// Records the pulse (unsigned liveness timestamp) that `peer`'s main process wrote at time `at`. Call this before
-    /// [`Self::step`] handles a timer.
-    ///
-    /// Returns whether the pulse was accepted. Only then may the caller tell the peer that we read its pulse, which
-    /// lets the peer send fewer heartbeats.
-    pub fn take_pulse(&mut self, now: Timestamp, peer: &PersonaId, at: Timestamp) -> bool {
+    /// Whether the pulse that `peer` wrote at `at` counts as a sign of life. Only then may the caller tell the peer that
+    /// we read its pulse, which lets the peer send fewer heartbeats.
+    pub fn accepts_pulse(&self, now: Timestamp, peer: &PersonaId, at: Timestamp) -> bool {
         let max_age = self.idle_round() * 2;
-        let Some(known) = self.peers.get_mut(peer).filter(|known| known.quarantined.is_none()) else { return false };
+        let Some(known) = self.peers.get(peer).filter(|known| known.quarantined.is_none()) else { return false };
         // A peer sends fewer heartbeats while its pulse is accepted. Keep `fresh_for` below the hang timeout, so that a
         // peer with a stale pulse can resume its full heartbeat rate before it counts as hung. Both limits grow while
         // this agent is overloaded.
         let fresh_for = self.config.policy.timing.heartbeat * 3 / 2 * self.health.multiplier();
-        let counts = at.age_at(now).is_some_and(|age| age <= fresh_for)
+        at.age_at(now).is_some_and(|age| age <= fresh_for)
             && known.heartbeat_at.is_some_and(|signed| now.saturating_since(signed) <= max_age)
-            && self.observations.get_mut(&SubjectName::agent(peer)).is_some_and(|seen| seen.pulse(at));
-        if counts {
+            && self.observations.get(&SubjectName::agent(peer)).is_some_and(|seen| seen.has_responded())
+    }
+
+    pub(super) fn take_pulse(&mut self, now: Timestamp, peer: &PersonaId, at: Timestamp) {
+        if self.accepts_pulse(now, peer, at)
+            && let Some(known) = self.peers.get_mut(peer)
+        {
             known.pulse_at = Some(at);
+            self.observe(&SubjectName::agent(peer), |seen| seen.pulse(at));
         }
-        counts
     }
 
     /// The digest of each peer's newest statement. The agent publishes these with its pulse, so that other agents can
@@ -105,7 +105,6 @@ impl<C: StatementCodec> Guardian<C> {
 
     /// Whether this agent's timers have fired late repeatedly. Such an agent sends fewer messages and uses longer
     /// timeouts.
-    #[doc(hidden)]
     pub fn is_slow(&self) -> bool {
         self.health.is_slow()
     }
@@ -156,6 +155,9 @@ pub(super) fn is_routine(input: &GuardianInput) -> bool {
         | GuardianInput::PingAnswered { .. }
         | GuardianInput::TicksRead { .. }
         | GuardianInput::ServiceRead { .. }
+        | GuardianInput::ProbeRequired { .. }
+        | GuardianInput::PulseRead { .. }
+        | GuardianInput::OwnPulseIsRead(_)
         | GuardianInput::TimerLate(_)
         | GuardianInput::Timer => true,
         GuardianInput::WardenConnected { .. }

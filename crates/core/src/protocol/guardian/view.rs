@@ -8,7 +8,6 @@ use super::Guardian;
 impl<C: StatementCodec> Guardian<C> {
     /// Returns this agent's overload score (0 is healthy), and when each persona's agent was last seen alive. Cheaper
     /// than [`Self::view`], which copies everything.
-    #[doc(hidden)]
     pub fn gauges(&self) -> (u32, impl Iterator<Item = (&PersonaId, Timestamp)>) {
         let own = self.link_is_open().then_some((&self.config.persona, self.stepped_at));
         let peers = self.peers.iter().filter_map(|(persona, peer)| Some((persona, peer.alive_at()?)));
@@ -48,7 +47,6 @@ impl<C: StatementCodec> Guardian<C> {
     }
 
     /// Why the agent cannot vote, if it cannot. Same as [`GuardianView::abstains`], without building a view.
-    #[doc(hidden)]
     pub fn abstention(&self) -> Option<&'static str> {
         self.abstains
     }

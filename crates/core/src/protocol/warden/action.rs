@@ -172,7 +172,11 @@ impl<C: StatementCodec> Warden<C> {
             // The executor changed nothing, so abort this attempt without counting the step as tried.
             Err(NotDone::Untouched(text)) => self.abort(&name, Refusal::Untouched, &text),
             Err(NotDone::NotAsked(text)) => {
-                self.page(PageCause::NotAsked, Some(&name), &format!("{name}: cannot start the authorised repair: {text}"));
+                self.page(
+                    PageCause::NotAsked,
+                    Some(&name),
+                    &format!("{name}: cannot start the authorised repair: {text}"),
+                );
                 self.abort(&name, Refusal::NotAsked, &text);
             }
             Err(NotDone::Failed(text)) if text.trim().is_empty() => {
@@ -255,7 +259,7 @@ impl<C: StatementCodec> Warden<C> {
                 self.page(PageCause::CopiedAside, Some(name), &text);
             }
             Some(Action::Stop) => self.page_for_stopped(name),
-            Some(action) if action.is_rollback() => self.note_rollback(name, outcome),
+            Some(Action::Rollback { .. }) => self.note_rollback(name, outcome),
             _ => {}
         }
         let after = self.subjects[name].unit.map(|unit| unit.incarnation);
@@ -295,10 +299,9 @@ impl<C: StatementCodec> Warden<C> {
         self.wait_for_close(name, seq, true);
     }
 
-    /// Tells the warden that a stopped executor is back. Each repair that was aborted without it has lengthened its
+    /// Handles the return of a stopped executor. Each repair that was aborted without it has lengthened its
     /// subject's cool-down, although nothing ran. Those cool-downs start over; budgets do not change.
-    #[doc(hidden)]
-    pub fn executor_returned(&mut self) {
+    pub(super) fn executor_returned(&mut self) {
         for subject in self.subjects.values_mut() {
             let last = subject.accused.and_then(|accused| accused.fruitless);
             if matches!(last, Some((Fruitless::Abort, ..))) {

@@ -444,7 +444,6 @@ impl<C: StatementCodec> Warden<C> {
 
     /// A counter that grows whenever a heartbeat changes the status. The daemon uses it to avoid rebuilding status
     /// views.
-    #[doc(hidden)]
     pub fn heartbeat_news(&self) -> u64 {
         self.heartbeat_news
     }

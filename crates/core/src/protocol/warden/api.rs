@@ -1,14 +1,19 @@
 //! The warden's inputs and effects.
 
+use super::gate::{FleetHold, FleetOptions, FleetReport, GateStatus};
+use super::page_cause::PageCause;
 use super::permit::ActionPermit;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::cpu::CpuReading;
 use crate::protocol::episode::Attempt;
 use crate::protocol::evidence::UnitState;
-use crate::protocol::policy::Policy;
+use crate::protocol::policy::{DefaultLimits, Policy};
 use crate::protocol::record::{Forgiveness, LedgerEntry, OpenIntent, OperatorOrder, Record};
 use crate::protocol::rejection::Rejection;
 use crate::protocol::roster::Roster;
+use crate::protocol::runbook::Runbook;
+use crate::protocol::runbook::ballot::Report;
+use crate::protocol::runbook::entry::Order;
 use crate::protocol::signing::SigningKey;
 use crate::protocol::statement::{ActionKind, Envelope, EquivocationProof, JournalHead, Outcome, StateName};
 use crate::protocol::types::{
@@ -29,6 +34,18 @@ pub struct WardenConfig<C: StatementCodec> {
     /// Secret random seed for nonces. Never used for keys.
     pub entropy: [u8; 32],
     pub recovered: Recovered,
+    pub options: WardenOptions,
+}
+
+/// The settings that are not part of the [`Policy`].
+#[derive(Clone, Debug, Default)]
+pub struct WardenOptions {
+    pub default_limits: DefaultLimits,
+    pub runbooks: Vec<Runbook>,
+    /// Makes untrusted text safe to include in a page. Without it, such text is only escaped.
+    pub quote: Option<fn(&str) -> String>,
+    /// Makes repairs of a running k3s wait for a fleet slot.
+    pub fleet: Option<FleetOptions>,
 }
 
 /// The state that a starting warden reads from its journal.
@@ -137,6 +154,8 @@ pub enum WardenInput {
     ChallengeLeft { pid: u32, nonce: Nonce },
     /// A challenge was answered. `pid` is from the connection's peer credentials.
     ChallengeAnswered { pid: u32, nonce: Nonce },
+    /// Replaces the last [`Self::CpuRead`] of a challenge if the daemon has refused the silent process's connection.
+    ChallengeUnanswerable { nonce: Nonce },
     /// The kernel's CPU scheduling statistics for a process that the warden challenged.
     CpuRead {
         /// Identifies the challenge.
@@ -157,6 +176,22 @@ pub enum WardenInput {
         /// The output of a `run` step.
         output: String,
     },
+    /// An action may or may not have run. It is not repeated; the subject's health decides what follows.
+    ResultLost { attempt: Attempt, why: String },
+    /// An executor that was stopped is back.
+    ExecutorReturned,
+    /// An agent's vote on runbooks. `pid` is from the connection's peer credentials.
+    BallotCast { pid: u32, report: Box<Report>, reply: ReplyTo },
+    /// The operator asks to run or undo a runbook. With `dry_run`, the order is only checked.
+    RunbookOrdered { order: Order, dry_run: bool, reply: ReplyTo },
+    /// The fleet process has reported, and waits for [`Answer::Gate`].
+    FleetReported { report: FleetReport, reply: ReplyTo },
+    /// The fleet-wide hold that is now in force, if any.
+    FleetHoldSet { hold: Option<FleetHold>, reply: ReplyTo },
+    /// The operator lets the waiting k3s repair run without a fleet slot.
+    SlotOverridden { uid: u32, reason: String, reply: ReplyTo },
+    /// The next page with this cause and subject may be sent at once.
+    PageLimitLifted { cause: PageCause, subject: Option<SubjectName> },
     /// A command arrived on the operator socket.
     Ordered {
         /// The caller's user ID, from the kernel's peer credentials.
@@ -172,6 +207,13 @@ pub enum WardenInput {
     SystemStopping(bool),
     /// The time from [`super::Warden::next_deadline`] was reached.
     Timer,
+}
+
+impl WardenInput {
+    /// Whether the warden only stores this input, and acts on it with the next one, such as a [`Self::Timer`].
+    pub const fn is_only_stored(&self) -> bool {
+        matches!(self, Self::BallotCast { .. } | Self::PageLimitLifted { .. })
+    }
 }
 
 /// An alert for the operator. At most one is sent per cause and subject in
@@ -243,6 +285,12 @@ pub enum Answer {
     Session(Envelope),
     /// The command succeeded; the text is for the operator.
     Done(String),
+    /// The request was accepted. `seq` is the journal's last position, including any record of the request.
+    Accepted {
+        seq: u64,
+    },
+    /// `None` without a fleet, while the warden is starting, or if the journal is unusable.
+    Gate(Option<GateStatus>),
     Refused {
         /// Why the request was refused, as a label from a fixed set.
         reason: &'static str,

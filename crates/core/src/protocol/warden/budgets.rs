@@ -30,10 +30,7 @@ impl Cost {
 }
 
 impl<C: StatementCodec> Warden<C> {
-    /// Says which limits the configuration leaves at their defaults. Without this call, all count as written. Call it
-    /// before the first call of [`Warden::step`].
-    #[doc(hidden)]
-    pub fn use_default_limits(&mut self, defaults: DefaultLimits) {
+    pub(super) fn use_default_limits(&mut self, defaults: DefaultLimits) {
         for subject in self.subjects.values_mut() {
             if defaults.budgets.contains(&subject.name) && subject.policy.kind != SubjectKind::K3s {
                 subject.ledger.refill_with_uptime();

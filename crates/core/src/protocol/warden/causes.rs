@@ -20,10 +20,10 @@ pub enum CauseState {
 impl<C: StatementCodec> Warden<C> {
     /// Whether the cause of a page persists. It is `Unknown` for a cause that the core does not page for.
     pub fn cause_state(&self, cause: &str, subject: Option<&SubjectName>) -> CauseState {
-let Some(cause) = PageCause::from_word(cause) else { return CauseState::Unknown };
-if !self.booted || self.journal_trouble().is_some() {
-return CauseState::Unknown;
-}
+        let Some(cause) = PageCause::from_word(cause) else { return CauseState::Unknown };
+        if !self.booted || self.journal_trouble().is_some() {
+            return CauseState::Unknown;
+        }
 
         let mut problems = self.ongoing_problems();
         if let Some((_, reason)) = problems.find(|((ongoing, name, _), _)| *ongoing == cause && Some(name) == subject) {
@@ -40,7 +40,11 @@ return CauseState::Unknown;
             (PageCause::RunbookUndoFailed, Some(name)) if self.local_hold_on(name).is_some() => false,
             // Keep these pages open while the runbook is still needed, even if the subject works. A preventive runbook
             // handles a problem, such as a filling disk, that has not caused a fault yet.
-            (PageCause::RunbookApproval | PageCause::RunbookFailed, Some(name)) if self.needs_preventive_runbook(name) => false,
+            (PageCause::RunbookApproval | PageCause::RunbookFailed, Some(name))
+                if self.needs_preventive_runbook(name) =>
+            {
+                false
+            }
             (_, Some(name)) => self.subjects.get(name).is_none_or(|subject| self.is_working(subject)),
             (PageCause::Journal | PageCause::JournalWaits, None) => true,
             (PageCause::MassAccusation, None) => self.now >= self.soft_from && self.mass_accusation.is_none(),
@@ -52,13 +56,11 @@ return CauseState::Unknown;
     }
 
     /// Resets the rate limit, so that the next page for this cause and subject is sent at once.
-    #[doc(hidden)]
-    pub fn lift_page_limit(&mut self, cause: PageCause, subject: Option<&SubjectName>) {
+    pub(super) fn lift_page_limit(&mut self, cause: PageCause, subject: Option<&SubjectName>) {
         self.pages.retain(|(paged, about), _| (*paged, about.as_ref()) != (cause, subject));
     }
 
     /// Why the warden cannot repair anything now, if it cannot.
-    #[doc(hidden)]
     pub fn outage(&self) -> Option<&'static str> {
         if self.journal_trouble().is_some() {
             Some("the journal is unusable")

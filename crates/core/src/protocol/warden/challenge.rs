@@ -123,17 +123,17 @@ impl<C: StatementCodec> Warden<C> {
         self.out.push(WardenEffect::ReadCpu { pid, nonce, hear_out: true });
     }
 
-    /// Cancels a timed-out challenge if the process had no way to answer, because the warden rejected its connection.
-    /// The callback `refused` says whether that happened to a given pid.
-    ///
-    /// Call this before passing the challenge's [`WardenInput::CpuRead`](super::WardenInput::CpuRead) to `step`. That
-    /// call to `step` also returns this method's effects.
-    #[doc(hidden)]
-    pub fn excuse_if_refused(&mut self, nonce: Nonce, refused: impl Fn(u32) -> bool) {
-        let excused = self.subjects.values().find(|subject| {
-            matches!(&subject.state, State::Challenged(matching) if matching.nonce == nonce && matching.silent && refused(matching.pid))
-        });
-        let Some(name) = excused.map(|subject| subject.name.clone()) else { return };
+    /// The subject and the pid of the process that let this challenge time out.
+    pub fn silent_process(&self, nonce: Nonce) -> Option<(&SubjectName, u32)> {
+        self.subjects.values().find_map(|subject| match &subject.state {
+            State::Challenged(open) if open.nonce == nonce && open.silent => Some((&subject.name, open.pid)),
+            _ => None,
+        })
+    }
+
+    /// Cancels a timed-out challenge that the process had no way to answer, because its connection was rejected.
+    pub(super) fn excuse_silence(&mut self, nonce: Nonce) {
+        let Some(name) = self.silent_process(nonce).map(|(name, _)| name.clone()) else { return };
         let text = format!(
             "{name} is not responding, but the warden refused its connection, so it is not restarted. \
              Search the warden's log for \"connection rejected\""

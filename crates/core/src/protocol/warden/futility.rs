@@ -5,6 +5,7 @@
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::Activity;
+use crate::protocol::markers::CliReport as _;
 use crate::protocol::policy::Action;
 use crate::protocol::types::Rung;
 use crate::protocol::vote_keeper::Tally;
@@ -28,7 +29,7 @@ impl<C: StatementCodec> Warden<C> {
             // With nothing to reset, it would only repeat the restart that did not help.
             Some(Action::ResetFailed) => !subject.is_failed() && subject.follows_a_restart(step),
             // Votes blame an update whenever a copy exists and the failing CLI differs from it.
-            Some(action) if action.is_rollback() => {
+            Some(Action::Rollback { .. }) => {
                 let blaming = self.count_vendors(tally, |seen| seen.blames_update());
                 let not_blaming = self.count_vendors(tally, |seen| !seen.blames_update());
                 blaming < self.roster.q() && not_blaming >= self.roster.q()

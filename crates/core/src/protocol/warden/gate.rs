@@ -7,8 +7,6 @@
 //! * The gate starts closed. A grant names one episode, expires within [`GRANT_LIFE`] and allows one repair to start.
 //! * A crashed k3s and all other subjects bypass the gate, and never queue behind a k3s that waits for a slot.
 //! * Only the operator can open the gate without a slot. That override is journaled.
-//!
-//! The methods here that take input only record it. The caller must call [`Warden::step`] afterwards.
 
 use super::moves::Move;
 use super::orders::Hold;
@@ -16,6 +14,7 @@ use super::{PageCause, Recovered, State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, Phase};
 use crate::protocol::evidence::{FaultClass, Reason, UnitReading, closed_set};
+use crate::protocol::markers::Holder;
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::record::{OperatorOrder, Record};
 use crate::protocol::statement::{Codec, Receipt, ReceiptKind};
@@ -35,9 +34,6 @@ const DEGRADED_AFTER: Duration = Duration::from_secs(15);
 const SILENT_MESSAGE: &str = "the fleet process is silent, so a running k3s cannot be restarted";
 /// The reason shown in the status while k3s waits for the fleet's permission to restart (a slot).
 pub const WAITS_FOR_SLOT: &str = "fleet_slot";
-/// The uid shown for a fleet-wide hold in status views. No real user has this uid, so the hold cannot be mistaken for a
-/// local operator's.
-pub const FLEET_HOLD_UID: u32 = u32::MAX;
 
 closed_set!(
     /// The pages that the fleet process may ask for.
@@ -62,20 +58,40 @@ closed_set!(
 impl Alert {
     pub(super) const fn cause(self) -> PageCause {
         match self {
-Self::Unreachable => PageCause::FleetUnreachable,
-Self::Breaker => PageCause::FleetBreaker,
-Self::StuckSlot => PageCause::FleetSlotStuck,
-Self::Stale => PageCause::FleetStale,
-Self::Credential => PageCause::FleetCredential,
-Self::EtcdMember => PageCause::FleetEtcdMember,
-Self::EtcdAlarm => PageCause::FleetEtcdAlarm,
-}}}
+            Self::Unreachable => PageCause::FleetUnreachable,
+            Self::Breaker => PageCause::FleetBreaker,
+            Self::StuckSlot => PageCause::FleetSlotStuck,
+            Self::Stale => PageCause::FleetStale,
+            Self::Credential => PageCause::FleetCredential,
+            Self::EtcdMember => PageCause::FleetEtcdMember,
+            Self::EtcdAlarm => PageCause::FleetEtcdAlarm,
+        }
+    }
+}
 
 /// The fleet process's permission for one k3s restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Grant {
     pub episode: EpisodeId,
     pub until: Timestamp,
+}
+
+/// A pause of all repairs in the fleet.
+#[derive(Clone, Debug)]
+pub struct FleetHold {
+    pub reason: String,
+    /// When the hold ends, in seconds of Unix time; `None` means until released.
+    pub until: Option<u64>,
+}
+
+/// What the warden of a fleet node starts with.
+#[derive(Clone, Debug, Default)]
+pub struct FleetOptions {
+    /// How long a repair may wait for a slot before a page.
+    pub page_after: Duration,
+    /// See [`last_restart`].
+    pub last_restart: u64,
+    pub hold: Option<FleetHold>,
 }
 
 /// A report from the fleet process to the warden.
@@ -144,10 +160,8 @@ pub fn last_restart(recovered: &Recovered, k3s: &SubjectName, codec: &impl State
 }
 
 impl<C: StatementCodec> Warden<C> {
-    /// Makes repairs of a running k3s wait for a fleet slot, which limits how many nodes restart k3s at once. Call this
-    /// before the warden handles its first input.
-    #[doc(hidden)]
-    pub fn join_fleet(&mut self, page_after: Duration, last_restart: u64) {
+    /// Makes repairs of a running k3s wait for a fleet slot, which limits how many nodes restart k3s at once.
+    pub(super) fn join_fleet(&mut self, page_after: Duration, last_restart: u64) {
         let k3s = self.subjects.values().find(|subject| subject.policy.kind == SubjectKind::K3s);
         self.gate = Some(Gate {
             k3s: k3s.map(|subject| subject.name.clone()),
@@ -159,22 +173,22 @@ impl<C: StatementCodec> Warden<C> {
         });
     }
 
-    /// Sets the fleet-wide hold, given as its reason and optional end time in Unix seconds. Passing `None` for `hold`
-    /// ends it.
-    #[doc(hidden)]
-    pub fn set_fleet_hold(&mut self, hold: Option<(String, Option<u64>)>) {
+    pub(super) fn set_fleet_hold(&mut self, hold: Option<FleetHold>) {
         if let Some(gate) = &mut self.gate {
-            gate.hold =
-                hold.map(|(reason, until)| Hold { uid: FLEET_HOLD_UID, reason, until, ends: None, recovered: true });
+            gate.hold = hold.map(|FleetHold { reason, until }| Hold {
+                by: Holder::Fleet,
+                reason,
+                until,
+                ends: None,
+                recovered: true,
+            });
         }
     }
 
     /// Stores a report from the fleet process and pages the operator about its alerts. Returns the status that the
     /// fleet process needs to decide on this node's repair slot. Returns `None` without a fleet, while the warden is
     /// starting, or if the journal is unusable.
-    #[doc(hidden)]
-    pub fn take_fleet_report(&mut self, now: Timestamp, report: FleetReport) -> Option<GateStatus> {
-        self.now = self.now.max(now);
+    pub(super) fn take_fleet_report(&mut self, report: FleetReport) -> Option<GateStatus> {
         let status = self.gate_status();
         let gate = self.gate.as_mut()?;
         if report.cleared.contains(&Alert::Unreachable) {
@@ -192,16 +206,16 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Lets the k3s repair that is waiting for a fleet slot (its turn among the nodes) run without one. Records this
-    /// operator override in the journal, and returns the record's position.
-    #[doc(hidden)]
-    pub fn override_slot(&mut self, uid: u32, reason: &str) -> Result<u64, &'static str> {
+    /// operator override in the journal.
+    pub(super) fn override_slot(&mut self, uid: u32, reason: &str) -> Result<(), String> {
         let waiting = self.gated_subject().filter(|subject| self.awaits_slot(subject) && self.damage.is_none());
         let episode = waiting.ok_or("no repair on this node is waiting for a fleet slot")?.episode.id;
         if let Some(gate) = &mut self.gate {
             gate.overridden = Some(Grant { episode, until: self.now + OVERRIDE_TTL });
         }
         let (order, reason) = (OperatorOrder::Approve { episode }, format!("fleet override: {reason}"));
-        Ok(self.append(Record::Operator { uid, order, reason, wall: self.wall_ms / 1000, forgiveness: None }))
+        self.append(Record::Operator { uid, order, reason, wall: self.wall_ms / 1000, forgiveness: None });
+        Ok(())
     }
 
     fn gate_status(&self) -> Option<GateStatus> {
@@ -327,7 +341,6 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Problems that stop, or may soon stop, this node from getting the fleet's permission to restart k3s. Each comes
     /// with its message. The alert is `None` if the problem is that the fleet process has stopped reporting.
-    #[doc(hidden)]
     pub fn fleet_faults(&self, now: Timestamp) -> Vec<(Option<Alert>, String)> {
         let Some(gate) = &self.gate else { return Vec::new() };
         if now.saturating_since(gate.reported_at) >= DEGRADED_AFTER {

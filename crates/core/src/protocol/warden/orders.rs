@@ -2,11 +2,12 @@
 //!
 //! Each command is written to the journal with its user and reason. The reply is sent once the record is on disk.
 
-use super::{PageCause, Answer, Deferred, PlacedHold, Recovered, ReplyTo, State, Subject, Warden, WardenEffect};
+use super::{Answer, Deferred, PageCause, PlacedHold, Recovered, ReplyTo, State, Subject, Warden, WardenEffect};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Approved, Asked};
 use crate::protocol::evidence::{FaultClass, UnitReading};
 use crate::protocol::ladder::BudgetSpent;
+use crate::protocol::markers::Holder;
 use crate::protocol::record::{Forgiveness, OperatorOrder, Record};
 use crate::protocol::types::{EpisodeId, PersonaId, SessionIncarnation, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
@@ -16,7 +17,7 @@ use std::time::Duration;
 /// A hold that has not been released.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Hold {
-    pub(super) uid: u32,
+    pub(super) by: Holder,
     pub(super) reason: String,
     /// The end time shown to the operator, in seconds of Unix time; `None` means until released.
     pub(super) until: Option<u64>,
@@ -52,7 +53,10 @@ pub(super) fn recover_holds(
     let holds = recovered.holds.iter().map(|PlacedHold { uid, subject, until, reason, placed }| {
         let left = until.map(|until| time_until(until, wall_ms).min(time_until(until, placed.saturating_mul(1000))));
         let ends = left.map(|left| now + left);
-        (subject.clone(), Hold { uid: *uid, reason: reason.clone(), until: *until, ends, recovered: true })
+        (
+            subject.clone(),
+            Hold { by: Holder::User { uid: *uid }, reason: reason.clone(), until: *until, ends, recovered: true },
+        )
     });
     holds.collect()
 }
@@ -151,7 +155,7 @@ impl<C: StatementCodec> Warden<C> {
             text += &format!(". Runbook {name} has already begun; it will finish, and may then restart {subject}");
         }
         let ends = until.map(|until| self.now + time_until(until, self.wall_ms));
-        self.holds.insert(subject, Hold { uid, reason, until, ends, recovered: false });
+        self.holds.insert(subject, Hold { by: Holder::User { uid }, reason, until, ends, recovered: false });
         text
     }
 

@@ -5,7 +5,7 @@
 //! * Other events are paged when they occur, but at most once per `page_interval` for each cause and subject.
 //! * The daemon can reset that rate limit when a problem recurs or its reason changes: see [`super::causes`].
 
-use super::{PageCause, Page, State, Subject, VOTABLE, Warden, WardenEffect};
+use super::{Page, PageCause, State, Subject, VOTABLE, Warden, WardenEffect};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Accused, Fruitless};
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading};
@@ -26,11 +26,24 @@ pub(super) const FORGET_REPORTS_AFTER: Duration = Duration::from_secs(60);
 const MAX_FRUITLESS_QUORUMS: u32 = 3;
 
 /// The causes that report how a repair ended. After a release, they are about a new attempt.
-const REPAIR_RESULTS: [PageCause; 6] =
-    [PageCause::LadderSpent, PageCause::BudgetSpent, PageCause::LadderPage, PageCause::Unconfirmed, PageCause::LeftStopped, PageCause::CopiedAside];
+const REPAIR_RESULTS: [PageCause; 6] = [
+    PageCause::LadderSpent,
+    PageCause::BudgetSpent,
+    PageCause::LadderPage,
+    PageCause::Unconfirmed,
+    PageCause::LeftStopped,
+    PageCause::CopiedAside,
+];
 /// The causes that report a subject's fault, as a request to approve a runbook for it also does.
-const FAULTS: [PageCause; 7] =
-    [PageCause::LadderSpent, PageCause::BudgetSpent, PageCause::Environment, PageCause::WantsHuman, PageCause::Failing, PageCause::CrashLoop, PageCause::StillDown];
+const FAULTS: [PageCause; 7] = [
+    PageCause::LadderSpent,
+    PageCause::BudgetSpent,
+    PageCause::Environment,
+    PageCause::WantsHuman,
+    PageCause::Failing,
+    PageCause::CrashLoop,
+    PageCause::StillDown,
+];
 
 /// A page's cause, subject and text.
 pub(super) type Problem = (PageCause, SubjectName, String);
@@ -42,7 +55,11 @@ impl<C: StatementCodec> Warden<C> {
             return;
         }
         self.pages.insert((cause, subject.cloned()), self.now);
-        self.out.push(WardenEffect::Page(Page { cause: cause.as_str(), subject: subject.cloned(), text: text.to_owned() }));
+        self.out.push(WardenEffect::Page(Page {
+            cause: cause.as_str(),
+            subject: subject.cloned(),
+            text: text.to_owned(),
+        }));
     }
 
     pub(super) fn is_page_due(&self, cause: PageCause, subject: Option<&SubjectName>) -> bool {
@@ -55,7 +72,8 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn expect_new_repairs(&mut self, which: Option<&SubjectName>) {
         self.pages.retain(|(cause, name), _| {
             let Some(subject) = name.as_ref().and_then(|name| self.subjects.get(name)) else { return true };
-            let asks_anew = *cause == PageCause::ApprovalWanted && !matches!(subject.state, State::AwaitingApproval { .. });
+            let asks_anew =
+                *cause == PageCause::ApprovalWanted && !matches!(subject.state, State::AwaitingApproval { .. });
             let is_released = which.is_none_or(|released| *released == subject.name);
             !(is_released && (asks_anew || REPAIR_RESULTS.contains(cause)))
         });
@@ -157,7 +175,11 @@ impl<C: StatementCodec> Warden<C> {
                 FaultClass::Hang => "is hung",
                 _ => "is broken",
             };
-            Some((PageCause::Failing, name.clone(), format!("{name} {fault}. This node is in observe mode and repairs nothing")))
+            Some((
+                PageCause::Failing,
+                name.clone(),
+                format!("{name} {fault}. This node is in observe mode and repairs nothing"),
+            ))
         })
     }
 
@@ -272,9 +294,10 @@ impl<C: StatementCodec> Warden<C> {
                     ),
                 ),
                 Some(Fruitless::Abort) if !self.is_page_due(PageCause::NotAsked, Some(name)) => return None,
-                Some(Fruitless::Abort) => {
-                    (PageCause::Aborted, format!("several repairs of {name} were aborted. See `zeta-bft explain {name}`"))
-                }
+                Some(Fruitless::Abort) => (
+                    PageCause::Aborted,
+                    format!("several repairs of {name} were aborted. See `zeta-bft explain {name}`"),
+                ),
             };
             Some((cause, name.clone(), text))
         })

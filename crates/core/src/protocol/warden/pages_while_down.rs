@@ -94,9 +94,7 @@ impl<C: StatementCodec> Warden<C> {
     /// What the ladder is doing about the subject. `None` if a runbook has taken over.
     fn progress(&self, subject: &Subject) -> Option<String> {
         let step =
-            subject.policy.ladder.get(subject.episode.rung.0 as usize).map_or("repair", |step| {
-                if step.action.is_rollback() { "rollback" } else { step.action.kind().as_str() }
-            });
+            subject.policy.ladder.get(subject.episode.rung.0 as usize).map_or("repair", |step| step.action.name());
         Some(match subject.state {
             _ if self.lacks_dependency(subject) => {
                 "A dependency or condition of its unit failed. A person must act: fix that, then start it".to_owned()

@@ -6,6 +6,7 @@ use crate::protocol::evidence::FaultClass;
 use crate::protocol::policy::Action;
 use crate::protocol::types::{Incarnation, SubjectName};
 use std::time::Duration;
+use zeta_bft_policy::steps::StepId;
 
 /// Authorises one action. Only the warden's core can create a permit, after the repair's start record (INTENT) is on
 /// disk and a last check of the unit's state has passed.
@@ -36,7 +37,7 @@ impl ActionPermit {
     }
 
     /// Creates the permit for a runbook's step or undo. Call this only after its INTENT is on disk. `argv` is left
-    /// empty, because the step number in `attempt` selects the command.
+    /// empty, because [`Self::step`] selects the command.
     pub(super) fn for_runbook(
         attempt: Attempt,
         subject: &Subject,
@@ -50,6 +51,9 @@ impl ActionPermit {
 
     pub fn attempt(&self) -> Attempt {
         self.attempt
+    }
+    pub fn step(&self) -> StepId {
+        StepId::decode(self.attempt.rung.0 as usize)
     }
     pub fn subject(&self) -> &SubjectName {
         &self.subject

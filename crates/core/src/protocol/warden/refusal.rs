@@ -43,13 +43,13 @@ impl Refusal {
     /// The final check found the unit under the operator's control, for this reason.
     pub(super) const fn by_operator(reason: Reason) -> Self {
         match reason {
-Reason::Stopped => Self::Stopped,
-Reason::Disabled => Self::Disabled,
-Reason::Masked => Self::Masked,
-Reason::NotFound => Self::NotFound,
-Reason::Dependency => Self::Dependency,
-Reason::FrozenUnit => Self::FrozenUnit,
-_ => Self::Other,
+            Reason::Stopped => Self::Stopped,
+            Reason::Disabled => Self::Disabled,
+            Reason::Masked => Self::Masked,
+            Reason::NotFound => Self::NotFound,
+            Reason::Dependency => Self::Dependency,
+            Reason::FrozenUnit => Self::FrozenUnit,
+            _ => Self::Other,
         }
     }
 }

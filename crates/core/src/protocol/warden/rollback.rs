@@ -13,6 +13,7 @@ use super::moves::Move;
 use super::{State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::Attestation;
+use crate::protocol::markers::CliReport as _;
 use crate::protocol::policy::Mode;
 use crate::protocol::statement::Outcome;
 use crate::protocol::types::{Rung, SubjectName};

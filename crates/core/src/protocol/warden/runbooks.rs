@@ -6,8 +6,6 @@
 //! 3. [`transaction`] runs its step or its undo.
 //! 4. [`judgement`] verifies the step, and decides whether it is kept or undone. The subject's ladder waits meanwhile.
 //! 5. [`blame`] tells whether the step harmed another subject.
-//!
-//! The methods that take input only record it. The caller must call [`Warden::step`] afterwards.
 
 mod blame;
 mod choice;
@@ -31,7 +29,7 @@ use crate::protocol::statement::{ActionKind, Outcome, Receipt, ReceiptKind};
 use crate::protocol::types::{EpisodeId, Incarnation, Nonce, PersonaId, Round, Rung, SubjectName, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zeta_bft_policy::steps::RunbookStep;
+use zeta_bft_policy::steps::{RunbookStep, StepId};
 
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Runbooks {
@@ -154,10 +152,8 @@ impl Runbooks {
 }
 
 impl<C: StatementCodec> Warden<C> {
-    /// Sets the node's runbooks. Call this before the first call of [`Warden::step`]. `quote` makes untrusted text safe
-    /// to include in a page to the operator.
-    #[doc(hidden)]
-    pub fn use_runbooks(&mut self, list: Vec<Runbook>, quote: fn(&str) -> String) {
+    /// Sets the node's runbooks. Saved state about any other runbook is dropped.
+    pub(super) fn use_runbooks(&mut self, list: Vec<Runbook>, quote: Option<fn(&str) -> String>) {
         let is_listed = |name: &String| list.iter().any(|runbook| runbook.name == *name);
         let acts = self.policy.mode == Mode::Act;
         self.runbooks.saved.marks.retain(|name, mark| is_listed(name) && !(acts && *mark == Mark::Observed));
@@ -169,13 +165,13 @@ impl<C: StatementCodec> Warden<C> {
                 self.runbooks.cases.insert(runbook.subject.clone(), case);
             }
         }
-        (self.runbooks.list, self.runbooks.quote) = (list.into(), Some(quote));
+        self.runbooks.list = list.into();
+        self.runbooks.quote = quote;
     }
 
     /// Stores a ballot (an agent's vote on runbooks). Its sender, `pid`, must be the main process of the agent that
     /// signed it.
-    #[doc(hidden)]
-    pub fn take_runbook_report(&mut self, now: Timestamp, pid: u32, report: Report) -> Result<(), &'static str> {
+    pub(super) fn take_runbook_report(&mut self, now: Timestamp, pid: u32, report: Report) -> Result<(), &'static str> {
         let (member, ballot) = report.ballot.open(&self.roster).ok_or("the ballot is invalid")?;
         let agent = self.subjects.get(&SubjectName::agent(&member.persona));
         if agent.and_then(|agent| agent.unit?.main_pid) != Some(pid) {
@@ -239,7 +235,7 @@ impl<C: StatementCodec> Warden<C> {
             Some(subject) => (subject.episode.id, subject.episode.round, subject.episode.incarnation),
             None => (EpisodeId::default(), Round::default(), Incarnation::default()),
         };
-        let attempt = Attempt { episode, rung: Rung(step.number() as u32), round };
+        let attempt = Attempt { episode, rung: Rung(StepId::Runbook(step).encode() as u32), round };
         Receipt { action: ActionKind::Run, ..self.blank_receipt(name, kind, attempt, class, before) }
     }
 

@@ -72,7 +72,7 @@ impl<C: StatementCodec> Warden<C> {
             .chain(self.fleet_hold().map(|hold| (&None, hold)))
             .map(|(subject, hold)| HoldStatus {
                 subject: subject.clone(),
-                uid: hold.uid,
+                uid: hold.by.encode(),
                 reason: hold.reason.clone(),
                 until: hold.until,
             })
@@ -98,7 +98,6 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// The subjects whose budgets allow no repair now.
-    #[doc(hidden)]
     pub fn spent_budgets(&self) -> impl Iterator<Item = (SubjectName, BudgetSpent)> {
         self.subjects.values().filter_map(|subject| Some((subject.name.clone(), self.budget_allows(subject).err()?)))
     }

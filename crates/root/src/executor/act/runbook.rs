@@ -18,7 +18,7 @@ use zeta_bft_host::systemd::request::ActionRequest;
 use zeta_bft_host::systemd::{ActReport, BackendError, Job, Live, Order, bus, is_lost};
 use zeta_bft_policy::action::Action;
 use zeta_bft_policy::evidence::{Activity, FaultClass, UnitReading, UnitState, classify_unit};
-use zeta_bft_policy::steps::{FollowUp, RunbookStep, UNIT_PATTERNS};
+use zeta_bft_policy::steps::{FollowUp, RunbookStep, StepId, UNIT_PATTERNS};
 use zeta_bft_policy::types::{Digest, Incarnation, Timestamp};
 
 /// After a runbook's command ends, how long to wait for the unit to finish changing state, or for systemd to finish a
@@ -81,7 +81,7 @@ pub(in crate::executor) async fn resume(executor: &Executor) -> Option<Result<()
     // The original request is gone. Starting the subject needs only its name and its current state.
     let request = &ActionRequest {
         subject: runbook.subject.clone(),
-        rung: 0,
+        step: StepId::Ladder(0),
         run: Incarnation::default(),
         class: FaultClass::Crash,
         policy: Digest::default(),

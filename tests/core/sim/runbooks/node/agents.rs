@@ -146,6 +146,7 @@ impl Node {
         });
         let Agent { key, pid, header } = &self.agents[index];
         let report = Report { ballot: ballot.sign(&header.persona, key), notes: Vec::new() };
-        self.warden.0.take_runbook_report(self.now, *pid, report).unwrap();
+        self.step(WardenInput::BallotCast { pid: *pid, report: Box::new(report), reply: ReplyTo(0) });
+        assert!(matches!(self.reply.take(), Some(Answer::Accepted { .. })));
     }
 }

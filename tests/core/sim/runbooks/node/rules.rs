@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::runbook::{ChosenBy, MAX_PER_EPISODE};
 use zeta_bft_core::protocol::statement::{Outcome, ReceiptKind};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::{ActionPermit, Attempt};
-use zeta_bft_policy::steps::RunbookStep;
+use zeta_bft_policy::steps::{RunbookStep, StepId};
 
 #[derive(Clone, Debug, Default, Hash)]
 pub struct History {
@@ -117,7 +117,8 @@ impl Node {
             history.unused_intent =
                 Some((attempt, matches!(entry, Some(Entry { event: Event::UndoStarted(Some(_)), .. }))));
         }
-        let Some((entry, RunbookStep { index, .. })) = entry.zip(RunbookStep::of(attempt.rung.0 as usize)) else {
+        let Some((entry, RunbookStep { index, .. })) = entry.zip(StepId::decode(attempt.rung.0 as usize).runbook())
+        else {
             return;
         };
         if receipt.kind == ReceiptKind::Intent {
@@ -193,7 +194,7 @@ impl Node {
         let is_ordered_undo = intent.is_some_and(|(_, is_ordered_undo)| is_ordered_undo);
         let is_with_operator = permit.subject().as_str() == "tunnel" && (self.truth.is_held || self.truth.is_stopped);
         history.require(is_ordered_undo || !is_with_operator, "the operator was overridden");
-        let is_undo = RunbookStep::of(permit.attempt().rung.0 as usize).is_some_and(|step| step.undo);
+        let is_undo = permit.step().runbook().is_some_and(|step| step.undo);
         let is_current = permit.incarnation() == self.units[permit.subject()].incarnation;
         history.require(is_undo || is_current, "S3: a permit for another incarnation");
     }

@@ -158,10 +158,10 @@ fn a_liveness_timestamp_is_ignored_if_stale_in_the_future_or_from_a_just_restart
     let mut alone = idle();
     let now = Timestamp::from_nanos(alone.now * MS);
     alone.unit("otto/agent", Some(running(40)));
-    assert!(!alone.guardian.take_pulse(now, &persona("otto"), now));
-    assert!(!alone.guardian.take_pulse(now, &persona("vera"), now + Duration::from_secs(60)));
-    assert!(alone.guardian.take_pulse(now, &persona("vera"), now - Duration::from_millis(260)));
-    assert!(!alone.guardian.take_pulse(now, &persona("vera"), now - Duration::from_millis(500)));
+    assert!(!alone.guardian.accepts_pulse(now, &persona("otto"), now));
+    assert!(!alone.guardian.accepts_pulse(now, &persona("vera"), now + Duration::from_secs(60)));
+    assert!(alone.guardian.accepts_pulse(now, &persona("vera"), now - Duration::from_millis(260)));
+    assert!(!alone.guardian.accepts_pulse(now, &persona("vera"), now - Duration::from_millis(500)));
     run_idle(&mut alone, 1_000, BOTH, &[]);
     assert_eq!(alone.attestation("otto/agent").verdict, UNKNOWN);
 }

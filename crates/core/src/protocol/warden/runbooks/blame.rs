@@ -6,6 +6,7 @@
 use super::super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::Attestation;
+use crate::protocol::markers::CliReport as _;
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::runbook::entry::Transaction;
 use crate::protocol::runbook::verification::Health;

@@ -123,10 +123,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Accepts the operator's order, or with `dry_run` only checks it. Returns the journal's last position: the
-    /// order's receipts come after it.
-    #[doc(hidden)]
-    pub fn order_runbook(&mut self, order: Order, dry_run: bool) -> Result<u64, String> {
+    /// Accepts the operator's order, or with `dry_run` only checks it.
+    pub(in crate::protocol::warden) fn order_runbook(&mut self, order: Order, dry_run: bool) -> Result<(), String> {
         if let Some((earlier, _)) = &self.runbooks.order {
             return Err(format!("an order for runbook {} is still waiting for a slot", earlier.runbook));
         }
@@ -134,7 +132,7 @@ impl<C: StatementCodec> Warden<C> {
         if !dry_run {
             self.runbooks.order = Some((order, self.now + ORDER_TTL));
         }
-        Ok(self.head.seq)
+        Ok(())
     }
 
     /// Checks an operator's order for a runbook. Returns the runbook's index and subject, or why the order is refused.

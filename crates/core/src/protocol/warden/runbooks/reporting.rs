@@ -20,7 +20,6 @@ const CHECK_WAIT: Duration = Duration::from_secs(20);
 const START_WAIT: Duration = Duration::from_secs(360);
 
 impl<C: StatementCodec> Warden<C> {
-    #[doc(hidden)]
     pub fn runbook_status(&self) -> Status {
         let status = |(index, runbook): (usize, &Runbook)| {
             let subject = self.subjects.get(&runbook.subject)?;
@@ -148,7 +147,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Builds the pages that tell the operator about a runbook that applies but will not start by itself. Each item is
     /// (cause, subject, text).
-    pub(in super::super) fn runbook_offers(&self) -> impl Iterator<Item = (&'static str, SubjectName, String)> {
+    pub(in super::super) fn runbook_offers(&self) -> impl Iterator<Item = (PageCause, SubjectName, String)> {
         self.runbooks.cases.iter().filter(|(_, case)| case.opened_at.is_some()).filter_map(|(name, case)| {
             let subject = &self.subjects[name];
             let offered = self.runbooks.of(name).filter(|(index, _)| self.needs_operator(subject, *index));

@@ -15,7 +15,7 @@
 //! has not restarted (rule S3) and that the precondition still holds.
 
 use super::super::action::truncate_detail;
-use super::super::{PageCause, ActionPermit, Attempt, NotDone, State, Warden, WardenEffect, WardenEvent};
+use super::super::{ActionPermit, Attempt, NotDone, PageCause, State, Warden, WardenEffect, WardenEvent};
 use super::Runbooks;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::FaultClass;

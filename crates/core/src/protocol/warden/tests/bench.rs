@@ -111,6 +111,7 @@ impl Bench {
             codec: Proto,
             entropy: [5; 32],
             recovered,
+            options: Default::default(),
         };
         let (warden, effects) = Warden::new(config, now, 1_700_000_000_000);
         let mut bench = Self {

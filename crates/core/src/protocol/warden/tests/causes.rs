@@ -250,8 +250,7 @@ fn fleet_pages_resolve_after_recovery_or_when_the_node_leaves_the_fleet() {
         bench
     };
     let report = |bench: &mut Bench, report| {
-        bench.warden.take_fleet_report(bench.now, report);
-        bench.step(WardenInput::Timer);
+        bench.step(WardenInput::FleetReported { report, reply: ReplyTo(0) });
     };
     resolves(in_fleet(), "fleet_process", None, no_fix, |bench| report(bench, FleetReport::default()));
     for alert in Alert::ALL.iter().copied() {

@@ -4,7 +4,7 @@ use super::bench::*;
 use super::k3s::{k3s_policy, ladder};
 use super::*;
 use crate::protocol::types::EpisodeId;
-use crate::protocol::warden::gate::{Alert, FleetReport, GRANT_LIFE, GateStatus, Grant, last_restart};
+use crate::protocol::warden::gate::{Alert, FleetHold, FleetReport, GRANT_LIFE, GateStatus, Grant, last_restart};
 
 const PAGE_AFTER: Duration = Duration::from_secs(90);
 
@@ -24,9 +24,19 @@ fn waiting() -> Bench {
 
 impl Bench {
     fn report(&mut self, report: FleetReport) -> GateStatus {
-        let status = self.warden.take_fleet_report(self.now, report).expect("the journal is usable");
-        self.step(WardenInput::Timer);
+        self.step(WardenInput::FleetReported { report, reply: ReplyTo(0) });
+        let Some(Answer::Gate(Some(status))) = self.answers.pop() else { panic!("the journal is unusable") };
         status
+    }
+
+    fn override_slot(&mut self, reason: &str) -> Option<u64> {
+        self.step(WardenInput::SlotOverridden { uid: 0, reason: reason.into(), reply: ReplyTo(0) });
+        if let Answer::Accepted { seq } = self.answers.pop().unwrap() { Some(seq) } else { None }
+    }
+
+    fn hold_fleet(&mut self, until: Option<u64>) {
+        let hold = Some(FleetHold { reason: "upgrade".into(), until });
+        self.step(WardenInput::FleetHoldSet { hold, reply: ReplyTo(0) });
     }
 
     fn gate(&mut self) -> GateStatus {
@@ -185,14 +195,14 @@ fn a_silent_fleet_process_causes_a_page_and_fleet_alerts_are_rate_limited() {
 
 #[test]
 fn a_fleet_override_is_recorded_before_the_repair_and_allows_one_restart() {
-    assert!(in_fleet().warden.override_slot(0, "too early").is_err());
+    assert!(in_fleet().override_slot("too early").is_none());
     let mut bench = waiting();
-    let seq = bench.warden.override_slot(0, "etcd is down").unwrap();
+    let seq = bench.override_slot("etcd is down").unwrap();
     bench.step(WardenInput::Timer);
     assert!(bench.acts.len() == 1 && seq < bench.receipts(ReceiptKind::Intent)[0].seq);
     let record = bench.records.iter().find(|(at, _)| *at == seq).map(|(_, record)| record);
     assert!(matches!(record, Some(Record::Operator { reason, .. }) if reason == "fleet override: etcd is down"));
-    assert!(bench.warden.override_slot(0, "again").is_err());
+    assert!(bench.override_slot("again").is_none());
 }
 
 #[test]
@@ -213,14 +223,14 @@ fn a_fleet_page_ends_only_when_the_fleet_process_clears_it() {
 #[test]
 fn a_fleet_hold_stops_every_repair_and_a_local_release_does_not_end_it() {
     let mut bench = in_fleet();
-    bench.warden.set_fleet_hold(Some(("upgrade".into(), None)));
+    bench.hold_fleet(None);
     let answer = bench.order(OperatorOrder::Release { subject: None });
     assert!(matches!(answer, Answer::Done(text) if text.contains("zeta-bft fleet release")));
     bench.crash_and_certify("vera");
     assert_eq!((bench.acts.len(), bench.state("vera")), (0, StateName::Held));
     assert_eq!(bench.warden.view(bench.now).holds[0].reason, "upgrade");
 
-    bench.warden.set_fleet_hold(Some(("upgrade".into(), Some(bench.wall_ms / 1000 + 1))));
+    bench.hold_fleet(Some(bench.wall_ms / 1000 + 1));
     bench.tick(2 * S);
     bench.accuse("vera", FaultClass::Crash);
     assert_eq!(bench.acts.len(), 1, "a timed hold ends without the fleet process");

@@ -244,8 +244,7 @@ fn a_step_whose_result_is_lost_or_cut_short_by_a_shutdown_is_unconfirmed() {
             let result = Err(NotDone::Failed("cancelled".into()));
             bench.step(WardenInput::Acted { attempt, result, output: String::new() });
         } else {
-            let effects = bench.warden.result_lost(bench.now, bench.wall_ms, attempt, "connection lost");
-            bench.carry_out(effects);
+            bench.step(WardenInput::ResultLost { attempt, why: "connection lost".into() });
         }
         bench.pass(6 * S);
         assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Unconfirmed));
@@ -334,7 +333,7 @@ fn a_crash_pages_once_while_the_executor_is_stopped_and_is_repaired_when_it_retu
     }
     assert!(bench.warden.subjects[&subject("tunnel")].ledger.cool_down_left(bench.warden.accumulated()) > MIN);
 
-    bench.warden.executor_returned();
+    bench.step(WardenInput::ExecutorReturned);
     stays_crashed(&mut bench, "tunnel", 3 * S, S);
     assert_eq!(bench.acts.len(), 1);
     bench.pages.retain(|cause| *cause != "no_vote");

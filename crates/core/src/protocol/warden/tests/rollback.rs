@@ -2,16 +2,15 @@
 
 use super::bench::*;
 use super::*;
-use crate::protocol::evidence::ON_TRIAL;
+use crate::protocol::markers::{Cli, CliReport as _};
 use crate::protocol::policy::Mode;
-use zeta_bft_policy::steps::PersonaStep;
 
 const BOTH: [&str; 2] = ["lior", "vera"];
 
 /// Gives otto the default ladder from `zeta-bft init`, which has a rollback step.
 fn with_rollback(change: impl FnOnce(&mut Policy)) -> Bench {
     Bench::with(|policy| {
-        let action = PersonaStep::Rollback.into_action(60 * S);
+        let action = Action::Rollback { limit: 60 * S };
         let ladder = &mut policy.subjects.get_mut(&subject("otto")).unwrap().ladder;
         ladder.insert(2, RungPolicy { action, consent: Consent::Quorum });
         change(policy);
@@ -26,7 +25,9 @@ fn vote_broken(bench: &mut Bench, blaming: &[&str]) {
             return;
         }
         let mut vote = bench.make_vote(voter, "otto", FaultClass::Broken);
-        vote.attestation.resume_at = ON_TRIAL.filter(|_| blaming.contains(&voter));
+        if blaming.contains(&voter) {
+            vote.attestation.set_cli(Cli::OnTrial);
+        }
         bench.submit_vote(voter, &vote);
     }
 }
@@ -151,7 +152,8 @@ fn a_bad_update_is_rolled_back_after_another_fault_has_spent_the_ladder() {
     assert_eq!((steps(&bench), bench.state("otto")), (vec![0], StateName::Held));
     assert_eq!(bench.warden.subjects[&subject("otto")].ledger.tokens, 4, "skipped steps cost nothing");
 
-    let blames = Attestation { resume_at: ON_TRIAL, ..bench.attestation("otto", Some(FaultClass::Broken)) };
+    let mut blames = bench.attestation("otto", Some(FaultClass::Broken));
+    blames.set_cli(Cli::OnTrial);
     BOTH.iter().for_each(|voter| bench.beat(voter, vec![blames.clone()], Vec::new()));
     vote_broken(&mut bench, &BOTH);
     assert_eq!(steps(&bench), [0, 2]);

@@ -1,0 +1,10 @@
+//! A released conversion that only this crate can declare. Production never uses it.
+
+use crate::process::protocol::ActOrder;
+use zeta_bft_core::compat::warden::{ActionPermit, current_permit};
+
+impl From<&ActionPermit> for ActOrder {
+    fn from(permit: &ActionPermit) -> Self {
+        current_permit(permit).into()
+    }
+}

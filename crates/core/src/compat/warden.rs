@@ -1,0 +1,222 @@
+//! The warden's state machine, with its released inputs and effects.
+
+use super::policy::{Action, Policy, current_policy};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::cpu::CpuReading;
+use crate::protocol::evidence::{FaultClass, UnitState};
+use crate::protocol::record::{OperatorOrder, Record};
+use crate::protocol::roster::Roster;
+use crate::protocol::signing::SigningKey;
+use crate::protocol::statement::{Envelope, EquivocationProof, JournalHead};
+use crate::protocol::types::{BootId, Digest, Incarnation, Nonce, SubjectName, Timestamp};
+use crate::protocol::view::WardenView;
+use crate::protocol::warden::{self as current, Attempt, NotDone, Page, PeerFacts, Recovered, ReplyTo, WardenEvent};
+use std::hash::Hasher;
+use std::sync::Arc;
+
+/// The warden's state machine. It does no I/O.
+pub struct Warden<C: StatementCodec>(current::Warden<C>);
+
+impl<C: StatementCodec> Warden<C> {
+    pub fn new(config: WardenConfig<C>, now: Timestamp, wall_ms: u64) -> (Self, Vec<WardenEffect>) {
+        let config = current::WardenConfig {
+            key: config.key,
+            roster: config.roster,
+            policy: current_policy(&config.policy),
+            boot: config.boot,
+            codec: config.codec,
+            entropy: config.entropy,
+            recovered: config.recovered,
+            options: current::WardenOptions::default(),
+        };
+        let (warden, effects) = current::Warden::new(config, now, wall_ms);
+        (Self(warden), effects.into_iter().map(Into::into).collect())
+    }
+
+    pub fn step(&mut self, now: Timestamp, wall_ms: u64, input: WardenInput) -> Vec<WardenEffect> {
+        self.0.step(now, wall_ms, input.into()).into_iter().map(Into::into).collect()
+    }
+
+    pub fn next_deadline(&self) -> Option<Timestamp> {
+        self.0.next_deadline()
+    }
+
+    pub fn view(&self, now: Timestamp) -> WardenView {
+        self.0.view(now)
+    }
+
+    pub fn journal_trouble(&self) -> Option<String> {
+        self.0.journal_trouble()
+    }
+}
+
+impl<C: StatementCodec + Clone> Warden<C> {
+    #[must_use]
+    pub fn fork(&self) -> Self {
+        Self(self.0.fork())
+    }
+
+    pub fn hash_future(&self, hasher: &mut impl Hasher) {
+        self.0.hash_future(hasher);
+    }
+}
+
+/// Everything needed to start a warden.
+pub struct WardenConfig<C: StatementCodec> {
+    pub key: SigningKey,
+    pub roster: Arc<Roster>,
+    pub policy: Arc<Policy>,
+    pub boot: BootId,
+    pub codec: C,
+    pub entropy: [u8; 32],
+    pub recovered: Recovered,
+}
+
+/// An input to `Warden::step`.
+#[derive(Clone, Debug)]
+pub enum WardenInput {
+    Synced(JournalHead),
+    UnitChanged { subject: SubjectName, state: Option<UnitState> },
+    NonceWanted { peer: PeerFacts, reply: ReplyTo },
+    SessionWanted { peer: PeerFacts, request: Envelope, reply: ReplyTo },
+    Submitted(Envelope),
+    ProofSubmitted(EquivocationProof),
+    ReceiptShown(Envelope),
+    ChallengeLeft { pid: u32, nonce: Nonce },
+    ChallengeAnswered { pid: u32, nonce: Nonce },
+    CpuRead { nonce: Nonce, reading: Option<CpuReading> },
+    Reread { attempt: Attempt, state: Option<UnitState> },
+    Acted { attempt: Attempt, result: Result<(), NotDone>, output: String },
+    Ordered { uid: u32, order: OperatorOrder, reason: String, reply: ReplyTo },
+    Resumed,
+    SystemStopping(bool),
+    Timer,
+}
+
+impl From<WardenInput> for current::WardenInput {
+    fn from(it: WardenInput) -> Self {
+        match it {
+            WardenInput::Synced(value) => Self::Synced(value),
+            WardenInput::UnitChanged { subject, state } => Self::UnitChanged { subject, state },
+            WardenInput::NonceWanted { peer, reply } => Self::NonceWanted { peer, reply },
+            WardenInput::SessionWanted { peer, request, reply } => Self::SessionWanted { peer, request, reply },
+            WardenInput::Submitted(value) => Self::Submitted(value),
+            WardenInput::ProofSubmitted(value) => Self::ProofSubmitted(value),
+            WardenInput::ReceiptShown(value) => Self::ReceiptShown(value),
+            WardenInput::ChallengeLeft { pid, nonce } => Self::ChallengeLeft { pid, nonce },
+            WardenInput::ChallengeAnswered { pid, nonce } => Self::ChallengeAnswered { pid, nonce },
+            WardenInput::CpuRead { nonce, reading } => Self::CpuRead { nonce, reading },
+            WardenInput::Reread { attempt, state } => Self::Reread { attempt, state },
+            WardenInput::Acted { attempt, result, output } => Self::Acted { attempt, result, output },
+            WardenInput::Ordered { uid, order, reason, reply } => Self::Ordered { uid, order, reason, reply },
+            WardenInput::Resumed => Self::Resumed,
+            WardenInput::SystemStopping(value) => Self::SystemStopping(value),
+            WardenInput::Timer => Self::Timer,
+        }
+    }
+}
+
+/// Work that the warden asks its daemon to do.
+#[derive(Debug, PartialEq)]
+pub enum WardenEffect {
+    Append { seq: u64, previous: Digest, record: Record },
+    Publish { subject: SubjectName, episode: Envelope },
+    PublishReceipt(Envelope),
+    Show(Envelope),
+    Reply { to: ReplyTo, answer: Answer },
+    Challenge { pid: u32, nonce: Nonce },
+    ReadCpu { pid: u32, nonce: Nonce, hear_out: bool },
+    Reread { attempt: Attempt, subject: SubjectName },
+    Act(ActionPermit),
+    Page(Page),
+    Event(WardenEvent),
+}
+
+impl From<current::WardenEffect> for WardenEffect {
+    fn from(it: current::WardenEffect) -> Self {
+        match it {
+            current::WardenEffect::Append { seq, previous, record } => Self::Append { seq, previous, record },
+            current::WardenEffect::Publish { subject, episode } => Self::Publish { subject, episode },
+            current::WardenEffect::PublishReceipt(value) => Self::PublishReceipt(value),
+            current::WardenEffect::Show(value) => Self::Show(value),
+            current::WardenEffect::Reply { to, answer } => Self::Reply { to, answer: answer.into() },
+            current::WardenEffect::Challenge { pid, nonce } => Self::Challenge { pid, nonce },
+            current::WardenEffect::ReadCpu { pid, nonce, hear_out } => Self::ReadCpu { pid, nonce, hear_out },
+            current::WardenEffect::Reread { attempt, subject } => Self::Reread { attempt, subject },
+            current::WardenEffect::Act(permit) => Self::Act(permit.into()),
+            current::WardenEffect::Page(value) => Self::Page(value),
+            current::WardenEffect::Event(value) => Self::Event(value),
+        }
+    }
+}
+
+/// The warden's reply to a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    Nonce(Nonce),
+    Session(Envelope),
+    Done(String),
+    Refused { reason: &'static str, text: String },
+}
+
+impl From<current::Answer> for Answer {
+    fn from(it: current::Answer) -> Self {
+        match it {
+            current::Answer::Nonce(value) => Self::Nonce(value),
+            current::Answer::Session(value) => Self::Session(value),
+            current::Answer::Done(value) => Self::Done(value),
+            current::Answer::Refused { reason, text } => Self::Refused { reason, text },
+            // No released input gets these answers.
+            current::Answer::Accepted { .. } | current::Answer::Gate(_) => Self::Done(String::new()),
+        }
+    }
+}
+
+/// Authorises one action. Only the warden can create a permit.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ActionPermit {
+    current: current::ActionPermit,
+    action: Action,
+}
+
+impl ActionPermit {
+    pub fn attempt(&self) -> Attempt {
+        self.current.attempt()
+    }
+
+    pub fn subject(&self) -> &SubjectName {
+        self.current.subject()
+    }
+
+    pub fn unit(&self) -> &str {
+        self.current.unit()
+    }
+
+    pub fn incarnation(&self) -> Incarnation {
+        self.current.incarnation()
+    }
+
+    pub fn class(&self) -> FaultClass {
+        self.current.class()
+    }
+
+    pub fn action(&self) -> &Action {
+        &self.action
+    }
+}
+
+impl From<current::ActionPermit> for ActionPermit {
+    fn from(current: current::ActionPermit) -> Self {
+        Self { action: current.action().clone().into(), current }
+    }
+}
+
+impl From<ActionPermit> for current::ActionPermit {
+    fn from(released: ActionPermit) -> Self {
+        released.current
+    }
+}
+
+pub fn current_permit(released: &ActionPermit) -> &current::ActionPermit {
+    &released.current
+}

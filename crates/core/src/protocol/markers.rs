@@ -1,0 +1,116 @@
+//! Encodes and decodes the facts that released messages carry as a reserved value of another field.
+//!
+//! A new field would change what agents hash and sign, or break older readers. Only this module knows the values.
+
+use super::evidence::{Attestation, FaultClass, TickEnd};
+
+pub use zeta_bft_policy::encoding::ROLLBACK_OUTPUT;
+
+/// The `resume_at` of a BROKEN report about a CLI on trial. Older releases ignore that field for BROKEN.
+const ON_TRIAL: u64 = 0;
+/// The `uid` of a fleet-wide hold. No real user has it.
+const FLEET_UID: u32 = u32::MAX;
+
+/// Whether an update of a persona's CLI may have broken its ticks (docs/rollback.md).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cli {
+    NotSuspected,
+    /// The CLI has changed since its last successful tick, so a rollback may help.
+    OnTrial,
+}
+
+impl Cli {
+    fn decode(fault: Option<FaultClass>, resume_at: Option<u64>) -> Self {
+        match (fault, resume_at) {
+            (Some(FaultClass::Broken), Some(ON_TRIAL)) => Self::OnTrial,
+            _ => Self::NotSuspected,
+        }
+    }
+
+    fn encode(self, fault: Option<FaultClass>, resume_at: &mut Option<u64>) {
+        if fault == Some(FaultClass::Broken) {
+            *resume_at = (self == Self::OnTrial).then_some(ON_TRIAL);
+        }
+    }
+}
+
+/// A report that can put a CLI on trial.
+pub trait CliReport {
+    fn cli(&self) -> Cli;
+
+    /// Has no effect unless the report is of a BROKEN fault.
+    fn set_cli(&mut self, cli: Cli);
+
+    fn blames_update(&self) -> bool {
+        self.cli() == Cli::OnTrial
+    }
+}
+
+impl CliReport for TickEnd {
+    fn cli(&self) -> Cli {
+        Cli::decode(self.fault, self.resume_at)
+    }
+
+    fn set_cli(&mut self, cli: Cli) {
+        cli.encode(self.fault, &mut self.resume_at);
+    }
+}
+
+impl CliReport for Attestation {
+    fn cli(&self) -> Cli {
+        Cli::decode(self.class, self.resume_at)
+    }
+
+    fn set_cli(&mut self, cli: Cli) {
+        cli.encode(self.class, &mut self.resume_at);
+    }
+}
+
+/// Who placed a hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Holder {
+    User { uid: u32 },
+    Fleet,
+}
+
+impl Holder {
+    /// Reads the `uid` field of a hold in a status view.
+    pub const fn decode(uid: u32) -> Self {
+        match uid {
+            FLEET_UID => Self::Fleet,
+            uid => Self::User { uid },
+        }
+    }
+
+    pub const fn encode(self) -> u32 {
+        match self {
+            Self::User { uid } => uid,
+            Self::Fleet => FLEET_UID,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_broken_report_carries_the_trial_marker() {
+        let mut resume_at = Some(7);
+        Cli::OnTrial.encode(Some(FaultClass::Environment), &mut resume_at);
+        assert_eq!(resume_at, Some(7));
+
+        Cli::OnTrial.encode(Some(FaultClass::Broken), &mut resume_at);
+        assert_eq!(resume_at, Some(0));
+        assert_eq!(Cli::decode(Some(FaultClass::Broken), resume_at), Cli::OnTrial);
+        assert_eq!(Cli::decode(Some(FaultClass::Environment), resume_at), Cli::NotSuspected);
+    }
+
+    #[test]
+    fn holders_keep_their_released_uids() {
+        for (holder, uid) in [(Holder::Fleet, 4_294_967_295), (Holder::User { uid: 0 }, 0)] {
+            assert_eq!(holder.encode(), uid);
+            assert_eq!(Holder::decode(uid), holder);
+        }
+    }
+}

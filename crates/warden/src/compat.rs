@@ -1,0 +1,63 @@
+//! The released methods of this crate's types that take the core's released shapes. Production never uses them.
+
+use crate::inspect_socket::{self, InspectSocket};
+use crate::journal_thread::{Durable, Failed, JournalThread};
+use crate::mailbox::{Mailbox, Stopping};
+use crate::metrics::WardenMetrics;
+use crate::operator_socket::{Obeyed, OperatorSocket};
+use std::sync::Arc;
+use tokio::sync::mpsc::UnboundedSender;
+use zeta_bft_core::compat::policy::{Policy, current_policy};
+use zeta_bft_core::compat::warden::{Answer, WardenInput};
+use zeta_bft_core::protocol::roster::Roster;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::protocol::warden::ReplyTo;
+
+/// The settings that are needed, besides the protocol core's state, to build a status view.
+#[derive(Clone, Debug)]
+pub struct Committee {
+    pub roster: Arc<Roster>,
+    pub policy: Arc<Policy>,
+    pub isolation: bool,
+    pub disk_trouble: bool,
+}
+
+impl InspectSocket {
+    pub fn new(committee: Committee, mailbox: Mailbox) -> Self {
+        let Committee { roster, policy, isolation, disk_trouble } = committee;
+        let policy = current_policy(&policy);
+        Self::of_committee(inspect_socket::Committee { roster, policy, isolation, disk_trouble }, mailbox)
+    }
+}
+
+impl OperatorSocket {
+    pub fn new(obeyed: Obeyed, policy: Arc<Policy>, mailbox: Mailbox) -> Self {
+        Self::obeying(obeyed, current_policy(&policy), mailbox)
+    }
+}
+
+impl WardenMetrics {
+    pub fn new(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
+        Self::of_policy(&current_policy(policy), personas, isolation)
+    }
+}
+
+impl Mailbox {
+    pub async fn statement(&self, input: WardenInput) -> Result<(), Stopping> {
+        self.submit(input.into()).await
+    }
+
+    pub async fn ask(&self, input: impl FnOnce(ReplyTo) -> WardenInput) -> Result<Answer, Stopping> {
+        self.request(|reply| input(reply).into()).await.map(Into::into)
+    }
+}
+
+impl JournalThread {
+    pub fn start<J: Durable>(
+        journal: J,
+        synced: UnboundedSender<WardenInput>,
+        failed: impl FnOnce(Failed<J::Error>) + Send + 'static,
+    ) -> std::io::Result<Self> {
+        Self::spawn(journal, move |head| drop(synced.send(WardenInput::Synced(head))), failed)
+    }
+}
