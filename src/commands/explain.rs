@@ -3,7 +3,7 @@
 mod past;
 
 use super::ask::{PATIENCE, Silence, ask_overview, block_on, inspect, json_line, plain, print};
-use super::history::action::ActionNames;
+use super::history::action::step_names;
 use super::history::receipt_text;
 use super::names;
 use super::quorum::{subject_json, subject_lines};
@@ -103,7 +103,7 @@ async fn explain(
         is_warning && !is_in_headline && problem.subject.as_ref() == Some(&subject.name)
     });
     let past_episode = about != subject.name && about != subject.episode;
-    let actions = ActionNames::load(paths);
+    let actions = step_names(paths);
     // Read the journal only when explaining a past episode, to get its approvals and steps. Otherwise the recent
     // receipts that the warden keeps in memory are enough.
     let recorded = past_episode.then(|| past::read(paths, about).ok()).flatten().unwrap_or_default();
@@ -146,7 +146,7 @@ async fn explain(
 
 /// Prints an explanation from the journal alone. `recorded` has at least one action.
 fn explain_recorded(paths: &Paths, about: &str, recorded: past::Recorded, json: bool) -> Result<(), Failure> {
-    let actions = ActionNames::load(paths);
+    let actions = step_names(paths);
     let named: Vec<_> = recorded.actions.iter().map(|entry| actions.for_text(entry.clone())).collect();
     let mut explanation = Explanation::default();
     past::extend_timeline(&mut explanation.timeline, &named, &recorded.approvals);

@@ -10,7 +10,7 @@ use super::ask::{
 use super::names::{self, Names};
 use super::terminal::Terminal;
 use crate::commands::error::Failure;
-use action::ActionNames;
+use action::step_names;
 use jiff::Timestamp;
 use std::process::ExitCode;
 use tonic::Streaming;
@@ -158,7 +158,7 @@ fn list(
 ) -> Result<ExitCode, Failure> {
     let results = results(paths, args)?;
     let (mut printed, mut gaps, mut code) = (false, Vec::new(), ExitCode::SUCCESS);
-    let (terminal, actions) = (Terminal::stdout(), ActionNames::load(paths));
+    let (terminal, actions) = (Terminal::stdout(), step_names(paths));
     for event in events {
         let line =
             match event {

@@ -3,7 +3,7 @@
 use super::ask::{
     Inspect, Remote, Silence, ask_overview, ask_quorum, block_on, inspect, json_line, plain, print, print_to_reader,
 };
-use super::history::action::ActionNames;
+use super::history::action::step_names;
 use super::names::{self, Names};
 use super::terminal::Terminal;
 use crate::commands::error::Failure;
@@ -89,7 +89,7 @@ fn output(whom: &Whom<'_>, mut overview: Overview, json: bool) -> Result<String,
         return json_line(&json);
     }
     if let Some(paths) = paths {
-        ActionNames::load(paths).rename_last_repairs(&mut overview.view);
+        step_names(paths).rename_last_repairs(&mut overview.view);
     }
     Ok(render(&overview, staffing.map(|staffing| staffing.to_string()).as_deref(), Terminal::stdout()))
 }

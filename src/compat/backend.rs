@@ -35,10 +35,10 @@ use page::Page;
 use std::sync::Arc;
 use tokio::sync::mpsc::Receiver;
 use zeta_bft_backend::Backend as Current;
+use zeta_bft_core::compat::warden::ActionPermit;
 use zeta_bft_core::protocol::evidence::UnitState;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::{self, PeerUnit};
-use zeta_bft_core::compat::warden::ActionPermit;
 
 /// A service manager.
 pub trait Backend: Send + Sync + 'static {

@@ -1,6 +1,6 @@
 //! Summarises the repairs that have run for a subject's current fault.
 
-use zeta_bft_core::protocol::statement::{ActionKind, Outcome};
+use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_net::v1::{HistoryEntry, SubjectView};
 use zeta_bft_status::problems::unix_ms;
 use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
@@ -37,8 +37,7 @@ fn step_name(entry: &HistoryEntry, site: &Site) -> Option<String> {
         let (name, _) = record.as_repair().filter(|_| matches!(record.event, Kind::Step | Kind::Undo))?;
         return Some(name);
     }
-    let is_rollback = entry.action == ActionKind::Run.as_str() && site.is_rollback(&entry.subject, entry.rung);
-    Some(if is_rollback { "rollback".to_owned() } else { entry.action.clone() })
+    Some(site.steps.name(entry).to_owned())
 }
 
 #[cfg(test)]

@@ -1,12 +1,17 @@
 //! Reads the fields of a history entry that ladder steps and runbooks share.
 
 use data_encoding::BASE64;
-use zeta_bft_core::protocol::statement::Envelope;
-use zeta_bft_core::wire::decode_envelope;
+use zeta_bft_core::protocol::statement::{Codec as _, Envelope, Receipt};
+use zeta_bft_core::wire::{Proto, decode_envelope};
 
 /// Reads the `receipt` or `intent` field of a history entry. The signature is not checked.
 pub fn decode_base64(text: &str) -> Option<Envelope> {
     decode_envelope(&BASE64.decode(text.as_bytes()).ok()?).ok()
+}
+
+/// Like [`decode_base64`], and parses the receipt.
+pub fn decode_receipt(text: &str) -> Option<Receipt> {
+    Proto.decode(&decode_base64(text)?.payload).ok()
 }
 
 /// The display text for a repair step's outcome. `ok` is shown as "ran", because it does not mean that the step helped.

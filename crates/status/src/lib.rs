@@ -19,6 +19,7 @@ pub mod results;
 pub mod runbooks;
 pub mod site;
 pub mod staffing;
+pub mod step_names;
 pub mod tracker;
 pub mod warnings;
 pub mod wording;
@@ -224,8 +225,8 @@ pub fn summary(status: &SubjectStatus, background: Background<'_>) -> String {
     let ttl = if probed { policy.timing.broken_k3s.vote_ttl } else { policy.timing.broken.vote_ttl };
     let found = health::tally(&subject, roster.q(), |verdict| verdict.verdict != "UP" || verdict.age_ms <= millis(ttl));
     let step = policy.subject(&status.subject).and_then(|own| own.ladder.get(status.rung.0 as usize));
-    let is_rollback = step.is_some_and(|step| step.action.is_rollback());
-    let repair = wording::repair(&subject, roster.q(), policy.mode == Mode::Observe, is_rollback);
+    let action = step.map(|step| &step.action);
+    let repair = wording::repair(&subject, roster.q(), policy.mode == Mode::Observe, action);
     wording::summary(&wording::headline(&subject, found), repair)
 }
 

@@ -116,6 +116,12 @@ pub fn newest_runbook_receipt(receipts: &Receipts, durable: u64) -> u64 {
     receipts.runbooks.range(..=durable).next_back().map_or(0, |(seq, _)| *seq)
 }
 
+/// The entry of a subject's last finished action, whether or not its receipt is on disk yet.
+pub fn newest_entry(receipts: &Receipts, subject: &SubjectName) -> Option<v1::HistoryEntry> {
+    let (receipt, sealed) = receipts.ends(0, u64::MAX).rfind(|(receipt, _)| receipt.subject == *subject)?;
+    Some(receipts.entry(receipt, sealed))
+}
+
 /// Builds a history entry from an action's final receipt and, if known, its start receipt (INTENT).
 pub fn history_entry(end: &Receipt, sealed: &Envelope, intent: Option<&(Receipt, Envelope)>) -> v1::HistoryEntry {
     let certificate = intent.map_or(end, |(intent, _)| intent).certificate.as_ref();

@@ -1,5 +1,6 @@
 //! Facts about this node that status messages need but the warden does not report, such as user names.
 
+use crate::step_names::StepNames;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::os::unix::net::UnixDatagram;
@@ -18,6 +19,7 @@ pub struct Site {
     /// Rollback instructions for each persona whose ticks have failed since its CLI changed.
     pub bad_updates: BTreeMap<String, String>,
     pub runbooks: Status,
+    pub steps: StepNames,
     subjects: BTreeMap<String, Subject>,
 }
 
@@ -25,8 +27,6 @@ pub struct Site {
 struct Subject {
     unit: String,
     user: Option<String>,
-    /// The indices of the repair steps that are rollbacks, from 0.
-    rollback_steps: Vec<u32>,
 }
 
 impl Site {
@@ -36,18 +36,16 @@ impl Site {
         let on_systemd = Manager::of(paths) == Manager::Systemd;
         let describe = |subject: &SubjectPolicy| {
             let uid = subject.uid.filter(|_| on_systemd && matches!(subject.kind, SubjectKind::Wrapper(_)));
-            let steps = (0..).zip(&subject.ladder);
-            let rollbacks = steps.filter(|(_, step)| step.action.is_rollback());
             Subject {
                 unit: subject.unit.clone(),
                 user: uid.and_then(uzers::get_user_by_uid).map(|user| user.name().to_string_lossy().into_owned()),
-                rollback_steps: rollbacks.map(|(number, _)| number).collect(),
             }
         };
         let subjects = policy.into_iter().flat_map(|policy| &policy.subjects);
         let subjects = subjects.map(|(name, subject)| (name.to_string(), describe(subject))).collect();
-        let runbooks = crate::runbooks::read(paths).unwrap_or_default();
-        Self { on_systemd, executor_down: executor_down(paths), bad_updates: BTreeMap::new(), runbooks, subjects }
+let steps = policy.map(StepNames::new).unwrap_or_default();
+let runbooks = crate::runbooks::read(paths).unwrap_or_default();
+        Self { on_systemd, executor_down: executor_down(paths), bad_updates: BTreeMap::new(), runbooks, steps, subjects }
     }
 
     pub fn unit(&self, subject: &str) -> Option<&str> {
@@ -62,10 +60,6 @@ impl Site {
     /// Whether the configuration is known and lacks this member of the roster.
     pub(crate) fn lacks_persona(&self, persona: &str) -> bool {
         !self.subjects.is_empty() && !self.subjects.contains_key(&format!("{persona}/agent"))
-    }
-
-    pub fn is_rollback(&self, subject: &str, rung: u32) -> bool {
-        self.subjects.get(subject).is_some_and(|subject| subject.rollback_steps.contains(&rung))
     }
 }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::markers::Holder;
-use zeta_bft_core::protocol::policy::Mode;
+use zeta_bft_core::protocol::policy::{Action, Mode};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::warden::gate::WAITS_FOR_SLOT;
 use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView, VerdictView};
@@ -134,16 +134,17 @@ pub fn repair_at(view: &QuorumView, subject: &SubjectView, site: &Site) -> Optio
         return Some("its repair is waiting for the executor".to_owned());
     }
 
-    let (observing, is_rollback) = (view.mode == Mode::Observe.as_str(), site.is_rollback(&subject.name, subject.rung));
+    let observing = view.mode == Mode::Observe.as_str();
+    let action = site.steps.configured(&subject.name, subject.rung);
     progress::repair(&site.runbooks, view, subject)
-        .or_else(|| repair(subject, view.threshold as usize, observing, is_rollback))
+        .or_else(|| repair(subject, view.threshold as usize, observing, action))
 }
 
 /// Describes a subject's repair state without the runbook details that [`repair_at`] adds. `None` if there is nothing
-/// to report. Set `is_rollback` if the subject's current step is a rollback.
-pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, is_rollback: bool) -> Option<String> {
+/// to report. `action` is that of the subject's current step.
+pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: Option<&Action>) -> Option<String> {
     let name = &subject.name;
-    let step = if is_rollback {
+    let step = if action.is_some_and(Action::is_rollback) {
         "the rollback".to_owned()
     } else if subject.held_by.is_some() {
         "a retry".to_owned()

@@ -37,6 +37,7 @@ use zeta_bft_paging::pager::Pager;
 use zeta_bft_status as inspect;
 use zeta_bft_status::receipts::Receipts;
 use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
+use zeta_bft_status::step_names::StepNames;
 use zeta_bft_status::tracker::Tracker;
 
 /// Maximum sleep when no input arrives.
@@ -372,7 +373,6 @@ impl<B: Backend> Engine<B> {
     }
 
     fn act(&mut self, permit: ActionPermit) {
-        self.timelines.on_step(permit.subject(), permit.action().is_rollback());
         let attempt = permit.attempt();
         let (subject, action) = (permit.subject().clone(), permit.action().kind());
         info!(%subject, episode = %attempt.episode, rung = attempt.rung.0, round = attempt.round.0, %action, "acting");
@@ -412,7 +412,8 @@ impl<B: Backend> Engine<B> {
         }
         self.parts.metrics.on_event(event);
         self.parts.tracker.on_event(event);
-        self.timelines.on_event(clock::unix_ms(), event);
+        let step = self.finished_step(event);
+        self.timelines.record(clock::unix_ms(), event, step.as_deref());
         if matches!(event, WardenEvent::StateChanged { to: StateName::Acting, .. }) {
             self.episodes_due.get_or_insert(self.stepped_at + EPISODE_DELAY);
             self.subscribers.hold_back_episodes();
@@ -439,6 +440,13 @@ impl<B: Backend> Engine<B> {
                 error!(%persona, "agent signed two conflicting statements and is quarantined")
             }
         }
+    }
+
+    /// The name of the step whose end `event` reports. The core appends that step's receipt just before the event.
+    fn finished_step(&self, event: &WardenEvent) -> Option<String> {
+        let WardenEvent::Repaired { subject, .. } = event else { return None };
+        let entry = inspect::receipts::newest_entry(&self.parts.receipts, subject)?;
+        Some(StepNames::new(&self.parts.committee.policy).name(&entry).to_owned())
     }
 
     fn spawn(&self, work: impl Future<Output = WardenInput> + Send + 'static) {

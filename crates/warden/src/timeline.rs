@@ -4,7 +4,7 @@
 //! votes, are skipped. If a subject becomes suspect and then healthy again without a quorum, those entries are removed,
 //! because one faulty agent could cause them with every heartbeat.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{EpisodeId, PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::{Page, WardenEvent};
@@ -38,9 +38,6 @@ impl Entry {
 #[derive(Debug)]
 pub struct Timelines {
     subjects: BTreeMap<SubjectName, VecDeque<Entry>>,
-    /// The subjects whose latest step is a rollback. This is tracked here because events from the protocol core report
-    /// a rollback as an ordinary `run` action.
-    rolling_back: BTreeSet<SubjectName>,
 }
 
 impl Timelines {
@@ -50,26 +47,18 @@ impl Timelines {
     /// Creates an empty timeline for each subject. Events about other subjects are ignored.
     pub fn new(subjects: impl IntoIterator<Item = SubjectName>) -> Self {
         let subjects = subjects.into_iter().map(|subject| (subject, VecDeque::new())).collect();
-        Self { subjects, rolling_back: BTreeSet::new() }
-    }
-
-    pub(super) fn on_step(&mut self, subject: &SubjectName, is_rollback: bool) {
-        if is_rollback {
-            self.rolling_back.insert(subject.clone());
-        } else {
-            self.rolling_back.remove(subject);
-        }
+        Self { subjects }
     }
 
     /// Records an event from the core.
     pub fn on_event(&mut self, wall_ms: u64, event: &WardenEvent) {
+        self.record(wall_ms, event, None);
+    }
+
+    /// Records an event. If it is the end of a repair, `step` is the name of that repair's step.
+    pub(super) fn record(&mut self, wall_ms: u64, event: &WardenEvent, step: Option<&str>) {
         match event {
             WardenEvent::StateChanged { subject, from, to, episode, reason } => {
-                if *reason == "rollback_first" {
-                    // The engine normally calls `on_step` to say whether a step is a rollback. In observe mode no step
-                    // runs and that call never comes, so make it here.
-                    self.on_step(subject, true);
-                }
                 if (*from, *to) == (StateName::Suspect, StateName::Healthy) && self.forget_suspicion(subject) {
                     return;
                 }
@@ -84,8 +73,7 @@ impl Timelines {
                 self.add(subject, wall_ms, Kind::Fact, format!("repair not started: {}", reason_text(reason)));
             }
             WardenEvent::Repaired { subject, action, outcome, took, detection } => {
-                let is_rollback = action.as_str() == "run" && self.rolling_back.contains(subject);
-                let action = if is_rollback { "rollback" } else { action.as_str() };
+                let action = step.unwrap_or(action.as_str());
                 let outcome = zeta_bft_status::wording::outcome(outcome.as_str());
                 let text = format!(
                     "{action}: {outcome} after {} ms (the quorum formed {} ms after the first report)",

@@ -1,12 +1,12 @@
 //! Runs a tick of the wrapper's own persona. [`super::work`] checks whether there is work to do and whether the tick
 //! made progress. After a CLI update, the tick's result also helps to decide whether the new version works.
 
-use zeta_bft_core::protocol::markers::{Cli, CliReport as _};
 use super::process::Runner;
 use super::rollback::Evidence;
 use super::tick::{Finished, Job, Tick, TickLoop};
 use super::{probe, repair, until};
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::markers::{Cli, CliReport as _};
 use zeta_bft_harness::{Probe, Report, configured_patterns, reading};
 use zeta_bft_host::clock;
 use zeta_bft_status::wrapper_notes::Notes;
@@ -76,8 +76,8 @@ impl TickLoop {
         if let (true, Evidence::Suspect(reason)) = (self.keeper.after_tick(evidence), evidence) {
             report.reading = reading::broken(reason);
             end.fault = report.reading.fault;
-end.reason = reason;
-end.set_cli(Cli::OnTrial);
+            end.reason = reason;
+            end.set_cli(Cli::OnTrial);
         }
     }
 

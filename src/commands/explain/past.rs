@@ -1,12 +1,13 @@
 //! Rebuilds the timeline of past repairs from their receipts, which outlive the warden and a reboot.
 
-use crate::commands::history::action::decode_receipt;
 use crate::commands::history::trail::{Event, Trail};
 use std::io;
+use zeta_bft_core::protocol::policy::Action;
 use zeta_bft_core::protocol::statement::{Codec as _, Receipt, ReceiptKind, Vote};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{HistoryEntry, TimelineEntry};
+use zeta_bft_status::history_fields::decode_receipt;
 use zeta_bft_status::runbooks::record::{Kind, RunbookRecord, is_checkpoint};
 use zeta_bft_status::{rfc3339_ms, wording};
 
@@ -101,8 +102,11 @@ fn entries(action: &HistoryEntry) -> Option<RepairEntries> {
     let start = action.intent.as_deref().and_then(decode_receipt).unwrap_or_else(|| end.clone());
     let entry = |ms, text: String| TimelineEntry { at: rfc3339_ms(ms), text };
     let (name, episode) = (&action.action, &action.episode);
-    let step =
-        if name == "rollback" { "the rollback".to_owned() } else { format!("step {}", action.rung.saturating_add(1)) };
+    let step = if name == Action::ROLLBACK_NAME {
+        "the rollback".to_owned()
+    } else {
+        format!("step {}", action.rung.saturating_add(1))
+    };
     let certificate = start.certificate.is_some().then(|| {
         let (voters, class) = (action.voters.join(", "), &action.fault_class);
         let text = format!("certificate for episode {episode}: the votes of {voters} allow {step} for {class}");

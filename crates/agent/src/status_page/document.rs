@@ -7,7 +7,6 @@ use super::tick_log::Ticks;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd};
-use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_k3s::changes::Changes;
@@ -19,7 +18,7 @@ use zeta_bft_status::overview::settings_notes;
 use zeta_bft_status::problems::{Kind, Problem};
 use zeta_bft_status::results::Followed;
 use zeta_bft_status::runbooks::record::RunbookRecord;
-use zeta_bft_status::site::Site;
+use zeta_bft_status::step_names::StepNames;
 use zeta_bft_status::wording;
 use zeta_bft_untrusted as untrusted;
 
@@ -142,14 +141,10 @@ fn tick_lane(now: Timestamp, ticks: &Ticks, has_process: bool) -> Vec<Value> {
 
 /// Converts the repair history to JSON. `entries` must be sorted newest first.
 fn repair_list(facts: &Facts, entries: &[HistoryEntry]) -> Vec<Value> {
-    let (followed, site) = (Followed::among(entries.iter().rev()), Site::read(&facts.paths, Some(&facts.policy)));
-    let describe = |entry: &HistoryEntry| {
-        let mut entry = facts.overview.results.describe(entry.clone(), &followed);
-        if entry.action == ActionKind::Run.as_str() && site.is_rollback(&entry.subject, entry.rung) {
-            entry.action = "rollback".to_owned();
-        }
-        repair(&entry)
-    };
+    let followed = Followed::among(entries.iter().rev());
+    let names = StepNames::new(&facts.policy);
+    let describe =
+        |entry: &HistoryEntry| repair(&names.for_text(facts.overview.results.describe(entry.clone(), &followed)));
     entries.iter().map(describe).collect()
 }
 
