@@ -51,7 +51,9 @@ pub mod k3s {
         accounts: &'a Accounts,
         said: Option<&'a BTreeMap<String, UnitFacts>>,
     ) -> Vec<Agent<'a>> {
-        doctor::k3s::agents(&settings.policy, &cast.current(), accounts, said)
+        let cast = cast.current();
+        let subjects = settings.policy.subjects.values();
+        subjects.filter_map(|subject| doctor::k3s::agent(&subject.kind, &subject.unit, &cast, accounts, said)).collect()
     }
 }
 

@@ -52,7 +52,7 @@ pub fn agents<'a>(
 pub fn agent<'a>(
     kind: &SubjectKind,
     unit: &'a str,
-    cast: &'a Cast,
+    cast: &Cast,
     accounts: &'a Accounts,
     said: Option<&'a BTreeMap<String, UnitFacts>>,
 ) -> Option<Agent<'a>> {

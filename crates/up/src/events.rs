@@ -214,7 +214,7 @@ impl Reported {
 
     fn update_pause(&mut self, view: &QuorumView, subject: &SubjectView) {
         let (name, topic) = (&subject.name, Topic::Pause(subject.name.clone()));
-        match (subject.held_by.as_deref(), wording::repair(subject, view.threshold as usize, false, false)) {
+        match (subject.held_by.as_deref(), wording::repair(subject, view.threshold as usize, false, None)) {
             (Some(cause @ "ladder"), _) if self.with_runbooks.contains(name) => {
                 let line = format!("{name}: no repair step is left, but a runbook may follow. See `zeta-bft runbooks`");
                 self.enter(topic, cause, line);

@@ -108,7 +108,8 @@ fn otto() -> SubjectName {
 
 #[test]
 fn every_warden_metric_exists_from_the_start() {
-    let scrape = Scrape::read(&WardenMetrics::new(&policy(), &personas(), true).exposition().render(Format::Text));
+    let scrape =
+        Scrape::read(&WardenMetrics::new(&policy().into(), &personas(), true).exposition().render(Format::Text));
     for (name, kind) in [
         ("zeta_bft_subject_state", "gauge"),
         ("zeta_bft_verdict", "gauge"),
@@ -188,7 +189,7 @@ fn a_new_agent_reports_unknown_for_every_subject() {
 
 #[test]
 fn warden_events_and_status_views_update_the_metrics() {
-    let metrics = WardenMetrics::new(&policy(), &personas(), true);
+    let metrics = WardenMetrics::new(&policy().into(), &personas(), true);
     metrics.on_event(&WardenEvent::Repaired {
         subject: otto(),
         action: ActionKind::Restart,
@@ -237,7 +238,7 @@ fn warden_events_and_status_views_update_the_metrics() {
 
 #[test]
 fn an_unknown_subject_or_reason_creates_no_new_metric_series() {
-    let metrics = WardenMetrics::new(&policy(), &personas(), true);
+    let metrics = WardenMetrics::new(&policy().into(), &personas(), true);
     let before = metrics.exposition().render(Format::Text).lines().count();
     let stranger = SubjectName::new("stranger").unwrap();
     metrics.on_event(&WardenEvent::Refused { subject: stranger.clone(), reason: "another" });
@@ -278,7 +279,7 @@ fn the_warden_and_agents_export_whether_personas_share_a_user() {
     for isolation in [true, false] {
         let line = format!("\nzeta_bft_isolation {}\n", u8::from(isolation));
         for text in [
-            WardenMetrics::new(&policy(), &personas(), isolation).exposition().render(Format::Text),
+            WardenMetrics::new(&policy().into(), &personas(), isolation).exposition().render(Format::Text),
             AgentMetrics::new(&policy(), &personas(), isolation).exposition().render(Format::Text),
         ] {
             assert!(text.contains(&line) && text.contains("# HELP zeta_bft_isolation 1 if"), "{text}");

@@ -2,6 +2,7 @@
 //!
 //! `tests/fixtures/released/README.md` describes the recordings. Wording meant for people is not compared.
 
+mod core_adapters;
 mod declared;
 mod features;
 mod listing;

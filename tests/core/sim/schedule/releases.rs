@@ -4,7 +4,7 @@ use super::{Fault, Plan};
 use crate::cli::CliChange;
 use crate::rng::Rng;
 use std::time::Duration;
-use zeta_bft_core::protocol::policy::{Consent, RungPolicy, SubjectKind};
+use zeta_bft_core::protocol::policy::{Action, Consent, RungPolicy, SubjectKind};
 
 impl Plan {
     /// Puts `rollback` before the last step of each persona's ladder, as `zeta-bft init` does.
