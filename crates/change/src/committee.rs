@@ -15,6 +15,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{PersonaView, QuorumView, SubjectView};
 use zeta_bft_posts::{layout, status};
 use zeta_bft_report::client;
+use zeta_bft_status::health::is_absent_voter;
 use zeta_bft_status::problems::slowness;
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
@@ -104,6 +105,11 @@ impl Committee<'_> {
             if matches!(request, Request::RotateKey(KeyOwner::Persona(rotated)) if rotated == name) {
                 continue;
             }
+            // The warden accepts this agent only once the change has restarted it.
+            if is_absent_voter(&view, name.as_str()) {
+                continue;
+            }
+
             let (problem, may_pass) = match self.services.state(&agent)? {
                 _ if seen.quarantined => ("is quarantined", false),
                 // A new agent is expected to be stopped until this change starts it, so do not report it. The warden

@@ -24,6 +24,7 @@ use zeta_bft_net::v1::QuorumView;
 use zeta_bft_posts::layout;
 use zeta_bft_setup::systemctl::UnitStatus;
 use zeta_bft_setup::{activation, agent_sandbox, outside};
+use zeta_bft_status::health::is_absent_voter;
 
 #[derive(Debug)]
 pub(super) enum Step {
@@ -112,8 +113,10 @@ impl Plan {
         // Normally restart one agent before the warden, to try out the new settings. Skip that when switching to
         // observe mode, because turning repairs off must not depend on an agent.
         let stops_repairs = matches!(request, Request::Mode(Mode::Observe));
+        // The old warden would refuse the agent of an absent voter that returns.
+        let adds_voter = view.as_ref().is_some_and(|view| personas().any(|name| is_absent_voter(view, name.as_str())));
         let mut agents = agents.into_iter();
-        plan.steps.extend(agents.by_ref().take(usize::from(same_roster && !stops_repairs)));
+        plan.steps.extend(agents.by_ref().take(usize::from(same_roster && !stops_repairs && !adds_voter)));
         plan.steps.extend(core.into_iter().chain(agents));
 
         let runs_fleet = matches!(services.state(&Daemon::Fleet)?, State::Running { .. });

@@ -18,6 +18,7 @@ use zeta_bft_host::ownership::{Node, Unread};
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::{files, permissions};
 use zeta_bft_net::v1::QuorumView;
+use zeta_bft_status::health::is_absent_voter;
 use zeta_bft_status::problems::slowness;
 
 /// How long a local daemon may take to answer.
@@ -240,6 +241,11 @@ fn on_systemd(paths: &Paths, fix: String) -> String {
 fn sessions(view: &QuorumView, paths: &Paths, section: &mut Section) {
     for persona in &view.personas {
         let (name, who) = (&persona.persona, format!("{}'s agent", persona.persona));
+        // The check of the roster reports an absent voter, which has no unit to look at.
+        if is_absent_voter(view, name) {
+            continue;
+        }
+
         if persona.session.is_none() {
             let text = "not connected to the warden, so it cannot vote";
             let fix = on_systemd(paths, format!("check `journalctl -u zeta-bft-agent@{name}`"));

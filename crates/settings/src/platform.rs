@@ -71,7 +71,7 @@ impl Platform {
 
     pub fn add_persona(self, name: &str) -> String {
         self.either(
-            format!("restore [personas.{name}] and its users, and run `zeta-bft apply --force`"),
+            format!("restore [personas.{name}] and its users, and run `zeta-bft apply`"),
             rebuild(&format!("zeta.bft.enable.{name} = true")),
         )
     }

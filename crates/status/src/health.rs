@@ -13,6 +13,12 @@ use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict, closed_set}
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::wire::v1::{PersonaView, QuorumView, SubjectView, VerdictView};
 
+/// Whether this member of the roster is missing from the warden's configuration. `view` must cover the whole node.
+pub fn is_absent_voter(view: &QuorumView, persona: &str) -> bool {
+    let agent = format!("{persona}/agent");
+    !view.subjects.is_empty() && view.subjects.iter().all(|subject| subject.name != agent)
+}
+
 closed_set!(
     /// Whether a subject is working, according to a quorum of agents.
     Health {

@@ -10,15 +10,21 @@ rm /etc/zeta-bft/keys/operator.pem
 systemctl disable --now zeta-nova.service zeta-bft-agent@nova.service
 userdel zeta-nova
 userdel zeta-bft-nova
-grep -rl -e zeta-nova -e personas.nova /etc/sysusers.d /etc/zeta-bft/conf.d | xargs rm -f
+mv /etc/sysusers.d /root/
+cp /etc/zeta-bft/node.toml /root/newer.toml
 cp /root/node.toml /etc/zeta-bft/node.toml
 touch /etc/NIXOS";
+
+const GO_FORWARD: &str = "set -e
+systemd-sysusers /root/sysusers.d/*
+cp /root/newer.toml /etc/zeta-bft/node.toml
+systemctl start zeta-bft-agent@nova.service";
 
 /// Leaves no configuration that agrees with the roster on otto's vendor.
 const CONFLICT: &str = "set -e
 systemctl stop zeta-bft.target zeta-bft-hand.service
-sed -i s/anthropic/mistral/ /etc/zeta-bft/node.toml /var/lib/zeta-bft-config/last-valid.json
-echo '# edited' >>/etc/zeta-bft/node.toml
+sed -i s/anthropic/cohere/ /etc/zeta-bft/node.toml
+rm /var/lib/zeta-bft-config/last-valid.json
 systemctl start --no-block zeta-bft.target";
 
 pub fn an_earlier_configuration_boots_with_the_newest_roster(stage: &'static Stage) -> Result<(), Unavailable> {
@@ -40,6 +46,11 @@ pub fn an_earlier_configuration_boots_with_the_newest_roster(stage: &'static Sta
     node.await_until("the files become the last valid copy", || {
         !node.ask(&["cat", "/var/lib/zeta-bft-config/last-valid.json"]).contains("personas.nova")
     });
+
+    node.sh(GO_FORWARD).expect_ok();
+    change(&node, "apply");
+    node.await_until("four vendors", || node.quorum().view["vendors_live"] == 4);
+
     node.sh(CONFLICT).expect_ok();
     node.await_until("the warden reports the conflict", || {
         node.sh("journalctl -b -u zeta-bft-warden").out.contains("agents cannot start")
@@ -55,6 +66,7 @@ fn assert_advice_suits_nixos(node: &Node) {
         "for command in doctor status init 'init --refresh' runbooks posts test-page; do zeta-bft $command; done 2>&1";
     let advice = node.sh(script).out;
     assert!(advice.contains("zeta.bft.personas.vera.stopped"), "{advice}");
+    assert!(!advice.contains("zeta-bft-agent@nova"), "{advice}");
     for unfit in ["/usr/share", "apt-get", "node.toml", "systemctl enable", "systemctl unmask", "is disabled"] {
         assert!(!advice.contains(unfit), "{unfit}: {advice}");
     }
