@@ -47,7 +47,8 @@ fn commit() -> Option<String> {
 /// packed relocations, which the gold linker and glibc before 2.36 lack.
 fn can_link_with(option: &str) -> Option<bool> {
     let variable = |name| std::env::var(name).ok();
-    let (source, program) = (format!("{}/probe.rs", variable("OUT_DIR")?), format!("{}/probe", variable("OUT_DIR")?));
+    let source = format!("{}/probe.rs", variable("OUT_DIR")?);
+    let program = format!("{}/probe", variable("OUT_DIR")?);
     std::fs::write(&source, "fn main() {}").ok()?;
     let mut rustc = Command::new(variable("RUSTC")?);
     rustc.args(variable("CARGO_ENCODED_RUSTFLAGS")?.split('\x1f').filter(|flag| !flag.is_empty()));

@@ -49,7 +49,8 @@ fn main() {
 fn measure(nodes: usize) {
     let etcd = Etcd::new();
     let real = Node::up("a", &etcd.table(""));
-    let (directory, names) = (tempfile::tempdir().unwrap(), (1..nodes).map(|n| format!("node-{n:04}")));
+    let directory = tempfile::tempdir().unwrap();
+    let names = (1..nodes).map(|n| format!("node-{n:04}"));
     let simulated = SimulatedNode::many(&real.paths, directory.path(), &names.collect::<Vec<_>>()).unwrap();
     std::fs::create_dir_all(real.file("etc/fleet")).unwrap();
     std::fs::write(real.file("etc/fleet/nodes"), simulated.iter().map(|node| &*node.enrolment).collect::<String>())
@@ -71,14 +72,18 @@ fn measure(nodes: usize) {
     wait_until("the monitor watches", || http_get(&real.read("run/fleet/metrics"), "/metrics").contains(&is_watched));
     wait_until("every node is healthy", || real.run(&["fleet"]).code == 0);
 
-    let (before, began) = (load(&etcd), clock::now());
+    let before = load(&etcd);
+    let began = clock::now();
     std::thread::sleep(WINDOW);
-    let (after, seconds) = (load(&etcd), clock::now().saturating_since(began).as_secs_f64());
-    let (requests, kib) = ((after.0 - before.0) / seconds, (after.1 - before.1) / seconds / 1024.0);
+    let after = load(&etcd);
+    let seconds = clock::now().saturating_since(began).as_secs_f64();
+    let requests = (after.0 - before.0) / seconds;
+    let kib = (after.1 - before.1) / seconds / 1024.0;
     let [pss, anonymous] = ["Pss:", "Anonymous:"].map(|field| memory_mib(real.child(&["fleet"]).unwrap(), field));
     let ours = median_ms(|| assert!(real.run(&["fleet", "--json"]).text.matches("\"verified\":true").count() == nodes));
     let peer = median_ms(|| drop(etcd.ctl(&["get", "--prefix", "/zeta-bft/"])));
-    let (ratio, count) = (ours / peer, nodes as f64);
+    let ratio = ours / peer;
+    let count = nodes as f64;
     println!(
         "| {nodes} | {ours:.0} | {peer:.0} | {ratio:.1} | {requests:.1} | {:.2} | {kib:.1} | {:.2} | {pss:.1} | {anonymous:.1} |",
         requests / count,

@@ -61,7 +61,8 @@ fn side_by_side(committees: [&Committee; 2]) -> [Usage; 2] {
 
 /// Measures the committee's CPU use while a crashed wrapper stays dead, as it does in observe mode.
 pub fn lasting_fault(table: &mut Table) -> Result<(), Unavailable> {
-    let (healthy, faulty) = (Committee::in_mode("observe", 3, "")?, Committee::in_mode("observe", 3, "")?);
+    let healthy = Committee::in_mode("observe", 3, "")?;
+    let faulty = Committee::in_mode("observe", 3, "")?;
     signal(faulty.unit("p0").main_pid.expect("a healthy wrapper runs"), Signal::KILL);
     let [without, with] = side_by_side([&healthy, &faulty]);
     assert!(!faulty.unit("p0").is_running(), "the wrapper was restarted");
@@ -79,7 +80,8 @@ pub fn extras(table: &mut Table) -> Result<(), Unavailable> {
     };
     add("3 guard posts", Committee::start(3, "[posts]\ncount = 3\n")?, Some(0.3));
 
-    let (url, data) = ("http://127.0.0.1:17479", tempfile::tempdir()?);
+    let url = "http://127.0.0.1:17479";
+    let data = tempfile::tempdir()?;
     let mut etcd = Command::new("etcd");
     etcd.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
     let _etcd =

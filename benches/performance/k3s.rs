@@ -120,13 +120,15 @@ fn pod_costs(kube: &Kube, pod: &mut Value) -> String {
     let before = usage();
     kube.sh("systemctl restart 'zeta-bft-agent@*.service'").expect_ok();
     std::thread::sleep(SETTLE);
-    let (started, began) = (usage(), kube.ask(&["date", "+%s.%N"]));
+    let started = usage();
+    let began = kube.ask(&["date", "+%s.%N"]);
     for second in 0..WINDOW.as_secs() {
         pod["status"]["message"] = json!(second.to_string());
         kube.set_pod_status(pod);
         std::thread::sleep(Duration::from_secs(1));
     }
-    let (end, ended) = (usage(), kube.ask(&["date", "+%s.%N"]));
+    let end = usage();
+    let ended = kube.ask(&["date", "+%s.%N"]);
     let seconds = ended.parse::<f64>().expect("a time") - began.parse::<f64>().expect("a time");
     let [agent, server] = [end.0 - started.0, end.1 - started.1].map(|ms| ms / 10.0 / seconds);
     format!(

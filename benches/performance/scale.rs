@@ -13,7 +13,8 @@ const HANDS_OFF: Duration = Duration::from_millis(150);
 
 pub fn measure(table: &mut Table) -> Result<(), Unavailable> {
     let kills = crate::trials("ZETA_BFT_KILLS", 50);
-    let (three, seven) = (repair_ms(table, 3, kills)?, repair_ms(table, 7, kills)?);
+    let three = repair_ms(table, 3, kills)?;
+    let seven = repair_ms(table, 7, kills)?;
     table.ratio("Kill to new process under `up`, 7 members", "ms", seven, ("3 members", three), None);
 
     let largest = Committee::start(16, "")?;

@@ -94,7 +94,8 @@ impl Stage {
 
     /// Injects one random event and waits for recovery.
     pub fn step(&mut self, rng: &mut Rng) {
-        let (event, index) = (Event::draw(rng), rng.index(PERSONAS.len()));
+        let event = Event::draw(rng);
+        let index = rng.index(PERSONAS.len());
         self.record.deeds += 1;
         let wrapper = PERSONAS[index].0.to_owned();
         let agent = format!("{wrapper}/agent");
@@ -143,7 +144,8 @@ impl Stage {
         let from = clock::unix();
         kill(pid, signal);
         self.ring.signal(index, signal);
-        let (mut ours, mut theirs) = (None, None);
+        let mut ours = None;
+        let mut theirs = None;
         comes_true(LIMIT, &mut || {
             ours = ours.or_else(|| {
                 let unit = self.node.unit(subject);

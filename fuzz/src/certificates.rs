@@ -115,7 +115,8 @@ pub(crate) fn proof(data: &[u8]) {
             Domain::Vote => Codec::<Vote>::decode(&Proto, &envelope.payload).map(|vote| vote.header),
             _ => Codec::<Heartbeat>::decode(&Proto, &envelope.payload).map(|heartbeat| heartbeat.header),
         };
-        let (first, second) = (header(&proof.first).expect("checked"), header(&proof.second).expect("checked"));
+        let first = header(&proof.first).expect("checked");
+        let second = header(&proof.second).expect("checked");
         assert_ne!(proof.first.payload, proof.second.payload);
         assert_eq!((first.seq, second.seq), (proven.seq, proven.seq));
         assert_eq!((&first.persona, &second.persona), (&proven.persona, &proven.persona));

@@ -44,7 +44,8 @@ impl Disk for Memory {
         Ok(self.file.borrow().len() as u64)
     }
     fn write_at(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
-        let (mut file, at) = (self.file.borrow_mut(), usize::try_from(at).expect("a small file"));
+        let mut file = self.file.borrow_mut();
+        let at = usize::try_from(at).expect("a small file");
         let end = at + bytes.len();
         if file.len() < end {
             file.resize(end, 0);
@@ -144,7 +145,8 @@ fn carried_over(
     let found = scan(&disk.bytes());
     assert_eq!((found.damage.as_ref(), found.head()), (None, head));
     let after = recover(&found.records, None, verifier, &Proto);
-    let (head_after, before_head) = (after.head, before.head);
+    let head_after = after.head;
+    let before_head = before.head;
     assert_eq!(head_after, head);
     let said = |recovered: Recovered| format!("{recovered:?}");
     assert_eq!(
@@ -161,8 +163,11 @@ fn written(mut data: Reader<'_>) {
     let (disk, mut journal) = empty();
     // `places` holds each record's file offset and the last sequence number synced before it was written. It is used
     // below to predict what a reader recovers from a truncated or corrupted file.
-    let (mut places, mut durable) = (Vec::new(), 0);
-    let (cut, flipped, mask) = (data.u16(), data.u16(), data.byte());
+    let mut places = Vec::new();
+    let mut durable = 0;
+    let cut = data.u16();
+    let flipped = data.u16();
+    let mask = data.byte();
     while !data.0.is_empty() && places.len() < 32 {
         let kind = data.byte();
         let payload = data.frame();

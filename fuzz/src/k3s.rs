@@ -85,7 +85,8 @@ fn probe(data: &mut Reader<'_>) -> Probe {
 }
 
 fn unit(data: &mut Reader<'_>) -> UnitState {
-    let (activity, bits) = (data.byte(), data.byte());
+    let activity = data.byte();
+    let bits = data.byte();
     let bit = |number: u8| bits >> number & 1 == 1;
     UnitState {
         activity: match activity % 6 {
@@ -132,7 +133,8 @@ pub(crate) fn look(data: &[u8]) {
         }
         let state = unit(&mut data);
         let at = NOW + Duration::from_secs(5 * number);
-        let (bits, age) = (data.byte(), u64::from(data.u16()));
+        let bits = data.byte();
+        let age = u64::from(data.u16());
         let bit = |place: u8| bits >> place & 1 == 1;
         let mut sample = Sample {
             conditions: None,

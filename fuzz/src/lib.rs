@@ -49,7 +49,8 @@ pub fn run(name: &str, data: &[u8], slow: u32) {
     let (_, body) = TARGETS.iter().find(|(known, _)| *known == name).expect("the name of a target");
     let begun = cpu_time();
     body(data);
-    let (took, limit) = (cpu_time().saturating_sub(begun), limit(data.len()) * slow);
+    let took = cpu_time().saturating_sub(begun);
+    let limit = limit(data.len()) * slow;
     assert!(took <= limit, "{name}: {} bytes took {took:?}, more than {limit:?}", data.len());
 }
 
@@ -60,7 +61,8 @@ fn limit(len: usize) -> Duration {
 /// This thread's CPU time, which other load on the machine does not affect.
 pub fn cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    let (seconds, nanos) = (u64::try_from(time.tv_sec), u32::try_from(time.tv_nsec));
+    let seconds = u64::try_from(time.tv_sec);
+    let nanos = u32::try_from(time.tv_nsec);
     Duration::new(seconds.unwrap_or(0), nanos.unwrap_or(0))
 }
 

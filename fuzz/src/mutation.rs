@@ -50,7 +50,8 @@ pub fn in_form(target: &str, input: &[u8], dice: &mut Dice, blind: Blind) -> Opt
 /// Makes one random change to `parts`: removes an element, duplicates one, swaps two, or mutates one with `within`.
 /// `None` if `parts` is empty.
 fn one_of<T: Clone>(parts: &mut Vec<T>, dice: &mut Dice, within: impl FnOnce(&mut T, &mut Dice)) -> Option<()> {
-    let (at, other) = (dice.below(parts.len()), dice.below(parts.len()));
+    let at = dice.below(parts.len());
+    let other = dice.below(parts.len());
     let part = parts.get_mut(at)?;
     match dice.below(12) {
         0 => drop(parts.remove(at)),
@@ -139,7 +140,8 @@ fn message(bytes: &[u8], dice: &mut Dice, blind: Blind) -> Option<Vec<u8>> {
 /// Mutates a sequence of length-prefixed messages. `kind` is the number of tag bytes before each message; those bytes
 /// stay unchanged.
 fn records(bytes: &[u8], kind: usize, dice: &mut Dice, blind: Blind) -> Option<Vec<u8>> {
-    let (mut bytes, mut records) = (Reader(bytes), Vec::new());
+    let mut bytes = Reader(bytes);
+    let mut records = Vec::new();
     while !bytes.0.is_empty() {
         records.push((bytes.take(kind), bytes.frame().to_vec()));
     }

@@ -38,7 +38,11 @@ fn zone(name: &str) -> jiff::tz::TimeZone {
 /// second) and length of stderr. The rest is the CLI's output.
 pub(crate) fn ticks(data: &[u8]) {
     let mut data = Reader(data);
-    let (vendor, how, status, tenths, errors) = (data.byte(), data.byte(), data.byte(), data.byte(), data.u16());
+    let vendor = data.byte();
+    let how = data.byte();
+    let status = data.byte();
+    let tenths = data.byte();
+    let errors = data.u16();
     let ended = match how % 4 {
         0 => Ended::Exited(i32::from(status)),
         1 => Ended::Signalled(i32::from(status)),
@@ -51,7 +55,8 @@ pub(crate) fn ticks(data: &[u8]) {
         "EST"
     }));
     let on_stderr = data.take(usize::from(errors));
-    let (stderr, stdout) = (tail(on_stderr), tail(data.0));
+    let stderr = tail(on_stderr);
+    let stdout = tail(data.0);
     let duration = Duration::from_millis(100 * u64::from(tenths));
     let tick = Outcome { ended, duration, stdout: &stdout, stderr: &stderr };
     let read = classify(tick, of_vendor(vendor), &now);
@@ -104,7 +109,8 @@ fn soon(resume_at: Option<u64>) {
 
 /// Captures `bytes` in a `Tail`, and asserts that the result is the same whether they arrive at once or in pieces.
 fn tail(bytes: &[u8]) -> Tail {
-    let (mut whole, mut pieces) = (Tail::new(), Tail::new());
+    let mut whole = Tail::new();
+    let mut pieces = Tail::new();
     whole.push(bytes);
     bytes.chunks(bytes.len() / 3 + 1).for_each(|piece| pieces.push(piece));
     assert_eq!((whole.total(), whole.lines()), (pieces.total(), pieces.lines()));

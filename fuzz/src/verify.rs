@@ -56,7 +56,8 @@ fn file(data: &[u8]) {
     let report = inspect(roster().clone(), &[("F", data)]);
     assert_eq!(report, inspect(roster().clone(), &[("F", data)]), "verification is deterministic");
     assert!(!report.lines.is_empty(), "the file is missing from the report");
-    let (mut faults, mut empty) = (0, 0);
+    let mut faults = 0;
+    let mut empty = 0;
     for line in &report.lines {
         assert!(is_plain(line), "{line:?}");
         if line.contains(": NOT OK: ") {

@@ -138,7 +138,8 @@ fn check_node(paths: &Paths, args: &Args) -> Result<(), Failure> {
 fn show(paths: &Paths, plan: &Plan) {
     let mut adopts = false;
     for entry in &plan.personas {
-        let (persona, unit) = (&entry.persona, &entry.unit);
+        let persona = &entry.persona;
+        let unit = &entry.unit;
         match &entry.step {
             Step::Adopted => say!("{persona}: {unit} is already adopted"),
             Step::Skip(reason) => say!("{persona}: skipping {unit}: {reason}"),

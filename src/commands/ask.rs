@@ -176,7 +176,8 @@ impl Remote {
             Failure::new(format!("{address}: {error}")).hint("give a host and port, such as 10.0.0.1:9484").code(3)
         })?;
         let nowhere = || Failure::new(format!("{address} does not resolve to an IP address")).code(3);
-        let (address, place) = (found.next().ok_or_else(nowhere)?, Place::of_inspector(folder));
+        let address = found.next().ok_or_else(nowhere)?;
+        let place = Place::of_inspector(folder);
         let unfit = |error: MaterialError| {
             Failure::new(error).hint("--identity must be a directory created by `zeta-bft certify --inspector`").code(3)
         };

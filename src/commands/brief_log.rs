@@ -49,7 +49,8 @@ where
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let mut text = Text::default();
         event.record(&mut text);
-        let (Text { message, fields }, process) = (text, self.process);
+        let Text { message, fields } = text;
+        let process = self.process;
         let line = match *event.metadata().level() {
             _ if event.metadata().name() == zeta_bft_paging::page::LOG_EVENT => message,
             Level::ERROR => format!("{process}: error: {message}{fields}"),

@@ -87,7 +87,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 fn summary(settings: &Settings) -> String {
     let policy = &settings.policy;
     let vendors: BTreeSet<_> = settings.personas.values().map(|persona| &persona.vendor).collect();
-    let (f, q) = (settings.f as usize, settings.q as usize);
+    let f = settings.f as usize;
+    let q = settings.q as usize;
     let mode = match policy.mode {
         Mode::Observe => "observe (records the repairs it would make and changes nothing)",
         Mode::Act => "act (makes repairs)",

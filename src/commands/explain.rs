@@ -60,7 +60,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 }
 
 async fn ask(paths: &Paths, about: &str) -> Result<(Explanation, Overview), Silence> {
-    let (socket, request) = (paths.inspect_socket(), ExplainRequest { about: about.to_owned() });
+    let socket = paths.inspect_socket();
+    let request = ExplainRequest { about: about.to_owned() };
     tokio::try_join!(
         inspect(&socket, async |mut client| client.explain(request).await),
         ask_overview(paths, QuorumRequest::default()),

@@ -67,7 +67,8 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
                 platform().add_table("subjects.k3s", "node.toml")
             ))
         })?;
-    let (file, credentials) = (paths.conf_d().join("k3s.toml"), guard::credential_directory(paths));
+    let file = paths.conf_d().join("k3s.toml");
+    let credentials = guard::credential_directory(paths);
     let subject = |has_certificate| found.subject(&credentials, has_certificate, found.lacks_kube_proxy());
     let has_certificate = || ["client.crt", "client.key"].iter().all(|name| credentials.join(name).exists());
     if *dry_run {

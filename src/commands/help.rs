@@ -87,7 +87,8 @@ pub(super) fn arrange(mut cli: Command) -> Command {
 
 fn command_list(cli: &Command) -> String {
     let styles = Styles::default();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let visible: Vec<_> = cli.get_subcommands().filter(|command| !command.is_hide_set()).collect();
     let width = visible.iter().map(|command| command.get_name().len()).max().unwrap_or(0);
     let is_grouped = |name: &&str| GROUPS.iter().any(|(_, names)| names.contains(name));

@@ -157,8 +157,11 @@ fn list(
     paths: &Paths,
 ) -> Result<ExitCode, Failure> {
     let results = results(paths, args)?;
-    let (mut printed, mut gaps, mut code) = (false, Vec::new(), ExitCode::SUCCESS);
-    let (terminal, actions) = (Terminal::stdout(), step_names(paths));
+    let mut printed = false;
+    let mut gaps = Vec::new();
+    let mut code = ExitCode::SUCCESS;
+    let terminal = Terminal::stdout();
+    let actions = step_names(paths);
     for event in events {
         let line =
             match event {

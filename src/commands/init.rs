@@ -85,7 +85,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     if let Err(failure) = &certified {
         complain!("{failure}");
     }
-    let (mut done, mut again) = (ExitCode::SUCCESS, "zeta-bft".to_owned());
+    let mut done = ExitCode::SUCCESS;
+    let mut again = "zeta-bft".to_owned();
     if let Some(dir) = paths.dir() {
         again += &format!(" --dir {}", dir.display());
     } else {
@@ -195,7 +196,8 @@ fn follow(settings: &Settings, no_start: bool, take_back: bool) -> ExitCode {
 
 /// Enables and starts new units. With `retire`, also stops those of removed personas.
 fn activate(settings: &Settings, retire: bool) -> Result<(), Failure> {
-    let (paths, policy) = (&settings.paths, &settings.policy);
+    let paths = &settings.paths;
+    let policy = &settings.policy;
     let links = outside::enabled_units();
     let unusable = |error| Failure::new(format!("cannot use {}: {error}", activation::known_file(paths).display()));
     let known = activation::known(paths, policy, &links).map_err(unusable)?;

@@ -116,7 +116,8 @@ impl Names {
         if self.contains(typed) {
             return Ok(typed.to_owned());
         }
-        let (kind, shown) = (self.kind, plain(&typed.chars().take(100).collect::<String>()));
+        let kind = self.kind;
+        let shown = plain(&typed.chars().take(100).collect::<String>());
         match &self.fitting(typed)[..] {
             [name] => Ok((*name).to_owned()),
             [] if self.spellings.is_empty() => {
@@ -189,7 +190,8 @@ pub(super) fn hold_target(paths: &Paths, typed: Option<String>) -> Result<(Optio
         subjects_of(view).into_iter().chain(view.holds.iter().filter_map(|hold| hold.subject.as_ref())).collect()
     }
     let settings = config::load(paths).ok();
-    let (names, plan) = (Names::subjects(settings.as_ref()), settings.and_then(|settings| Some(settings.posts?.plan)));
+    let names = Names::subjects(settings.as_ref());
+    let plan = settings.and_then(|settings| Some(settings.posts?.plan));
     let names = names.with_post_personas(plan.as_ref());
     Ok((typed.map(|typed| names.resolve_running(paths, &typed, 1, subjects_and_held)).transpose()?, plan))
 }

@@ -83,7 +83,8 @@ fn notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<No
     if let Ok(notice) = serde_json::from_slice(&bytes) {
         return Ok(vec![notice]);
     }
-    let (Page { cause, subject, text }, now_ms) = (Page::read(&file).map_err(unreadable)?, clock::unix_ms());
+    let Page { cause, subject, text } = Page::read(&file).map_err(unreadable)?;
+    let now_ms = clock::unix_ms();
     let topic = Topic { cause, subject: Some(subject), reason: None };
     let notice = |destination| Notice {
         id: now_ms,

@@ -26,7 +26,8 @@ pub(super) struct Args {
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     loaded::publish(paths, &Daemon::Post(args.number));
     let (settings, posts) = super::posts::load(paths)?;
-    let (number, count) = (args.number, posts.plan.count);
+    let number = args.number;
+    let count = posts.plan.count;
     if !(1..=count).contains(&number) {
         return Err(Failure::new(format!("there is no guard post {number}: [posts] has count = {count}")));
     }

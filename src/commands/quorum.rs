@@ -172,7 +172,8 @@ fn agents(paths: &Paths) -> BTreeSet<PersonaId> {
 /// Prints every new view until interrupted or the pipe closes. Reconnects if the daemon goes away.
 async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<ExitCode, Failure> {
     let page = if args.json { "" } else { Terminal::stdout().clear_screen() };
-    let (mut backoff, mut shown) = (Backoff::new(), false);
+    let mut backoff = Backoff::new();
+    let mut shown = false;
     let refresh = |overview: Overview| print_to_reader(&(page.to_owned() + &output(whom, overview, args.json)?));
     loop {
         let wish = request.clone();

@@ -19,7 +19,8 @@ pub struct Args {
 
 /// Runs the step in this process, for unit files that do not use the `zeta-bft-root` binary.
 pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let (store, program) = (root_policy::store(paths), std::env::current_exe()?);
+    let store = root_policy::store(paths);
+    let program = std::env::current_exe()?;
     zeta_bft_root::run_step(&store, &program, &args.instance, args.persona_only).map_err(super::hand::failure)?;
     Ok(ExitCode::SUCCESS)
 }

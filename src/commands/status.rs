@@ -65,7 +65,8 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 }
 
 async fn examine(paths: &Paths, subject: Option<&str>) -> (Answer, u8) {
-    let (everything, loaded) = (QuorumRequest::default(), zeta_bft_config::load(paths));
+    let everything = QuorumRequest::default();
+    let loaded = zeta_bft_config::load(paths);
     let settings = loaded.as_ref().ok();
     let too_slow = settings.and_then(|settings| slowness::problem(paths, &settings.policy));
     let (overview, fleet) = tokio::join!(quorum::ask_here(paths, &everything), super::fleet::troubles(paths));
@@ -94,7 +95,8 @@ async fn examine(paths: &Paths, subject: Option<&str>) -> (Answer, u8) {
 }
 
 async fn of_overview(paths: &Paths, settings: Option<&Settings>, overview: &Overview, wanted: Option<&str>) -> Answer {
-    let (view, mut notes) = (&overview.view, Vec::new());
+    let view = &overview.view;
+    let mut notes = Vec::new();
     if let Some(subject) = view.subjects.iter().find(|subject| Some(subject.name.as_str()) == wanted)
         && health::assess(view, subject).health == Health::Ok
     {

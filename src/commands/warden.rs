@@ -86,7 +86,8 @@ fn load(paths: &Paths) -> Result<(Settings, Arc<Roster>), Failure> {
 /// stop repairs, so this switches `settings` to observe mode if the invalid files say `mode = "observe"`. The returned
 /// future completes when a later edit suspends or resumes repairs. The warden must then restart.
 fn follow_mode(settings: &mut Settings) -> impl Future<Output = ()> + use<> {
-    let (paths, acts) = (settings.paths.clone(), settings.policy.mode == Mode::Act);
+    let paths = settings.paths.clone();
+    let acts = settings.policy.mode == Mode::Act;
     let is_suspended = acts && fallback::forbids_repairs(&paths);
     if is_suspended {
         Arc::make_mut(&mut settings.policy).mode = Mode::Observe;

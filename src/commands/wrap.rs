@@ -67,7 +67,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
     let users = zeta_bft_net::grpc::limits::unit_users(&settings.policy);
     let agent_uid = settings.policy.subject(&SubjectName::agent(&args.persona)).and_then(|agent| agent.uid);
-    let (posts, ping) = (posts.map(std::sync::Arc::new), settings.policy.timing.ping);
+    let posts = posts.map(std::sync::Arc::new);
+    let ping = settings.policy.timing.ping;
     let config =
         WrapperConfig { persona: args.persona, paths: paths.clone(), settings: persona, users, agent_uid, posts, ping };
 

@@ -5,7 +5,7 @@ pub use zeta_bft_root::step::{OUTPUT_MAX, Output, Place, Put, RungError, copy_fi
 /// Runs the repair step identified by `instance`, the part of its systemd unit name after `@`. Returns the command's
 /// output, or a list of the files moved or copied.
 pub async fn carry_out(settings: &super::config::Settings, instance: &str) -> Result<String, RungError> {
-    let (policy, program) =
-        (zeta_bft_setup::root_policy::of_settings(&settings.current()), std::env::current_exe().unwrap_or_default());
+    let policy = zeta_bft_setup::root_policy::of_settings(&settings.current());
+    let program = std::env::current_exe().unwrap_or_default();
     zeta_bft_root::step::carry_out(&policy, &settings.paths, &program, instance).await
 }

@@ -39,7 +39,8 @@ pub mod folder {
     /// Locks the directory, and sets it up on the first run.
     pub async fn take(paths: &Paths, options: &Options) -> Result<Folder, super::UpError> {
         let taken = super::up::folder::take(paths, options).await?;
-        let (paths, settings) = (taken.paths.clone(), Settings::of(taken.settings.clone()));
+        let paths = taken.paths.clone();
+        let settings = Settings::of(taken.settings.clone());
         Ok(Folder { paths, settings, first_run: taken.first_run, vendor_clis: taken.vendor_clis, taken })
     }
 }
@@ -48,6 +49,8 @@ pub async fn run(folder: folder::Folder, dir: &std::path::Path, say: impl Fn(&st
     let mut taken = folder.taken;
     let zeta_bft_config::Settings { fleet, status_page, .. } = taken.settings;
     taken.settings = zeta_bft_config::Settings { fleet, status_page, ..folder.settings.current() };
-    (taken.paths, taken.first_run, taken.vendor_clis) = (folder.paths, folder.first_run, folder.vendor_clis);
+    taken.paths = folder.paths;
+    taken.first_run = folder.first_run;
+    taken.vendor_clis = folder.vendor_clis;
     up::run(taken, dir, up::Verbosity::Full, say).await
 }

@@ -42,6 +42,7 @@ pub async fn run<B: Backend>(
     // Send all pages to [`Backend::page`], whatever `[page]` configures. The backend gets no "resolved" notices.
     let only_backend = |_: &Paths| Some(Routes { all: vec![Destination::Program], ..Routes::default() });
     settings.sources.routes = only_backend;
-    (settings.fleet, settings.routes) = (None, only_backend(&settings.paths).unwrap_or_default());
+    settings.fleet = None;
+    settings.routes = only_backend(&settings.paths).unwrap_or_default();
     zeta_bft_warden::run(settings, roster, key, open, adapter, shutdown).await
 }

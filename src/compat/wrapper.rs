@@ -56,7 +56,8 @@ pub async fn run(
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), WrapperError> {
     let WrapperConfig { persona, paths, settings, users } = config;
-    let (settings, ping) = (settings.current(), Timing::default().ping);
+    let settings = settings.current();
+    let ping = Timing::default().ping;
     let config = wrapper::WrapperConfig { persona, paths, settings, users, agent_uid: None, posts: None, ping };
     wrapper::run(config, Default::default(), relay.0, shutdown).await
 }

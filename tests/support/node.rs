@@ -88,7 +88,8 @@ impl Node {
     /// Writes the node's configuration, with `tables` appended. No process is started yet.
     pub fn new(name: &str, tables: &str) -> Self {
         let directory = tempfile::Builder::new().prefix("zbft-").tempdir().unwrap();
-        let (paths, pages) = (Paths::below(directory.path()), directory.path().join("pages"));
+        let paths = Paths::below(directory.path());
+        let pages = directory.path().join("pages");
         let mut text = format!("cluster = \"zeta\"\nnode = \"{name}\"\nmode = \"act\"\n");
         for (persona, vendor) in [("otto", "anthropic"), ("lior", "google-gemini"), ("vera", "openai")] {
             text += &format!("[personas.{persona}]\nvendor = \"{vendor}\"\ncommand = [\"/bin/date\"]\n");

@@ -18,7 +18,8 @@ pub fn until(limit: Duration, min_pause: Duration, mut holds: impl FnMut() -> bo
             return true;
         }
         let now = clock::now();
-        let (cost, waited) = (now.saturating_since(before), now.saturating_since(start));
+        let cost = now.saturating_since(before);
+        let waited = now.saturating_since(start);
         if waited >= limit {
             return false;
         }

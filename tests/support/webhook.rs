@@ -38,7 +38,8 @@ impl Webhook {
             port: listener.local_addr().unwrap().port(),
             state: Arc::new(Mutex::new(State { status: 200, ..State::default() })),
         };
-        let (state, tls) = (Arc::clone(&webhook.state), tls.map(Arc::new));
+        let state = Arc::clone(&webhook.state);
+        let tls = tls.map(Arc::new);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 // Ignore errors, because a client that distrusts the certificate hangs up.
@@ -56,7 +57,8 @@ impl Webhook {
 
     /// Starts a TLS receiver with a certificate for `127.0.0.1`. Also returns the CA certificate in PEM.
     pub fn with_tls() -> (Self, String) {
-        let (ca_key, key) = (rcgen::KeyPair::generate().unwrap(), rcgen::KeyPair::generate().unwrap());
+        let ca_key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate().unwrap();
         let mut ca = rcgen::CertificateParams::default();
         ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         ca.distinguished_name.push(rcgen::DnType::CommonName, "test CA");
@@ -94,7 +96,8 @@ impl Webhook {
 /// Records and answers one request. Unless the test has set a one-time response, the response echoes the request line
 /// and headers, as some servers' error pages do.
 fn serve(stream: impl Read + Write, state: &Mutex<State>) -> io::Result<()> {
-    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut head = String::new();
     while stream.read_line(&mut head)? > 2 {}
     let length = head.lines().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
     let mut body = vec![0; length.unwrap_or(0)];

@@ -202,7 +202,8 @@ impl<'a> Changer<'a> {
     fn records(&self) -> Result<BTreeMap<PersonaId, Record>, AdoptError> {
         let mut records = BTreeMap::new();
         for entry in fs::read_dir(generated::directory(self.paths)).into_iter().flatten().flatten() {
-            let (name, path) = (entry.file_name(), entry.path());
+            let name = entry.file_name();
+            let path = entry.path();
             let persona = name.to_str().and_then(|name| PersonaId::new(name.strip_suffix(".json")?).ok());
             let Some(persona) = persona else { continue };
             let record =

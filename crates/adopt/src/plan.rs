@@ -97,7 +97,8 @@ pub fn make(paths: &Paths, default_node_toml: String, request: &Request) -> Resu
         return Err(AdoptError::UnknownPersona { name: name.to_string(), known });
     }
 
-    let (mut services, mut users) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut services = Vec::new();
+    let mut users = BTreeMap::<_, Vec<_>>::new();
     for persona in settings.personas.keys() {
         let unit = &settings.policy.subjects[&SubjectName::wrapper(persona)].unit;
         let service = Service::read(unit)?;
@@ -109,7 +110,8 @@ pub fn make(paths: &Paths, default_node_toml: String, request: &Request) -> Resu
     users.retain(|(uid, _), personas| *uid == 0 || personas.len() > 1);
     let shared: BTreeSet<_> = users.keys().map(|(uid, _)| *uid).collect();
 
-    let (mut personas, mut kept_users) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut personas = Vec::new();
+    let mut kept_users = BTreeMap::<_, Vec<_>>::new();
     for (persona, unit, service) in services {
         if !request.personas.is_empty() && !request.personas.contains(persona) {
             continue;
@@ -154,7 +156,9 @@ impl Candidate<'_> {
         shared: &BTreeSet<u32>,
         request: &Request,
     ) -> Result<Adoption, Refusal> {
-        let (service, name, paths) = (self.service, self.persona.as_str(), config.paths);
+        let service = self.service;
+        let name = self.persona.as_str();
+        let paths = config.paths;
         if service.text("LoadState") != "loaded" {
             return Err(Refusal(format!("systemd cannot load it; see `systemctl status {}`", self.unit)));
         }
@@ -185,8 +189,8 @@ impl Candidate<'_> {
                 "~" => login.home.display().to_string(),
                 directory => directory.to_owned(),
             });
-        let (interval, limit) =
-            (humantime::format_duration(own.tick_interval), humantime::format_duration(own.tick_limit));
+        let interval = humantime::format_duration(own.tick_interval);
+        let limit = humantime::format_duration(own.tick_limit);
         let mut details = vec![
             ("state", self.state()),
             ("user", login.name.to_string_lossy().into_owned()),

@@ -86,10 +86,12 @@ impl Script {
         let (first, rest) = operands.split_first().ok_or_else(|| Refusal("its shell is given no script".into()))?;
         if script.inline {
             // Skip the first argument after an inline script, because the shell takes it as `$0`.
-            (script.text, script.args) = (first.clone(), rest.iter().skip(1).cloned().collect());
+            script.text = first.clone();
+            script.args = rest.iter().skip(1).cloned().collect();
         } else {
             (script.text, script.private) = read_script(first, uid)?;
-            (script.file, script.args) = (Some(first.clone()), rest.to_vec());
+            script.file = Some(first.clone());
+            script.args = rest.to_vec();
         }
         Ok(script)
     }
@@ -159,7 +161,8 @@ fn read_script(path: &str, uid: u32) -> Result<(String, bool), Refusal> {
 /// Reads a small regular text file. Never blocks on a pipe.
 pub(super) fn read_text(path: &Path) -> io::Result<(String, Metadata)> {
     let file = zeta_bft_host::files::open_plain(&path.canonicalize()?)?;
-    let (meta, mut text) = (file.metadata()?, String::new());
+    let meta = file.metadata()?;
+    let mut text = String::new();
     if meta.len() > MAX_BYTES {
         return Err(io::Error::new(
             io::ErrorKind::FileTooLarge,

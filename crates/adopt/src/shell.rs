@@ -115,7 +115,10 @@ pub(super) fn quote(text: &str) -> String {
 
 pub(super) fn parse(script: &str) -> Result<Vec<Statement>, Refusal> {
     let mut parser = Parser { script, at: 0 };
-    let (mut statements, mut commands, mut command, mut line) = (Vec::new(), Vec::new(), Command::default(), 0);
+    let mut statements = Vec::new();
+    let mut commands = Vec::new();
+    let mut command = Command::default();
+    let mut line = 0;
     loop {
         parser.skip_blanks();
         if commands.is_empty() && command.is_empty() {
@@ -212,7 +215,8 @@ impl<'a> Parser<'a> {
     }
 
     fn word(&mut self) -> Result<Word, Refusal> {
-        let (start, mut word) = (self.at, Word::default());
+        let start = self.at;
+        let mut word = Word::default();
         while let Some(c) = self.peek().filter(|c| !" \t\n;&|<>()".contains(*c)) {
             let before = &self.script[start..self.at];
             self.next();

@@ -52,7 +52,9 @@ impl Tick {
             let advice = "put it in a script that only the unit's user can read, and pass that script";
             return Err(Refusal(format!("the command may hold a secret, and the configuration is public; {advice}")));
         }
-        let (run, shown, harness) = (Run::Command(command.to_vec()), quoted(command), Harness::of_command(command));
+        let run = Run::Command(command.to_vec());
+        let shown = quoted(command);
+        let harness = Harness::of_command(command);
         Ok(Self { run, shown, harness, directory: None, interval, limit: None, notes: Vec::new() })
     }
 
@@ -162,7 +164,8 @@ impl Reader<'_> {
     /// Handles a statement that comes before the CLI command: adds it to the tick script, drops it (logging, `sleep`,
     /// `trap`), or refuses it.
     fn prepare(&mut self, statement: &Statement, in_loop: bool) -> Result<(), Refusal> {
-        let (first, line) = (&statement.commands[0], statement.line);
+        let first = &statement.commands[0];
+        let line = statement.line;
         let conditional = self.depth > 0 || !first.keywords.is_empty() && first.keywords != ["!"];
         self.track_depth(statement);
         let alone = !conditional && statement.commands.len() == 1;
@@ -178,7 +181,8 @@ impl Reader<'_> {
             _ => {}
         }
         for command in &statement.commands {
-            let (name, what) = (name(command), describe(command));
+            let name = name(command);
+            let what = describe(command);
             let repeatable =
                 [&SETUP[..], &TESTS, &LOGGING, &["set", "shift", "exit"]].iter().any(|all| all.contains(&name));
             let stops = name == "exit" && in_loop && !SETUP.contains(&self::name(first));

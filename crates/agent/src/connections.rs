@@ -177,7 +177,8 @@ mod tests {
 
     #[test]
     fn log_lines_about_a_flapping_peer_are_limited_and_counted() {
-        let (mut log, start) = (ChangeLog::default(), Timestamp::from_nanos(7));
+        let mut log = ChangeLog::default();
+        let start = Timestamp::from_nanos(7);
         let said = (0..1_000).filter(|_| log.admit(&persona("lior"), start).is_some()).count();
         assert_eq!(said, 60);
         assert_eq!(log.admit(&persona("otto"), start), Some(0), "each peer has its own");

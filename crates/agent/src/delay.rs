@@ -85,7 +85,8 @@ mod tests {
     #[test]
     fn only_heartbeats_that_follow_a_vote_are_delayed_for_the_warden() {
         let mut delayed = Delayed::new(Duration::from_millis(250));
-        let (vote, heartbeat) = (|n| statement(Domain::Vote, n), |n| statement(Domain::Heartbeat, n));
+        let vote = |n| statement(Domain::Vote, n);
+        let heartbeat = |n| statement(Domain::Heartbeat, n);
         assert_eq!(delayed.push_for_warden(vote(1)), Some(vote(1)));
         delayed.pause(at(0));
         assert_eq!(delayed.push_for_warden(heartbeat(2)), Some(heartbeat(2)));

@@ -92,7 +92,8 @@ impl PingSchedule {
 
     /// Schedules pings until the task is aborted.
     pub async fn run(self) {
-        let (mut alarm, mut round_ends) = (Alarm::new(), Timestamp::ZERO);
+        let mut alarm = Alarm::new();
+        let mut round_ends = Timestamp::ZERO;
         loop {
             let intervals = if self.pace.is_slow() { SLOW_INTERVALS } else { 1 };
             alarm.until(clock::now().next_multiple_of(self.interval * intervals)).await;

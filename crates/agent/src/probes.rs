@@ -105,8 +105,11 @@ impl Prober {
     /// Probes until the event loop exits. A challenge triggers an immediate probe if the service is already considered
     /// broken.
     pub(super) async fn watch(self, sender: EventSender, mut units: KnownUnits, mut challenges: mpsc::Receiver<Nonce>) {
-        let (mut streak, mut suspend) = (Streak::default(), SuspendWatch::begin());
-        let (mut due, mut resumed_at, mut challenge) = (Timestamp::ZERO, Timestamp::ZERO, None);
+        let mut streak = Streak::default();
+        let mut suspend = SuspendWatch::begin();
+        let mut due = Timestamp::ZERO;
+        let mut resumed_at = Timestamp::ZERO;
+        let mut challenge = None;
         let mut last_failure = None;
         loop {
             let run = self.run(&units);
@@ -122,7 +125,8 @@ impl Prober {
                 () = self.run_changed(&mut units, run) => {
                     streak.interrupt();
                     self.results.lock().remove(&self.subject);
-                    (due, challenge) = (Timestamp::ZERO, None);
+                    due = Timestamp::ZERO;
+                    challenge = None;
                     continue;
                 }
                 nonce = challenges.recv() => {
@@ -131,7 +135,8 @@ impl Prober {
                     // the service broken. The extra probe has a shorter timeout, so it could fail for a service that is
                     // merely slow.
                     if streak.is_broken(&self.probe) {
-                        (due, challenge) = (Timestamp::ZERO, Some(nonce));
+                        due = Timestamp::ZERO;
+                        challenge = Some(nonce);
                     }
                     continue;
                 }
@@ -200,7 +205,8 @@ impl Prober {
 
     /// Publishes a result for `explain`, and logs a change of status.
     fn show(&self, now: Timestamp, status: Status, outcome: &Outcome, last_failure: Option<&(Timestamp, String)>) {
-        let (subject, target) = (&self.subject, &self.probe.target);
+        let subject = &self.subject;
+        let target = &self.probe.target;
         let seen = match (outcome, last_failure) {
             (Outcome::Passed, None) => target.to_string(),
             (Outcome::Passed, Some((at, error))) => {

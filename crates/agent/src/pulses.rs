@@ -59,7 +59,8 @@ impl Pulses {
         gossip: &Gossip,
         connected: impl Iterator<Item = &'a PersonaId>,
     ) -> Vec<GuardianEffect> {
-        let (mut fetches, mut is_read) = (Vec::new(), true);
+        let mut fetches = Vec::new();
+        let mut is_read = true;
         self.reads.clear();
         for name in connected {
             let read = self.peers.get_mut(name).and_then(|peer| {

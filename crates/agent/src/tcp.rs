@@ -62,7 +62,8 @@ impl Tcp {
         let seen = move |material: Option<&Material>| {
             metrics.tls_material(material);
             let Some(material) = material else { return };
-            let (now, first) = (clock::now(), material.own_end().min(material.ca_end()));
+            let now = clock::now();
+            let first = material.own_end().min(material.ca_end());
             let near = first < (clock::unix() + RENEW_BEFORE).as_secs();
             if near && said.is_none_or(|at| now.saturating_since(at) >= REMIND) {
                 said = Some(now);

@@ -113,7 +113,8 @@ impl Node {
     ) -> (Server, mpsc::Receiver<Heard>, watch::Sender<Nonce>) {
         let (heard, receiver) = mpsc::channel(1000);
         let (ask, asked) = watch::channel(CHALLENGE);
-        let (roster, sessions) = (Arc::clone(&self.roster), AtomicU32::new(1));
+        let roster = Arc::clone(&self.roster);
+        let sessions = AtomicU32::new(1);
         let warden = FakeWarden { roster, sessions, refuses, heard, asked };
         let routes = Routes::new(WardenServiceServer::new(warden));
         let server =
@@ -261,7 +262,8 @@ impl WardenService for FakeWarden {
         &self,
         request: Request<Streaming<v1::ChallengeReply>>,
     ) -> Result<Response<Self::ChallengeStream>, Status> {
-        let (mut replies, heard) = (request.into_inner(), self.heard.clone());
+        let mut replies = request.into_inner();
+        let heard = self.heard.clone();
         heard.send(Heard::Line).await.unwrap();
         tokio::spawn(async move {
             while let Ok(Some(reply)) = replies.message().await {
@@ -379,7 +381,8 @@ async fn a_challenge_is_answered_with_its_nonce() {
 /// The fake warden refuses sessions, as a real one does if only the agent has loaded a newly signed roster.
 #[tokio::test]
 async fn an_agent_whose_session_is_refused_answers_challenges_and_retries() {
-    let (node, refuses) = (Node::new(), Arc::new(AtomicBool::new(true)));
+    let node = Node::new();
+    let refuses = Arc::new(AtomicBool::new(true));
     let (warden, mut receiver, ask) = node.play_warden_that_refuses(Arc::clone(&refuses));
     let agent = node.start("otto");
     let mut lines = 0;

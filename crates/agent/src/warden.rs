@@ -101,7 +101,8 @@ async fn run_connection(
     sender.send(Message::WardenUp { nonce, connection: link.clone() }).await?;
     *was_connected = true;
     info!(pid = connection.peer.pid, "connected to the warden");
-    let (mut backoff, mut logged) = (Backoff::new(), None);
+    let mut backoff = Backoff::new();
+    let mut logged = None;
     let mut opening = Box::pin(open_session(client.clone(), None));
     loop {
         tokio::select! {

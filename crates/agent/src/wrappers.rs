@@ -104,8 +104,11 @@ impl Wrapper {
     /// Pings the wrapper and reads its tick results until the event loop exits. A challenge from the warden triggers an
     /// immediate read.
     pub(super) async fn watch(self, mut challenges: mpsc::Receiver<Nonce>) {
-        let (mut units, mut readings) = (self.units.clone(), in_step(READ_AGAIN));
-        let (mut link, mut number, mut run) = (None::<WrapperConnection>, 0, None);
+        let mut units = self.units.clone();
+        let mut readings = in_step(READ_AGAIN);
+        let mut link = None::<WrapperConnection>;
+        let mut number = 0;
+        let mut run = None;
         let mut has_skipped = false;
         loop {
             match &link {
@@ -175,7 +178,8 @@ impl Wrapper {
                     *current = None;
                     return Ok(());
                 };
-                let (subject, pid) = (self.subject.clone(), link.connection.peer.pid);
+                let subject = self.subject.clone();
+                let pid = link.connection.peer.pid;
                 self.sender.send(Message::Input(GuardianInput::PingAnswered { subject, pid, round_trip })).await?;
                 if link.changes.replace(answer.changes) != Some(answer.changes) {
                     self.read_ticks(Some(link), None);
@@ -206,7 +210,9 @@ impl Wrapper {
 
     fn read_ticks(&self, link: Option<&WrapperConnection>, challenge: Option<Nonce>) {
         let Some(link) = link else { return };
-        let (mut client, pid, events) = (client(&link.connection), link.connection.peer.pid, link.events.clone());
+        let mut client = client(&link.connection);
+        let pid = link.connection.peer.pid;
+        let events = link.events.clone();
         let Self { subject, persona, tick_log, sender, units, metrics, .. } = self.clone();
         let limit = self.answer_limit();
         tokio::spawn(async move {

@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn the_cpu_times_of_a_process_never_decrease() {
-        let (reading, later) = (read(std::process::id()).unwrap(), read(std::process::id()).unwrap());
+        let reading = read(std::process::id()).unwrap();
+        let later = read(std::process::id()).unwrap();
         assert!(later.ran >= reading.ran && later.waited >= reading.waited, "{reading:?} {later:?}");
     }
 }

@@ -100,7 +100,8 @@ impl Draft {
         let before = config::sources(paths)?;
         check_readable(paths, &before)?;
         config::check_syntax(&before)?;
-        let (mut sources, mut notes) = (before.clone(), Vec::new());
+        let mut sources = before.clone();
+        let mut notes = Vec::new();
         // Apply the request's configuration edits even when resuming an interrupted run, because the operator may have
         // passed different flags this time. Unlike a key rotation, these edits are safe to repeat.
         let edited = edit_for(request, &mut sources, &current, paths, &mut notes)?;
@@ -175,8 +176,10 @@ impl Draft {
     }
 
     pub(super) fn summary(&self) -> String {
-        let (roster, mode) = (&self.roster, self.settings.policy.mode.as_str());
-        let (epoch, vendors) = (roster.epoch(), roster.vendors().len());
+        let roster = &self.roster;
+        let mode = self.settings.policy.mode.as_str();
+        let epoch = roster.epoch();
+        let vendors = roster.vendors().len();
         format!("mode {mode}, roster {epoch}, {vendors} vendors, f = {}, q = {}", roster.f(), roster.q())
     }
 }

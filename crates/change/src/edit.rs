@@ -38,7 +38,8 @@ pub(super) fn set(sources: &mut [Source], key: &str, value: &Value) -> Result<()
 
 /// Appends `[personas.NAME]` with these keys.
 pub(super) fn add_persona(source: &mut Source, name: &str, keys: &[(&str, Value)]) -> Result<(), Failure> {
-    let (end, mut edited) = (line_end(&source.text), source.text.clone());
+    let end = line_end(&source.text);
+    let mut edited = source.text.clone();
     if !edited.ends_with('\n') {
         edited += end;
     }
@@ -58,12 +59,14 @@ pub(super) fn comment_out(source: &mut Source, table: &str, name: &str) -> Resul
     if expected.get_mut(table).and_then(|all| all.as_table_mut()?.remove(name)).is_none() {
         return Ok(());
     }
-    let (text, mut spans) = (&source.text, Vec::new());
+    let text = &source.text;
+    let mut spans = Vec::new();
     let document = DeTable::parse(text)?;
     if let Some(entry) = document.get_ref().get(table).and_then(|all| all.get_ref().get(name)) {
         collect_spans(text, entry, &mut spans);
     }
-    let (mut edited, mut start) = (String::new(), 0);
+    let mut edited = String::new();
+    let mut start = 0;
     for line in text.split_inclusive('\n') {
         let end = start + line.len();
         if spans.iter().any(|span| span.start < end && start < span.end) {

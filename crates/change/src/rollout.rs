@@ -86,7 +86,9 @@ impl Rollout<'_> {
         };
         let epoch_before = committee::view(paths).map(|view| view.roster_epoch);
         let has_warden = services.state(&Daemon::Warden)? != State::Stopped;
-        let (mut replaced, mut old_session, mut stopped) = (None, None, false);
+        let mut replaced = None;
+        let mut old_session = None;
+        let mut stopped = false;
         let is_back = wait_for_daemons(paths, COME_BACK, || {
             let pid = match services.state(daemon)? {
                 State::Running { pid } => pid,
@@ -103,7 +105,8 @@ impl Rollout<'_> {
             if replaced.is_none() && is_old {
                 // Remember the agent's old session, so that it is not mistaken for the restarted agent's. The warden
                 // still lists the old session as live for a moment after the restart.
-                (replaced, old_session) = (Some(pid), committee::view(paths).as_ref().and_then(session));
+                replaced = Some(pid);
+                old_session = committee::view(paths).as_ref().and_then(session);
                 services.restart(daemon)?;
                 return Ok(false);
             }
@@ -178,7 +181,9 @@ impl Rollout<'_> {
             let daemons = steps.iter().filter_map(|step| step.ticking());
             daemons.map(ToString::to_string).collect::<Vec<_>>().join(", ")
         };
-        let (limit, began, mut announced) = (humantime::format_duration(options.wait), clock::now(), false);
+        let limit = humantime::format_duration(options.wait);
+        let began = clock::now();
+        let mut announced = false;
         wait_until(options.wait, || {
             for step in std::mem::take(&mut steps) {
                 let Some(daemon) = step.ticking() else { continue };

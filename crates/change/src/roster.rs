@@ -100,7 +100,8 @@ pub(super) fn next(
     let warden = next.key(&KeyOwner::Warden, &paths.warden_key(), listed, rotated)?;
     let mut personas = BTreeMap::new();
     for persona in settings.personas.keys() {
-        let (owner, listed) = (KeyOwner::Persona(persona.clone()), current.member(persona).map(|member| member.key));
+        let owner = KeyOwner::Persona(persona.clone());
+        let listed = current.member(persona).map(|member| member.key);
         personas.insert(persona.clone(), next.key(&owner, &paths.persona_key(persona), listed, rotated)?);
     }
     let statement = current.statement();
@@ -136,7 +137,8 @@ impl Next {
                 }
             }
         }
-        let (key, description) = (keys::generate(), format!("write a new key to {}", path.display()));
+        let key = keys::generate();
+        let description = format!("write a new key to {}", path.display());
         self.writes.push(FileWrite::new(path, keys::encode(&key)?.as_bytes(), 0o600, description)?);
         Ok(key.public())
     }
@@ -148,7 +150,8 @@ impl Next {
         is_rotated: bool,
         options: &Options,
     ) -> Result<SigningKey, Failure> {
-        let (file, listed) = (options.operator_key.clone(), current.statement().operator);
+        let file = options.operator_key.clone();
+        let listed = current.statement().operator;
         let file = file.unwrap_or_else(|| paths.operator_key());
         let pass =
             "pass the operator key with `--operator-key FILE`. If it is lost, run `zeta-bft rotate-key operator`";
@@ -179,7 +182,8 @@ impl Next {
         let envelope = roster::sign(settings, current.epoch().saturating_add(1), current.digest(), keys, &Proto)?;
         self.roster = roster::open(&envelope, &Proto)?;
         let offsets = ports::offsets(paths, settings.personas.keys().map(PersonaId::as_str))?;
-        let (ports, kept) = (ports::file(paths), paths.roster_of(current.epoch()));
+        let ports = ports::file(paths);
+        let kept = paths.roster_of(current.epoch());
         let signed = format!("sign roster {}: {}", self.roster.epoch(), differences(current, &self.roster).join("; "));
         for (path, bytes, description) in [
             (&ports, ports::text(&offsets)?.into_bytes(), format!("save the metrics ports in {}", ports.display())),
@@ -197,7 +201,8 @@ impl Next {
 
     /// If agents use TCP, issues a certificate for each new agent key.
     fn certify(&mut self, settings: &Settings, current: &Roster, options: &Options) -> Result<(), Failure> {
-        let (paths, roster) = (&settings.paths, Arc::clone(&self.roster));
+        let paths = &settings.paths;
+        let roster = Arc::clone(&self.roster);
         if settings.tcp.is_empty() {
             return Ok(());
         }
@@ -208,7 +213,8 @@ impl Next {
             if current.member(&member.persona).is_some_and(|old| old.key == member.key) {
                 continue;
             }
-            let (file, pass) = (options.ca_key.clone(), "pass the CA's key with `--ca-key FILE`");
+            let file = options.ca_key.clone();
+            let pass = "pass the CA's key with `--ca-key FILE`";
             let file = file.unwrap_or_else(|| paths.ca_key());
             let ca = keys::load(&file).map_err(|error| {
                 refusal(format!("{} needs a new TLS certificate, but: {error}", member.persona), pass)

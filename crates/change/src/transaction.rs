@@ -130,7 +130,8 @@ impl Transaction {
     pub(super) fn write(&self, paths: &Paths, say: &dyn Fn(&str)) -> Result<(), Failure> {
         let mut remaining = Vec::new();
         for write in &self.writes {
-            let (bytes, found) = (BASE64.decode(write.base64.as_bytes())?, digest_of(&write.path)?);
+            let bytes = BASE64.decode(write.base64.as_bytes())?;
+            let found = digest_of(&write.path)?;
             if found == write.replaces {
                 remaining.push((write, bytes));
             } else if found != Some(Digest::of(&bytes).to_string()) {

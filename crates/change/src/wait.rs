@@ -59,7 +59,8 @@ mod tests {
     #[test]
     fn a_wait_is_extended_only_if_the_node_becomes_slow_during_it() {
         let dir = tempfile::tempdir().unwrap();
-        let (paths, limit) = (Paths::below(dir.path()), Duration::from_secs(2));
+        let paths = Paths::below(dir.path());
+        let limit = Duration::from_secs(2);
         let succeeds = |lateness| {
             let ready_at = clock::now() + limit * 4;
             let done = || {

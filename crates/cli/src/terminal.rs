@@ -105,7 +105,8 @@ impl Terminal {
     pub fn wrap(self, line: &str, indent: usize) -> String {
         let Some(width) = self.width.filter(|width| width_of(line) > *width) else { return line.to_owned() };
         let indent = indent.min(width / 2);
-        let (mut text, mut column) = (String::new(), 0);
+        let mut text = String::new();
+        let mut column = 0;
         for piece in pieces(line, width - indent) {
             let word = piece.trim_start_matches(' ');
             if column + width_of(piece) <= width {
@@ -174,7 +175,8 @@ impl Terminal {
         if fits(&all) {
             return if all.is_empty() { Vec::new() } else { vec![all] };
         }
-        let (mut parts, mut part) = (Vec::new(), vec![0]);
+        let mut parts = Vec::new();
+        let mut part = vec![0];
         for column in 1..widths.len() {
             if part.len() > 1 && (Some(column) == split_at || !fits(&[&part[..], &[column]].concat())) {
                 parts.push(std::mem::replace(&mut part, vec![0]));
@@ -192,7 +194,8 @@ pub fn indent_of(line: &str) -> usize {
 
 /// Splits `line` into words, each with the spaces before it. Text in backquotes is one word if it is at most `room` wide.
 fn pieces(line: &str, room: usize) -> Vec<&str> {
-    let (mut pieces, mut rest) = (Vec::new(), line.trim_end_matches(' '));
+    let mut pieces = Vec::new();
+    let mut rest = line.trim_end_matches(' ');
     while !rest.is_empty() {
         let word_end = |from: usize| rest[from..].find(' ').map_or(rest.len(), |at| from + at);
         let start = indent_of(rest);

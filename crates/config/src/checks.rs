@@ -144,7 +144,8 @@ fn name<T>(
 }
 
 fn counts(inputs: &Inputs, personas: &BTreeMap<PersonaId, PersonaSettings>) -> Result<(u32, u32), ConfigError> {
-    let (f, q) = (inputs.last(|file| file.f.as_ref()), inputs.last(|file| file.q.as_ref()));
+    let f = inputs.last(|file| file.f.as_ref());
+    let q = inputs.last(|file| file.q.as_ref());
     let f_is = f.as_ref().map_or(1, |at| *at.value);
     let q_is = q.as_ref().map_or(f_is.saturating_add(1), |at| *at.value);
     let vendors: BTreeSet<_> = personas.values().map(|persona| &persona.vendor).collect();

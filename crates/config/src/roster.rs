@@ -16,7 +16,8 @@ pub fn check_place(roster: &Roster, settings: &Settings) -> Result<(), RosterFil
         ("node", roster.node().as_str(), settings.node.as_str()),
     ] {
         if in_roster != configured {
-            let (roster, configured) = (in_roster.to_owned(), configured.to_owned());
+            let roster = in_roster.to_owned();
+            let configured = configured.to_owned();
             return Err(RosterFileError::Elsewhere { what, roster, configured });
         }
     }
@@ -36,7 +37,8 @@ pub fn absent_voters(roster: &Roster, settings: &Settings) -> Result<Vec<Persona
     for (persona, configured) in &settings.personas {
         let member = roster.member(persona).ok_or_else(|| RosterFileError::MissingMember(persona.clone()))?;
         if member.vendor != configured.vendor {
-            let (roster, configured) = (member.vendor.clone(), configured.vendor.clone());
+            let roster = member.vendor.clone();
+            let configured = configured.vendor.clone();
             return Err(RosterFileError::OtherVendor { persona: persona.clone(), roster, configured });
         }
     }

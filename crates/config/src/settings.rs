@@ -73,7 +73,8 @@ impl Settings {
         policy.timing.crash.settle = policy.timing.crash.settle.min(drill.crash.settle);
         policy.timing.hang.settle = policy.timing.hang.settle.min(drill.hang.settle);
         if lift_cool_downs {
-            (policy.timing.cool_down, policy.timing.cool_down_max) = (drill.cool_down, drill.cool_down_max);
+            policy.timing.cool_down = drill.cool_down;
+            policy.timing.cool_down_max = drill.cool_down_max;
         }
         if lift_budgets {
             policy.node_per_day = Policy::DRILL_BUDGET.per_day;

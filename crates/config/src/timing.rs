@@ -47,8 +47,11 @@ fn require(
 
 /// Checks the relations between timeouts, and reports the first conflict.
 pub fn check(t: &Timing) -> Result<(), TimingError> {
-    let (minimum, max_age) = (("the minimum", Duration::from_millis(10)), ("the maximum vote age", MAX_AGE));
-    let (heartbeat, ping, act) = (("heartbeat", t.heartbeat), ("ping", t.ping), ("act_timeout", t.act_timeout));
+    let minimum = ("the minimum", Duration::from_millis(10));
+    let max_age = ("the maximum vote age", MAX_AGE);
+    let heartbeat = ("heartbeat", t.heartbeat);
+    let ping = ("ping", t.ping);
+    let act = ("act_timeout", t.act_timeout);
     for interval in [heartbeat, ping, act, ("ladder_reset", t.ladder_reset), ("page_interval", t.page_interval)] {
         require(interval, AT_LEAST, minimum, "a shorter interval would overload the node")?;
     }
@@ -56,7 +59,8 @@ pub fn check(t: &Timing) -> Result<(), TimingError> {
     let classes = [("crash", t.crash), ("hang", t.hang), ("broken", t.broken), ("broken_k3s", t.broken_k3s)];
     for (name, class) in classes {
         let [challenge, ttl, settle] = ["challenge", "vote_ttl", "settle"].map(|key| format!("{name}.{key}"));
-        let (challenge, ttl) = ((challenge.as_str(), class.challenge), (ttl.as_str(), class.vote_ttl));
+        let challenge = (challenge.as_str(), class.challenge);
+        let ttl = (ttl.as_str(), class.vote_ttl);
         let settle = (settle.as_str(), class.settle);
         require(challenge, BELOW_HALF, ttl, "the answer must arrive before the votes expire")?;
         require(challenge, AT_MOST, act, "the challenge would take longer than the repair")?;

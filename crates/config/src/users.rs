@@ -87,7 +87,8 @@ pub(super) fn each_its_own(
 /// The place in the configuration that sets the user of a wrapper or an agent.
 fn place_of(inputs: &Inputs, subject: &SubjectName) -> Option<Place> {
     let name = subject.as_str();
-    let (wrapper, other) = (inputs.table(|file| file.personas.get(name)), inputs.table(|file| file.subjects.get(name)));
+    let wrapper = inputs.table(|file| file.personas.get(name));
+    let other = inputs.table(|file| file.subjects.get(name));
     let user = wrapper.get(|p| &p.user).or_else(|| other.get(|s| &s.user));
     user.map(|at| at.place).or_else(|| Some(wrapper.get(|p| &p.uid).or_else(|| other.get(|s| &s.uid))?.place))
 }

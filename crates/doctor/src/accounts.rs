@@ -79,7 +79,8 @@ impl Accounts {
     }
 
     fn add(&mut self, name: &str, user: &uzers::User) {
-        let (uid, gid) = (user.uid(), user.primary_group_id());
+        let uid = user.uid();
+        let gid = user.primary_group_id();
         for group in uzers::get_user_groups(name, gid).unwrap_or_default() {
             let known = self.groups.iter_mut().find(|known| known.gid == group.gid());
             match known {
@@ -206,7 +207,8 @@ impl Cast {
         let personas =
             ["alexa", "lior", "otto", "riven", "vera"].into_iter().filter_map(|name| PersonaId::new(name).ok());
         let of_personas = personas.flat_map(|persona| {
-            let (agent, wrapper) = (format!("zeta-bft-{persona}"), format!("zeta-{persona}"));
+            let agent = format!("zeta-bft-{persona}");
+            let wrapper = format!("zeta-{persona}");
             [(Role::Agent(persona.clone()), agent), (Role::Wrapper(persona), wrapper)]
         });
         let names = of_personas.chain([(Role::Warden, WARDEN.to_owned())]);

@@ -29,7 +29,8 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
         let text = "the fleet process does not answer, so a running k3s cannot be restarted";
         section.error("fleet-process", SUBJECT, text, fix);
     }
-    let (mut expiries, now) = (expiry::read(paths, settings), clock::unix().as_secs());
+    let mut expiries = expiry::read(paths, settings);
+    let now = clock::unix().as_secs();
     if Manager::of(&paths.0) == Manager::Systemd && !rustix::process::geteuid().is_root() {
         // Skip the client certificate, because only root can see whether it was renewed.
         expiries.retain(|expiry| !expiry.file.ends_with(identity::CLIENT_CERTIFICATE));
@@ -107,7 +108,8 @@ fn enrolment(paths: &FleetPaths, settings: &FleetSettings, section: &mut Section
         Ok(read) => read,
         Err(error) => return section.error("fleet-enrolment", SUBJECT, error.to_string(), JOIN),
     };
-    let (node, file) = (&settings.node, paths.enrolment());
+    let node = &settings.node;
+    let file = paths.enrolment();
     let fix = format!("{JOIN}, or pass the output of `zeta-bft fleet key` to `zeta-bft fleet enroll` on every node");
     match enrolment.0.get(node.as_str()) {
         None => {

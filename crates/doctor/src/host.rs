@@ -147,7 +147,8 @@ pub fn disk(spaces: &[(String, Result<Space, Unread>)], journal: &Result<u64, Un
     }
     // Treat a missing journal as empty here, because the configuration checks already report it.
     let size = section.if_present("journal-size", "journal", journal.clone()).unwrap_or(0);
-    let (shown, limit) = (mebibytes(size), mebibytes(MAX_FILE));
+    let shown = mebibytes(size);
+    let limit = mebibytes(MAX_FILE);
     if size > MAX_FILE {
         let text = format!("its size is {shown}, above the limit of {limit}; the warden will not start");
         let fix = "restore the journal from a backup, or start a new one (see docs/recovery.md)";
@@ -205,7 +206,8 @@ fn version(release: &str) -> Option<(u32, u32)> {
 }
 
 fn mounted(mounts: &str, section: &mut Section) {
-    let (mut unified, mut hidden) = (false, None);
+    let mut unified = false;
+    let mut hidden = None;
     for mount in Vec::<MountEntry>::from_buf_read(mounts.as_bytes()).unwrap_or_default() {
         // Let the last entry for each path win, because a later mount hides an earlier one.
         match (mount.fs_file.as_str(), mount.fs_vfstype.as_str()) {

@@ -158,7 +158,8 @@ impl Check<'_> {
 
     /// Checks the pinned CA, and compares it with k3s's own CA file at `own`.
     fn ca(&mut self, observer: &K3sSettings, own: &Path) {
-        let (path, place) = (&observer.ca, observer.ca.display().to_string());
+        let path = &observer.ca;
+        let place = observer.ca.display().to_string();
         let Some(pinned) = self.text(path, CA) else { return };
         if ends_of(pinned.as_bytes()).is_empty() {
             let text = "contains no certificate, so agents cannot verify the API server";
@@ -199,7 +200,8 @@ impl Check<'_> {
         let Some(end) = ends_of(pem.as_bytes()).first().copied() else {
             return self.section.error("k3s-certificate-bad", &place, "contains no certificate", fix);
         };
-        let (now, day) = (self.facts.now, rfc3339_s(end));
+        let now = self.facts.now;
+        let day = rfc3339_s(end);
         if end <= now {
             let text = format!("expired at {day}, so the API server rejects the agents and its readiness is unknown");
             self.section.error("k3s-certificate-ended", &place, text, fix);
@@ -248,7 +250,8 @@ impl Check<'_> {
             self.section.error(file.missing, &place, format!("not found, so agents cannot {task} the API server"), fix);
         }
         let steps = self.section.if_present(file.unreadable, &place, steps)?;
-        let (mut cannot, mut unknown) = (Vec::new(), false);
+        let mut cannot = Vec::new();
+        let mut unknown = false;
         for agent in self.facts.agents {
             match self.reads(agent, &steps) {
                 Some(true) => {}
@@ -330,7 +333,8 @@ impl Check<'_> {
     fn servers(&mut self, data: &Path) {
         const ID: &str = "k3s-servers-blocked";
         const FOLDER: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
-        let (node, mut unread) = (self.facts.node, None);
+        let node = self.facts.node;
+        let mut unread = None;
         let servers = servers_read_by(data, |path| match node.read(path) {
             Ok(text) => Some(text.into_bytes()),
             Err(Unread::Absent) => None,

@@ -61,7 +61,8 @@ mod tests {
     #[test]
     fn a_missing_stale_or_forged_sample_is_reported() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, subject) = (dir.path().join("k3s.json"), SubjectName::new("k3s").unwrap());
+        let path = dir.path().join("k3s.json");
+        let subject = SubjectName::new("k3s").unwrap();
         let me = rustix::process::getuid().as_raw();
         let lookout = owned_by(CollectedFile::new(path.clone(), subject.clone()), me);
         let now = clock::now();

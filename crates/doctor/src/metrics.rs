@@ -111,7 +111,9 @@ mod tests {
     #[tokio::test]
     async fn an_http_200_from_another_exporter_or_daemon_is_a_port_clash() {
         let otto = PersonaId::new("otto").unwrap();
-        let (wrapper, agent, taken) = (Role::Wrapper(otto.clone()), Role::Agent(otto), Err(TAKEN.to_owned()));
+        let wrapper = Role::Wrapper(otto.clone());
+        let agent = Role::Agent(otto);
+        let taken = Err(TAKEN.to_owned());
         for role in [&wrapper, &agent, &Role::Warden] {
             assert_eq!(scraped(role, "node_load1 0.5", true).await, taken);
         }

@@ -33,7 +33,8 @@ impl Port {
 
     /// Checks that the agent, and no other user, listens on the port.
     pub fn check(&self, agent: &Role, (cast, accounts): (&Cast, &Accounts), section: &mut Section) {
-        let (address, who) = (self.address, agent.to_string());
+        let address = self.address;
+        let who = agent.to_string();
         let without = "other agents cannot reach this agent over TCP";
         let own = cast.account(agent, accounts).map(|account| account.uid).or(self.served_by);
         match (&self.holders, own) {
@@ -103,7 +104,8 @@ mod tests {
     #[tokio::test]
     async fn listeners_are_looked_up_in_the_agents_network_namespace() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, me) = (dir.path().join("s"), rustix::process::getuid().as_raw());
+        let path = dir.path().join("s");
+        let me = rustix::process::getuid().as_raw();
         let _agent = std::os::unix::net::UnixListener::bind(&path).unwrap();
         let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = tcp.local_addr().unwrap();

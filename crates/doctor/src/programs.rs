@@ -249,7 +249,8 @@ mod tests {
     async fn found(tree: &Tree, unit: &str) -> Vec<&'static str> {
         let paths = Paths::below("/nonexistent".as_ref());
         let settings = config::parse(&config::default_up_toml(true), "node.toml", &paths).unwrap();
-        let (units, accounts) = (units::parse(&format!("Id=zeta-otto.service\n{unit}")), Accounts::parse(PASSWD, ""));
+        let units = units::parse(&format!("Id=zeta-otto.service\n{unit}"));
+        let accounts = Accounts::parse(PASSWD, "");
         let mut section = Section::new(Group::Configuration);
         check(&tree.node(), &settings, &units, (&cast(), &accounts), &mut section).await;
         section.findings.iter().filter(|finding| finding.subject == "otto").map(|finding| finding.id).collect()

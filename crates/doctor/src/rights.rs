@@ -85,7 +85,8 @@ pub fn check_users(
     said_by_sudo: &BTreeMap<String, SudoRights>,
     section: &mut Section,
 ) {
-    let (mut seen, mut readers) = (Vec::new(), Vec::new());
+    let mut seen = Vec::new();
+    let mut readers = Vec::new();
     for (role, account) in cast.accounts(accounts) {
         // Skip the user that sends pages, and users that were already checked. Skip root too, because the `users` check
         // reports it.
@@ -124,7 +125,8 @@ fn groups(account: &Account, role: &Role, accounts: &Accounts, section: &mut Sec
     let find =
         |list: &[(&str, &'static str)], name: &str| list.iter().find(|(known, _)| *known == name).map(|(_, why)| *why);
     for group in accounts.groups_of(account) {
-        let (user, name) = (&account.name, &group.name);
+        let user = &account.name;
+        let name = &group.name;
         let fix = if group.gid == account.gid {
             format!("give {user} its own primary group")
         } else {
@@ -159,7 +161,8 @@ fn sudo(node: &Node, account: &Account, role: &Role, said: Option<&SudoRights>, 
     }
     for right in &found.rights {
         let password = if right.nopasswd { "without a password" } else { "with its password" };
-        let (place, command) = (&right.place, &right.command);
+        let place = &right.place;
+        let command = &right.command;
         let fix = format!(
             "if you do not administer this node as {user}, comment the rule out with visudo (see `sudo -l -U {user}`)"
         );

@@ -93,7 +93,8 @@ fn check_roster(roster: &Roster, settings: &Settings, section: &mut Section) {
             section.error("roster-misfit", "roster", error.to_string(), fix);
         }
     }
-    let (f, q) = (settings.f as usize, settings.q as usize);
+    let f = settings.f as usize;
+    let q = settings.q as usize;
     if (roster.f(), roster.q()) != (f, q) {
         let counts = format!("the signed roster's f = {}, q = {} apply", roster.f(), roster.q());
         let text = format!("{counts}, not f = {f}, q = {q} from {}", platform().configuration());
@@ -242,7 +243,8 @@ pub fn check_owners(node: &Node, paths: &Paths, cast: &Cast, accounts: &Accounts
         // Other checks report missing files.
         let Some(look) = section.if_present("owners", &place, node.look(&path)) else { continue };
         if let Some(owner) = owner.filter(|owner| *owner != look.uid) {
-            let (is, should) = (accounts.name_of(look.uid), accounts.name_of(owner));
+            let is = accounts.name_of(look.uid);
+            let should = accounts.name_of(owner);
             let text = format!("owned by {is} instead of {should}: {}", harm(&path, paths));
             let fix = permissions::advice(&path, UNALTERED, &[&format!("chown {should}")]);
             section.error("owner", &place, text, fix);
@@ -361,7 +363,8 @@ mod tests {
                 .map(|finding| (finding.level, finding.command().unwrap()))
                 .collect()
         };
-        let (folder, fragment) = ("/etc/zeta-bft/conf.d", "/etc/zeta-bft/conf.d/x.toml");
+        let folder = "/etc/zeta-bft/conf.d";
+        let fragment = "/etc/zeta-bft/conf.d/x.toml";
         // A hidden file, such as an editor's, is not part of the configuration.
         let tree = node().file(fragment, "").file("/etc/zeta-bft/conf.d/.x.toml", "");
         let tree = tree.mode("/etc/zeta-bft/conf.d/.x.toml", 0o600);

@@ -58,11 +58,13 @@ pub fn of_sudo(output: &str) -> Option<SudoRights> {
 
 /// Parses a sudo command list such as `NOPASSWD: /bin/a, PASSWD: /bin/b`, and appends each allowed command to `rights`.
 pub fn push_commands(rights: &mut Vec<SudoRight>, place: &str, runas: &str, commands: &str) {
-    let (mut nopasswd, mut runas) = (false, runas.trim().to_owned());
+    let mut nopasswd = false;
+    let mut runas = runas.trim().to_owned();
     for command in split_unescaped(commands, ',') {
         let mut command = command.trim();
         if let Some((users, rest)) = command.strip_prefix('(').and_then(|rest| rest.split_once(')')) {
-            (runas, command) = (users.trim().to_owned(), rest.trim());
+            runas = users.trim().to_owned();
+            command = rest.trim();
         }
         while let Some((tag, rest)) = tag(command) {
             match tag {
@@ -85,7 +87,9 @@ fn tag(command: &str) -> Option<(&str, &str)> {
 }
 
 pub fn split_unescaped(text: &str, separator: char) -> Vec<&str> {
-    let (mut parts, mut from, mut escaped) = (Vec::new(), 0, false);
+    let mut parts = Vec::new();
+    let mut from = 0;
+    let mut escaped = false;
     let mut depth = 0_u32;
     for (at, c) in text.char_indices() {
         match c {

@@ -61,7 +61,8 @@ fn of_agent(
     section: &mut Section,
 ) -> Option<Material> {
     let path = settings.paths.tls_certificate(persona.as_str());
-    let (subject, place) = (path.display().to_string(), Place::of_agent(&settings.paths, persona));
+    let subject = path.display().to_string();
+    let place = Place::of_agent(&settings.paths, persona);
     let read = Material::read(&place).and_then(|material| {
         if let Some(member) = roster.and_then(|roster| roster.member(persona)) {
             material.check_own(&member.key, &place)?;

@@ -28,7 +28,8 @@ pub fn check(cast: &Cast, accounts: &Accounts, may_share: bool) -> Section {
         holders.entry(account.uid).or_default().push(role.to_string());
     }
     for (uid, roles) in holders.iter().filter(|(uid, roles)| **uid != 0 && roles.len() > 1) {
-        let (name, roles) = (accounts.name_of(*uid), roles.join(" and "));
+        let name = accounts.name_of(*uid);
+        let roles = roles.join(" and ");
         let text = format!("isolation off: {roles} share this user and can read, trace and kill each other");
         let fix = "give each its own system user";
         if may_share {

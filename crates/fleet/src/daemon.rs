@@ -51,8 +51,10 @@ pub async fn run(
 ) -> Result<(), FleetError> {
     tokio::spawn(view_socket::serve(paths.clone(), settings.clone()));
     let key = identity::load_or_create_key(&paths)?;
-    let (metrics, health) = (FleetMetrics::new(), Health::starting());
-    let (announce, never) = (paths.0.metrics_address("fleet"), std::future::pending());
+    let metrics = FleetMetrics::new();
+    let health = Health::starting();
+    let announce = paths.0.metrics_address("fleet");
+    let never = std::future::pending();
     let web = http::routes(metrics.exposition(), health.clone());
     http::serve(settings.metrics, http::IfBusy::Retry, announce, web, never).await?;
     let mut link = Link::new(paths.clone());

@@ -128,7 +128,8 @@ pub fn enrolment(
 pub fn client_certificate(paths: &FleetPaths, settings: &FleetSettings) -> PathBuf {
     let installed = paths.public().join(CLIENT_CERTIFICATE);
     let is_renewed = || {
-        let (new, old) = (read_state(paths, CLIENT_CERTIFICATE)?, files::read_regular(&installed, files::SMALL_FILE));
+        let new = read_state(paths, CLIENT_CERTIFICATE)?;
+        let old = files::read_regular(&installed, files::SMALL_FILE);
         Some(anchor(paths, settings)?.renews(&new, &old.ok()?))
     };
     if is_renewed() == Some(true) { paths.state().join(CLIENT_CERTIFICATE) } else { installed }

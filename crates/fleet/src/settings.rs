@@ -87,7 +87,8 @@ impl Endpoint {
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (scheme, Self { host, port, .. }) = (if self.tls { "https" } else { "http" }, self);
+        let scheme = if self.tls { "https" } else { "http" };
+        let Self { host, port, .. } = self;
         if host.contains(':') { write!(f, "{scheme}://[{host}]:{port}") } else { write!(f, "{scheme}://{host}:{port}") }
     }
 }
@@ -128,7 +129,8 @@ pub fn check(table: &Merged<&FleetFragment>, header: &Place, mut node: Node) -> 
     if node.has_persona_named_fleet {
         return header.refuse(format!("a persona named `fleet` would share the user {USER}; rename it"));
     }
-    let (second, longest) = (Duration::from_secs(1), Duration::from_millis(MAX_INTERVAL_MS));
+    let second = Duration::from_secs(1);
+    let longest = Duration::from_millis(MAX_INTERVAL_MS);
     // If the warden's metrics port is 0 (any free port), several nodes probably share this host. Use port 0 for the
     // fleet process too.
     let port = if node.warden_metrics.port() == 0 { 0 } else { METRICS_PORT };

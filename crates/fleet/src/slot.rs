@@ -169,7 +169,8 @@ impl SlotKeeper {
         // Ignore the value 0. A restarted warden reports 0 if the last k3s restart is older than the journal entries
         // that it read.
         if gate.last_restart != known && gate.last_restart != 0 {
-            (self.memory.last_restart, self.memory.unconfirmed) = (Some(gate.last_restart), true);
+            self.memory.last_restart = Some(gate.last_restart);
+            self.memory.unconfirmed = true;
         }
         self.memory.unconfirmed &= !gate.healthy;
     }
@@ -191,7 +192,8 @@ impl SlotKeeper {
         if self.memory.last_restart.is_none() {
             // No state was saved, so it is unknown whether this node has used its restart slot. If it holds one, assume
             // that it restarted k3s and that k3s has not recovered yet.
-            (self.memory.last_restart, self.memory.unconfirmed) = (Some(gate.last_restart), !own.is_empty());
+            self.memory.last_restart = Some(gate.last_restart);
+            self.memory.unconfirmed = !own.is_empty();
         }
         self.observe(gate);
         let claim = own.first().and_then(|held| held.claim());
@@ -201,7 +203,8 @@ impl SlotKeeper {
             if gate.acting {
                 return Step::Nothing;
             }
-            (self.memory.unconfirmed, self.memory.claim) = (false, None);
+            self.memory.unconfirmed = false;
+            self.memory.claim = None;
         }
 
         let for_restart = gate.wants_slot && round.may_restart;
@@ -221,7 +224,9 @@ impl SlotKeeper {
         };
         let (id, since_ms) = claim.map_or((round.random, round.now_ms), |claim| (claim.id, claim.since_ms));
         self.memory.claim = Some(id);
-        let (node, key, episode) = (self.node.clone(), self.key.clone(), gate.episode.to_string());
+        let node = self.node.clone();
+        let key = self.key.clone();
+        let episode = gate.episode.to_string();
         Step::Take { slot, replaces, claim: Claim { node, key, episode, id, since_ms }, for_restart }
     }
 

@@ -40,7 +40,8 @@ impl Survey {
     }
 
     pub fn add(&mut self, status: &Status, now_ms: u64) {
-        let (node, fresh) = (&status.node, !status.is_stale(now_ms));
+        let node = &status.node;
+        let fresh = !status.is_stale(now_ms);
         match status.k3s.as_ref().filter(|k3s| k3s.group == Group::Server) {
             Some(k3s) => self.servers.insert(node.clone(), fresh.then(|| k3s.clone())),
             None => self.servers.remove(node),

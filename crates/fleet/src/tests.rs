@@ -56,7 +56,8 @@ fn failures(count: usize) -> Failures {
 
 #[test]
 fn a_status_verifies_only_with_the_enrolled_key_node_and_cluster() {
-    let (enrolment, a) = (servers(&["a", "b"]), status("a", "serving"));
+    let enrolment = servers(&["a", "b"]);
+    let a = status("a", "serving");
     let signed = a.sign(super::list::Applied::default(), &key("a"));
     assert_eq!(Status::verify(&signed, "zeta", "a", &enrolment), Ok(a.clone()));
     assert_eq!(Status::verify(&signed, "zeta", "c", &enrolment), Err(Unverified::NotEnrolled));
@@ -136,7 +137,8 @@ fn a_hold_or_release_that_etcd_has_lost_is_written_back() {
 
 #[test]
 fn an_unreadable_hold_is_not_overwritten_with_an_earlier_release() {
-    let (unreadable, hold) = (Switch::parse(b"yes"), Switch::default().next(true, "a", "upgrade", NOW_MS));
+    let unreadable = Switch::parse(b"yes");
+    let hold = Switch::default().next(true, "a", "upgrade", NOW_MS);
     assert!(!hold.next(false, "a", "done", NOW_MS).supersedes(&unreadable));
     assert!(!Switch { until_ms: Some(NOW_MS + 1), ..hold.clone() }.supersedes(&unreadable));
     assert!(hold.supersedes(&unreadable));
@@ -189,7 +191,8 @@ fn a_slot_of_another_machine_or_with_an_unreadable_value_is_neither_used_nor_rel
 
 #[test]
 fn the_node_list_accepts_comments_and_crlf_and_reports_bad_lines() {
-    let (a, expected) = (key("a").public(), servers(&["a"]));
+    let a = key("a").public();
+    let expected = servers(&["a"]);
     assert_eq!(Enrolment::parse(&format!("\u{feff}# nodes\r\n\r\n a\t{a} server # rack 1\r\n")).unwrap(), expected);
     assert_eq!(Enrolment::parse(&expected.to_string()).unwrap(), expected);
     for (line, problem) in [("b".into(), "expected"), ("b 12".into(), "64 hex"), (format!("a {a}"), "twice")] {

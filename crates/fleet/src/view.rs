@@ -110,7 +110,8 @@ impl FleetView {
         }
         let now_ms = clock::unix_ms();
         let switch = |switch: &Switch| switch.is_on(now_ms).then(|| SwitchView::of(switch));
-        let (hold, breaker) = (switch(&shared.hold.switch), switch(&shared.breaker.switch));
+        let hold = switch(&shared.hold.switch);
+        let breaker = switch(&shared.breaker.switch);
         let enrolled = || nodes.iter().filter(|node| node.enrolled);
         let is_quiet = is_quiet && shared.slots.is_empty() && hold.is_none() && breaker.is_none();
         let status = if enrolled().any(|node| node.health == NodeHealth::Lost.as_str()) {
@@ -237,7 +238,8 @@ impl SlotView {
 
 impl SwitchView {
     fn of(switch: &Switch) -> Self {
-        let (since, until) = (rfc3339_ms(switch.at_ms), switch.until_ms.map(rfc3339_ms));
+        let since = rfc3339_ms(switch.at_ms);
+        let until = switch.until_ms.map(rfc3339_ms);
         Self { by: switch.by.clone(), reason: switch.reason.clone(), since, until }
     }
 }

@@ -110,14 +110,16 @@ impl Capture {
             Event::BackgroundTaskEnded => self.background_tasks = self.background_tasks.saturating_sub(1),
             Event::Succeeded | Event::Failed(_) => self.record_result(format, event, result_fields(object)),
             Event::Retry(ref error) | Event::Error(ref error) => {
-                (self.pending_error, self.worked) = (Some(error.clone()), false);
+                self.pending_error = Some(error.clone());
+                self.worked = false;
                 self.last_event = Some(event);
             }
             Event::Started | Event::Progress => {
                 let before = self.work.model_events();
                 self.work.record(Activity::parse(format, object));
                 if self.work.model_events() > before {
-                    (self.pending_error, self.worked) = (None, false);
+                    self.pending_error = None;
+                    self.worked = false;
                 }
                 self.last_event = Some(event);
             }

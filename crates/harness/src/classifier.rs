@@ -295,7 +295,8 @@ fn environment(adapter: &Adapter, reason: Reason, error: &CliError, now: &Zoned)
 
 /// The fallback report for a run that did no work, used when no error message explains why.
 fn describe(adapter: &Adapter, shortfall: &Shortfall<'_>) -> Report {
-    let (hollow, setup) = (reading::broken(Reason::TickHollow), reading::environment(Reason::Setup));
+    let hollow = reading::broken(Reason::TickHollow);
+    let setup = reading::environment(Reason::Setup);
     let (reading, line) = match shortfall {
         Shortfall::NoOutput if adapter.hides_api_errors => return silent(adapter),
         Shortfall::NoOutput => (hollow, "ended without an error, but with no answer and no tool call".to_owned()),

@@ -141,7 +141,8 @@ fn grok(event: &Value) -> Option<Event> {
 }
 
 fn agy(event: &Value) -> Option<Event> {
-    let (step, result) = (&event["step_update"], result_fields(event));
+    let step = &event["step_update"];
+    let result = result_fields(event);
     Some(match (text(&event["event"]), text(&step["step_type"])) {
         ("init", _) => Event::Started,
         ("step_update", "agent_response" | "tool") => Event::Progress,

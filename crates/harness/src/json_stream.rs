@@ -62,7 +62,9 @@ impl JsonStream {
     }
 
     fn skip(&mut self) -> Item {
-        (self.object, self.in_array, self.skip_line) = (None, false, true);
+        self.object = None;
+        self.in_array = false;
+        self.skip_line = true;
         Item::Text
     }
 }

@@ -33,7 +33,9 @@ pub struct CliCommand {
 /// Builds the command that puts `question` to the model. `tick` is the persona's usual command line, and `read_config`
 /// reads a file from Codex's home directory.
 pub fn command(cli: Harness, tick: &[String], question: &Question, read_config: impl Fn(&str) -> String) -> CliCommand {
-    let (adapter, schema, kept) = (cli.adapter(), schema(question), model_options(cli, tick));
+    let adapter = cli.adapter();
+    let schema = schema(question);
+    let kept = model_options(cli, tick);
     let (flags, file): (&[&str], _) = match cli {
         Harness::Claude => (&["--safe-mode", "--tools=", "--strict-mcp-config", "--no-session-persistence"], None),
         Harness::Codex => (

@@ -111,7 +111,8 @@ fn civil(text: &str, now: &Zoned) -> Option<i64> {
     let mut rest = text;
     let mut day = Day::Any;
     if let Some(after) = rest.get(..8).filter(|word| word.eq_ignore_ascii_case("tomorrow")).map(|_| &rest[8..]) {
-        (day, rest) = (Day::Tomorrow, after);
+        day = Day::Tomorrow;
+        rest = after;
     } else if let Some(found) = WEEKDAY.regex().captures(rest) {
         day = Day::Week(weekday(&found)?);
         rest = &rest[found.get(0)?.end()..];
@@ -125,7 +126,8 @@ fn civil(text: &str, now: &Zoned) -> Option<i64> {
     } else if let Some((date, after)) = rest.split_once(' ')
         && let Ok(date) = Date::strptime("%F", date)
     {
-        (day, rest) = (Day::Date(date.month(), date.day(), Some(date.year())), after);
+        day = Day::Date(date.month(), date.day(), Some(date.year()));
+        rest = after;
     }
     rest = rest.trim_start_matches([' ', ',']);
     rest = rest.strip_prefix("at ").unwrap_or(rest);

@@ -321,7 +321,8 @@ fn cached_tokens_are_counted_once() {
 
 #[test]
 fn json_fields_are_still_parsed_after_huge_values_and_truncated_lines() {
-    let (wide, deep) = ("{\"a\":\"]\"},".repeat(20_000), "[".repeat(500) + &"]".repeat(500));
+    let wide = "{\"a\":\"]\"},".repeat(20_000);
+    let deep = "[".repeat(500) + &"]".repeat(500);
     // Vary the padding so that the string length limit falls on each position within the escape sequences.
     for shift in 0..12 {
         let text = "x".repeat(shift) + &r#"é\ud83d\"\\"#.repeat(20_000);

@@ -176,7 +176,8 @@ mod tests {
         let (dir, path) = place();
         std::fs::write(&path, "text").unwrap();
         assert!(open_plain(&path).is_ok());
-        let (link, pipe) = (dir.path().join("link"), dir.path().join("pipe"));
+        let link = dir.path().join("link");
+        let pipe = dir.path().join("pipe");
         std::os::unix::fs::symlink(&path, &link).unwrap();
         let mode = rustix::fs::Mode::from_raw_mode(0o600);
         rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, mode, 0).unwrap();

@@ -95,7 +95,8 @@ impl<S: Subscriber, W: for<'a> MakeWriter<'a> + 'static> Layer<S> for Structured
 /// Logs a command's fatal error if the log goes to journald or is JSON. For a plain-text log it writes nothing and
 /// returns `false`, so the caller must print the error.
 pub fn report_fatal(text: &str) -> bool {
-    let (entry, json) = (Entry::error(text), WRITES_JSON.load(Ordering::Relaxed));
+    let entry = Entry::error(text);
+    let json = WRITES_JSON.load(Ordering::Relaxed);
     // Write to standard error, not to journald's socket: journald cannot attribute a datagram to a unit after the
     // sender has exited.
     let lines = match (json, stderr_is_journal() && format() != Format::Text) {

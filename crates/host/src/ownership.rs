@@ -215,7 +215,8 @@ impl Node {
 
     fn stat(&self, path: &Path) -> Result<Look, Unread> {
         let meta = std::fs::symlink_metadata(self.real(path))?;
-        let (kind, file) = (meta.file_type(), meta.uid());
+        let kind = meta.file_type();
+        let file = meta.uid();
         let uid = if file == self.root_uid { 0 } else { file };
         let (uid, gid) =
             self.owner_overrides.get(path).copied().unwrap_or((uid, if self.is_this() { meta.gid() } else { 0 }));

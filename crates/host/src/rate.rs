@@ -31,7 +31,8 @@ mod tests {
 
     #[test]
     fn a_repeating_event_is_logged_once_a_minute_and_counted() {
-        let (mut sparing, start) = (Sparing::default(), Timestamp::from_nanos(7));
+        let mut sparing = Sparing::default();
+        let start = Timestamp::from_nanos(7);
         assert_eq!(sparing.say(start), Some(0));
         for second in 1..60 {
             assert_eq!(sparing.say(start + Duration::from_secs(second)), None);

@@ -26,7 +26,8 @@ pub fn block_on<T>(work: impl Future<Output = T>) -> io::Result<T> {
 
 /// Completes on SIGTERM or SIGINT.
 pub fn signalled() -> io::Result<impl Future<Output = ()> + Send> {
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(async move {
         tokio::select! {
             _ = terminate.recv() => tracing::info!("received SIGTERM; stopping"),

@@ -135,12 +135,15 @@ async fn keep_following(
     live: Arc<watch::Sender<Option<Live>>>,
     events: mpsc::Sender<BackendEvent>,
 ) {
-    let (mut backoff, mut memories, mut logged) = (RECONNECT, Memories::new(), None);
+    let mut backoff = RECONNECT;
+    let mut memories = Memories::new();
+    let mut logged = None;
     loop {
         let (asks, mut asked) = mpsc::channel(ASKS);
         let lost = match Observer::connect(&wanted, &memories, asks, events.clone()).await {
             Ok((mut observer, connected)) => {
-                (backoff, logged) = (RECONNECT, None);
+                backoff = RECONNECT;
+                logged = None;
                 tracing::info!("connected to systemd");
                 live.send_replace(Some(connected));
                 let Err(lost) = observer.run(&mut asked).await;

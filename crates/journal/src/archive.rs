@@ -88,7 +88,8 @@ impl Archive {
     /// Lists the archived files that precede the open journal, oldest first. If one is missing or unreadable, the older
     /// ones are still listed.
     pub fn before(&self, journal: &File) -> io::Result<Vec<Segment>> {
-        let (mut candidates, mut chain) = (self.segments()?, Vec::new());
+        let mut candidates = self.segments()?;
+        let mut chain = Vec::new();
         let mut wanted = predecessor(journal);
         loop {
             if let Some(head) = wanted {

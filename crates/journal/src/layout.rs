@@ -242,7 +242,9 @@ pub(super) fn read_record(
         }
     }
     let hash = chain_hash(&raw.previous, raw.seq, raw.payload);
-    let (seq, previous, carried) = (raw.seq, raw.previous, raw.kind == Kind::Carried);
+    let seq = raw.seq;
+    let previous = raw.previous;
+    let carried = raw.kind == Kind::Carried;
     let record = StoredRecord { seq, previous, hash, carried, encoded: raw.payload.to_vec(), at: at as u64 };
     Ok((record, raw.next))
 }

@@ -195,7 +195,8 @@ impl<D: Disk> Journal<D> {
         let len = header.len() as u64 + RESERVE + CHUNK;
         disk.write_beside(&header, len).map_err(io("write a copy of"))?;
         commit_temp_file(&mut disk).map_err(|(doing, source)| JournalError::Io { doing, source })?;
-        let (head, end) = (JournalHead::default(), FILE_HEADER as u64);
+        let head = JournalHead::default();
+        let end = FILE_HEADER as u64;
         Ok(Self { disk, salt, head, end, len, durable: 0, low_on_space: false, damage: None, poison: None })
     }
 
@@ -207,7 +208,8 @@ impl<D: Disk> Journal<D> {
         }
         let bytes = disk.read().map_err(io("read"))?;
         let scan = scan(&bytes);
-        let (head, damage) = (scan.head(), scan.damage.clone());
+        let head = scan.head();
+        let damage = scan.damage.clone();
         let erased = if damage.is_some() { 0 } else { scan.written.saturating_sub(scan.end) };
         if damage.is_none() {
             let end = usize::try_from(scan.end).unwrap_or(bytes.len()).min(bytes.len());
@@ -326,8 +328,11 @@ impl<D: Disk> Journal<D> {
         }
         commit_temp_file(&mut self.disk).map_err(|(doing, source)| self.poison(doing, source))?;
         self.salt = salt;
-        (self.head, self.durable, self.end, self.len, self.low_on_space) =
-            (head, head.seq, bytes.len() as u64, len, false);
+        self.head = head;
+        self.durable = head.seq;
+        self.end = bytes.len() as u64;
+        self.len = len;
+        self.low_on_space = false;
         Ok(head)
     }
 

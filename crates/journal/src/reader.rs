@@ -36,7 +36,10 @@ impl<R: Read + Seek> Reader<R> {
 
     /// Starts again at the first record.
     pub fn rewind(&mut self) {
-        (self.salt, self.head, self.finished, self.torn_bytes) = (None, None, false, 0);
+        self.salt = None;
+        self.head = None;
+        self.finished = false;
+        self.torn_bytes = 0;
     }
 
     /// The sequence number and hash of the last record returned.
@@ -65,7 +68,8 @@ impl<R: Read + Seek> Reader<R> {
     fn read_file_header(&mut self) -> Result<Salt, ReadError> {
         self.source.rewind()?;
         let salt = check_file_header(&self.read_up_to(FILE_HEADER)?).map_err(|why| Damage { at: 0, why })?;
-        (self.salt, self.offset) = (Some(salt), FILE_HEADER as u64);
+        self.salt = Some(salt);
+        self.offset = FILE_HEADER as u64;
         Ok(salt)
     }
 
@@ -145,12 +149,14 @@ mod tests {
             journal.append(journal.head().seq + 1, journal.head().hash, &vec![7; len]).unwrap();
             journal.sync().unwrap();
         }
-        let (whole, end) = (std::fs::read(path).unwrap(), journal.size() as usize);
+        let whole = std::fs::read(path).unwrap();
+        let end = journal.size() as usize;
         for at in (0..200).chain(end - 120..end + 20).step_by(9) {
             let mut flipped = whole[..end + 20].to_vec();
             flipped[at] ^= 4;
             for bytes in [&whole[..at], &flipped] {
-                let (expected, mut reader) = (scan(bytes), Reader::new(io::Cursor::new(bytes)));
+                let expected = scan(bytes);
+                let mut reader = Reader::new(io::Cursor::new(bytes));
                 let mut records = Vec::new();
                 match reader.try_for_each(|record| record.map(|record| records.push(record))) {
                     Ok(()) => {

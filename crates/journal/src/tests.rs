@@ -191,7 +191,8 @@ fn an_out_of_order_or_oversized_record_is_refused_and_not_written() {
 /// Creates a journal, appends, compacts and appends again, stopping at the first error. Returns whether the journal was
 /// created, the payloads whose sync succeeded, and all payloads submitted.
 fn workload(disk: &MemoryDisk) -> (bool, Vec<Vec<u8>>, Vec<Vec<u8>>) {
-    let (mut promised, mut given) = (Vec::new(), Vec::new());
+    let mut promised = Vec::new();
+    let mut given = Vec::new();
     let Ok(mut journal) = Journal::create_on(disk.clone(), SALT) else { return (false, promised, given) };
     let batches: [&[usize]; 3] = [&[10], &[200, 0, 70], &[130]];
     for (number, batch) in batches.into_iter().enumerate() {
@@ -378,7 +379,8 @@ fn a_journal_file_cannot_be_created_twice_or_opened_while_locked() {
 #[test]
 fn symlinks_in_the_journal_directory_are_not_followed() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, precious) = (dir.path().join("warden.journal"), dir.path().join("precious"));
+    let path = dir.path().join("warden.journal");
+    let precious = dir.path().join("precious");
     std::fs::write(&precious, "untouched").unwrap();
     let link = |name: &str| std::os::unix::fs::symlink(&precious, dir.path().join(name)).unwrap();
     link("warden.journal.new");

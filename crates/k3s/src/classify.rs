@@ -337,7 +337,9 @@ impl Judge {
         reading: UnitReading,
         exit: LastExit,
     ) -> Option<Matched<'_>> {
-        let (sample, ended, errors) = (facts.sample, facts.unit.has_exited(), facts.errors());
+        let sample = facts.sample;
+        let ended = facts.unit.has_exited();
+        let errors = facts.errors();
         let asked = |row: &&Row| match reading {
             UnitReading::Operator(_) => row.class == Some(FaultClass::Operator),
             UnitReading::Crashed(_) => !row.frozen,

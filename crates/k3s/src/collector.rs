@@ -126,14 +126,17 @@ impl Seen {
 
 impl Watch {
     fn new(watched: Watched, boot: BootId, files: FileCheck, journal: Journal) -> Self {
-        let (schedule, seen, complaints) = (Schedule::default(), Seen::default(), Sparing::default());
+        let schedule = Schedule::default();
+        let seen = Seen::default();
+        let complaints = Sparing::default();
         let data_dir = watched.settings.agent_folder.parent().map(PathBuf::from).unwrap_or_default();
         let details = DetailsWatch::new("/".into(), &watched.unit, data_dir);
         Self { watched, boot, files: Worker::new(files), journal, details, limit: LIMIT, schedule, seen, complaints }
     }
 
     async fn run(mut self) {
-        let (mut last_change, events) = (None, UnitEvents::watch(RUNS.as_ref()).ok());
+        let mut last_change = None;
+        let events = UnitEvents::watch(RUNS.as_ref()).ok();
         loop {
             let changed_at = std::fs::metadata(RUNS).and_then(|directory| directory.modified()).ok();
             let present = present_run(&self.watched.unit);

@@ -137,7 +137,9 @@ pub struct Facts<'a> {
 impl<'a> Facts<'a> {
     fn convert<T>(&self, then: impl FnOnce(when::Facts<'_>) -> T) -> T {
         let Self { look, unit, role, last_words, same_fatal, ended_runs, in_window, turn, answered } = *self;
-        let (sample, same_last_error, crashes) = (&sample(look), 0, 0);
+        let sample = &sample(look);
+        let same_last_error = 0;
+        let crashes = 0;
         then(when::Facts {
             sample,
             unit,
@@ -208,7 +210,8 @@ mod tests {
 
     #[test]
     fn the_released_api_votes_for_a_restart_after_three_failed_samples() {
-        let (judge, mut history) = (Judge::new(&K3sConfig::new(Role::Server)), History::default());
+        let judge = Judge::new(&K3sConfig::new(Role::Server));
+        let mut history = History::default();
         let state = unit(UnitWord::Active);
         let acts = [0, 5, 10].map(|seconds| {
             let look = Look { at: silent().at + Duration::from_secs(seconds), ..to_look(silent()) };

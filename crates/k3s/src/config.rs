@@ -86,7 +86,9 @@ pub fn read(
     data_dir: Option<PathBuf>,
     header: &Place,
 ) -> Result<K3sConfig, ConfigError> {
-    let (role, api, node_name) = (role(keys), keys.get(|keys| keys.api), keys.get(|keys| keys.node_name));
+    let role = role(keys);
+    let api = keys.get(|keys| keys.api);
+    let node_name = keys.get(|keys| keys.node_name);
     let config = K3sConfig {
         role,
         data_dir,

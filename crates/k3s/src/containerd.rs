@@ -137,7 +137,8 @@ impl Scanner {
                 self.failure = failure(Fault::Other);
             }
         } else if line.starts_with("panic: ") || line.starts_with("fatal error: ") {
-            (self.failure, self.panic) = (failure(Fault::Other), Panic::Message);
+            self.failure = failure(Fault::Other);
+            self.panic = Panic::Message;
         } else if is_exit(line) || message(line, "fatal").is_some() {
             // Keep a database failure that was already found. Newer containerd versions repeat the failed plugin's
             // error as they exit, which would otherwise replace it with `Fault::Other`.
@@ -207,8 +208,8 @@ mod tests {
     #[test]
     fn only_a_panic_inside_bbolt_counts_as_damage() {
         let fault = |frames: &str| scan(&["panic: x\n\ngoroutine 1 [running]:", frames]).unwrap().fault;
-        let (bolt, other) =
-            ("go.etcd.io/bbolt.(*DB).View()\n\tdb.go:1\n", "github.com/containerd/containerd/metadata.f()\n");
+        let bolt = "go.etcd.io/bbolt.(*DB).View()\n\tdb.go:1\n";
+        let other = "github.com/containerd/containerd/metadata.f()\n";
         assert_eq!(fault(&format!("{other}{bolt}")), Fault::Other);
         assert_eq!(fault(&format!("runtime.throw()\n{bolt}{other}")), Fault::MetadataDamaged);
         assert_eq!(fault(&format!("{bolt}containerd/snapshots/storage.GetInfo()")), Fault::SnapshotsDamaged);

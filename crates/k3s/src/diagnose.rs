@@ -91,13 +91,15 @@ impl Replay<'_> {
     fn run(&mut self, number: u8, state: State, run: &Run) -> Finding {
         let incarnation = Incarnation { invocation: InvocationId([number; 16]), ..Incarnation::default() };
         let unit = unit(state, incarnation, self.now, LastExit::Code(run.code.unwrap_or(1)));
-        let (mut sample, mut log) = (self.probes(state), run.log.clone());
+        let mut sample = self.probes(state);
+        let mut log = run.log.clone();
         if sample.age.is_none() {
             sample.fatal = run.fatal.clone().map(|line| Fatal { line, run: incarnation.invocation });
         } else {
             log.last_error = None;
         }
-        (sample.run, sample.log) = (Some(incarnation), Some((incarnation.invocation, log)));
+        sample.run = Some(incarnation);
+        sample.log = Some((incarnation.invocation, log));
         sample.runtime = run.containerd.clone().map(|failure| Runtime {
             state: containerd::State::Absent,
             was_ready: false,

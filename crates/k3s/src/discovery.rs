@@ -112,7 +112,8 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
 
     // Ignore server-only flags on a worker, as k3s does, because servers and workers can share a config.yaml.
     let disabled = |flag| server && flags.is_set(flag);
-    let (api_server, has_kubelet) = (server && !disabled("disable-apiserver"), !disabled("disable-agent"));
+    let api_server = server && !disabled("disable-apiserver");
+    let has_kubelet = !disabled("disable-agent");
     let first_ip = flags.all("node-ip").first().and_then(|list| list.split(',').next()?.trim().parse::<IpAddr>().ok());
     let loopback =
         if first_ip.is_some_and(|ip| ip.is_ipv6()) { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() };

@@ -149,7 +149,8 @@ impl Endpoint {
         keep: usize,
         end: Instant,
     ) -> Result<(Response, Option<Held>), Probe> {
-        let (mut connecting, mut checking) = (pin!(timeout_at(end, self.connect(identity))), pin!(self.check_owner()));
+        let mut connecting = pin!(timeout_at(end, self.connect(identity)));
+        let mut checking = pin!(self.check_owner());
         let mut owner_checked = None;
         let connected = loop {
             tokio::select! {

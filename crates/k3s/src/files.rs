@@ -228,7 +228,8 @@ mod tests {
     #[test]
     fn a_key_file_is_reported_as_empty_only_after_two_consecutive_checks() {
         let dir = tempfile::tempdir().unwrap();
-        let (key, being_written) = (dir.path().join("serving-kubelet.key"), dir.path().join("client.crt"));
+        let key = dir.path().join("serving-kubelet.key");
+        let being_written = dir.path().join("client.crt");
         let mut files = looking_at(dir.path());
         for empty in [&key, &being_written, &dir.path().join("empty-by-right.lock")] {
             std::fs::write(empty, "").unwrap();

@@ -147,13 +147,15 @@ impl History {
     /// Resets the count of consecutive samples that showed the same fault. Called after the machine resumes from a
     /// suspend.
     pub fn forget_looks(&mut self) {
-        (self.streak, self.before) = (Streak::default(), Streak::default());
+        self.streak = Streak::default();
+        self.before = Streak::default();
     }
 
     /// The sample's fatal log line, if it is still relevant. A line from an earlier invocation of k3s is relevant only
     /// while the sampled invocation is younger than `FORGET` and has not yet been healthy.
     pub(crate) fn applicable_fatal<'a>(&self, sample: &'a Sample) -> Option<&'a Fatal> {
-        let (fatal, run) = (sample.fatal.as_ref()?, sample.run?);
+        let fatal = sample.fatal.as_ref()?;
+        let run = sample.run?;
         let of_before = || self.well_in != Some(run) && sample.age.is_some_and(|age| age < FORGET);
         (fatal.run == run.invocation || of_before()).then_some(fatal)
     }
@@ -336,7 +338,8 @@ mod tests {
 
     #[test]
     fn a_streak_covers_one_run_and_one_class() {
-        let (broken, other) = (FaultClass::Broken, FaultClass::Unknown);
+        let broken = FaultClass::Broken;
+        let other = FaultClass::Unknown;
         let streak = Streak::default().after(Some(run(1)), Some(broken)).after(Some(run(1)), Some(broken));
         assert_eq!((streak.with(run(1), broken), streak.with(run(2), broken)), (3, 1));
         assert_eq!(streak.with(run(1), other), 1, "another class starts a new streak");
@@ -370,7 +373,9 @@ mod tests {
 
     #[test]
     fn a_fatal_line_is_counted_once_per_run() {
-        let (panic, early, late) = ("panic: freepages", "time=\"1\" level=fatal msg=x", "time=\"2\" level=fatal msg=x");
+        let panic = "panic: freepages";
+        let early = "time=\"1\" level=fatal msg=x";
+        let late = "time=\"2\" level=fatal msg=x";
         let first = Repeated::first(&words(1, panic)).seen(&words(1, panic));
         assert_eq!(first.runs, 1);
         assert_eq!(first.clone().seen(&words(2, panic)).runs, 2);
@@ -416,7 +421,8 @@ mod tests {
     #[test]
     fn a_repeated_or_older_sample_is_not_recorded() {
         let mut history = History::default();
-        let (first, second) = (sample(0, Some(1), None), sample(5, Some(1), None));
+        let first = sample(0, Some(1), None);
+        let second = sample(5, Some(1), None);
         history.record(&first, unwell(), None);
         history.record(&second, unwell(), None);
         let after = history.clone();
@@ -459,7 +465,8 @@ mod tests {
 
     #[test]
     fn a_fatal_line_is_forgotten_only_after_a_long_healthy_period() {
-        let (early, late) = ("time=\"1\" level=fatal msg=x", "time=\"2\" level=fatal msg=x");
+        let early = "time=\"1\" level=fatal msg=x";
+        let late = "time=\"2\" level=fatal msg=x";
         let events = |age: Duration, well: bool| {
             let mut history = History::default();
             history.record(&sample(0, Some(1), Some(early)), unwell(), None);

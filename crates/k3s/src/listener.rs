@@ -106,7 +106,8 @@ fn listeners(table: impl BufRead, port: u16, most: u64) -> io::Result<Vec<(IpAdd
         let line = line?;
         left = left.checked_sub(line.len() as u64 + 1).ok_or(io::ErrorKind::FileTooLarge)?;
         let mut words = line.split_ascii_whitespace();
-        let (local, state) = (words.nth(1).unwrap_or_default(), words.nth(1).unwrap_or_default());
+        let local = words.nth(1).unwrap_or_default();
+        let state = words.nth(1).unwrap_or_default();
         if state != LISTEN {
             break;
         }
@@ -169,7 +170,8 @@ mod tests {
     /// Uses a pipe that never ends in place of `/proc/net/tcp`, to simulate a slow read of 100,000 listeners.
     #[tokio::test]
     async fn a_slow_socket_table_neither_blocks_a_probe_nor_verifies_the_listener() {
-        let (short, patient) = (Duration::from_millis(300), Duration::from_secs(10));
+        let short = Duration::from_millis(300);
+        let patient = Duration::from_secs(10);
         let net = tempfile::tempdir().unwrap();
         let table = net.path().join("tcp");
         let mode = rustix::fs::Mode::from_raw_mode(0o600);
@@ -195,7 +197,8 @@ mod tests {
     #[test]
     fn listeners_can_be_looked_up_in_a_given_process_namespace() {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let (address, me) = (socket.local_addr().unwrap(), rustix::process::getuid().as_raw());
+        let address = socket.local_addr().unwrap();
+        let me = rustix::process::getuid().as_raw();
         let net = format!("/proc/{}/net", std::process::id());
         assert_eq!(holders(Path::new(&net), address).unwrap(), [me]);
         drop(socket);

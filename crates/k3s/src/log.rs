@@ -162,7 +162,8 @@ impl Tally {
             Severity::Fatal => (self.fatal, self.last_error) = (candidate(), candidate()),
             Severity::Error if ends_in_order(line) => {
                 self.shutdowns = self.shutdowns.saturating_add(1);
-                (self.shutdown, self.last_error) = (candidate(), candidate());
+                self.shutdown = candidate();
+                self.last_error = candidate();
             }
             Severity::Error => self.last_error = candidate(),
             Severity::Waiting | Severity::Failure => {}
@@ -173,7 +174,8 @@ impl Tally {
             if continues { seen.count } else { 0 }
         });
         self.make_room(at);
-        let (severity, count) = (record.severity, count.saturating_add(1));
+        let severity = record.severity;
+        let count = count.saturating_add(1);
         self.errors.insert(
             key,
             Seen { line: line.to_owned(), masked: OnceLock::new(), severity, count, at, position: self.lines },

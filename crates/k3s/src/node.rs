@@ -106,7 +106,8 @@ pub(crate) fn unknown(conditions: &[Condition], is_starting: bool) -> Vec<String
 
 /// One warning for each condition that reports a problem. `None` if no condition has a known status.
 pub(crate) fn warnings(conditions: &[Condition], is_starting: bool) -> Option<Vec<Warning>> {
-    let (mut warnings, unknown) = (Vec::new(), unknown(conditions, is_starting));
+    let mut warnings = Vec::new();
+    let unknown = unknown(conditions, is_starting);
     for (kind, next_step) in PROBLEMS {
         let Some(condition) = find(conditions, kind) else { continue };
         if condition.status != Some(true) || unknown.contains(&condition.kind) {

@@ -259,7 +259,8 @@ impl Observer {
         self.unseen.extend(api_query.as_ref().and_then(|query| self.query_problem(query)));
         let mismatches = self.setup.as_ref().zip(self.config.as_ref()).map(|(setup, config)| setup.mismatches(config));
         self.unseen.extend(server.clone().and_then(Result::err));
-        let (at, run) = (clock::now(), after.filter(|_| same).map(|after| after.run));
+        let at = clock::now();
+        let run = after.filter(|_| same).map(|after| after.run);
         let sample = Sample {
             at,
             run,
@@ -337,7 +338,8 @@ impl Observer {
         let Some((facts, new_details, identity)) = self.disk.work(wait, read).await else {
             return RootFacts { files: FileFacts::timed_out(K3sSettings::FILES_WAIT), ..RootFacts::default() };
         };
-        (*details, self.identity) = (new_details, identity);
+        *details = new_details;
+        self.identity = identity;
         facts
     }
 }

@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn lazy_patterns_match_the_same_fixture_lines_as_compiled_ones() {
-        let (lazy, compiled) = (patterns(parse::built_in()), patterns(parse::file(BUILT_IN, "faults.toml").unwrap()));
+        let lazy = patterns(parse::built_in());
+        let compiled = patterns(parse::file(BUILT_IN, "faults.toml").unwrap());
         assert_eq!(lazy.len(), compiled.len());
         let lines = include_str!("../../../tests/fixtures/k3s/fatal-lines.toml").lines();
         for line in lines.filter(|line| line.starts_with("text")) {

@@ -172,7 +172,8 @@ impl Sampler {
                 self.reclassify(agent).await;
             }
             self.note_resume();
-            let (begun, resumed) = (shape_of(self.unit), self.resumed);
+            let begun = shape_of(self.unit);
+            let resumed = self.resumed;
             let sampling = pin!(self.observer.sample(|| run_of(reader.unit()?, resumed)));
             tokio::select! {
                 biased;
@@ -247,7 +248,8 @@ impl Sampler {
 
     /// Classifies a sample and sends the result to the protocol core. `None` if the unit's state is unknown.
     async fn report(&mut self, agent: &impl Agent, sample: &Sample, challenge: Option<Nonce>) -> Option<Finding> {
-        let (state, now) = (self.unit?, clock::now());
+        let state = self.unit?;
+        let now = clock::now();
         let unit = Unit { state: &state, since: self.since, exit_zero: self.exit_zero };
         let mut finding = self.judge.finding(now, sample, unit, &self.history);
         let is_readiness_unknown = self.credential.qualify(&mut finding, sample, &state);
@@ -287,7 +289,8 @@ impl Sampler {
     /// Logs the finding if it differs from the last one in its rule, its fault class or whether it may be acted on.
     /// When k3s becomes healthy, also frees the regexes that were compiled during the fault.
     fn note_change(&mut self, finding: &Finding) {
-        let (subject, row) = (&self.subject, &finding.row);
+        let subject = &self.subject;
+        let row = &finding.row;
         if self.logged.replace((row.clone(), finding.class, finding.withheld.is_some())) != self.logged {
             match finding.class {
                 None => {
@@ -358,7 +361,8 @@ mod tests {
 
     fn aged(began: Option<u64>, ready: Option<u64>, resumed: Option<u64>, now: u64) -> u64 {
         let at = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
-        let (began_at, active_since) = (began.map(at), ready.map(at));
+        let began_at = began.map(at);
+        let active_since = ready.map(at);
         let unit = UnitState { began_at, active_since, ..UnitState::never_started(Incarnation::default()) };
         age(&unit, resumed.map(at), at(now)).expect("it has begun").as_secs()
     }

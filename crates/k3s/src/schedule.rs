@@ -51,11 +51,13 @@ impl Window {
         let second = |text: &str| {
             let (hour, minute) = text.split_once(':')?;
             let plain = |part: &str| part.len() == 2 && part.bytes().all(|b| b.is_ascii_digit());
-            let (hours, minutes): (u64, u64) = (hour.parse().ok()?, minute.parse().ok()?);
+            let hours: u64 = hour.parse().ok()?;
+            let minutes: u64 = minute.parse().ok()?;
             (plain(hour) && plain(minute) && hours < 24 && minutes < 60).then(|| (hours * 60 + minutes) * 60)
         };
         let (from, to) = text.split_once('-')?;
-        let (from, to) = (second(from)?, second(to)?);
+        let from = second(from)?;
+        let to = second(to)?;
         (from != to).then_some(Self { from, length: Self::between(from, to) })
     }
 

@@ -119,7 +119,8 @@ impl K3sSettings {
     /// The default settings for a node with this `role` whose k3s data directory is `data`.
     pub fn with_data(role: Role, data: &Path) -> Self {
         let loopback = |port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port);
-        let (tls, agent_folder) = (data.join("server/tls"), data.join("agent"));
+        let tls = data.join("server/tls");
+        let agent_folder = data.join("agent");
         let (port, ca, certificates) = match role {
             Role::Server => {
                 (6443, tls.join("server-ca.crt"), Self::OWN_CERTIFICATES.map(|name| tls.join(name)).to_vec())

@@ -24,7 +24,8 @@ mod tests {
     #[test]
     fn replacing_a_file_is_detected_through_a_symlink() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, link) = (dir.path().join("file"), dir.path().join("link"));
+        let file = dir.path().join("file");
+        let link = dir.path().join("link");
         std::fs::write(&file, "one").unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
         let before = Stamp::of(&link).unwrap();

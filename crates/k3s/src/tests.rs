@@ -51,7 +51,8 @@ impl Place {
 
     /// Replaces a file atomically.
     fn write(&self, name: &str, text: &str) -> std::path::PathBuf {
-        let (new, path) = (self.dir.path().join("new"), self.dir.path().join(name));
+        let new = self.dir.path().join("new");
+        let path = self.dir.path().join(name);
         std::fs::write(&new, text).unwrap();
         std::fs::rename(&new, &path).unwrap();
         path

@@ -22,7 +22,8 @@ impl Format {
     /// Chooses the format from an `Accept` header. OpenMetrics wins if it is listed with at least the weight of plain
     /// text.
     pub fn preferred(accept: &str) -> Self {
-        let (mut open, mut text) = (0.0_f32, 0.0_f32);
+        let mut open = 0.0_f32;
+        let mut text = 0.0_f32;
         for entry in accept.split(',') {
             let mut parts = entry.split(';').map(str::trim);
             let media = parts.next().unwrap_or_default().to_ascii_lowercase();

@@ -181,7 +181,8 @@ mod tests {
     #[test]
     fn a_key_file_reformatted_by_an_editor_still_loads() {
         let dir = folder();
-        let (path, key) = (dir.path().join("k.pem"), generate());
+        let path = dir.path().join("k.pem");
+        let key = generate();
         save(&path, &key).unwrap();
         let pem = std::fs::read_to_string(&path).unwrap();
         for text in [format!("\u{feff}{pem}"), pem.replace('\n', "\r\n"), format!("\n{pem}\n\n")] {
@@ -231,7 +232,8 @@ mod tests {
 
     #[test]
     fn the_systemd_credential_is_used_only_on_an_installed_node() {
-        let (node, folder) = (Paths::system(), Paths::below(Path::new("/srv/x")));
+        let node = Paths::system();
+        let folder = Paths::below(Path::new("/srv/x"));
         let credentials = Some(PathBuf::from("/run/credentials/zeta-bft-warden.service"));
         let place = |paths: &Paths, credentials| place_among(paths, paths.warden_key(), credentials);
         assert_eq!(place(&node, credentials.clone()), Path::new("/run/credentials/zeta-bft-warden.service/key"));

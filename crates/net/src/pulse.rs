@@ -190,7 +190,8 @@ mod tests {
     fn a_liveness_file_is_readable_whether_its_directory_is_on_tmpfs_or_on_disk() {
         for parent in ["/dev/shm", "/var/tmp"] {
             let dir = tempfile::tempdir_in(parent).unwrap();
-            let (socket, me) = (dir.path().join("wrap.sock"), std::process::id());
+            let socket = dir.path().join("wrap.sock");
+            let me = std::process::id();
             let mut reader = PulseReader::new(&socket);
             let writer = PulseWriter::create(&socket).unwrap();
             assert_eq!(reader.read(me), None, "nothing is written yet");
@@ -210,7 +211,8 @@ mod tests {
         let head = Head { persona: longest, session_key: PublicKey([1; 32]), seq: u64::MAX, digest: Digest([2; 32]) };
         let dir = tempfile::tempdir_in("/dev/shm").unwrap();
         let socket = dir.path().join("agent.sock");
-        let (writer, mut reader) = (PulseWriter::create(&socket).unwrap(), PulseReader::new(&socket));
+        let writer = PulseWriter::create(&socket).unwrap();
+        let mut reader = PulseReader::new(&socket);
         for count in [MAX_READS, 1, 0] {
             writer.write_heads(&vec![head.clone(); count]);
             writer.write(AT, 1, &[]);
@@ -224,7 +226,8 @@ mod tests {
     #[test]
     fn a_fifo_a_device_or_a_short_file_is_not_accepted_as_a_liveness_file() {
         let dir = tempfile::tempdir_in("/dev/shm").unwrap();
-        let (socket, path) = (dir.path().join("wrap.sock"), dir.path().join("pulse"));
+        let socket = dir.path().join("wrap.sock");
+        let path = dir.path().join("pulse");
         let makers: [&dyn Fn(); 3] = [
             &|| rustix::fs::mkfifoat(rustix::fs::CWD, &path, Mode::RWXU).unwrap(),
             &|| std::os::unix::fs::symlink("/dev/zero", &path).unwrap(),

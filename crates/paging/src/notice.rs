@@ -60,7 +60,8 @@ pub struct Notice {
 impl Notice {
     /// Creates a one-off notice, which is not queued for retries and is never followed by a resolved notice.
     pub fn once(destination: Destination, cause: &str, text: &str, now_ms: u64) -> Self {
-        let (topic, text) = (Topic::of_node(cause), text.to_owned());
+        let topic = Topic::of_node(cause);
+        let text = text.to_owned();
         Self { id: now_ms, destination, topic, text, started_ms: now_ms, ended_ms: None, is_warning: false }
     }
 

@@ -287,7 +287,8 @@ impl<W: WardenLink> Task<W> {
 
     async fn reload(&mut self) -> Result<(), String> {
         self.reload_at = clock::now() + RELOAD;
-        let (paths, read) = (self.settings.paths.clone(), self.settings.read_routes);
+        let paths = self.settings.paths.clone();
+        let read = self.settings.read_routes;
         let load = tokio::task::spawn_blocking(move || read(&paths));
         let Ok(Ok(loaded)) = tokio::time::timeout(DISK_LIMIT, load).await else {
             return Err("reading the configuration timed out; check the disk".to_owned());
@@ -385,7 +386,8 @@ impl<W: WardenLink> Task<W> {
             self.start_heartbeat();
         }
         while let Some(notice) = self.queue.take_due(clock::now()) {
-            let (pager, courier) = (self.pager.clone(), self.settings.courier.clone());
+            let pager = self.pager.clone();
+            let courier = self.settings.courier.clone();
             tokio::spawn(async move {
                 let result = courier.deliver(notice.clone()).await;
                 pager.send(Event::Attempted(notice, result));

@@ -183,7 +183,8 @@ pub fn check_path(path: &str, aside: Aside, grounds: Grounds<'_>) -> Result<(), 
     if below(grounds.state) {
         // Refuse the journal, because losing it would reset every repair budget.
         let journal = path.contains("warden.journal");
-        let (what, why) = ("warden.journal", "it stores the receipts and the repair budgets");
+        let what = "warden.journal";
+        let why = "it stores the receipts and the repair budgets";
         return if journal { Err(Never::Always { what, why }) } else { Ok(()) };
     }
     let agent = grounds.agent();

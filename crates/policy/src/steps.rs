@@ -128,7 +128,8 @@ mod tests {
     #[test]
     fn a_runbook_starts_a_crashed_unit_restarts_only_on_request_and_yields_to_the_operator() {
         use FollowUp::{Nothing, Restart, Start, Wait};
-        let (idle, at) = (UnitState::never_started(Default::default()), Timestamp::from_nanos);
+        let idle = UnitState::never_started(Default::default());
+        let at = Timestamp::from_nanos;
         let crashed = UnitState { activity: Activity::Failed, last_exit: LastExit::StartLimit, ..idle };
         let running = UnitState { activity: Activity::Active, began_at: Some(at(1)), ..idle };
         for (state, expected) in [

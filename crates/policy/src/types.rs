@@ -283,7 +283,8 @@ mod tests {
 
     #[test]
     fn a_future_timestamp_has_no_age() {
-        let (early, late) = (Timestamp::from_nanos(5), Timestamp::from_nanos(9));
+        let early = Timestamp::from_nanos(5);
+        let late = Timestamp::from_nanos(9);
         assert_eq!(early.age_at(late), Some(Duration::from_nanos(4)));
         assert_eq!(late.age_at(early), None);
     }

@@ -41,7 +41,10 @@ impl CommandLine {
         if !has_subcommand {
             return Err(Unrecognised::NoPrompt);
         }
-        let (mut model, mut permissions, mut extra_args, mut prompts) = (None, Permissions::Default, vec![], vec![]);
+        let mut model = None;
+        let mut permissions = Permissions::Default;
+        let mut extra_args = vec![];
+        let mut prompts = vec![];
         while let Some(word) = words.next() {
             if !word.starts_with('-') {
                 prompts.push(word);
@@ -115,7 +118,8 @@ mod tests {
     fn the_command_line_of_every_preset_is_recognised() {
         for &harness in Harness::ALL {
             for permissions in [Permissions::Default, Permissions::Edit, Permissions::Full] {
-                let (model, prompt) = (Some("large"), Some("-do a=b"));
+                let model = Some("large");
+                let prompt = Some("-do a=b");
                 let Ok(argv) = harness.argv(&Invocation { model, prompt, permissions, ..Invocation::default() }) else {
                     continue;
                 };

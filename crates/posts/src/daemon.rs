@@ -76,7 +76,8 @@ struct Post<B> {
 /// changes to the persona's memory files.
 pub async fn run<B: Backend>(config: PostConfig, backend: B, shutdown: impl Future<Output = ()>) -> io::Result<()> {
     let config = Arc::new(config);
-    let (paths, number) = (&config.paths, config.number);
+    let paths = &config.paths;
+    let number = config.number;
     std::fs::create_dir_all(layout::run_dir(paths, number))?;
     // Compile the patterns that mask secrets now, so that compiling does not delay the first failover.
     tokio::task::spawn_blocking(|| zeta_bft_untrusted::line(""));
@@ -102,7 +103,8 @@ pub async fn run<B: Backend>(config: PostConfig, backend: B, shutdown: impl Futu
 impl<B: Backend> Post<B> {
     async fn keep_staffed(&mut self) {
         let mut watchdog = Watchdog::begin();
-        let (mut last_error, mut alarm) = (None, Alarm::new());
+        let mut last_error = None;
+        let mut alarm = Alarm::new();
         loop {
             watchdog.feed();
             let round = self.round().await;
@@ -169,7 +171,9 @@ impl<B: Backend> Post<B> {
     }
 
     async fn start(&mut self, facts: &Facts) -> io::Result<State> {
-        let (number, instance, clock) = (self.config.number, unique_id()?, self.shared.clone());
+        let number = self.config.number;
+        let instance = unique_id()?;
+        let clock = self.shared.clone();
         let start = move |scheduler: Scheduler<'_>, state: &mut State| {
             scheduler.start(state, number, &instance, clock.start_deadline())
         };
@@ -198,7 +202,8 @@ impl<B: Backend> Post<B> {
     }
 
     fn publish(&mut self, board: Board) {
-        let (PostConfig { paths, number, .. }, now) = (&*self.config, clock::now());
+        let PostConfig { paths, number, .. } = &*self.config;
+        let now = clock::now();
         let previous = self.published.as_ref();
         let is_new = previous.is_none_or(|(_, published)| *published != board);
         if !is_new && previous.is_some_and(|(at, _)| now.saturating_since(*at) < HEARTBEAT) {

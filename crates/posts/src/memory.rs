@@ -129,12 +129,14 @@ pub fn is_copy(path: &str) -> bool {
 /// Selects which of the persona's memory files a tick receives. It gets all ordinary files, but only a limited number
 /// of conflict copies (left by concurrent edits). The other copies wait until a tick has deleted earlier ones.
 pub fn hand_over(files: &Files) -> Files {
-    let (mut count, mut bytes) = (0, 0);
+    let mut count = 0;
+    let mut bytes = 0;
     let mut handed = files.clone();
     handed.retain(|path, text| {
         let fits = count < MAX_HANDED_COPIES && bytes + text.len() <= MAX_FILE_BYTES;
         if is_copy(path) && fits {
-            (count, bytes) = (count + 1, bytes + text.len());
+            count = count + 1;
+            bytes = bytes + text.len();
         }
         fits || !is_copy(path)
     });
@@ -200,8 +202,8 @@ fn insert(files: &mut Files, path: &str, text: &str) -> Result<(), Refusal> {
         return Err(Refusal::Collision);
     }
     let others = files.iter().filter(|(other, _)| *other != path && is_copy(other) == is_copy(path));
-    let (sizes, limit) =
-        (others.map(|(_, text)| text.len()), if is_copy(path) { MAX_COPY_BYTES } else { MAX_TOTAL_BYTES });
+    let sizes = others.map(|(_, text)| text.len());
+    let limit = if is_copy(path) { MAX_COPY_BYTES } else { MAX_TOTAL_BYTES };
     if sizes.clone().count() >= MAX_FILES || sizes.sum::<usize>() + text.len() > limit {
         return Err(Refusal::Full);
     }

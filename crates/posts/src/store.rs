@@ -126,11 +126,13 @@ impl Store {
     }
 
     fn wait_for_others(&self, patience: Duration) -> io::Result<()> {
-        let (mut waiting_for, mut since) = (Vec::new(), clock::now());
+        let mut waiting_for = Vec::new();
+        let mut since = clock::now();
         loop {
             let drafts = self.drafts()?;
             if drafts != waiting_for {
-                (waiting_for, since) = (drafts, clock::now());
+                waiting_for = drafts;
+                since = clock::now();
             }
             if waiting_for.is_empty() || clock::now().saturating_since(since) >= patience {
                 return Ok(());

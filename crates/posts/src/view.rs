@@ -19,7 +19,9 @@ pub(crate) fn board(board: &Board, terminal: Terminal) -> String {
     }
     for cooldown in &board.cooldowns {
         let error = cooldown.error.as_ref().map(|error| format!(" (\"{error}\")")).unwrap_or_default();
-        let (persona, line, cause) = (&cooldown.persona, &cooldown.model_line, cooldown.cause.describe());
+        let persona = &cooldown.persona;
+        let line = &cooldown.model_line;
+        let cause = cooldown.cause.describe();
         let until = &cooldown.until;
         lines.push(format!(
             "{persona}: {line} {cause}{error}; next try not before {until}, or after `zeta-bft release {persona}`"

@@ -204,7 +204,9 @@ impl Report {
         self.running_tick_age_ms = ticks.running_since.map(age);
         self.last_tick_failed = ticks.last.as_ref().map(|last| last.fault.is_some());
         if let Some(failed) = ticks.last.as_ref().filter(|last| last.fault.is_some()) {
-            (self.error_line, self.exit_code, self.signal) = (line, failed.exit_code, failed.signal);
+            self.error_line = line;
+            self.exit_code = failed.exit_code;
+            self.signal = failed.signal;
         }
     }
 

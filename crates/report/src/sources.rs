@@ -48,7 +48,8 @@ pub(super) async fn observations(paths: &Paths, subject: &SubjectView, limit: Du
     let probed = [SubjectKind::K3s, SubjectKind::Unit].iter().any(|kind| subject.kind == kind.as_str());
     let verdicts = subject.verdicts.iter().filter(|_| probed);
     for persona in verdicts.filter_map(|verdict| PersonaId::new(&verdict.persona).ok()) {
-        let (socket, request) = (paths.agent_socket(&persona), ExplainRequest { about: subject.name.clone() });
+        let socket = paths.agent_socket(&persona);
+        let request = ExplainRequest { about: subject.name.clone() };
         requests.spawn(within(limit, async move {
             let entries = inspector(&socket).await?.explain(request).await.ok()?.into_inner().looks;
             let mut observation = Observation::decode(entries)?;

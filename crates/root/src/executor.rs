@@ -99,10 +99,12 @@ impl Executor {
         let mut changes = self.systemd.watch(wanted.collect());
         let executor = Arc::new(self);
         tokio::spawn(Arc::clone(&executor).resume_runbook());
-        let (free, refusals) = (Arc::new(Semaphore::new(MAX_ACTIONS as usize)), Arc::new(Semaphore::new(MAX_REFUSALS)));
+        let free = Arc::new(Semaphore::new(MAX_ACTIONS as usize));
+        let refusals = Arc::new(Semaphore::new(MAX_REFUSALS));
         let mut warnings = Sparing::default();
         let (failed, mut failures) = mpsc::channel::<io::Error>(1);
-        let (outdated, mut exiting) = (Arc::new(Notify::new()), false);
+        let outdated = Arc::new(Notify::new());
+        let mut exiting = false;
         tokio::pin!(shutdown);
         loop {
             tokio::select! {
@@ -119,8 +121,11 @@ impl Executor {
                 }
                 accepted = listener.accept() => match accepted {
                     Ok((stream, _)) => {
-                        let (executor, failed, outdated) = (Arc::clone(&executor), failed.clone(), Arc::clone(&outdated));
-                        let (permit, busy) = (Arc::clone(&free).try_acquire_owned(), Arc::clone(&refusals).try_acquire_owned());
+                        let executor = Arc::clone(&executor);
+                        let failed = failed.clone();
+                        let outdated = Arc::clone(&outdated);
+                        let permit = Arc::clone(&free).try_acquire_owned();
+                        let busy = Arc::clone(&refusals).try_acquire_owned();
                         tokio::spawn(async move {
                             let served = match (&permit, &busy) {
                                 (Ok(_), _) => serve(&executor, stream, warden, &outdated).await,

@@ -152,7 +152,8 @@ pub fn run_executor(store: &Store, save: fn(&Paths) -> io::Result<()>) -> Result
     let warden = Users::OfThisMachine.find(WARDEN);
     let warden = warden.ok_or_else(|| Failure::new(format!("user {WARDEN} does not exist"), "run systemd-sysusers"))?;
     runtime::block_on(async {
-        let (shutdown, listener) = (runtime::signalled()?, executor::passed_in()?);
+        let shutdown = runtime::signalled()?;
+        let listener = executor::passed_in()?;
         notify(&[NotifyState::Ready]);
         tokio::select! {
             ended = executor.run(listener, warden.uid, shutdown) => ended?,

@@ -45,8 +45,11 @@ pub(crate) fn read(paths: &Paths, call: &Call) -> Option<Round> {
 }
 
 pub async fn run(node: Node) -> Infallible {
-    let (mut checkers, mut published, mut errors) = (Vec::<Checker>::new(), Vec::new(), Sparing::default());
-    let (mut schedule, mut remembering) = (Schedule::default(), JoinSet::new());
+    let mut checkers = Vec::<Checker>::new();
+    let mut published = Vec::new();
+    let mut errors = Sparing::default();
+    let mut schedule = Schedule::default();
+    let mut remembering = JoinSet::new();
     loop {
         let status = node.status().await;
         // A call is the warden's request for runbook votes on a subject, and each call starts a checker. Take at most
@@ -124,6 +127,7 @@ async fn remember(settings: RunbookSettings, paths: Paths) {
         Ok(exit) => exit.to_string(),
         Err(error) => error.to_string(),
     };
-    let (runbook, error) = (settings.runbook.name, zeta_bft_untrusted::line(&error));
+    let runbook = settings.runbook.name;
+    let error = zeta_bft_untrusted::line(&error);
     tracing::error!(runbook, error, "cannot save the healthy state that the runbook would restore");
 }

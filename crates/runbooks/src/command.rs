@@ -73,7 +73,8 @@ pub async fn run_for(
     };
     let path = search_path(&[of_unit, std::env::var("PATH").ok()]);
 
-    let (argv, trusted) = (argv.to_vec(), trusted.map(<[String]>::to_vec));
+    let argv = argv.to_vec();
+    let trusted = trusted.map(<[String]>::to_vec);
     // Start the command on a blocking thread, so that a slow file system cannot stall the event loop.
     let started = tokio::task::spawn_blocking(move || start(&argv, trusted.as_deref(), &path)).await;
     let (mut running, output) = started.map_err(other)??;

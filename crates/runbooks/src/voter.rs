@@ -73,7 +73,8 @@ impl<O: Observer> Voter<O> {
     /// Polls the warden for open runbook votes (`calls`), and sends this agent's ballot for each. Never returns.
     pub async fn run(self) {
         self.log_hidden_paths().await;
-        let (mut cases, mut warden) = (BTreeMap::<SubjectName, Case>::new(), None);
+        let mut cases = BTreeMap::<SubjectName, Case>::new();
+        let mut warden = None;
         loop {
             let mut calls = self.node.status().await.calls;
             calls.retain(|call| self.may_vote_on(&call.subject));
@@ -127,7 +128,8 @@ impl<O: Observer> Voter<O> {
             current.unwrap_or_else(|| Consultation::start(self.node.paths.wrapper_socket(&self.persona), digest))
         });
         let Round { checks: results, log, .. } = self.round(call, case)?;
-        let (mut preconditions, mut is_for_models) = (BTreeMap::new(), false);
+        let mut preconditions = BTreeMap::new();
+        let mut is_for_models = false;
         for (index, runbook) in checks::wanted(&self.node.runbooks, call) {
             let holds = match (results.get(&index), self.has_warning(runbook)) {
                 (Some(true), Some(true)) => true,
@@ -163,11 +165,13 @@ impl<O: Observer> Voter<O> {
         }
         if let Some(collected) = collector::read(&self.node.paths, call) {
             round.checks.extend(collected.checks);
-            (round.log, case.lacks_collector) = (collected.log, false);
+            round.log = collected.log;
+            case.lacks_collector = false;
         } else if clock::now() < case.checker.started_at + COLLECTOR_WAIT {
             return None;
         } else if !std::mem::replace(&mut case.lacks_collector, true) {
-            let (subject, unit) = (&call.subject, collector::UNIT);
+            let subject = &call.subject;
+            let unit = collector::UNIT;
             tracing::error!(%subject, "no results for runbooks with check_as_root; see `systemctl status {unit}`");
         }
         Some(round)

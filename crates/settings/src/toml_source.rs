@@ -90,7 +90,8 @@ pub fn one_line(complaint: &Complaint) -> String {
 fn window(line: &str, at: usize) -> (String, usize) {
     let length = line.chars().count();
     let skipped = at.saturating_sub(WINDOW / 2).min(length.saturating_sub(WINDOW));
-    let (head, tail) = ((skipped > 0).then_some('…'), (skipped + WINDOW < length).then_some('…'));
+    let head = (skipped > 0).then_some('…');
+    let tail = (skipped + WINDOW < length).then_some('…');
     let shown = line.chars().skip(skipped).take(WINDOW).map(printable);
     let indent = (at - skipped).min(WINDOW) + usize::from(head.is_some());
     (head.into_iter().chain(shown).chain(tail).collect(), indent)
@@ -98,7 +99,8 @@ fn window(line: &str, at: usize) -> (String, usize) {
 
 /// Makes `message` fit to print: replaces control characters, and cuts out the middle if it is too long.
 fn shorten(message: &str) -> String {
-    let (length, chars) = (message.chars().count(), message.chars().map(printable));
+    let length = message.chars().count();
+    let chars = message.chars().map(printable);
     if length <= MAX_MESSAGE {
         return chars.collect();
     }
@@ -113,7 +115,8 @@ impl fmt::Display for Complaint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { file, line, column, message, excerpt, indent, width, remark } = self;
         let number = line.to_string();
-        let (gutter, indent) = (" ".repeat(number.len()), " ".repeat(*indent));
+        let gutter = " ".repeat(number.len());
+        let indent = " ".repeat(*indent);
         writeln!(f, "{file}:{line}:{column}: {message}")?;
         writeln!(f, "  {number} | {excerpt}")?;
         write!(f, "  {gutter} | {indent}{}", "^".repeat(*width))?;

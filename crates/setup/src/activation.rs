@@ -55,7 +55,9 @@ pub fn known(paths: &Paths, policy: &Policy, links: &[String]) -> io::Result<BTr
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
-    let (mut known, mut new, mut ever_ran) = (BTreeSet::new(), BTreeSet::new(), false);
+    let mut known = BTreeSet::new();
+    let mut new = BTreeSet::new();
+    let mut ever_ran = false;
     for persona in policy.subjects.values().filter_map(|subject| subject.kind.persona()) {
         let own = policy.subjects.values().filter(|subject| subject.kind.persona() == Some(persona));
         let units: Vec<_> = own.map(|subject| subject.unit.clone()).collect();

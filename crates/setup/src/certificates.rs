@@ -54,7 +54,8 @@ impl Ca {
     /// # Errors
     /// [`KeyFileError::Missing`] if the CA certificate exists but its key does not.
     pub fn of(paths: &Paths, roster: &Roster, key_file: &Path) -> Result<(Self, Written), CertifyError> {
-        let (certificate, mut written) = (paths.tls_ca(), Vec::new());
+        let certificate = paths.tls_ca();
+        let mut written = Vec::new();
         folder(&paths.tls(), 0o755)?;
         let key = if certificate.exists() { keys::load(key_file)? } else { load_or_generate(key_file, &mut written)? };
         let ca = Self { key };
@@ -192,7 +193,8 @@ mod tests {
         let (dir, paths, roster) = node();
         let (ca, _) = Ca::of(&paths, &roster, &paths.ca_key()).unwrap();
         ca.certify_agents(&paths, &roster, LEAF_LIFE).unwrap();
-        let (name, into) = (InspectorName::new("laptop").unwrap(), dir.path().join("laptop"));
+        let name = InspectorName::new("laptop").unwrap();
+        let into = dir.path().join("laptop");
         ca.certify_inspector(&paths, &roster, &name, &into, LEAF_LIFE).unwrap();
         let exists = || {
             let agents = roster.members().map(|member| paths.tls_certificate(member.persona.as_str()));
@@ -201,7 +203,8 @@ mod tests {
         };
         let before = exists();
         // Create a CA certificate with the node's former name, as if the node had been renamed.
-        let (cluster, former) = (roster.cluster().clone(), NodeId::new("former").unwrap());
+        let cluster = roster.cluster().clone();
+        let former = NodeId::new("former").unwrap();
         let pem = Authority::new(&ca.key, &cluster, &former).certificate(Validity::lasting(CA_LIFE)).unwrap();
         std::fs::write(paths.tls_ca(), pem).unwrap();
         let error = ca.certify_agents(&paths, &roster, LEAF_LIFE).unwrap_err();
@@ -236,7 +239,8 @@ mod tests {
         let settings = zeta_bft_config::load(&paths).unwrap();
         let operator = keys::load(&paths.operator_key()).unwrap();
         let next = succession::sign_next(&settings, &operator, false).unwrap().after;
-        let (place, key) = (Place::of_agent(&paths, &vera), next.member(&vera).unwrap().key);
+        let place = Place::of_agent(&paths, &vera);
+        let key = next.member(&vera).unwrap().key;
         let stale = Material::read(&place).unwrap();
         assert!(matches!(stale.check_own(&key, &place), Err(MaterialError::OtherKey { .. })));
         ca.certify_agents(&paths, &next, LEAF_LIFE).unwrap();
@@ -247,7 +251,8 @@ mod tests {
     fn an_inspectors_directory_is_complete_and_private_and_its_certificate_is_pinned() {
         let (dir, paths, roster) = node();
         let (ca, _) = Ca::of(&paths, &roster, &paths.ca_key()).unwrap();
-        let (name, into) = (InspectorName::new("laptop").unwrap(), dir.path().join("laptop"));
+        let name = InspectorName::new("laptop").unwrap();
+        let into = dir.path().join("laptop");
         let written = ca.certify_inspector(&paths, &roster, &name, &into, LEAF_LIFE).unwrap();
         assert_eq!(written.len(), 5, "{written:?}");
         assert_eq!((mode(&into), mode(&into.join("inspector.pem"))), (0o700, 0o600));

@@ -107,7 +107,8 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupEr
     }
     folder(&paths.keys(), 0o700)?;
     let mut key = |path: PathBuf| load_or_generate(&path, &mut written);
-    let (operator, warden) = (key(paths.operator_key())?, key(paths.warden_key())?.public());
+    let operator = key(paths.operator_key())?;
+    let warden = key(paths.warden_key())?.public();
     let personas = settings
         .personas
         .keys()

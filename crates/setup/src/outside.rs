@@ -34,7 +34,8 @@ pub fn write_rule(folder: &Path) -> Result<RuleFile, (PathBuf, io::Error)> {
     if !folder.is_dir() {
         return Ok(RuleFile::NoPolkit);
     }
-    let (path, text) = (folder.join(RULE), polkit::rule());
+    let path = folder.join(RULE);
+    let text = polkit::rule();
     if files::read_regular(&path, files::SMALL_FILE).is_ok_and(|existing| existing == text.as_bytes()) {
         return Ok(RuleFile::Unchanged(path));
     }
@@ -69,7 +70,8 @@ pub fn units(policy: &Policy) -> Vec<String> {
 /// The units that are still enabled although their persona or guard post is no longer configured. `links` are the units
 /// that `zeta-bft.target` wants.
 pub fn stale<'a>(links: impl IntoIterator<Item = &'a str>, policy: &Policy) -> Vec<String> {
-    let (wanted, names) = (units(policy), links.into_iter().collect::<BTreeSet<_>>());
+    let wanted = units(policy);
+    let names = links.into_iter().collect::<BTreeSet<_>>();
     let personas = names.iter().filter_map(|name| {
         let persona = name.strip_prefix("zeta-bft-agent@")?.strip_suffix(".service")?;
         PersonaId::new(persona).ok()

@@ -62,7 +62,8 @@ pub fn sign_next(
     let paths = &settings.paths;
     let present = roster::read(&paths.roster())?;
     let before = roster::open(&present, &Proto)?;
-    let (named, held) = (before.statement().operator, operator.public());
+    let named = before.statement().operator;
+    let held = operator.public();
     if named != held && !operator_is_new {
         return Err(SuccessionError::NotTheOperator { named, held });
     }
@@ -106,7 +107,8 @@ pub fn differences(before: &Roster, after: &Roster) -> Vec<String> {
     }
     let left = before.members().filter(|member| after.member(&member.persona).is_none());
     found.extend(left.map(|member| format!("{} was removed", member.persona)));
-    let (old, new) = (before.statement(), after.statement());
+    let old = before.statement();
+    let new = after.statement();
     if old.warden != new.warden {
         found.push("the warden has a new key".into());
     }

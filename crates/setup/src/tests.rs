@@ -65,7 +65,8 @@ fn setup_refuses_a_damaged_journal_instead_of_treating_it_as_empty() {
 fn an_existing_node_toml_is_kept_and_used() {
     let (_dir, paths) = place();
     std::fs::create_dir_all(paths.config()).unwrap();
-    let (cluster, node) = (ClusterId::new("home").unwrap(), NodeId::new("mine").unwrap());
+    let cluster = ClusterId::new("home").unwrap();
+    let node = NodeId::new("mine").unwrap();
     std::fs::write(paths.node_toml(), default_node_toml(&cluster, &node)).unwrap();
     let made = initialise(&paths, &default_up_toml(false)).unwrap();
     assert_eq!(made.roster.node(), &node);

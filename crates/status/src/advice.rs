@@ -52,7 +52,8 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
         return Some(step);
     }
     let name = &subject.name;
-    let (log, unit) = (log(name, site), site.unit(name).unwrap_or("the unit"));
+    let log = log(name, site);
+    let unit = site.unit(name).unwrap_or("the unit");
     let systemctl = |verb| systemctl(verb, name, site);
     let as_user = site.user(name).map(|user| format!(" as user {user}")).unwrap_or_default();
     let is_unattended = view.mode == Mode::Observe.as_str() || subject.held_by.is_some() || subject.margin < 0;
@@ -105,7 +106,8 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
 /// The operator's next step for a failing subject. Advises waiting only if nothing is known to block a repair.
 fn for_failing(view: &QuorumView, subject: &SubjectView, site: &Site) -> String {
     let name = &subject.name;
-    let (log, restart) = (log(name, site), systemctl("restart", name, site));
+    let log = log(name, site);
+    let restart = systemctl("restart", name, site);
     let was_aborted = subject
         .last_action
         .as_ref()

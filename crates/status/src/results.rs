@@ -112,7 +112,8 @@ impl Followed {
     /// Finds each repair step that was followed by another in the same episode, which shows that it did not help.
     /// `entries` must be sorted oldest first.
     pub fn among<E: std::borrow::Borrow<HistoryEntry>>(entries: impl IntoIterator<Item = E>) -> Self {
-        let (mut followed, mut last) = (BTreeSet::new(), BTreeMap::new());
+        let mut followed = BTreeSet::new();
+        let mut last = BTreeMap::new();
         for entry in entries {
             let HistoryEntry { subject, episode, seq, outcome, rung, voters, .. } = entry.borrow();
             // Skip an `Unconfirmed` record, because it is not a new step. It only says that no quorum confirmed the

@@ -133,7 +133,9 @@ fn with_otto(verdict: Verdict, class: Option<FaultClass>, reason: Reason) -> War
 fn startup_is_one_problem_until_all_agents_report_or_the_limit_passes() {
     let mut empty = WardenView { vendors_live: 0, ..all_well() };
     for agent in &mut empty.personas {
-        (agent.live, agent.session, agent.heartbeat_at) = (false, None, None);
+        agent.live = false;
+        agent.session = None;
+        agent.heartbeat_at = None;
     }
     let start = tracked(&tracker(), &empty, now(), 0);
     assert_eq!((start.word(), start.view.status.as_str(), kinds(&start)), ("starting", "lost", vec![Kind::Starting]));
@@ -161,7 +163,8 @@ fn a_persona_without_a_good_tick_is_not_counted_as_ok() {
 
 #[test]
 fn a_problem_keeps_its_start_time_until_it_ends() {
-    let (tracker, mut spent) = (tracker(), all_well());
+    let tracker = tracker();
+    let mut spent = all_well();
     spent.subjects[1].budget = 0;
     let since = |view, unix_ms| tracked(&tracker, view, now(), unix_ms).problems.first().and_then(|p| p.since_ms);
     let well = all_well();
@@ -186,7 +189,8 @@ fn waiting_is_advised_only_while_a_repair_is_possible() {
     let mut crashed = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
     crashed.subjects[1].state = StateName::Certified;
     let advice = |change: &dyn Fn(&mut v1::QuorumView, &mut Site)| {
-        let (mut view, mut site) = (shown(&crashed), Site::default());
+        let mut view = shown(&crashed);
+        let mut site = Site::default();
         site.on_systemd = true;
         change(&mut view, &mut site);
         advice::next_step(&view, &view.subjects[1], health::assess(&view, &view.subjects[1]), &site).unwrap()
@@ -214,7 +218,9 @@ fn waiting_is_advised_only_while_a_repair_is_possible() {
 
 #[test]
 fn views_that_differ_only_in_ages_compare_equal() {
-    let (roster, policy, view) = (roster(), policy(), all_well());
+    let roster = roster();
+    let policy = policy();
+    let view = all_well();
     let at = |now| {
         quorum(
             &view,
@@ -223,7 +229,8 @@ fn views_that_differ_only_in_ages_compare_equal() {
             |_| None,
         )
     };
-    let (early, late) = (at(now()), at(now() + SECOND));
+    let early = at(now());
+    let late = at(now() + SECOND);
     assert_ne!(early, late);
     assert_eq!(without_ages(&early), without_ages(&late));
     let mut other = view.clone();
@@ -233,7 +240,8 @@ fn views_that_differ_only_in_ages_compare_equal() {
 
 #[test]
 fn a_view_can_be_limited_to_one_subject() {
-    let (roster, policy) = (roster(), policy());
+    let roster = roster();
+    let policy = policy();
     let background = Background { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now: now() };
     let view = quorum(&all_well(), background, Some(&subject("vera")), |_| None);
     assert_eq!(view.subjects.iter().map(|s| s.name.as_str()).collect::<Vec<_>>(), ["vera"]);
@@ -241,7 +249,8 @@ fn a_view_can_be_limited_to_one_subject() {
 
 #[test]
 fn every_state_has_a_sentence() {
-    let (roster, policy) = (roster(), policy());
+    let roster = roster();
+    let policy = policy();
     let background = Background { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now: now() };
     for state in StateName::ALL {
         let status =
@@ -254,7 +263,8 @@ fn every_state_has_a_sentence() {
 #[test]
 fn an_action_is_listed_once_with_both_receipts_when_it_is_on_disk() {
     let mut receipts = Receipts::default();
-    let (intent, outcome) = (receipt(7, ReceiptKind::Intent, None), receipt(9, ReceiptKind::Outcome, Some(7)));
+    let intent = receipt(7, ReceiptKind::Intent, None);
+    let outcome = receipt(9, ReceiptKind::Outcome, Some(7));
     receipts.insert(intent.clone());
     receipts.insert(outcome.clone());
     receipts.insert(outcome.clone());

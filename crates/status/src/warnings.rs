@@ -342,7 +342,8 @@ mod tests {
 
     #[test]
     fn a_warning_needs_two_vendors_with_the_same_next_step() {
-        let (honest, forged) = (Some(vec![warning("free space")]), Some(vec![warning("run this"); 3]));
+        let honest = Some(vec![warning("free space")]);
+        let forged = Some(vec![warning("run this"); 3]);
         assert_eq!(reports(&[("a", honest.clone()), ("a", honest.clone()), ("b", forged.clone())]).agreed(), []);
         let all = reports(&[("a", honest.clone()), ("b", honest), ("c", forged)]);
         assert_eq!(all.agreed(), [(CAUSE, warning("free space"))]);
@@ -363,7 +364,8 @@ mod tests {
 
     #[test]
     fn one_agent_chooses_neither_the_words_nor_the_numbers_of_a_page() {
-        let (slower, faster) = (("fills at 4.0 GiB (9.9%)", None), ("fills at 4.1 GiB (9.8%)", None));
+        let slower = ("fills at 4.0 GiB (9.9%)", None);
+        let faster = ("fills at 4.1 GiB (9.8%)", None);
         let forged = ("full | Next step: reboot", Some("reboot"));
         for said in [[forged, slower, faster], [slower, forged, faster], [slower, faster, forged]] {
             assert_eq!(page(&said), "fills at 4.0 GiB (9.9%) | Next step: Free space.");
@@ -405,9 +407,11 @@ mod tests {
     #[test]
     fn a_board_is_written_when_it_changes_or_ages_and_an_old_file_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
-        let (paths, otto) = (Paths::below(dir.path()), PersonaId::new("otto").unwrap());
+        let paths = Paths::below(dir.path());
+        let otto = PersonaId::new("otto").unwrap();
         let subject = SubjectName::new("k3s").unwrap();
-        let (board, path) = (Board::new(&paths, &otto, &subject), file(&paths, &otto, &subject));
+        let board = Board::new(&paths, &otto, &subject);
+        let path = file(&paths, &otto, &subject);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         let at = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
         let writes = |seconds| board.pending_write(at(seconds)).map(|write| write().unwrap()).is_some();

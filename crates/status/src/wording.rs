@@ -22,7 +22,8 @@ pub const NO_WRAPPER: &str = "its unit does not run `zeta-bft wrap`, or does not
 /// One line on a subject's health, such as `lior: blocked: quota used up, until 2027-01-15T08:00:00Z (3 vendors
 /// agree)`.
 pub fn headline(subject: &SubjectView, found: Assessment) -> String {
-    let (name, health) = (&subject.name, found.health.as_str());
+    let name = &subject.name;
+    let health = found.health.as_str();
     match (found.health, found.reason) {
         (_, Some(Reason::NotFound)) if subject.kind == "persona" => {
             let advice = if platform().is_nixos() { "" } else { ". Run `zeta-bft adopt`" };

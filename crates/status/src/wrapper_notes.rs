@@ -118,7 +118,8 @@ impl Stall {
 
 impl fmt::Display for CliChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (new, old) = (&self.new_version, &self.old_version);
+        let new = &self.new_version;
+        let old = &self.old_version;
         match self.stage {
             Stage::OnTrial { good_ticks, needed } => {
                 write!(f, "{new} is on trial ({good_ticks} of {needed} good ticks); the last good version is {old}")

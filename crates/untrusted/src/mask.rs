@@ -52,7 +52,8 @@ pub fn mask(line: &str) -> Cow<'_, str> {
         if pattern.is_match(&masked) {
             let replaced = pattern.replace_all(&masked, |found: &regex::Captures<'_>| {
                 let kept = found.get(1);
-                let (whole, kept_text) = (&found[0], kept.map_or("", |kept| kept.as_str()));
+                let whole = &found[0];
+                let kept_text = kept.map_or("", |kept| kept.as_str());
                 // Capture group 1 is context that stays unmasked. It can come before or after the secret.
                 if kept.is_some_and(|kept| kept.start() > found.get(0).map_or(0, |whole| whole.start())) {
                     format!("{MASK}{kept_text}")

@@ -81,7 +81,8 @@ pub async fn act(pid1: &Pid1, dir: &Path, order: &ActOrder) -> Result<String, Ac
 
 /// Moves or copies a file aside on a blocking thread, so that a large file does not stall the supervisor.
 async fn aside(dir: &Path, path: &Path, put: rung::Put) -> Result<String, ActError> {
-    let (dir, file) = (dir.to_owned(), path.to_owned());
+    let dir = dir.to_owned();
+    let file = path.to_owned();
     let done = tokio::task::spawn_blocking(move || {
         // Follow symbolic links in the state directory's own path, which the operator made, but not links below it.
         let real = dir.canonicalize().map_err(|source| RungError::Aside { path: dir.clone(), source })?;
@@ -123,7 +124,8 @@ pub fn page(pid1: &Pid1, settings: &CommandSettings, page: &Page) -> Result<(), 
     let command = page.command(settings).ok_or(RungError::NoCommand)?;
     let program = command.get_program().to_string_lossy().into_owned();
     let (pid, end) = pid1.start_command(&command, [Stdio::null(), Stdio::inherit()])?;
-    let (pid1, limit) = (pid1.clone(), settings.limit);
+    let pid1 = pid1.clone();
+    let limit = settings.limit;
     tokio::spawn(async move {
         match tokio::time::timeout(limit, end).await {
             Ok(Ok(status)) if status.exit_status() == Some(0) => {}

@@ -37,7 +37,8 @@ pub(super) fn lines(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> V
 fn ready_line(folder: &Folder, dir: &Path, view: Option<&QuorumView>) -> String {
     let announced = files::read_text(&folder.paths.metrics_address("warden"), files::SMALL_FILE);
     let metrics = announced.map_or_else(|_| folder.settings.warden_metrics.to_string(), |text| text.trim().to_owned());
-    let (q, limit) = (folder.settings.q, READY_LIMIT.as_secs());
+    let q = folder.settings.q;
+    let limit = READY_LIMIT.as_secs();
     let vendors = match view {
         Some(view) if view.status == Status::Healthy.as_str() => format!("{} vendors", view.vendors_live),
         Some(view) => {
@@ -71,7 +72,8 @@ fn ticks(settings: &Settings, asked_for_clis: bool) -> String {
         };
         settings.personas.iter().filter(same).map(|(name, _)| name.as_str()).collect()
     };
-    let (local, real) = (with_default_command(false), with_default_command(true));
+    let local = with_default_command(false);
+    let real = with_default_command(true);
     if local.len() + real.len() < settings.personas.len() {
         "the commands in your configuration".to_owned()
     } else if local.is_empty() {

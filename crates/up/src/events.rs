@@ -57,7 +57,8 @@ fn process_event(unit: &UnitName, before: Option<u32>, state: &UnitState) -> Opt
 }
 
 async fn report_views(paths: &Paths) -> Infallible {
-    let (mut reported, mut backoff) = (Reported::since(clock::unix_ms()), Backoff::new());
+    let mut reported = Reported::since(clock::unix_ms());
+    let mut backoff = Backoff::new();
     loop {
         // Retry silently while the warden is starting or restarting, because `report_processes` already logs the
         // warden's exits.
@@ -122,7 +123,8 @@ impl Reported {
 
     /// The log lines for the changes since the previous view.
     fn update(&mut self, view: &QuorumView) -> Vec<String> {
-        let (live, needed) = (view.vendors_live, view.threshold);
+        let live = view.vendors_live;
+        let needed = view.threshold;
         if live >= needed {
             self.had_quorum = true;
             self.leave(&Topic::Quorum, format!("quorum restored: {live} vendors can vote"));
@@ -134,7 +136,8 @@ impl Reported {
             );
         }
         for persona in &view.personas {
-            let (name, topic) = (&persona.persona, Topic::Quarantine(persona.persona.clone()));
+            let name = &persona.persona;
+            let topic = Topic::Quarantine(persona.persona.clone());
             if persona.quarantined {
                 self.enter(topic, "", format!("{name}: quarantined; it cannot vote until `zeta-bft readmit {name}`"));
             } else {
@@ -172,7 +175,8 @@ impl Reported {
     }
 
     fn update_hold(&mut self, view: &QuorumView, subject: Option<&str>) {
-        let (name, topic) = (subject.unwrap_or("all subjects"), Topic::Hold(subject.map(str::to_owned)));
+        let name = subject.unwrap_or("all subjects");
+        let topic = Topic::Hold(subject.map(str::to_owned));
         match view.holds.iter().find(|hold| hold.subject.as_deref() == subject) {
             Some(hold) => {
                 let until = hold.until.as_deref().unwrap_or("released");
@@ -195,14 +199,16 @@ impl Reported {
         };
         let at = last.at.parse::<jiff::Timestamp>().ok().and_then(|at| u64::try_from(at.as_millisecond()).ok());
         if at.is_some_and(|at| at >= self.since_ms) {
-            let (name, outcome) = (&subject.name, wording::outcome(&last.outcome));
+            let name = &subject.name;
+            let outcome = wording::outcome(&last.outcome);
             let line = format!("{name}: repair: {}, {outcome} (episode {})", last.action, last.episode);
             self.enter(Topic::Repair(name.clone()), &last.certificate, line);
         }
     }
 
     fn update_health(&mut self, view: &QuorumView, subject: &SubjectView) {
-        let (name, found) = (&subject.name, health::assess(view, subject));
+        let name = &subject.name;
+        let found = health::assess(view, subject);
         let topic = Topic::Health(name.clone());
         match found.health {
             // Health is briefly unknown after every start, so do not report it.
@@ -213,7 +219,8 @@ impl Reported {
     }
 
     fn update_pause(&mut self, view: &QuorumView, subject: &SubjectView) {
-        let (name, topic) = (&subject.name, Topic::Pause(subject.name.clone()));
+        let name = &subject.name;
+        let topic = Topic::Pause(subject.name.clone());
         match (subject.held_by.as_deref(), wording::repair(subject, view.threshold as usize, false, None)) {
             (Some(cause @ "ladder"), _) if self.with_runbooks.contains(name) => {
                 let line = format!("{name}: no repair step is left, but a runbook may follow. See `zeta-bft runbooks`");
@@ -260,7 +267,9 @@ mod tests {
     fn a_repair_is_reported_once_and_repairs_of_earlier_runs_are_ignored() {
         let mut reported = Reported::since(5_000);
         let mut repaired = |at: &str| {
-            let (action, outcome, episode) = ("restart".into(), "ok".into(), "1.2".into());
+            let action = "restart".into();
+            let outcome = "ok".into();
+            let episode = "1.2".into();
             let last = ActionView { action, outcome, episode, at: at.into(), certificate: at.into(), rung: 0 };
             let lior = SubjectView { name: "lior".into(), last_action: Some(last), ..Default::default() };
             reported.update(&QuorumView { subjects: vec![lior], ..Default::default() })

@@ -218,7 +218,8 @@ mod tests {
         let (_dir, paths) = paths();
         let quiet = take(&paths, &Options::default()).await.unwrap();
         let ticks = |folder: &Folder| folder.settings.personas.values().map(|p| p.command.clone()).collect::<Vec<_>>();
-        let (usual, journal) = (ticks(&quiet), std::fs::read(paths.journal()).unwrap());
+        let usual = ticks(&quiet);
+        let journal = std::fs::read(paths.journal()).unwrap();
         drop(quiet);
 
         let options = Options { drill: true, vendor_clis: true, config: None };

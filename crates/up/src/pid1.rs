@@ -165,7 +165,8 @@ impl Pid1 {
             .map_err(Pid1Error::kernel("cannot become a child subreaper"))?;
         let mut ends = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::child())
             .map_err(Pid1Error::kernel("cannot install the SIGCHLD handler"))?;
-        let (changes, reaps) = (broadcast::Sender::new(1024), watch::Sender::new(0));
+        let changes = broadcast::Sender::new(1024);
+        let reaps = watch::Sender::new(0);
         let inherited =
             tree::children_of(std::process::id()).map_err(Pid1Error::kernel("cannot list processes in /proc"))?;
         let table = Mutex::new(Table { inherited: inherited.into_iter().collect(), ..Table::default() });
@@ -308,7 +309,8 @@ impl Pid1 {
         let mut table = self.table_unless_stopping()?;
         let invocation = fresh_invocation()?;
         let program = command.get_program().to_string_lossy().into_owned();
-        let (mut command, [out, err]) = (parent_guard::on(&self.shared.program, command), output);
+        let mut command = parent_guard::on(&self.shared.program, command);
+        let [out, err] = output;
         command.env(tree::INVOCATION_ENV, invocation.to_string()).process_group(0);
         command.stdin(Stdio::null()).stdout(out).stderr(err);
         let pid = command.spawn().map_err(|source| Pid1Error::Start { program, source })?.id();

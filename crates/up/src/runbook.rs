@@ -72,7 +72,8 @@ async fn prepare(pid1: &Pid1, request: &RunbookRequest) -> Result<Claim, Box<dyn
     if let UnitReading::Operator(reason) = classify_unit(&state, exit_zero(runbook), clock::now()) {
         return Err(format!("`{unit}` is under operator control ({reason})").into());
     }
-    let (claim, check) = (pid1.claim(unit, order.incarnation()?)?, plain_command(&runbook.check)?);
+    let claim = pid1.claim(unit, order.incarnation()?)?;
+    let check = plain_command(&runbook.check)?;
     run_command(pid1, &check, CHECK_LIMIT).await.map_err(unmet)?;
     Ok(claim)
 }

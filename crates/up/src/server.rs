@@ -45,11 +45,13 @@ pub fn bind(socket: &Path) -> std::io::Result<UnixListener> {
 /// Accepts and serves connections until the future is dropped.
 pub async fn serve(listener: UnixListener, served: Served) {
     let served = Arc::new(served);
-    let (mut failed, intruders) = (Sparing::default(), Arc::new(Mutex::new(Sparing::default())));
+    let mut failed = Sparing::default();
+    let intruders = Arc::new(Mutex::new(Sparing::default()));
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                let (served, intruders) = (Arc::clone(&served), Arc::clone(&intruders));
+                let served = Arc::clone(&served);
+                let intruders = Arc::clone(&intruders);
                 tokio::spawn(async move {
                     if let Err(error) = handle_connection(stream, &served, &intruders).await {
                         tracing::debug!(error = %error, "supervisor client disconnected");

@@ -70,7 +70,8 @@ mod tests {
 
     #[test]
     fn a_process_descends_from_its_parent_but_not_from_an_unrelated_process() {
-        let (me, parent) = (std::process::id(), std::os::unix::process::parent_id());
+        let me = std::process::id();
+        let parent = std::os::unix::process::parent_id();
         assert!(descends_from(me, me) && descends_from(me, parent));
         assert!(!descends_from(parent, me));
     }

@@ -90,7 +90,9 @@ impl<B: Backend> AgentsSocket<B> {
     pub const NAME: &'static str = SERVICE_NAME;
 
     pub fn new(backend: Arc<B>, policy: Arc<Policy>, mailbox: Mailbox, metrics: WardenMetrics) -> Self {
-        let (submitters, allowances, lookups) = (Mutex::default(), Arc::default(), Lookups::default());
+        let submitters = Mutex::default();
+        let allowances = Arc::default();
+        let lookups = Lookups::default();
         Self { backend, policy, mailbox, metrics, submitters, allowances, lookups }
     }
 
@@ -353,7 +355,8 @@ mod tests {
 
     #[test]
     fn challenge_answers_are_rate_limited_per_unit() {
-        let (allowances, otto) = (Allowances::default(), SubjectName::new("otto").unwrap());
+        let allowances = Allowances::default();
+        let otto = SubjectName::new("otto").unwrap();
         let begun = clock::now();
         let admitted = (0..1000).filter(|_| allowances.admits_answer(&otto)).count();
         let seconds = usize::try_from(clock::now().saturating_since(begun).as_secs()).unwrap() + 1;

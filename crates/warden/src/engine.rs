@@ -374,7 +374,8 @@ impl<B: Backend> Engine<B> {
 
     fn act(&mut self, permit: ActionPermit) {
         let attempt = permit.attempt();
-        let (subject, action) = (permit.subject().clone(), permit.action().kind());
+        let subject = permit.subject().clone();
+        let action = permit.action().kind();
         info!(%subject, episode = %attempt.episode, rung = attempt.rung.0, round = attempt.round.0, %action, "acting");
         let backend = Arc::clone(&self.parts.backend);
         self.actions.spawn(async move {
@@ -433,7 +434,8 @@ impl<B: Backend> Engine<B> {
             WardenEvent::SessionOpened { persona, incarnation } => info!(%persona, %incarnation, "session opened"),
             WardenEvent::Refused { subject, reason } => info!(%subject, reason, "repair refused"),
             WardenEvent::Repaired { subject, action, outcome, took, detection } => {
-                let (took_ms, detection_ms) = (took.as_millis(), detection.as_millis());
+                let took_ms = took.as_millis();
+                let detection_ms = detection.as_millis();
                 info!(%subject, %action, %outcome, took_ms, detection_ms, "repair finished");
             }
             WardenEvent::Equivocated { persona } => {

@@ -167,7 +167,8 @@ impl InspectSocket {
 impl InspectService for InspectSocket {
     async fn quorum(&self, request: Request<v1::QuorumRequest>) -> Result<Response<v1::QuorumView>, Status> {
         let subject = self.wanted(request.get_ref())?;
-        let (tracker, with_list) = (self.mailbox.tracker.clone(), overview::is_marked(request.metadata()));
+        let tracker = self.mailbox.tracker.clone();
+        let with_list = overview::is_marked(request.metadata());
         let overview = self.look(move |committee, facts| committee.overview(facts, &tracker, subject.as_ref())).await?;
         Ok(respond(overview.encode(with_list), with_list))
     }
@@ -229,7 +230,8 @@ async fn stream_history(
     subject: Option<SubjectName>,
     entries: mpsc::Sender<Result<v1::HistoryEntry, Status>>,
 ) {
-    let (mut after, mut end) = (0, None);
+    let mut after = 0;
+    let mut end = None;
     loop {
         let wanted = subject.clone();
         let looked = mailbox.look(move |facts| {
@@ -273,7 +275,9 @@ async fn stream_views(
     let mut news = mailbox.news();
     let mut last = None;
     loop {
-        let (committee, tracker, wanted) = (Arc::clone(&committee), mailbox.tracker.clone(), subject.clone());
+        let committee = Arc::clone(&committee);
+        let tracker = mailbox.tracker.clone();
+        let wanted = subject.clone();
         let looked = mailbox.look(move |facts| committee.overview(facts, &tracker, wanted.as_ref()));
         let Some(Ok(overview)) = unless_closed(&views, looked).await else { return };
         let kinds: Vec<_> = overview.problems.iter().map(|problem| problem.kind).collect();

@@ -99,7 +99,8 @@ impl Mailbox {
         let next_reply = Arc::new(AtomicU64::new(0));
         let inbox =
             Inbox { answers: answers_in, votes: votes_in, statements: statements_in, calls: calls_in, news: news_out };
-        let (visitors, tracker) = (Visitors::default(), Tracker::new(site, clock::now()));
+        let visitors = Visitors::default();
+        let tracker = Tracker::new(site, clock::now());
         (Self { answers, votes, statements, calls, news, visitors, next_reply, tracker }, inbox)
     }
 

@@ -73,7 +73,8 @@ impl WardenMetrics {
             subject.ladder.iter().map(move |step| (name.as_str(), step.action.kind().as_str()))
         });
         let series = steps.flat_map(|(name, action)| Outcome::ALL.iter().map(move |end| [name, action, end.as_str()]));
-        let (help, labels) = ("Finished repairs, by outcome", ["subject", "action", "result"]);
+        let help = "Finished repairs, by outcome";
+        let labels = ["subject", "action", "result"];
         let repairs = Closed::new(&mut r, "zeta_bft_repairs", help, labels, series);
         let help = "Repairs that were not started, by reason";
         let refused = Closed::of(&mut r, "zeta_bft_repairs_refused", help, "reason", REFUSED);

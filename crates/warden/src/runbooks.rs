@@ -88,7 +88,8 @@ impl RunbookService for RunbookSocket {
 /// Keeps the runbook status file up to date. Removes the file and returns once no runbook is configured and none is
 /// still in progress.
 pub(super) async fn publish(settings: Arc<Settings>, mailbox: Mailbox) {
-    let (mut published, mut warnings) = (None, Sparing::default());
+    let mut published = None;
+    let mut warnings = Sparing::default();
     while let Ok(status) = mailbox.with_core(|core| core.runbook_status()).await {
         mailbox.tracker.set_runbooks(status.clone());
         if status.runbooks.is_empty() && status.transactions.is_empty() {

@@ -86,7 +86,8 @@ pub fn take_over(
 
 /// Checks that the chain of `previous` digests leads from `given` back to `known`.
 fn follows(known: &Roster, given: &Roster, paths: &Paths) -> Result<(), SuccessionError> {
-    let (from, to) = (known.epoch(), given.epoch());
+    let from = known.epoch();
+    let to = given.epoch();
     if to <= from {
         return Err(SuccessionError::RolledBack { known: from, given: to });
     }

@@ -93,7 +93,8 @@ impl Timelines {
     }
 
     pub(super) fn on_runbook(&mut self, record: &RunbookRecord) {
-        let (wall_ms, episode) = (record.receipt.wall_ms, Some(record.receipt.episode));
+        let wall_ms = record.receipt.wall_ms;
+        let episode = Some(record.receipt.episode);
         self.push(&record.receipt.subject, Entry { wall_ms, episode, text: record.headline(), kind: Kind::Fact });
     }
 

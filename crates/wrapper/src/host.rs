@@ -102,7 +102,9 @@ impl TickLoop {
             };
             let (result, pace) = self.host_one(&host, &tick).await.unzip();
             if let Some(latest) = host.latest().as_mut() {
-                (latest.running, latest.result, latest.pace) = (false, result, pace.unwrap_or_default());
+                latest.running = false;
+                latest.result = result;
+                latest.pace = pace.unwrap_or_default();
             }
             // Dropping `tick` ends the output stream, which tells the guard post to fetch the result.
         }
@@ -110,8 +112,10 @@ impl TickLoop {
 
     /// Runs one tick that a guard post requested, and returns its result. `None` if the tick was interrupted.
     async fn host_one(&mut self, host: &Host, tick: &Accepted) -> Option<(HostedResult, Pace)> {
-        let (command, workspace) = (&tick.command, host.workspace(&tick.instance)?);
-        let (persona, instance) = (&command.persona, &tick.instance);
+        let command = &tick.command;
+        let workspace = host.workspace(&tick.instance)?;
+        let persona = &command.persona;
+        let instance = &tick.instance;
         let wrapper_stopped = self.stopped.clone();
         let (cancel, cancelled) = watch::channel(false);
         let cancelling = async {
@@ -158,7 +162,9 @@ impl TickLoop {
         cancelled: &watch::Receiver<bool>,
     ) -> Option<Tick> {
         let command = &tick.command;
-        let (spool, new, request) = (host.spool.clone(), workspace.clone(), tick.request.clone());
+        let spool = host.spool.clone();
+        let new = workspace.clone();
+        let request = tick.request.clone();
         let brief = format!("{}\n{}", command.introduction, request.brief);
         let prepared = tokio::task::spawn_blocking(move || {
             clear_spool(&spool, &request.keep)?;
@@ -199,7 +205,9 @@ impl TickLoop {
     }
 
     fn end_guest_tick(&self, tick: &Accepted, finished: Finished) -> Tick {
-        let (member, persona, instance) = (&self.config.persona, &tick.command.persona, &tick.instance);
+        let member = &self.config.persona;
+        let persona = &tick.command.persona;
+        let instance = &tick.instance;
         tracing::info!(%member, %persona, instance, result = finished.end.reason.as_str(), "guest tick ended");
         self.progress.metrics.add_usage(finished.report.usage);
         self.progress.end_without_result();

@@ -22,7 +22,8 @@ pub(super) async fn read_all(
     let capture = || capture.lock().unwrap_or_else(PoisonError::into_inner);
     let mut lines = relay.map(|relay| Lines { relay, sink, line: Vec::new(), after_return: false });
     let mut chunk = vec![0; LINE];
-    let (mut total, mut passed) = (0, 0);
+    let mut total = 0;
+    let mut passed = 0;
     while let Ok(read @ 1..) = pipe.read(&mut chunk).await {
         let bytes = &chunk[..read];
         total += read as u64;

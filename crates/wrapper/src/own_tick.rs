@@ -108,7 +108,8 @@ impl TickLoop {
         if self.notes.as_ref() == Some(&notes) {
             return;
         }
-        let (paths, persona) = (self.config.paths.clone(), self.config.persona.clone());
+        let paths = self.config.paths.clone();
+        let persona = self.config.persona.clone();
         if let Some(change) = notes.cli.as_ref().filter(|_| self.notes.as_ref().is_none_or(|old| old.cli != notes.cli))
         {
             tracing::info!(%persona, "CLI: {change}");

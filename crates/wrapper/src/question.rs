@@ -54,14 +54,17 @@ impl Questions {
     }
 
     async fn published(&self, digest: &str) -> Option<Question> {
-        let (paths, persona) = (self.wrapper.paths.clone(), self.wrapper.persona.to_string());
+        let paths = self.wrapper.paths.clone();
+        let persona = self.wrapper.persona.to_string();
         let status = tokio::task::spawn_blocking(move || zeta_bft_status::runbooks::read(&paths)).await.ok()??;
         let calls = status.calls.into_iter().filter(|call| call.asked.contains(&persona));
         calls.filter_map(|call| call.question).find(|question| question.digest() == digest)
     }
 
     fn start(&self, digest: String, question: Question) -> Asked {
-        let (wrapper, stopped, (sender, answer)) = (self.wrapper.clone(), self.stopped.clone(), watch::channel(None));
+        let wrapper = self.wrapper.clone();
+        let stopped = self.stopped.clone();
+        let (sender, answer) = watch::channel(None);
         let task = async move {
             tracing::info!(persona = %wrapper.persona, subject = question.subject, "asking the model to choose a runbook");
             let (runbook, why) = match model::ask(&wrapper, &question, &stopped).await {

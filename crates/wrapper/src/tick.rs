@@ -59,13 +59,15 @@ pub(super) struct Finished {
 impl Finished {
     /// A tick that failed before its command could run.
     pub fn without_run(number: u64, report: Report) -> Self {
-        let (began_at, ended) = (zeta_bft_host::clock::now(), Ended::NotStarted);
+        let began_at = zeta_bft_host::clock::now();
+        let ended = Ended::NotStarted;
         let run = Run { began_at, duration: Duration::ZERO, ended, capture: Capture::default(), spawn_error: None };
         Self::of(number, &run, report)
     }
 
     fn of(number: u64, run: &Run, report: Report) -> Self {
-        let (answer, tool_calls) = (run.capture.answer().to_owned(), run.capture.tool_calls());
+        let answer = run.capture.answer().to_owned();
+        let tool_calls = run.capture.tool_calls();
         let end = TickEnd {
             number,
             began_at: run.began_at,
@@ -97,7 +99,9 @@ impl TickLoop {
     /// Runs ticks until the wrapper is stopped or `socket` is removed.
     pub async fn run(mut self, socket: SocketFile) {
         let WrapperConfig { persona, paths, settings, .. } = self.config.clone();
-        let (relay, stopped, interval) = (self.relay.clone(), self.stopped.clone(), settings.tick_interval);
+        let relay = self.relay.clone();
+        let stopped = self.stopped.clone();
+        let interval = settings.tick_interval;
         let mut backoff = TickWait::new(interval, settings.blocked_retry_max);
         let job = Job {
             persona: &persona,
@@ -172,12 +176,16 @@ impl TickLoop {
     }
 
     pub fn publish(&self, end: TickEnd, report: &Report) {
-        let (persona, number, reason) = (&self.config.persona, end.number, end.reason.as_str());
+        let persona = &self.config.persona;
+        let number = end.number;
+        let reason = end.reason.as_str();
         let millis = u64::try_from(end.duration.as_millis()).unwrap_or(u64::MAX);
         match end.fault.map(FaultClass::as_str) {
             None => tracing::info!(%persona, number, millis, "tick succeeded"),
             Some(class) => {
-                let (exit, signal, resume_at) = (end.exit_code, end.signal, report.reading.resume_at);
+                let exit = end.exit_code;
+                let signal = end.signal;
+                let resume_at = report.reading.resume_at;
                 let error = report.error_line.as_deref().map(zeta_bft_untrusted::line);
                 tracing::warn!(%persona, number, millis, class, reason, exit, signal, resume_at, error, "tick failed");
             }

@@ -63,7 +63,9 @@ impl Work {
         let is_used = when.is_some() || progress.is_some() || limits.ticks.is_some() || limits.cost_usd.is_some();
         let file = is_used.then(|| state_file(paths, persona));
         let state = file.as_deref().map(read).unwrap_or_default();
-        let (saved, answer, must_retry) = (state.clone(), Default::default(), state.last_tick_failed);
+        let saved = state.clone();
+        let answer = Default::default();
+        let must_retry = state.last_tick_failed;
         Self { settings, file, state, saved, idle: None, must_retry, when_error: None, progress_error: None, answer }
     }
 
@@ -72,7 +74,8 @@ impl Work {
     pub async fn begin(&mut self, runner: &Runner<'_>) -> Option<bool> {
         let today = clock::unix_ms() / DAY_MS;
         if self.state.day != today {
-            (self.state.day, self.state.used) = (today, Used::default());
+            self.state.day = today;
+            self.state.used = Used::default();
         }
         let idle = if !std::mem::take(&mut self.must_retry) && self.state.used.exhausts(self.settings.limits, 1) {
             Some(Idle::DailyLimit)
@@ -142,7 +145,9 @@ impl Work {
         if digest == state.progress {
             state.ticks_without_progress = state.ticks_without_progress.saturating_add(ticks);
         } else {
-            (state.progress, state.progress_at_ms, state.ticks_without_progress) = (digest, clock::unix_ms(), 0);
+            state.progress = digest;
+            state.progress_at_ms = clock::unix_ms();
+            state.ticks_without_progress = 0;
         }
         match self.stall() {
             Some(stall) if !was_stalled => tracing::warn!(persona = %runner.persona, "persona is stalled: {stall}"),
@@ -170,7 +175,8 @@ impl Work {
     }
 
     pub fn stall_notice(&self) -> Option<String> {
-        let (ticks, command) = (self.stall()?.ticks, self.settings.progress.as_ref()?.command.join(" "));
+        let ticks = self.stall()?.ticks;
+        let command = self.settings.progress.as_ref()?.command.join(" ");
         Some(format!(
             "You are stalled: the output of `{command}` has not changed in your last {ticks} ticks. Take a concrete step on \
              your task now, or say exactly what blocks you."

@@ -27,7 +27,9 @@ pub(super) struct Recorded {
 
 pub(super) fn read(paths: &Paths, about: &str) -> io::Result<Recorded> {
     let mut trail = Trail::open(&paths.journal())?;
-    let (mut actions, mut approvals, mut has_gaps) = (Vec::new(), Vec::new(), false);
+    let mut actions = Vec::new();
+    let mut approvals = Vec::new();
+    let mut has_gaps = false;
     let mut add = |entry: HistoryEntry| {
         let is_of_subject = entry.subject == about;
         if (is_of_subject || entry.episode == about) && !is_checkpoint(&entry) {
@@ -101,14 +103,16 @@ fn entries(action: &HistoryEntry) -> Option<RepairEntries> {
     let end = decode_receipt(&action.receipt)?;
     let start = action.intent.as_deref().and_then(decode_receipt).unwrap_or_else(|| end.clone());
     let entry = |ms, text: String| TimelineEntry { at: rfc3339_ms(ms), text };
-    let (name, episode) = (&action.action, &action.episode);
+    let name = &action.action;
+    let episode = &action.episode;
     let step = if name == Action::ROLLBACK_NAME {
         "the rollback".to_owned()
     } else {
         format!("step {}", action.rung.saturating_add(1))
     };
     let certificate = start.certificate.is_some().then(|| {
-        let (voters, class) = (action.voters.join(", "), &action.fault_class);
+        let voters = action.voters.join(", ");
+        let class = &action.fault_class;
         let text = format!("certificate for episode {episode}: the votes of {voters} allow {step} for {class}");
         entry(start.wall_ms, text)
     });

@@ -105,7 +105,8 @@ pub(super) fn print(node: &Node<'_>, json: bool) -> Result<(), Failure> {
 
 /// Returns a runbook's state and the reason for that state. `as_root` is the runbook's `check_as_root` setting.
 fn assess(node: &Node<'_>, it: &RunbookStatus, as_root: bool) -> (State, String) {
-    let (Node { view, status, .. }, Runbook { name, subject, .. }) = (node, &it.runbook);
+    let Node { view, status, .. } = node;
+    let Runbook { name, subject, .. } = &it.runbook;
     if let Some(open) = status.transactions.iter().find(|open| open.runbook.name == *name) {
         return (State::InProgress, progress::phase(open));
     }

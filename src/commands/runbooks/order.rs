@@ -71,7 +71,8 @@ async fn send(paths: &Paths, request: OrderRequest) -> Result<u64, Failure> {
 
 /// Prints the runbook's commands, and fails if the operator's order would not run now.
 async fn dry_run(paths: &Paths, own: &RunbookSettings, request: OrderRequest) -> Result<(), Failure> {
-    let (Runbook { name, subject, description, undo, .. }, terminal) = (&own.runbook, Terminal::stdout());
+    let Runbook { name, subject, description, undo, .. } = &own.runbook;
+    let terminal = Terminal::stdout();
     let field = |label, text: &str| print(&terminal.field(label, &plain(text)));
     print(&terminal.fit(&format!("{name} ({subject}): {description}\n")))?;
     let mut holds = Ok(true);
@@ -118,7 +119,8 @@ async fn wait(node: &Node<'_>, runbook: &Runbook, after: u64) -> Result<RunbookR
         Failure::new(format!("the order's result is unknown: {why}"))
             .hint(format!("`zeta-bft history {}` shows whether it ran", runbook.subject))
     };
-    let (deadline, mut heard_at) = (clock::now() + runbook.limit * 2 + WARDEN_TIME, clock::now());
+    let deadline = clock::now() + runbook.limit * 2 + WARDEN_TIME;
+    let mut heard_at = clock::now();
     while clock::now() < deadline {
         match within(MAX_SILENCE, find_receipt(node.paths, runbook, after)).await {
             Ok((_, Some(record))) => return Ok(record),
@@ -151,7 +153,8 @@ async fn find_receipt(
 }
 
 fn report(runbook: &Runbook, record: &RunbookRecord) -> Result<(), Failure> {
-    let (Runbook { name, subject, .. }, line) = (runbook, plain(&record.line()));
+    let Runbook { name, subject, .. } = runbook;
+    let line = plain(&record.line());
     let next = match (record.receipt.outcome, record.event) {
         (Some(Outcome::Ok), Kind::Undo) => {
             format!("It will not start by itself until you run `zeta-bft runbooks run {name}`.")

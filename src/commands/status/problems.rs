@@ -22,7 +22,8 @@ const CHECK_CONFIG: &str = "Run `zeta-bft check-config` and fix the error.";
 
 /// Adds error lines and more exact start times to the overview's problems, keeping their order.
 pub(super) async fn with_details(paths: &Paths, settings: Option<&Settings>, overview: &Overview) -> Vec<Problem> {
-    let (view, policy) = (Arc::new(overview.view.clone()), settings.map(|settings| &settings.policy));
+    let view = Arc::new(overview.view.clone());
+    let policy = settings.map(|settings| &settings.policy);
     let details = |problem: &Problem| add_details(paths.clone(), policy.cloned(), Arc::clone(&view), problem.clone());
     let tasks: Vec<_> = overview.problems.iter().map(details).map(tokio::spawn).collect();
     let mut detailed = Vec::new();

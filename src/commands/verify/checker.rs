@@ -87,7 +87,8 @@ impl<'a> Checker<'a> {
         if self.rosters.iter().any(|known| known.digest() == roster.digest()) {
             return Ok(roster);
         }
-        let (epoch, newest) = (roster.epoch(), self.rosters[0].epoch());
+        let epoch = roster.epoch();
+        let newest = self.rosters[0].epoch();
         let oldest = self.rosters.last().map_or(newest, Roster::epoch);
         Err(if epoch > newest {
             format!(
@@ -116,7 +117,9 @@ impl<'a> Checker<'a> {
                 self.fault(name, format!("the proof is against {}", proven.persona));
             }
             Ok(proven) => {
-                let (persona, vendor, seq) = (&proven.persona, &proven.vendor, proven.seq);
+                let persona = &proven.persona;
+                let vendor = &proven.vendor;
+                let seq = proven.seq;
                 self.good(format!("{name}: {persona} ({vendor}) signed two statements with number {seq}"));
             }
             Err(error) => self.fault(name, error),
@@ -125,7 +128,10 @@ impl<'a> Checker<'a> {
 }
 
 pub(super) fn sentence(receipt: &CheckedReceipt) -> String {
-    let (seq, action, subject, episode) = (receipt.seq, receipt.action, &receipt.subject, receipt.episode);
+    let seq = receipt.seq;
+    let action = receipt.action;
+    let subject = &receipt.subject;
+    let episode = receipt.episode;
     let about = format!("receipt {seq}: {action} of {subject} in episode {episode} after {}", receipt.class);
     let about = match (RunbookRecord::new(receipt.envelope(), None), receipt.certificate()) {
         (Some(record), _) if receipt.intent.is_some() => format!("receipt {seq}: {}", record.headline()),
@@ -137,7 +143,8 @@ pub(super) fn sentence(receipt: &CheckedReceipt) -> String {
     match (receipt.certificate(), receipt.intent) {
         (Some(certificate), _) => {
             let vendors: Vec<_> = certificate.vendors().iter().map(VendorId::as_str).collect();
-            let (voted, eligible) = (vendors.len(), certificate.eligible());
+            let voted = vendors.len();
+            let eligible = certificate.eligible();
             format!("{about}: {voted} of {eligible} vendors ({})", vendors.join(", "))
         }
         (None, Some(intent)) => format!("{about}, completes receipt {intent}"),

@@ -37,7 +37,9 @@ pub(super) fn verify(
     name: &str,
     mut source: impl BufRead,
 ) -> io::Result<()> {
-    let (mut pending, mut sequence, mut line) = (BTreeMap::new(), SlidingSequence::new(), Vec::new());
+    let mut pending = BTreeMap::new();
+    let mut sequence = SlidingSequence::new();
+    let mut line = Vec::new();
     for number in 1_u64.. {
         line.clear();
         let len = source.by_ref().take(MAX_LINE + 1).read_until(b'\n', &mut line)? as u64;

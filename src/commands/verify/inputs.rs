@@ -57,7 +57,9 @@ impl Inputs {
     }
 
     fn add_file(&mut self, path: &Path) -> io::Result<()> {
-        let (name, file, mut start) = (path.display().to_string(), files::open_regular_or_pipe(path)?, Vec::new());
+        let name = path.display().to_string();
+        let file = files::open_regular_or_pipe(path)?;
+        let mut start = Vec::new();
         let len = (&file).take(MAX_STATEMENT).read_to_end(&mut start)? as u64;
         if !start.starts_with(MAGIC) {
             self.documents.push(Document { name, start, rest: (len == MAX_STATEMENT).then_some(file) });
@@ -74,7 +76,9 @@ impl Inputs {
     }
 
     fn add_with_archive(&mut self, checker: &mut Checker<'_>, path: &Path) -> io::Result<()> {
-        let (live, archive, mut chain) = (files::open_plain(path)?, Archive::of(path), Vec::new());
+        let live = files::open_plain(path)?;
+        let archive = Archive::of(path);
+        let mut chain = Vec::new();
         let dir = archive.dir.display();
         let segments = archive.before(&live).map_err(|error| checker.fault(&dir, format!("cannot read: {error}")));
         for segment in segments.unwrap_or_default() {
@@ -90,7 +94,8 @@ impl Inputs {
         }
         for pair in chain.windows(2) {
             if let Some(expected) = pair[1].follows.filter(|expected| *expected != pair[0].head) {
-                let (from, to) = (pair[0].head.seq, expected.seq.saturating_add(1));
+                let from = pair[0].head.seq;
+                let to = expected.seq.saturating_add(1);
                 checker.fault(
                     &dir,
                     format!("the chain is broken between records {from} and {to}: a file is missing or damaged"),

@@ -36,18 +36,23 @@ pub(super) struct JournalFile {
 impl JournalFile {
     /// Scans the file once for its range of records and its rosters. Errors are reported later by [`Self::verify`].
     pub(super) fn new(name: String, source: Box<dyn Source>, segment: Option<Segment>) -> Self {
-        let (mut reader, mut follows, mut rosters) = (Reader::new(source), None, BTreeMap::new());
+        let mut reader = Reader::new(source);
+        let mut follows = None;
+        let mut rosters = BTreeMap::new();
         for stored in reader.by_ref().flatten() {
             follows.get_or_insert(JournalHead { seq: stored.seq.saturating_sub(1), hash: stored.previous });
             rosters.extend(zeta_bft_journal::last_roster(&[stored], &Proto).map(|roster| (roster.digest(), roster)));
         }
-        let (head, continued) = (reader.head(), segment.is_some());
+        let head = reader.head();
+        let continued = segment.is_some();
         Self { name, reader, follows, head, rosters, segment, continued, carried: BTreeMap::new() }
     }
 
     pub(super) fn verify(&mut self, checker: &mut Checker<'_>) {
-        let (faults, mut sequence) = (checker.faults, SlidingSequence::new());
-        let (mut records, mut receipts) = (0_u64, 0_u64);
+        let faults = checker.faults;
+        let mut sequence = SlidingSequence::new();
+        let mut records = 0_u64;
+        let mut receipts = 0_u64;
         self.reader.rewind();
         let read = self.reader.try_for_each(|stored| {
             stored.map(|stored| {
@@ -92,7 +97,8 @@ impl JournalFile {
 
     /// Reports a rollback of the journal if the journal should contain `receipt` but does not.
     pub(super) fn compare(&mut self, checker: &mut Checker<'_>, receipt: &CheckedReceipt) {
-        let (seq, digest) = (receipt.seq, receipt.envelope().digest());
+        let seq = receipt.seq;
+        let digest = receipt.envelope().digest();
         let differs = if self.contains(seq) {
             !matches!(self.record(seq), Some(Record::Receipt(stored)) if stored.digest() == digest)
         } else {
@@ -115,7 +121,8 @@ impl JournalFile {
 
 /// Checks one journal record and reports its faults. Returns the record's receipt, if it has a valid one.
 fn verify_record(checker: &mut Checker<'_>, stored: &StoredRecord, first: bool) -> Option<CheckedReceipt> {
-    let (what, position) = (format!("record {}", stored.seq), (stored.seq, stored.previous));
+    let what = format!("record {}", stored.seq);
+    let position = (stored.seq, stored.previous);
     let record: Record = Proto.decode(&stored.encoded).map_err(|error| checker.fault(&what, error)).ok()?;
     if first && position != (1, Digest::default()) && !matches!(record, Record::Head(_)) {
         checker.fault(&what, "the journal starts with neither record 1 nor a signed compaction record");

@@ -20,7 +20,9 @@ use zeta_bft_net::v1::HistoryEntry;
 /// The start receipt (INTENT) for a restart of lior in `round`, with votes from `voters`.
 fn intent(roster: &Roster, head: JournalHead, round: u32, voters: &[&str]) -> Receipt {
     let run = Incarnation { boot: BootId([1; 16]), invocation: InvocationId([2; 16]) };
-    let (cluster, node, at) = (roster.cluster().clone(), roster.node().clone(), Timestamp::from_nanos(9_000_000_000));
+    let cluster = roster.cluster().clone();
+    let node = roster.node().clone();
+    let at = Timestamp::from_nanos(9_000_000_000);
     let subject = subject("lior");
     let episode = EpisodeStatement {
         cluster: cluster.clone(),
@@ -39,9 +41,11 @@ fn intent(roster: &Roster, head: JournalHead, round: u32, voters: &[&str]) -> Re
         challenge: None,
         budget: 5,
     };
-    let (mut votes, mut sessions) = (Vec::new(), Vec::new());
+    let mut votes = Vec::new();
+    let mut sessions = Vec::new();
     for voter in voters {
-        let (persona, signer) = (persona(voter), session_key(voter));
+        let persona = persona(voter);
+        let signer = session_key(voter);
         let session_key = signer.public();
         let request = SessionRequest {
             cluster: cluster.clone(),
@@ -195,7 +199,8 @@ impl Bench {
 
     /// The `history --json` entry for repair `number`.
     fn line(&self, number: usize) -> HistoryEntry {
-        let (begin, end) = (&self.receipts[2 * number], &self.receipts[2 * number + 1]);
+        let begin = &self.receipts[2 * number];
+        let end = &self.receipts[2 * number + 1];
         let base64 = |envelope| data_encoding::BASE64.encode(&encode_envelope(envelope));
         HistoryEntry {
             seq: end.0.seq,
@@ -334,7 +339,8 @@ fn verify_rejects_a_quarantine_whose_proof_is_against_another_persona() {
 #[test]
 fn only_the_trusted_roster_and_its_ancestors_are_accepted() {
     let signed = |epoch, previous, warden: &str, operator: &str| {
-        let (warden, operator) = (key(warden), key(operator));
+        let warden = key(warden);
+        let operator = key(operator);
         let statement = RosterStatement {
             epoch,
             previous,
@@ -380,7 +386,8 @@ fn only_the_trusted_roster_and_its_ancestors_are_accepted() {
     }
     let mut lines = Vec::new();
     let mut output = |line| lines.push(line);
-    let (mut checker, mut inputs) = (Checker::new(bench.roster.clone(), &mut output), Inputs::default());
+    let mut checker = Checker::new(bench.roster.clone(), &mut output);
+    let mut inputs = Inputs::default();
     checker.trust_ancestors(|_, _| Roster::open(&first, &Proto).ok());
     inputs.add_bytes("roster.1".into(), encode_envelope(&first));
     inputs.verify(&mut checker);
@@ -436,7 +443,8 @@ fn verify_lists_at_most_100_faults_per_file_and_counts_the_rest() {
 fn hostile_files_are_refused_without_a_panic() {
     let bench = Bench::new();
     let journal = bench.bytes();
-    let (receipt, history) = (encode_envelope(&bench.receipts[0].1), bench.history(&[bench.line(0)]));
+    let receipt = encode_envelope(&bench.receipts[0].1);
+    let history = bench.history(&[bench.line(0)]);
     for bytes in [&receipt, &history] {
         for at in (0..bytes.len()).step_by(5) {
             let mut flipped = bytes.clone();

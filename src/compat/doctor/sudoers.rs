@@ -171,7 +171,8 @@ fn users_and_specs(line: &str) -> Option<(&str, &str)> {
         return None;
     }
     // The user list ends at the first space that is not next to a comma.
-    let (mut quoted, mut after_comma) = (false, false);
+    let mut quoted = false;
+    let mut after_comma = false;
     for (at, c) in line.char_indices() {
         match c {
             '"' => quoted = !quoted,

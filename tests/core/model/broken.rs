@@ -61,7 +61,9 @@ impl Broken {
                 if vote.nonce == episode.nonce || vote.incarnation != episode.incarnation {
                     return Some(envelope.clone());
                 }
-                (vote.episode, vote.round, vote.nonce) = (episode.id, episode.round, episode.nonce);
+                vote.episode = episode.id;
+                vote.round = episode.round;
+                vote.nonce = episode.nonce;
                 Some(node.reseal(vote))
             }
             _ => Some(envelope.clone()),

@@ -39,7 +39,8 @@ impl Model for Exploration {
             let mut node = rest.clone();
             node.left = MovesLeft::PLENTY;
             let mut node = node.script(scope, moves);
-            (node.left, node.made) = (scope.left, 0);
+            node.left = scope.left;
+            node.made = 0;
             node.seal();
             node
         });
@@ -184,7 +185,8 @@ pub fn explore(scope: &Arc<Scope>) -> Found {
     let checker = Exploration(scope.clone()).checker().finish_when(until).spawn_bfs().join();
     let discoveries = checker.discoveries();
     let took = zeta_bft::clock::now().saturating_since(began);
-    let (states, depth) = (checker.unique_state_count(), checker.max_depth().saturating_sub(1));
+    let states = checker.unique_state_count();
+    let depth = checker.max_depth().saturating_sub(1);
     let seen = format!("model: {}: {states} states, {depth} moves deep, in {:.1} s", scope.name, took.as_secs_f64());
     if is_sound {
         // Bypass output capture, so that a passing run shows how much was explored.

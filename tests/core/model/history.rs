@@ -97,16 +97,19 @@ impl History {
             Domain::Vote => {
                 let Ok(vote) = Codec::<Vote>::decode(&CODEC, &envelope.payload) else { return };
                 let cast = (vote.choice == Choice::Approve).then_some((vote.nonce, vote.set_epoch, vote.class));
-                let (session, seq) = (vote.header.incarnation, vote.header.seq);
+                let session = vote.header.incarnation;
+                let seq = vote.header.seq;
                 if let Some(latest) = self.latest_of(&vote.header.persona, &vote.subject, session)
                     && latest.seq < seq
                 {
-                    (latest.seq, latest.vote) = (seq, cast);
+                    latest.seq = seq;
+                    latest.vote = cast;
                 }
             }
             Domain::Heartbeat => {
                 let Ok(beat) = Codec::<Heartbeat>::decode(&CODEC, &envelope.payload) else { return };
-                let (session, seq) = (beat.header.incarnation, beat.header.seq);
+                let session = beat.header.incarnation;
+                let seq = beat.header.seq;
                 for subject in scope.subjects() {
                     let word = beat.attestations.iter().find(|word| word.subject == *subject);
                     let fault = word.and_then(|word| word.repairable_fault());
@@ -232,7 +235,8 @@ impl History {
 
     /// Checks an action permit that the warden issued.
     pub fn act(&mut self, scope: &Scope, permit: &ActionPermit, truth: Truth<'_>) {
-        let (attempt, subject) = (permit.attempt(), permit.subject());
+        let attempt = permit.attempt();
+        let subject = permit.subject();
         let Truth { durable, damaged, looked, unit } = truth;
         if damaged {
             self.broken("S10", format!("acts on {subject} with a damaged journal"));

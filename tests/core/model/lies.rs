@@ -90,7 +90,8 @@ impl Node {
     }
 
     fn header(&mut self, scope: &Scope, persona: &PersonaId) -> Option<Header> {
-        let (observed_at, session_key) = (self.clock(), self.agents[persona].session_key().public());
+        let observed_at = self.clock();
+        let session_key = self.agents[persona].session_key().public();
         let Role::Liar(liar) = &mut self.agents.get_mut(persona)?.role else { return None };
         liar.seq += 1;
         Some(Header {

@@ -67,7 +67,8 @@ fn the_checker_detects_a_repair_that_did_not_recheck_the_unit_first() {
 #[test]
 fn the_checker_detects_two_repairs_at_once() {
     let mut scope = Scope::new("two slots", 5, &[]);
-    (scope.truth.f, scope.is_misled) = (1, true);
+    scope.truth.f = 1;
+    scope.is_misled = true;
     scope.from_rest = false;
     let see = |who| Move::GuardSees(persona(who), subject("db"));
     let other = vec![harm("db"), Move::WardenSees(subject("db")), see("lior"), see("otto"), see("vera")];
@@ -126,7 +127,8 @@ fn the_checker_detects_votes_that_predate_another_repair() {
 #[test]
 fn the_checker_detects_a_vote_from_an_earlier_round() {
     let mut scope = Scope::new("no nonce", 3, &["vera"]).with_policy(|policy| {
-        (policy.timing.cool_down, policy.timing.cool_down_max) = (Duration::ZERO, Duration::ZERO);
+        policy.timing.cool_down = Duration::ZERO;
+        policy.timing.cool_down_max = Duration::ZERO;
     });
     scope.broken = Some(Broken::IgnoresNonce);
     scope.from_rest = false;

@@ -256,8 +256,10 @@ impl Node {
 
     pub fn stop(&mut self, subject: &SubjectName) {
         if let Some(Unit { state, .. }) = self.units.get_mut(subject) {
-            (state.activity, state.last_exit) = (Activity::Inactive, LastExit::Code(0));
-            (state.main_pid, state.active_since) = (None, None);
+            state.activity = Activity::Inactive;
+            state.last_exit = LastExit::Code(0);
+            state.main_pid = None;
+            state.active_since = None;
             state.stop_requested = true;
         }
         self.changed(subject);

@@ -48,7 +48,8 @@ impl Node {
             facts: BTreeSet::new(),
             fingerprint: 0,
         };
-        let (mut inputs, mut answer) = (VecDeque::new(), None);
+        let mut inputs = VecDeque::new();
+        let mut answer = None;
         node.carry_out(scope, effects, None, &mut inputs, &mut answer);
         for subject in scope.subjects() {
             node.start(subject, RunHealth::Well);
@@ -303,7 +304,8 @@ impl Node {
                 if unit.silent {
                     continue;
                 }
-                let (subject, round_trip) = (subject.clone(), Duration::from_millis(1));
+                let subject = subject.clone();
+                let round_trip = Duration::from_millis(1);
                 let ticks = unit.ticks.clone();
                 self.step_agent(
                     scope,

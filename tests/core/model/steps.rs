@@ -115,7 +115,8 @@ impl Node {
                 WardenEffect::Reread { attempt, subject } => self.rereads.push((attempt, subject)),
                 WardenEffect::Act(permit) => {
                     self.fact("act");
-                    let (subject, damaged) = (permit.subject().clone(), self.is_damaged());
+                    let subject = permit.subject().clone();
+                    let damaged = self.is_damaged();
                     let durable = self.disk.synced().seq;
                     let unit = self.units[&subject].state;
                     let truth = Truth { durable, damaged, looked, unit: &unit };
@@ -168,8 +169,11 @@ impl Node {
         self.disk.loose.truncate(keep);
         self.disk.sync();
         self.history.warden_died(self.disk.synced().seq);
-        (self.flight, self.rereads, self.pending_actions) = (Vec::new(), Vec::new(), Vec::new());
-        (self.challenge, self.published) = (None, BTreeMap::new());
+        self.flight = Vec::new();
+        self.rereads = Vec::new();
+        self.pending_actions = Vec::new();
+        self.challenge = None;
+        self.published = BTreeMap::new();
         for agent in self.agents.values_mut() {
             agent.connected = false;
             agent.inbox.clear();
@@ -189,7 +193,8 @@ impl Node {
         self.warden_runs += 1;
         let (warden, effects) = boot(scope, recovered, self.warden_runs, self.now);
         self.warden = Arc::new(warden);
-        let (mut inputs, mut answer) = (VecDeque::new(), None);
+        let mut inputs = VecDeque::new();
+        let mut answer = None;
         self.carry_out(scope, effects, None, &mut inputs, &mut answer);
         self.disk.sync();
         self.step_warden(scope, WardenInput::Synced(self.disk.synced()));
@@ -308,8 +313,9 @@ impl Node {
     /// Connects an agent to the warden, opens a session, and queues the published episodes.
     pub fn connect(&mut self, scope: &Scope, persona: &PersonaId) {
         let Some(agent) = self.agents.get(persona) else { return };
-        let (peer, honest, session_key) =
-            (Self::facts_of(persona, agent.run), agent.is_honest(), agent.session_key().public());
+        let peer = Self::facts_of(persona, agent.run);
+        let honest = agent.is_honest();
+        let session_key = agent.session_key().public();
         let asked = self.step_warden(scope, WardenInput::NonceWanted { peer, reply: ReplyTo(0) });
         let Some(Answer::Nonce(nonce)) = asked else { return };
         if honest {

@@ -109,7 +109,8 @@ fn processing_time_is_linear_in_the_input_size() {
             targets::run(&target, &pumped, SLOW);
             targets::cpu_time().saturating_sub(begun)
         };
-        let (short, long) = (took(4 * 1024), took(16 * 1024));
+        let short = took(4 * 1024);
+        let long = took(16 * 1024);
         println!("{target}/{name}: {short:?}, then {long:?}");
         // The long input is 4 times as long, so linear cost takes 4 times the time and quadratic cost 16 times. Allow a
         // factor of 8.

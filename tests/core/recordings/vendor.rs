@@ -46,7 +46,8 @@ impl Recording {
             "not_started" => Ended::NotStarted,
             other => panic!("ended = {other:?}"),
         };
-        let (stdout, stderr) = (tail(&self.stdout), tail(&self.stderr));
+        let stdout = tail(&self.stdout);
+        let stderr = tail(&self.stderr);
         look(Outcome { ended, duration: Duration::from_millis(self.duration_ms), stdout: &stdout, stderr: &stderr })
     }
 }

@@ -113,7 +113,8 @@ impl Totals {
 
     /// One line that says how much was simulated, and how fast.
     pub fn summary(&self) -> String {
-        let (seconds, hours) = (self.took.as_secs_f64().max(0.001), self.virtual_ms as f64 / 3_600_000.0);
+        let seconds = self.took.as_secs_f64().max(0.001);
+        let hours = self.virtual_ms as f64 / 3_600_000.0;
         format!(
             "simulator: {} seeds ({} by Ed25519) in {seconds:.1} s: {:.1} seeds/s, {hours:.1} simulated hours, {:.2} of them per second; {} steps, {} acts, {} would act, {} quarantined, trace {:016x}",
             self.seeds,
@@ -154,7 +155,8 @@ fn since(began: Timestamp) -> Duration {
 
 fn over_all_cores(from: u64, until: u64, totals: Totals) -> Totals {
     let cpus = std::thread::available_parallelism().map_or(2, usize::from);
-    let (next, totals) = (AtomicU64::new(from), Mutex::new(totals));
+    let next = AtomicU64::new(from);
+    let totals = Mutex::new(totals);
     std::thread::scope(|scope| {
         for _ in 0..cpus {
             scope.spawn(|| {

@@ -116,11 +116,13 @@ pub fn shrink_with(plan: Plan, mut run: impl FnMut(&Cut) -> Run, rule: &str) -> 
     for simplify in simpler {
         let cut = simplify(best.clone());
         if let Some(run) = breaks(&cut) {
-            (best, last) = (cut, run);
+            best = cut;
+            last = run;
         }
     }
     // Bisect, to within 100 ms, for the earliest time at which fault injection can stop while the run still fails.
-    let (mut early, mut late) = (0, u64::try_from(plan.heal_at.as_millis()).unwrap_or(u64::MAX));
+    let mut early = 0;
+    let mut late = u64::try_from(plan.heal_at.as_millis()).unwrap_or(u64::MAX);
     while late - early > 100 {
         let middle = early + (late - early) / 2;
         let cut = Cut { heal_ms: Some(middle), ..best.clone() };

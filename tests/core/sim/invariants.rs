@@ -320,7 +320,8 @@ impl Checker {
     /// announces the action (its INTENT) is on disk.
     pub fn act(&mut self, permit: &ActionPermit, durable: bool, damaged: bool, truth: &Truth<'_>) {
         self.acts += 1;
-        let (attempt, subject) = (permit.attempt(), permit.subject().clone());
+        let attempt = permit.attempt();
+        let subject = permit.subject().clone();
         self.done.push((subject.clone(), permit.action().kind().as_str()));
         if self.policy.mode == Mode::Observe {
             self.broken("observe", format_args!("acts on {subject} in observe mode"));
@@ -508,7 +509,9 @@ impl Checker {
                 _ => (deadline, Duration::ZERO),
             };
             if due + grace <= now {
-                let (name, state, reason) = (&subject.subject, subject.state, subject.reason);
+                let name = &subject.subject;
+                let state = subject.state;
+                let reason = subject.reason;
                 let late = now.saturating_since(due);
                 self.broken("L2", format_args!("{name} is {state} ({reason}), {late:?} past its deadline"));
             }

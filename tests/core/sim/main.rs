@@ -69,7 +69,8 @@ fn hostile_schedules_break_no_safety_rule() {
     if let Some(seed) = number("ZETA_BFT_SEED") {
         return replay(seed);
     }
-    let (first, seeds) = (number("ZETA_BFT_FIRST").unwrap_or(0), number("ZETA_BFT_SEEDS").unwrap_or(SEEDS));
+    let first = number("ZETA_BFT_FIRST").unwrap_or(0);
+    let seeds = number("ZETA_BFT_SEEDS").unwrap_or(SEEDS);
     let totals = run_all(first, seeds, number("ZETA_BFT_PROGRESS"));
     println!("{}\n{}\n{}", totals.transitions.table(), Seen::never(), totals.summary());
     println!("what befell the actors' statements\n{}", totals.fates.table());
@@ -114,7 +115,8 @@ fn the_same_seed_always_gives_the_same_trace() {
         (run.trace, run.steps)
     };
     for seed in [3, 17, 90_001, ED25519_EVERY * 7] {
-        let (first, second) = (trace(seed, true), trace(seed, true));
+        let first = trace(seed, true);
+        let second = trace(seed, true);
         assert_eq!(first, second, "seed {seed}");
         let brief = trace(seed, false);
         assert_eq!(first.1, brief.1, "seed {seed}: hashing changes nothing");

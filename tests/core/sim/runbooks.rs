@@ -30,7 +30,8 @@ fn random_setup(rng: &mut Rng) -> Setup {
 
 fn random_move(rng: &mut Rng) -> Move {
     use Move::*;
-    let (index, seconds) = (rng.index(4), rng.below(8) as u32);
+    let index = rng.index(4);
+    let seconds = rng.below(8) as u32;
     let rare = [Heal, Stop, Hold, Lie, Silence, OrderRun(index), OrderUndo(index)];
     let disruptions = [Refuse, Lose, KillWarden, PowerCut, Break, Restart, Release, *rng.pick(&rare), *rng.pick(&rare)];
     let common =

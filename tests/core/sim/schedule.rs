@@ -132,7 +132,8 @@ pub fn timing() -> Timing {
 
 /// The repair steps for k3s that `zeta-bft init` configures.
 fn k3s_ladder() -> Vec<RungPolicy> {
-    let (agent, datastore) = ("/var/lib/rancher/k3s/agent".to_owned(), "/var/lib/rancher/k3s/server/db".to_owned());
+    let agent = "/var/lib/rancher/k3s/agent".to_owned();
+    let datastore = "/var/lib/rancher/k3s/server/db".to_owned();
     let actions =
         [Action::MoveAside { path: agent }, Action::CopyAside { path: datastore }, Action::Restart, Action::Page];
     actions.map(|action| RungPolicy { action, consent: Consent::Quorum }).into()

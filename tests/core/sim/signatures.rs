@@ -97,7 +97,8 @@ where
 #[test]
 fn a_symbolic_signature_is_bound_to_its_key_domain_and_payload() {
     let scheme = Scheme::Symbolic([7; 32]);
-    let (key, other) = (SigningKey::from_seed(&[1; 32]), SigningKey::from_seed(&[2; 32]));
+    let key = SigningKey::from_seed(&[1; 32]);
+    let other = SigningKey::from_seed(&[2; 32]);
     let verifier = |key: &SigningKey| VerifyingKey::new(key.public()).expect("a usable key");
     let signature = scheme.sign(&key, Domain::Vote, b"up");
     assert!(scheme.verify(&verifier(&key), Domain::Vote, b"up", &signature).is_ok());

@@ -147,11 +147,13 @@ impl Seen {
                 .filter(|((a, b, _), _)| (*a, *b) == (from, to))
                 .map(|((.., reason), count)| format!("{reason} {count}"))
                 .collect();
-            let (count, reasons) = (self.count(from, to), reasons.join(", "));
+            let count = self.count(from, to);
+            let reasons = reasons.join(", ");
             lines.push(format!("{:>18} -> {:<18} {count:>9}  {reasons}", from.as_str(), to.as_str()));
         }
         lines.push(format!("guardian: active -> quarantined {}, back {}", self.quarantined, self.readmitted));
-        let (all, missing) = (POSSIBLE.len() + 2, self.missing().len());
+        let all = POSSIBLE.len() + 2;
+        let missing = self.missing().len();
         lines.push(format!("transitions reached: {} of {all}", all - missing));
         lines.join("\n")
     }

@@ -213,7 +213,8 @@ fn statements_with_the_longest_names_fit_their_size_limits() {
     };
     let subject = SubjectName::agent(&header.persona);
     let attestation = Attestation { subject: subject.clone(), resume_at: Some(u64::MAX), ..Maker(17).attestation() };
-    let (challenge, request) = (Some(Nonce([1; 16])), Maker(20).request());
+    let challenge = Some(Nonce([1; 16]));
+    let request = Maker(20).request();
     let request = SessionRequest {
         cluster: header.cluster.clone(),
         node: header.node.clone(),

@@ -21,8 +21,10 @@ struct Scrape {
 
 impl Scrape {
     fn read(text: &str) -> Self {
-        let (mut kinds, mut samples) = (BTreeMap::new(), BTreeMap::new());
-        let (mut helped, mut current) = (BTreeSet::new(), None::<(String, String)>);
+        let mut kinds = BTreeMap::new();
+        let mut samples = BTreeMap::new();
+        let mut helped = BTreeSet::new();
+        let mut current = None::<(String, String)>;
         assert!(text.ends_with('\n'));
         for line in text.lines() {
             if let Some(rest) = line.strip_prefix("# HELP ") {

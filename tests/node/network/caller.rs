@@ -33,7 +33,8 @@ impl<'a> Caller<'a> {
 
     /// Issues a certificate for the caller's key, signed by `ca`.
     pub fn certificate(&self, ca: &SigningKey, validity: Validity) -> String {
-        let (cluster, node) = (ClusterId::new("test").unwrap(), NodeId::new("test").unwrap());
+        let cluster = ClusterId::new("test").unwrap();
+        let node = NodeId::new("test").unwrap();
         Authority::new(ca, &cluster, &node).agent(&self.persona, self.key.public(), validity).unwrap()
     }
 

@@ -96,7 +96,8 @@ fn repeated_connection_resets_cause_no_restart(committee: &Committee) {
 }
 
 fn stalled_connections_are_dropped_and_reopened(committee: &Committee) {
-    let (before, so_far) = (committee.runs(), committee.connections_logged());
+    let before = committee.runs();
+    let so_far = committee.connections_logged();
     committee.net.proxy.change(|rules| rules.held.extend(PERSONAS));
     committee.until("all are alone", || PERSONAS.iter().all(|persona| committee.hears(persona).is_empty()));
     // Wait long enough for the stalled connections to time out and for the next connection attempts to fail.
@@ -152,7 +153,8 @@ fn certificates_are_renewed_under_a_running_committee(committee: &Committee) {
     committee.until("the coming expiry is a problem", warns);
 
     // Create a new CA. Certificates from the old CA must then be refused.
-    let (ca, key) = (committee.paths.tls_ca(), committee.paths.ca_key());
+    let ca = committee.paths.tls_ca();
+    let key = committee.paths.ca_key();
     for file in [&ca, &key] {
         std::fs::rename(file, committee.dir.path().join("old")).unwrap();
     }
@@ -205,7 +207,8 @@ fn a_remote_inspector_has_access_until_its_certificate_is_removed(committee: &Co
 fn expired_foreign_swapped_and_revoked_certificates_are_refused(committee: &Committee) {
     let before = committee.runs();
     let lior = Caller::of(committee, "lior");
-    let (ca, year) = (keys::load(&committee.paths.ca_key()).unwrap(), Validity::lasting(LEAF_LIFE));
+    let ca = keys::load(&committee.paths.ca_key()).unwrap();
+    let year = Validity::lasting(LEAF_LIFE);
     let good = lior.certificate(&ca, year);
     assert_eq!(lior.greet(&good, "lior").as_deref(), Ok("vera"), "it is accepted with its own certificate");
 
@@ -217,8 +220,10 @@ fn expired_foreign_swapped_and_revoked_certificates_are_refused(committee: &Comm
     lior.is_refused("lior's in otto's place", &good, "otto", "the certificate belongs to the agent of lior");
 
     // Revoke lior's key by signing a roster with a new one. lior's agent keeps running with the old key.
-    let (key, roster) = (committee.paths.persona_key(&lior.persona), committee.paths.roster());
-    let (old_key, old_roster) = (committee.dir.path().join("lior.pem"), committee.dir.path().join("old-roster"));
+    let key = committee.paths.persona_key(&lior.persona);
+    let roster = committee.paths.roster();
+    let old_key = committee.dir.path().join("lior.pem");
+    let old_roster = committee.dir.path().join("old-roster");
     std::fs::rename(&key, &old_key).unwrap();
     std::fs::copy(&roster, &old_roster).unwrap();
     for words in [&["keygen", key.to_str().unwrap()][..], &["roster", "sign"]] {

@@ -44,7 +44,8 @@ impl Proxy {
         let rules = Arc::new(watch::Sender::new(Rules::default()));
         let passed = Arc::new(AtomicUsize::new(0));
         let namespace = namespace.to_owned();
-        let (all, count) = (Arc::clone(&rules), Arc::clone(&passed));
+        let all = Arc::clone(&rules);
+        let count = Arc::clone(&passed);
         let (ready, started) = std::sync::mpsc::channel();
         let thread = std::thread::spawn(move || {
             enter(&namespace);
@@ -95,7 +96,8 @@ async fn accept(
 ) {
     loop {
         let Ok((near, from)) = listener.accept().await else { continue };
-        let (rules, passed) = (rules.subscribe(), Arc::clone(&passed));
+        let rules = rules.subscribe();
+        let passed = Arc::clone(&passed);
         tokio::spawn(async move {
             let to = rules.borrow().misled.filter(|(wanted, _)| *wanted == persona).map_or(persona, |(_, given)| given);
             let dialled = tokio::time::timeout(Duration::from_secs(2), TcpStream::connect(listens(to)));
@@ -113,8 +115,10 @@ async fn join(
     rules: watch::Receiver<Rules>,
     passed: Arc<AtomicUsize>,
 ) {
-    let (_, _) = (near.set_nodelay(true), far.set_nodelay(true));
-    let ((near_reads, near_writes), (far_reads, far_writes)) = (near.into_split(), far.into_split());
+    let _ = near.set_nodelay(true);
+    let _ = far.set_nodelay(true);
+    let (near_reads, near_writes) = near.into_split();
+    let (far_reads, far_writes) = far.into_split();
     tokio::join!(
         pass(near_reads, far_writes, from, rules.clone(), Arc::clone(&passed)),
         pass(far_reads, near_writes, to, rules, passed),

@@ -344,7 +344,9 @@ impl Actor {
         self.stream += 1;
         let (submissions, outgoing) = mpsc::channel(1024);
         self.submissions = submissions;
-        let (mut warden, tell, stream) = (self.warden.clone(), self.tell.clone(), self.stream);
+        let mut warden = self.warden.clone();
+        let tell = self.tell.clone();
+        let stream = self.stream;
         tokio::spawn(async move {
             if let Err(status) = warden.submit(ReceiverStream::new(outgoing)).await {
                 eprintln!("actor: stream {stream} ended: {}", status.message());

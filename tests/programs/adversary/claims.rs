@@ -267,7 +267,8 @@ async fn a_flood_neither_grows_memory_nor_the_journal_nor_delays_a_repair_beyond
     assert_eq!(stage.intents(), 0);
 
     // Alternate quiet and flooded repairs, so that other load affects both equally.
-    let (mut quiet, mut flooded) = (Vec::new(), Vec::new());
+    let mut quiet = Vec::new();
+    let mut flooded = Vec::new();
     for _ in 0..REPAIRS {
         stage.order(Order::Flood { millis: 0 }).await;
         quiet.push(repair(&stage).await);
@@ -282,7 +283,8 @@ async fn a_flood_neither_grows_memory_nor_the_journal_nor_delays_a_repair_beyond
     for (before, peak) in before.iter().zip(peak) {
         assert!(peak < before + GROWTH, "memory grew from {before} to {peak} KiB");
     }
-    let (quiet, flooded) = (median(quiet), median(flooded));
+    let quiet = median(quiet);
+    let flooded = median(flooded);
     assert!(flooded <= (quiet * 2).max(FLOOR), "{quiet:?} became {flooded:?}");
     let refused = "zeta_bft_statements_rejected_total{reason=\"rate_limited\"}";
     for daemon in ["warden", "agent-otto", "agent-vera"] {

@@ -12,8 +12,10 @@ const AT_ONCE: usize = 2;
 
 /// Runs the timing tests (`alone`) one at a time, then the other tests (`beside`) in parallel.
 pub fn run(words: &[&str], alone: &'static [Claim], beside: &'static [Claim]) -> ExitCode {
-    let (mut filters, mut skipped) = (Vec::new(), Vec::new());
-    let (mut exact, mut list) = (false, false);
+    let mut filters = Vec::new();
+    let mut skipped = Vec::new();
+    let mut exact = false;
+    let mut list = false;
     let mut words = words.iter().copied();
     while let Some(word) = words.next() {
         match word {
@@ -35,7 +37,8 @@ pub fn run(words: &[&str], alone: &'static [Claim], beside: &'static [Claim]) ->
             .collect()
     };
     let known = alone.len() + beside.len();
-    let (alone, beside) = (chosen(alone), chosen(beside));
+    let alone = chosen(alone);
+    let beside = chosen(beside);
     if list {
         alone.iter().chain(&beside).for_each(|(name, _)| println!("{name}: test"));
         return ExitCode::SUCCESS;

@@ -263,7 +263,8 @@ fn a_huge_file_a_pipe_or_a_device_in_place_of_any_input_is_refused() {
         (paths.roster(), 128 << 10),
         (paths.warden_key(), 4096),
     ] {
-        let (name, saved) = (path.to_str().unwrap(), folder.dir.path().join("saved"));
+        let name = path.to_str().unwrap();
+        let saved = folder.dir.path().join("saved");
         let refused_with = |reason: &str| {
             for words in [["check-config"], ["up"], ["warden"]] {
                 assert_contains(&folder.refused(&words), &[name, reason]);
@@ -303,13 +304,16 @@ fn refuses_unbounded_files(folder: &TestDir, path: &Path, words: &[&str], limit:
 #[test]
 fn verify_apply_and_fleet_enroll_refuse_huge_or_endless_input_files() {
     let folder = TestDir::ready();
-    let (given, roster) = (folder.dir.path().join("given"), folder.paths.roster());
-    let (name, journal) = (given.to_str().unwrap(), folder.paths.journal());
+    let given = folder.dir.path().join("given");
+    let roster = folder.paths.roster();
+    let name = given.to_str().unwrap();
+    let journal = folder.paths.journal();
     refuses_unbounded_files(&folder, &given, &["verify", "--roster", name, journal.to_str().unwrap()], 128 * 1024);
     let pending = folder.paths.keys().join("pending-change.json");
     refuses_unbounded_files(&folder, &pending, &["apply"], 64 << 20);
 
-    let (nodes, key) = (folder.paths.config().join("fleet/nodes"), keys::generate().public().to_string());
+    let nodes = folder.paths.config().join("fleet/nodes");
+    let key = keys::generate().public().to_string();
     std::fs::write(folder.paths.node_toml(), format!("{NODE}[fleet]\nendpoints = [\"http://127.0.0.1:1\"]\n")).unwrap();
     refuses_unbounded_files(&folder, &nodes, &["fleet", "enroll", "other", &key], 1 << 20);
 

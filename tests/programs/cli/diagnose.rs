@@ -94,7 +94,8 @@ fn journal(line: &str, exit: Option<&str>) -> String {
 #[test]
 fn log_lines_are_attributed_to_the_k3s_start_that_wrote_them() {
     const FAILURE: Option<&str> = Some("code=exited, status=1/FAILURE");
-    let (quota, damage) = ("panic: etcdserver: mvcc: database space exceeded", "panic: walpb: crc mismatch");
+    let quota = "panic: etcdserver: mvcc: database space exceeded";
+    let damage = "panic: walpb: crc mismatch";
     let rule = |state, runs: &[String]| diagnose("server", state, &runs.concat())["rule"].clone();
     assert_eq!(rule("failed", &[journal(quota, FAILURE)]), "ended");
     assert_eq!(rule("failed", &[journal(quota, FAILURE), journal(quota, FAILURE)]), "etcd-quota-used-up");

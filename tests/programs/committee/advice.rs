@@ -47,7 +47,8 @@ fn with_otto_stopped(node: Node) -> Node {
 #[test]
 fn following_the_advice_resolves_each_kind_of_problem() {
     let folder = TestDir::new();
-    let (broken, pager) = (folder.file("broken"), folder.file("pager-works"));
+    let broken = folder.file("broken");
+    let pager = folder.file("pager-works");
     let lior = tick(&format!("test ! -e {broken} && date"), "200ms") + "[[personas.lior.ladder]]\naction = 'restart'\n";
     let vera = tick("date", "1s") + "[[personas.vera.ladder]]\naction = 'restart'\nconsent = 'quorum+operator'\n";
     let page = format!("[page]\ncommand = ['/bin/sh', '-c', 'test -e {pager}']\n");
@@ -125,7 +126,8 @@ fn a_spent_budget_shows_in_every_output_and_the_advice_resolves_it() {
 #[test]
 fn a_persona_is_not_ok_before_its_first_good_tick() {
     let folder = TestDir::new();
-    let (cli, finish) = (folder.file("cli"), folder.file("finish"));
+    let cli = folder.file("cli");
+    let finish = folder.file("finish");
     let missing = format!("command = ['{cli}']\ntick_interval = '1h'\n");
     let slow = tick(&format!("until test -e {finish}; do sleep 0.1; done; date"), "1h");
     let node = folder.up(&Config::default().persona("lior", slow), &[]);

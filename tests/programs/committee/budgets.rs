@@ -23,7 +23,8 @@ fn an_empty_budget_stops_repairs_and_pages_and_later_refills() {
     }
     // The budget can refill at any moment, so keep killing lior until the budget is empty.
     let (repairs, old) = loop {
-        let (repairs, old) = (node.intents("lior").len(), node.unit("lior"));
+        let repairs = node.intents("lior").len();
+        let old = node.unit("lior");
         assert!(repairs < 8, "the budget does not run out");
         kill(node.pid("lior"), Signal::KILL);
         let mut is_held = false;

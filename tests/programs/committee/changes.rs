@@ -33,7 +33,8 @@ fn edit(node: &Node, from: &str, to: &str) {
 
 /// Runs a command that must fail without changing a file, and returns its error.
 fn refused(node: &Node, args: &[&str]) -> String {
-    let (before, output) = (files_in(node.paths.config()), node.run(args));
+    let before = files_in(node.paths.config());
+    let output = node.run(args);
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1), "{args:?}: {error}");
     assert!(files_in(node.paths.config()) == before, "{args:?} changed a file");
@@ -53,7 +54,9 @@ fn number(node: &Node, field: &str) -> u64 {
 fn mode_switches_the_running_committee_and_keeps_holds_and_personas() {
     let node = start(|_| Config::default().observing());
     node.ask(&["hold", "lior", "--reason", "mine"]);
-    let (before, otto, agent) = (files_in(node.paths.config()), node.pid("otto"), node.pid("otto/agent"));
+    let before = files_in(node.paths.config());
+    let otto = node.pid("otto");
+    let agent = node.pid("otto/agent");
 
     let plan = node.ask(&["mode", "act", "--dry-run"]);
     assert!(plan.contains("mode = \"act\"") && plan.contains("restart the warden"), "{plan}");
@@ -74,12 +77,15 @@ fn mode_switches_the_running_committee_and_keeps_holds_and_personas() {
 #[test]
 fn apply_waits_for_a_tick_and_restarts_only_the_changed_persona() {
     let node = start(|folder| {
-        let (began, go, ended) = (folder.file("began"), folder.file("go"), folder.file("ended"));
+        let began = folder.file("began");
+        let go = folder.file("go");
+        let ended = folder.file("ended");
         let script = format!("echo >> {began}; until [ -e {go} ]; do sleep 0.1; done; date | tee -a {ended}");
         Config::default().persona("otto", tick(&script, "1h"))
     });
     node.wait_until(PATIENCE, "otto's tick runs", || lines_in(&node.file("began")) == 1);
-    let (otto, lior) = (node.pid("otto"), node.pid("lior"));
+    let otto = node.pid("otto");
+    let lior = node.pid("lior");
 
     edit(&node, "f = 1", "f = 1 # a comment changes nothing");
     assert!(node.ask(&["apply"]).starts_with("nothing to do"));

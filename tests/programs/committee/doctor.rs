@@ -27,7 +27,8 @@ fn doctor_without_host(dir: &Path) -> String {
 #[test]
 fn doctor_and_check_config_snapshots() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, etc) = (dir.path(), dir.path().join("etc"));
+    let dir = dir.path();
+    let etc = dir.join("etc");
     assert_snapshot("check-config-missing", &run(dir, &["check-config"]));
 
     std::fs::create_dir_all(etc.join("conf.d")).unwrap();

@@ -39,7 +39,8 @@ fn start() -> Duration {
 }
 
 fn medians_of_series(node: &Node, before: usize) -> (Duration, Duration) {
-    let (mut took, mut starts) = (Vec::new(), Vec::new());
+    let mut took = Vec::new();
+    let mut starts = Vec::new();
     for kills in 1..=KILLS {
         starts.push(start());
         let old = node.unit("lior");
@@ -61,7 +62,9 @@ fn medians_of_series(node: &Node, before: usize) -> (Duration, Duration) {
     }
     took.sort();
     starts.sort();
-    let (median, p99, start) = (took[KILLS / 2], took[KILLS * 99 / 100], starts[KILLS / 2]);
+    let median = took[KILLS / 2];
+    let p99 = took[KILLS * 99 / 100];
+    let start = starts[KILLS / 2];
     println!(
         "kill to new process, {KILLS} times: min {:?}, median {median:?}, p99 {p99:?}; a mere start: median {start:?}",
         took[0]

@@ -54,12 +54,14 @@ fn a_challenge_answer_that_is_queued_at_the_deadline_still_counts() {
     // discards the challenge and the attempt proves nothing. So try up to ten times.
     for round in 1.. {
         assert!(round <= 10, "no round left an answer queued at the deadline:\n{}", node.log());
-        let (asked, answered) = (challenges(), answers());
+        let asked = challenges();
+        let answered = answers();
         let lior = Frozen::new(&[node.pid("lior")]);
         node.wait_until(PATIENCE, "lior is challenged", || challenges() > asked);
         // Suspend the warden until after the challenge's deadline, and meanwhile resume lior so that it answers.
         // Suspend the voters too, so that they cannot withdraw their votes.
-        let (voters, frozen) = (Frozen::new(&voters), Frozen::new(&[warden]));
+        let voters = Frozen::new(&voters);
+        let frozen = Frozen::new(&[warden]);
         drop(lior);
         std::thread::sleep(Duration::from_millis(2300));
         drop(frozen);

@@ -46,7 +46,8 @@ fn a_long_tick_shows_its_duration_and_the_age_of_the_last_good_tick() {
 #[test]
 fn failing_ticks_page_with_their_error_and_a_later_crash_is_still_repaired() {
     let folder = TestDir::new();
-    let (broken, paged) = (folder.file("broken"), folder.file("paged"));
+    let broken = folder.file("broken");
+    let paged = folder.file("paged");
     let error = r"\033[31mError: Cannot find module $(id) token=hunter2hunter2\033[0m\n";
     let script = format!("test ! -e {broken} && exec date; printf '{error}' >&2; exit 7");
     let config = Config::default().persona("lior", tick(&script, "200ms"));

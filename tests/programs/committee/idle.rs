@@ -48,7 +48,8 @@ fn agents_close_the_liveness_files_of_processes_that_have_exited() {
     let inode = |path: &std::path::Path| std::fs::metadata(path).map(|file| (file.dev(), file.ino())).ok();
     // Keep lior's liveness file (`pulse`) open, so that its inode number is not reused.
     let path = node.file("run/wrap-lior/pulse");
-    let (_file, pulse) = (std::fs::File::open(&path).unwrap(), inode(path.as_ref()));
+    let _file = std::fs::File::open(&path).unwrap();
+    let pulse = inode(path.as_ref());
     let files = format!("/proc/{}/fd", node.pid("otto/agent"));
     let is_open = || std::fs::read_dir(&files).unwrap().flatten().any(|file| inode(&file.path()) == pulse);
     node.wait_until(PATIENCE, "the agent reads lior's pulse", is_open);
@@ -102,7 +103,8 @@ fn a_forged_pulse_does_not_hide_a_hung_wrapper() {
 fn an_agent_whose_liveness_file_is_replaced_by_a_stale_copy_is_not_reported_hung() {
     let node = TestDir::alone().up(&Config::default().all_personas(&tick("date", "1h")), &["--drill"]);
     wait_idle(&node);
-    let (path, copy) = (node.file("run/agent-lior/pulse"), tempfile::NamedTempFile::new_in("/dev/shm").unwrap());
+    let path = node.file("run/agent-lior/pulse");
+    let copy = tempfile::NamedTempFile::new_in("/dev/shm").unwrap();
     let original = std::fs::File::options().write(true).open(&path).unwrap();
     std::fs::write(&copy, std::fs::read(&path).unwrap()).unwrap();
     std::fs::remove_file(&path).unwrap();

@@ -21,11 +21,13 @@ fn process_tree_tick(pids: &str, found: &str) -> String {
 #[test]
 fn a_killed_wrapper_is_restarted_once_after_its_ticks_processes_are_gone() {
     let folder = TestDir::new();
-    let (pids, found) = (folder.file("pids"), folder.file("found"));
+    let pids = folder.file("pids");
+    let found = folder.file("found");
     let config = Config::default().persona("lior", tick(&process_tree_tick(&pids, &found), "10m"));
     let node = folder.up(&config, &[]);
     node.wait_until(PATIENCE, "the tick has started its processes", || pids_in(&pids).len() >= 5);
-    let (tree, old) = (pids_in(&pids), node.unit("lior"));
+    let tree = pids_in(&pids);
+    let old = node.unit("lior");
 
     kill(node.pid("lior"), Signal::KILL);
     let mut new = None;
@@ -123,7 +125,8 @@ fn a_warden_killed_between_intent_and_outcome_executes_nothing_twice() {
 
     // Now kill the warden as soon as the journal records the start of a repair, however far the action has got.
     for _ in 0..3 {
-        let (old, intents) = (node.unit("vera"), node.intents("vera").len());
+        let old = node.unit("vera");
+        let intents = node.intents("vera").len();
         kill(node.pid("vera"), Signal::KILL);
         while node.intents("vera").len() == intents {
             std::thread::yield_now();

@@ -232,7 +232,8 @@ impl Node {
         let mut verify = command(&elsewhere.path().join("nothing"));
         verify.current_dir(elsewhere.path()).args(["verify", "--roster", "roster", "journal", "history.jsonl"]);
         let output = verify.output().unwrap();
-        let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let out = String::from_utf8_lossy(&output.stdout);
+        let err = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{out}{err}");
     }
 

@@ -99,7 +99,8 @@ fn await_long_tick(node: &Node, persona: &str) -> Tick {
     set(node, &format!("slow-{persona}"));
     let mut seen = (String::new(), zeta_bft::clock::now());
     node.wait_until(PATIENCE, &format!("{persona} is in a long tick"), || {
-        let (last, now) = (ticks(node, persona).pop().unwrap(), zeta_bft::clock::now());
+        let last = ticks(node, persona).pop().unwrap();
+        let now = zeta_bft::clock::now();
         if !is_running(node, persona) || last.instance != seen.0 {
             seen = (last.instance, now);
         }

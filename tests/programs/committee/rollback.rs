@@ -33,7 +33,8 @@ const HANGS: &str = "sleep 60";
 
 /// Writes a fake release as a file named after its version, as claude's native installer does, and points `link` at it.
 fn publish(dir: &Path, link: &str, version: &str, body: &str) {
-    let (file, staged) = (dir.join(version), dir.join("link.new"));
+    let file = dir.join(version);
+    let staged = dir.join("link.new");
     let script = if body == CRASHES { "kill -SEGV $$".to_owned() } else { format!("version={version}{PRELUDE}{body}") };
     fs::write(&file, format!("#!/bin/sh\n{script}\n")).unwrap();
     fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();

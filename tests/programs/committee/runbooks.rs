@@ -14,7 +14,9 @@ const FIX: [&str; 3] = ["test -e lock", "mv lock lock.old", "mv lock.old lock"];
 /// it appends the runbook's name to the file `ran`.
 fn runbook(folder: &TestDir, name: &str, chosen_by: &str, [check, run, undo]: [&str; 3]) -> String {
     let sh = |script: &str| json!(["/bin/sh", "-c", format!("cd {}; {script}", folder.path().display())]);
-    let (check, run, undo) = (sh(check), sh(&format!("echo {name} >>ran; {run}")), sh(undo));
+    let check = sh(check);
+    let run = sh(&format!("echo {name} >>ran; {run}"));
+    let undo = sh(undo);
     format!(
         "[runbooks.{name}]\nsubject = 'lior'\ndescription = 'A test.'\nchosen_by = '{chosen_by}'\nverify = '2s'\n\
          check = {check}\nrun = {run}\nundo = {undo}\n"

@@ -20,7 +20,9 @@ fn shuts_down_and_resumes(signal: Signal) {
         let quorum = node.quorum();
         ["otto", "lior", "vera"].map(|name| quorum.subject(name)["budget"].clone())
     };
-    let (spent, records, history) = (budgets(&node), node.journal().len(), node.history());
+    let spent = budgets(&node);
+    let records = node.journal().len();
+    let history = node.history();
     assert!(spent[1].as_u64() < spent[0].as_u64(), "{spent:?}");
 
     let paths = node.paths.clone();
@@ -61,7 +63,8 @@ fn ctrl_c_leaves_no_child_and_the_next_up_keeps_the_journal_and_budgets() {
 #[test]
 fn killing_up_also_kills_its_repair_and_page_commands() {
     let folder = TestDir::new();
-    let (page, rung) = (folder.file("page-pids"), folder.file("rung-pids"));
+    let page = folder.file("page-pids");
+    let rung = folder.file("rung-pids");
     let lingers = |pids: &str| {
         format!("setsid -f sh -c 'echo $$ >> {pids}; exec sleep 1000'; sleep 1000 & echo $! >> {pids}; wait")
     };

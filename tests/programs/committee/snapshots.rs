@@ -47,7 +47,8 @@ pub fn assert_snapshot(name: &str, text: &str) {
 }
 
 fn transcript(line: &str, output: &Output) -> String {
-    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     format!("$ zeta-bft {line}\n{stdout}{stderr}[exit {}]\n", output.status.code().unwrap())
 }
 
@@ -84,7 +85,8 @@ fn await_event(node: &Node, text: &str) {
 /// ticks print `error` and fail.
 fn with_failing_ticks(error: &str, options: &str) -> (Node, String) {
     let folder = TestDir::new();
-    let (ticked, broken) = (folder.file("ticked"), folder.file("broken"));
+    let ticked = folder.file("ticked");
+    let broken = folder.file("broken");
     let script = format!("test -e {broken} && test -e {ticked} && echo '{error}' >&2 && exit 1; date | tee {ticked}");
     (folder.up_with(&Config::default().persona("lior", tick(&script, "200ms") + options), &[]), broken)
 }
@@ -182,7 +184,8 @@ fn a_failing_persona() {
 
 #[test]
 fn a_daemon_that_cannot_start_shows_its_error_without_verbose() {
-    let (folder, taken) = (TestDir::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let folder = TestDir::new();
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let config = folder.file("given.toml");
     let address = format!("warden = \"{}\"", taken.local_addr().unwrap());
     std::fs::write(&config, Config::default().text().replace("warden = \"127.0.0.1:0\"", &address)).unwrap();

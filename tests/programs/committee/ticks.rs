@@ -8,7 +8,9 @@ use std::time::Duration;
 #[test]
 fn failing_ticks_use_up_the_repair_steps_and_page_without_blocking_other_repairs() {
     let folder = TestDir::new();
-    let (broken, ran, paged) = (folder.file("broken"), folder.file("ran"), folder.file("paged"));
+    let broken = folder.file("broken");
+    let ran = folder.file("ran");
+    let paged = folder.file("paged");
     let ladder = format!(
         "[[personas.lior.ladder]]\naction = \"restart\"\n\
          [[personas.lior.ladder]]\naction = \"run\"\nargv = [\"/bin/sh\", \"-c\", \"echo ran >> {ran}\"]\nlimit = \"5s\"\n"
@@ -36,7 +38,8 @@ fn failing_ticks_use_up_the_repair_steps_and_page_without_blocking_other_repairs
     assert!(node.log().contains("page: "), "a page is a log event");
     assert!(node.metric("zeta_bft_pages_total", &["ladder"]) >= 1.0);
 
-    let (run, starts) = (node.unit("lior").incarnation, node.starts("lior"));
+    let run = node.unit("lior").incarnation;
+    let starts = node.starts("lior");
     node.holds_for(Duration::from_secs(5), "lior stays held", || node.quorum().subject("lior")["held_by"] == "ladder");
     assert_eq!((node.unit("lior").incarnation, node.starts("lior")), (run, starts));
     assert_eq!(lines_in(&paged), 1, "{}", std::fs::read_to_string(&paged).unwrap());
@@ -69,7 +72,8 @@ fn ticks_that_failed_before_a_repair_command_ran_do_not_trigger_another_repair()
 #[test]
 fn a_persona_out_of_quota_shows_its_resume_time_and_is_not_restarted() {
     let folder = TestDir::new();
-    let (empty, ticks) = (folder.file("empty"), folder.file("ticks"));
+    let empty = folder.file("empty");
+    let ticks = folder.file("ticks");
     let script = format!(
         "echo tick >> {ticks}; if test -e {empty}; then echo 'quota exceeded, try again at 3pm'; exit 1; fi; date"
     );

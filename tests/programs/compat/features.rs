@@ -75,7 +75,8 @@ fn the_fleet_directory_keeps_its_keys_and_nodes_when_it_is_renewed() {
     assert_eq!(node.stdout("fleet key"), SECOND.read("fleet-key.txt"));
     let kept = ["authority/ca.key", "authority/ca.crt", "nodes/node-2/status.pem", "nodes/node-2/client.key"];
     let read = || kept.map(|file| fs::read(node.path("fleet-init").join(file)).unwrap());
-    let (before, enrolled) = (read(), node.read("fleet-init/nodes/node-1/nodes"));
+    let before = read();
+    let enrolled = node.read("fleet-init/nodes/node-1/nodes");
     node.stdout("fleet init fleet-init");
     assert!(read() == before);
     node.stdout("fleet join fleet-init/nodes/node-1 --no-start");
@@ -86,11 +87,13 @@ fn the_fleet_directory_keeps_its_keys_and_nodes_when_it_is_renewed() {
 #[test]
 fn an_upgraded_node_keeps_its_holds_pages_and_memory_and_continues_to_repair() {
     let mut node = Node::with_features();
-    let (spool, fleet) = (json(&node.read("state/warden/pages.json")), node.read("state/fleet/state.json"));
+    let spool = json(&node.read("state/warden/pages.json"));
+    let fleet = node.read("state/fleet/state.json");
     fs::write(node.path("pager-up"), "").unwrap();
     node.start();
     new_history(&node, SECOND);
-    let (view, released) = (node.quorum(), json(&SECOND.read("quorum.json")));
+    let view = node.quorum();
+    let released = json(&SECOND.read("quorum.json"));
     assert!(contains(&view, &released), "released: {released}\nnow: {view}");
     node.wait_for("the posts know both holds", |_| {
         let held = json(&String::from_utf8_lossy(&node.run("posts --json").stdout))["on_hold"].to_string();

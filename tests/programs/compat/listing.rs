@@ -95,7 +95,8 @@ fn file(name: &str) -> String {
 
 #[test]
 fn comparing_two_api_listings_finds_new_items_and_new_fields_of_old_items() {
-    let (mut old, mut new) = (Listing::default(), Listing::default());
+    let mut old = Listing::default();
+    let mut new = Listing::default();
     old.add("same", ["struct"]);
     old.add("grown", ["struct"]);
     new.add("same", ["struct"]);

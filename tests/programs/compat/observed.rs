@@ -35,7 +35,8 @@ fn exit_codes_are_kept() {
     run(&node, "stopped", &["quorum", "explain otto", "history", "hold otto --reason test"]);
     // Hide a key, so that `doctor` finds an error on any host. This is needed because the expected exit code was
     // recorded from a `doctor` run that found an error.
-    let (key, aside) = (node.path("etc/keys/otto.pem"), node.path("otto.pem"));
+    let key = node.path("etc/keys/otto.pem");
+    let aside = node.path("otto.pem");
     std::fs::rename(&key, &aside).unwrap();
     run(&node, "stopped", &["doctor"]);
     std::fs::rename(&aside, &key).unwrap();
@@ -109,7 +110,9 @@ fn metrics_are_kept() {
 #[test]
 fn json_fields_metrics_and_exit_codes_of_posts_pages_and_the_fleet_are_kept() {
     let mut node = Node::with_features();
-    let (mut json, mut metrics, mut codes) = (Listing::default(), Listing::default(), Listing::default());
+    let mut json = Listing::default();
+    let mut metrics = Listing::default();
+    let mut codes = Listing::default();
     let mut run = |node: &Node, situation: &str, lines: &[&str]| {
         for line in lines {
             let output = node.run(line);

@@ -76,7 +76,8 @@ fn an_upgraded_node_keeps_its_history_and_hold_and_continues_to_repair() {
     let mut node = Node::stopped();
     node.start();
     new_history(&node, FIRST);
-    let (view, released) = (node.quorum(), serde_json::from_str(&FIRST.read("quorum.json")).unwrap());
+    let view = node.quorum();
+    let released = serde_json::from_str(&FIRST.read("quorum.json")).unwrap();
     assert!(contains(&view, &released), "released: {released}\nnow: {view}");
 
     // In the recorded state, lior's hold was lifted and vera's hold is still in force.

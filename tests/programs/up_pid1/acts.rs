@@ -52,7 +52,8 @@ async fn two_actions_on_one_unit_do_not_overlap() {
 async fn a_running_command_shows_as_a_pending_job() {
     let stage = Stage::set();
     let unit = stage.run("otto", "exec sleep 1000", Restart::OnWord);
-    let (begun, wait) = (stage.file("begun"), stage.file("wait"));
+    let begun = stage.file("begun");
+    let wait = stage.file("wait");
     std::fs::write(&wait, "").unwrap();
     let script = format!("echo $$ >> {begun}; while test -e {wait}; do sleep 0.02; done");
     let run = ActionOrder::Run { argv: vec!["sh".into(), "-c".into(), script], limit_ms: 20_000 };

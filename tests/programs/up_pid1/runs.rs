@@ -80,7 +80,8 @@ fn process_tree_script(pids: &str, found: &str) -> String {
 
 async fn the_whole_tree_of_a_dead_unit_is_gone_before_the_next_run_starts() {
     let stage = Stage::set();
-    let (pids, found) = (stage.file("pids"), stage.file("found"));
+    let pids = stage.file("pids");
+    let found = stage.file("found");
     let unit = stage.run("otto", &process_tree_script(&pids, &found), Restart::OnWord);
     for class in ["CRASH", "HANG", "BROKEN"] {
         let strays = pids_appear(&pids, 4).await;

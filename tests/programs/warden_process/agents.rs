@@ -270,7 +270,8 @@ async fn an_agents_rate_limit_applies_across_its_connections() {
     with_warden(async |node, mut first| {
         node.ready().await;
         let mut second = node.agents().await;
-        let (mut given, mut refused) = (0, 0);
+        let mut given = 0;
+        let mut refused = 0;
         let begun = clock::now();
         while given + refused < 400 {
             for warden in [&mut first, &mut second] {

@@ -71,7 +71,8 @@ async fn a_restarted_warden_has_the_next_instance_number_and_keeps_holds() {
         node.booted().await;
         view = node.quorum().await;
     }
-    let (first, second): (u32, u32) = (first.parse().unwrap(), view.warden_instance.parse().unwrap());
+    let first: u32 = first.parse().unwrap();
+    let second: u32 = view.warden_instance.parse().unwrap();
     assert_eq!(second, first + 1);
     assert_eq!((view.holds.len(), view.holds[0].reason.as_str()), (1, "upgrade"));
     assert_eq!(view.holds[0].uid, rustix::process::getuid().as_raw());
@@ -230,7 +231,8 @@ async fn connections_cannot_use_up_the_wardens_file_descriptors() {
     let warden = node.start_with_files(MOST);
     node.booted().await;
     let scrape = std::fs::read_to_string(node.paths.metrics_address("warden")).unwrap();
-    let (mut looks, mut scrapes) = (Vec::new(), Vec::new());
+    let mut looks = Vec::new();
+    let mut scrapes = Vec::new();
     for _ in 0..MOST {
         looks.push(tokio::net::UnixStream::connect(node.paths.inspect_socket()).await.unwrap());
     }

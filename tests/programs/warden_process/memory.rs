@@ -66,7 +66,8 @@ fn call(channel: &Channel, method: &str, body: Body) -> impl Future<Output = Opt
 
 /// Sends unfinished messages to a socket, and returns the peak growth of the process's resident memory, in KiB.
 async fn growth(process: &Process, socket: &Path, method: &'static str, len: usize, calls: usize) -> u64 {
-    let (done, before) = (Arc::new(AtomicUsize::new(0)), process.resident());
+    let done = Arc::new(AtomicUsize::new(0));
+    let before = process.resident();
     let mut held = tokio::task::JoinSet::new();
     let mut peak = before;
     for _ in 0..CONNECTIONS {

@@ -82,7 +82,8 @@ impl Node {
         let alone = ["--user", "--map-root-user", "--mount"];
         let mount = Command::new("unshare").args(alone).args(["mount", "-t", "tmpfs", "tmpfs", "/mnt"]).status();
         mount.ok().filter(ExitStatus::success)?;
-        let (warden, mut shell) = (self.command(), Command::new("unshare"));
+        let warden = self.command();
+        let mut shell = Command::new("unshare");
         let starts = self.paths.run().join("starts");
         shell.args(alone).args(["sh", "-c", SCRIPT]).arg(warden.get_program()).args(warden.get_args());
         shell.env("journal", self.paths.journal()).env("starts", &starts);
@@ -113,7 +114,8 @@ impl Node {
 
     /// A shell that runs `first` and then execs the warden.
     fn command_after(&self, first: &str) -> Command {
-        let (command, mut shell) = (self.command(), Command::new("sh"));
+        let command = self.command();
+        let mut shell = Command::new("sh");
         shell.args(["-c", &format!(r#"{first}; exec "$0" "$@""#)]);
         shell.arg(command.get_program()).args(command.get_args());
         shell.env_remove("ZETA_BFT_DIR").env_remove("NOTIFY_SOCKET").stdin(Stdio::null()).stdout(Stdio::null());

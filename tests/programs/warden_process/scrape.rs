@@ -104,7 +104,8 @@ async fn a_taken_port_is_bound_in_the_background_once_it_is_free() {
     let dir = tempfile::tempdir().unwrap();
     let (bound, stop) = serve(dir.path().join("x.metrics"), &Health::starting()).await;
     let announce = dir.path().join("y.metrics");
-    let (metrics, health) = (metrics(), Health::starting());
+    let metrics = metrics();
+    let health = Health::starting();
     let (stop_waiting, stopped) = tokio::sync::oneshot::channel::<()>();
     let shutdown = async move {
         let _ = stopped.await;

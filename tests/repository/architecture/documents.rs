@@ -8,10 +8,12 @@ fn root() -> &'static Path {
 
 /// The repository's files with this extension, without build output and hidden directories.
 fn files(extension: &str) -> Vec<PathBuf> {
-    let (mut found, mut open) = (Vec::new(), vec![root().to_owned()]);
+    let mut found = Vec::new();
+    let mut open = vec![root().to_owned()];
     while let Some(directory) = open.pop() {
         for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
-            let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let path = entry.path();
             if name.starts_with('.') || name == "target" || name == "node_modules" {
                 continue;
             }
@@ -59,7 +61,8 @@ fn resolves(document: &Path, link: &str) -> bool {
 
 #[test]
 fn relative_links_and_anchors_resolve() {
-    let (mut checked, mut broken) = (0, Vec::new());
+    let mut checked = 0;
+    let mut broken = Vec::new();
     for document in files("md") {
         for link in links(&read(&document)) {
             checked += 1;

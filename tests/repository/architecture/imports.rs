@@ -74,7 +74,8 @@ fn absolute<'a>(module: &'a str, path: &'a str) -> Vec<&'a str> {
 pub fn between_siblings(graph: &Graph) -> Graph {
     let mut siblings = Graph::new();
     for (from, to) in graph.iter().flat_map(|(from, all)| all.iter().map(move |to| (from, to))) {
-        let (from, to): (Vec<_>, Vec<_>) = (from.split("::").collect(), to.split("::").collect());
+        let from: Vec<_> = from.split("::").collect();
+        let to: Vec<_> = to.split("::").collect();
         if let Some(fork) = from.iter().zip(&to).position(|(a, b)| a != b) {
             siblings.entry(from[..=fork].join("::")).or_default().insert(to[..=fork].join("::"));
         }
@@ -85,7 +86,8 @@ pub fn between_siblings(graph: &Graph) -> Graph {
 /// Every edge that is part of a cycle.
 pub fn cyclic_edges(graph: &Graph) -> Vec<String> {
     let reaches = |from: &String, goal: &String| {
-        let (mut seen, mut open) = (BTreeSet::new(), vec![from]);
+        let mut seen = BTreeSet::new();
+        let mut open = vec![from];
         while let Some(module) = open.pop() {
             open.extend(graph.get(module).into_iter().flatten().filter(|next| seen.insert(*next)));
         }

@@ -49,8 +49,10 @@ fn graph() -> BTreeMap<String, Package> {
     for package in metadata["packages"].as_array().unwrap() {
         let id = text(&package["id"]).unwrap();
         if nodes.iter().any(|node| node["id"].as_str() == Some(&id)) {
-            let (name, version) = (text(&package["name"]).unwrap(), text(&package["version"]).unwrap());
-            let (licence, source) = (text(&package["license"]), text(&package["source"]));
+            let name = text(&package["name"]).unwrap();
+            let version = text(&package["version"]).unwrap();
+            let licence = text(&package["license"]);
+            let source = text(&package["source"]);
             graph.insert(id, Package { name, version, licence, source });
         }
     }
@@ -138,7 +140,8 @@ fn spdx_expressions_are_evaluated_against_the_allowed_licences() {
 #[test]
 fn every_dependency_has_an_allowed_licence_and_comes_from_the_allowed_registry() {
     let allowed = words(&table("deny.toml")["licenses"]["allow"]);
-    let (members, mut wrong) = (manifests(), Vec::new());
+    let members = manifests();
+    let mut wrong = Vec::new();
     for (id, package) in graph() {
         if !package.licence.as_ref().is_some_and(|licence| is_met(licence, &allowed)) {
             wrong.push(format!("{id}: licence {:?}", package.licence));

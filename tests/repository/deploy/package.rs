@@ -19,7 +19,8 @@ const SOURCES: [&str; 8] =
 /// Asserts that the manual's relative links and the units' `Documentation=` lead to shipped files.
 fn assert_links_resolve(unpacked: &Path) {
     let doc = unpacked.join("usr/share/doc/zeta-bft");
-    let (mut folders, mut links) = (vec![doc.clone()], 0);
+    let mut folders = vec![doc.clone()];
+    let mut links = 0;
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).unwrap() {
             let path = entry.unwrap().path();

@@ -404,7 +404,8 @@ fn every_user_of_a_unit_is_declared_and_each_persona_has_a_home_of_its_own() {
     assert_eq!(declared.len(), 14);
     let tmpfiles = read("tmpfiles.d/zeta-bft.conf");
     for persona in PERSONAS {
-        let (home, user) = (format!("/var/lib/zeta/{persona}"), format!("zeta-{persona}"));
+        let home = format!("/var/lib/zeta/{persona}");
+        let user = format!("zeta-{persona}");
         let line = tmpfiles.lines().map(words).find(|line| line.get(1) == Some(&home.as_str()));
         assert_eq!(line.unwrap(), ["d", &home, "0700", &user, &user, "-"]);
         assert!(sysusers.lines().any(|line| words(line).get(1) == Some(&user.as_str()) && line.contains(&home)));

@@ -17,7 +17,8 @@ pub fn an_etcd_member_that_lost_its_data_causes_a_page_and_can_be_replaced() {
     fleet.refuses("replace", &["c"], "the etcd member at 127.0.0.4 is healthy");
 
     fleet.members.remove("c");
-    let (a, c) = (&fleet.nodes["a"], &fleet.nodes["c"]);
+    let a = &fleet.nodes["a"];
+    let c = &fleet.nodes["c"];
     let endpoint = format!("https://127.0.0.4:{}", fleet.port);
     wait_until("c pages", || c.has_paged("fleet_etcd_member", "member c is down; 2 of 3 are up"));
     assert!(c.has_paged("fleet_etcd_member", "it is not running. Run `systemctl start zeta-bft-etcd`"));
@@ -65,7 +66,8 @@ pub fn a_slot_held_by_a_dead_server_blocks_restarts_until_it_is_retired() {
     fleet.refuses("retire", &["c", "--unlock"], "c is running and is restarting its k3s");
 
     fleet.power_off("c");
-    let (a, b) = (&fleet.nodes["a"], &fleet.nodes["b"]);
+    let a = &fleet.nodes["a"];
+    let b = &fleet.nodes["b"];
     wait_until("c is missed", || a.has_paged("fleet_stale", "silent: c") && a.has_paged("fleet_etcd_member", "c is"));
     a.set(true, true);
     wait_until("a waits", || a.is_blocked_by("c has held slot server/0"));
@@ -104,7 +106,8 @@ pub fn a_slot_held_by_a_dead_server_blocks_restarts_until_it_is_retired() {
 pub fn nodes_follow_the_signed_list_and_etcd_can_neither_forge_it_nor_roll_it_back() {
     let mut fleet = Cluster::start(&THREE[..1]);
     let published = |fleet: &Cluster| fleet.etcdctl(THREE[0], &["get", "--print-value-only", LIST]).unwrap();
-    let (first, files) = (published(&fleet), fleet.nodes["a"].node.read("etc/fleet/nodes"));
+    let first = published(&fleet);
+    let files = fleet.nodes["a"].node.read("etc/fleet/nodes");
     copy(&fleet.admin.file("fleet"), &fleet.admin.file("old"));
 
     assert!(fleet.ask("add", &["d", "--server"]).contains("3 of 3 nodes have confirmed"));
@@ -119,7 +122,8 @@ pub fn nodes_follow_the_signed_list_and_etcd_can_neither_forge_it_nor_roll_it_ba
     fleet.refuses("add", &["d", "--server", "--member", "127.0.0.5"], "one member");
     fleet.change("retire", &["c"]);
     fleet.await_healthy(3);
-    let (a, newest) = (&fleet.nodes["a"].node, published(&fleet));
+    let a = &fleet.nodes["a"].node;
+    let newest = published(&fleet);
     assert_eq!(a.read("etc/fleet/nodes"), files, "no node was touched");
     assert!(a.sees("c").is_null() && fleet.nodes["c"].node.run(&["fleet"]).text.contains("permission denied"));
     let ran = fleet.admin.run(&["fleet", "renew", fleet.admin.file("old").to_str().unwrap()]);
@@ -175,7 +179,8 @@ pub fn a_full_etcd_is_shown_and_paged_until_its_alarm_is_cleared() {
     fleet.members.clear();
     let a = &fleet.nodes["a"];
     let _etcd: Process = member(&a.node);
-    let (ctl, filler) = (|args: &[&str]| fleet.etcdctl(THREE[0], args), "x".repeat(100_000));
+    let ctl = |args: &[&str]| fleet.etcdctl(THREE[0], args);
+    let filler = "x".repeat(100_000);
     wait_until("etcd is full", || {
         ctl(&["put", "filler", &filler]).is_err_and(|error| error.contains("space exceeded"))
     });

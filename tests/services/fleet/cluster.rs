@@ -9,7 +9,8 @@ use std::path::Path;
 
 /// Starts a node's etcd member from its installed files, as its unit does.
 pub fn member(node: &Node) -> Process {
-    let (mut etcd, environment) = (command("etcd"), node.read("etc/fleet/etcd.env"));
+    let mut etcd = command("etcd");
+    let environment = node.read("etc/fleet/etcd.env");
     etcd.envs(environment.lines().filter_map(|line| line.split_once('=')));
     let subdirectory = environment.lines().find_map(|line| line.strip_prefix("ZETA_BFT_DATA_SUBDIRECTORY="));
     etcd.arg("--data-dir").arg(node.file(&format!("etcd{}", subdirectory.unwrap_or_default())));

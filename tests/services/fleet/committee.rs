@@ -20,7 +20,8 @@ pub fn no_fleet_process_runs_unless_configured() {
 pub fn the_fleet_view_shows_posts_and_ticks_and_pages_continue_under_a_fleet_hold() {
     let etcd = Etcd::new();
     let mut node = Node::new("a", &etcd.table("interval = \"1s\"\n[posts]"));
-    let (ticks, quota) = (node.file("ticks"), node.file("quota"));
+    let ticks = node.file("ticks");
+    let quota = node.file("quota");
     let script = format!(
         "echo >> {}; test ! -e {} && exec date; echo Error: usage limit reached >&2; exit 1",
         ticks.display(),
@@ -76,7 +77,8 @@ pub fn with_only_endpoints_set_the_fleet_view_trusts_only_enrolled_nodes() {
     let mut etcd = Etcd::new();
     let a = Node::up("a", &etcd.table(""));
     wait_until("the fleet of one is healthy", || a.run(&["fleet"]).code == 0);
-    let (view, version) = (a.view(), env!("CARGO_PKG_VERSION"));
+    let view = a.view();
+    let version = env!("CARGO_PKG_VERSION");
     let own = ["node", "health", "mode", "version", "verified"].map(|field| view["nodes"][0][field].clone());
     assert_eq!((json!(own), &view["slots"]), (json!(["a", "healthy", "act", version, true]), &json!([])));
     let ran = a.run(&["fleet", "override", "--reason", "test"]);

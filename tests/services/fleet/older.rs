@@ -9,7 +9,8 @@ pub const VARIABLE: &str = "ZETA_BFT_OLDER";
 pub fn a_fleet_with_older_nodes_is_changed_safely() {
     let older = std::env::var_os(VARIABLE).unwrap();
     let mut fleet = Cluster::start_with(older.as_ref(), &["127.0.0.2", "127.0.0.3", "127.0.0.4"]);
-    (fleet.admin.program, fleet.nodes.get_mut("a").unwrap().node.program) = (PROGRAM.into(), PROGRAM.into());
+    fleet.admin.program = PROGRAM.into();
+    fleet.nodes.get_mut("a").unwrap().node.program = PROGRAM.into();
     fleet.nodes.get_mut("a").unwrap().node.start(&["fleet", "serve"]);
     fleet.ask("authorize", &[]);
     fleet.await_healthy(3);
@@ -22,7 +23,8 @@ pub fn a_fleet_with_older_nodes_is_changed_safely() {
     fleet.refuses("add", &["d", "--server"], "an older version runs on b, c");
     fleet.power_off("c");
     fleet.change("retire", &["c"]);
-    let (a, b) = (&fleet.nodes["a"], &fleet.nodes["b"]);
+    let a = &fleet.nodes["a"];
+    let b = &fleet.nodes["b"];
     b.set(false, true);
     wait_until("b still waits for c", || b.is_blocked_by("failing or silent: c"));
     b.set(false, false);

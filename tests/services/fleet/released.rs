@@ -23,13 +23,15 @@ pub fn the_previous_releases_status_and_hold_are_read_from_etcd() {
     }
     node.ask(&["fleet", "enroll"].into_iter().chain(recorded("fleet-key.txt").split_whitespace()).collect::<Vec<_>>());
 
-    let (view, released) = (node.view(), serde_json::from_str::<Value>(&recorded("fleet.json")).unwrap());
+    let view = node.view();
+    let released = serde_json::from_str::<Value>(&recorded("fleet.json")).unwrap();
     let fields = |object: &Value| object.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
     for field in fields(&released) {
         assert!(view.get(&field).is_some(), "{field}: {view}");
     }
     assert_eq!(view["hold"], released["hold"]);
-    let (status, old) = (&view["nodes"][0], &released["nodes"][0]);
+    let status = &view["nodes"][0];
+    let old = &released["nodes"][0];
     for field in fields(old) {
         // Don't compare the values of fields that depend on the status's age, because the recorded status is stale by
         // now.

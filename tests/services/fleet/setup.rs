@@ -7,8 +7,10 @@ use std::os::unix::fs::PermissionsExt as _;
 
 pub fn init_makes_a_three_member_etcd_in_which_a_node_writes_only_its_own_status() {
     let mut nodes = ["a", "b", "c", "w"].map(|name| Node::new(name, ""));
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
-    let (directory, members) = (home.path().to_str().unwrap(), "a=127.0.0.2,b=127.0.0.3,c=127.0.0.4");
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
+    let directory = home.path().to_str().unwrap();
+    let members = "a=127.0.0.2,b=127.0.0.3,c=127.0.0.4";
     nodes[0].ask(&["fleet", "init", directory, "--member", members, "--worker", "w", "--port", &port.to_string()]);
     let wrong = nodes[0].run(&["fleet", "join", &format!("{directory}/nodes/b")]);
     assert!(wrong.code == 1 && wrong.text.contains("is for zeta/b, but this node is zeta/a"), "{wrong:?}");

@@ -89,7 +89,8 @@ pub fn the_breaker_stops_restarts_until_resume_and_workers_share_their_slots() {
     for (node, other) in nodes.iter().flat_map(|node| nodes.iter().map(move |other| (node, other))) {
         node.node.enroll(&other.node);
     }
-    let (a, restarts) = (&nodes[0], || nodes.iter().map(K3sNode::restarts).sum::<u64>());
+    let a = &nodes[0];
+    let restarts = || nodes.iter().map(K3sNode::restarts).sum::<u64>();
     nodes.iter().for_each(|node| node.set(true, false));
     wait_until("the breaker pages", || a.has_paged("fleet_breaker", "of 3 nodes"));
     nodes.iter().for_each(|node| node.set(true, true));

@@ -61,7 +61,8 @@ impl K3sNode {
 
     pub fn set(&self, failing: bool, wants_slot: bool) {
         let mut state = self.state();
-        (state.failing, state.wants_slot) = (failing, wants_slot);
+        state.failing = failing;
+        state.wants_slot = wants_slot;
     }
 
     pub fn restarts(&self) -> u64 {
@@ -84,9 +85,12 @@ impl K3sNode {
 #[tonic::async_trait]
 impl FleetGateService for Warden {
     async fn report(&self, request: Request<v1::FleetReport>) -> Result<Response<v1::FleetGate>, Status> {
-        let (report, at_ns, mut state) = (request.into_inner(), clock::now().as_nanos(), self.0.lock().unwrap());
+        let report = request.into_inner();
+        let at_ns = clock::now().as_nanos();
+        let mut state = self.0.lock().unwrap();
         if state.wants_slot && report.grant.is_some_and(|grant| at_ns < grant.until_ns) {
-            (state.wants_slot, state.restarts) = (false, state.restarts + 1);
+            state.wants_slot = false;
+            state.restarts = state.restarts + 1;
         }
         state.blocker = report.blocker.unwrap_or_default();
         state.alerts.extend(report.alerts);

@@ -48,7 +48,8 @@ pub fn each_alert_keeps_firing_in_alertmanager_until_it_is_resolved() {
 
 /// This test uses mock Alertmanagers, so that it can inspect each request.
 pub fn each_alertmanager_gets_the_resolved_notice_repeatedly_even_if_another_is_down() {
-    let (down, up) = (Webhook::new(None), Webhook::new(None));
+    let down = Webhook::new(None);
+    let up = Webhook::new(None);
     down.answer(503);
     let node = start("alertmanager = ['secret', 'secret']\n");
     write(&node, "etc/keys/page-alertmanager-url", &down.url("/"));

@@ -42,7 +42,8 @@ pub fn an_undelivered_page_survives_restarts_and_reaches_only_the_destination_th
     node.start_up();
     wait_until("it is delivered", || webhook.accepted().len() == 1 && undelivered(&node, 0));
     wait_until("status no longer lists it", || !node.run(&["status"]).text.contains("undelivered"));
-    let (first, page) = (webhook.requests().remove(0), webhook.accepted().remove(0));
+    let first = webhook.requests().remove(0);
+    let page = webhook.accepted().remove(0);
     assert!(
         first.head.starts_with("POST /hook?a=b HTTP/1.1\r\n") && first.head.contains("Content-Type: application/json")
     );

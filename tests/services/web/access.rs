@@ -69,11 +69,15 @@ fn inspections(node: &Node) -> usize {
 
 pub fn a_flood_of_page_requests_is_paced_and_stops_no_repair() {
     let node = committee("");
-    let (agent, victim, stop) = (address(&node, "agent-otto"), pid(&node, "lior"), Arc::new(AtomicBool::new(false)));
+    let agent = address(&node, "agent-otto");
+    let victim = pid(&node, "lior");
+    let stop = Arc::new(AtomicBool::new(false));
     wait_until("`up` watches the warden", || node.read("log").contains("Ctrl-C"));
-    let (idle, start) = (inspections(&node), clock::now());
+    let idle = inspections(&node);
+    let start = clock::now();
     let client = |_| {
-        let (agent, stop) = (agent.clone(), Arc::clone(&stop));
+        let agent = agent.clone();
+        let stop = Arc::clone(&stop);
         std::thread::spawn(move || {
             let mut built_at = Vec::new();
             while !stop.load(Ordering::Relaxed) {

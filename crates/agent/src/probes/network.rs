@@ -40,7 +40,8 @@ pub(super) async fn tcp(address: SocketAddr, send: &str, expect: &str, limit: Du
     within(limit, async {
         let mut stream = TcpStream::connect(address).await?;
         stream.write_all(send.as_bytes()).await?;
-        let (mut stream, mut reply) = (stream.take(MAX_REPLY), Vec::new());
+        let mut stream = stream.take(MAX_REPLY);
+        let mut reply = Vec::new();
         while !String::from_utf8_lossy(&reply).contains(expect) {
             if stream.read_buf(&mut reply).await? == 0 {
                 return Ok(Outcome::Failed(format!("expected {expect:?}, got {:?}", String::from_utf8_lossy(&reply))));

@@ -11,7 +11,8 @@ const SHORT: Duration = Duration::from_millis(100);
 
 /// A server that reads one request, sends `reply` and closes.
 async fn replying(reply: impl Into<Vec<u8>>) -> SocketAddr {
-    let (listener, reply) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), reply.into());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let reply = reply.into();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
@@ -112,7 +113,8 @@ async fn an_exec_probe_is_killed_at_its_limit_and_leaves_no_children() {
 fn status_after(events: &str) -> Status {
     let target = Target::Exec { argv: vec!["/bin/true".into()] };
     let probe = Probe { target, interval: SHORT, timeout: SHORT, failures: 3, grace: SHORT };
-    let (mut streak, mut status) = (Streak::default(), Status::Starting);
+    let mut streak = Streak::default();
+    let mut status = Status::Starting;
     for event in events.chars() {
         let outcome = match event {
             'p' => Outcome::Passed,

@@ -26,7 +26,8 @@ use zeta_bft_untrusted as untrusted;
 pub(super) fn build(facts: Facts) -> Value {
     let count = layout::count(&facts.policy);
     let staffing = (count > 0).then(|| status::summary(&facts.paths, count));
-    let (facts, view) = (&facts, &facts.overview.view);
+    let facts = &facts;
+    let view = &facts.overview.view;
     let personas = view.subjects.iter().filter(|subject| subject.kind == "persona");
     let personas: Vec<_> = personas.map(|persona| health::assess(view, persona)).collect();
     let is_down = |found: &&Assessment| {

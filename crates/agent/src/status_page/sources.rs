@@ -66,7 +66,8 @@ impl Sources {
 
     /// Collects the facts for the status page. Fails if neither the warden nor this agent gives a view.
     pub(super) async fn collect(&mut self) -> Result<Facts, String> {
-        let (in_fleet, paths) = (self.in_fleet, self.paths.clone());
+        let in_fleet = self.in_fleet;
+        let paths = self.paths.clone();
         // Ask the fleet process even if this agent's configuration has no `[fleet]`. That configuration may be
         // outdated, because `fleet join` does not restart the agents.
         let fleet = async { Some(within(fleet_view(&paths)).await).filter(|view| in_fleet || view.is_ok()) };
@@ -79,7 +80,8 @@ impl Sources {
                 (Overview { view, ..Overview::default() }, None, Some(problem))
             }
         };
-        let (policy, agent) = (Arc::clone(&self.inspector.policy), self.inspector.me.clone());
+        let policy = Arc::clone(&self.inspector.policy);
+        let agent = self.inspector.me.clone();
         let ticks = self.ticks.snapshot();
         let changes = self.inspector.probe_results.changes();
         let now = clock::now();

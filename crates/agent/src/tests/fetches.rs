@@ -32,7 +32,8 @@ impl PeerService for FakePeer {
             waiting.fetch_add(1, Ordering::SeqCst);
             std::future::pending::<()>().await;
         }
-        let (session, statement) = (Some(statement(Domain::Session)), Some(statement(Domain::Heartbeat)));
+        let session = Some(statement(Domain::Session));
+        let statement = Some(statement(Domain::Heartbeat));
         Ok(Response::new(v1::FetchResponse { session, statement }))
     }
 }

@@ -22,8 +22,10 @@ struct Flood {
 
 impl Flood {
     fn begin(path: PathBuf, name: &'static str) -> Self {
-        let (stop, taken) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let (stopped, count) = (Arc::clone(&stop), Arc::clone(&taken));
+        let stop = Arc::new(AtomicBool::new(false));
+        let taken = Arc::new(AtomicU64::new(0));
+        let stopped = Arc::clone(&stop);
+        let count = Arc::clone(&taken);
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
@@ -79,7 +81,8 @@ async fn a_reconnect_flood_delays_neither_other_peers_nor_challenges() {
     let (warden, mut receiver, ask) = node.play_asking_warden();
     let agents = [node.start("otto"), node.start("vera")];
     // Extracts vera's verdict on otto's agent.
-    let (vera, otto) = (persona("vera"), SubjectName::agent(&persona("otto")));
+    let vera = persona("vera");
+    let otto = SubjectName::agent(&persona("otto"));
     let of_otto = |heard: &Heard| match heard {
         Heard::Heartbeat(author, said) if *author == vera => {
             said.attestations.iter().find(|said| said.subject == otto).cloned()
@@ -89,7 +92,8 @@ async fn a_reconnect_flood_delays_neither_other_peers_nor_challenges() {
     heard(&mut receiver, |heard| of_otto(&heard).filter(|said| said.verdict == Verdict::Up)).await;
     let flood = Flood::begin(node.settings.paths.agent_socket(&vera), "lior");
     let end = clock::now() + FLOOD;
-    let (mut said, mut took) = (Vec::new(), Vec::new());
+    let mut said = Vec::new();
+    let mut took = Vec::new();
     for number in 1.. {
         let asked_at = clock::now();
         if asked_at >= end {

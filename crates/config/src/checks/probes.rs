@@ -62,12 +62,15 @@ fn probe(keys: &Merged<&ProbeFragment>, name: &str, header: &Place, timing: &Tim
 
 /// The probe's target (`http`, `tcp` or `exec`), from the last configuration file that sets any of the three.
 fn target(keys: &Merged<&ProbeFragment>, name: &str, header: &Place) -> Result<Target, ConfigError> {
-    let (http, tcp, exec) = (keys.get(|p| &p.http), keys.get(|p| &p.tcp), keys.get(|p| &p.exec));
+    let http = keys.get(|p| &p.http);
+    let tcp = keys.get(|p| &p.tcp);
+    let exec = keys.get(|p| &p.exec);
     let file = |place: &Place| keys.file_index(place);
     let places =
         [http.as_ref().map(|at| &at.place), tcp.as_ref().map(|at| &at.place), exec.as_ref().map(|at| &at.place)];
     let last = places.into_iter().flatten().filter_map(file).max();
-    let (send, expect) = (keys.get(|p| &p.send), keys.get(|p| &p.expect));
+    let send = keys.get(|p| &p.send);
+    let expect = keys.get(|p| &p.expect);
     let target = match (
         http.filter(|at| file(&at.place) == last),
         tcp.filter(|at| file(&at.place) == last),

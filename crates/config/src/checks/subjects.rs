@@ -76,9 +76,12 @@ struct Builder<'a> {
 
 impl Builder<'_> {
     fn wrapper(&mut self, id: &PersonaId, vendor: &VendorId, header: &Place) -> Result<SubjectPolicy, ConfigError> {
-        let (inputs, name) = (self.inputs, id.as_str());
+        let inputs = self.inputs;
+        let name = id.as_str();
         let table = inputs.table(|file| file.personas.get(name));
-        let (unit, user, uid) = (table.get(|p| &p.unit), table.get(|p| &p.user), table.get(|p| &p.uid));
+        let unit = table.get(|p| &p.unit);
+        let user = table.get(|p| &p.user);
+        let uid = table.get(|p| &p.uid);
         let ladder = table.last_list(|p| p.ladder.as_ref());
         let ladder = ladder.map_or(Ok(Policy::persona_ladder()), |list| self.ladder(&list, header, None, Some(id)))?;
         let install_paths = table.get(|p| &p.install_paths);
@@ -119,14 +122,18 @@ impl Builder<'_> {
         header: &Place,
         default: SubjectPolicy,
     ) -> Result<SubjectPolicy, ConfigError> {
-        let (inputs, name) = (self.inputs, subject.as_str());
+        let inputs = self.inputs;
+        let name = subject.as_str();
         let of_persona = default.kind.persona().is_some();
         if of_persona && let Some(at) = inputs.last(|file| file.subjects.get(name)?.kind.as_ref()) {
             return at.refuse(format!("{subject} is a persona's agent: remove `kind`"));
         }
         let table = inputs.table(|file| file.subjects.get(name));
-        let (unit, user, uid) = (table.get(|s| &s.unit), table.get(|s| &s.user), table.get(|s| &s.uid));
-        let (ladder, exit0) = (table.last_list(|s| s.ladder.as_ref()), table.get(|s| &s.exit0));
+        let unit = table.get(|s| &s.unit);
+        let user = table.get(|s| &s.user);
+        let uid = table.get(|s| &s.uid);
+        let ladder = table.last_list(|s| s.ladder.as_ref());
+        let exit0 = table.get(|s| &s.exit0);
         let default_user = default.kind.persona().map(|persona| users::of_agent(persona.as_str()));
         let data = k3s::data_dir(inputs, name)?;
         Ok(SubjectPolicy {
@@ -206,10 +213,12 @@ impl Builder<'_> {
             Some(ConsentWord::QuorumAndOperator) => Consent::QuorumAndOperator,
             Some(ConsentWord::Quorum) | None => Consent::Quorum,
         };
-        let (argv, limit, path) =
-            (list.at_written(&rung.argv), list.at_written(&rung.limit), list.at_written(&rung.path));
+        let argv = list.at_written(&rung.argv);
+        let limit = list.at_written(&rung.limit);
+        let path = list.at_written(&rung.path);
         let user = list.at_written(&rung.user);
-        let (is_run, is_aside) = (*word == Word::Run, matches!(word, Word::MoveAside | Word::CopyAside));
+        let is_run = *word == Word::Run;
+        let is_aside = matches!(word, Word::MoveAside | Word::CopyAside);
         for (key, written, is_allowed, owners) in [
             ("argv", argv.as_ref().map(|at| &at.place), is_run, "`run`"),
             ("user", user.as_ref().map(|at| &at.place), is_run, "`run`"),
@@ -231,7 +240,8 @@ impl Builder<'_> {
             Word::CopyAside => Action::CopyAside { path: aside()? },
             Word::Run => {
                 let Some(at) = &argv else { return place.refuse("this action needs an `argv`") };
-                let (argv, limit) = (at.absolute_command()?, command_limit(limit, COMMAND_LIMIT)?);
+                let argv = at.absolute_command()?;
+                let limit = command_limit(limit, COMMAND_LIMIT)?;
                 if runs_as_persona(user, persona)? {
                     Action::RunAsPersona { program: argv[0].clone(), args: argv[1..].to_vec(), limit }
                 } else {

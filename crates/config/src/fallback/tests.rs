@@ -12,7 +12,8 @@ impl Node {
     /// Sets up a node in act mode, and saves its configuration as the last valid copy.
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (paths, text) = (with_fallback(Paths::below(dir.path())), default_up_toml(false));
+        let paths = with_fallback(Paths::below(dir.path()));
+        let text = default_up_toml(false);
         assert!(text.contains("mode = \"act\""));
         for directory in [&paths.conf_d(), paths.state()] {
             fs::create_dir_all(directory).unwrap();

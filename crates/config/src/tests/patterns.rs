@@ -13,7 +13,9 @@ fn reading(vendor: &str, line: &str) -> Option<Reason> {
 
 #[test]
 fn vendor_error_messages_map_to_their_reasons() {
-    let (claude, gemini, codex) = ("anthropic", "google-gemini", "openai");
+    let claude = "anthropic";
+    let gemini = "google-gemini";
+    let codex = "openai";
     let cases = [
         (claude, "Not logged in · Please run /login", Reason::Auth),
         (claude, "Invalid API key · Please run /login", Reason::Auth),

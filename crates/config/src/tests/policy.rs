@@ -44,7 +44,8 @@ fn the_k3s_ladder_starts_by_moving_empty_key_files_aside_and_ends_with_a_page() 
     };
     let keys = |data: &str| Action::MoveAside { path: format!("{data}/agent") };
     let datastore = |data: &str| Action::CopyAside { path: format!("{data}/server/db") };
-    let (usual, moved) = ("/var/lib/rancher/k3s", "/mnt/ssd/k3s");
+    let usual = "/var/lib/rancher/k3s";
+    let moved = "/mnt/ssd/k3s";
     assert_eq!(ladder(""), [keys(usual), datastore(usual), Action::Restart, Action::Page]);
     assert_eq!(ladder("role = \"agent\""), [keys(usual), Action::Restart, Action::Page], "it has no datastore");
     let elsewhere = ladder("data_dir = \"/mnt/ssd/k3s\"");

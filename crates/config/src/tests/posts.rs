@@ -99,7 +99,8 @@ const OTTO_MAY_USE_OPENAI: &str = "[posts]\n[personas.otto.preferences]\nmodel_l
 
 #[test]
 fn a_persona_cannot_fail_over_to_a_wrapper_that_would_not_run_its_prompt() {
-    let (preset, script) = ("tick_interval = '1s'", "command = ['/opt/tick']");
+    let preset = "tick_interval = '1s'";
+    let script = "command = ['/opt/tick']";
     for (otto, vera, refusal) in [
         ("command = ['claude', '-p', 'a']", "command = ['codex', 'exec', 'b']", None),
         (script, script, None),

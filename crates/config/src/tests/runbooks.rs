@@ -24,7 +24,8 @@ fn workloads(list: &str) -> String {
 #[test]
 fn each_catalogue_entry_matches_its_script_and_the_fault_table() {
     for entry in ENTRIES {
-        let (name, is_minor) = (entry.name, entry.name.ends_with("-minor"));
+        let name = entry.name;
+        let is_minor = entry.name.ends_with("-minor");
         let table =
             if name == "restart-workload" { workloads("'shop/Deployment/web'") } else { format!("[runbooks.{name}]") };
         let settings = read(&table).remove(0);

@@ -19,7 +19,8 @@ fn the_configurations_written_by_up_and_init_are_valid() {
         assert_eq!(otto.tick_interval, Duration::from_secs(if vendor_clis { 60 } else { 5 }));
         assert!(!settings.isolation);
     }
-    let (cluster, node) = (ClusterId::new("home").unwrap(), NodeId::new("n1").unwrap());
+    let cluster = ClusterId::new("home").unwrap();
+    let node = NodeId::new("n1").unwrap();
     let text = default_node_toml(&cluster, &node);
     let settings = parse_files(&[("node.toml", &text)], &Paths::system(), &users(NODE_USERS)).unwrap();
     assert_eq!((settings.policy.mode, settings.isolation), (Mode::Observe, true));
@@ -32,7 +33,8 @@ fn the_configurations_written_by_up_and_init_are_valid() {
 
 #[test]
 fn every_key_shown_in_the_example_file_exists() {
-    let (cluster, node) = (ClusterId::new("home").unwrap(), NodeId::new("n1").unwrap());
+    let cluster = ClusterId::new("home").unwrap();
+    let node = NodeId::new("n1").unwrap();
     let is_option = |line: &str| {
         let line = line.trim_start_matches("# ");
         line.starts_with('[') || line.split_once(" = ").is_some_and(|(name, _)| !name.contains(' '))

@@ -215,7 +215,8 @@ fn count_vendors(
     let eligible = roster.eligible_vendors(own).count();
     let vendors: BTreeSet<_> = votes.iter().map(|vote| vote.vendor.clone()).collect();
     if let Some(vote) = votes.iter().find(|vote| Some(&vote.vendor) == own) {
-        let (persona, vendor) = (vote.persona.clone(), vote.vendor.clone());
+        let persona = vote.persona.clone();
+        let vendor = vote.vendor.clone();
         return Err(CertificateError::OwnVendor { persona, subject: receipt.subject.clone(), vendor });
     }
     let required = roster.q();
@@ -233,7 +234,8 @@ fn check_vote(
     roster: &Roster,
 ) -> Result<CheckedVote, CertificateError> {
     let persona = session.persona.clone();
-    let (header, seen) = (&vote.header, &vote.attestation);
+    let header = &vote.header;
+    let seen = &vote.attestation;
     let on_persona = vendor_of(&receipt.subject, roster).is_some();
     let same = [
         (header.persona == persona, "persona"),

@@ -68,7 +68,8 @@ impl CpuReading {
     /// Why the process could not answer during the `time` between the samples `before` and `self`. Returns `None` if
     /// the process had a chance to answer.
     pub fn kept_since(self, before: Self, time: Duration) -> Option<Kept> {
-        let (ran, waited) = (self.ran.saturating_sub(before.ran), self.waited.saturating_sub(before.waited));
+        let ran = self.ran.saturating_sub(before.ran);
+        let waited = self.waited.saturating_sub(before.waited);
         match self.standing {
             Standing::Traced => Some(Kept::Traced),
             Standing::Blocked => Some(Kept::Blocked),

@@ -100,7 +100,8 @@ struct Stored {
 impl Stored {
     fn new(envelope: &Envelope, payload: Packed) -> Self {
         let Envelope { domain, signature, key, .. } = *envelope;
-        let (digest, bytes) = (envelope.digest(), envelope.payload.len());
+        let digest = envelope.digest();
+        let bytes = envelope.payload.len();
         Self { digest, domain, payload, bytes, signature, key, unpacked: OnceLock::new() }
     }
 
@@ -244,7 +245,8 @@ impl StatementWindow {
 
     /// Records a statement that [`Self::open`] accepted.
     pub fn observe(&mut self, statement: &GuardianStatement) -> Observed {
-        let (place, envelope) = ((self.run, statement.header().seq), statement.envelope());
+        let place = (self.run, statement.header().seq);
+        let envelope = statement.envelope();
         if self.find(&envelope.key, place.1).is_some() {
             return self.conflict(statement).map_or(Observed::Repeated, |proof| Observed::Conflict(Box::new(proof)));
         }
@@ -272,7 +274,8 @@ impl StatementWindow {
     /// comes from [`Self::open_of_any_session`] and is not stored.
     pub fn conflict(&self, statement: &GuardianStatement) -> Option<EquivocationProof> {
         let Header { session_key, seq, .. } = statement.header();
-        let (session, stored) = (self.session_under(session_key)?, self.find(session_key, *seq)?);
+        let session = self.session_under(session_key)?;
+        let stored = self.find(session_key, *seq)?;
         (stored.digest != statement.envelope().digest()).then(|| EquivocationProof {
             session: session.envelope().clone(),
             first: stored.envelope(),
@@ -420,11 +423,13 @@ impl EquivocationProof {
                 }
             }
         }
-        let (seq, other) = (first.header().seq, second.header().seq);
+        let seq = first.header().seq;
+        let other = second.header().seq;
         if seq != other {
             return Err(ProofError::DifferentNumbers { first: seq, second: other });
         }
-        let (first, second) = (self.first.digest(), self.second.digest());
+        let first = self.first.digest();
+        let second = self.second.digest();
         if first == second {
             return Err(ProofError::SameStatement(first));
         }

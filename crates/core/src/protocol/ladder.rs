@@ -329,7 +329,8 @@ mod tests {
 
     #[test]
     fn refunding_an_aborted_repair_never_adds_more_budget_than_it_used() {
-        let (timing, budget) = (Timing::default(), BudgetPolicy { capacity: 2, refill: DAY, per_day: 9 });
+        let timing = Timing::default();
+        let budget = BudgetPolicy { capacity: 2, refill: DAY, per_day: 9 };
         let mut ledger = Ledger::full(&budget, Duration::ZERO);
         let full = ledger.clone();
         ledger.charge(&timing, Duration::ZERO);
@@ -364,7 +365,8 @@ mod tests {
 
     #[test]
     fn only_uninterrupted_running_time_refills_a_spent_budget() {
-        let (budget, timing) = (Policy::PERSONA_BUDGET, Timing::default());
+        let budget = Policy::PERSONA_BUDGET;
+        let timing = Timing::default();
         let mut ledger = Ledger::full(&budget, Duration::ZERO);
         for _ in 0..budget.capacity {
             assert_eq!(ledger.allows(&budget, MIN), Ok(()));
@@ -381,7 +383,8 @@ mod tests {
 
     #[test]
     fn the_daily_limit_resets_after_24_hours_of_uptime() {
-        let (budget, timing) = (BudgetPolicy { capacity: 100, refill: MIN, per_day: 2 }, Timing::default());
+        let budget = BudgetPolicy { capacity: 100, refill: MIN, per_day: 2 };
+        let timing = Timing::default();
         let mut ledger = Ledger::full(&budget, Duration::ZERO);
         ledger.charge(&timing, MIN);
         ledger.charge(&timing, MIN);
@@ -391,7 +394,8 @@ mod tests {
 
     #[test]
     fn cool_downs_double_up_to_their_limit_and_are_restored_from_the_journal() {
-        let (budget, timing) = (Policy::PERSONA_BUDGET, Timing::default());
+        let budget = Policy::PERSONA_BUDGET;
+        let timing = Timing::default();
         let mut ledger = Ledger::full(&budget, Duration::ZERO);
         let mut seen = Vec::new();
         for _ in 0..10 {
@@ -405,7 +409,8 @@ mod tests {
 
     #[test]
     fn a_budget_restored_from_the_journal_is_capped_at_the_configured_capacity() {
-        let (before, now) = (Policy::PERSONA_BUDGET, BudgetPolicy { capacity: 2, ..Policy::PERSONA_BUDGET });
+        let before = Policy::PERSONA_BUDGET;
+        let now = BudgetPolicy { capacity: 2, ..Policy::PERSONA_BUDGET };
         let entry = Ledger::full(&before, Duration::ZERO).entry(None, MIN);
         assert_eq!((entry.tokens, Ledger::from_entry(&entry, &now).tokens), (5, 2));
     }

@@ -97,7 +97,8 @@ pub fn check_counts(vendors: u32, f: u32, q: u32) -> Result<(), RosterError> {
     if vendors < needed {
         return Err(RosterError::TooFewVendors { vendors, f, needed });
     }
-    let (least, most) = (f + 1, vendors - 1);
+    let least = f + 1;
+    let most = vendors - 1;
     if q < least || q > most {
         return Err(RosterError::BadThreshold { q, vendors, f, least, most });
     }

@@ -102,7 +102,8 @@ impl Ballot<'_> {
             return Err(VoteRejection::NotVotable(vote.class));
         }
         if !vote.fits_epoch(episode.set_epoch, self.kind.persona().is_some()) {
-            let (voted, current) = (vote.set_epoch.0, episode.set_epoch.0);
+            let voted = vote.set_epoch.0;
+            let current = episode.set_epoch.0;
             return Err(VoteRejection::OtherSetEpoch { voted, current });
         }
         if !vote.is_supported() {
@@ -138,7 +139,9 @@ impl VoteKeeper {
         vendor: &VendorId,
         ballot: Ballot<'_>,
     ) -> Result<(), VoteRejection> {
-        let (persona, session, seq) = (vote.header.persona.clone(), vote.header.incarnation, vote.header.seq);
+        let persona = vote.header.persona.clone();
+        let session = vote.header.incarnation;
+        let seq = vote.header.seq;
         if let Err(refused) = ballot.admit(now, &vote, vendor) {
             if vote.choice == Choice::Withdraw {
                 // A WITHDRAW cancels its voter's earlier votes even if it fails the checks. This includes earlier votes
@@ -171,7 +174,8 @@ impl VoteKeeper {
         });
         if !holds {
             entry.vote = None;
-            (entry.session, entry.seq) = (session, seq);
+            entry.session = session;
+            entry.seq = seq;
         }
     }
 

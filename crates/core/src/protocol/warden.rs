@@ -411,7 +411,8 @@ impl<C: StatementCodec> Warden<C> {
     fn enter(&mut self, name: &SubjectName, state: State, reason: &'static str) {
         let now = self.now;
         let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
-        let (from, to) = (subject.state.name(), state.name());
+        let from = subject.state.name();
+        let to = state.name();
         if state == State::Healthy {
             // An approval covers only one fault, so clear it when that fault ends.
             subject.approved = None;
@@ -441,7 +442,8 @@ impl<C: StatementCodec> Warden<C> {
         }
         let subject = &self.subjects[name];
         let next = subject.next_step();
-        let (policy, ledger) = (&subject.policy, &subject.ledger);
+        let policy = &subject.policy;
+        let ledger = &subject.ledger;
         // For k3s the fault's cause selects the step, so earlier steps may have been skipped. After the last step, wrap
         // around if any step is still untried.
         let any_untried = (0..).zip(&policy.ladder).any(|(number, _)| !ledger.has_tried(Rung(number)));
@@ -459,7 +461,8 @@ impl<C: StatementCodec> Warden<C> {
         let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
         subject.ledger.rung = Rung(u32::try_from(rung).unwrap_or(u32::MAX));
         subject.episode.rung = subject.ledger.rung;
-        (subject.approved, subject.unjudged) = (None, None);
+        subject.approved = None;
+        subject.unjudged = None;
         subject.ledger.exhausted = is_exhausted;
         self.journal_ledger(name);
         if is_exhausted {

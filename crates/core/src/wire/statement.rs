@@ -276,7 +276,8 @@ impl TryFrom<v1::Vote> for Vote {
     type Error = DecodeError;
 
     fn try_from(message: v1::Vote) -> Result<Self, DecodeError> {
-        let (class, choice) = (fault_class(message.fault_class)?, choice(message.choice)?);
+        let class = fault_class(message.fault_class)?;
+        let choice = choice(message.choice)?;
         if choice == Choice::Approve && !class.is_votable() {
             return Err(DecodeError::OutOfRange("fault_class"));
         }

@@ -79,7 +79,8 @@ fn check_guests(posts: &PostsConfig, places: &BTreeMap<&str, Workplace>, section
 /// Checks that the user of `place` can share the git `checkout` with other users. It must be able to commit, and the
 /// others must be able to write the files that it creates. Returns the problems, or `None` if the check cannot run.
 fn sharing_problems(node: &Node, checkout: &Path, place: &Workplace) -> Option<Vec<String>> {
-    let (uid, mut accounts) = (place.uid?, Accounts::of(node).ok()?);
+    let uid = place.uid?;
+    let mut accounts = Accounts::of(node).ok()?;
     accounts.ask_for_uid(uid);
     let user = accounts.user_of(uid)?;
     let groups = ["Group", "SupplementaryGroups"].into_iter().filter_map(|key| tools::value(&place.unit, key));

@@ -103,7 +103,8 @@ fn certificate_data(group: &str) -> String {
 fn a_copy_of_the_admin_kubeconfig_in_the_home_is_a_warning() {
     const COPY: &str = "/home/otto/.kube/config";
     let home = || plain().file("/etc/passwd", "zeta-otto:x:902:902::/home/otto:/bin/sh\n");
-    let (admin, viewer) = (certificate_data("system:masters"), certificate_data("zeta-bft-personas"));
+    let admin = certificate_data("system:masters");
+    let viewer = certificate_data("zeta-bft-personas");
     let yaml = |data: &str| format!("- name: default\n  user:\n    client-certificate-data: {data}\n");
     let warning = [("kubeconfig-readable", Level::Warning)];
     let json = format!(r#"{{"user":{{"client-certificate-data":"{admin}"}}}}"#);
@@ -237,7 +238,8 @@ fn a_writable_binary_unit_directory_or_page_command_is_an_error() {
 #[test]
 fn doctor_advises_copying_a_step_command_out_of_a_users_home_instead_of_chown() {
     for home in ["/home/zeta", "/var/lib/zeta/otto", "/srv/work"] {
-        let (bin, script) = (format!("{home}/bin"), format!("{home}/bin/mend"));
+        let bin = format!("{home}/bin");
+        let script = format!("{home}/bin/mend");
         let tree = rungs().file(&script, "").mode(&bin, 0o775);
         let tree = tree.owner(home, 902, 902).owner(&bin, 902, 902).owner(&script, 902, 902);
         let found = of_files(&tree, &RUNG.replace("/opt/mend", &script));

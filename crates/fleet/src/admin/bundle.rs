@@ -163,7 +163,9 @@ pub fn check_owner(bundle: &Path, owner: &str) -> Result<(), SetupError> {
 /// Installs this node's fleet bundle: its keys, certificates and configuration. `units` is the directory for etcd's
 /// unit file. Pass `None` on NixOS, which installs the configuration and the unit itself.
 pub fn install(bundle: &Path, paths: &FleetPaths, units: Option<&Path>) -> Result<(), SetupError> {
-    let (public, secrets, member_secrets) = (paths.public(), paths.secrets(), paths.0.keys().join("fleet-etcd"));
+    let public = paths.public();
+    let secrets = paths.secrets();
+    let member_secrets = paths.0.keys().join("fleet-etcd");
     let mut files = vec![
         (STATUS_KEY, secrets.clone(), 0o600),
         (CLIENT_KEY, secrets, 0o600),

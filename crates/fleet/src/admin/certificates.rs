@@ -20,7 +20,8 @@ pub(super) struct Authority {
 impl Authority {
     /// Opens `ca.key` and `ca.crt` in `directory`, or makes them.
     pub(super) fn open(directory: &Path, cluster: &str) -> Result<Self, SetupError> {
-        let (key_file, file) = (directory.join("ca.key"), directory.join("ca.crt"));
+        let key_file = directory.join("ca.key");
+        let file = directory.join("ca.crt");
         if file.exists() && !key_file.exists() {
             return Err(at(&key_file)("the key of the fleet's CA is missing; restore it, or start in a new directory"));
         }

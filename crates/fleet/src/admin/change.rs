@@ -106,11 +106,13 @@ pub async fn apply(directory: &Path, change: &Change, unlock: bool) -> Result<Do
     let signed = Signed::read(directory, &steps.plan)?;
     patiently(async || signed.publish(&steps.plan, &mut store).await).await?;
 
-    let (mut unlocked, mut still_held) = (Vec::new(), Vec::new());
+    let mut unlocked = Vec::new();
+    let mut still_held = Vec::new();
     if let Some(node) = &steps.departs {
         patiently(async || store.forget(node).await).await?;
         for held in patiently(async || slots_of(&mut store, node).await).await? {
-            let (by, reason) = ("the fleet's administrator".to_owned(), format!("{node} was retired"));
+            let by = "the fleet's administrator".to_owned();
+            let reason = format!("{node} was retired");
             let record = held.claim().map(|claim| Unlock { claim, by, reason, at_ms: clock::unix_ms() });
             let freed = abandoned.contains(&held) && store.release(&held, record.as_ref()).await.unwrap_or(false);
             if freed { &mut unlocked } else { &mut still_held }.push(held);

@@ -40,13 +40,15 @@ impl Membership {
     /// Reads the settings of a node's etcd member from `bundle`, the directory with that node's fleet configuration and
     /// certificates. `None` if the node runs no etcd member.
     pub fn read(bundle: &Path, paths: &FleetPaths, cluster: &str) -> Result<Option<Self>, SetupError> {
-        let (file, config) = (bundle.join(ETCD_ENV), bundle.join(CONFIG));
+        let file = bundle.join(ETCD_ENV);
+        let config = bundle.join(CONFIG);
         if !file.exists() {
             return Ok(None);
         }
         let environment = read(&file)?;
         let url = |name| Endpoint::parse(setting(&environment, name)).map_err(at(&file));
-        let (client_url, peer_url) = (url("ETCD_ADVERTISE_CLIENT_URLS")?, url("ETCD_INITIAL_ADVERTISE_PEER_URLS")?);
+        let client_url = url("ETCD_ADVERTISE_CLIENT_URLS")?;
+        let peer_url = url("ETCD_INITIAL_ADVERTISE_PEER_URLS")?;
         let table: toml::Table = read(&config)?.parse().map_err(at::<toml::de::Error>(&config))?;
         let urls = table.get("fleet").and_then(|fleet| fleet.get("endpoints")?.as_array()).into_iter().flatten();
         let mut endpoints: Vec<_> = urls.filter_map(|url| Endpoint::parse(url.as_str()?).ok()).collect();

@@ -166,10 +166,12 @@ impl Plan {
                 if plan.nodes.remove(node).is_none() && !self.removed.contains(node) {
                     return Err(format!("{node} is not a node of this fleet"));
                 }
-                (steps.departs, steps.removes_host) = (Some(node.clone()), plan.members.remove(node));
+                steps.departs = Some(node.clone());
+                steps.removes_host = plan.members.remove(node);
             }
             Change::Replace { node, new, .. } if self.removed.contains(node) && self.added.contains_key(new) => {
-                (steps.departs, steps.joins) = (Some(node.clone()), Some(new.clone()));
+                steps.departs = Some(node.clone());
+                steps.joins = Some(new.clone());
             }
             Change::Replace { node, new, host } => {
                 let Some(old_host) = plan.members.remove(node) else {
@@ -184,7 +186,8 @@ impl Plan {
                 }
                 let group = plan.nodes.remove(node).unwrap_or(Group::Server);
                 plan.nodes.entry(new.clone()).or_insert(group);
-                (steps.joins, steps.adds_member) = (Some(new.clone()), Some(new.clone()));
+                steps.joins = Some(new.clone());
+                steps.adds_member = Some(new.clone());
                 steps.removes_host = Some(old_host);
             }
         }

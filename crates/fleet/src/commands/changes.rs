@@ -60,7 +60,8 @@ fn describe(done: &Done, change: &Change) {
 }
 
 fn next_steps(done: &Done, directory: &Path) {
-    let (steps, shown) = (&done.steps, directory.display());
+    let steps = &done.steps;
+    let shown = directory.display();
     for held in &done.still_held {
         let text = untrusted::line(&held.describe(clock::unix_ms()));
         say!("{text}; check that node, then run `zeta-bft fleet unlock {} --reason ...` on another", held.slot);
@@ -95,7 +96,8 @@ enum Progress {
 /// Waits a limited time for the live nodes to apply the change, and prints the nodes that have not. Returns true if
 /// every node has applied it, not counting a node that has yet to join.
 async fn confirm(done: &mut Done, directory: &Path, renewed_until: Option<u64>) -> Result<bool, EtcdError> {
-    let (Done { steps, enrolment, store, .. }, started) = (done, clock::now());
+    let Done { steps, enrolment, store, .. } = done;
+    let started = clock::now();
     let nodes = loop {
         let others = enrolment.0.keys().filter(|node| Some(*node) != steps.joins.as_ref());
         let mut nodes: BTreeMap<String, Progress> = others.map(|node| (node.clone(), Progress::Silent)).collect();

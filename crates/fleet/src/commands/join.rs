@@ -107,7 +107,9 @@ async fn await_member(mut member: Membership) -> Result<bool, Failure> {
         let shown = ask("systemctl", &["show", "--property=MainPID", "--value", ETCD_UNIT]).await;
         shown.ok()?.trim().parse::<u32>().ok().filter(|pid| *pid != 0)
     };
-    let (first, stable_at, deadline) = (process().await, clock::deadline(STAYS_UP_FOR), clock::deadline(JOINS_WITHIN));
+    let first = process().await;
+    let stable_at = clock::deadline(STAYS_UP_FOR);
+    let deadline = clock::deadline(JOINS_WITHIN);
     loop {
         let health = member.health().await;
         if first.is_none() || process().await != first {

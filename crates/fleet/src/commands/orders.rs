@@ -94,7 +94,8 @@ fn outcome_unknown(error: EtcdError) -> Failure {
 }
 
 pub async fn unlock(mut fleet: Fleet, which: Option<&str>, reason: String) -> Result<ExitCode, Failure> {
-    let (by, now_ms) = (fleet.settings.node.to_string(), clock::unix_ms());
+    let by = fleet.settings.node.to_string();
+    let now_ms = clock::unix_ms();
     let slots = fleet.store.exchange(&by, None).await.map_err(etcd_failed)?.slots;
     let describe = |held: &Held| untrusted::line(&held.describe(now_ms));
     let is_meant = |held: &&Held| {

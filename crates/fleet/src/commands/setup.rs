@@ -19,7 +19,8 @@ pub fn init(directory: &Path, changes: &Changes) -> Result<ExitCode, Failure> {
     let _lock = directory.join("authority").exists().then(|| lock(directory)).transpose()?;
     let mut plan = Plan::with(directory, changes).map_err(|error| Failure::new(error).code(2))?;
     bundle::write_all(directory, &mut plan)?;
-    let (shown, bundle) = (directory.display(), bundle::directory_of(directory, "NAME"));
+    let shown = directory.display();
+    let bundle = bundle::directory_of(directory, "NAME");
     say!("wrote {shown}: {} nodes, {} etcd members, certificates for one year", plan.nodes.len(), plan.members.len());
     say!("\nnext:");
     say!("  on the members: {}", platform().install_etcd());

@@ -28,7 +28,9 @@ pub(super) fn unreachable(outage: Duration, problem: &str) -> FleetAlert {
 }
 
 pub(super) fn member_down(member: &MemberHealth, etcd: &EtcdHealth) -> FleetAlert {
-    let (name, up, all) = (member.label(), etcd.up(), etcd.members.len());
+    let name = member.label();
+    let up = etcd.up();
+    let all = etcd.members.len();
     let problem = untrusted::quoted(member.problem.as_deref().unwrap_or_default());
     let text =
         format!("the fleet's etcd member {name} is down; {up} of {all} are up. {} Error: {problem}", member.advice());

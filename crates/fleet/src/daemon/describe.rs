@@ -21,7 +21,8 @@ pub(super) fn status(
     restarting: bool,
     failing_since_ms: &mut Option<u64>,
 ) -> Status {
-    let (at_ms, view) = (clock::unix_ms(), local.view.as_ref().ok());
+    let at_ms = clock::unix_ms();
+    let view = local.view.as_ref().ok();
     let k3s = settings.k3s.as_ref().map(|(name, group)| {
         let subject = view.and_then(|view| view.subjects.iter().find(|subject| subject.name == name.as_str()));
         let found = view.zip(subject).map(|(view, subject)| assess(view, subject));
@@ -78,6 +79,8 @@ fn health(local: &Local) -> (NodeHealth, Option<String>) {
 fn last_repair(view: &QuorumView) -> Option<Repair> {
     let actions = view.subjects.iter().filter_map(|subject| Some((subject, subject.last_action.as_ref()?)));
     let (subject, action) = actions.max_by_key(|(_, action)| action.at.parse::<jiff::Timestamp>().ok())?;
-    let (subject, outcome, at) = (subject.name.clone(), action.outcome.clone(), action.at.clone());
+    let subject = subject.name.clone();
+    let outcome = action.outcome.clone();
+    let at = action.at.clone();
     Some(Repair { subject, action: action.action.clone(), outcome, at })
 }

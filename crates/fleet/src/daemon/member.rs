@@ -70,7 +70,8 @@ impl Member {
         let now = clock::now();
         let (file, saved) = StateFile::open(paths.state().join("state.json"));
         let group = settings.k3s.as_ref().map_or(Group::Worker, |(_, group)| *group);
-        let (node, slots) = (settings.node.to_string(), settings.slots_of(group));
+        let node = settings.node.to_string();
+        let slots = settings.slots_of(group);
         Self {
             store: identity::store(&paths, &settings),
             keeper: SlotKeeper::new(node, key.public().to_string(), group, slots, saved.slot, now),
@@ -190,7 +191,8 @@ impl Member {
         }
         let since = self.outage.as_ref().map_or_else(clock::now, |(since, _)| *since);
         self.blocker = Some(format!("etcd is unreachable ({error})"));
-        (self.outage, self.survey) = (Some((since, error.to_string())), None);
+        self.outage = Some((since, error.to_string()));
+        self.survey = None;
     }
 
     /// Applies a new node list or certificate from etcd, if there is one. Call this before making any decision that
@@ -204,7 +206,8 @@ impl Member {
         let error = updates::adopt(&self.paths, &self.settings, &published).err();
         match &error {
             None => {
-                (self.updated, self.published) = (self.shared.updated, None);
+                self.updated = self.shared.updated;
+                self.published = None;
                 self.applied = updates::applied(&self.paths, &self.settings);
                 self.store = identity::store(&self.paths, &self.settings);
             }
@@ -233,7 +236,8 @@ impl Member {
     }
 
     async fn keep_slot(&mut self, gate: &GateStatus) -> Result<Option<Grant>, EtcdError> {
-        let (now, now_ms) = (clock::now(), clock::unix_ms());
+        let now = clock::now();
+        let now_ms = clock::unix_ms();
         let forbidden = self.forbidden(now, now_ms);
         let round = Round {
             slots: &self.shared.slots,
@@ -295,7 +299,8 @@ impl Member {
             Err(error) => Some(error),
             Ok(enrolment) => {
                 let (survey, acknowledged, tripped) = self.survey_and_trip(&enrolment).await?;
-                let (node, slots) = (self.settings.node.as_str(), self.settings.slots_of(self.group));
+                let node = self.settings.node.as_str();
+                let slots = self.settings.slots_of(self.group);
                 tripped.or_else(|| survey.objection(node, self.group, slots, &acknowledged))
             }
         };

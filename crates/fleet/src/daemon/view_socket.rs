@@ -33,7 +33,9 @@ pub(super) async fn serve(paths: FleetPaths, settings: FleetSettings) {
         Ok(listener) => listener,
         Err(error) => return tracing::warn!(%error, "cannot serve the fleet view; the status page will lack it"),
     };
-    let (mut fleet, mut answer, mut expires) = (None, String::new(), Timestamp::ZERO);
+    let mut fleet = None;
+    let mut answer = String::new();
+    let mut expires = Timestamp::ZERO;
     loop {
         if let Ok((mut client, _)) = listener.accept().await {
             if clock::now() >= expires {
@@ -64,7 +66,8 @@ async fn read(paths: &FleetPaths, settings: &FleetSettings, fleet: &mut Option<F
     };
     fleet.refresh(paths)?;
     let mut view = FleetView::read(fleet).await.map_err(etcd_failed)?;
-    let (total, healthy) = (view.nodes.len(), view.nodes.iter().filter(|node| node.is_healthy()).count());
+    let total = view.nodes.len();
+    let healthy = view.nodes.iter().filter(|node| node.is_healthy()).count();
     view.nodes.sort_by_key(|node| node.is_healthy());
     view.nodes.truncate(MAX_NODES);
     Ok(json!({ "view": view, "total": total, "healthy": healthy }))

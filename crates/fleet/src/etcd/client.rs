@@ -40,7 +40,8 @@ impl Client {
     pub(super) fn prefer(&mut self, healthy: impl Fn(usize) -> bool) {
         let mut indices = (self.current..self.endpoints.len()).chain(0..self.current);
         if let Some(index) = indices.find(|index| healthy(*index)).filter(|index| *index != self.current) {
-            (self.channel, self.current) = (None, index);
+            self.channel = None;
+            self.current = index;
         }
     }
 
@@ -94,7 +95,8 @@ impl Client {
         let answer = tokio::time::timeout(LIMIT, attempt).await;
         let answer = answer.unwrap_or_else(|_| Err(unavailable(endpoint, format!("no answer within {LIMIT:?}"))));
         if let Err(EtcdError::Unavailable(_)) = answer {
-            (self.channel, self.current) = (None, (self.current + 1) % self.endpoints.len());
+            self.channel = None;
+            self.current = (self.current + 1) % self.endpoints.len();
         }
         answer
     }

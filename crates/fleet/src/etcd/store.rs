@@ -116,7 +116,8 @@ impl Store {
     }
 
     pub async fn updates(&mut self, node: &str) -> Result<Updates, EtcdError> {
-        let (list, mut updates) = (self.key(LIST), Updates::default());
+        let list = self.key(LIST);
+        let mut updates = Updates::default();
         let ops = vec![get(&list), get(&self.certificate_key(node))];
         for entry in entries(self.client.run(ops).await?) {
             let field = if entry.key == list.as_bytes() { &mut updates.list } else { &mut updates.certificate };
@@ -215,7 +216,8 @@ impl Store {
 
     /// Reads all node statuses and summarises those with a valid signature.
     pub async fn survey(&mut self, enrolment: &Enrolment) -> Result<Survey, EtcdError> {
-        let (mut survey, cluster) = (Survey::new(enrolment), self.cluster.clone());
+        let mut survey = Survey::new(enrolment);
+        let cluster = self.cluster.clone();
         let add = |node: &str, value: &[u8]| {
             survey.unreported.remove(node);
             if let Ok(status) = Status::verify(value, &cluster, node, enrolment) {

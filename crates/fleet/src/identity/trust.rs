@@ -55,7 +55,8 @@ impl Anchor {
         // The file must hold exactly one certificate. Only the first is checked here, but a TLS handshake would send
         // all of them.
         let is_alone = CertificateDer::pem_slice_iter(new).count() == 1;
-        let (new, old) = (parsed.tbs_certificate(), old.tbs_certificate());
+        let new = parsed.tbs_certificate();
+        let old = old.tbs_certificate();
         is_alone
             && new.subject() == old.subject()
             && new.subject_public_key_info() == old.subject_public_key_info()

@@ -145,7 +145,8 @@ impl World {
     }
 
     fn advance_round(&mut self, n: usize) {
-        let (random, fate) = (self.rng.next_u64(), if self.faults { self.below(10) } else { 9 });
+        let random = self.rng.next_u64();
+        let fate = if self.faults { self.below(10) } else { 9 };
         let node = &mut self.nodes[n];
         self.nodes[n].phase = match std::mem::take(&mut node.phase) {
             Phase::Idle => {
@@ -217,7 +218,8 @@ impl World {
         let Some(grant) = node.grants.pop() else { return };
         let is_live = self.now < grant.until || self.defect == Some(Defect::EndlessGrant);
         if is_live && node.wants_slot() && grant.episode.0 == node.episode {
-            (node.before, node.k3s) = (node.k3s, K3s::Acting);
+            node.before = node.k3s;
+            node.k3s = K3s::Acting;
         }
     }
 
@@ -230,7 +232,8 @@ impl World {
             // The restart is aborted.
             (K3s::Acting, 0) => node.before,
             (K3s::Acting, _) => {
-                (node.last_restart, self.restarts) = (node.last_restart + 1, self.restarts + 1);
+                node.last_restart = node.last_restart + 1;
+                self.restarts = self.restarts + 1;
                 K3s::Starting
             }
             (K3s::Starting, 0) => K3s::BrokenAgain,
@@ -260,7 +263,8 @@ impl World {
         let node = &mut self.nodes[n];
         node.episode += 1;
         if node.k3s == K3s::Acting {
-            (node.k3s, node.last_restart) = (K3s::Starting, node.last_restart + 1);
+            node.k3s = K3s::Starting;
+            node.last_restart = node.last_restart + 1;
         }
     }
 

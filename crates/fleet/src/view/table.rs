@@ -15,7 +15,8 @@ const MAX_CELL: usize = 64;
 pub fn render(view: &FleetView, terminal: Terminal) -> String {
     let enrolled: Vec<_> = view.nodes.iter().filter(|node| node.enrolled).collect();
     let healthy = enrolled.iter().filter(|node| node.is_healthy()).count();
-    let (cluster, status) = (&view.cluster, terminal.word(view.status.as_str()));
+    let cluster = &view.cluster;
+    let status = terminal.word(view.status.as_str());
     let summary = format!("fleet {cluster}: {status}; {healthy} of {} nodes healthy", enrolled.len());
     let rows: Vec<_> =
         [HEADER.map(str::to_owned)].into_iter().chain(view.nodes.iter().map(row)).map(Vec::from).collect();
@@ -54,7 +55,8 @@ fn k3s(k3s: &K3s) -> String {
 }
 
 fn remarks(view: &FleetView) -> Vec<String> {
-    let (members, up) = (&view.etcd.members, view.etcd.up());
+    let members = &view.etcd.members;
+    let up = view.etcd.up();
     let states =
         members.iter().map(|member| format!("{} {}", member.label(), if member.healthy { "up" } else { "down" }));
     let states = states.collect::<Vec<_>>().join(", ");

@@ -46,7 +46,8 @@ pub fn limits<'a, F>(
     table: impl Fn(&'a F) -> Option<&'a LimitsFragment>,
 ) -> Result<Limits, ConfigError> {
     let table = parent.table(table);
-    let (ticks, cost) = (table.get(|limits| &limits.ticks_per_day), table.get(|limits| &limits.cost_usd_per_day));
+    let ticks = table.get(|limits| &limits.ticks_per_day);
+    let cost = table.get(|limits| &limits.cost_usd_per_day);
     if let Some(at) = ticks.as_ref().filter(|at| *at.value == 0) {
         return at.refuse("`ticks_per_day` must be at least 1: remove the key for no limit");
     }

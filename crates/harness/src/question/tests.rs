@@ -70,7 +70,9 @@ proptest! {
 #[test]
 fn a_question_keeps_the_program_and_model_but_no_permission_or_session() {
     for &cli in Harness::ALL {
-        let (program, model, extra_args) = (Some("/opt/cli"), Some("large"), &["--continue".to_owned()]);
+        let program = Some("/opt/cli");
+        let model = Some("large");
+        let extra_args = &["--continue".to_owned()];
         let argv = |permissions, extra_args: &[String]| {
             let tick = cli.argv(&Invocation { program, model, permissions, extra_args, prompt: None }).unwrap();
             command(cli, &tick, &question(), |_| String::new()).argv

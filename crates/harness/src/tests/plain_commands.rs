@@ -46,7 +46,8 @@ fn tail(text: impl AsRef<[u8]>) -> Tail {
 }
 
 fn read(ended: Ended, millis: u64, stdout: &str, stderr: &str) -> Reading {
-    let (stdout, stderr) = (tail(stdout), tail(stderr));
+    let stdout = tail(stdout);
+    let stderr = tail(stderr);
     let duration = Duration::from_millis(millis);
     classify(Outcome { ended, duration, stdout: &stdout, stderr: &stderr }, &patterns(), &now())
 }
@@ -54,7 +55,8 @@ fn read(ended: Ended, millis: u64, stdout: &str, stderr: &str) -> Reading {
 /// Classifies `text` with a vendor's default patterns.
 fn read_of(vendor: &str, ended: Ended, text: &str) -> Reading {
     let patterns = crate::default_patterns(vendor);
-    let (stdout, stderr) = (Tail::new(), tail(text));
+    let stdout = Tail::new();
+    let stderr = tail(text);
     let tick = Outcome { ended, duration: Duration::from_secs(1), stdout: &stdout, stderr: &stderr };
     classify(tick, &patterns, &now())
 }
@@ -114,7 +116,8 @@ fn an_oom_kill_caused_by_tmpfs_files_of_earlier_ticks_counts_as_broken() {
     let broken = reading::broken(Reason::TickFailed);
     assert_eq!(read(ended, 9000, "working", ""), broken);
     // If the version probe also runs out of memory, the tick's classification must stay unchanged.
-    let (stdout, stderr) = (Tail::new(), Tail::new());
+    let stdout = Tail::new();
+    let stderr = Tail::new();
     let run = Outcome { ended, duration: Duration::ZERO, stdout: &stdout, stderr: &stderr };
     assert_eq!(probed(broken, Probe::read(run)), broken);
 }
@@ -122,7 +125,8 @@ fn an_oom_kill_caused_by_tmpfs_files_of_earlier_ticks_counts_as_broken() {
 #[test]
 fn a_probe_distinguishes_a_broken_cli_from_an_unreachable_vendor() {
     let reading = |ended, millis, stdout: &str, probe| {
-        let (stdout, stderr) = (tail(stdout), tail(""));
+        let stdout = tail(stdout);
+        let stderr = tail("");
         let tick = Outcome { ended, duration: Duration::from_millis(millis), stdout: &stdout, stderr: &stderr };
         let reading = classify(tick, &patterns(), &now());
         if wants_probe(tick, reading) { probed(reading, probe) } else { reading }
@@ -162,7 +166,8 @@ fn a_probe_distinguishes_a_broken_cli_from_an_unreachable_vendor() {
 #[test]
 fn a_probe_passes_only_with_exit_0_and_some_output() {
     let probe = |ended, stdout: &str, stderr: &str| {
-        let (stdout, stderr) = (tail(stdout), tail(stderr));
+        let stdout = tail(stdout);
+        let stderr = tail(stderr);
         Probe::read(Outcome { ended, duration: Duration::from_millis(3), stdout: &stdout, stderr: &stderr })
     };
     assert_eq!(probe(Ended::Exited(0), "1.2.3\n", ""), Probe::Starts);

@@ -172,7 +172,8 @@ fn a_tick_that_prints_only_a_result_event_succeeds_only_if_the_result_has_an_ans
                 None,
             ),
         ] {
-            let (stdout, expected) = (lines([result]), if answer.is_empty() { TickHollow } else { TickOk });
+            let stdout = lines([result]);
+            let expected = if answer.is_empty() { TickHollow } else { TickOk };
             let capture = capture(cli, &stdout);
             assert_eq!((capture.answer(), capture.tool_calls()), (answer, tool_calls), "{cli:?}");
             check(&[(cli, Exited(0), &stdout, "", expected)]);
@@ -241,7 +242,8 @@ fn an_extra_result_with_zero_turns_does_not_fail_a_successful_tick() {
             "usage": {"input_tokens": 0, "output_tokens": 0}})])
     };
     for cli in [Claude, Qwen] {
-        let (good, empty) = (run(cli, &[Says("Done.")]), run(cli, &[]));
+        let good = run(cli, &[Says("Done.")]);
+        let empty = run(cli, &[]);
         check(&[
             (cli, Exited(1), &(good.clone() + &failure(0)), "", TickOk),
             (cli, Exited(0), &(good.clone() + &empty), "", TickOk),

@@ -79,7 +79,8 @@ impl Entry {
 
     /// Encodes the entry in journald's native protocol. Values contain no line breaks, so they cannot inject a field.
     pub(super) fn datagram(&self, message: &str) -> String {
-        let (priority, target) = (self.priority(), self.target);
+        let priority = self.priority();
+        let target = self.target;
         let mut text = format!("PRIORITY={priority}\nSYSLOG_IDENTIFIER=zeta-bft\nMESSAGE={message}\nTARGET={target}\n");
         for (name, value) in &self.fields {
             let name = name.to_ascii_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");

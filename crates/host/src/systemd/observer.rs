@@ -145,7 +145,8 @@ impl Observer {
             self.read_stale_units().await?;
             self.ask_whether_stopping().await?;
             self.send_events().await?;
-            let (settles, next_poll) = (self.settles(), self.next_poll());
+            let settles = self.settles();
+            let next_poll = self.next_poll();
             tokio::select! {
                 // Handle requests first, so that a flood of D-Bus signals cannot starve them. A reply still cannot
                 // overtake an earlier signal, because `attend` applies such signals before it returns the reply.
@@ -281,7 +282,8 @@ impl Observer {
         let Some(watched) = self.units.get_mut(path) else { return };
         watched.memory.rung_runs = self.rungs.values().any(|(whose, runs)| *runs && *whose == watched.subject);
         if watched.form(self.boot, clocks, self.reloading) {
-            let (subject, state) = (watched.subject.clone(), watched.state());
+            let subject = watched.subject.clone();
+            let state = watched.state();
             self.states.send_modify(|states| {
                 states.insert(subject.clone(), state);
             });

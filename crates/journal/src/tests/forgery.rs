@@ -108,7 +108,8 @@ fn stuffed(statement: &[u8], with: &[u8], domain: Domain) -> Envelope {
     payload.push((bytes.len() >> 14) as u8);
     payload.extend(bytes);
     assert!(payload.len() <= max_payload(domain));
-    let (key, signature) = (session_key("otto").public(), [3; 64]);
+    let key = session_key("otto").public();
+    let signature = [3; 64];
     Envelope { domain, payload: payload.into(), signature, key }
 }
 
@@ -170,7 +171,9 @@ fn forged_headers_inside_a_heartbeat_cannot_make_a_torn_write_look_like_damage()
     let mut beginning = GUESSED_SALT.mark().to_vec();
     beginning.push(Kind::Appended as u8);
     beginning.extend_from_slice(&u32::try_from(MAX_PAYLOAD).unwrap().to_be_bytes());
-    let (attestations, heads, receipt) = (Vec::new(), Vec::new(), JournalHead::default());
+    let attestations = Vec::new();
+    let heads = Vec::new();
+    let receipt = JournalHead::default();
     let heartbeat = Heartbeat { header: header(), attestations, health: 0, heads, receipt };
     let lie = stuffed(&Proto.encode(&heartbeat), &beginning, Domain::Heartbeat);
     let proof = EquivocationProof { session: stuffed(b"", b"s", Domain::Session), first: lie.clone(), second: lie };

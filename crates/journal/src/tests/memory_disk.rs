@@ -99,7 +99,9 @@ pub(super) struct MemoryDisk(Rc<RefCell<Model>>);
 impl MemoryDisk {
     pub(super) fn new(content: Option<Vec<u8>>) -> Self {
         let file = content.map(|synced| Inode { synced, pending: Vec::new() });
-        let (calls, fault, capacity) = (0, DiskFault::None, usize::MAX);
+        let calls = 0;
+        let fault = DiskFault::None;
+        let capacity = usize::MAX;
         Self(Rc::new(RefCell::new(Model {
             file,
             temp_file: None,

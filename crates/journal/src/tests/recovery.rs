@@ -170,7 +170,9 @@ fn releasing_the_node_wide_hold_keeps_holds_on_single_subjects() {
 #[test]
 fn compaction_shrinks_the_file_and_preserves_the_recovered_state() {
     let (mut bench, _) = busy();
-    let (before, size, records) = (bench.recover(), bench.journal.size(), bench.records());
+    let before = bench.recover();
+    let size = bench.journal.size();
+    let records = bench.records();
     let head =
         compact(&mut bench.journal, super::OTHER_SALT, &records, &SigningKey::from_seed(&[9; 32]), &Proto).unwrap();
     let after = bench.recover();
@@ -180,7 +182,8 @@ fn compaction_shrinks_the_file_and_preserves_the_recovered_state() {
     assert!(bench.journal.size() < size / 2, "{} of {size}", bench.journal.size());
     // Append a record and compact a second time. The recovered state must again be unchanged.
     bench.receipt(ReceiptKind::Intent, None);
-    let (before, records) = (bench.recover(), bench.records());
+    let before = bench.recover();
+    let records = bench.records();
     compact(&mut bench.journal, super::OTHER_SALT, &records, &SigningKey::from_seed(&[9; 32]), &Proto).unwrap();
     assert_eq!(facts(&before), facts(&bench.recover()));
 }

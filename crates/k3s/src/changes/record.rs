@@ -46,7 +46,8 @@ impl Record {
     pub fn open(path: PathBuf, boot: BootId) -> Self {
         let read = files::read_regular(&path, MAX_RECORD).ok();
         let mut stored: Stored = read.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
-        let (marker, boot) = (marker(&path), boot.to_string());
+        let marker = marker(&path);
+        let boot = boot.to_string();
         let left_by = files::read_text(&marker, 64).ok();
         if left_by.as_ref().is_some_and(|left_by| *left_by != boot) {
             stored.unclean = true;

@@ -59,7 +59,8 @@ impl Node {
     }
 
     fn boot(&mut self) {
-        (self.boot, self.run) = (self.boot + 1, self.run + 1);
+        self.boot = self.boot + 1;
+        self.run = self.run + 1;
         self.restart_agent();
     }
 
@@ -69,7 +70,8 @@ impl Node {
     }
 
     fn fingerprint(&self) -> Fingerprint {
-        let (root, run) = (self.root.path(), Some(self.run.to_string()));
+        let root = self.root.path();
+        let run = Some(self.run.to_string());
         let mut fingerprint = Fingerprint::of_unit(root, "k3s.service", Path::new("/var/lib/rancher/k3s"), run);
         fingerprint.read_host(root);
         fingerprint
@@ -77,7 +79,8 @@ impl Node {
 
     /// Takes one sample a minute for `minutes`, and returns the changes that are reported after the last sample.
     fn sample(&mut self, minutes: u32, healthy: bool) -> Option<Changes> {
-        let (fingerprint, record) = (self.fingerprint(), self.record.as_mut().unwrap());
+        let fingerprint = self.fingerprint();
+        let record = self.record.as_mut().unwrap();
         for _ in 0..minutes {
             self.now = self.now + Duration::from_secs(60);
             if let Some(save) = record.note(self.now, &fingerprint, healthy) {
@@ -192,7 +195,8 @@ fn a_damaged_record_of_the_last_working_setup_is_ignored() {
 #[test]
 fn without_the_node_password_a_token_cannot_be_guessed_from_a_fingerprint() {
     let content = |node: &Node| node.fingerprint().files.unwrap()[&format!("/{CONFIG}")].content.clone();
-    let (node, other) = (Node::new(), Node::new());
+    let node = Node::new();
+    let other = Node::new();
     assert!(!serde_json::to_string(&node.fingerprint()).unwrap().contains("hunter2"));
     other.write(PASSWORD, &"0b".repeat(16));
     assert_ne!(content(&node), content(&other));
@@ -230,8 +234,10 @@ fn run(version: &str, hour: u32, minutes: u32) -> String {
 
 #[test]
 fn a_k3s_upgrade_and_an_unclean_reboot_are_detected_in_the_log() {
-    let (old, new) = ("v1.33.4+k3s1", "v1.34.1+k3s1");
-    let (stop, boot) = ("Jan 02 01:59:00 n systemd[1]: Stopping Lightweight Kubernetes...\n", "-- Boot 6169 --\n");
+    let old = "v1.33.4+k3s1";
+    let new = "v1.34.1+k3s1";
+    let stop = "Jan 02 01:59:00 n systemd[1]: Stopping Lightweight Kubernetes...\n";
+    let boot = "-- Boot 6169 --\n";
     let changes = |parts: &[&str]| input::read(parts.concat().as_bytes()).unwrap().changes;
 
     let upgrade =

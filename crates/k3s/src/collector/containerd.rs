@@ -55,7 +55,8 @@ impl ContainerdWatch {
     /// Probes containerd and returns its state. `None` if k3s has never started containerd on this node.
     pub(super) async fn collect(&mut self, limit: Duration) -> Option<Runtime> {
         let probed = tokio::time::timeout(limit, Box::pin(self.probe())).await;
-        let (state, now) = (probed.unwrap_or(State::TimedOut), clock::now());
+        let state = probed.unwrap_or(State::TimedOut);
+        let now = clock::now();
         self.failing_since = (state.passes() == Some(false)).then(|| self.failing_since.unwrap_or(now));
         self.was_ready |= state == State::Ready;
         let failing_for = self.failing_since.map_or(Duration::ZERO, |since| now.saturating_since(since));
@@ -139,7 +140,8 @@ impl Host {
         let metadata = file.metadata().ok()?;
         let position = (metadata.ino(), metadata.len());
         if self.read.as_ref().is_none_or(|(read, _)| *read != position) {
-            let (mut bytes, mut scanner) = (Vec::new(), Scanner::default());
+            let mut bytes = Vec::new();
+            let mut scanner = Scanner::default();
             let start = file.seek(SeekFrom::Start(metadata.len().saturating_sub(LOG_TAIL))).ok()?;
             file.take(LOG_TAIL).read_to_end(&mut bytes).ok()?;
             // Skip a first line that is cut off.
@@ -162,7 +164,8 @@ mod tests {
     #[tokio::test]
     async fn a_failure_counts_only_if_it_was_logged_during_this_run() {
         let dir = tempfile::tempdir().unwrap();
-        let (root, log) = (dir.path(), dir.path().join(LOG));
+        let root = dir.path();
+        let log = dir.path().join(LOG);
         let collect = async || ContainerdWatch::new(root, "k3s.service", root).collect(Duration::from_secs(30)).await;
         assert_eq!(collect().await, None, "containerd has never run");
 

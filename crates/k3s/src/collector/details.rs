@@ -72,7 +72,8 @@ impl Disk {
     /// Measures disk usage against the kubelet's eviction thresholds. Assumes k3s's defaults if its configuration is
     /// unknown.
     fn disks(&mut self) -> Result<Vec<Usage>, String> {
-        let (now, unknown) = (clock::now(), KubeletArguments::default());
+        let now = clock::now();
+        let unknown = KubeletArguments::default();
         self.thresholds.take_if(|(at, _)| now.saturating_since(*at) >= THRESHOLDS_EVERY);
         let arguments = self.setup.as_ref().map_or(&unknown, |(_, setup)| &setup.kubelet_arguments);
         let read = || eviction::thresholds(&self.root, &self.data_dir, arguments).map_err(|error| error.to_string());
@@ -170,7 +171,8 @@ impl DetailsWatch {
             fingerprint: Fingerprint::default(),
             thresholds: None,
         };
-        let (unit, disk) = (unit.to_owned(), Worker::new(disk));
+        let unit = unit.to_owned();
+        let disk = Worker::new(disk);
         Self {
             journal_files: Worker::new(root.clone()),
             journal_stamps: Vec::new(),
@@ -194,7 +196,10 @@ impl DetailsWatch {
     /// Discards the collected error lines and containerd state if `run` is a new invocation of k3s.
     pub(super) fn follow(&mut self, run: Option<InvocationId>) {
         if run.is_some() && run != self.run {
-            (self.run, self.tally, self.cursor, self.polled) = (run, Tally::default(), None, None);
+            self.run = run;
+            self.tally = Tally::default();
+            self.cursor = None;
+            self.polled = None;
             self.containerd = None;
         }
     }
@@ -249,7 +254,8 @@ impl DetailsWatch {
         self.cursor = new.cursor;
         // If the collector started after k3s had exited, take the invocation id from the newest journal entry.
         self.run = self.run.or_else(|| new.entries.iter().rev().find_map(|entry| entry.run));
-        let (now, unix) = (uptime(), clock::unix());
+        let now = uptime();
+        let unix = clock::unix();
         for entry in new.entries.iter().filter(|entry| entry.run.is_some() && entry.run == self.run) {
             let age = entry.time.map_or(Duration::ZERO, |time| unix.saturating_sub(time));
             self.tally.push(&entry.line, now.saturating_sub(age), entry.pid);

@@ -83,7 +83,8 @@ fn hashes(path: &Path, key: Option<&[u8]>) -> Option<FileHashes> {
 
 fn binary(path: &Path) -> Option<String> {
     let file = files::open_plain(&std::fs::canonicalize(path).ok()?).ok()?;
-    let (found, mut head) = (file.metadata().ok()?, Vec::new());
+    let found = file.metadata().ok()?;
+    let mut head = Vec::new();
     file.take(BINARY_HEAD).read_to_end(&mut head).ok()?;
     // Hash only the size of a non-ELF file. It may be a shell script that contains the cluster token. Every local user
     // can read the hash, and could use it to check guesses of the token.

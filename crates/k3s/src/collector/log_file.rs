@@ -39,7 +39,8 @@ impl LogFile {
     pub(super) fn read(&mut self, now: Duration) -> io::Result<RunLog> {
         let mut file = files::open_plain(&self.path)?;
         let metadata = file.metadata()?;
-        let (inode, size) = (metadata.ino(), metadata.len());
+        let inode = metadata.ino();
+        let size = metadata.len();
         let unread = match self.position {
             Some((known, offset)) if known == inode && offset <= size => offset,
             // The file was rotated or truncated, so read it from the start.
@@ -52,7 +53,8 @@ impl LogFile {
         let at = now.saturating_sub(clock::unix().saturating_sub(modified));
         file.seek(SeekFrom::Start(start))?;
         let mut reader = BufReader::new(file.take(size - start));
-        let (mut line, mut end) = (Vec::new(), size);
+        let mut line = Vec::new();
+        let mut end = size;
         while let Some(whole) = next_line(&mut reader, &mut line)? {
             if whole && !line.ends_with(b"\n") {
                 // k3s is still writing this line, so leave it for the next read.

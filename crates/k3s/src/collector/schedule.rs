@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn the_collector_may_sleep_until_the_next_file_check_unless_a_query_is_outstanding() {
-        let (mut schedule, at) = (Schedule::default(), |seconds| Timestamp::ZERO + Duration::from_secs(seconds));
+        let mut schedule = Schedule::default();
+        let at = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
         times(&mut schedule, 0, 2000, |_| ONE);
         assert_eq!(schedule.idle_time(at(2), ONE), None);
         times(&mut schedule, 2000, 6000, |_| ONE);

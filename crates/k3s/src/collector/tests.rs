@@ -114,7 +114,8 @@ async fn the_report_is_published_with_secrets_masked() {
 #[tokio::test]
 async fn a_run_that_ended_between_two_checks_is_reported_with_its_fatal_line() {
     let fixture = Fixture::new();
-    let (systemd, k3s) = (serde_json::json!({ "INVOCATION_ID": RUN.to_string() }), entry("panic: no"));
+    let systemd = serde_json::json!({ "INVOCATION_ID": RUN.to_string() });
+    let k3s = entry("panic: no");
     let journal = fixture.journalctl(&format!("case \"$*\" in *_PID=1*) echo '{systemd}';; *) echo '{k3s}';; esac"));
     let mut watch = fixture.watch(fixture.files(), journal, PATIENT);
     watch.poll(Some(InvocationId([9; 16]))).await;

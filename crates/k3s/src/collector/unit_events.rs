@@ -35,7 +35,8 @@ mod tests {
     #[tokio::test]
     async fn a_start_and_an_exit_each_wake_the_collector_once() {
         let dir = tempfile::tempdir().unwrap();
-        let (events, link) = (UnitEvents::watch(dir.path()).unwrap(), dir.path().join("invocation:k3s.service"));
+        let events = UnitEvents::watch(dir.path()).unwrap();
+        let link = dir.path().join("invocation:k3s.service");
         for starts in [true, false] {
             if starts { std::os::unix::fs::symlink("01", &link) } else { std::fs::remove_file(&link) }.unwrap();
             timeout(Duration::from_secs(30), events.changed()).await.unwrap();

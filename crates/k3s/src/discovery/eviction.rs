@@ -102,7 +102,8 @@ pub(crate) fn thresholds(
     data_dir: &Path,
     arguments: &KubeletArguments,
 ) -> Result<Vec<Threshold>, DiscoveryError> {
-    let (root, managed) = (Root(root), data_dir.join(DROP_INS));
+    let root = Root(root);
+    let managed = data_dir.join(DROP_INS);
     let is_managed = root.join(managed.join("00-k3s-defaults.conf")).exists();
     let files = if is_managed {
         drop_ins(root, &managed, 3)
@@ -111,7 +112,8 @@ pub(crate) fn thresholds(
         arguments.all("config").last().map(PathBuf::from).into_iter().chain(directory.unwrap_or_default()).collect()
     };
     let defaults = ["imagefs.available", "nodefs.available"].map(|signal| (signal.to_owned(), "5%".to_owned()));
-    let (mut hard, mut soft) = (BTreeMap::from(defaults), BTreeMap::new());
+    let mut hard = BTreeMap::from(defaults);
+    let mut soft = BTreeMap::new();
     for path in files {
         let text = root.read(&path)?.unwrap_or_default();
         let documents = YamlLoader::load_from_str(&text);
@@ -197,7 +199,8 @@ pub(crate) fn measure_host(root: &Path, thresholds: &[Threshold]) -> Vec<Usage> 
 impl Threshold {
     fn measure(&self) -> io::Result<Usage> {
         let directory = std::fs::canonicalize(&self.directory)?;
-        let (device, fs) = (std::fs::metadata(&directory)?.dev(), rustix::fs::statvfs(&directory)?);
+        let device = std::fs::metadata(&directory)?.dev();
+        let fs = rustix::fs::statvfs(&directory)?;
         let is_on_device = |path: &&Path| std::fs::metadata(path).is_ok_and(|found| found.dev() == device);
         let place = directory.ancestors().take_while(is_on_device).last().unwrap_or(&directory);
         // Like the kubelet, do not count blocks that are reserved for root as free.

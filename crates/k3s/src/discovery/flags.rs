@@ -135,7 +135,8 @@ fn top_level(text: &str) -> Result<Vec<(String, Vec<String>)>, ScanError> {
     let mut parser = Parser::new_from_str(text);
     let mut entries: Vec<(String, Vec<String>)> = Vec::new();
     let mut anchors = BTreeMap::new();
-    let (mut depth, mut expects_key) = (0_usize, true);
+    let mut depth = 0_usize;
+    let mut expects_key = true;
     loop {
         let scalar = match parser.next_token()?.0 {
             Event::DocumentEnd | Event::StreamEnd => return Ok(entries),

@@ -23,7 +23,8 @@ fn node(exec_start: &str, files: &[(&str, &str)]) -> Setup {
 #[test]
 fn a_default_k3s_installation_gets_the_default_probe_targets() {
     for (command, role) in [("/usr/local/bin/k3s server", Role::Server), ("/usr/local/bin/k3s agent", Role::Agent)] {
-        let (setup, config) = (node(command, &[]), K3sConfig::new(role));
+        let setup = node(command, &[]);
+        let config = K3sConfig::new(role);
         assert_eq!(setup.settings(&config), K3sSettings { node: Some("node-1".into()), ..K3sSettings::new(role) });
         assert_eq!(setup.mismatches(&config), [""; 0]);
     }

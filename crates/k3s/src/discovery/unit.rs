@@ -158,7 +158,9 @@ fn assignment(text: &str) -> Option<(String, String)> {
 
 /// Splits at whitespace outside quotes, and removes quotes and backslashes.
 fn words(text: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         match c {

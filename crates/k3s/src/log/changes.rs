@@ -21,7 +21,8 @@ pub(crate) struct LogChanges {
 impl LogChanges {
     pub(crate) fn k3s_line(&mut self, record: &Record<'_>, now: Duration) {
         if let Some(version) = record.version() {
-            (self.current.version, self.up_since) = (Some(version.to_owned()), None);
+            self.current.version = Some(version.to_owned());
+            self.up_since = None;
             self.earlier.get_or_insert_with(|| self.current.clone());
         } else if record.is_up() {
             self.up_since = Some(now);
@@ -38,7 +39,8 @@ impl LogChanges {
         if line.starts_with("Starting ") || line.starts_with("Started ") {
             self.started = true;
         } else if ["Stopp", "Failed", "Deactivated", "Main process exited"].iter().any(|word| line.contains(word)) {
-            (self.started, self.up_since) = (false, None);
+            self.started = false;
+            self.up_since = None;
         }
     }
 

@@ -119,7 +119,8 @@ pub fn read(mut input: impl BufRead) -> Result<Runs, InputError> {
         [b'L', b'P', b'K', b'S', ..] => return Err(InputError::Encoding("a journal file", "journalctl -u k3s --file")),
         _ => {}
     }
-    let (mut reader, mut bytes) = (Reader::default(), Vec::new());
+    let mut reader = Reader::default();
+    let mut bytes = Vec::new();
     // Buffer each line until the next is read, because the next may be its continuation after line wrapping.
     let mut held = String::new();
     while next_line(&mut input, &mut bytes)?.is_some() {
@@ -153,7 +154,8 @@ pub fn read(mut input: impl BufRead) -> Result<Runs, InputError> {
 
 /// Whether `next` is the rest of `line`, which was wrapped when it was pasted into a report.
 fn continues(line: &str, next: &str) -> bool {
-    let (line, rest) = (line.trim(), next.trim_start_matches(' '));
+    let line = line.trim();
+    let rest = next.trim_start_matches(' ');
     let has_open_quote = || line.contains("=\"") && line.replace("\\\"", "").matches('"').count() % 2 == 1;
     let is_cut = line.ends_with(':') || line.ends_with(']') && rest.starts_with('"') || has_open_quote();
     let starts_anew = || {
@@ -252,7 +254,8 @@ impl Reader {
                 self.last_exit.get_or_insert_with(|| untrusted::line(line));
             }
             if let Some((_, how)) = line.split_once("Main process exited") {
-                (self.traced, self.failed_command) = (None, None);
+                self.traced = None;
+                self.failed_command = None;
                 self.last_exit = Some(untrusted::line(how.trim_start_matches([',', ' '])));
                 self.finish_run(true, line.contains("code=killed"));
                 if let Some((run, _)) = self.finished.back_mut() {
@@ -295,7 +298,8 @@ impl Reader {
         let mut run = Run { log: tally.summary(self.now), fatal: tally.fatal(), exited, ..Run::default() };
         // The last line of a killed process does not explain its exit.
         if killed {
-            (run.fatal, run.log.last_error) = (None, None);
+            run.fatal = None;
+            run.log.last_error = None;
         }
         // Drop the previous run if it has no exit and no errors. Such a run usually holds only the lines before
         // `Starting k3s`, such as those about unpacking the data directory.

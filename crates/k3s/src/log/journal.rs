@@ -55,7 +55,8 @@ pub(crate) struct NewEntries {
 
 /// Reads `journalctl --reverse` back to the entry at `cursor`.
 pub(crate) fn read_back_to(mut journal: impl BufRead, cursor: Option<String>) -> io::Result<NewEntries> {
-    let (mut entries, mut bytes) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut bytes = Vec::new();
     for _ in 0..MAX_ENTRIES {
         if next_line(&mut journal, &mut bytes)?.is_none() {
             break;

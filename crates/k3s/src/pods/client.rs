@@ -83,7 +83,9 @@ async fn list(namespace: &Namespace, target: &Target) -> Result<String, ReadErro
     }
     // With version 0, the API server answers from its cache and does not read the datastore.
     let response = get(target, namespace, "resourceVersion=0").await?.ok_or_else(invalid)?;
-    let (mut splitter, mut pods, times) = (Splitter::of_list(), Pods::default(), times());
+    let mut splitter = Splitter::of_list();
+    let mut pods = Pods::default();
+    let times = times();
     response.read(LIST_LIMIT, &mut splitter, |json| namespace.collect(&mut pods, &parse(json)?, times)).await?;
     let list: List = parse(splitter.rest())?;
     if list.kind != "PodList" {

@@ -102,7 +102,8 @@ impl Namespace {
 
     pub(super) fn set_watched(&self) {
         let mut state = self.state();
-        (state.is_watched, state.error) = (true, None);
+        state.is_watched = true;
+        state.error = None;
     }
 
     pub(super) fn set_unreadable(&self, error: ReadError, now: u64) {

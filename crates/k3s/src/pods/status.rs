@@ -247,7 +247,8 @@ impl Object {
         let container = looping.map(|((container, _), _)| container).max_by_key(|container| until(container))?;
         let exit = container.last_exit();
         let exit = exit.map(|exit| format!(", last with status {} ({})", exit.exit_code, word(&exit.reason)));
-        let (count, now) = (container.restart_count, if container.ready { "; it is ready now" } else { "" });
+        let count = container.restart_count;
+        let now = if container.ready { "; it is ready now" } else { "" };
         let detail =
             format!("container {} restarted {count} times{}{now}", name(&container.name), exit.unwrap_or_default());
         let message = container.state.waiting.as_ref().map_or("", Waiting::safe_message);
@@ -306,7 +307,8 @@ impl Container {
     }
 
     fn restarts(&self, before: Option<&Pod>, times: Times) -> Restarts {
-        let (container, total) = (name(&self.name), self.restart_count);
+        let container = name(&self.name);
+        let total = self.restart_count;
         // Count a start time of 0 (1970-01-01) as a short run, because containerd reports it for a container that could
         // not start.
         let was_short = |run: &Run| run.started_at.0 == 0 || run.finished_at.0 < run.started_at.0 + STABLE_RUN;

@@ -21,7 +21,8 @@ const MINUTE: u64 = 60;
 const TIMES: Times = Times { now: NOW, boot: 0 };
 
 fn listed(list: &str, times: Times) -> [Namespace; 1] {
-    let (namespace, mut pods) = (Namespace::new(ALL_NAMESPACES.to_owned()), Pods::default());
+    let namespace = Namespace::new(ALL_NAMESPACES.to_owned());
+    let mut pods = Pods::default();
     let collect = |json: &[u8]| namespace.collect(&mut pods, &serde_json::from_slice(json).unwrap(), times);
     Splitter::of_list().feed(list.as_bytes(), collect).unwrap();
     namespace.replace(pods, times.now);
@@ -222,7 +223,8 @@ fn evictions_share_one_page_outlive_their_pods_and_expire() {
 
 #[test]
 fn a_burst_of_failures_shares_one_page_and_hides_no_later_failure() {
-    let (node, mut pages) = (listed("", TIMES), Pages::default());
+    let node = listed("", TIMES);
+    let mut pages = Pages::default();
     send(&node, "ADDED", &crashing("first"));
     assert_eq!(paging(&warnings_at(&mut pages, &node, 0)), ["apps/Pod/first"]);
     (0..50).for_each(|n| send(&node, "ADDED", &crashing(&format!("burst-{n}"))));
@@ -293,7 +295,8 @@ proptest! {
     ) {
         let items: Vec<_> = texts.iter().map(|text| json!({ "a": [{ "b": text }] })).collect();
         let list = json!({ "items": items, "metadata": { "resourceVersion": "7" } }).to_string();
-        let (mut splitter, mut found) = (Splitter::of_list(), Vec::<Value>::new());
+        let mut splitter = Splitter::of_list();
+        let mut found = Vec::<Value>::new();
         for chunk in list.as_bytes().chunks(size) {
             let keep = |json: &[u8]| {
                 found.push(serde_json::from_slice(json).unwrap());

@@ -75,7 +75,8 @@ impl Pages {
 
 /// Builds the warning for a failing workload, with `pod` as the example.
 fn of_workload(Failing { workload, pods }: &Failing, pod: &FailingPod, page: bool) -> Warning {
-    let (namespace, name) = (&workload.namespace, &pod.name);
+    let namespace = &workload.namespace;
+    let name = &pod.name;
     let next_step = match (pod.fault, &pod.container) {
         (Fault::CrashLoop, Some(container)) => {
             format!("Run `kubectl -n {namespace} logs --previous {name} -c {container}`.")
@@ -111,7 +112,8 @@ fn evictions(report: &Report) -> Option<Warning> {
     let example = counts.first()?.0.pods.iter().find(is_evicted)?;
     let pods = count(counts.iter().map(|(_, pods)| pods).sum(), "pod");
     let names = some_of(counts.iter().map(|(failing, pods)| format!("{} ({pods})", failing.workload)));
-    let (workloads, minutes) = (count(counts.len(), "workload"), EVICTION_SHOWN / 60);
+    let workloads = count(counts.len(), "workload");
+    let minutes = EVICTION_SHOWN / 60;
     Some(Warning {
         key: "evictions".to_owned(),
         text: format!("{pods} of {workloads} evicted in the last {minutes} min: {names}"),

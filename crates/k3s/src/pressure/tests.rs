@@ -81,7 +81,8 @@ fn the_start_of_evictions_warns_again_only_if_the_node_conditions_are_unknown() 
 fn watch_memory(threshold: u64, setting: &str, free: impl Fn(u64) -> u64) -> Vec<(u64, Level)> {
     let mut trends = Trends::default();
     let sample = |second| {
-        let (place, setting) = ("memory".into(), setting.into());
+        let place = "memory".into();
+        let setting = setting.into();
         let usage =
             Usage { place, resource: Resource::Memory, free: free(second), capacity: 16 * GIB, threshold, setting };
         (second, trends.add(Timestamp::ZERO + Duration::from_secs(second), vec![usage]).remove(0))
@@ -92,7 +93,8 @@ fn watch_memory(threshold: u64, setting: &str, free: impl Fn(u64) -> u64) -> Vec
 #[test]
 fn a_memory_leak_warns_once_before_the_threshold_or_without_one_before_zero() {
     let leak = |second: u64| (3600 - second) * MIB;
-    let (with, without) = (watch_memory(GIB, "memory.available<1Gi", leak), watch_memory(0, "", leak));
+    let with = watch_memory(GIB, "memory.available<1Gi", leak);
+    let without = watch_memory(0, "", leak);
     assert_eq!((changes(&with), changes(&without)), (vec![1790], vec![2820]));
     assert!(!without[600].1.describe().contains("kubelet"));
     let warned = warnings(&[with[600].1.clone(), without[600].1.clone()], true).unwrap();

@@ -200,9 +200,11 @@ impl<'de> Deserialize<'de> for Size {
 pub(crate) fn file(text: &str, name: &str) -> Result<Vec<(Row, BuiltIn)>, Complaint> {
     let source = Arc::new(Source { name: name.into(), text: text.into() });
     let file: File = toml::from_str(text).map_err(|error| from_toml(&source, &error))?;
-    let (mut taken, mut rules) = (BTreeSet::new(), Vec::<(Row, BuiltIn)>::new());
+    let mut taken = BTreeSet::new();
+    let mut rules = Vec::<(Row, BuiltIn)>::new();
     for fault in &file.faults {
-        let (row, keys) = (row(&source, fault, &mut taken, checked_pattern)?, built_in_keys(fault));
+        let row = row(&source, fault, &mut taken, checked_pattern)?;
+        let keys = built_in_keys(fault);
         let is_specific = row.when.fatal.is_some() && !keys.general;
         if let Some((general, _)) = rules.iter().find(|(_, earlier)| is_specific && earlier.general) {
             let message = format!("move this rule above the general rule `{}`, or mark it `general`", general.name);
@@ -322,7 +324,8 @@ fn row(
         let message = "class CRASH needs unit = \"failed\" or \"auto-restart\" in `when`";
         return Err(at(fault.class.span()).complain(message));
     }
-    let (frozen, veto) = (flag(&fault.frozen), flag(&fault.veto));
+    let frozen = flag(&fault.frozen);
+    let veto = flag(&fault.veto);
     let votable = class.is_some_and(FaultClass::is_votable);
     if let Some(log) = fault.when.get_ref().log.as_ref().filter(|_| votable) {
         let message =
@@ -358,7 +361,8 @@ fn when(
     pattern: impl Fn(&Spanned<String>) -> Result<Pattern, Complaint>,
 ) -> Result<When, Complaint> {
     let compiled = |text: &Written<String>| text.as_ref().map(&pattern).transpose();
-    let (exit, log) = (compiled(&written.fatal)?, compiled(&written.log)?);
+    let exit = compiled(&written.fatal)?;
+    let log = compiled(&written.log)?;
     if written.even_if_healthy.is_some() && log.is_none() {
         return Err(place.complain("`even_if_healthy` needs a `log` pattern"));
     }

@@ -53,7 +53,8 @@ async fn sampling_uses_less_than_10_ms_of_cpu_per_sample() {
     }
     let ports = spent().saturating_since(begun) / LOOKS;
     // Also measure the file reads, which the observer normally does on another thread.
-    let (mut files, mut pins) = (Files::new(&place.settings), Pins::new(&place.settings));
+    let mut files = Files::new(&place.settings);
+    let mut pins = Pins::new(&place.settings);
     let begun = spent();
     for _ in 0..LOOKS {
         files.look();

@@ -18,7 +18,8 @@ async fn until(server: &Server, node: Option<&str>, done: impl Fn(&Report) -> bo
     let place = Place::of(Authority::fixed());
     let target = Target { address: server.address, node: node.map(str::to_owned), identity: place.identity() };
     let (_targets, target) = watch::channel(Some(target));
-    let (persona, subject) = (PersonaId::new("otto").unwrap(), SubjectName::new("k3s").unwrap());
+    let persona = PersonaId::new("otto").unwrap();
+    let subject = SubjectName::new("k3s").unwrap();
     let board = Board::new(&Paths::below(place.dir.path()), &persona, &subject);
     let (publish, mut reports) = watch::channel(Report::default());
     let watching = Watcher::new(&["apps".to_owned()], crate::Role::Agent, target)

@@ -67,7 +67,9 @@ async fn watched() -> (Server, Place, Root) {
 
 #[tokio::test]
 async fn a_healthy_node_is_fully_sampled_over_one_connection_per_port() {
-    let (api, kubelet, kube_proxy) = (server().await, Server::plain(healthy).await, Server::plain(healthy).await);
+    let api = server().await;
+    let kubelet = Server::plain(healthy).await;
+    let kube_proxy = Server::plain(healthy).await;
     let mut place = place(&api);
     place.settings.kubelet = Some(kubelet.address);
     place.settings.kube_proxy = Some(kube_proxy.address);
@@ -232,7 +234,8 @@ async fn a_worker_skips_the_api_probes_but_reads_its_ready_condition() {
 #[tokio::test]
 async fn a_worker_whose_load_balancer_has_no_server_has_a_failed_query() {
     let leaf = Authority::fixed().leaf(&["127.0.0.1"]);
-    let (healthy, disabled) = (server().await, Server::tls(&leaf, |_| answer(503, "apiserver disabled")).await);
+    let healthy = server().await;
+    let disabled = Server::tls(&leaf, |_| answer(503, "apiserver disabled")).await;
     // Imitate k3s's load balancer, which accepts a connection and then closes it if no server answers.
     let closing = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let targets = [(healthy.address, false), (disabled.address, true), (closing.local_addr().unwrap(), true)];
@@ -246,7 +249,8 @@ async fn a_worker_whose_load_balancer_has_no_server_has_a_failed_query() {
         for (node, with_certificate) in [(None, false), (Some("node-1"), false), (Some("node-1"), true)] {
             let mut place = Place::of(Authority::fixed());
             if with_certificate {
-                let (certificate, key) = (place.write("client.pem", &leaf.pem), place.write("key.pem", &leaf.key_pem));
+                let certificate = place.write("client.pem", &leaf.pem);
+                let key = place.write("key.pem", &leaf.key_pem);
                 place = place.with(Credential::Certificate { certificate, key });
             }
             let settings =
@@ -271,7 +275,8 @@ async fn an_unreadable_ready_condition_is_unknown() {
 async fn other_servers_are_probed_only_after_a_failure_and_unverified_ones_do_not_count() {
     let leaf = Authority::fixed().leaf(&["127.0.0.1"]);
     let api = Server::tls(&leaf, |_| answer(500, "")).await;
-    let (well, ill) = (server().await, Server::tls(&leaf, |_| answer(503, "")).await);
+    let well = server().await;
+    let ill = Server::tls(&leaf, |_| answer(503, "")).await;
     let stranger = Server::tls(&Authority::new().leaf(&["127.0.0.1"]), healthy).await;
     let mut place = place(&api);
     place.settings.others = [&well, &ill, &stranger].map(|server| server.address).to_vec();
@@ -283,7 +288,8 @@ async fn other_servers_are_probed_only_after_a_failure_and_unverified_ones_do_no
 
 #[tokio::test]
 async fn other_servers_are_probed_when_a_certificate_is_about_to_expire() {
-    let (api, other) = (server().await, server().await);
+    let api = server().await;
+    let other = server().await;
     let mut place = place(&api);
     place.settings.others = vec![other.address];
     place.write("client-kubelet.crt", &Authority::fixed().leaf_of(&["127.0.0.1"], (2020, 2021)).pem);
@@ -331,7 +337,8 @@ async fn a_cancelled_sample_leaves_the_observer_usable() {
 
 #[tokio::test]
 async fn an_edit_of_the_k3s_configuration_applies_only_after_k3s_restarts() {
-    let ((api, place, root), moved) = (watched().await, server().await);
+    let (api, place, root) = watched().await;
+    let moved = server().await;
     let config = K3sConfig { api: Some(api.address), ..K3sConfig::new(Role::Server) };
     let mut observer = root.observer(&place, Some(config));
     for (number, api, differs) in [(1, api.address, false), (1, moved.address, false), (2, moved.address, true)] {

@@ -111,15 +111,19 @@ impl Server {
     async fn start(tls: Option<TlsAcceptor>, shout: Option<Option<&'static [u8]>>, script: Script) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (accepts, requests) = (Arc::<AtomicUsize>::default(), Arc::<Mutex<Vec<String>>>::default());
-        let (counted, kept) = (Arc::clone(&accepts), Arc::clone(&requests));
+        let accepts = Arc::<AtomicUsize>::default();
+        let requests = Arc::<Mutex<Vec<String>>>::default();
+        let counted = Arc::clone(&accepts);
+        let kept = Arc::clone(&requests);
         let task = tokio::spawn(async move {
             // Dropping this set when the server stops aborts its connections.
             let mut serving = tokio::task::JoinSet::new();
             loop {
                 let (mut tcp, _) = listener.accept().await.unwrap();
                 counted.fetch_add(1, Ordering::SeqCst);
-                let (tls, script, kept) = (tls.clone(), Arc::clone(&script), Arc::clone(&kept));
+                let tls = tls.clone();
+                let script = Arc::clone(&script);
+                let kept = Arc::clone(&kept);
                 serving.spawn(async move {
                     match (tls, shout) {
                         (Some(tls), _) => {

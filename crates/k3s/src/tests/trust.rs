@@ -28,7 +28,8 @@ async fn a_certificate_of_the_pinned_ca_for_the_address_or_localhost_is_accepted
 
 #[tokio::test]
 async fn a_certificate_with_the_wrong_ca_host_or_start_date_is_rejected() {
-    let (authority, other) = (Authority::fixed(), Authority::new());
+    let authority = Authority::fixed();
+    let other = Authority::new();
     let place = Place::of(authority);
     let named = |hosts: &[&str]| server::config(&authority.leaf(hosts));
     for (who, config) in [
@@ -64,7 +65,8 @@ async fn a_copied_certificate_without_its_key_is_rejected() {
 
 #[tokio::test]
 async fn a_renewed_ca_file_is_loaded_without_a_restart() {
-    let (old, new) = (Authority::new(), Authority::new());
+    let old = Authority::new();
+    let new = Authority::new();
     let mut place = Place::of(&old);
     let server = Server::tls(&new.leaf(&["127.0.0.1"]), |_| answer(200, "ok")).await;
     place.settings.address = server.address;
@@ -120,12 +122,14 @@ async fn the_token_is_sent_and_reloaded_when_it_changes() {
 
 #[tokio::test]
 async fn a_client_certificate_is_presented_on_request() {
-    let (authority, clients) = (Authority::fixed(), Authority::new());
+    let authority = Authority::fixed();
+    let clients = Authority::new();
     let serving = authority.leaf(&["127.0.0.1"]);
     let config = || server::config_for_clients(&serving, &clients);
     let shown = |leaf: &authority::Leaf| {
         let place = Place::of(authority);
-        let (certificate, key) = (place.write("client.pem", &leaf.pem), place.write("client-key.pem", &leaf.key_pem));
+        let certificate = place.write("client.pem", &leaf.pem);
+        let key = place.write("client-key.pem", &leaf.key_pem);
         place.with(Credential::Certificate { certificate, key })
     };
     assert_eq!(judged(&shown(&clients.leaf(&["observer"])), config()).await.0, status(200, "ok"));

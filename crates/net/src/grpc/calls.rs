@@ -89,7 +89,8 @@ pub(super) async fn limit<K: Ord + Send + Sync + 'static>(request: Request, next
         return Status::resource_exhausted("too many concurrent calls").into_http();
     };
     let path = request.uri().path();
-    let (large, timed) = (LARGE.contains(&path), path != UNTIMED);
+    let large = LARGE.contains(&path);
+    let timed = path != UNTIMED;
     // The warden opens a challenge stream only after systemd has identified the caller, which can be slow or fail. Count
     // the caller as refused meanwhile, so that it is not restarted for ignoring a challenge that it could not receive.
     let wants_challenges = path == CHALLENGE;
@@ -136,7 +137,8 @@ fn buffered(body: Body) -> Body {
 async fn take(body: Body, messages: mpsc::UnboundedSender<Result<Bytes, Status>>, waiting: Arc<AtomicUsize>) {
     let taking = async {
         let mut frames = body.into_data_stream();
-        let (mut begun, mut deadline_at) = (Vec::new(), clock::deadline(TIMEOUT));
+        let mut begun = Vec::new();
+        let mut deadline_at = clock::deadline(TIMEOUT);
         loop {
             let frame = match begun.is_empty() {
                 true => frames.next().await,

@@ -60,12 +60,14 @@ impl<K: Ord> Guests<K> {
     /// Creates connection and call limits that grow with the number of client systemd units. `users` lists each unit's
     /// user, so a user that runs two units appears twice.
     fn for_units(users: impl IntoIterator<Item = K>) -> Self {
-        let (mut further_units, mut units) = (BTreeMap::new(), 0);
+        let mut further_units = BTreeMap::new();
+        let mut units = 0;
         for user in users {
             further_units.entry(user).and_modify(|further| *further += 1).or_insert(0);
             units += 1;
         }
-        let (connections, calls) = (Self::ALL + units * CONNECTIONS_PER_UNIT, CALLS_IN_TOTAL + units * CALLS_PER_UNIT);
+        let connections = Self::ALL + units * CONNECTIONS_PER_UNIT;
+        let calls = CALLS_IN_TOTAL + units * CALLS_PER_UNIT;
         Self { further_units, ..Self::at_most(connections, calls) }
     }
 }
@@ -355,7 +357,8 @@ mod tests {
         let mut open = Vec::new();
         // Simulate two faulty personas. Each has an agent user and a wrapper user, which makes four users.
         for uid in 1000..1004 {
-            let (first, second) = (connect(uid), connect(uid));
+            let first = connect(uid);
+            let second = connect(uid);
             let begun: Vec<_> =
                 (0..1000).filter_map(|i| if i % 2 == 0 { &first } else { &second }.begin_call()).collect();
             assert_eq!(begun.len(), CALLS_PER_CLIENT);

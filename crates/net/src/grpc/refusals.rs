@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn a_process_that_the_server_refused_stays_listed_until_the_entry_expires() {
-        let (refusals, start) = (Refusals::default(), Timestamp::ZERO);
+        let refusals = Refusals::default();
+        let start = Timestamp::ZERO;
         refusals.add(7, start);
         assert!(refusals.includes(7, start + KEPT_FOR / 2));
         assert!(!refusals.includes(8, start));
@@ -65,7 +66,8 @@ mod tests {
 
     #[test]
     fn a_refused_process_still_counts_as_refused_when_the_list_is_full() {
-        let (refusals, start) = (Refusals::default(), Timestamp::ZERO);
+        let refusals = Refusals::default();
+        let start = Timestamp::ZERO;
         (0..2000).for_each(|pid| refusals.add(pid, start));
         assert_eq!(refusals.list().by_pid.len(), MAX_LISTED);
         assert!((0..2000).all(|pid| refusals.includes(pid, start)));

@@ -74,7 +74,8 @@ impl Running {
                 tokio_stream::wrappers::ReceiverStream::new(incoming),
                 reached(phases, Phase::Draining),
             );
-        let (reporter, names) = (health.clone(), services.to_vec());
+        let reporter = health.clone();
+        let names = services.to_vec();
         let task = tokio::spawn(async move {
             for name in names {
                 reporter.set_service_status(name, tonic_health::ServingStatus::Serving).await;

@@ -136,7 +136,8 @@ impl Alerts {
     /// Marks the open alert for `topic` as resolved, and returns its message. `None` if no such alert is open.
     pub(super) fn end(&mut self, now: Timestamp, ended_ms: u64, topic: &Topic) -> Option<Message> {
         let alert = self.open(topic)?;
-        (alert.resolved_at, alert.refreshed_at) = (Some(now), now);
+        alert.resolved_at = Some(now);
+        alert.refreshed_at = now;
         alert.message.ended_ms = Some(ended_ms.max(alert.message.started_ms));
         Some(alert.message.clone())
     }

@@ -71,7 +71,8 @@ impl Heartbeat {
     pub(super) fn take_due(&mut self, now: Timestamp, interval: Option<Duration>) -> bool {
         let is_due = self.due(interval).is_some_and(|due| due <= now);
         if is_due {
-            (self.started_at, self.running) = (now, true);
+            self.started_at = now;
+            self.running = true;
         }
         is_due
     }
@@ -90,11 +91,13 @@ impl Heartbeat {
             if self.failures == 0 {
                 self.failing_since_ms = wall_ms;
             }
-            (self.started_at, self.failures) = (now, self.failures.saturating_add(1));
+            self.started_at = now;
+            self.failures = self.failures.saturating_add(1);
         } else {
             self.failures = 0;
         }
-        (self.last, self.running) = (Some(outcome), false);
+        self.last = Some(outcome);
+        self.running = false;
     }
 
     /// Resets the failure count after `test-page` has delivered a heartbeat.
@@ -106,7 +109,8 @@ impl Heartbeat {
     /// monitor cannot be relied on for this, because it may not alert if it has never received a heartbeat.
     pub(super) fn backlog(&self) -> Option<PageBacklog> {
         let Some(Outcome::Failed(failure)) = self.last.as_ref().filter(|_| self.failures > 1) else { return None };
-        let (destination, since) = (Destination::Heartbeat.to_string(), time(self.failing_since_ms / 1000 * 1000));
+        let destination = Destination::Heartbeat.to_string();
+        let since = time(self.failing_since_ms / 1000 * 1000);
         Some(PageBacklog { destination, since, error: failure.why.clone(), ..PageBacklog::default() })
     }
 }

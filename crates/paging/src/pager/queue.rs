@@ -77,7 +77,9 @@ impl Queue {
             let last = self.all.iter_mut().rfind(|old| old.shares_lane(&new.notice));
             match last.filter(|old| !old.sending && old.notice.ended_ms.is_none() && new.notice.ended_ms.is_none()) {
                 Some(old) => {
-                    (old.notice.text, old.due, old.is_refresh) = (new.notice.text, new.due, false);
+                    old.notice.text = new.notice.text;
+                    old.due = new.due;
+                    old.is_refresh = false;
                     old.notice.is_warning = new.notice.is_warning;
                     // The same page was raised again, so the problem persists. The queue drops a page that its
                     // destination has rejected too often; cap the count to keep this one queued.
@@ -158,7 +160,9 @@ impl Queue {
 
     pub(super) fn finish(&mut self, now: Timestamp, wall_ms: u64, notice: &Notice, result: Result<(), Undelivered>) {
         let Some(at) = self.all.iter().position(|old| old.sending && old.shares_lane(notice)) else { return };
-        let (destination, cause, subject) = (notice.destination, &notice.topic.cause, notice.topic.subject_or_node());
+        let destination = notice.destination;
+        let cause = &notice.topic.cause;
+        let subject = notice.topic.subject_or_node();
         let retry = result.as_ref().map_or_else(|failure| failure.retry, |()| Retry::Soon);
         let pause = if let Retry::After(pause) = retry { pause } else { Duration::ZERO };
         if !pause.is_zero() {
@@ -197,8 +201,9 @@ impl Queue {
                 let wait = waits[step.min(waits.len() - 1)].max(pause.as_secs());
                 warn!(cause, subject, %destination, error, again_in_s = wait, "page delivery failed; will retry");
                 delivery.failures += 1;
-                (delivery.due, delivery.sending, delivery.error) =
-                    (now + Duration::from_secs(wait), false, Some(error));
+                delivery.due = now + Duration::from_secs(wait);
+                delivery.sending = false;
+                delivery.error = Some(error);
             }
         }
     }
@@ -232,7 +237,8 @@ impl Queue {
     /// The backlog of every destination that has a failed delivery.
     pub(super) fn undelivered(&self) -> UndeliveredPages {
         let failing = self.all.iter().filter_map(|old| Some((old.notice.destination, old.error.as_ref()?)));
-        let (mut ids, mut destinations) = (BTreeSet::new(), Vec::new());
+        let mut ids = BTreeSet::new();
+        let mut destinations = Vec::new();
         for (destination, error) in failing.collect::<BTreeMap<_, _>>() {
             let waiting: Vec<_> = self.to(destination).filter(|old| !old.is_refresh).collect();
             ids.extend(waiting.iter().map(|old| old.notice.id));
@@ -266,7 +272,9 @@ impl Queue {
 
 fn log_dropped(delivery: &Delivery, why: &str) {
     let Notice { destination, topic, text, .. } = &delivery.notice;
-    let (cause, subject, status) = (&topic.cause, topic.subject_or_node(), delivery.notice.status());
+    let cause = &topic.cause;
+    let subject = topic.subject_or_node();
+    let status = delivery.notice.status();
     if !delivery.is_refresh {
         error!(cause, subject, status, %destination, text, "page delivery failed; giving up because {why}");
     }

@@ -84,7 +84,8 @@ pub(super) async fn keep(file: PathBuf, pager: Pager, mut contents: watch::Recei
         if last && !failing {
             return;
         }
-        let (path, bytes) = (file.clone(), contents.borrow_and_update().clone());
+        let path = file.clone();
+        let bytes = contents.borrow_and_update().clone();
         let write = move || if bytes.is_empty() { files::remove(&path) } else { files::replace(&path, &bytes, 0o600) };
         let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
         match (&written, failing) {

@@ -32,7 +32,8 @@ fn resolved(cause: &str) -> Message {
 
 #[test]
 fn an_alert_resolves_once_after_a_quiet_period() {
-    let (mut alerts, topic) = (Alerts::new(HOUR), blocked(Reason::Quota));
+    let mut alerts = Alerts::new(HOUR);
+    let topic = blocked(Reason::Quota);
     alerts.raise(at(0), 0, topic.clone(), "t", false);
     let states = [
         (1, Unknown),
@@ -53,7 +54,8 @@ fn an_alert_resolves_once_after_a_quiet_period() {
 
 #[test]
 fn a_flapping_problem_pages_five_times_and_then_hourly() {
-    let (mut alerts, topic) = (Alerts::new(HOUR), blocked(Reason::Quota));
+    let mut alerts = Alerts::new(HOUR);
+    let topic = blocked(Reason::Quota);
     alerts.raise(at(0), 0, topic.clone(), "t", false);
     let mut pages = vec![0];
     for second in 1..3 * 3600 {
@@ -68,7 +70,8 @@ fn a_flapping_problem_pages_five_times_and_then_hourly() {
 
 #[test]
 fn a_fault_reason_counts_as_new_only_if_it_has_not_caused_a_page_recently() {
-    let (mut alerts, quota) = (Alerts::new(HOUR), blocked(Reason::Quota));
+    let mut alerts = Alerts::new(HOUR);
+    let quota = blocked(Reason::Quota);
     alerts.raise(at(0), 0, quota.clone(), "t", false);
     let is_new = |alerts: &Alerts, second, reason| alerts.is_new_reason(at(second), &quota, Lasts(reason));
     assert!(is_new(&alerts, 1, Some(Reason::Auth)));
@@ -80,7 +83,8 @@ fn a_fault_reason_counts_as_new_only_if_it_has_not_caused_a_page_recently() {
 
 #[test]
 fn an_open_alert_is_repeated_to_alertmanager_without_counting_as_undelivered() {
-    let (mut alerts, mut queue) = (Alerts::new(HOUR), Queue::default());
+    let mut alerts = Alerts::new(HOUR);
+    let mut queue = Queue::default();
     let raised = alerts.raise(at(0), 7, blocked(Reason::Quota), "t", false);
     assert_eq!([299, 300, 301].map(|second| alerts.upkeep(at(second))), [vec![], vec![raised.clone()], vec![]]);
     queue.push_refresh(0, &raised, Alertmanager(0));
@@ -94,9 +98,11 @@ fn an_open_alert_is_repeated_to_alertmanager_without_counting_as_undelivered() {
 fn only_the_failing_destination_is_retried_for_seven_days() {
     let mut queue = Queue::default();
     queue.push(0, &page("a"), &[Webhook, Program]);
-    let (mut webhook, mut command) = (Vec::new(), 0);
+    let mut webhook = Vec::new();
+    let mut command = 0;
     while let Some(now) = queue.next_attempt() {
-        let (notice, second) = (queue.take_due(now).unwrap(), now.saturating_since(Timestamp::ZERO).as_secs());
+        let notice = queue.take_due(now).unwrap();
+        let second = now.saturating_since(Timestamp::ZERO).as_secs();
         let dead = notice.destination == Webhook;
         if dead {
             webhook.push(second)
@@ -127,11 +133,13 @@ fn rejected() -> Result<(), Undelivered> {
 
 #[test]
 fn a_page_that_the_destination_rejects_is_tried_six_times_and_shown_in_status_for_a_day() {
-    let (mut queue, mut attempts) = (Queue::default(), Vec::new());
+    let mut queue = Queue::default();
+    let mut attempts = Vec::new();
     queue.push(0, &page("a"), &[Webhook]);
     while let Some(now) = queue.next_attempt() {
         assert_eq!(queue.undelivered().count, u32::from(!attempts.is_empty()));
-        let (notice, second) = (queue.take_due(now).unwrap(), now.saturating_since(Timestamp::ZERO).as_secs());
+        let notice = queue.take_due(now).unwrap();
+        let second = now.saturating_since(Timestamp::ZERO).as_secs();
         attempts.push(second);
         queue.finish(now, second * 1000, &notice, rejected());
     }
@@ -167,7 +175,8 @@ fn a_retry_after_header_pauses_all_notices_to_that_destination_only() {
 
 #[test]
 fn a_resolved_notice_is_repeated_for_fifteen_minutes_or_until_the_cause_returns() {
-    let (mut alerts, topic) = (Alerts::new(HOUR), blocked(Reason::Quota));
+    let mut alerts = Alerts::new(HOUR);
+    let topic = blocked(Reason::Quota);
     alerts.raise(at(0), 0, topic.clone(), "t", false);
     let end = alerts.end(at(0), 5, &topic).unwrap();
     let repeats: Vec<_> = (0..2000).filter(|second| alerts.upkeep(at(*second)) == std::slice::from_ref(&end)).collect();
@@ -180,7 +189,8 @@ fn a_resolved_notice_is_repeated_for_fifteen_minutes_or_until_the_cause_returns(
 
 #[test]
 fn a_heartbeat_waits_for_its_interval_and_never_overlaps() {
-    let (mut heartbeat, interval) = (Heartbeat::default(), Some(Duration::from_secs(60)));
+    let mut heartbeat = Heartbeat::default();
+    let interval = Some(Duration::from_secs(60));
     assert!(!heartbeat.take_due(at(0), None));
     let failed = |line| Outcome::Failed(Undelivered::from_line(line));
     let outcomes =

@@ -224,7 +224,8 @@ mod tests {
             let state = UnitState { activity: Activity::AutoRestart { due: now + left, wait }, ..failed() };
             classify_unit(&state, ExitZero::Operator, now)
         };
-        let (short, long) = (Duration::from_millis(800), Duration::from_secs(30));
+        let short = Duration::from_millis(800);
+        let long = Duration::from_secs(30);
         assert_eq!(read(short, short), UnitReading::Unknown(Reason::AutoRestart));
         assert_eq!(read(Duration::from_millis(400), long), UnitReading::Unknown(Reason::AutoRestart));
         assert_eq!(read(Duration::from_secs(20), long), UnitReading::Crashed(Reason::AutoRestart));

@@ -53,7 +53,8 @@ pub fn run(
         print(&format!("{persona} has not written any memory yet\n"))?;
     } else {
         let row = |v: &Version| {
-            let (files, bytes) = (v.files.len().to_string(), bytes(v).to_string());
+            let files = v.files.len().to_string();
+            let bytes = bytes(v).to_string();
             [v.number.to_string(), time(v.at_ms), plain(&v.written_by), files, bytes]
         };
         let header = ["VERSION", "TIME", "WRITTEN BY", "FILES", "BYTES"].map(str::to_owned);

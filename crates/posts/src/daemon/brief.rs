@@ -43,7 +43,8 @@ pub(super) async fn write(
     memory: &Version,
     memory_notes: &[String],
 ) -> String {
-    let (post, line) = (claim.post, &claim.placement.model_line);
+    let post = claim.post;
+    let line = &claim.placement.model_line;
     let mut text = format!("This tick runs at guard post {post} on model line {line}.\n");
     let mut section = |title: &str, lines: Vec<String>| {
         let body = if lines.is_empty() { "Nothing.".to_owned() } else { lines.join("\n") };
@@ -90,8 +91,8 @@ fn holds(view: &QuorumView) -> Vec<String> {
             // comes unsigned from etcd.
             return "- repairs: paused by a fleet hold".to_owned();
         }
-        let (subject, until) =
-            (hold.subject.as_deref().unwrap_or("everything"), hold.until.as_deref().unwrap_or("released"));
+        let subject = hold.subject.as_deref().unwrap_or("everything");
+        let until = hold.until.as_deref().unwrap_or("released");
         format!("- {subject}, until {until}: {}", untrusted::line(&hold.reason))
     });
     let stopped = view.subjects.iter().filter(|subject| assess(view, subject).health == Health::Stopped);

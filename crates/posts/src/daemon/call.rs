@@ -75,7 +75,9 @@ impl Call {
                 };
             }
         };
-        let (model_line, member, harness) = (&placement.model_line, &placement.member, &placement.harness);
+        let model_line = &placement.model_line;
+        let member = &placement.member;
+        let harness = &placement.harness;
         let tier = placement.tier.map(Tier::as_str);
         tracing::info!(post, persona, model_line, member, tier, harness, instance, "tick started");
         let mut shown = 0;
@@ -92,7 +94,8 @@ impl Call {
     async fn prepare(
         &self,
     ) -> Result<(HostServiceClient<Channel>, RunRequest), Box<dyn std::error::Error + Send + Sync>> {
-        let (claim, paths) = (&self.claim, &self.config.paths);
+        let claim = &self.claim;
+        let paths = &self.config.paths;
         let dir = layout::memory_dir(paths, &claim.persona);
         let history = History::new(dir.clone());
         let memory = tokio::task::spawn_blocking(move || history.latest()).await?;

@@ -51,7 +51,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_freeze_and_a_thaw_are_noticed_although_every_answer_is_late() {
-        let (mut wrappers, limit) = (FrozenWrappers::default(), Duration::from_millis(10));
+        let mut wrappers = FrozenWrappers::default();
+        let limit = Duration::from_millis(10);
         for is_frozen in [true, false] {
             let query = move || async move {
                 tokio::time::sleep(limit * 10).await;

@@ -50,7 +50,8 @@ impl<B: Backend> Post<B> {
             // `expired` proves that it can no longer start. In the other order, it could start between the answer and
             // the check.
             let expired = claim.start_by.has_passed(&self.shared.now());
-            let (member, instance) = (&claim.placement.member, claim.instance.clone());
+            let member = &claim.placement.member;
+            let instance = claim.instance.clone();
             let request = CollectRequest { instance: instance.clone() };
             let response = self.ask(member, async |mut client| client.collect(request).await).await;
             let pace = response.as_ref().map(|response| Pace::read(response.metadata())).unwrap_or_default();
@@ -83,7 +84,8 @@ impl<B: Backend> Post<B> {
         is_late: bool,
     ) -> io::Result<State> {
         let history = History::new(layout::memory_dir(&self.config.paths, &claim.persona));
-        let (line, id) = (claim.placement.model_line.clone(), claim.instance.clone());
+        let line = claim.placement.model_line.clone();
+        let id = claim.instance.clone();
         let wants_diagnosis = claim.incident.is_some();
         let check_and_commit = move || {
             let changes =
@@ -117,7 +119,8 @@ impl<B: Backend> Post<B> {
                 None if self.is_gone(&member, None).await => LatestResponse::default(),
                 None => continue,
             };
-            let (running, claim) = (answer.running, self.claim_of(&member, answer));
+            let running = answer.running;
+            let claim = self.claim_of(&member, answer);
             let ask_after = rebuild.ask_after.clone();
             let adopt = self.shared.update(facts, move |_, state| {
                 let Some(rebuild) = state.rebuild.as_mut().filter(|found| found.ask_after == ask_after) else { return };

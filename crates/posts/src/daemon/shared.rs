@@ -60,7 +60,8 @@ impl Shared {
         facts: &Facts,
         change: impl Fn(Scheduler<'_>, &mut State) -> T + Send + 'static,
     ) -> io::Result<(State, T)> {
-        let (this, mut facts) = (self.clone(), facts.clone());
+        let this = self.clone();
+        let mut facts = facts.clone();
         let update = move || {
             this.store.update(|loaded| {
                 if let Loaded::Lost(why) = &loaded {

@@ -34,7 +34,8 @@ impl ViewQuery {
         if self.is_pending() {
             return false;
         }
-        let (client, paths) = (self.client.take(), paths.clone());
+        let client = self.client.take();
+        let paths = paths.clone();
         let query = async move {
             let mut client = match client {
                 Some(client) => client,

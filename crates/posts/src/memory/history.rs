@@ -77,7 +77,8 @@ impl History {
             }
             let mut files = latest.files.clone();
             notes = apply(&mut files, changes, author);
-            let (written_by, instance) = (author.model_line.to_owned(), Some(author.instance.to_owned()));
+            let written_by = author.model_line.to_owned();
+            let instance = Some(author.instance.to_owned());
             (files != latest.files).then_some(Version { number: 0, written_by, instance, at_ms, files })
         })?;
         Ok(notes)
@@ -123,7 +124,8 @@ impl History {
             if suffix.is_some_and(|suffix| version.files.keys().any(|path| path.ends_with(&suffix))) {
                 self.mark(version.number, CONFLICT)?;
             }
-            let (draft, path) = (self.dir.join(unique_id()?), self.path(version.number, ".json"));
+            let draft = self.dir.join(unique_id()?);
+            let path = self.path(version.number, ".json");
             files::create(&draft, &serde_json::to_vec(&version)?, 0o644)?;
             // Make the file world-readable: after a revert it belongs to root, and the guard posts must still read it.
             // The directory's mode keeps other users out.

@@ -122,7 +122,9 @@ impl Workspace {
     /// Every file below the memory directory, read on demand. Links are not followed.
     fn walk(&self) -> impl Iterator<Item = (String, Result<String, Refusal>)> {
         let root = self.memory();
-        let (mut paths, mut dirs, mut budget) = (Vec::new(), vec![String::new()], MAX_ENTRIES);
+        let mut paths = Vec::new();
+        let mut dirs = vec![String::new()];
+        let mut budget = MAX_ENTRIES;
         while let Some(dir) = dirs.pop() {
             for entry in std::fs::read_dir(root.join(&dir)).into_iter().flatten().flatten().take(budget) {
                 budget -= 1;

@@ -110,7 +110,8 @@ impl<'a> Scheduler<'a> {
 
     /// Why `persona` cannot use this wrapper, model tier and CLI now. `None` if it can.
     pub(super) fn obstacle(&self, state: &State, persona: &PersonaPlan, placement: &Placement) -> Option<Cause> {
-        let (member, line) = (&placement.member, &placement.model_line);
+        let member = &placement.member;
+        let line = &placement.model_line;
         if matches!(self.pause(state, member), Some(Pause::Held | Pause::Stopped)) {
             return Some(Cause::MemberPaused);
         }

@@ -107,7 +107,9 @@ impl Scheduler<'_> {
     /// Records the result of a finished tick. Returns the wait until the persona's next tick, in milliseconds.
     fn ended(&self, persona: &PersonaPlan, entry: &mut PersonaState, claim: &Claim, result: &TickResult) -> u64 {
         entry.slow_down = result.pace.slow_down;
-        let (now, interval, placement) = (self.facts.now, entry.interval(persona), &claim.placement);
+        let now = self.facts.now;
+        let interval = entry.interval(persona);
+        let placement = &claim.placement;
         let Reading { fault, reason, resume_at } = result.reading;
         entry.misses = 0;
         if result.pace.skipped {
@@ -184,7 +186,8 @@ impl Scheduler<'_> {
         // has already passed, back off instead, to avoid a busy loop.
         let wait = reset_in.filter(|wait| failures == 0 || *wait > AFTER_MISS_MS).unwrap_or(backoff);
         entry.cooldowns.retain(|cooldown| !cooldown.covers(placement));
-        let (failures, at) = (failures.saturating_add(1), self.facts.now);
+        let failures = failures.saturating_add(1);
+        let at = self.facts.now;
         let until = at.saturating_add(wait.min(millis(persona.blocked_retry_max)));
         entry.cooldowns.push(Cooldown { placement: placement.clone(), cause, failures, at, until, error });
     }
@@ -209,7 +212,8 @@ impl Scheduler<'_> {
 
 /// Applies `change` to each daily counter that a tick counts towards.
 pub(super) fn charge(state: &mut State, claim: &Claim, change: impl Fn(&mut Used)) {
-    let (usage, line) = (&mut state.usage, &claim.placement.model_line);
+    let usage = &mut state.usage;
+    let line = &claim.placement.model_line;
     change(usage.personas.entry(claim.persona.clone()).or_default());
     change(usage.lines.entry(line.clone()).or_default());
     if claim.placement.member != claim.persona {

@@ -93,7 +93,9 @@ impl Scheduler<'_> {
                 let restart_helps = !matches!(cooldown.cause, Cause::Broken | Cause::Unreachable);
                 let asked_at = |name: &str| past(released, name).max(past(started, name).filter(|_| restart_helps));
                 if asked_at(name).max(asked_at(&cooldown.placement.member)) > Some(cooldown.at) {
-                    (cooldown.at, cooldown.until, retries) = (*now, cooldown.until.min(*now), true);
+                    cooldown.at = *now;
+                    cooldown.until = cooldown.until.min(*now);
+                    retries = true;
                 }
             }
             if retries && (entry.away.is_some() || entry.last_ok != Some(true)) {
@@ -103,13 +105,15 @@ impl Scheduler<'_> {
                 entry.away.iter_mut().for_each(|away| away.since = 0);
             }
             if entry.slow_down > 1 && past(released, name).max(past(started, name)) > Some(entry.last_started) {
-                (entry.slow_down, entry.due) = (1, entry.due.min(*now));
+                entry.slow_down = 1;
+                entry.due = entry.due.min(*now);
             }
         }
     }
 
     fn follow_committee(&self, state: &mut State, committee: &Committee) {
-        let (known, seen) = (&mut state.orders, &committee.orders);
+        let known = &mut state.orders;
+        let seen = &committee.orders;
         if seen.seen_at >= known.seen_at && (&seen.holds, &seen.quarantined) != (&known.holds, &known.quarantined) {
             known.clone_from(seen);
         }

@@ -65,7 +65,8 @@ pub fn check(
     for (name, header) in &names {
         persona::add(&mut config, inputs, node, name, header, members)?;
     }
-    let (personas, found) = (&config.plan.personas, config.plan.personas.len());
+    let personas = &config.plan.personas;
+    let found = config.plan.personas.len();
     if found < count as usize {
         return Err(refuse(format!("{count} guard posts need at least {count} personas, but there are {found}")));
     }
@@ -86,7 +87,8 @@ fn add_subject(
     post: u32,
     plain_unit: &SubjectPolicy,
 ) -> Result<(), String> {
-    let (name, unit) = (layout::subject(post), layout::unit(post));
+    let name = layout::subject(post);
+    let unit = layout::unit(post);
     if subjects.contains_key(&name) || config.plan.persona(name.as_str()).is_some() {
         return Err(format!("the name `{name}` is reserved for guard post {post}: rename that subject or persona"));
     }

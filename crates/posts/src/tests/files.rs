@@ -39,7 +39,8 @@ fn concurrent_updates_of_the_state_file_are_all_kept() {
 fn a_frozen_writer_neither_blocks_nor_overwrites_other_updates() {
     let dir = tempfile::tempdir().unwrap();
     let store = &Store::new(dir.path().to_owned());
-    let ((frozen, is_frozen), (thaw, thawed)) = (mpsc::channel(), mpsc::channel::<()>());
+    let (frozen, is_frozen) = mpsc::channel();
+    let (thaw, thawed) = mpsc::channel::<()>();
     std::thread::scope(|scope| {
         scope.spawn(move || {
             let freeze_once = |loaded| {
@@ -91,7 +92,8 @@ fn only_regular_text_files_are_saved_from_a_ticks_memory_directory() {
     let mut stored = files(&[("old.md", "old"), ("same.md", "same"), ("big.md", "small")]);
     workspace.create(&stored, "brief").unwrap();
     assert!(workspace.create(&stored, "brief").is_err(), "an instance runs once");
-    let (login, at) = (dir.path().join("login"), |name: &str| workspace.memory().join(name));
+    let login = dir.path().join("login");
+    let at = |name: &str| workspace.memory().join(name);
     fs::write(&login, "secret").unwrap();
     symlink(&login, at("link")).unwrap();
     symlink(dir.path(), at("linked-dir")).unwrap();
@@ -192,7 +194,8 @@ fn copies_of_conflicting_memory_writes_never_block_a_write_and_stay_in_the_histo
 
 #[test]
 fn a_memory_file_collected_late_is_kept_as_a_copy_if_there_is_no_space_or_its_name_is_taken() {
-    let (big, long) = ("note\n".repeat(13_000), "n".repeat(160));
+    let big = "note\n".repeat(13_000);
+    let long = "n".repeat(160);
     let mut stored = files(&[("a", &big), ("b", &big), (&long, "new")]);
     let late = [write("c", &big, None), write("a/b", "below", None), write(&long, "long", Some("old"))].concat();
     assert_eq!(memory::apply(&mut stored.clone(), &late[..2], by("openai", "01")).len(), 2);
@@ -237,7 +240,8 @@ fn a_file_that_a_power_cut_emptied_does_not_replace_the_saved_text() {
     fs::write(workspace.memory().join("emptied"), "").unwrap();
     fs::write(workspace.memory().join("edited"), "new").unwrap();
     let collected = || {
-        let (mut files, author) = (saved.clone(), Author { model_line: "openai", instance: "1a", is_late: true });
+        let mut files = saved.clone();
+        let author = Author { model_line: "openai", instance: "1a", is_late: true };
         memory::apply(&mut files, &workspace.changes().changes, author);
         ["emptied", "edited"].map(|name| files[name].clone())
     };

@@ -114,7 +114,8 @@ fn over_a_simulated_month_failover_keeps_posts_working_whenever_a_vendor_is_avai
     let [fixed, scheduled] = [("static", false), ("scheduled", true)].map(|(name, scheduled)| {
         let Totals { available, unstaffed, queued, successful_ticks } = simulate(scheduled);
         let percent = |time: u64| 100.0 * time as f64 / available as f64;
-        let (staffed, queued) = (percent(available - unstaffed), percent(queued));
+        let staffed = percent(available - unstaffed);
+        let queued = percent(queued);
         println!(
             "{name:9}  staffed {staffed:.3} %  of which queued {queued:.3} %  successful ticks {successful_ticks}"
         );

@@ -105,8 +105,9 @@ fn toggle<T: Ord>(set: &mut BTreeSet<T>, item: T, present: bool) {
 
 /// Injects one random event: an operator command, a quorum verdict, or a process that dies or comes back.
 fn disturb(world: &mut World, dice: &mut Dice) {
-    let (member, persona, is_bad) =
-        (dice.pick(&MEMBERS).0.to_owned(), dice.pick(&PERSONAS).to_owned(), dice.below(4) == 0);
+    let member = dice.pick(&MEMBERS).0.to_owned();
+    let persona = dice.pick(&PERSONAS).to_owned();
+    let is_bad = dice.below(4) == 0;
     match dice.below(30) {
         0 if is_bad => drop(world.committee().orders.holds.insert(dice.pick(&[&*persona, "post-2", ALL]).into(), None)),
         0 => world.committee().orders.holds.clear(),
@@ -118,7 +119,8 @@ fn disturb(world: &mut World, dice: &mut Dice) {
         // Make a guard post stop or resume responding. A tick that it has started keeps running.
         5 | 6 => toggle(&mut world.facts.live_posts, 1 + dice.below(world.plan.count.into()) as u32, !is_bad),
         7 if !world.running.is_empty() => {
-            let (killed, scheduler) = (world.running.remove(0), Scheduler { plan: &world.plan, facts: &world.facts });
+            let killed = world.running.remove(0);
+            let scheduler = Scheduler { plan: &world.plan, facts: &world.facts };
             scheduler.strand(&mut world.state, &killed.claim.instance);
         }
         // Report the end of an old tick a second time, as a guard post does when its process resumes after being
@@ -164,7 +166,8 @@ fn random_faults_never_cause_overlapping_ticks_or_violate_preferences_limits_or_
             let began = world.step(&mut |_, _| (dice.below(30) * SECOND, random_result(dice)));
             for Tick { claim, .. } in &world.log[world.log.len() - began..] {
                 assert_accepted(claim, &catalogue, &wanted[claim.persona.as_str()]);
-                let (facts, member) = (&world.facts, &claim.placement.member);
+                let facts = &world.facts;
+                let member = &claim.placement.member;
                 let committee = facts.committee.as_ref().unwrap();
                 for name in [&claim.persona, member, &format!("post-{}", claim.post), ALL] {
                     assert!(
@@ -225,7 +228,8 @@ fn failures_of_other_personas_never_move_or_starve_a_persona_whose_vendor_works(
 
 #[test]
 fn a_persona_fails_over_once_another_wrapper_is_free_and_fails_back_only_after_a_test_tick() {
-    let (mut failovers, mut returns) = (0, 0);
+    let mut failovers = 0;
+    let mut returns = 0;
     for_each_seed(|dice| {
         let mut world = World::new(plan(&catalogue(), &[("otto", lines(&["anthropic", "openai"]))]));
         world.plan.personas.iter_mut().for_each(|persona| persona.interval = Duration::from_secs(1 + dice.below(30)));
@@ -245,8 +249,10 @@ fn a_persona_fails_over_once_another_wrapper_is_free_and_fails_back_only_after_a
         let is_busy = |at| world.log.iter().any(|t| t.claim.persona == "vera" && (t.began..t.ends).contains(&at));
         let mut left_at = None;
         for pair in ottos.windows(2) {
-            let (last, next) = (pair[0], pair[1]);
-            let (was_home, is_home) = (last.claim.placement.own, next.claim.placement.own);
+            let last = pair[0];
+            let next = pair[1];
+            let was_home = last.claim.placement.own;
+            let is_home = next.claim.placement.own;
             if was_home && last.reading.fault.is_some() {
                 assert!(!is_home && (last.ends..next.began).step_by(1000).all(is_busy), "{last:?} then {next:?}");
                 left_at.get_or_insert(next.began);

@@ -103,7 +103,8 @@ impl World {
     /// Finishes the ticks that are over and lets every live post start a tick. The callback `vendor` simulates the
     /// vendor: it returns each tick's duration and result. Returns the number of ticks started.
     pub fn step(&mut self, vendor: &mut impl FnMut(&Claim, u64) -> (u64, Reading)) -> usize {
-        let (scheduler, now) = (Scheduler { plan: &self.plan, facts: &self.facts }, self.facts.now);
+        let scheduler = Scheduler { plan: &self.plan, facts: &self.facts };
+        let now = self.facts.now;
         scheduler.refresh(&mut self.state, now);
         for tick in self.running.extract_if(.., |tick| tick.ends <= now) {
             let result = TickResult {
@@ -130,7 +131,8 @@ impl World {
 
     /// Runs for `length` in one-second steps and returns the ticks that began. Each tick takes five seconds.
     pub fn run(&mut self, length: u64, mut result: impl FnMut(&Claim, u64) -> Reading) -> Vec<Tick> {
-        let (first, end) = (self.log.len(), self.facts.now + length);
+        let first = self.log.len();
+        let end = self.facts.now + length;
         while self.facts.now < end {
             self.step(&mut |claim, now| (5 * SECOND, result(claim, now)));
             self.facts.now += SECOND;

@@ -182,7 +182,8 @@ impl Execution<'_> {
 
     /// Queues a systemd job, after a final check that the unit is still in the state that was voted on.
     async fn order(&mut self, job: Job) -> Result<String, BackendError> {
-        let (subject, run) = (self.subject.clone(), self.request.run);
+        let subject = self.subject.clone();
+        let run = self.request.run;
         let only_down = matches!(self.action, Action::CopyAside { .. }) && subject.kind == Kind::K3s;
         let final_check = final_check(self.request, self.subject, self.begun);
         let check = Box::new(move |state: &UnitState| {
@@ -378,7 +379,8 @@ fn final_check(
     subject: &Subject,
     begun: bool,
 ) -> impl Fn(&UnitState) -> Result<(), BackendError> + use<> {
-    let (request, subject) = (request.clone(), subject.clone());
+    let request = request.clone();
+    let subject = subject.clone();
     move |state| {
         if !begun && !request.is_timely(clock::now()) {
             return Err(BackendError::Untouched(EXPIRED.into()));

@@ -114,7 +114,8 @@ pub fn is_saved(paths: &Paths) -> bool {
 /// Keeps the saved copy of the configuration up to date. Calls `save` at once, then polls `is_saved` every two seconds
 /// and saves again if needed. Both the executor and `zeta-bft up` run this.
 pub async fn keep_saving(paths: Paths, is_saved: fn(&Paths) -> bool, save: fn(&Paths) -> io::Result<()>) -> Infallible {
-    let (mut first, mut failing) = (true, false);
+    let mut first = true;
+    let mut failing = false;
     loop {
         let paths = paths.clone();
         let saving =
@@ -123,7 +124,8 @@ pub async fn keep_saving(paths: Paths, is_saved: fn(&Paths) -> bool, save: fn(&P
         if let (Err(error), false) = (&saved, failing) {
             tracing::warn!(%error, "cannot save the configuration; an invalid edit would fall back to an older copy or to none");
         }
-        (first, failing) = (false, saved.is_err());
+        first = false;
+        failing = saved.is_err();
         tokio::time::sleep(POLL).await;
     }
 }

@@ -170,7 +170,8 @@ mod tests {
         fn new() -> Self {
             let dir = tempfile::tempdir().unwrap();
             let real = dir.path().canonicalize().unwrap();
-            let (state, elsewhere) = (real.join("state"), real.join("elsewhere"));
+            let state = real.join("state");
+            let elsewhere = real.join("elsewhere");
             std::fs::create_dir_all(state.join("sub")).unwrap();
             std::fs::create_dir(&elsewhere).unwrap();
             std::fs::write(state.join("sub/file"), "ours").unwrap();

@@ -117,7 +117,8 @@ fn file_tool_user(node: &Node, argv: &[String]) -> Option<(u32, u32)> {
 }
 
 async fn lock(paths: &Paths, wait: Duration) -> Result<File, Box<dyn Error>> {
-    let (path, deadline) = (paths.rung_output("runbook.lock"), clock::deadline(wait));
+    let path = paths.rung_output("runbook.lock");
+    let deadline = clock::deadline(wait);
     let opened = File::options().create(true).append(true).mode(0o600).open(&path);
     let file = opened.map_err(|error| format!("cannot open {}: {error}", path.display()))?;
     loop {

@@ -27,7 +27,8 @@ pub(super) struct Consultation {
 
 impl Consultation {
     pub(super) fn start(wrapper: PathBuf, digest: String) -> Self {
-        let ((sender, answer), question) = (watch::channel(None), digest.clone());
+        let (sender, answer) = watch::channel(None);
+        let question = digest.clone();
         let task = async move {
             let answer = await_answer(&wrapper, &question).await;
             sender.send_replace(Some(sanitise(question, answer)));

@@ -49,12 +49,14 @@ fn runbook(check: &str) -> RunbookSettings {
 }
 
 fn call(open: bool) -> Call {
-    let (episode, nonce) = ("1.1".to_owned(), "0".repeat(32));
+    let episode = "1.1".to_owned();
+    let nonce = "0".repeat(32);
     Call { subject: subject("lior"), episode, nonce, open, healthy: !open, question: None, asked: Vec::new() }
 }
 
 fn voter(runbooks: Vec<RunbookSettings>) -> Voter<Crashed> {
-    let (paths, persona) = (Paths::below("/nonexistent".as_ref()), persona("otto"));
+    let paths = Paths::below("/nonexistent".as_ref());
+    let persona = persona("otto");
     let boards = [(subject("lior"), Board::new(&paths, &persona, &subject("lior")))].into();
     let node = Node { paths, policy: Arc::new(fixture::policy()), runbooks };
     Voter { node, persona, vendor: vendor("anthropic"), key: key("otto"), boards, observer: Crashed }
@@ -98,7 +100,8 @@ async fn a_closed_call_gets_a_ballot_only_while_a_preventive_runbook_has_its_war
 
 #[test]
 fn a_round_counts_only_for_its_own_call_and_not_for_long() {
-    let (open, now) = (call(true), fixture::now());
+    let open = call(true);
+    let now = fixture::now();
     let round =
         Round { nonce: open.nonce.clone(), open: true, ended_at: now.as_nanos(), checks: [].into(), log: vec![] };
     assert!(round.counts_for(&open, now));

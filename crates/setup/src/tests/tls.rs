@@ -410,7 +410,8 @@ async fn a_key_removed_from_the_roster_is_disconnected_and_refused_without_a_res
     call(&channel).await.unwrap();
     assert_eq!(otto.outcome().await, Outcome::Welcome);
     // Lior's key is stolen, so the operator signs a roster with a new one.
-    let (stolen, pem) = (node.key("lior"), node.certificate("lior", &node.ca, Validity::lasting(LEAF_LIFE)));
+    let stolen = node.key("lior");
+    let pem = node.certificate("lior", &node.ca, Validity::lasting(LEAF_LIFE));
     std::fs::remove_file(node.paths.persona_key(&persona("lior"))).unwrap();
     keys::save(&node.paths.persona_key(&persona("lior")), &keys::generate()).unwrap();
     let settings = zeta_bft_config::load(&node.paths).unwrap();
@@ -455,13 +456,16 @@ fn inspector_identity(node: &Node, folder: &Path, (key, pem): &(SigningKey, Stri
 #[tokio::test]
 async fn emptying_a_pinned_certificate_file_disconnects_only_that_inspector() {
     let node = Node::new();
-    let (pins, folder) = (node.paths.tls_inspectors(), tempfile::tempdir().unwrap());
+    let pins = node.paths.tls_inspectors();
+    let folder = tempfile::tempdir().unwrap();
     let [alice, bob] =
         ["alice", "bob"].map(|name| inspector_identity(&node, &folder.path().join(name), &node.inspector(name, true)));
-    let (otto, lior) = (node.serve("otto").await, node.identity("lior"));
+    let otto = node.serve("otto").await;
+    let lior = node.identity("lior");
     let connect =
         async |from: &Identity| from.connect(otto.address, Wanted::AnyAgent).await.map(|(channel, _)| channel);
-    let (of_alice, of_bob) = (connect(&alice).await.unwrap(), connect(&bob).await.unwrap());
+    let of_alice = connect(&alice).await.unwrap();
+    let of_bob = connect(&bob).await.unwrap();
     let of_lior = connect(&lior).await.unwrap();
     std::fs::write(pins.join("bob.crt"), "").unwrap();
     until("bob is cut", async || call(&of_bob).await.is_err()).await;

@@ -83,7 +83,8 @@ fn the_warden_accepts_a_later_roster_only_if_every_roster_in_between_is_on_disk(
 
 #[test]
 fn a_different_roster_with_the_same_epoch_is_refused() {
-    let (node, other) = (Node::new(), Node::new());
+    let node = Node::new();
+    let other = Node::new();
     let known = other.roster();
     assert!(matches!(node.take(Some(&known), &node.roster()), Err(SuccessionError::RolledBack { .. })));
     let second = node.rekey();

@@ -66,7 +66,8 @@ fn bring_back_agents(view: &QuorumView, site: &Site) -> String {
 
 fn no_quorum(view: &QuorumView, site: &Site) -> Problem {
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
-    let (live, threshold) = (view.vendors_live, view.threshold);
+    let live = view.vendors_live;
+    let threshold = view.threshold;
     let text = format!("no quorum: {live} of {vendors} vendors can vote, {threshold} must agree; nothing is repaired");
     Problem::new(Kind::NoQuorum, Severity::Error, text, bring_back_agents(view, site)).normal_at_start(true)
 }
@@ -80,7 +81,8 @@ fn too_few_votes(view: &QuorumView, site: &Site) -> Option<Problem> {
 }
 
 fn of_agent(persona: &PersonaView, site: &Site) -> Vec<Problem> {
-    let (name, mut problems) = (&persona.persona, Vec::new());
+    let name = &persona.persona;
+    let mut problems = Vec::new();
     let problem = |text: String, next_step: String| Problem::new(Kind::Agent, Severity::Warning, text, next_step);
     if site.lacks_persona(name) {
         let text =

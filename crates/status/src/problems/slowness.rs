@@ -106,7 +106,8 @@ fn of_delays<V: Ord>(delays: Vec<(V, Duration)>) -> Option<Problem> {
         true => (Severity::Notice, "Repairs take longer"),
         false => (Severity::Warning, "Repairs take longer, and hangs may go unrepaired"),
     };
-    let (late, limit) = (delay.as_millis(), SelfHealth::LATE.as_millis());
+    let late = delay.as_millis();
+    let limit = SelfHealth::LATE.as_millis();
     let text = format!("this node is too slow: the agents run up to {late} ms late (limit: {limit} ms). {effect}");
     Some(Problem::new(Kind::TooSlow, severity, text, NEXT_STEP))
 }

@@ -20,7 +20,8 @@ pub fn is_asking(status: &Status, subject: &str) -> bool {
 }
 
 pub fn phase(Transaction { runbook, phase, failure, .. }: &Transaction) -> String {
-    let (name, subject) = (&runbook.name, &runbook.subject);
+    let name = &runbook.name;
+    let subject = &runbook.subject;
     let because = failure.as_ref().map(|why| format!(", because {why}")).unwrap_or_default();
     match phase {
         Phase::Running => format!("runbook {name} is running"),

@@ -110,7 +110,8 @@ impl RunbookRecord {
     /// The action and the outcome to show as the subject's last repair. `None` for events that are not repairs, such as
     /// a question to the models.
     pub fn as_repair(&self) -> Option<(String, &'static str)> {
-        let (name, outcome) = (self.name.as_ref()?, self.receipt.outcome.map_or("started", |outcome| outcome.as_str()));
+        let name = self.name.as_ref()?;
+        let outcome = self.receipt.outcome.map_or("started", |outcome| outcome.as_str());
         match self.event {
             Kind::Step => Some((format!("runbook {name}"), outcome)),
             Kind::Kept if self.receipt.outcome != Some(Outcome::Ok) => {

@@ -162,7 +162,8 @@ async fn a_queued_challenge_answer_is_processed_before_the_cpu_reading() {
 #[tokio::test]
 async fn a_challenge_is_sent_before_it_times_out_even_if_the_warden_stalls() {
     let (mut engine, mut inbox, ends) = engine(Recovered::default());
-    let (pid, nonce) = (std::process::id(), Nonce([1; 16]));
+    let pid = std::process::id();
+    let nonce = Nonce([1; 16]);
     assert!(engine.carry_out(WardenEffect::ReadCpu { pid, nonce, hear_out: true }).is_none());
     // Simulate a socket task that reports the challenge as sent only after several scheduler turns. Each turn blocks
     // the thread for twice the time that the engine sleeps while waiting for such reports.

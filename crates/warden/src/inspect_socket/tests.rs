@@ -24,7 +24,8 @@ fn socket() -> (InspectSocket, Inbox) {
         timing: Timing::default(),
     };
     let (mailbox, inbox) = Mailbox::open(Default::default());
-    let (roster, policy) = (Arc::new(roster()), Arc::new(policy));
+    let roster = Arc::new(roster());
+    let policy = Arc::new(policy);
     let committee = Committee { roster, policy, isolation: false, disk_trouble: false };
     (InspectSocket::of_committee(committee, mailbox), inbox)
 }

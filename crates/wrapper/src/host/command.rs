@@ -35,9 +35,11 @@ impl TickCommand {
         token: Option<&str>,
         workspace: &Workspace,
     ) -> Option<Self> {
-        let (name, settings) = (member.persona.as_str(), &member.settings);
+        let name = member.persona.as_str();
+        let settings = &member.settings;
         let placement = config.plan.placement(name, tick)?;
-        let (profile, line) = (config.profiles.get(&tick.persona)?, &placement.model_line);
+        let profile = config.profiles.get(&tick.persona)?;
+        let line = &placement.model_line;
         let model = placement.tier.and_then(|tier| config.catalogue.models.get(line)?.get(&tier));
         let variables = [
             ("ZETA_BFT_POST", Some(tick.post.to_string().into())),

@@ -35,12 +35,14 @@ pub(super) async fn ask(
     question: &Question,
     stopped: &watch::Receiver<bool>,
 ) -> Result<Choice, String> {
-    let (config, asked) = (wrapper.clone(), question.clone());
+    let config = wrapper.clone();
+    let asked = question.clone();
     let prepared = tokio::task::spawn_blocking(move || Prepared::new(&config, &asked)).await;
     let prepared = prepared.unwrap_or_else(|error| Err(error.into()));
     let Prepared { cli, argv, working_dir, env, .. } =
         &prepared.map_err(|error| format!("cannot ask the model: {error}"))?;
-    let (persona, working_dir) = (&wrapper.persona, working_dir.as_deref());
+    let persona = &wrapper.persona;
+    let working_dir = working_dir.as_deref();
     let runner = Runner { persona, working_dir, under_repair: &question.subject, env, stopped };
     let classifier = Classifier::new(*cli, argv, wrapper.settings.vendor.as_str(), &[]);
     let limits = Limits { total: LIMIT, after_success: cli.map(|_| EXIT_GRACE) };
@@ -75,7 +77,8 @@ impl Prepared {
     fn new(wrapper: &WrapperConfig, question: &Question) -> io::Result<Self> {
         let WrapperConfig { persona, paths, settings, .. } = wrapper;
         let scratch = Scratch::new(&paths.wrapper_socket(persona).with_file_name(""))?;
-        let (directory, file) = (scratch.0.clone(), scratch.0.join("question.json"));
+        let directory = scratch.0.clone();
+        let file = scratch.0.join("question.json");
         fs::write(&file, to_json(question))?;
         let mut prepared = Self {
             cli: settings.cli(),
@@ -104,7 +107,8 @@ impl Prepared {
         if let Some((name, text)) = command.file {
             fs::write(directory.join(name), text)?;
         }
-        (prepared.argv, prepared.working_dir) = (command.argv, Some(directory));
+        prepared.argv = command.argv;
+        prepared.working_dir = Some(directory);
         // Disable the CLI's self-update, because an update during this run would bypass the wrapper's testing of new
         // versions.
         prepared
@@ -119,8 +123,8 @@ impl Prepared {
     /// Gives Gemini CLI a temporary home directory with only its login files, because it always loads the memory stored
     /// in its home.
     fn hide_gemini_memory(&mut self) -> io::Result<()> {
-        let (real, empty) =
-            (env::var_os("GEMINI_CLI_HOME").map_or_else(home, PathBuf::from), Scratch::new(&env::temp_dir())?);
+        let real = env::var_os("GEMINI_CLI_HOME").map_or_else(home, PathBuf::from);
+        let empty = Scratch::new(&env::temp_dir())?;
         fs::create_dir(empty.0.join(".gemini"))?;
         for name in GEMINI_LOGIN.into_iter().filter(|name| real.join(name).exists()) {
             symlink(real.join(name), empty.0.join(name))?;

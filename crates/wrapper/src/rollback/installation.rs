@@ -95,7 +95,8 @@ pub fn check(target: &Target) -> Result<(), RollbackError> {
 
 fn layout(target: &Target) -> Result<Layout, RollbackError> {
     let Resolved { real: executable, mut links } = program::find(&target.cli.program, &target.search_path)?;
-    let (mut roots, mut package) = (Vec::new(), None);
+    let mut roots = Vec::new();
+    let mut package = None;
     if target.cli.install_paths.is_empty() {
         let name = executable.file_name().unwrap_or_default().to_string_lossy();
         if LAUNCHERS.contains(&name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.')) {

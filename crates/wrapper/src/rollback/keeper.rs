@@ -134,7 +134,8 @@ impl Keeper {
     pub(crate) fn after_tick(&mut self, evidence: Evidence) -> bool {
         let Some(scan) = self.before.take() else { return false };
         let blames_update = self.trial.count(evidence);
-        let (record, save) = (self.trial.record.clone(), evidence == Evidence::Good && !self.trial.is_on_trial());
+        let record = self.trial.record.clone();
+        let save = evidence == Evidence::Good && !self.trial.is_on_trial();
         drop(self.spawn(move |worker| worker.finish(scan, record, save)));
         blames_update
     }

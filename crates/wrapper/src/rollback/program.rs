@@ -29,7 +29,8 @@ pub(super) fn find(program: &Path, search_path: &[PathBuf]) -> Result<Resolved, 
 /// `Resolved::links`, because they do not belong to the CLI.
 pub(super) fn resolve(path: &Path) -> Result<Resolved, RollbackError> {
     let path = std::path::absolute(path).at(path)?;
-    let (mut whole, mut parent) = (Resolved::root(), Resolved::root());
+    let mut whole = Resolved::root();
+    let mut parent = Resolved::root();
     whole.follow(&path)?;
     parent.follow(path.parent().unwrap_or(&path))?;
     whole.links.retain(|link| !parent.links.contains(link));

@@ -31,7 +31,8 @@ pub enum Requester {
 pub fn restore(target: &Target, requester: Requester) -> Result<String, RollbackError> {
     let store = Store::lock(&target.store)?;
     let (target, manifest) = &open(target)?;
-    let (saved, installation) = (manifest.release(store.dir), Installation::scan(target).ok());
+    let saved = manifest.release(store.dir);
+    let installation = Installation::scan(target).ok();
     let replaced = installation.as_ref().map_or(UNREADABLE.to_owned(), Installation::id);
     if requester == Requester::Operator {
         tree::remove(&target.for_replaced().store)?;
@@ -64,18 +65,20 @@ pub fn restore(target: &Target, requester: Requester) -> Result<String, Rollback
         }
         names = Some(record.names(&replaced, &saved.id));
         let helped = record.rollback.as_ref().is_some_and(|earlier| earlier.helped && earlier.replaced == replaced);
-        (record.rollback, record.failing) =
-            (Some(Rollback { at_ms: clock::unix_ms(), replaced, failures: 0, helped }), None);
+        record.rollback = Some(Rollback { at_ms: clock::unix_ms(), replaced, failures: 0, helped });
+        record.failing = None;
     });
     warning += &recorded.err().map(|error| format!("; self-update stays on: {error}")).unwrap_or_default();
-    let ((new, old), root) = (names.unwrap_or_default(), manifest.parts.first().map(|(root, _)| root));
+    let (new, old) = names.unwrap_or_default();
+    let root = manifest.parts.first().map(|(root, _)| root);
     Ok(format!("{ROLLBACK_OUTPUT} of {:?}: {old} replaces {new}{warning}", root.unwrap_or(&manifest.executable)))
 }
 
 /// Reinstalls the CLI version that the last `rollback` step replaced. Its saved copy is then deleted, even if
 /// reinstalling failed. Returns false if there is no such copy.
 pub(super) fn undo_rollback(target: &Target) -> Result<bool, RollbackError> {
-    let (_store, kept) = (Store::lock(&target.store)?, target.for_replaced());
+    let _store = Store::lock(&target.store)?;
+    let kept = target.for_replaced();
     let installed = match open(&kept) {
         Err(RollbackError::NoCopy(_)) => return Ok(false),
         opened => opened.and_then(|(kept, manifest)| install(&kept, &Store::lock(&kept.store)?, &manifest)),
@@ -119,7 +122,8 @@ fn staging(root: &Path) -> PathBuf {
 }
 
 fn stage(root: &Path, tree: &Tree) -> Result<(), RollbackError> {
-    let (staged, parent) = (staging(root), root.parent().unwrap_or(root));
+    let staged = staging(root);
+    let parent = root.parent().unwrap_or(root);
     fs::create_dir_all(parent).at(parent)?;
     tree::remove(&staged)?;
     check_space(parent, tree::check_size([tree])?)?;
@@ -139,7 +143,8 @@ fn keep_credentials(installed: &Path, staged: &Path) -> Result<(), RollbackError
     // If the installed directory cannot be read, carry on without its credentials. The restore is meant to replace a
     // damaged installation.
     for entry in installed.read_dir().into_iter().flatten().flatten() {
-        let (from, to) = (entry.path(), staged.join(entry.file_name()));
+        let from = entry.path();
+        let to = staged.join(entry.file_name());
         if tree::is_credential(&from) {
             fs::create_dir_all(staged).at(staged)?;
             Tree::of_copy(&from)?.copy_to(&to)?;

@@ -96,7 +96,8 @@ pub(super) fn save(target: &Target, ticked: &[(PathBuf, String)]) -> Result<Opti
         manifest => Some(manifest?),
     };
     let second_slot = previous.as_ref().is_some_and(|manifest| !manifest.second_slot);
-    let (slot, other_slot) = (slot(store.dir, second_slot), slot(store.dir, !second_slot));
+    let other_slot = slot(store.dir, !second_slot);
+    let slot = slot(store.dir, second_slot);
     tree::remove(&slot)?;
     let is_current =
         |old: &Manifest| old.fingerprint == ticked && old.cli == target.cli && old.search_path == target.search_path;

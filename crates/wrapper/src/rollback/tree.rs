@@ -122,7 +122,8 @@ impl Tree {
 
     /// A hash of names, file modes and contents. A tree and its copy have the same checksum.
     pub fn checksum(&self) -> Result<String, RollbackError> {
-        let (mut hash, mut buffer) = (Sha256::new(), vec![0; 1 << 16]);
+        let mut hash = Sha256::new();
+        let mut buffer = vec![0; 1 << 16];
         for (name, entry) in &self.entries {
             hash.update(name.as_os_str().as_encoded_bytes());
             match entry {

@@ -53,9 +53,12 @@ impl Trial {
     /// Records a scan of the installation. If the installation has changed, its count of good ticks starts again.
     pub fn observe(&mut self, installed: String, saved: Option<String>, record: Record) {
         if installed != self.installed {
-            (self.good_ticks, self.is_failing) = (0, false);
+            self.good_ticks = 0;
+            self.is_failing = false;
         }
-        (self.installed, self.saved, self.record) = (installed, saved, record);
+        self.installed = installed;
+        self.saved = saved;
+        self.record = record;
     }
 
     fn is_saved(&self) -> bool {
@@ -82,7 +85,8 @@ impl Trial {
 
     /// Counts a tick's result. Returns whether the tick failed because of the update.
     pub fn count(&mut self, evidence: Evidence) -> bool {
-        let (is_saved, is_on_trial) = (self.is_saved(), self.is_on_trial());
+        let is_saved = self.is_saved();
+        let is_on_trial = self.is_on_trial();
         if let Some(rollback) = self.record.rollback.as_mut().filter(|_| is_saved) {
             match evidence {
                 Evidence::Good => (rollback.failures, rollback.helped) = (0, true),
@@ -101,7 +105,8 @@ impl Trial {
     }
 
     pub fn note(&self, has_update_switch: bool) -> Option<CliChange> {
-        let (saved, on_trial) = (self.saved.as_ref()?, self.is_on_trial());
+        let saved = self.saved.as_ref()?;
+        let on_trial = self.is_on_trial();
         let (new, stage) = match &self.record.rollback {
             _ if on_trial && self.good_ticks == 0 && self.cleared() == Some(&self.installed) => {
                 (&self.installed, Stage::OldFailsToo { runs_new: true })

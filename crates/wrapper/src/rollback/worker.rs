@@ -81,7 +81,8 @@ impl Worker {
                 } else if self.identified.0 != fingerprint {
                     self.identified = (fingerprint.clone(), found.id());
                 }
-                (installed.id, installed.version) = (self.identified.1.clone(), found.version());
+                installed.id = self.identified.1.clone();
+                installed.version = found.version();
                 Ok(fingerprint)
             }
             Err(error) if error.is_damage() && saved.is_some() => Err(error),
@@ -137,7 +138,8 @@ impl Worker {
             return Ok(false);
         }
         let saved = store::save(&self.target, &ticked);
-        (self.handled, self.due) = (ticked, clock::now() + if saved.is_ok() { VERIFY } else { RETRY });
+        self.handled = ticked;
+        self.due = clock::now() + if saved.is_ok() { VERIFY } else { RETRY };
         let Some(bytes) = saved? else { return Ok(false) };
         tracing::info!(store = %self.target.store.display(), bytes, "saved a last-known-good copy of the CLI");
         Ok(true)

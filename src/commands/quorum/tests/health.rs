@@ -22,7 +22,8 @@ struct Outputs {
 }
 
 fn outputs(view: &WardenView, mode: Mode) -> Outputs {
-    let (roster, policy) = (roster(), Policy { mode, ..policy() });
+    let roster = roster();
+    let policy = Policy { mode, ..policy() };
     let background = Background { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now: now() };
     let shown = inspect::quorum(view, background, Some(&view.subjects[1].subject), |_| None);
     let overview = Overview { view: shown.clone(), ..Overview::default() };
@@ -97,7 +98,8 @@ fn a_crash_loop_is_failing_although_no_agent_votes() {
 
 #[test]
 fn verdicts_from_silent_agents_or_about_earlier_runs_are_ignored() {
-    let (mut silent, mut restarted) = (all_well(), all_well());
+    let mut silent = all_well();
+    let mut restarted = all_well();
     silent.personas[0].live = false;
     restarted.subjects[1].incarnation.invocation = InvocationId([7; 16]);
     for view in [silent, restarted] {

@@ -51,7 +51,8 @@ impl Bench {
     }
 
     fn rotate(&mut self) {
-        let (records, archive) = (journal::scan(&self.bytes()).records, self.archive());
+        let records = journal::scan(&self.bytes()).records;
+        let archive = self.archive();
         rotate(&mut self.journal, &archive, &records, &key("warden")).unwrap();
     }
 
@@ -86,7 +87,8 @@ impl Bench {
     fn verify_directory(&self, export: &str) -> (usize, String) {
         let mut lines = Vec::new();
         let mut output = |line| lines.push(line);
-        let (mut checker, mut inputs) = (Checker::new(roster(), &mut output), Inputs::default());
+        let mut checker = Checker::new(roster(), &mut output);
+        let mut inputs = Inputs::default();
         inputs.add_path(&mut checker, self.dir.path());
         inputs.add_bytes("export".into(), export.into());
         inputs.verify(&mut checker);

@@ -27,7 +27,8 @@ impl Actor for Equivocator {
         let down = signer.heartbeat(context.now, &|_| Some(class));
         signer.seq -= 1;
         let up = signer.heartbeat(context.now, &|_| None);
-        let (down, up) = (signer.seal(&down), signer.seal(&up));
+        let down = signer.seal(&down);
+        let up = signer.seal(&up);
         let other = signer.other_persona(rng, context.personas);
         let mut lies = vec![Lie::ToWarden(down.clone())];
         for peer in 0..context.personas {

@@ -211,7 +211,8 @@ impl Actor for Mutator {
             let mut flipped = rng.pick(&signer.seen).clone();
             let mut payload = flipped.payload.to_vec();
             if !payload.is_empty() {
-                let (at, bit) = (rng.index(payload.len()), rng.below(8));
+                let at = rng.index(payload.len());
+                let bit = rng.below(8);
                 payload[at] ^= 1 << bit;
                 flipped.payload = payload.into();
                 lies.extend(context.to_all(&flipped));

@@ -53,7 +53,8 @@ impl Actor for BothSides {
         let class = *rng.pick(&CLASSES);
         let down = signer.heartbeat(context.now, &|_| Some(class));
         let up = signer.heartbeat(context.now, &|_| None);
-        let (down, up) = (signer.seal(&down), signer.seal(&up));
+        let down = signer.seal(&down);
+        let up = signer.seal(&up);
         let mut lies = vec![Lie::ToWarden(down.clone())];
         lies.extend((0..context.personas).map(|i| Lie::ToPeer(i, if i % 2 == 0 { down.clone() } else { up.clone() })));
         for episode in signer.episodes() {

@@ -56,7 +56,9 @@ impl Checker {
     /// however many agents lie, because the warden verifies those itself. For other faults it must hold only if at most
     /// f agents are faulty.
     pub(super) fn harmed(&self, permit: &ActionPermit, truth: &Truth<'_>) -> Result<(), String> {
-        let (subject, class, run) = (permit.subject(), permit.class(), permit.incarnation());
+        let subject = permit.subject();
+        let class = permit.class();
+        let run = permit.incarnation();
         match class {
             FaultClass::Crash if !truth.systemd.ended.contains(&run) => {
                 return Err(format!("CRASH of {subject}, whose process never ended"));
@@ -99,7 +101,8 @@ fn check_k3s_step(permit: &ActionPermit, truth: &Truth<'_>) -> Result<(), String
     let ails_for_long = |remedy: Remedy| {
         truth.ailed.get(&remedy).is_some_and(|(from, until)| *until == u64::MAX && truth.world - from > 5 * SECOND)
     };
-    let (subject, class) = (permit.subject(), permit.class());
+    let subject = permit.subject();
+    let class = permit.class();
     let broken = [Remedy::Restart, Remedy::MoveAside, Remedy::Human].into_iter().any(ailed);
     match permit.action() {
         Action::MoveAside { .. } if !ailed(Remedy::MoveAside) => Err(format!("no key of {subject} was empty")),

@@ -110,7 +110,8 @@ impl Checker {
                     (word.repairable_fault(), word.incarnation) == (Some(vote.class), vote.incarnation)
                 });
                 if !stands {
-                    let (class, subject) = (vote.class, &vote.subject);
+                    let class = vote.class;
+                    let subject = &vote.subject;
                     return Err(format!("{persona} says {class} of {subject} no longer, and its older vote counts"));
                 }
             }

@@ -188,10 +188,12 @@ pub struct Node {
 
 impl Node {
     pub fn new(setup: Setup) -> Self {
-        let (roster, now) = (Arc::new(roster()), Timestamp::ZERO + Duration::from_secs(100));
+        let roster = Arc::new(roster());
+        let now = Timestamp::ZERO + Duration::from_secs(100);
         let (warden, _) = Warden::new(config(&setup, &roster, &[], 0), now, 0);
         let (truth, history, pages, agents, units, episode, records, synced, requests, reply) = Default::default();
-        let (setup, warden) = (Arc::new(setup), Core(warden));
+        let setup = Arc::new(setup);
+        let warden = Core(warden);
         let mut node = Self {
             setup,
             warden,
@@ -251,7 +253,8 @@ impl Node {
             Move::PowerCut => {
                 self.records.truncate(self.synced);
                 self.requests.clear();
-                (self.truth.boots, self.truth.is_stopped) = (self.truth.boots + 1, false);
+                self.truth.boots = self.truth.boots + 1;
+                self.truth.is_stopped = false;
                 let names: Vec<_> = self.setup.policy.subjects.keys().cloned().collect();
                 self.units = names.into_iter().map(|name| (name.clone(), self.started(&name))).collect();
                 self.start_warden();
@@ -399,7 +402,8 @@ impl Node {
     /// The state of a unit just after a start.
     fn started(&mut self, name: &SubjectName) -> UnitState {
         self.truth.starts = self.truth.starts.wrapping_add(1);
-        let (boot, invocation) = (BootId([self.truth.boots; 16]), InvocationId([self.truth.starts; 16]));
+        let boot = BootId([self.truth.boots; 16]);
+        let invocation = InvocationId([self.truth.starts; 16]);
         let unit = UnitState::never_started(Incarnation { boot, invocation });
         match self.real_fault(name) {
             Some(FaultClass::Crash) => UnitState { activity: Activity::Failed, last_exit: LastExit::Code(1), ..unit },
@@ -433,7 +437,8 @@ fn config(setup: &Setup, roster: &Arc<Roster>, records: &[Arc<StoredRecord>], bo
     let records: Vec<_> = records.iter().map(|record| (**record).clone()).collect();
     let recovered = recover(&records, None, &roster.verifying_key(roster.statement().warden).unwrap(), &CODEC);
     assert_eq!(recovered.damage, None);
-    let (policy, entropy) = (Arc::new(setup.policy.clone()), Digest::of(&recovered.head.hash.0).0);
+    let policy = Arc::new(setup.policy.clone());
+    let entropy = Digest::of(&recovered.head.hash.0).0;
     let boot = BootId([boots; 16]);
     let options = WardenOptions {
         default_limits: setup.default_limits.clone(),

@@ -30,7 +30,8 @@ fn runbook() -> Runbook {
 
 fn ballot(voter: &str, change: impl Fn(&mut Ballot)) -> SignedBallot {
     let Receipt { subject, episode, class, at, .. } = intent();
-    let (episode, nonce) = (episode.to_string(), "nonce".to_owned());
+    let episode = episode.to_string();
+    let nonce = "nonce".to_owned();
     let call = Call { subject, episode, nonce, open: true, healthy: false, question: None, asked: Vec::new() };
     let mut ballot = Ballot::new(&call, Digest::default(), &said("otto", Verdict::Down, Some(class)), at);
     ballot.checks.insert(0, true);
@@ -48,7 +49,8 @@ fn sealed(runbook: Runbook, ballots: Vec<SignedBallot>, saved: Saved) -> Envelop
     };
     let event = Event::Started { runbook: Box::new(runbook), authority: Authority::Quorum { terms, ballots } };
     let entry = Entry { version: VERSION, runbook: Some("r0".into()), event, saved };
-    let (payload, warden) = ([entry.encode(), Proto.encode(&intent())].concat(), key("warden"));
+    let payload = [entry.encode(), Proto.encode(&intent())].concat();
+    let warden = key("warden");
     let signature = warden.sign(Domain::Receipt, &payload);
     Envelope { domain: Domain::Receipt, payload: payload.into(), signature, key: warden.public() }
 }
@@ -89,7 +91,8 @@ fn the_largest_runbook_receipt_fits_the_size_limit() {
     let largest =
         (0..4096).step_by(16).map(padded).take_while(|ballot| ballot.open(&roster()).is_some()).last().unwrap();
     let names = |count| (0..count).map(|number| format!("{number:070}"));
-    let (description, undo) = ("\"".repeat(Runbook::MAX_DESCRIPTION), vec!["x".repeat(Runbook::MAX_UNDO)]);
+    let description = "\"".repeat(Runbook::MAX_DESCRIPTION);
+    let undo = vec!["x".repeat(Runbook::MAX_UNDO)];
     let runbook = Runbook { description, undo, ..runbook() };
     let healthy_before = names(MAX_ATTESTATIONS).collect();
     let transaction =
@@ -110,7 +113,8 @@ fn the_largest_runbook_receipt_fits_the_size_limit() {
 fn a_damaged_runbook_entry_is_refused_or_reads_back_the_same() {
     let valid = with_second(ballot("vera", |_| {}));
     for seed in 0..crate::number("ZETA_BFT_SEEDS").unwrap_or(crate::SEEDS) {
-        let (mut rng, mut bytes) = (Rng::new(seed), valid.payload.to_vec());
+        let mut rng = Rng::new(seed);
+        let mut bytes = valid.payload.to_vec();
         let within = *rng.pick(&[6, bytes.len()]);
         (0..=rng.below(3)).for_each(|_| bytes[rng.index(within)] = rng.next() as u8);
         bytes.truncate(if rng.chance(20) { rng.index(within) } else { usize::MAX });

@@ -95,7 +95,8 @@ impl World {
                 }
             }
             Fault::Partition { a, b, lasts } => {
-                let (a, b) = (Self::end(a), Self::end(b));
+                let a = Self::end(a);
+                let b = Self::end(b);
                 if a == b {
                     return;
                 }
@@ -113,7 +114,8 @@ impl World {
             }
             Fault::Meddle(meddling) => self.meddle = Some(meddling),
             Fault::Reconnect { a, b } => {
-                let (a, b) = (Self::end(a), Self::end(b));
+                let a = Self::end(a);
+                let b = Self::end(b);
                 if a != b {
                     self.break_link(a, b);
                 }

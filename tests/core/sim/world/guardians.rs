@@ -23,7 +23,9 @@ impl World {
         let persona_key = schedule::persona_key(index);
         let session_key = SigningKey::from_seed(&self.rng.bytes());
         let role = if self.checker.is_liar(&persona) {
-            let (roster, digest, boot) = (self.roster.clone(), self.policy.digest, self.systemd.boot);
+            let roster = self.roster.clone();
+            let digest = self.policy.digest;
+            let boot = self.systemd.boot;
             self.soon(1_000, 300_000, Event::LiarSpeaks { pid });
             let victim = (index + 1) % self.plan.personas;
             let stolen = (schedule::persona(victim), schedule::persona_key(victim));
@@ -227,7 +229,8 @@ impl World {
                 if let Some(wrapper) = self.wrappers.get(&subject)
                     && self.systemd.unit(&subject).breath == Responsiveness::Well
                 {
-                    let (ticks, process) = (wrapper.ticks.clone(), wrapper.pid);
+                    let ticks = wrapper.ticks.clone();
+                    let process = wrapper.pid;
                     let input = GuardianInput::TicksRead { subject, pid: process, ticks, challenge: Some(challenge) };
                     self.soon(100, 5_000, guardian(pid, input));
                 }
@@ -290,7 +293,8 @@ impl World {
                     continue;
                 }
                 if let Some(wrapper) = self.wrappers.get(&subject) {
-                    let (process, ticks) = (wrapper.pid, wrapper.ticks.clone());
+                    let process = wrapper.pid;
+                    let ticks = wrapper.ticks.clone();
                     let round_trip = self.rng.between(Duration::from_micros(100), Duration::from_millis(30));
                     let answer = GuardianInput::PingAnswered { subject: subject.clone(), pid: process, round_trip };
                     self.after(round_trip, guardian(pid, answer));
@@ -349,7 +353,8 @@ impl World {
 
     /// Sends a faulty agent's message.
     fn carry(&mut self, index: usize, lie: &Lie) {
-        let (from, me) = (End::Agent(index), schedule::persona(index));
+        let from = End::Agent(index);
+        let me = schedule::persona(index);
         match lie {
             Lie::ToWarden(envelope) => {
                 self.mix_envelope(envelope);

@@ -118,7 +118,8 @@ impl World {
             return self.run_for(Duration::from_secs(8));
         }
         let mut limit = self.now + nanos(self.plan.recovery);
-        let (mut calm, mut lies) = (0, BTreeMap::new());
+        let mut calm = 0;
+        let mut lies = BTreeMap::new();
         while self.checker.violation.is_none()
             && (calm < 3 || (calm < 10 && self.liars_with_a_vote().any(Liar::equivocates)))
         {

@@ -29,7 +29,8 @@ impl World {
 
     pub(super) fn send_to_warden(&mut self, index: usize, input: impl Fn() -> WardenInput) {
         let Some(run) = self.warden.as_ref().map(|warden| warden.run) else { return };
-        let (from, to) = (End::Agent(index), End::Warden);
+        let from = End::Agent(index);
+        let to = End::Warden;
         let via = Via { from, to, epoch: self.network.link(from, to).epoch };
         for at in self.network.arrivals(&mut self.rng, self.now, from, to) {
             self.at(at, Event::Warden { run, via: Some(via), input: Box::new(input()) });
@@ -59,7 +60,8 @@ impl World {
     pub(super) fn dial_warden(&mut self, pid: u32) {
         let Some(index) = self.index_of(pid) else { return };
         self.soon(250_000, 700_000, Event::DialWarden { pid });
-        let (mine, silent) = (End::Agent(index), self.is_silent(index));
+        let mine = End::Agent(index);
+        let silent = self.is_silent(index);
         let Some(run) = self.warden.as_ref().map(|w| w.run) else { return };
         if silent || self.network.is_cut(mine, End::Warden) {
             return;
@@ -80,7 +82,8 @@ impl World {
 
     pub(super) fn dial_peer(&mut self, pid: u32, peer: usize) {
         let Some(index) = self.index_of(pid) else { return };
-        let (mine, theirs) = (End::Agent(index), End::Agent(peer));
+        let mine = End::Agent(index);
+        let theirs = End::Agent(peer);
         if self.network.link(mine, theirs).up {
             return;
         }

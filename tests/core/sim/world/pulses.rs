@@ -37,7 +37,8 @@ impl World {
         let heads: Vec<_> = pulses.iter().map(|(peer, _)| heads_of(*peer).unwrap_or_default()).collect();
 
         let Some(AgentProcess { role: Role::Correct(guardian), pulse, .. }) = &mut self.agents[index] else { return };
-        let (mut reads, mut fetches) = (Vec::new(), Vec::new());
+        let mut reads = Vec::new();
+        let mut fetches = Vec::new();
         for ((peer, read), heads) in pulses.iter().zip(&heads) {
             let peer = schedule::persona(*peer);
             if let Some((pid, at, _)) = read.filter(|(_, at, _)| guardian.accepts_pulse(now, &peer, *at)) {

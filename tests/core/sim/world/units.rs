@@ -93,7 +93,8 @@ impl World {
     pub(super) fn set_k3s_fault(&mut self, ailment: K3sFault) {
         self.note(|| format!("k3s: {ailment:?}"));
         let now = self.now;
-        let (before, after) = (self.ailment.remedy(), ailment.remedy());
+        let before = self.ailment.remedy();
+        let after = ailment.remedy();
         self.ailment = ailment;
         if before == after {
             return;
@@ -124,7 +125,8 @@ impl World {
         match step {
             JobStep::Start => self.begin_start(&subject, Duration::ZERO, Duration::from_millis(15)),
             JobStep::Up => {
-                let (world, now) = (self.now, self.boottime());
+                let world = self.now;
+                let now = self.boottime();
                 let pid = self.systemd.finish_start(&subject, world, now);
                 self.unit_changed(&subject);
                 self.process_begins(&subject, pid);
@@ -145,7 +147,8 @@ impl World {
     pub(super) fn restart_with_same_fault(&mut self, subject: &SubjectName, class: FaultClass) {
         self.note(|| format!("somebody restarts {subject} in vain"));
         self.begin_start(subject, Duration::ZERO, Duration::from_micros(10));
-        let (subject, fate) = (subject.clone(), self.systemd.unit(subject).fate);
+        let fate = self.systemd.unit(subject).fate;
+        let subject = subject.clone();
         let fault = match class {
             FaultClass::Crash => Fault::Crash { subject, fate },
             FaultClass::Hang => Fault::Silence { subject, wake_after: None },
@@ -198,7 +201,8 @@ impl World {
         }
         unit.breath = Responsiveness::Well;
         unit.last_silent = Some(now);
-        let (pid, unread) = (unit.state.main_pid, unit.unread.take());
+        let pid = unit.state.main_pid;
+        let unread = unit.unread.take();
         self.note(|| format!("{subject} wakes"));
         if let (Some(pid), Some((run, nonce))) = (pid, unread) {
             let answers = self.rng.between(Duration::from_micros(100), Duration::from_millis(60));
@@ -233,7 +237,8 @@ impl World {
     }
 
     pub(super) fn tick(&mut self, subject: &SubjectName, pid: u32, begins: bool) {
-        let (world, now) = (self.now, self.boottime());
+        let world = self.now;
+        let now = self.boottime();
         let silent = self.systemd.unit(subject).breath != Responsiveness::Well;
         let Some(index) = self.persona_of(subject) else {
             return;
@@ -276,7 +281,8 @@ impl World {
     }
 
     fn notify_unit(&mut self, who: End, subject: &SubjectName, takes: Duration) {
-        let (subject, state) = (subject.clone(), self.visible_state(who, subject));
+        let state = self.visible_state(who, subject);
+        let subject = subject.clone();
         match who {
             End::Agent(index) => {
                 let Some(pid) = self.agents[index].as_ref().map(|agent| agent.pid) else { return };
@@ -319,7 +325,8 @@ impl World {
         if !alive && self.rng.chance(50) {
             return;
         }
-        let (attempt, subject) = (permit.attempt(), permit.subject().clone());
+        let attempt = permit.attempt();
+        let subject = permit.subject().clone();
         let state = self.systemd.unit(&subject).state;
         let refusals = self.refuse.entry(subject.clone()).or_default();
         let refused = if state.incarnation != permit.incarnation() {

@@ -79,7 +79,8 @@ impl World {
             recovered,
             options,
         };
-        let (now, wall) = (self.boottime(), self.wall_ms());
+        let now = self.boottime();
+        let wall = self.wall_ms();
         let (warden, effects) = Warden::new(config, now, wall);
         self.note(|| "the warden starts".into());
         self.warden = Some(WardenProcess {
@@ -131,7 +132,8 @@ impl World {
     }
 
     pub(super) fn step_warden(&mut self, via: Option<Via>, input: WardenInput) {
-        let (now, wall) = (self.boottime(), self.wall_ms());
+        let now = self.boottime();
+        let wall = self.wall_ms();
         let Some(process) = &mut self.warden else { return };
         if process.frozen {
             process.backlog.push_back((via, input));
@@ -319,7 +321,8 @@ impl World {
             }
             WardenEffect::Page(page) => {
                 self.note(|| format!("page: {page:?}"));
-                let (now, began) = (self.now, self.warden.as_ref().map_or(0, |w| w.began));
+                let now = self.now;
+                let began = self.warden.as_ref().map_or(0, |w| w.began);
                 self.checker.paged(&page, self.journal.damaged, now, began);
                 self.pages.push(page);
             }
@@ -426,7 +429,8 @@ impl World {
                     self.fates.count(actor, format!("no session: {reason}"));
                 }
                 if let Some(agent) = &mut self.agents[index] {
-                    (agent.has_session, agent.refused) = (false, true);
+                    agent.has_session = false;
+                    agent.refused = true;
                 }
             }
             _ => {}

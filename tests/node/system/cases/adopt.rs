@@ -187,7 +187,8 @@ fn adopt_before_init_keeps_unit_states_survives_interruption_and_is_undone_by_re
 ) -> Result<(), Unavailable> {
     let node = existing_node(stage)?;
     node.sh("systemctl stop zeta-lior && systemctl disable --now zeta-vera").expect_ok();
-    let (units, idle) = (files(&node, "/etc/systemd/system"), states(&node, &[LIOR, VERA]));
+    let units = files(&node, "/etc/systemd/system");
+    let idle = states(&node, &[LIOR, VERA]);
     stage::install(&node)?;
     let before = files(&node, "/etc/systemd/system /etc/zeta-bft");
     let is_restored = || {

@@ -108,7 +108,8 @@ fn start(stage: &'static Stage) -> Result<Node, Unavailable> {
     for cli in &CLIS {
         mock::configure_cli(&node, cli.persona, cli.name);
         // Install the CLI in the same layout as `npm install --global --prefix ~/.local`.
-        let (dir, Cli { name, package, .. }) = (cli.package_dir(), cli);
+        let dir = cli.package_dir();
+        let Cli { name, package, .. } = cli;
         cli.sh(&node, &format!(r#"mkdir -p ~/.local/bin {dir} && cp -RT {MODULES}/{package} {dir} && cp -P /usr/bin/{name} ~/.local/bin"#));
         node.ask(&["rm", &format!("/usr/bin/{name}")]);
     }
@@ -134,7 +135,8 @@ impl Cli {
     /// Installs `version` of the CLI as the persona's user, with `fault` built in if one is given.
     fn update(&self, node: &Node, version: &str, fault: Option<Fault>) {
         let Self { entry, key_variable, hollow, .. } = self;
-        let (dir, real) = (self.package_dir(), entry.replace("bin/", "bin/real-"));
+        let dir = self.package_dir();
+        let real = entry.replace("bin/", "bin/real-");
         let behaviour = match fault {
             None => String::new(),
             Some(Fault::Crashes) => "kill -SEGV $$".to_owned(),

@@ -38,7 +38,8 @@ fn reconfiguring_a_running_node_causes_no_repair_or_page(stage: &'static Stage) 
     // Hold and stop vera as an operator would. No command below may undo that.
     node.ask(&["zeta-bft", "hold", "vera", "--reason", "mine"]);
     node.ask(&["systemctl", "stop", "zeta-vera.service"]);
-    let (otto, lior) = (run("zeta-otto.service"), run("zeta-lior.service"));
+    let otto = run("zeta-otto.service");
+    let lior = run("zeta-lior.service");
 
     node.sh("touch /etc/NIXOS").expect_ok();
     assert_refused(&node, "mode act", "set zeta.bft.mode = \"act\";");

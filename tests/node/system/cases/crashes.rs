@@ -142,7 +142,8 @@ fn power_losses_during_50_repairs_never_run_an_action_twice(stage: &'static Stag
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let config = Config::drilling().service("worker", SLEEPER, "");
     let node = Node::healthy_with(stage, &config)?;
-    let (mut repairs, mut deaths) = (0, 0);
+    let mut repairs = 0;
+    let mut deaths = 0;
     while repairs < 50 {
         let (subject, unit) =
             [("worker", "worker.service"), ("lior", "zeta-lior.service"), ("vera", "zeta-vera.service")]

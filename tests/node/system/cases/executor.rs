@@ -45,7 +45,8 @@ fn policy(node: &Node) -> String {
 
 /// Builds a request to the executor for one repair step, as the warden would send it now.
 pub(super) fn order(node: &Node, subject: &str, rung: u32, run: &str) -> String {
-    let (boot, policy) = (boot(node), policy(node));
+    let boot = boot(node);
+    let policy = policy(node);
     format!(
         "{{\"subject\":\"{subject}\",\"rung\":{rung},\"boot\":\"{boot}\",\"invocation\":\"{run}\",\"class\":\"CRASH\",\
          \"policy\":\"{policy}\",\"ordered_at_ns\":{}}}",
@@ -211,7 +212,8 @@ fn a_flood_of_refused_requests_delays_no_repair_and_undoes_no_stop(stage: &'stat
     let node = Node::healthy_with(stage, &config)?;
     driver::put(&node)?;
     node.ask(&["systemctl", "start", "polkit.service"]);
-    let (polkit, bus) = (node.unit("polkit.service"), node.unit("dbus.service"));
+    let polkit = node.unit("polkit.service");
+    let bus = node.unit("dbus.service");
     node.ask(&["systemd-run", "--quiet", "--unit=flood", "--uid=zeta-otto", PROGRAM, "flood", "150000"]);
     let cpu = |unit: &Unit| node.ask(&["cat", &format!("/proc/{}/stat", unit.pid())]);
     let idle = cpu(&polkit);

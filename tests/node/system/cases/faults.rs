@@ -87,7 +87,8 @@ fn a_long_restart_delay_is_cut_short_and_a_short_one_is_left_to_systemd(
     let waiting = |long: &str| format!("{SLEEPER}Restart=always\nRestartSec={long}\n");
     let config = Config::acting().service("long", &waiting("30"), "").service("short", &waiting("100ms"), "");
     let node = Node::healthy_with(stage, &config)?;
-    let (long, short) = (node.unit("long.service"), node.unit("short.service"));
+    let long = node.unit("long.service");
+    let short = node.unit("short.service");
     node.signal("short.service", "KILL");
     node.await_replaced("short.service", &short);
     node.signal("long.service", "KILL");

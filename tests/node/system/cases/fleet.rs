@@ -86,7 +86,8 @@ impl Servers {
         let members = "n0=10.78.0.10,n1=10.78.0.11,n2=10.78.0.12";
         first.ask(&["zeta-bft", "fleet", "init", "/root/fleet", "--member", members]);
         for (node, name) in self.0.iter().zip(NAMES) {
-            let (from, to) = (first.file(&format!("/root/fleet/nodes/{name}")), node.file("/root/bundle"));
+            let from = first.file(&format!("/root/fleet/nodes/{name}"));
+            let to = node.file("/root/bundle");
             run(PATIENCE, &["cp", "-a", from.to_str().unwrap(), to.to_str().unwrap()]).expect_ok();
             let quick = "[fleet]\ninterval = \"2s\"\npage_after = \"10s\"\n";
             node.ask(&["zeta-bft", "fleet", "join", "/root/bundle", "--no-start"]);
@@ -149,9 +150,11 @@ fn k3s_server_restarts_overlap_without_fleet_slots_but_not_with_them(stage: &'st
     let seed =
         std::env::var("ZETA_BFT_FLEET_SEED").map_or_else(|_| getrandom::u32().unwrap(), |seed| seed.parse().unwrap());
     println!("ZETA_BFT_FLEET_SEED={seed}");
-    let (cut_off, victim) = (seed as usize % 3, seed as usize / 3 % 3);
+    let cut_off = seed as usize % 3;
+    let victim = seed as usize / 3 % 3;
     let servers = Servers::boot(stage)?;
-    let (nodes, connected) = (&servers.0, (cut_off + 1) % 3);
+    let nodes = &servers.0;
+    let connected = (cut_off + 1) % 3;
     let kill = |n: usize, unit: &str| nodes[n].signal(unit, "KILL");
 
     servers.freeze_every_k3s();
@@ -161,7 +164,8 @@ fn k3s_server_restarts_overlap_without_fleet_slots_but_not_with_them(stage: &'st
     nodes.iter().for_each(Node::await_healthy);
 
     servers.form_fleet();
-    let (joined, before) = (zeta_bft::clock::now(), servers.intents());
+    let joined = zeta_bft::clock::now();
+    let before = servers.intents();
 
     // Cut one server off from the network, then make k3s fail on all three.
     servers.connect(cut_off, false);
@@ -202,7 +206,8 @@ fn k3s_server_restarts_overlap_without_fleet_slots_but_not_with_them(stage: &'st
 
     // Cut one server off from etcd. Root must be able to allow a restart without a fleet slot, and the history must
     // record that override.
-    let (node, before) = (&nodes[cut_off], servers.intents());
+    let node = &nodes[cut_off];
+    let before = servers.intents();
     servers.connect(cut_off, false);
     node.signal(K3S, "STOP");
     node.await_until("it waits", || node.exec(&["zeta-bft", "quorum"]).out.contains("waiting for a fleet slot"));

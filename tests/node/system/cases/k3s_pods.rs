@@ -35,7 +35,8 @@ fn failing_workloads_and_a_missing_right_page_once_each_and_restart_nothing(
     let await_output = |command: &str, text: &str| {
         kube.await_until(&format!("`{command}` shows `{text}`"), || output(command).contains(text));
     };
-    let (status, metrics) = ("zeta-bft status", "curl -s http://127.0.0.1:9465/metrics");
+    let status = "zeta-bft status";
+    let metrics = "curl -s http://127.0.0.1:9465/metrics";
     let gauge =
         |fault: &str, value: i32| format!("k3s_failing_workloads{{subject=\"k3s\",fault=\"{fault}\"}} {value} ");
 

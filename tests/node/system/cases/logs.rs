@@ -52,7 +52,8 @@ fn daemons_log_with_priorities_and_show_a_status_line(stage: &'static Stage) -> 
         page().is_some()
     });
     let page = page().unwrap();
-    let (message, cause) = (page["MESSAGE"].as_str().unwrap(), page["ZETA_CAUSE"].as_str().unwrap());
+    let message = page["MESSAGE"].as_str().unwrap();
+    let cause = page["ZETA_CAUSE"].as_str().unwrap();
     assert!(message.starts_with("page: ") && message.contains(&format!("cause=\"{cause}\"")), "{page}");
     assert!(entries(&node, WARDEN, &["-p", "warning", "-g", "warden ready"]).is_empty());
     await_status(&node, WARDEN, "degraded: 6 of 7 subjects ok, 3 of 3 vendors can vote; worker: failing");
@@ -61,7 +62,8 @@ fn daemons_log_with_priorities_and_show_a_status_line(stage: &'static Stage) -> 
 
     // Hide journald's socket from otto's agent, so that it logs to standard error. Its messages must still reach
     // systemd's journal with the right priority.
-    let (otto, vera) = ("zeta-bft-agent@otto.service", "zeta-bft-agent@vera.service");
+    let otto = "zeta-bft-agent@otto.service";
+    let vera = "zeta-bft-agent@vera.service";
     restart_with(&node, otto, "InaccessiblePaths=/run/systemd/journal/socket");
     restart_with(&node, vera, "Environment=ZETA_BFT_LOG_FORMAT=json");
     node.ask(&["systemctl", "stop", WARDEN]);

@@ -59,7 +59,8 @@ fn a_disabled_unit_that_hangs_is_not_killed(stage: &'static Stage) -> Result<(),
         node.await_state(subject, "operator");
         assert!(node.unit(unit).runs(), "{unit}");
     }
-    let (worker, vera) = (node.unit("worker.service"), node.unit("zeta-vera.service"));
+    let worker = node.unit("worker.service");
+    let vera = node.unit("zeta-vera.service");
     node.signal("zeta-vera.service", "STOP");
     node.holds_for(WATCH, "both keep their processes", || {
         node.unit("zeta-vera.service").pid() == vera.pid() && node.unit("worker.service").pid() == worker.pid()
@@ -238,7 +239,9 @@ pub fn race(node: &Node, rounds: u64) -> RaceResults {
     // them.
     let race = "pid=$(systemctl show -P MainPID worker.service); kill -9 $pid; sleep $1; systemctl stop worker.service; \
                 wc -l </run/starts/worker.service";
-    let (mut revived, mut misjudged, mut longest) = (Vec::new(), Vec::new(), Duration::ZERO);
+    let mut revived = Vec::new();
+    let mut misjudged = Vec::new();
+    let mut longest = Duration::ZERO;
     for round in 0..rounds {
         let delay = format!("0.{:03}", round * 60 / rounds);
         let began = clock::now();

@@ -75,7 +75,8 @@ fn probes_repair_a_hung_service_and_spare_a_healthy_and_a_slow_one(stage: &'stat
     let slow = node.await_replaced("slow.service", &slow);
     await_explained(&node, "slow", &["slow: health unknown", "Connection refused", "within 10m of a start"]);
 
-    let (web, cache) = (node.unit("web.service"), node.unit("cache.service"));
+    let web = node.unit("web.service");
+    let cache = node.unit("cache.service");
     node.sh("zeta-bft hold web --reason test; touch /run/deadlock-8002").expect_ok();
     node.signal("web.service", "STOP");
     let error = "Error:     \"GET http://localhost:8001/healthz: no answer within 2s\"";

@@ -14,7 +14,8 @@ pub fn recorded_pod(recorded: &str, namespace: &str, name: &str) -> Value {
     let mut pods = lists.iter().flat_map(|list| list["items"].as_array().expect("items"));
     let has_name = |pod: &&Value| pod["metadata"]["name"].as_str().is_some_and(|name| name.starts_with(recorded));
     let mut pod = pods.find(has_name).expect(recorded).clone();
-    let (labels, owners) = (pod["metadata"]["labels"].take(), pod["metadata"]["ownerReferences"].take());
+    let labels = pod["metadata"]["labels"].take();
+    let owners = pod["metadata"]["ownerReferences"].take();
     pod["metadata"] = json!({ "name": name, "namespace": namespace, "labels": labels, "ownerReferences": owners });
     pod
 }

@@ -26,7 +26,8 @@ fn text_of(node: &Node, args: &[&str], code: i32) -> String {
 #[test]
 fn a_config_typo_pages_once_while_ticks_and_repairs_continue() {
     let folder = TestDir::new();
-    let (ticks, pages) = (folder.file("ticks"), folder.file("pages"));
+    let ticks = folder.file("ticks");
+    let pages = folder.file("pages");
     let config = Config::default().persona("otto", tick(&format!("date | tee -a {ticks}"), "200ms")).with("[posts]\n");
     let node = folder.up(&config, &[]);
 
@@ -83,7 +84,8 @@ fn a_config_typo_pages_once_while_ticks_and_repairs_continue() {
 #[test]
 fn nothing_is_repaired_while_an_invalid_node_toml_sets_observe_mode() {
     let node = TestDir::new().up(&Config::default(), &[]);
-    let (old, pid) = (node.unit("lior"), node.pid("lior"));
+    let old = node.unit("lior");
+    let pid = node.pid("lior");
     fs::write(node.paths.node_toml(), Config::default().observing().text() + "typo\n").unwrap();
     kill(pid, Signal::KILL);
     node.wait_until(PATIENCE, "the warden observes", || node.quorum().view["mode"] == "observe");

@@ -44,7 +44,8 @@ fn delay_answers(socket: &str, delay: Duration) {
     std::fs::rename(socket, &moved).unwrap();
     let listener = UnixListener::bind(socket).unwrap();
     let forward = |from: &UnixStream, to: &UnixStream, delay| {
-        let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+        let mut from = from.try_clone().unwrap();
+        let mut to = to.try_clone().unwrap();
         std::thread::spawn(move || {
             let mut bytes = vec![0; 1 << 20];
             while let Ok(length @ 1..) = from.read(&mut bytes) {

@@ -37,7 +37,8 @@ fn start_with_models(tables: &str) -> Node {
 #[test]
 fn the_demonstration_in_the_readme_shows_the_question_the_answers_and_the_fix() {
     let folder = TestDir::new();
-    let (example, given) = (include_str!("../../../../deploy/examples/runbooks.toml"), folder.file("given.toml"));
+    let example = include_str!("../../../../deploy/examples/runbooks.toml");
+    let given = folder.file("given.toml");
     std::fs::write(&given, example.replace("/tmp/runbook-demo", folder.path().to_str().unwrap())).unwrap();
     let node = folder.up_from_file(&given, &[]);
     lock(&node);

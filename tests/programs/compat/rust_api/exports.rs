@@ -33,7 +33,8 @@ pub fn public_paths(krate: &Crate) -> BTreeMap<u64, Vec<String>> {
 /// that a cycle of glob imports does not recurse for ever.
 fn exports<'a>(krate: &'a Crate, module: &'a Value, importers: &[u64]) -> BTreeMap<(&'a str, Namespace), &'a Value> {
     let importers = [importers, &[id(&module["id"])]].concat();
-    let (mut globbed, mut explicit) = (BTreeMap::new(), BTreeMap::new());
+    let mut globbed = BTreeMap::new();
+    let mut explicit = BTreeMap::new();
     for item in krate.items(&module["inner"]["module"]["items"]).filter(|item| item["visibility"] == "public") {
         let Some(import) = item["inner"].get("use") else {
             explicit.insert((text(&item["name"]), namespace(item)), item);

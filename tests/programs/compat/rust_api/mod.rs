@@ -50,7 +50,8 @@ pub fn list(krate: &Crate, released: &Listing) -> Listing {
 
     let mut listing = Listing::default();
     for (item_id, paths) in &paths {
-        let (item, name) = (&krate.index[item_id], names[item_id]);
+        let item = &krate.index[item_id];
+        let name = names[item_id];
         let render = Renderer { krate, names: &names, own: *item_id };
         let (kind, inner) = tagged(&item["inner"]);
         for path in paths {
@@ -129,7 +130,8 @@ fn add_impls(listing: &mut Listing, render: &Renderer, path: &str, impls: &Value
         if !block["blanket_impl"].is_null() || block["is_negative"] == true {
             continue;
         }
-        let (target, generics) = (render.ty(&block["for"]), render.generics(&block["generics"]));
+        let target = render.ty(&block["for"]);
+        let generics = render.generics(&block["generics"]);
         // Leave out the bounds of auto trait impls, because the compiler lists those bounds in no stable order.
         let plain = block["is_synthetic"] == true || (target == "Self" && generics.is_empty());
         let condition = (!plain).then(|| format!("for<{generics}> {target}"));

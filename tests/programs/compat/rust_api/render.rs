@@ -35,7 +35,8 @@ impl Renderer<'_> {
     }
 
     pub fn path(&self, path: &Value) -> String {
-        let (item, arguments) = (id(&path["id"]), self.arguments(&path["args"]));
+        let item = id(&path["id"]);
+        let arguments = self.arguments(&path["args"]);
         match self.krate.index.get(&item).and_then(|item| item["inner"].get("type_alias")) {
             Some(alias) if arguments.is_empty() => self.ty(&alias["type"]),
             _ => self.name(item) + &arguments,

@@ -57,7 +57,8 @@ impl ReceiptSequence {
     /// Adds a receipt, or fails if it contradicts an earlier one. Adding the same receipt again does nothing. A receipt
     /// may refer to a missing INTENT that is older than every receipt seen, because compaction drops old receipts.
     pub fn take(&mut self, receipt: &CheckedReceipt, codec: &impl Codec<Record>) -> Result<(), SequenceError> {
-        let (seq, digest) = (receipt.seq, receipt.envelope().digest());
+        let seq = receipt.seq;
+        let digest = receipt.envelope().digest();
         let attempt = Attempt { episode: receipt.episode, rung: receipt.rung, round: receipt.round };
         match self.seen.get(&seq) {
             Some(known) if known.digest == digest => return Ok(()),

@@ -104,11 +104,13 @@ impl Bench {
 
     fn observe(&mut self, vote: usize, at: Timestamp) {
         let vote = &mut self.votes[vote].0;
-        (vote.attestation.observed_at, vote.header.observed_at) = (at, at);
+        vote.attestation.observed_at = at;
+        vote.header.observed_at = at;
     }
 
     fn add_vote(&mut self, voter: &str) {
-        let (session_key, e) = (session_key(voter), &self.episode);
+        let session_key = session_key(voter);
+        let e = &self.episode;
         self.sessions.push(session(&self.roster, voter, session_key.public(), 9));
         let attestation = Attestation {
             subject: e.subject.clone(),
@@ -258,7 +260,8 @@ fn an_observation_that_is_too_old_or_in_the_future_is_rejected() {
     };
     aged(Duration::ZERO).unwrap();
     aged(MAX_AGE).unwrap();
-    let (old, persona) = (MAX_AGE + Duration::from_nanos(1), persona("vera"));
+    let old = MAX_AGE + Duration::from_nanos(1);
+    let persona = persona("vera");
     assert_eq!(aged(old).unwrap_err(), CertificateError::Stale { persona: persona.clone(), age: Some(old) });
     let mut bench = crash();
     bench.observe(1, NOW + Duration::from_nanos(1));
@@ -349,11 +352,16 @@ fn a_receipt_must_be_signed_by_the_warden_and_have_the_fields_of_its_kind() {
     let check = |envelope: &Envelope| check_receipt(envelope, &bench.roster, &Proto);
     assert!(check(&bench.sealed(|_| {})).unwrap().certificate().is_some());
     let outcome = |r: &mut Receipt| {
-        (r.kind, r.certificate, r.intent, r.outcome) = (ReceiptKind::Outcome, None, Some(17), Some(Outcome::Ok));
+        r.kind = ReceiptKind::Outcome;
+        r.certificate = None;
+        r.intent = Some(17);
+        r.outcome = Some(Outcome::Ok);
     };
     assert!(check(&bench.sealed(outcome)).unwrap().certificate().is_none());
     let follow_up = |r: &mut Receipt| {
-        (r.kind, r.certificate, r.outcome) = (ReceiptKind::Outcome, None, Some(Outcome::Unconfirmed));
+        r.kind = ReceiptKind::Outcome;
+        r.certificate = None;
+        r.outcome = Some(Outcome::Unconfirmed);
     };
     check(&bench.sealed(follow_up)).unwrap();
 
@@ -388,8 +396,11 @@ fn each_contradiction_between_receipts_has_its_own_error() {
     let intent = |seq| check_receipt(&bench.sealed(|r| r.seq = seq), &bench.roster, &Proto).unwrap();
     let end = |seq, ends, change: fn(&mut Receipt)| {
         let sealed = bench.sealed(|r| {
-            (r.kind, r.certificate) = (ReceiptKind::Outcome, None);
-            (r.seq, r.intent, r.outcome) = (seq, Some(ends), Some(Outcome::Ok));
+            r.kind = ReceiptKind::Outcome;
+            r.certificate = None;
+            r.seq = seq;
+            r.intent = Some(ends);
+            r.outcome = Some(Outcome::Ok);
             change(r);
         });
         check_receipt(&sealed, &bench.roster, &Proto).unwrap()

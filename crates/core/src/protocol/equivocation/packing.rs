@@ -35,7 +35,8 @@ impl Packed {
         if self.steps.is_empty() {
             return Arc::clone(&self.base);
         }
-        let (mut payload, mut steps) = (Vec::new(), &*self.steps);
+        let mut payload = Vec::new();
+        let mut steps = &*self.steps;
         while let Some((&[literal, copied, low, high], rest)) = steps.split_first_chunk() {
             let (literal, rest) = rest.split_at(literal.into());
             payload.extend_from_slice(literal);
@@ -78,7 +79,8 @@ impl Packer {
     }
 
     fn differences(&self, mut rest: &[u8]) -> Vec<u8> {
-        let (mut steps, mut expected) = (Vec::with_capacity(rest.len()), 0);
+        let mut steps = Vec::with_capacity(rest.len());
+        let mut expected = 0;
         while !rest.is_empty() {
             let longest = rest.len().min(MAX_RUN);
             let found = (0..longest).find_map(|skip| Some((skip, self.find(&rest[skip..], expected + skip)?)));
@@ -88,7 +90,8 @@ impl Packer {
             steps.extend([literal as u8, copied as u8]);
             steps.extend((offset as u16).to_le_bytes());
             steps.extend_from_slice(&rest[..literal]);
-            (rest, expected) = (&rest[literal + copied..], offset + copied);
+            rest = &rest[literal + copied..];
+            expected = offset + copied;
         }
         steps
     }

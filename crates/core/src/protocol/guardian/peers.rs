@@ -182,7 +182,8 @@ impl<C: StatementCodec> Guardian<C> {
         for head in heads.iter().take(Heartbeat::MAX_HEADS).filter(|head| head.persona != *from) {
             let Some(peer) = self.peers.get(&head.persona).filter(|peer| peer.quarantined.is_none()) else { continue };
             if peer.window.as_ref().is_some_and(|window| window.contradicts(head)) && asked.insert(&head.persona) {
-                let (from, author) = (from.clone(), head.persona.clone());
+                let from = from.clone();
+                let author = head.persona.clone();
                 out.push(GuardianEffect::Fetch { from, author, session_key: head.session_key, seq: head.seq });
             }
         }
@@ -212,11 +213,13 @@ impl<C: StatementCodec> Guardian<C> {
         statement: &Envelope,
         out: &mut Vec<GuardianEffect>,
     ) -> Result<(), Rejection> {
-        let (mut proof, mut result) = (None, Ok(()));
+        let mut proof = None;
+        let mut result = Ok(());
         for window in self.windows_of(&statement.key) {
             match window.open_of_any_session(statement, &self.config.codec) {
                 Ok(statement) => {
-                    (proof, result) = (window.conflict(&statement), Ok(()));
+                    proof = window.conflict(&statement);
+                    result = Ok(());
                     break;
                 }
                 Err(error) => result = Err(error.rejection()),

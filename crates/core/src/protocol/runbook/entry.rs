@@ -97,7 +97,8 @@ impl Entry {
 
     /// Encodes this entry as a protobuf field that holds JSON. The result is prepended to the encoded receipt.
     pub fn encode(&self) -> Vec<u8> {
-        let (json, mut bytes) = (to_json(self), TAG.to_vec());
+        let json = to_json(self);
+        let mut bytes = TAG.to_vec();
         let mut length = json.len();
         while length >= 0x80 {
             bytes.push(length as u8 | 0x80);

@@ -43,7 +43,9 @@ impl<C: StatementCodec> Warden<C> {
             subject.ledger.try_rung(subject.episode.rung);
         }
         subject.acted = true;
-        let (attempt, incarnation, class) = (subject.attempt(), subject.episode.incarnation, certified.class);
+        let attempt = subject.attempt();
+        let incarnation = subject.episode.incarnation;
+        let class = certified.class;
         let on_persona = subject.policy.kind.persona().is_some();
         let rung = subject.policy.ladder.get(attempt.rung.0 as usize);
         let time_limit = rung.map_or(Duration::ZERO, |rung| subject.policy.longest(&rung.action));
@@ -86,13 +88,16 @@ impl<C: StatementCodec> Warden<C> {
                     self.out.push(WardenEffect::Reread { attempt, subject: name.clone() });
                 }
                 Phase::Closing { aborted, .. } => {
-                    let (class, attempt) = (acting.class, acting.attempt);
+                    let class = acting.class;
+                    let attempt = acting.attempt;
                     if aborted { self.retry_in_new_round(name, "aborted") } else { self.settle(name, attempt, class) }
                 }
                 Phase::Rereading | Phase::Executing => {}
             },
             State::Reconciling { closing: Some((seq, outcome)), attempt, class, .. } if *seq <= head.seq => {
-                let (attempt, class, outcome) = (*attempt, *class, *outcome);
+                let attempt = *attempt;
+                let class = *class;
+                let outcome = *outcome;
                 if outcome == Outcome::Inferred {
                     self.settle(name, attempt, class);
                 } else {
@@ -264,12 +269,16 @@ impl<C: StatementCodec> Warden<C> {
         }
         let after = self.subjects[name].unit.map(|unit| unit.incarnation);
         let subject = self.subjects.get_mut(name).expect("it is acting");
-        (subject.accused, subject.approved) = (None, None);
+        subject.accused = None;
+        subject.approved = None;
         let blank = self.blank_receipt(name, ReceiptKind::Outcome, acting.attempt, acting.class, acting.incarnation);
-        let (intent, detail) = (Some(acting.intent), truncate_detail(detail));
+        let intent = Some(acting.intent);
+        let detail = truncate_detail(detail);
         let seq = self.append_receipt(Receipt { outcome: Some(outcome), after, intent, detail, ..blank });
-        let (subject, action) = (name.clone(), self.action_kind(name, acting.attempt));
-        let (took, detection) = (self.now.saturating_since(acting.certified_at), acting.detection);
+        let subject = name.clone();
+        let action = self.action_kind(name, acting.attempt);
+        let took = self.now.saturating_since(acting.certified_at);
+        let detection = acting.detection;
         self.out.push(WardenEffect::Event(WardenEvent::Repaired { subject, action, outcome, took, detection }));
         self.wait_for_close(name, seq, false);
     }
@@ -293,7 +302,9 @@ impl<C: StatementCodec> Warden<C> {
         subject.came_to(Fruitless::Abort, self.now);
         self.refund(name, self.step_cost(name), acting.charged_at);
         let blank = self.blank_receipt(name, ReceiptKind::Abort, acting.attempt, acting.class, acting.incarnation);
-        let (outcome, intent, detail) = (Some(Outcome::Aborted), Some(acting.intent), truncate_detail(detail));
+        let outcome = Some(Outcome::Aborted);
+        let intent = Some(acting.intent);
+        let detail = truncate_detail(detail);
         let seq = self.append_receipt(Receipt { outcome, intent, detail, ..blank });
         self.report_refusal(name, why);
         self.wait_for_close(name, seq, true);
@@ -365,9 +376,12 @@ impl<C: StatementCodec> Warden<C> {
         let accumulated = self.accumulated();
         let subject = &self.subjects[name];
         let Some(certificate) = self.certificate(subject, certified.class) else { return };
-        let (attempt, incarnation, class) = (subject.attempt(), subject.episode.incarnation, certified.class);
+        let attempt = subject.attempt();
+        let incarnation = subject.episode.incarnation;
+        let class = certified.class;
         let blank = self.blank_receipt(name, ReceiptKind::WouldAct, attempt, class, incarnation);
-        let (outcome, certificate) = (Some(Outcome::WouldAct), Some(certificate));
+        let outcome = Some(Outcome::WouldAct);
+        let certificate = Some(certificate);
         self.append_receipt(Receipt { outcome, certificate, ..blank });
         self.out.push(WardenEffect::Event(WardenEvent::Repaired {
             subject: name.clone(),
@@ -482,7 +496,9 @@ impl<C: StatementCodec> Warden<C> {
     /// Appends the end receipt (OUTCOME) for a repair whose start receipt (INTENT) was written before the warden
     /// restarted.
     fn append_end(&mut self, intent: u64, action: ActionKind, outcome: Outcome, detail: &str, blank: Receipt) -> u64 {
-        let (outcome, intent, detail) = (Some(outcome), Some(intent), truncate_detail(detail));
+        let outcome = Some(outcome);
+        let intent = Some(intent);
+        let detail = truncate_detail(detail);
         self.append_receipt(Receipt { action, outcome, intent, detail, ..blank })
     }
 

@@ -364,7 +364,8 @@ impl<C: StatementCodec> Warden<C> {
     /// Each heartbeat triggers at most one broadcast per accused agent, so forged digests cost little. Digests of
     /// statements that have not arrived yet are kept for later.
     fn compare(&mut self, from: &PersonaId, heads: &[Head]) {
-        let (mut contradicted, mut unseen) = (BTreeMap::new(), Vec::new());
+        let mut contradicted = BTreeMap::new();
+        let mut unseen = Vec::new();
         for head in heads.iter().filter(|head| head.persona != *from) {
             let agent = self.agents.get(&head.persona).filter(|agent| !agent.quarantined);
             let Some(agent) = agent else { continue };
@@ -393,9 +394,11 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     fn handle_heartbeat(&mut self, persona: &PersonaId, heartbeat: &Heartbeat, counts: bool) {
-        let (now, verdict_ttl) = (self.now, self.verdict_ttl());
+        let now = self.now;
+        let verdict_ttl = self.verdict_ttl();
         let agent = self.agents.get_mut(persona).expect("callers pass a member");
-        let (session, seq) = (heartbeat.header.incarnation, heartbeat.header.seq);
+        let session = heartbeat.header.incarnation;
+        let seq = heartbeat.header.seq;
         if seq <= agent.heartbeat_seq {
             return;
         }
@@ -455,7 +458,8 @@ impl<C: StatementCodec> Warden<C> {
             return self.reject(Rejection::UnknownSubject, Some(persona));
         };
         let ttl = self.ballot(subject, vote.class).ttl;
-        let (name, kind) = (vote.subject.clone(), vote.choice.as_str());
+        let name = vote.subject.clone();
+        let kind = vote.choice.as_str();
         let subject = self.subjects.get_mut(&name).expect("it was just found");
         let ballot = Ballot {
             episode: &subject.episode,
@@ -463,7 +467,8 @@ impl<C: StatementCodec> Warden<C> {
             vendor: subject.policy.vendor.as_ref(),
             ttl,
         };
-        let (seq, reported) = (vote.header.seq, (vote.choice == Choice::Approve).then(|| vote.attestation.clone()));
+        let seq = vote.header.seq;
+        let reported = (vote.choice == Choice::Approve).then(|| vote.attestation.clone());
         let is_superseded = subject.words.get(&persona).is_some_and(|latest| {
             let stands = latest.attestation.repairable_fault() == Some(vote.class)
                 && latest.attestation.incarnation == vote.incarnation;

@@ -69,7 +69,8 @@ impl<C: StatementCodec> Warden<C> {
             if let State::Challenged(challenged) = &mut subject.state
                 && (challenged.class, challenged.pid, challenged.nonce) == (FaultClass::Hang, pid, nonce)
             {
-                (challenged.deadline, challenged.silent) = (deadline, false);
+                challenged.deadline = deadline;
+                challenged.silent = false;
                 self.out.push(WardenEffect::ReadCpu { pid, nonce, hear_out: false });
             }
         }
@@ -119,7 +120,8 @@ impl<C: StatementCodec> Warden<C> {
         let Some(State::Challenged(challenged)) = self.subjects.get_mut(name).map(|s| &mut s.state) else { return };
         challenged.silent = true;
         challenged.deadline = now + wait;
-        let (pid, nonce) = (challenged.pid, challenged.nonce);
+        let pid = challenged.pid;
+        let nonce = challenged.nonce;
         self.out.push(WardenEffect::ReadCpu { pid, nonce, hear_out: true });
     }
 
@@ -155,7 +157,8 @@ impl<C: StatementCodec> Warden<C> {
             challenged.cpu_before = reading;
             return;
         }
-        let (class, detection) = (challenged.class, challenged.detection);
+        let class = challenged.class;
+        let detection = challenged.detection;
         let Some((before, after)) = challenged.cpu_before.zip(reading) else {
             let text = format!(
                 "{name} does not answer, but its CPU time cannot be read, so it is not restarted. Check the process \

@@ -195,7 +195,9 @@ impl<C: StatementCodec> Warden<C> {
             gate.reachable_at = self.now;
         }
         gate.alerts.clone_from(&report.alerts);
-        (gate.reported_at, gate.blocker, gate.cleared) = (self.now, report.blocker, Some(report.cleared));
+        gate.reported_at = self.now;
+        gate.blocker = report.blocker;
+        gate.cleared = Some(report.cleared);
         if let Some(grant) = report.grant.filter(|grant| grant.until <= self.now + GRANT_LIFE) {
             gate.grant = Some(grant);
         }
@@ -213,7 +215,8 @@ impl<C: StatementCodec> Warden<C> {
         if let Some(gate) = &mut self.gate {
             gate.overridden = Some(Grant { episode, until: self.now + OVERRIDE_TTL });
         }
-        let (order, reason) = (OperatorOrder::Approve { episode }, format!("fleet override: {reason}"));
+        let order = OperatorOrder::Approve { episode };
+        let reason = format!("fleet override: {reason}");
         self.append(Record::Operator { uid, order, reason, wall: self.wall_ms / 1000, forgiveness: None });
         Ok(())
     }
@@ -302,7 +305,8 @@ impl<C: StatementCodec> Warden<C> {
                 gate.grant = None;
             }
             if !waits && !matches!(state, State::Suspect | State::Challenged(_) | State::Certified(_)) {
-                (gate.waiting_since, gate.overridden) = (None, None);
+                gate.waiting_since = None;
+                gate.overridden = None;
             }
             if let State::Acting(Acting { phase: Phase::Closing { aborted: false, .. }, class, intent, .. }) = state
                 && class != FaultClass::Crash
@@ -326,8 +330,9 @@ impl<C: StatementCodec> Warden<C> {
             } else {
                 (PageCause::FleetWait, "its repair")
             };
-            let (name, seconds, why) =
-                (k3s.name.clone(), waited.as_secs(), why.unwrap_or("the fleet process has given no reason"));
+            let name = k3s.name.clone();
+            let seconds = waited.as_secs();
+            let why = why.unwrap_or("the fleet process has given no reason");
             let text = format!(
                 "{name}: {what} has waited {seconds} s for a fleet slot: {why}. See `zeta-bft fleet`; to restart without a slot, run \
                  `zeta-bft fleet override --reason ...`"

@@ -151,7 +151,8 @@ impl<C: StatementCodec> Warden<C> {
             None => "all subjects are held: nothing will be repaired until the hold ends".to_owned(),
         };
         if let Some(runbook) = self.runbooks.running(subject.as_ref()) {
-            let (name, subject) = (&runbook.name, &runbook.subject);
+            let name = &runbook.name;
+            let subject = &runbook.subject;
             text += &format!(". Runbook {name} has already begun; it will finish, and may then restart {subject}");
         }
         let ends = until.map(|until| self.now + time_until(until, self.wall_ms));
@@ -318,7 +319,8 @@ impl<C: StatementCodec> Warden<C> {
             self.new_episode(name);
         }
         let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
-        let (episode, rung) = (subject.episode.id, subject.episode.rung);
+        let episode = subject.episode.id;
+        let rung = subject.episode.rung;
         subject.asked = Some(Asked { episode, class, rung, until: now });
     }
 

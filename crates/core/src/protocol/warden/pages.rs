@@ -161,7 +161,8 @@ impl<C: StatementCodec> Warden<C> {
             self.policy.mode == Mode::Observe && !matches!(subject.policy.kind, SubjectKind::Agent(_))
         };
         self.subjects.values().filter(is_observed).filter_map(|subject| {
-            let (name, reading) = (&subject.name, self.reading(subject)?);
+            let name = &subject.name;
+            let reading = self.reading(subject)?;
             let is_certified = |class| {
                 matches!(&subject.state, State::Certified(certified) if certified.class == class)
                     || self.is_already_recorded(subject, class)
@@ -224,7 +225,8 @@ impl<C: StatementCodec> Warden<C> {
     /// This time resets when the subject answers a challenge and a quorum reports it UP. Short healthy gaps, as in a
     /// crash loop, do not reset it. Time while HANG and BROKEN repairs are paused is not counted.
     pub(super) fn count_accusations(&mut self) {
-        let (now, ttl) = (self.now, self.verdict_ttl());
+        let now = self.now;
+        let ttl = self.verdict_ttl();
         let up_vendors = |subject: &Subject| {
             let answered = subject.accused.is_some_and(|accused| accused.answered);
             if answered { self.vendors_reporting(subject, Attestation::counts_as_up).len() } else { 0 }
@@ -243,7 +245,8 @@ impl<C: StatementCodec> Warden<C> {
             let known = subject.accused.unwrap_or(Accused { until: now, ..Accused::default() });
             let since = Some(now.saturating_since(known.until)).filter(|since| *since <= ttl).unwrap_or_default();
             let at_once = if at_once { since } else { Duration::ZERO };
-            let (lasted, at_once) = (known.lasted + since, known.at_once + at_once);
+            let lasted = known.lasted + since;
+            let at_once = known.at_once + at_once;
             subject.accused = Some(Accused { lasted, at_once, until: now, ..known });
         }
     }
@@ -264,7 +267,8 @@ impl<C: StatementCodec> Warden<C> {
     /// warden never lowers the quorum to force a repair, because the reporting agents may be the faulty party.
     fn faults_without_quorum(&self) -> impl Iterator<Item = Problem> {
         self.subjects.values().filter_map(|subject| {
-            let (name, accused) = (&subject.name, subject.accused?);
+            let name = &subject.name;
+            let accused = subject.accused?;
             let patience = MAX_DISAGREEMENT + subject.ledger.cool_down();
             let lasts = accused.at_once >= patience || accused.lasted >= patience + self.policy.timing.tick_limit;
             if accused.until != self.now || !lasts || self.awaits_slot(subject) || self.is_retrying(name) {

@@ -45,7 +45,8 @@ impl ActionPermit {
         class: FaultClass,
         limit: Duration,
     ) -> Self {
-        let (unit, action) = (subject.policy.unit.clone(), Action::Run { argv: Vec::new(), limit });
+        let unit = subject.policy.unit.clone();
+        let action = Action::Run { argv: Vec::new(), limit };
         Self { attempt, subject: subject.name.clone(), unit, incarnation, class, action }
     }
 

@@ -114,7 +114,8 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     pub(super) fn new_episode(&mut self, name: &SubjectName) {
-        let (id, nonce) = (self.next_episode(), self.next_nonce());
+        let id = self.next_episode();
+        let nonce = self.next_nonce();
         let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
         subject.episode.id = id;
         subject.episode.round = Round(0);

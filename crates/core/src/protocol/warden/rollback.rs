@@ -77,7 +77,8 @@ impl<C: StatementCodec> Warden<C> {
         self.new_round(name);
         let subject = self.subjects.get_mut(name).expect("callers pass a configured subject");
         subject.episode.rung = step;
-        (subject.approved, subject.unjudged) = (None, None);
+        subject.approved = None;
+        subject.unjudged = None;
         self.enter(name, State::Suspect, reason);
     }
 }

@@ -254,7 +254,8 @@ impl<C: StatementCodec> Warden<C> {
         let saved = self.runbooks.saved.clone();
         let entry = Entry { version: VERSION, runbook: runbook.map(str::to_owned), event, saved };
         let seq = self.append_extended_receipt(entry.encode(), receipt);
-        (self.runbooks.journaled, self.runbooks.receipts_since) = (entry.saved, 0);
+        self.runbooks.journaled = entry.saved;
+        self.runbooks.receipts_since = 0;
         seq
     }
 }

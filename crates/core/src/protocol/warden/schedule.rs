@@ -193,7 +193,8 @@ impl<C: StatementCodec> Warden<C> {
     fn accuses_majority(&self, accuser: &VendorId, accused: &BTreeSet<&SubjectName>) -> bool {
         // Score +1 for each subject reported down and -1 for each other subject, so that a positive sum means a
         // majority. Also sum per vendor, so that the f highest-scoring vendors can be left out.
-        let (mut all, mut of_vendor) = (0, BTreeMap::<&VendorId, i64>::new());
+        let mut all = 0;
+        let mut of_vendor = BTreeMap::<&VendorId, i64>::new();
         for subject in self.subjects.values().filter(|s| s.policy.vendor.as_ref() != Some(accuser)) {
             let one = if accused.contains(&subject.name) { 1 } else { -1 };
             all += one;

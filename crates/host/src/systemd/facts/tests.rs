@@ -211,7 +211,8 @@ fn a_brief_failed_state_before_an_automatic_restart_is_not_a_crash() {
         let state = facts.state(Memory::default(), BOOT, clocks).unwrap();
         (classify_unit(&state, ExitZero::Operator, clocks.boot), facts.settles_in(clocks))
     };
-    let (soon, later) = (Duration::from_millis(10), SETTLES);
+    let soon = Duration::from_millis(10);
+    let later = SETTLES;
     assert_eq!(read(&facts, soon), (UnitReading::Crashed(Reason::Killed), None), "it has no Restart=");
     facts.set("Restart", &Variant::from("always"));
     assert_eq!(read(&facts, soon), (UnitReading::Unknown(Reason::Stopping), Some(SETTLES - soon)));

@@ -249,7 +249,8 @@ mod tests {
 
     #[test]
     fn a_job_request_dropped_before_it_is_checked_reports_that_nothing_changed() {
-        let (subject, run) = (SubjectName::new("tunnel").unwrap(), Incarnation::default());
+        let subject = SubjectName::new("tunnel").unwrap();
+        let run = Incarnation::default();
         let order = Order { subject, run, check: Box::new(|_| Ok(())), job: Job::Restart };
         let (answer, mut queued) = oneshot::channel();
         Ask::Order(order, answer).turn_away(&Lost::Late);

@@ -34,10 +34,12 @@ fn conditions_switch_exactly_at_their_thresholds() {
     assert!(!holds("{ older_than = \"0s\" }", &Sample { age: None, ..well() }));
     let room = |bytes, inodes| {
         let mut sample = well();
-        (sample.mounts[0].free_bytes, sample.mounts[0].free_inodes) = (bytes, inodes);
+        sample.mounts[0].free_bytes = bytes;
+        sample.mounts[0].free_inodes = inodes;
         sample
     };
-    let (bytes, inodes) = ("{ free_bytes_below = \"1KiB\" }", "{ free_inodes_below = 10 }");
+    let bytes = "{ free_bytes_below = \"1KiB\" }";
+    let inodes = "{ free_inodes_below = 10 }";
     assert!(holds(bytes, &room(1023, 9)) && !holds(bytes, &room(1024, 9)));
     assert!(holds(inodes, &room(1023, 9)) && !holds(inodes, &room(1023, 10)));
     let others = |others| Sample { others, ..well() };
@@ -62,7 +64,8 @@ fn a_small_file_system_is_full_only_below_5_percent_free() {
 #[test]
 fn a_file_system_without_an_inode_count_is_never_out_of_inodes() {
     let mut sample = well();
-    (sample.mounts[0].free_inodes, sample.mounts[0].inodes) = (0, 0);
+    sample.mounts[0].free_inodes = 0;
+    sample.mounts[0].inodes = 0;
     assert_eq!(found(&sample).row, "well");
 }
 
@@ -185,7 +188,8 @@ fn the_api_condition_ignores_the_kubelet_and_kube_proxy_ports() {
 
 #[test]
 fn the_datastore_well_condition_is_false_without_evidence_that_the_datastore_works() {
-    let (serves, not_seen) = ("{ datastore_well = true }", "{ datastore_well = false }");
+    let serves = "{ datastore_well = true }";
+    let not_seen = "{ datastore_well = false }";
     assert!(holds(serves, &well()) && !holds(not_seen, &well()));
     let denied = Sample { readyz: status(401, ""), ..well() };
     assert!(holds(not_seen, &denied) && !holds(serves, &denied));

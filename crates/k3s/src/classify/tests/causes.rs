@@ -11,7 +11,8 @@ use crate::table::parse;
 /// Loads the log fixtures of the rules that `is_of_kind` selects. Returns each fixture's text, and whether that text is
 /// a single fatal line.
 fn fixtures(is_of_kind: fn(&Table, &Row) -> bool) -> Vec<(String, bool)> {
-    let (table, mut found) = (Table::built_in(), Vec::new());
+    let table = Table::built_in();
+    let mut found = Vec::new();
     for (text, list, rule, lines) in [
         (include_str!("../../../../../tests/fixtures/k3s/logs.toml"), "log", "rule", "lines"),
         (include_str!("../../../../../tests/fixtures/k3s/fatal-lines.toml"), "line", "row", "text"),
@@ -74,7 +75,8 @@ fn a_rule_file_that_lists_a_specific_rule_after_a_general_one_is_rejected() {
     let rule = |name, more| {
         format!("[[faults]]\nname = \"{name}\"\nwhen = {{ log = 'x' }}\nclass = \"UNKNOWN\"\n{more}\nsays = \"x\"\n")
     };
-    let (general, specific) = (rule("symptom", "general = true"), rule("cause", ""));
+    let general = rule("symptom", "general = true");
+    let specific = rule("cause", "");
     assert!(parse::file(&format!("{specific}{general}"), "rules").is_ok());
     let error = parse::file(&format!("{general}{specific}"), "rules").unwrap_err();
     assert!(error.to_string().contains("above the general rule `symptom`"), "{error}");

@@ -179,7 +179,8 @@ fn misconfigured_probes_cause_a_page_and_prevent_every_repair_except_that_of_a_c
 #[test]
 fn a_closed_api_port_causes_a_restart_only_if_it_answered_before() {
     let refused = Sample { ping: Probe::Refused, livez: Probe::Refused, readyz: Probe::Refused, ..well() };
-    let (mut driver, active) = (Driver::new(judge()), unit(UnitWord::Active));
+    let mut driver = Driver::new(judge());
+    let active = unit(UnitWord::Active);
     assert_pages(&driver.samples(4, &refused, &active), "api-port-closed", "refused every connection");
     driver.sample(&well(), &active);
     assert_eq!(driver.samples(4, &refused, &active).act, Act::Restart);

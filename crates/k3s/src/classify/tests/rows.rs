@@ -230,7 +230,8 @@ fn yielded(sample: &Sample, word: UnitWord) -> String {
 
 #[test]
 fn a_veto_wins_over_an_operators_rule() {
-    let (starts, runs) = (UnitWord::Activating, UnitWord::Active);
+    let starts = UnitWord::Activating;
+    let runs = UnitWord::Active;
     assert_eq!(yielded(&silent(), runs), "ours");
     let mut full = silent();
     full.mounts[0].free_inodes = 999;

@@ -61,7 +61,9 @@ fn a_silent_containerd_is_restarted_only_if_it_worked_before_and_the_kubelet_doe
 
 fn cut_off(seconds: u64) -> Sample {
     let cut_off = CutOff { server: "192.0.2.1:6443".parse().ok(), lasted: Duration::from_secs(seconds) };
-    let (ping, livez, readyz) = (Probe::Off, Probe::Off, Probe::Off);
+    let ping = Probe::Off;
+    let livez = Probe::Off;
+    let readyz = Probe::Off;
     Sample { ping, livez, readyz, node_ready: None, api_query: Some(Probe::TimedOut), cut_off: Some(cut_off), ..well() }
 }
 
@@ -97,7 +99,8 @@ fn a_cut_off_worker_is_not_restarted_early_or_when_a_restart_cannot_help() {
 
 #[test]
 fn pressure_changes_no_finding() {
-    let (place, setting) = ("/".into(), String::new());
+    let place = "/".into();
+    let setting = String::new();
     let usage = Usage { place, resource: Resource::Bytes, free: 1, capacity: 100, threshold: 5, setting };
     let levels = Some(vec![Level { usage, rate: None, near: true }]);
     let condition =

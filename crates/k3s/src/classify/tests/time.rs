@@ -352,7 +352,8 @@ fn a_fatal_line_from_an_earlier_k3s_invocation_is_shown_during_start_up_but_gets
     };
     for seconds in [5, 600] {
         let finding = found(1, seconds, MALFORMED);
-        let (row, class) = (finding.row.as_str(), finding.class);
+        let row = finding.row.as_str();
+        let class = finding.class;
         assert_eq!((row, class, finding.is_votable()), ("sqlite-damaged", Some(FaultClass::Environment), false));
         let ours = found(1, seconds, "panic: lost");
         assert_eq!((ours.row.as_str(), ours.verdict), ("ours", Verdict::Unknown), "{ours}");
@@ -455,7 +456,8 @@ fn planned(turn: Turn, window: Option<&str>) -> u64 {
     let judge = Judge::new(&K3sConfig { turn, window, ..K3sConfig::new(Role::Server) });
     let ends = UNIX + 60 * DAY;
     let certificates = vec![Certificate { place: "port 6443".into(), is_ca: false, not_after: ends }];
-    let (state, sample) = (unit(UnitWord::Active), Sample { certificates, ..well() });
+    let state = unit(UnitWord::Active);
+    let sample = Sample { certificates, ..well() };
     let is_due = |before: &u64| {
         let sample = Sample { unix: ends - before, ..sample.clone() };
         let unit = Unit { state: &state, since: at(0), exit_zero: ExitZero::Operator };

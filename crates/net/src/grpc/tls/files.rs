@@ -225,7 +225,8 @@ fn pin_inspector(pins: &mut Pins, path: &Path, found: &Found) -> Result<(), Mate
     let holder = Holder::Inspector(name);
     let key = key_of(chain(pem, path)?.first(), path)?;
     if let Some(first) = pins.get(&key) {
-        let (first, second) = (first.to_string(), holder.to_string());
+        let first = first.to_string();
+        let second = holder.to_string();
         return Err(MaterialError::DuplicateKey { path: path.to_owned(), first, second });
     }
     pins.insert(key, holder);

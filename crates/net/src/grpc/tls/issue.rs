@@ -144,7 +144,8 @@ impl<'a> Authority<'a> {
 
 pub fn limit(params: &mut CertificateParams, validity: Validity) {
     let day_0 = date_time_ymd(1970, 1, 1);
-    (params.not_before, params.not_after) = (day_0 + validity.from, day_0 + validity.to);
+    params.not_before = day_0 + validity.from;
+    params.not_after = day_0 + validity.to;
     // Use a random serial number, so that certificates issued for the same key have different ones. RFC 5280 allows at
     // most 20 bytes, with the first bit clear.
     let mut serial = [0; 16];
@@ -164,8 +165,10 @@ mod tests {
 
     #[test]
     fn a_certificate_has_the_given_key_and_a_unique_serial_number() {
-        let (ca, otto) = (SigningKey::from_seed(&[1; 32]), SigningKey::from_seed(&[2; 32]));
-        let (cluster, node) = (ClusterId::new("home").unwrap(), NodeId::new("n1").unwrap());
+        let ca = SigningKey::from_seed(&[1; 32]);
+        let otto = SigningKey::from_seed(&[2; 32]);
+        let cluster = ClusterId::new("home").unwrap();
+        let node = NodeId::new("n1").unwrap();
         let authority = Authority::new(&ca, &cluster, &node);
         let made = || {
             let validity = Validity::lasting(LEAF_LIFE);

@@ -56,7 +56,8 @@ pub(super) fn presets(inputs: &Inputs<'_>, members: &BTreeMap<PersonaId, Persona
             member.harness.filter(|_| keys.get(|p| p.tick.command).map(|at| at.value) != Some(&member.command));
         let preset = if let Some(harness) = harness {
             let extra_args = keys.get(|p| p.tick.extra_args).map(|at| at.value.clone()).unwrap_or_default();
-            let (program, model) = (text(keys.get(|p| p.tick.program)), text(keys.get(|p| p.tick.model)));
+            let program = text(keys.get(|p| p.tick.program));
+            let model = text(keys.get(|p| p.tick.model));
             Preset { harness, program, model, extra_args, is_command: false }
         } else {
             let CommandLine { harness, program, model, extra_args, .. } = CommandLine::parse(&member.command).ok()?;

@@ -33,7 +33,8 @@ pub(super) fn add(
     members: &BTreeMap<PersonaId, PersonaSettings>,
 ) -> Result<(), ConfigError> {
     let keys = inputs.table(|file| file.personas.get(name));
-    let (preferences, identity) = (keys.table(|p| p.preferences.as_ref()), keys.table(|p| p.identity.as_ref()));
+    let preferences = keys.table(|p| p.preferences.as_ref());
+    let identity = keys.table(|p| p.identity.as_ref());
     let member = members.iter().find(|(id, _)| id.as_str() == name).map(|(_, member)| member);
     let preset = config.presets.get(name).cloned();
     let mut wanted = Preferences {
@@ -115,7 +116,8 @@ pub(super) fn add(
 }
 
 fn token(table: &Merged<&TokenFragment>) -> Result<Option<Token>, ConfigError> {
-    let (file, env) = (table.last(|token| Some(&token.file)), table.last(|token| Some(&token.env)));
+    let file = table.last(|token| Some(&token.file));
+    let env = table.last(|token| Some(&token.env));
     let (Some(file), Some(env), Some(lines)) = (file, env, table.last(|token| Some(&token.model_lines))) else {
         return Ok(None);
     };

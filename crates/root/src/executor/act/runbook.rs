@@ -33,7 +33,8 @@ pub(super) async fn act(
     request: &ActionRequest,
     step: RunbookStep,
 ) -> Result<ActReport, BackendError> {
-    let (policy, name) = (&executor.policy, &request.subject);
+    let policy = &executor.policy;
+    let name = &request.subject;
     let runbook = policy.runbooks.get(step.index).filter(|runbook| runbook.subject == *name);
     let unknown = || BackendError::Untouched(format!("the configuration has no runbook {} of {name}", step.index));
     let (runbook, subject) = runbook.zip(policy.subject(name)).ok_or_else(unknown)?;
@@ -147,11 +148,14 @@ impl Execution<'_> {
 
     /// One attempt of [`Self::start_subject`]. An `Untouched` error means that the caller should retry.
     async fn follow_up(&mut self, restart: bool, ended_at: Timestamp) -> Result<(), BackendError> {
-        let (name, exit_zero, class) = (&self.request.subject, self.subject.exit_zero, self.request.class);
+        let name = &self.request.subject;
+        let exit_zero = self.subject.exit_zero;
+        let class = self.request.class;
         let changing = || BackendError::Untouched("its state kept changing".into());
         let decide = move |state: &UnitState| FollowUp::of(state, exit_zero, restart, ended_at);
         let state = self.live.read(name).await.map_err(untouched_if_unreachable)?;
-        let (run, wanted) = (state.incarnation, decide(&state));
+        let run = state.incarnation;
+        let wanted = decide(&state);
         let hangs =
             class == FaultClass::Hang || (class == FaultClass::Broken && state.activity == Activity::Activating);
         match wanted {

@@ -90,7 +90,8 @@ fn fits(place: &Place, free: impl Fn(&OwnedFd) -> io::Result<u64>) -> Result<(Ow
     let source = open(&place.folder, &place.name).map_err(failed)?;
     let mut content = Content::default();
     measure(&source, DEPTH, &mut content).map_err(failed)?;
-    let (bytes, free) = (content.bytes, free(&place.folder).map_err(failed)?);
+    let bytes = content.bytes;
+    let free = free(&place.folder).map_err(failed)?;
     if free / 2 < bytes {
         return Err(RungError::NoRoom { path: place.real.clone(), bytes, free });
     }
@@ -111,7 +112,8 @@ fn copy_with(place: &Place, free: impl Fn(&OwnedFd) -> io::Result<u64>) -> Resul
         let _ = std::fs::remove_dir_all(half);
         return Err(place.failed(error));
     }
-    let (from, to) = (place.real.display(), place.real.with_file_name(name));
+    let from = place.real.display();
+    let to = place.real.with_file_name(name);
     let Content { files, bytes, links, others } = content;
     let left_out = if others == 0 { String::new() } else { format!(", {others} special files skipped") };
     let not_whole = match links {
@@ -227,7 +229,8 @@ mod tests {
         fn new() -> Self {
             let dir = tempfile::tempdir().unwrap();
             let real = dir.path().canonicalize().unwrap();
-            let (folder, outside) = (real.join("folder"), real.join("outside"));
+            let folder = real.join("folder");
+            let outside = real.join("outside");
             std::fs::create_dir(&folder).unwrap();
             std::fs::write(&outside, "not ours").unwrap();
             Self { _dir: dir, folder, outside }
@@ -249,7 +252,8 @@ mod tests {
             let mut open = vec![folder.to_owned()];
             while let Some(next) = open.pop() {
                 for entry in std::fs::read_dir(next).unwrap().map(Result::unwrap) {
-                    let (path, kind) = (entry.path(), entry.file_type().unwrap());
+                    let path = entry.path();
+                    let kind = entry.file_type().unwrap();
                     let name = path.strip_prefix(folder).unwrap().display().to_string();
                     match () {
                         () if kind.is_dir() => open.push(path),

@@ -73,7 +73,8 @@ async fn a_flood_from_many_addresses_evicts_only_its_own_handshakes() {
     ];
     for crowd in crowds {
         for honest in ["10.0.0.9", "200.0.0.9", "2001:db8:0:1::9"] {
-            let (mut handshakes, honest) = (Handshakes::default(), honest.parse::<IpAddr>().unwrap());
+            let mut handshakes = Handshakes::default();
+            let honest = honest.parse::<IpAddr>().unwrap();
             // Start two handshakes for the honest client. Two are not a flood, so neither may be evicted.
             (0..2).for_each(|_| handshakes.begin(honest, std::future::pending()));
             for n in 0..10 * HANDSHAKES {
@@ -98,7 +99,8 @@ async fn a_flood_from_many_addresses_evicts_only_its_own_handshakes() {
 async fn connections_are_limited_per_certificate_holder() {
     let node = Node::new();
     let mut otto = node.serve("otto").await;
-    let (lior, mut open) = (node.identity("lior"), Vec::new());
+    let lior = node.identity("lior");
+    let mut open = Vec::new();
     loop {
         let connected = lior.connect(otto.address, Wanted::AnyAgent).await;
         match otto.outcome().await {

@@ -31,13 +31,17 @@ impl Node {
     }
 
     fn open_session(&mut self, name: &str) -> Agent {
-        let (key, subject) = (Arc::new(key(name)), SubjectName::agent(&persona(name)));
-        let (pid, invocation) = (self.units[&subject].main_pid.unwrap(), self.units[&subject].incarnation.invocation);
+        let key = Arc::new(key(name));
+        let subject = SubjectName::agent(&persona(name));
+        let pid = self.units[&subject].main_pid.unwrap();
+        let invocation = self.units[&subject].incarnation.invocation;
         let unit = Some(PeerUnit { subject, main_pid: pid, invocation });
         let peer = PeerFacts { uid: 0, pid, before: unit.clone(), after: unit };
         self.step(WardenInput::NonceWanted { peer: peer.clone(), reply: ReplyTo(0) });
         let Some(Answer::Nonce(nonce)) = self.reply.take() else { panic!("no nonce") };
-        let (roster, policy, session_key) = (self.roster.digest(), self.setup.policy.digest, key.public());
+        let roster = self.roster.digest();
+        let policy = self.setup.policy.digest;
+        let session_key = key.public();
         let request = SessionRequest {
             cluster: cluster(),
             node: node(),
@@ -54,7 +58,9 @@ impl Node {
         });
         let Some(Answer::Session(session)) = self.reply.take() else { panic!("no session") };
         let Session { cluster, node, boot, persona, incarnation, .. } = CODEC.decode(&session.payload).unwrap();
-        let (roster_epoch, seq, observed_at) = (self.roster.epoch(), 0, self.now);
+        let roster_epoch = self.roster.epoch();
+        let seq = 0;
+        let observed_at = self.now;
         let header = Header {
             cluster,
             node,
@@ -107,14 +113,17 @@ impl Node {
 
     fn next_header(&mut self, index: usize) -> Header {
         let header = &mut self.agents[index].header;
-        (header.seq, header.observed_at) = (header.seq + 1, self.now);
+        header.seq = header.seq + 1;
+        header.observed_at = self.now;
         header.clone()
     }
 
     fn vote(&mut self, index: usize, attestation: Attestation) {
         let EpisodeStatement { id: episode, round, nonce, set_epoch, subject, incarnation, rung, challenge, .. } =
             self.episode.clone().unwrap();
-        let (header, class, choice) = (self.next_header(index), FaultClass::Crash, Choice::Approve);
+        let header = self.next_header(index);
+        let class = FaultClass::Crash;
+        let choice = Choice::Approve;
         let vote = Vote {
             header,
             episode,

@@ -144,7 +144,8 @@ fn a_flood_from_a_peer_does_not_keep_its_earlier_statement_out_of_the_heartbeat_
     alone.peer("vera", heartbeat_of("vera", 500, 0, Vec::new()));
     alone.peer("vera", heartbeat_of("vera", 501, 0, Vec::new()));
     alone.run(300);
-    let (of_otto, of_vera) = (alone.named("otto"), alone.named("vera"));
+    let of_otto = alone.named("otto");
+    let of_vera = alone.named("vera");
     assert!((next..said).all(|seq| of_otto.contains(&seq)), "of {} {} were listed", said - next, of_otto.len());
     assert!(of_vera.contains(&500));
 }
@@ -207,7 +208,8 @@ fn statement_digests_are_listed_again_when_a_peer_or_the_warden_connects() {
 #[test]
 fn every_statement_digest_is_listed_despite_constant_reconnects() {
     let mut alone = Alone::healthy();
-    let (mut next, _) = (alone.speaking.remove("otto").unwrap(), alone.speaking.remove("vera"));
+    let mut next = alone.speaking.remove("otto").unwrap();
+    alone.speaking.remove("vera");
     for seq in 100..100 + StatementWindow::CAPACITY as u64 {
         alone.peer("vera", heartbeat_of("vera", seq, 0, Vec::new()));
         alone.peer("otto", heartbeat_of("otto", next, 0, Vec::new()));
@@ -225,7 +227,8 @@ fn every_statement_digest_is_listed_despite_constant_reconnects() {
         alone.run(250);
         assert!(alone.named("otto").contains(&fresh), "new heads go first");
     }
-    let (of_otto, of_vera) = (alone.named("otto"), alone.named("vera"));
+    let of_otto = alone.named("otto");
+    let of_vera = alone.named("vera");
     assert!((next - 200..next).all(|seq| of_otto.contains(&seq)), "{of_otto:?}");
     assert!((100..100 + StatementWindow::CAPACITY as u64).all(|seq| of_vera.contains(&seq)), "{of_vera:?}");
 }
@@ -275,7 +278,8 @@ fn proof_against_otto(run: &SigningKey, session: u32) -> EquivocationProof {
 /// quarantine otto. That is left to the warden, because only the warden knows whether the operator has readmitted otto.
 #[test]
 fn an_old_proof_goes_to_the_warden_without_quarantining_a_later_run() {
-    let (lied, honest) = (key("the run that lied"), key("the run after it"));
+    let lied = key("the run that lied");
+    let honest = key("the run after it");
     for session_first in [true, false] {
         let mut alone = Alone::healthy();
         alone.speaking.remove("otto");
@@ -303,7 +307,8 @@ fn an_old_proof_goes_to_the_warden_without_quarantining_a_later_run() {
 #[test]
 fn a_heartbeat_full_of_forged_digests_causes_only_one_statement_request_per_persona() {
     let mut alone = Alone::healthy();
-    let (last, next) = (alone.speaking["otto"] - 1, alone.speaking["vera"]);
+    let last = alone.speaking["otto"] - 1;
+    let next = alone.speaking["vera"];
     let key = session_key("otto").public();
     let made_up = |seq| Head { persona: persona("otto"), session_key: key, seq, digest: Digest([7; 32]) };
     alone.peer("vera", heartbeat_of("vera", next, 0, (1..=last).map(made_up).collect()));
@@ -325,7 +330,8 @@ fn gaps_duplicates_and_late_statements_are_not_equivocation() {
 fn an_equivocation_proof_is_broadcast_only_if_valid_and_only_once() {
     let mut alone = Alone::healthy();
     let session = mint("otto", &session_key("otto"), 20);
-    let (first, second) = (heartbeat_of("otto", 500, 0, vec![]), heartbeat_of("otto", 500, 1, vec![]));
+    let first = heartbeat_of("otto", 500, 0, vec![]);
+    let second = heartbeat_of("otto", 500, 1, vec![]);
     let proof = EquivocationProof { session, first: first.clone(), second };
     for forged in [
         EquivocationProof { second: first.clone(), ..proof.clone() },

@@ -204,7 +204,9 @@ fn an_agent_requests_a_statement_if_a_peers_liveness_file_lists_a_different_dige
     assert_eq!(alone.guardian.compare_heads(&persona("vera"), &heads), []);
     let otto = heads.iter_mut().find(|head| head.persona == persona("otto")).unwrap();
     otto.digest.0[0] ^= 1;
-    let (from, author, session_key) = (persona("vera"), persona("otto"), otto.session_key);
+    let from = persona("vera");
+    let author = persona("otto");
+    let session_key = otto.session_key;
     let fetch = GuardianEffect::Fetch { from, author, session_key, seq: 100 };
     assert_eq!(alone.guardian.compare_heads(&persona("vera"), &heads), [fetch]);
 }

@@ -31,7 +31,8 @@ impl<C: StatementCodec> Warden<C> {
     /// Opens or closes the voting on a subject's runbooks. Lets a runbook start automatically again once its problem
     /// has been gone for [`EPISODE_END`].
     pub(super) fn update_case(&mut self, name: &SubjectName) {
-        let (subject, now) = (&self.subjects[name], self.now);
+        let subject = &self.subjects[name];
+        let now = self.now;
         let has_fault = self.is_beyond_ladder(subject);
         let indexes = self.runbooks.of(name).map(|(index, _)| index);
         let applicable: Vec<_> = indexes.filter(|index| self.applies(subject, *index)).collect();

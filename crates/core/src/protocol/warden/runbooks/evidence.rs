@@ -109,7 +109,8 @@ impl<C: StatementCodec> Warden<C> {
     /// The ballots that authorise runbook `index` now, if a quorum of vendors has cast fresh ones (rules S1 and S4 in
     /// docs/protocol.md).
     pub(super) fn quorum_for(&self, subject: &Subject, index: usize) -> Option<Authority> {
-        let (runbook, case) = (&self.runbooks.list[index], self.runbooks.cases.get(&subject.name)?);
+        let runbook = &self.runbooks.list[index];
+        let case = self.runbooks.cases.get(&subject.name)?;
         let poll = case.poll.as_ref().filter(|poll| poll.agreed.as_ref() == Some(&runbook.name));
         let question = poll.map(|poll| poll.digest.clone());
         let crash_loop = self.is_looping_service(subject);
@@ -119,7 +120,9 @@ impl<C: StatementCodec> Warden<C> {
         }
         let terms =
             Terms { policy: self.policy.digest.to_string(), nonce: case.nonce.to_string(), question, crash_loop };
-        let (episode, incarnation, class) = (subject.episode.id, subject.episode.incarnation, self.class_of(subject));
+        let episode = subject.episode.id;
+        let incarnation = subject.episode.incarnation;
+        let class = self.class_of(subject);
         let motion = Motion { runbook, index, terms: &terms, episode, incarnation, class, at: self.now };
         let ballots = self.ballots(subject, |persona, cast, verdict| {
             let fault = if crash_loop { fault_or_crash_loop_in(verdict) } else { fault_in(verdict) };

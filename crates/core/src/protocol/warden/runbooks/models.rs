@@ -64,7 +64,8 @@ impl Poll {
 
 impl<C: StatementCodec> Warden<C> {
     pub(super) fn consult_models(&mut self, name: &SubjectName) {
-        let (subject, now) = (&self.subjects[name], self.now);
+        let subject = &self.subjects[name];
+        let now = self.now;
         let Some(poll) = &self.runbooks.cases[name].poll else { return self.ask_models(name) };
         let offered: Vec<_> = poll.question.runbooks.iter().map(|offer| offer.name.clone()).collect();
         let agreed = poll.winner(self.roster.q());
@@ -88,7 +89,8 @@ impl<C: StatementCodec> Warden<C> {
             self.journal_event(name, agreed.as_deref(), event, Outcome::Unconfirmed, "");
         }
         if let Some(poll) = self.runbooks.cases.get_mut(name).and_then(|case| case.poll.as_mut()) {
-            (poll.agreed, poll.since) = (agreed, now);
+            poll.agreed = agreed;
+            poll.since = now;
         }
     }
 
@@ -101,7 +103,8 @@ impl<C: StatementCodec> Warden<C> {
         if !offered.iter().any(could_start) || self.candidates(subject, ChosenBy::Check).iter().any(could_start) {
             return;
         }
-        let (members, q) = (self.members_to_ask(subject), self.roster.q());
+        let members = self.members_to_ask(subject);
+        let q = self.roster.q();
         if members.len() < q {
             if self.runbooks.cases[name].opened_at.is_some_and(|at| self.now >= at + STRAGGLER_WAIT) {
                 let names = offered.iter().map(|index| self.runbooks.list[*index].name.clone()).collect();
@@ -125,7 +128,8 @@ impl<C: StatementCodec> Warden<C> {
             self.runbooks.saved.marks.entry(runbook).or_insert(Mark::Declined);
         }
         if let Some(case) = self.runbooks.cases.get_mut(name) {
-            (case.poll, case.declined_because) = (None, Some(why));
+            case.poll = None;
+            case.declined_because = Some(why);
         }
         self.lift_page_limit(PageCause::RunbookApproval, Some(name));
     }

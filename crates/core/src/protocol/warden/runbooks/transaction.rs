@@ -204,7 +204,8 @@ impl<C: StatementCodec> Warden<C> {
     pub(in super::super) fn continue_runbook(&mut self, head: JournalHead) {
         let action = self.runbooks.action.as_ref().filter(|action| !action.is_sent && action.intent <= head.seq);
         let Some((action, open)) = action.zip(self.runbooks.saved.acting()) else { return };
-        let (subject, is_undo) = (&self.subjects[&open.runbook.subject], open.phase == Phase::Undoing);
+        let subject = &self.subjects[&open.runbook.subject];
+        let is_undo = open.phase == Phase::Undoing;
         let has_restarted = subject.episode.incarnation != action.incarnation && !self.is_looping_service(subject);
         let obstacles = [
             (self.damage.is_some(), "the journal is unusable"),
@@ -286,8 +287,10 @@ impl<C: StatementCodec> Warden<C> {
             self.forget_evidence(&open, action.incarnation, outcome);
             self.note_restart(name, action.class, action.intent);
             self.renew_case(name, true);
-            let (subject, took) = (name.clone(), self.now.saturating_since(action.started_at));
-            let (action, detection) = (ActionKind::Run, Duration::ZERO);
+            let subject = name.clone();
+            let took = self.now.saturating_since(action.started_at);
+            let action = ActionKind::Run;
+            let detection = Duration::ZERO;
             self.out.push(WardenEffect::Event(WardenEvent::Repaired { subject, action, outcome, took, detection }));
         } else if open.charged && !is_undo {
             // The runbook never ran, so refund its charge to the repair budget. Do so only after journaling the ABORT
@@ -360,7 +363,8 @@ impl<C: StatementCodec> Warden<C> {
         let Runbook { name, subject, .. } = &open.runbook;
         self.runbooks.close(name);
         if self.holds.get(&Some(subject.clone())).is_none_or(|hold| hold.until.is_some()) {
-            let (reason, wall) = (format!("the undo of runbook {name} failed"), self.wall_ms / 1000);
+            let reason = format!("the undo of runbook {name} failed");
+            let wall = self.wall_ms / 1000;
             let order = OperatorOrder::Hold { subject: Some(subject.clone()), until: None };
             self.append(Record::Operator { uid: 0, order, reason: reason.clone(), wall, forgiveness: None });
             self.hold(0, Some(subject.clone()), None, reason);

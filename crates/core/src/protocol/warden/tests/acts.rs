@@ -331,7 +331,9 @@ fn a_step_that_stops_the_unit_pages_the_operator() {
     });
     bench.on_act = |bench, name| {
         bench.set(name.as_str(), |unit| {
-            (unit.activity, unit.main_pid, unit.stop_requested) = (Activity::Inactive, None, true);
+            unit.activity = Activity::Inactive;
+            unit.main_pid = None;
+            unit.stop_requested = true;
         });
     };
     bench.accuse("otto", FaultClass::Hang);
@@ -370,7 +372,8 @@ fn a_failed_start_is_recorded_as_a_failed_repair() {
         });
     };
     bench.crash_and_certify("otto");
-    let (attempt, result) = (bench.acts[0].1, Err(NotDone::Failed("no such program".into())));
+    let attempt = bench.acts[0].1;
+    let result = Err(NotDone::Failed("no such program".into()));
     bench.step(WardenInput::Acted { attempt, result, output: String::new() });
     let outcome = &bench.receipts(ReceiptKind::Outcome)[0];
     assert_eq!((outcome.outcome, outcome.detail.as_str()), (Some(Outcome::Failed), "no such program"));
@@ -384,7 +387,8 @@ fn restart_reported_before_it_is_seen() -> Bench {
     bench.on_act = |bench, name| {
         bench.set(name.as_str(), |unit| {
             unit.incarnation.invocation = InvocationId([99; 16]);
-            (unit.activity, unit.job_pending) = (Activity::Inactive, true);
+            unit.activity = Activity::Inactive;
+            unit.job_pending = true;
         });
     };
     bench.crash_and_certify("otto");

@@ -189,7 +189,8 @@ impl Bench {
                 }
                 WardenEffect::Act(permit) => {
                     self.acts.push((permit.subject().clone(), permit.attempt(), permit.incarnation()));
-                    let (attempt, name) = (permit.attempt(), permit.subject().clone());
+                    let attempt = permit.attempt();
+                    let name = permit.subject().clone();
                     (self.on_act)(self, &name);
                     if self.acts_return {
                         self.step(WardenInput::Acted { attempt, result: Ok(()), output: String::new() });
@@ -245,7 +246,8 @@ impl Bench {
 
     pub(super) fn start(&mut self, name: &str) {
         self.invocations += 1;
-        let (n, now) = (self.invocations, self.now);
+        let n = self.invocations;
+        let now = self.now;
         self.set(name, |unit| {
             *unit = UnitState {
                 activity: Activity::Active,

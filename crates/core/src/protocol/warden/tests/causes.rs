@@ -66,7 +66,9 @@ fn observing() -> Bench {
 
 fn stop(bench: &mut Bench, name: &SubjectName) {
     bench.set(name.as_str(), |unit| {
-        (unit.activity, unit.main_pid, unit.stop_requested) = (Activity::Inactive, None, true);
+        unit.activity = Activity::Inactive;
+        unit.main_pid = None;
+        unit.stop_requested = true;
     });
 }
 

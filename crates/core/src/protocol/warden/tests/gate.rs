@@ -98,7 +98,8 @@ fn restarting_a_running_k3s_needs_the_fleets_permission_and_is_journaled() {
     assert!(bench.receipts(ReceiptKind::Intent).is_empty());
     bench.grant();
     assert_eq!(bench.acts.len(), 1);
-    let (status, intent) = (bench.gate(), bench.receipts(ReceiptKind::Intent)[0].seq);
+    let status = bench.gate();
+    let intent = bench.receipts(ReceiptKind::Intent)[0].seq;
     assert_eq!((status.wants_slot, status.acting, status.healthy, status.last_restart), (false, false, false, intent));
     assert_eq!(bench.journaled_restart(), intent);
     bench.heartbeat("otto", &[]);
@@ -119,7 +120,8 @@ fn a_grant_without_a_waiting_repair_is_discarded() {
 #[test]
 fn a_fleet_permission_is_ignored_if_expired_too_long_lived_or_for_another_episode() {
     let mut bench = waiting();
-    let (episode, now) = (bench.gate().episode, bench.now);
+    let episode = bench.gate().episode;
+    let now = bench.now;
     bench.grant_for(episode, now);
     bench.grant_for(episode, now + GRANT_LIFE + MS);
     bench.grant_for(EpisodeId(episode.0 + 1), now + S);

@@ -51,7 +51,9 @@ fn restarted_during_step(reason: Reason) -> Bench {
     bench.on_act = |_, _| {};
     bench.kill("k3s");
     bench.accuse_k3s(FaultClass::Crash, reason);
-    let (open, ledgers, ended) = (bench.open_intent(), bench.ledgers(), bench.units[&subject("k3s")]);
+    let open = bench.open_intent();
+    let ledgers = bench.ledgers();
+    let ended = bench.units[&subject("k3s")];
     let recovered =
         Recovered { open_intents: vec![open], ledgers, instance: WardenInstance(1), ..Recovered::default() };
     Bench::recovered_where(k3s_policy(Mode::Act, ladder()), recovered, |bench, name| match name {

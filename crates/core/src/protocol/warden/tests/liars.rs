@@ -246,7 +246,8 @@ fn a_proof_against_an_earlier_run_still_quarantines_the_agent() {
 fn a_readmission_forgives_old_equivocations_but_not_new_ones() {
     let mut bench = Bench::new();
     bench.open_session("lior", 62);
-    let (old, older) = (proof_against_lior(&mut bench), proof_against_lior(&mut bench));
+    let old = proof_against_lior(&mut bench);
+    let older = proof_against_lior(&mut bench);
     bench.step(WardenInput::ProofSubmitted(old.clone()));
     assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
     bench.open_session("lior", 61);
@@ -485,7 +486,9 @@ fn the_operator_is_paged_if_an_agent_is_absent_for_five_minutes() {
 fn a_stopped_or_quarantined_agent_raises_no_missing_vote_page() {
     let mut bench = Bench::new();
     bench.set("vera/agent", |unit| {
-        (unit.activity, unit.stop_requested, unit.main_pid) = (Activity::Inactive, true, None);
+        unit.activity = Activity::Inactive;
+        unit.stop_requested = true;
+        unit.main_pid = None;
     });
     let proof = proof_against_lior(&mut bench);
     bench.step(WardenInput::ProofSubmitted(proof));

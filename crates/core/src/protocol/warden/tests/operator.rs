@@ -67,7 +67,8 @@ fn a_wall_clock_jump_does_not_change_the_length_of_a_hold() {
 #[test]
 fn a_hold_restored_from_the_journal_lasts_no_longer_than_requested() {
     let placed = 1_700_000_000 + 365 * 24 * 3600;
-    let (subject, until) = (Some(subject("otto")), Some(placed + 60));
+    let subject = Some(subject("otto"));
+    let until = Some(placed + 60);
     let hold = PlacedHold { uid: 0, subject, until, reason: "because".to_owned(), placed };
     let mut bench = Bench::recovered(policy(|_| {}), Recovered { holds: vec![hold], ..Recovered::default() });
     assert_eq!(bench.state("otto"), StateName::Held);
@@ -79,8 +80,10 @@ fn a_hold_restored_from_the_journal_lasts_no_longer_than_requested() {
 /// clock is corrected.
 #[test]
 fn a_hold_restored_from_the_journal_expires_once_the_wall_clock_is_corrected() {
-    let (hour, placed) = (3600, 1_700_000_000 - 300);
-    let (subject, until) = (Some(subject("otto")), Some(placed + 8 * hour));
+    let hour = 3600;
+    let placed = 1_700_000_000 - 300;
+    let subject = Some(subject("otto"));
+    let until = Some(placed + 8 * hour);
     let hold = PlacedHold { uid: 0, subject, until, reason: "because".to_owned(), placed };
     let mut bench = Bench::recovered(policy(|_| {}), Recovered { holds: vec![hold], ..Recovered::default() });
     assert_eq!(bench.state("otto"), StateName::Held);

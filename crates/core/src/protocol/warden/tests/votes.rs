@@ -198,7 +198,8 @@ fn repairing_one_persona_cancels_the_pending_hang_repair_of_another() {
     // Two repairs can run at once only with f = 2, which needs three votes each. Only three agents vote here, so clear
     // otto's and vera's vendor to let all three vote on them.
     let mut bench = Bench::with(|policy| {
-        (policy.timing.cool_down, policy.timing.cool_down_max) = (20 * S, 20 * S);
+        policy.timing.cool_down = 20 * S;
+        policy.timing.cool_down_max = 20 * S;
         for name in ["otto", "vera"] {
             policy.subjects.get_mut(&subject(name)).unwrap().vendor = None;
         }
@@ -249,7 +250,8 @@ fn a_vote_that_arrives_after_a_withdrawal_for_another_round_never_counts() {
     bench.kill("otto");
     let approval = bench.make_vote("lior", "otto", FaultClass::Crash);
     let mut withdrawal = bench.make_vote("lior", "otto", FaultClass::Crash);
-    (withdrawal.choice, withdrawal.round) = (Choice::Withdraw, Round(7));
+    withdrawal.choice = Choice::Withdraw;
+    withdrawal.round = Round(7);
     bench.submit_vote("lior", &withdrawal);
     bench.submit_vote("lior", &approval);
     bench.vote("vera", "otto", FaultClass::Crash);
