@@ -160,6 +160,7 @@ impl Court {
         command.args(arguments).current_dir(&self.at);
         command.env("MUTANT", mutant.to_string()).env("RUST_BACKTRACE", "0").env("ZETA_BFT_SEEDS", SEEDS);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+
         let mut running = Running(command.spawn().expect("the test suite starts"));
         let stdout = BufReader::new(running.0.stdout.take().expect("it is piped"));
         let (sender, lines) = channel();
@@ -170,6 +171,7 @@ impl Court {
                 }
             }
         });
+
         let began = clock::now();
         loop {
             let left = (limit * IDLE).saturating_sub(clock::now().saturating_since(began));

@@ -36,22 +36,27 @@ fn main() -> ExitCode {
         println!("mutants: run it with `cargo bench --profile dev --bench mutants`");
         return ExitCode::SUCCESS;
     }
+
     let began = clock::now();
     let only = std::env::var("ZETA_BFT_ONLY").map_or(vec![1..=MUTANTS.len()], |text| ranges(&text));
     let judges =
         std::env::var("ZETA_BFT_JUDGES").map_or(JUDGES.len(), |text| text.parse().expect("a number of test suites"));
+
     let own = tempfile::tempdir().expect("a working directory");
     let at = std::env::var_os("ZETA_BFT_MUTANTS").map_or(own.path().to_path_buf(), PathBuf::from);
     copy::make(&at);
     let court = Court::open(&at, &JUDGES[..judges.min(JUDGES.len())]);
+
     let mut table = Table::default();
     for (number, mutant) in (1..).zip(MUTANTS).filter(|(number, _)| only.iter().any(|range| range.contains(number))) {
         table.add(number, mutant, court.judge(number));
     }
+
     let minutes = clock::now().saturating_since(began).as_secs() / 60;
     let record = std::env::var_os("ZETA_BFT_RECORD").map_or_else(|| PathBuf::from("target/mutants.md"), PathBuf::from);
     std::fs::write(&record, format!("{}\n{}", table.summary(&court, minutes), table.rows)).expect("the record");
     println!("{}record: {}", table.summary(&court, minutes), record.display());
+
     if table.wrong.is_empty() {
         return ExitCode::SUCCESS;
     }
@@ -82,11 +87,13 @@ impl Table {
         if self.rows.is_empty() {
             self.rows.push_str("| | file | the rule | what becomes of it | who noticed |\n|---|---|---|---|---|\n");
         }
+
         let fate = match (&verdict, mutant.excuse) {
             (Some(verdict), _) => verdict.to_string(),
             (None, Some(why)) => format!("nobody. {why}"),
             (None, None) => "**nobody**".to_owned(),
         };
+
         match &verdict {
             Some(verdict) => match self.killed.iter_mut().find(|(judge, _)| *judge == verdict.judge) {
                 Some((_, count)) => *count += 1,
@@ -97,6 +104,7 @@ impl Table {
         if verdict.is_some() == mutant.excuse.is_some() {
             self.wrong.push(number);
         }
+
         let (_, _, piece) = weave::parts(mutant.at);
         let becomes = match mutant.change {
             Change::Becomes(other) => format!("`{}`", cell(other)),

@@ -117,9 +117,11 @@ fn pod_costs(kube: &Kube, pod: &mut Value) -> String {
         let each = f64::from(agents.processes);
         (agents.nanos / 1e6 / each, server.parse::<f64>().expect("a number"), agents.kib / 1024.0 / each)
     };
+
     let before = usage();
     kube.sh("systemctl restart 'zeta-bft-agent@*.service'").expect_ok();
     std::thread::sleep(SETTLE);
+
     let started = usage();
     let began = kube.ask(&["date", "+%s.%N"]);
     for second in 0..WINDOW.as_secs() {
@@ -129,6 +131,7 @@ fn pod_costs(kube: &Kube, pod: &mut Value) -> String {
     }
     let end = usage();
     let ended = kube.ask(&["date", "+%s.%N"]);
+
     let seconds = ended.parse::<f64>().expect("a time") - began.parse::<f64>().expect("a time");
     let [agent, server] = [end.0 - started.0, end.1 - started.1].map(|ms| ms / 10.0 / seconds);
     format!(

@@ -52,9 +52,11 @@ fn set_up(stage: &'static Stage) -> Result<Node, Unavailable> {
     };
     let config = Config::drilling().ticking_every("60s").service("bench", &service("Restart=no"), "");
     let node = Node::healthy_with(stage, &config)?;
+
     let place = node.machine.file(DRIVER);
     fs::create_dir_all(place.parent().unwrap_or(&place))?;
     fs::copy(std::env::current_exe()?, &place)?;
+
     let like_wrapper = include_str!("../../deploy/systemd/zeta-otto.service")
         .replace("/usr/bin/zeta-bft wrap --persona otto", &format!("{DRIVER} feed"))
         .replace("wrap-otto", "wrap-floor");
@@ -71,11 +73,13 @@ fn set_up(stage: &'static Stage) -> Result<Node, Unavailable> {
     for (name, unit) in &units {
         fs::write(node.machine.file(&format!("/etc/systemd/system/{name}.service")), unit)?;
     }
+
     // Test nodes count starts with an `ExecStartPre=` line. Remove that line, because it would slow only the units that
     // zeta-bft repairs.
     let uncount = "cd /etc/systemd/system && rm ./*.d/counted.conf && sed -i '/^ExecStartPre=/d' bench.service";
     let names = units.map(|(name, _)| name).join(" ");
     node.sh(&format!("{uncount} && systemctl daemon-reload && systemctl start {names}")).expect_ok();
+
     node.await_healthy();
     Ok(node)
 }
@@ -86,11 +90,14 @@ fn print_stages(node: &Node, trials: &[Trial]) {
     let suspended = clock::now().saturating_since(clock::monotonic());
     let intents = node.receipts().into_iter().filter(|receipt| receipt.kind == ReceiptKind::Intent);
     let intents: Vec<u64> = intents.map(|receipt| (receipt.at - suspended).as_nanos() / 1000).collect();
+
     println!("| Fault | Contestant | Trials | Exit seen | INTENT | Start job | Forked | Ready | Forked, p95 |");
     println!("|---|---|---|---|---|---|---|---|---|");
+
     let mut series: Vec<(&str, &str)> = trials.iter().map(|trial| (&*trial.fault, &*trial.name)).collect();
     series.sort_unstable();
     series.dedup();
+
     for (fault, name) in series {
         let mine = || trials.iter().filter(|trial| trial.is(fault, name));
         let stage = |at: &dyn Fn(&Trial) -> Option<u64>| {
@@ -104,6 +111,7 @@ fn print_stages(node: &Node, trials: &[Trial]) {
             stage(&|trial| Some(trial.forked)),
             stage(&|trial| Some(trial.ready)),
         ];
+
         let slow = quantile(mine().map(Trial::total_ms), 0.95);
         println!("| {fault} | {name} | {} | {} | {slow:.1} |", mine().count(), stages.join(" | "));
     }

@@ -99,6 +99,7 @@ impl Stage {
         self.record.deeds += 1;
         let wrapper = PERSONAS[index].0.to_owned();
         let agent = format!("{wrapper}/agent");
+
         match event {
             Event::KillWrapper => self.harm(index, &wrapper, Signal::KILL, Fault::Kill),
             Event::StopWrapper => self.harm(index, &wrapper, Signal::STOP, Fault::Stop),
@@ -140,10 +141,12 @@ impl Stage {
     fn harm(&mut self, index: usize, subject: &str, signal: Signal, fault: Fault) {
         let old = self.node.unit(subject);
         let Some(pid) = old.main_pid.filter(|_| old.is_running()) else { return };
+
         self.harmed.insert((subject.to_owned(), old.incarnation));
         let from = clock::unix();
         kill(pid, signal);
         self.ring.signal(index, signal);
+
         let mut ours = None;
         let mut theirs = None;
         comes_true(LIMIT, &mut || {
@@ -154,9 +157,11 @@ impl Stage {
             theirs = theirs.or_else(|| Some(self.ring.failed(index, from)?.saturating_sub(from)));
             ours.is_some() && theirs.is_some()
         });
+
         for (who, took) in [(Who::ZetaBft, ours), (Who::Serf, theirs)] {
             self.record.samples.push(Sample { who, fault, pressure: self.pressure, took });
         }
+
         self.all_well(subject, from);
         match fault {
             Fault::Kill => self.ring.revive(index),
@@ -230,13 +235,16 @@ impl Stage {
         self.node.wait_healthy();
         self.node.verify();
         self.node.assert_no_equivocation();
+
         self.record.wrong = self.wrong();
         self.record.repairs = self.node.receipts().iter().filter(|receipt| receipt.outcome.is_some()).count();
+
         let end = clock::unix();
         let ends = self.turns.iter().skip(1).map(|(from, _)| *from).chain([end]);
         for ((from, pressure), until) in self.turns.iter().zip(ends) {
             *self.record.lasted.entry(*pressure).or_default() += until.saturating_sub(*from);
         }
+
         let log = self.node.log();
         let ours = log.lines().filter_map(down).filter(|(at, subject)| is_false(&self.ours, *at, subject));
         let ours: Vec<(Duration, String)> = ours.collect();
@@ -245,6 +253,7 @@ impl Stage {
             let said = said.filter(|said| said.what == what && is_false(&self.serfs, said.at, MEMBERS[said.of]));
             said.map(|said| (said.at, MEMBERS[said.of].to_owned())).collect::<Vec<_>>()
         };
+
         self.record.dead_by_mistake = of_serf(What::Failed).len();
         for (who, suspicions) in [(Who::ZetaBft, ours), (Who::Serf, of_serf(What::Suspect))] {
             for (at, of) in suspicions {
@@ -253,6 +262,7 @@ impl Stage {
                 self.record.suspicions.push(Suspicion { who, of, under: *pressure });
             }
         }
+
         (self.record, log)
     }
 }

@@ -159,6 +159,7 @@ impl fmt::Display for Record {
             self.dead_by_mistake
         )?;
         self.wrong.iter().try_for_each(|wrong| writeln!(f, "WRONG: {wrong}"))?;
+
         writeln!(
             f,
             "{:8} {:9} {:10} {:>4} {:>6} {:>9} {:>9} {:>9}  (ms)",
@@ -172,6 +173,7 @@ impl fmt::Display for Record {
                     if millis.is_empty() && under.is_some() {
                         continue;
                     }
+
                     let [p50, p99, max] = [0.5, 0.99, 1.0].map(|part| quantile(&millis, part));
                     let name = under.map_or("all", Pressure::name);
                     writeln!(
@@ -184,6 +186,7 @@ impl fmt::Display for Record {
                 }
             }
         }
+
         writeln!(
             f,
             "{:10} {:>12} {:>12}  (false suspicions for each hour of a watched process)",

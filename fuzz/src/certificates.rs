@@ -109,6 +109,7 @@ pub(crate) fn proof(data: &[u8]) {
         first: resigned(&read.first),
         second: resigned(&read.second),
     };
+
     for proof in [&read, &proof] {
         let Ok(proven) = proof.check(roster(), &Proto) else { continue };
         let header = |envelope: &Envelope| match envelope.domain {
@@ -117,6 +118,7 @@ pub(crate) fn proof(data: &[u8]) {
         };
         let first = header(&proof.first).expect("checked");
         let second = header(&proof.second).expect("checked");
+
         assert_ne!(proof.first.payload, proof.second.payload);
         assert_eq!((first.seq, second.seq), (proven.seq, proven.seq));
         assert_eq!((&first.persona, &second.persona), (&proven.persona, &proven.persona));

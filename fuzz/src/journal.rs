@@ -91,6 +91,7 @@ fn file(bytes: &[u8]) -> Scan {
     let found = scan(bytes);
     let len = bytes.len() as u64;
     assert!(found.end <= len && found.written <= len);
+
     let mut before: Option<JournalHead> = None;
     for record in &found.records {
         if let Some(head) = before {
@@ -102,11 +103,13 @@ fn file(bytes: &[u8]) -> Scan {
         before = Some(JournalHead { seq: record.seq, hash: record.hash });
     }
     assert_eq!(found.head(), before.unwrap_or_default());
+
     let disk = Memory::holding(bytes);
     let mut opened = Journal::open_on(disk.clone()).expect("the in-memory disk does not fail");
     assert_eq!((&opened.records, &opened.damage), (&found.records, &found.damage));
     let verifier = VerifyingKey::new(key("warden").public()).expect("the fixture's key is valid");
     let recovered = recover(&opened.records, opened.damage.as_ref(), &verifier, &Proto);
+
     if found.damage.is_some() {
         assert!(recovered.damage.is_some(), "damage is never forgotten");
         let head = opened.journal.head();
@@ -116,20 +119,24 @@ fn file(bytes: &[u8]) -> Scan {
         assert_eq!(disk.bytes(), bytes, "a damaged journal is never written to");
         return found;
     }
+
     let end = usize::try_from(found.end).expect("within the file");
     assert_eq!(&disk.bytes()[..end], &bytes[..end]);
     assert!(disk.bytes()[end..].iter().all(|byte| *byte == 0), "a torn record is erased");
     let again = scan(&disk.bytes());
     assert_eq!((&again.records, &again.damage), (&found.records, &None));
+
     if recovered.damage.is_none() {
         carried_over(&mut opened.journal, &disk, &opened.records, &verifier, &recovered);
     }
+
     let head = opened.journal.head();
     if head.seq < u64::MAX {
         opened.journal.append(head.seq + 1, head.hash, b"more").expect("an undamaged journal is writable");
         opened.journal.sync().expect("it is");
         assert_eq!(scan(&disk.bytes()).records.last().map(|last| last.seq), Some(head.seq + 1));
     }
+
     found
 }
 

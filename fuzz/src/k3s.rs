@@ -88,6 +88,7 @@ fn unit(data: &mut Reader<'_>) -> UnitState {
     let activity = data.byte();
     let bits = data.byte();
     let bit = |number: u8| bits >> number & 1 == 1;
+
     UnitState {
         activity: match activity % 6 {
             0 => Activity::Active,
@@ -131,6 +132,7 @@ pub(crate) fn look(data: &[u8]) {
         if data.0.is_empty() {
             return;
         }
+
         let state = unit(&mut data);
         let at = NOW + Duration::from_secs(5 * number);
         let bits = data.byte();
@@ -175,6 +177,7 @@ pub(crate) fn look(data: &[u8]) {
             empty_password: age % 31 == 1,
         };
         add_log_line(&mut sample, &mut data);
+
         let since = if data.byte() & 1 == 0 { at } else { at + Duration::from_secs(1) };
         let unit = Unit { state: &state, since, exit_zero: ExitZero::Operator };
         let finding = judge.finding(at, &sample, unit, &history);

@@ -95,6 +95,7 @@ fn message(bytes: &[u8], dice: &mut Dice, blind: Blind) -> Option<Vec<u8>> {
     let inner = |bytes: &mut Vec<u8>, dice: &mut Dice| {
         *bytes = message(bytes, dice, blind).unwrap_or_else(|| blind(bytes, dice));
     };
+
     let mut long: Vec<_> = fields
         .iter_mut()
         .filter_map(|(_, value)| match value {
@@ -122,6 +123,7 @@ fn message(bytes: &[u8], dice: &mut Dice, blind: Blind) -> Option<Vec<u8>> {
             Value::Delimited(bytes) => inner(bytes, dice),
         })?;
     }
+
     let mut written = Vec::new();
     for (key, value) in fields {
         encode_varint(key, &mut written);

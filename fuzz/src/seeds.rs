@@ -95,17 +95,20 @@ fn statements() -> Vec<Seed> {
     ];
     let mut seeds: Vec<Seed> =
         payloads.iter().map(|(kind, name, bytes)| seed("statement", name, &[&[*kind], &bytes[..]].concat())).collect();
+
     let sealed = [
         ("session", Envelope::seal(&session("otto"), key("warden"), &Proto)),
         ("vote", Envelope::seal(&vote("otto", 0), session_key("otto"), &Proto)),
         ("roster", sealed_roster()),
     ];
     seeds.extend(sealed.iter().map(|(name, envelope)| seed("envelope", name, &encode_envelope(envelope))));
+
     let alone = intent(JournalHead::default(), 0, &["otto"]);
     let with_own = intent(JournalHead::default(), 0, &["lior", "otto", "vera"]);
     for (name, receipt) in [("intent", &begin), ("outcome", &end), ("alone", &alone), ("own-vendor", &with_own)] {
         seeds.push(seed("certificate", name, &Proto.encode(receipt)));
     }
+
     seeds.push(seed("proof", "heartbeats", &Proto.encode(&proof())));
     let mut votes = proof();
     votes.second = Envelope::seal(&vote("otto", 0), session_key("otto"), &Proto);
@@ -129,12 +132,14 @@ fn journal_records() -> Vec<(u8, Vec<u8>)> {
         cool_down_from: Duration::from_secs(9),
         exhausted: false,
     };
+
     let operator = |order| {
         let readmits = matches!(order, OperatorOrder::Readmit { .. });
         let before = SessionIncarnation::new(WardenInstance(3), 2);
         let forgiveness = readmits.then_some(Forgiveness { before, burnt: None, answered: None });
         Record::Operator { uid: 0, order, reason: "upgrade".to_owned(), wall: 1_700_000_000, forgiveness }
     };
+
     [
         Record::Boot { instance: WardenInstance(3), boot: BOOT, at: Timestamp::ZERO },
         Record::Roster(sealed_roster()),
@@ -158,9 +163,11 @@ fn repaired(compacted: bool) -> (Vec<u8>, Vec<Envelope>) {
         journal.append(head.seq + 1, head.hash, encoded).expect("it follows");
         journal.sync().expect("a disk that does not fail");
     };
+
     for (_, encoded) in journal_records() {
         write(&mut journal, &encoded);
     }
+
     for round in 0..2 {
         let begin = intent(journal.head(), round, &["otto", "vera"]);
         let sealed = Envelope::seal(&begin, key("warden"), &Proto);
@@ -170,6 +177,7 @@ fn repaired(compacted: bool) -> (Vec<u8>, Vec<Envelope>) {
         write(&mut journal, &Proto.encode(&Record::Receipt(sealed.clone())));
         receipts.push(sealed);
     }
+
     if compacted {
         let records = scan(&disk.bytes()).records;
         compact(&mut journal, OTHER_SALT, &records, key("warden"), &Proto).expect("the journal has free space");
@@ -265,6 +273,7 @@ fn vendors(root: &Path) -> Vec<Seed> {
         (4, "grok-1.0.41/preset_overloaded"),
         (2, "codex-0.169.0/no_network"),
     ];
+
     let mut seeds: Vec<Seed> = recordings
         .iter()
         .map(|(vendor, name)| {
@@ -277,6 +286,7 @@ fn vendors(root: &Path) -> Vec<Seed> {
             seed("ticks", &name, &[&head, stderr.as_bytes(), stdout.as_bytes()].concat())
         })
         .collect();
+
     let times = "Error: usage limit reached, resets 3am (Europe/Berlin)\nretry-after: 30\ntry again in 2 hours 5 minutes\n\
                  \u{1b}[31mquota exceeded\u{1b}[0m, reset\u{8} at 1767700000\nuntil 2026-01-05T10:30:00Z; resets Oct 9 at 5pm\n";
     seeds.push(seed("ticks", "times", &[&[0, 0, 1, 20, 0, 0], times.as_bytes()].concat()));
@@ -299,6 +309,7 @@ fn k3s(root: &Path) -> Vec<Seed> {
     ] {
         seeds.push(seed("k3s_http", name, answer.as_bytes()));
     }
+
     let entry = |run: u8, message: &serde_json::Value| {
         let run = data_encoding::HEXLOWER.encode(&[run; 16]);
         let entry = serde_json::json!({
@@ -307,20 +318,24 @@ fn k3s(root: &Path) -> Vec<Seed> {
         });
         format!("{entry}\n")
     };
+
     #[derive(serde::Deserialize)]
     struct Lines {
         line: Vec<Line>,
     }
+
     #[derive(serde::Deserialize)]
     struct Line {
         text: String,
     }
+
     let text = std::fs::read_to_string(root.join("tests/fixtures/k3s/fatal-lines.toml")).expect("the lines");
     let lines: Lines = toml::from_str(&text).expect("the lines");
     for (number, Line { text }) in lines.line.iter().enumerate().step_by(9) {
         let quiet = entry(2, &"I0102 03:04:05 all is well".into());
         let journal = [&[1], quiet.as_bytes(), entry(2, &text.as_str().into()).as_bytes()].concat();
         seeds.push(seed("k3s_journal", &format!("line-{number}"), &journal));
+
         // Encode three samples of a failed k3s unit whose ports refuse connections, with `text` as its fatal line.
         let mut look = vec![0];
         for _ in 0..3 {
@@ -333,12 +348,14 @@ fn k3s(root: &Path) -> Vec<Seed> {
         }
         seeds.push(seed("k3s_look", &format!("line-{number}"), &look));
     }
+
     let in_order = r#"time="2026-01-05T10:30:00Z" level=error msg="Shutdown request received: \"etcd exited\"""#;
     seeds.push(seed("k3s_journal", "in-order", &[&[0], entry(2, &in_order.into()).as_bytes()].concat()));
     let secret = format!("panic: K10{}::server:hunter2 postgres://k3s:hunter2@db/k3s", "0a".repeat(32));
     seeds.push(seed("k3s_journal", "secret", &[&[0], entry(2, &secret.as_str().into()).as_bytes()].concat()));
     let bytes: serde_json::Value = b"panic: \x1b[31mred\x08\xff".as_slice().into();
     seeds.push(seed("k3s_journal", "bytes", &[&[0], entry(3, &bytes).as_bytes()].concat()));
+
     // Encode four samples of a k3s that has run for an hour and fails its datastore readiness check.
     let mut look = vec![0];
     for _ in 0..4 {
@@ -358,6 +375,7 @@ fn lines() -> Vec<Seed> {
         "files": serde_json::to_value(zeta_bft::observe::k3s::FileFacts::default()).expect("facts"),
         "fatal": { "line": "panic: once", "run": hex(2) },
     });
+
     let act = format!(
         "{{\"act\":{{\"subject\":\"otto\",\"boot\":\"{}\",\"invocation\":\"{}\",\"class\":\"CRASH\",\"action\":\"restart\"}}}}\n\
          {{\"read\":{{\"subject\":\"otto\"}}}}\n\"watch\"\n",
@@ -371,6 +389,7 @@ fn lines() -> Vec<Seed> {
         hex(1),
         hex(2)
     );
+
     let order = Deed {
         subject: SubjectName::new("otto/agent").expect("a subject"),
         rung: 1,
@@ -382,6 +401,7 @@ fn lines() -> Vec<Seed> {
     let done = "{\"begun\":{}}\n{\"done\":{\"output\":\"moved 2 files\"}}\n";
     let untouched = "{\"untouched\":{\"why\":\"it runs anew\"}}\n";
     let unwilling = "{\"unwilling\":{\"why\":\"it observes\"}}\n";
+
     vec![
         seed("deed", "order", &[&[0], order.to_line().as_bytes()].concat()),
         seed("deed", "done", &[&[1], done.as_bytes()].concat()),

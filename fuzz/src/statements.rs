@@ -74,6 +74,7 @@ pub(crate) fn statement(data: &[u8]) {
     let mut data = Reader(data);
     let kind = data.byte();
     let bytes = data.0;
+
     match kind {
         0 => signed::<SessionRequest>(bytes),
         1 => signed::<Session>(bytes),

@@ -43,6 +43,7 @@ pub(crate) fn ticks(data: &[u8]) {
     let status = data.byte();
     let tenths = data.byte();
     let errors = data.u16();
+
     let ended = match how % 4 {
         0 => Ended::Exited(i32::from(status)),
         1 => Ended::Signalled(i32::from(status)),
@@ -59,6 +60,7 @@ pub(crate) fn ticks(data: &[u8]) {
     let stdout = tail(data.0);
     let duration = Duration::from_millis(100 * u64::from(tenths));
     let tick = Outcome { ended, duration, stdout: &stdout, stderr: &stderr };
+
     let read = classify(tick, of_vendor(vendor), &now);
     assert_eq!(read, classify(tick, of_vendor(vendor), &now), "classification is deterministic");
     match read.fault {
@@ -73,6 +75,7 @@ pub(crate) fn ticks(data: &[u8]) {
         }
         Some(class) => panic!("a tick is never {class}"),
     }
+
     if wants_probe(tick, read) {
         assert_ne!(read.fault, Some(FaultClass::Environment));
         for probe in [Probe::Starts, Probe::Fails, Probe::Late, Probe::read(tick)] {
@@ -80,6 +83,7 @@ pub(crate) fn ticks(data: &[u8]) {
             assert!(probe != Probe::Fails || told.fault == Some(FaultClass::Broken));
         }
     }
+
     let harness = Harness::ALL[usize::from(vendor & 0x3f) % Harness::ALL.len()];
     let is_script = vendor & 0x40 != 0;
     let classifier = Classifier::new((!is_script).then_some(harness), &[], harness.vendor(), of_vendor(vendor));
@@ -89,12 +93,14 @@ pub(crate) fn ticks(data: &[u8]) {
         capture.push_stderr(on_stderr);
         classifier.classify(&capture, ended, duration, &now)
     });
+
     assert_eq!(report, from_pieces);
     assert_eq!(report.reading.fault.is_none(), report.reading.reason == Reason::TickOk);
     assert!(report.reading.resume_at.is_none() || report.reading.fault == Some(FaultClass::Environment));
     assert!(report.error_line.is_none_or(|line| report.reading.fault.is_some() && line.len() <= 3 * Tail::KEPT));
     assert!(report.usage.and_then(|usage| usage.cost_usd).is_none_or(|cost| cost.is_finite() && cost >= 0.0));
     soon(report.reading.resume_at);
+
     for line in stdout.lines().iter().chain(&stderr.lines()) {
         assert!(is_plain(line) && !line.is_empty(), "{line:?}");
         soon(resume_at(line, &now));

@@ -56,6 +56,7 @@ fn file(data: &[u8]) {
     let report = inspect(roster().clone(), &[("F", data)]);
     assert_eq!(report, inspect(roster().clone(), &[("F", data)]), "verification is deterministic");
     assert!(!report.lines.is_empty(), "the file is missing from the report");
+
     let mut faults = 0;
     let mut empty = 0;
     for line in &report.lines {
@@ -72,6 +73,7 @@ fn file(data: &[u8]) {
             );
         }
     }
+
     assert_eq!((faults, empty), (report.faults, report.empty), "{:#?}", report.lines);
     let code = match (faults, empty) {
         (0, 0) => 0,

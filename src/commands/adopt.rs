@@ -155,12 +155,14 @@ fn show(paths: &Paths, plan: &Plan) {
         }
         say!("");
     }
+
     if !adopts {
         return;
     }
     if plan.new_node_toml.is_some() {
         say!("{} does not exist yet; the default one will be written.\n", paths.node_toml().display());
     }
+
     for (user, personas) in &plan.shared_users {
         say!(
             "Shared user: {user} runs {}. This needs allow_shared_uid = true, and `quorum` shows",

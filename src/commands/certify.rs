@@ -42,6 +42,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let roster = roster::load(&paths.roster(), &Proto)?;
     let life = Duration::from_secs(args.days * 86_400);
     let ca = open(paths, &roster, args.ca_key)?;
+
     if let Some((name, into)) = args.inspector.zip(args.into) {
         said(&ca.certify_inspector(paths, &roster, &name, &into, life).map_err(explained)?);
         let pin = paths.tls_inspectors().join(format!("{name}.crt"));
@@ -57,6 +58,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         }
         say!("  running agents load the certificates automatically; renew them within {} days", args.days);
     }
+
     if settings.tcp.is_empty() {
         say!("  no agent listens on TCP yet: {}", platform().add_table("tcp.NAME", paths.node_toml()));
     }

@@ -44,6 +44,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             settings
         }
     };
+
     let (errors, notes): (Vec<_>, Vec<_>) = findings.iter().partition(|finding| finding.level == Level::Error);
     for note in notes {
         say!("note: {}", note.text);
@@ -54,6 +55,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             complain!("  fix: {fix}");
         }
     }
+
     for (id, persona) in &settings.personas {
         for message in &persona.overridden {
             complain!("note: {id}: {message}");
@@ -66,6 +68,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         complain!("warning: {family}: {text}");
         complain!("  fix: {}", clis::SHARED_FAMILY_FIX);
     }
+
     let problems = steps::check(&settings);
     for problem in &problems {
         match problem {
@@ -73,6 +76,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             Problem::Warning(text) => complain!("warning: {text}"),
         }
     }
+
     if !errors.is_empty() || problems.iter().any(|problem| matches!(problem, Problem::Error(_))) {
         return Ok(ExitCode::FAILURE);
     }
@@ -93,6 +97,7 @@ fn summary(settings: &Settings) -> String {
         Mode::Observe => "observe (records the repairs it would make and changes nothing)",
         Mode::Act => "act (makes repairs)",
     };
+
     let margin = |whose: &str, eligible: usize| {
         format!(
             "  {whose}: needs {q} of {eligible} votes; tolerates {} unavailable and {} mistaken voters\n",
@@ -100,12 +105,14 @@ fn summary(settings: &Settings) -> String {
             q.saturating_sub(f + 1),
         )
     };
+
     let listeners: Vec<_> = settings.tcp.iter().map(|(persona, tcp)| format!("{persona} on {}", tcp.listen)).collect();
     let tcp = match listeners[..] {
         [] => String::new(),
         _ => format!("TCP (mutual TLS): {}\n", listeners.join(", ")),
     };
     let subjects: Vec<_> = policy.subjects.keys().map(|subject| subject.as_str()).collect();
+
     format!(
         "OK: node {} of cluster {}\nmode: {mode}{}\ncommittee: {} personas from {} vendors, f = {f}, q = \
          {q}\n{}{}subjects: {}\n{tcp}policy {}\n",

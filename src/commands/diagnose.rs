@@ -88,12 +88,14 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
             Failure::new("no log on standard input").hint("run `journalctl -u k3s | zeta-bft diagnose k3s ...`")
         );
     }
+
     let log = input::read(stdin.lock())?;
     if !log.recognised {
         complain!(
             "warning: the input has no line in a k3s log format. Run journalctl as root, and use `-u k3s-agent` on a worker."
         );
     }
+
     let role = match role {
         RoleArg::Server => Role::Server,
         RoleArg::Agent => Role::Agent,
@@ -110,6 +112,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         (None, None) => format!("{} The log has no current error.", finding.says),
     };
     let cause = log.failed_command.as_deref().map_or(cause, failed_start);
+
     let recorded = if local {
         block_on(async { Ok(report::k3s_changes(paths, PATIENCE).await) })?.unwrap_or_else(|why| {
             complain!("warning: cannot tell what changed on this node: {why}");
@@ -122,12 +125,14 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         Some(changes) => format!("{changes} {cause}"),
         None => cause,
     };
+
     let assumed = format!("{}; disks and clock are fine", state.assumption(role));
     let found =
         Diagnosis { rule: &finding.row, action: finding.act.as_str(), page: finding.page, cause, line, assumed };
     if json {
         return print(&(serde_json::to_string(&found)? + "\n")).map(|_| ExitCode::SUCCESS);
     }
+
     let Diagnosis { rule, action, page, cause, assumed, .. } = found;
     print(&format!("rule:   {rule}\naction: {action}\npage:   {page}\ncause:  {cause}\nassumed: {assumed}\n"))?;
     Ok(ExitCode::SUCCESS)

@@ -103,6 +103,7 @@ async fn explain(
             || matches!(problem.kind, Kind::Credential | Kind::CheckFails | Kind::RolledBack);
         is_warning && !is_in_headline && problem.subject.as_ref() == Some(&subject.name)
     });
+
     let past_episode = about != subject.name && about != subject.episode;
     let actions = step_names(paths);
     // Read the journal only when explaining a past episode, to get its approvals and steps. Otherwise the recent
@@ -112,15 +113,18 @@ async fn explain(
     if recorded.actions.len() > explanation.receipts.len() {
         explanation.receipts = recorded.actions;
     }
+
     let named: Vec<_> = explanation.receipts.iter().map(|entry| actions.for_text(entry.clone())).collect();
     let skipped = if past_episode { 0 } else { past::count_older(&named) };
     past::extend_timeline(&mut explanation.timeline, &named[skipped..], &recorded.approvals);
     let named = with_results(named, &results);
+
     let present = wording::summary(&report.headline, report.repair.clone());
     explanation.summary =
         if past_episode { format!("{} Now {present}", episode_summary(about, &subject.name, &named)) } else { present };
     let episode = if past_episode { about } else { &subject.episode };
     let diagnosis = zeta_bft_posts::view::diagnosis(paths, &subject.name, episode);
+
     if !json {
         if let (Some(last), Some(named)) = (&mut subject.last_action, named.iter().rev().find_map(as_repair))
             && last.at == named.at
@@ -133,6 +137,7 @@ async fn explain(
         let diagnosis = diagnosis.as_ref().map(zeta_bft_posts::view::diagnosis_text).unwrap_or_default();
         return print(&(render(&explanation, &subject, &report, &warnings, terminal) + &terminal.fit(&diagnosis)));
     }
+
     let mut json = serde_json::to_value(Json { explanation: &explanation, report: &report })?;
     json["receipts"] = receipts_json(&explanation.receipts)?;
     json["subject"] = subject_json(&view, &subject)?;

@@ -226,12 +226,14 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     if args.json || args.watch {
         return Err(Failure::new("--json and --watch apply only to `zeta-bft fleet` without a subcommand").code(2));
     }
+
     if matches!(command, Init { .. } | Join { .. } | Authorize { .. } | Key | Enroll { .. }) {
         // The daemons' users must be able to read the public files, whatever the shell's umask.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     }
     let open = || zeta_bft_fleet::connection::Fleet::open(paths, settings(paths)?);
     let change = |directory: PathBuf, change, unlock| block_on(changes::run(&directory, &change, unlock));
+
     match command {
         Command::Hold { duration: Some(Duration::ZERO), .. } => {
             Err(Failure::new("--for must be longer than 0").hint("leave it out to hold until released").code(2))

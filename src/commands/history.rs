@@ -95,6 +95,7 @@ pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
             if args.offline || args.operator {
                 return Err(Failure::new(problem).hint(hint));
             }
+
             let actions = block_on(recent_actions(paths, &args))?;
             let followed = Followed::among(actions.iter());
             let code = list(&args, actions.into_iter().map(Event::Action), &followed, paths)?;
@@ -162,6 +163,7 @@ fn list(
     let mut code = ExitCode::SUCCESS;
     let terminal = Terminal::stdout();
     let actions = step_names(paths);
+
     for event in events {
         let line =
             match event {
@@ -197,11 +199,13 @@ fn list(
                     continue;
                 }
             };
+
         printed = true;
         if !print_to_reader(&line)? {
             break;
         }
     }
+
     if !printed && !args.json {
         print("no repairs found\n")?;
     }

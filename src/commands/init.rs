@@ -48,6 +48,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     if args.refresh {
         return refresh(paths, args.no_start);
     }
+
     let node = match &args.node {
         Some(name) => NodeId::new(name)?,
         None => NodeId::new(&host_name()).map_err(|error| Failure::new(error).hint("pass `--node NAME`"))?,
@@ -66,6 +67,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             }
         }
     }
+
     let made =
         setup::initialise(paths, &default_node_toml(&cluster, &node)).map_err(|error| explained(paths, error))?;
     for path in &made.written {
@@ -80,11 +82,13 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         made.roster.f(),
         made.roster.q()
     );
+
     // If issuing the TLS certificates fails, report it but continue. Agents load the certificates whenever they appear.
     let certified = if made.settings.tcp.is_empty() { Ok(()) } else { super::certify::first(paths, &made.roster) };
     if let Err(failure) = &certified {
         complain!("{failure}");
     }
+
     let mut done = ExitCode::SUCCESS;
     let mut again = "zeta-bft".to_owned();
     if let Some(dir) = paths.dir() {
@@ -95,6 +99,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             await_start(paths)?;
         }
     }
+
     say!("\nnext:");
     say!("  move {} off this node: this key can change who votes", paths.operator_key().display());
     if paths.ca_key().exists() {
@@ -114,6 +119,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         ),
     }
     zeta_bft_setup::guard::hint(&made.settings).inspect(|hint| say!("  {hint}"));
+
     Ok(if certified.is_ok() { done } else { ExitCode::FAILURE })
 }
 
@@ -177,10 +183,12 @@ fn follow(settings: &Settings, no_start: bool, take_back: bool) -> ExitCode {
             );
         }
     }
+
     if let Err(failure) = zeta_bft_setup::agent_sandbox::update(settings) {
         failed = true;
         complain!("{failure}");
     }
+
     if no_start {
         say!("no units were enabled or started (--no-start)");
     } else if platform().is_nixos() {
@@ -201,6 +209,7 @@ fn activate(settings: &Settings, retire: bool) -> Result<(), Failure> {
     let links = outside::enabled_units();
     let unusable = |error| Failure::new(format!("cannot use {}: {error}", activation::known_file(paths).display()));
     let known = activation::known(paths, policy, &links).map_err(unusable)?;
+
     systemctl::run(&["daemon-reload"])?;
     let mut plan = activation::plan(policy, settings.fleet.is_some(), &links, &known, UnitStatus::read)?;
     for note in &plan.notes {
@@ -209,6 +218,7 @@ fn activate(settings: &Settings, retire: bool) -> Result<(), Failure> {
     for unit in &plan.missing {
         complain!("error: unit {unit} does not exist. Install it, then run `zeta-bft init --refresh`");
     }
+
     let retired = !retire || run_systemctl(&["disable", "--now"], &plan.retire);
     let enabled = run_systemctl(&["enable"], &plan.enable);
     if enabled {
@@ -216,6 +226,7 @@ fn activate(settings: &Settings, retire: bool) -> Result<(), Failure> {
     }
     activation::save_known(paths, &plan.known).map_err(unusable)?;
     let started = run_systemctl(&["start"], &plan.start);
+
     if retired && enabled && started && plan.missing.is_empty() {
         return Ok(());
     }

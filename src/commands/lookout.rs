@@ -21,6 +21,7 @@ pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
         return Err(Failure::new("the collector cannot run with --dir or under `zeta-bft up`")
             .hint("there the agents read the k3s files themselves"));
     }
+
     let settings = zeta_bft_config::load(paths).map_err(super::misconfigured)?;
     let watched = zeta_bft_config::k3s::watched(&settings);
     if watched.is_empty() {
@@ -30,6 +31,7 @@ pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
         notify(&[NotifyState::Ready]);
         return Ok(ExitCode::from(NOTHING_TO_DO));
     }
+
     daemon::block_on(None, |shutdown| async move {
         notify(&[NotifyState::Ready]);
         tokio::select! {

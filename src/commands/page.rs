@@ -77,12 +77,14 @@ fn notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<No
         )
         .into());
     }
+
     let file = paths.page(&args.number);
     let unreadable = |error: std::io::Error| format!("cannot read page {}: {error}", file.display());
     let bytes = files::open_plain(&file).and_then(|file| files::read_limited(file, MAX_BYTES)).map_err(unreadable)?;
     if let Ok(notice) = serde_json::from_slice(&bytes) {
         return Ok(vec![notice]);
     }
+
     let Page { cause, subject, text } = Page::read(&file).map_err(unreadable)?;
     let now_ms = clock::unix_ms();
     let topic = Topic { cause, subject: Some(subject), reason: None };

@@ -31,8 +31,10 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     if !(1..=count).contains(&number) {
         return Err(Failure::new(format!("there is no guard post {number}: [posts] has count = {count}")));
     }
+
     let (relay, written) = Relay::start()?;
     log_through(relay.clone());
+
     let evidence: Evidence = |paths, view, subject, limit| {
         Box::pin(async move {
             let report = Report::collect(&paths, &view, &subject, limit).await;
@@ -42,6 +44,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let output = if super::brief_log::is_selected() { Relay::discard() } else { relay.clone() };
     let policy = |paths: &Paths| Some(zeta_bft_config::load(paths).ok()?.policy);
     let config = PostConfig { number, paths: paths.clone(), posts: Arc::new(posts), evidence, policy, relay: output };
+
     daemon::block_on(args.parent, |shutdown| async move {
         let policy = settings.policy;
         let result = if Manager::of(paths) == Manager::Up {
@@ -49,6 +52,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         } else {
             post::run(config, SystemdBackend::new(policy, paths.clone()), shutdown).await
         };
+
         relay.close().await;
         written.wait(LAST_LINES).await;
         let dir = zeta_bft_posts::layout::run_dir(paths, number);

@@ -175,6 +175,7 @@ async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<E
     let mut backoff = Backoff::new();
     let mut shown = false;
     let refresh = |overview: Overview| print_to_reader(&(page.to_owned() + &output(whom, overview, args.json)?));
+
     loop {
         let wish = request.clone();
         let is_here = matches!(whom, Whom::Here(_));
@@ -188,6 +189,7 @@ async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<E
             Whom::Here(paths) => inspect(&paths.inspect_socket(), question).await.map(|views| (views, None)),
             Whom::There(remote) => remote.inspect(question).await.map(|(views, agent)| (views, Some(agent))),
         };
+
         match begun {
             Ok(((mut views, with_list), agent)) => {
                 while let Ok(Some(view)) = views.message().await {
@@ -213,6 +215,7 @@ async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<E
                 Err(failure) => complain!("{failure}"),
             },
         }
+
         tokio::time::sleep(backoff.next_delay()).await;
     }
 }
@@ -252,6 +255,7 @@ fn render(overview: &Overview, staffing: Option<&str>, terminal: Terminal) -> St
     let vendors: BTreeSet<_> = view.personas.iter().map(|persona| &persona.vendor).collect();
     let unverified = if view.verified { "" } else { " (unverified)" };
     let margin = repairability(overview);
+
     let mut text = format!(
         "{}{unverified}: {} of {} vendors can vote, {} must agree; {margin}\n",
         terminal.word(&plain(overview.word())),
@@ -263,6 +267,7 @@ fn render(overview: &Overview, staffing: Option<&str>, terminal: Terminal) -> St
     for note in &view.notes {
         let _ = writeln!(text, "  {}", plain(note));
     }
+
     let _ = writeln!(
         text,
         "node {}, roster {}, f = {}, mode {}, warden instance {}\n",

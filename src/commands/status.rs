@@ -69,6 +69,7 @@ async fn examine(paths: &Paths, subject: Option<&str>) -> (Answer, u8) {
     let loaded = zeta_bft_config::load(paths);
     let settings = loaded.as_ref().ok();
     let too_slow = settings.and_then(|settings| slowness::problem(paths, &settings.policy));
+
     let (overview, fleet) = tokio::join!(quorum::ask_here(paths, &everything), super::fleet::troubles(paths));
     let (mut answer, code) = match overview {
         Ok(overview) if overview.view.verified => {
@@ -76,12 +77,14 @@ async fn examine(paths: &Paths, subject: Option<&str>) -> (Answer, u8) {
         }
         other => (without_warden(paths, &loaded, other.ok().map(|overview| overview.view)).await, UNKNOWN),
     };
+
     answer.problems.extend(too_slow.filter(|_| code == UNKNOWN));
     answer.problems.extend(problems::of_held_guests(paths, settings));
     match fleet {
         Ok(troubles) => answer.problems.extend(problems::of_fleet(troubles, &answer.problems)),
         Err(why) => answer.notes.push(why),
     }
+
     if let Some(wanted) = subject {
         let all = answer.problems.len();
         answer.problems.retain(|problem| problem.subject.as_deref().is_none_or(|subject| subject == wanted));
@@ -104,12 +107,14 @@ async fn of_overview(paths: &Paths, settings: Option<&Settings>, overview: &Over
         let ticks = report.ticks().map(|ticks| format!("; ticks: {ticks}")).unwrap_or_default();
         notes.push(report.headline + &ticks);
     }
+
     if view.mode == Mode::Observe.as_str() {
         notes.push("observe mode: faults are recorded but not repaired".to_owned());
     }
     if view.drill {
         notes.push("drill: repair budgets and cool-downs are disabled".to_owned());
     }
+
     let posts = settings.and_then(|settings| settings.posts.as_ref());
     let staffing = posts.map(|posts| format!("; {}", zeta_bft_posts::status::summary(paths, posts.plan.count)));
     Answer {
@@ -150,9 +155,11 @@ fn render(answer: &Answer, terminal: Terminal, now_ms: u64) -> String {
     for note in &answer.notes {
         text += &terminal.fit(&format!("{}\n", plain(note)));
     }
+
     for problem in &answer.problems {
         let tone = if problem.severity == Severity::Error { Tone::Bad } else { Tone::Warning };
         text += &format!("\n{}\n", terminal.paint(tone, &terminal.wrap(&plain(&problem.text), 2)));
+
         let since = problem.since_ms.map(|ms| wording::since(ms, now_ms));
         let action = Some(problem.attention()).filter(|it| *it != Attention::NotNeeded).map(|it| it.text().to_owned());
         let error = problem.error.as_ref().map(|line| format!("\"{line}\""));
@@ -168,5 +175,6 @@ fn render(answer: &Answer, terminal: Terminal, now_ms: u64) -> String {
             text += &detail.as_ref().map(|detail| terminal.field(label, &plain(detail))).unwrap_or_default();
         }
     }
+
     text
 }

@@ -30,6 +30,7 @@ fn host(text: &str) -> Result<String, &'static str> {
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let settings = zeta_bft_config::load(paths).map_err(super::misconfigured)?;
+
     // Under systemd the warden's address comes from its socket unit, not from the configuration.
     let warden = announced(paths, "warden")
         .filter(|_| Manager::of(paths) == Manager::Systemd)
@@ -47,6 +48,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
             json!({ "daemon": "fleet", "fleet": fleet.cluster.as_str() }),
         ));
     }
+
     let mut groups = Vec::new();
     for (daemon, configured, mut labels) in daemons {
         labels["node"] = settings.node.as_str().into();

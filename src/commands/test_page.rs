@@ -39,6 +39,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         let hint = format!("add a destination under {}; see docs/paging.md", platform().setting(&table, "page"));
         return Err(Failure::new("no page destination is configured").hint(hint));
     }
+
     let limit = page.command.map_or(Duration::ZERO, |command| command.limit).max(page.http_limit) + START_LIMIT;
     let results = block_on(async {
         within(limit, ask(paths)).await.map_err(|silence| match &silence {
@@ -48,6 +49,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
             _ => silence.into_failure(),
         })
     })?;
+
     let line = |result: &PageResult| match &result.error {
         None => format!("{}: delivered\n", result.destination),
         Some(error) => format!("{}: failed: {}\n", result.destination, plain(error)),

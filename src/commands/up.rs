@@ -41,6 +41,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         Verbosity::Events
     };
     daemon::start_log();
+
     let dir = paths.dir().ok_or_else(|| {
         Failure::new("no state directory: neither XDG_STATE_HOME nor HOME is set").hint("choose one with --dir")
     })?;
@@ -48,6 +49,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let dir = std::path::absolute(dir)?;
     let paths = Paths::below(&dir);
     let options = Options { drill: args.drill, vendor_clis: args.vendor_clis, config: args.config };
+
     super::ask::block_on(async {
         let mut folder = folder::take(&paths, &options).await.map_err(explained)?;
         folder.paths = with_fallback(paths.clone());
@@ -55,6 +57,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         // may hold the settings of an earlier `up --drill`. Ignore an error here: `keep_saving` below retries and
         // reports it.
         let _ = fallback::save(&paths);
+
         tokio::select! {
             ended = up::run(folder, &dir, verbosity, say) => ended.map_err(explained),
             never = keep_saving(paths, |_| false, fallback::save_when_settled) => match never {},

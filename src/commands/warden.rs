@@ -33,10 +33,12 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
     loaded::publish(paths, &Daemon::Warden);
+
     let (mut settings, roster) = load(paths)?;
     let mode_changed = follow_mode(&mut settings);
     let key = keys::load(&keys::place(paths, paths.warden_key()))?;
     let journal = OpenJournal::open(paths, &key).map_err(explained)?;
+
     daemon::block_on(args.parent, |shutdown| async move {
         let shutdown = async {
             tokio::select! {
@@ -44,6 +46,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
                 () = mode_changed => {}
             }
         };
+
         let policy = Arc::clone(&settings.policy);
         let ended = if Manager::of(paths) == Manager::Up {
             let backend = ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned())
@@ -58,6 +61,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             let courier = Courier::new(backend.clone(), |unit, notice| async move { unit.deliver(&notice).await });
             warden::run(config::warden::settings(settings, courier), roster, key, journal, backend, shutdown).await
         };
+
         match ended {
             Err(end @ WardenError::RoomAgain) => {
                 tracing::info!("{end}");
@@ -92,6 +96,7 @@ fn follow_mode(settings: &mut Settings) -> impl Future<Output = ()> + use<> {
     if is_suspended {
         Arc::make_mut(&mut settings.policy).mode = Mode::Observe;
     }
+
     let has_changed = move |paths: &Paths| match (is_suspended, fallback::forbids_repairs(paths)) {
         (false, forbidden) => forbidden,
         (true, _) => {
@@ -102,6 +107,7 @@ fn follow_mode(settings: &mut Settings) -> impl Future<Output = ()> + use<> {
         if !acts {
             return std::future::pending().await;
         }
+
         let mut alarm = Alarm::new();
         loop {
             alarm.next(MODE_POLL).await;

@@ -67,12 +67,14 @@ impl<'a> Changer<'a> {
     pub fn apply(&self, plan: &Plan) -> Result<(), AdoptError> {
         let earlier = self.records()?.into_values().find_map(|record| record.node_toml);
         let node_toml = plan.new_node_toml.as_ref().map(|text| checksum(text.as_bytes())).or(earlier);
+
         for entry in &plan.personas {
             let Step::Adopt(adoption) = &entry.step else { continue };
             self.mark_pending()?;
             if let Some(interrupted) = self.records()?.get(&entry.persona) {
                 self.remove_files(interrupted)?;
             }
+
             let record = Record {
                 unit: entry.unit.clone(),
                 created_directory: !adoption_drop_in(&entry.unit).parent().is_some_and(Path::exists),
@@ -81,11 +83,13 @@ impl<'a> Changer<'a> {
             };
             let text = serde_json::json!(record).to_string();
             self.write(&NewFile { path: self.record_path(&entry.persona), text, private_to: Some(0) })?;
+
             if let Some(text) = plan.new_node_toml.clone().filter(|_| !self.paths.node_toml().exists()) {
                 self.write(&NewFile { path: self.paths.node_toml(), text, private_to: None })?;
             }
             adoption.files.iter().try_for_each(|file| self.write(file))?;
         }
+
         let adopted = || plan.personas.iter().filter(|entry| matches!(entry.step, Step::Adopt(_) | Step::Adopted));
         if adopted().next().is_some() {
             systemctl::run(&["daemon-reload"])?;
@@ -113,7 +117,9 @@ impl<'a> Changer<'a> {
         } else {
             ("a later drop-in overrides ExecStart=".to_owned(), false)
         };
+
         self.undo(std::slice::from_ref(persona))?;
+
         // The adoption is now undone. If the unit was restarted above, restart it again so that it runs its original
         // shell loop. Leave a stopped unit alone, because the operator must have stopped it meanwhile.
         let status = UnitStatus::read(unit)?;
@@ -121,6 +127,7 @@ impl<'a> Changer<'a> {
             (self.say)(&format!("restarting {unit}"));
             systemctl::run(&["restart", unit])?;
         }
+
         Err(AdoptError::RolledBack { unit: unit.to_owned(), why })
     }
 

@@ -84,8 +84,10 @@ fn findings(
         rights::check_users(node, &unit.cast(account), accounts, sudo, &mut section);
         section.findings
     };
+
     let mut all = Section::new(Group::Rights);
     all.findings = units.first().map(|first| check(first, accounts)).unwrap_or_default();
+
     for unit in units {
         let of_user = check(unit, accounts);
         let joined = accounts.joined(&account.name, unit.groups.iter().map(String::as_str));
@@ -96,6 +98,7 @@ fn findings(
             rights::kubeconfig::check(node, account, &joined, path, &mut all);
         }
     }
+
     all.findings.retain(|finding| finding.level != Level::Ok);
     all.findings
 }

@@ -103,6 +103,7 @@ impl Script {
         if !matches!(name(at), "sh" | "bash" | "dash") {
             return Ok(None);
         }
+
         let mut script = Self { shell: argv[..=at].to_vec(), ..Self::default() };
         let mut rest = &argv[at + 1..];
         while let Some((option, after)) = rest.split_first().filter(|(word, _)| word.starts_with('-')) {
@@ -111,6 +112,7 @@ impl Script {
             if !letters.chars().all(|letter| "celuxo".contains(letter)) {
                 return Err(Refusal("its shell has an option other than -c, -e, -l, -o, -u and -x".into()));
             }
+
             script.inline |= letters.contains('c');
             script.login |= letters.contains('l');
             script.shell.extend(letters.chars().filter(|letter| !"co".contains(*letter)).map(|c| format!("-{c}")));
@@ -121,6 +123,7 @@ impl Script {
                 rest = after;
             }
         }
+
         Ok(Some((script, rest)))
     }
 }

@@ -119,11 +119,13 @@ pub(super) fn parse(script: &str) -> Result<Vec<Statement>, Refusal> {
     let mut commands = Vec::new();
     let mut command = Command::default();
     let mut line = 0;
+
     loop {
         parser.skip_blanks();
         if commands.is_empty() && command.is_empty() {
             line = parser.line();
         }
+
         if let Some(link) = parser.eat_any(&["&&", "||", "|&", "|"]) {
             if command.is_empty() {
                 return Err(parser.refuse("a command is missing before an operator"));
@@ -217,6 +219,7 @@ impl<'a> Parser<'a> {
     fn word(&mut self) -> Result<Word, Refusal> {
         let start = self.at;
         let mut word = Word::default();
+
         while let Some(c) = self.peek().filter(|c| !" \t\n;&|<>()".contains(*c)) {
             let before = &self.script[start..self.at];
             self.next();
@@ -237,6 +240,7 @@ impl<'a> Parser<'a> {
                 c => word.push(c),
             }
         }
+
         if self.at == start {
             return Err(self.refuse(match self.peek() {
                 Some('&') => "background jobs (`&`) are not supported",
@@ -270,6 +274,7 @@ impl<'a> Parser<'a> {
             default: default.map(str::to_owned),
             quoted,
         };
+
         let part = match self.peek() {
             _ if first == '`' => self.skip_escaped('`').map(|()| Part::Dynamic)?,
             Some('\'') if !quoted => self.inside().and_then(|_| self.skip_escaped('\'')).map(|()| Part::Dynamic)?,
@@ -287,6 +292,7 @@ impl<'a> Parser<'a> {
             Some(c) if is_name_char(c) => variable(self.take_while(is_name_char), None),
             _ => Part::Dynamic,
         };
+
         word.parts.push(part);
         Ok(())
     }

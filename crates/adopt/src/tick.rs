@@ -168,6 +168,7 @@ impl Reader<'_> {
         let line = statement.line;
         let conditional = self.depth > 0 || !first.keywords.is_empty() && first.keywords != ["!"];
         self.track_depth(statement);
+
         let alone = !conditional && statement.commands.len() == 1;
         match name(first) {
             "" if first.words.is_empty() && alone => return Ok(()),
@@ -180,6 +181,7 @@ impl Reader<'_> {
             "exec" if alone && first.words.len() == 1 => return self.drop_output(statement, 0),
             _ => {}
         }
+
         for command in &statement.commands {
             let name = name(command);
             let what = describe(command);
@@ -187,6 +189,7 @@ impl Reader<'_> {
                 [&SETUP[..], &TESTS, &LOGGING, &["set", "shift", "exit"]].iter().any(|all| all.contains(&name));
             let stops = name == "exit" && in_loop && !SETUP.contains(&self::name(first));
             let counts = in_loop && command.words.iter().any(|word| word.source.contains("$(("));
+
             let problem = match name {
                 _ if CONTROL.contains(&name) || stops || name == "exec" => format!("{what} is not supported"),
                 _ if counts => "a counter cannot be carried from one tick to the next".to_owned(),
@@ -196,6 +199,7 @@ impl Reader<'_> {
             };
             return Err(Refusal::at(line, &problem));
         }
+
         self.lines.push(shell::source(&statement.commands));
         let or_exit = statement.commands[1..].iter().all(|command| command.link == "||" && name(command) == "exit");
         if conditional || !or_exit || !self.follow(first) {
@@ -221,6 +225,7 @@ impl Reader<'_> {
         let args = command.argv().get(1..).unwrap_or_default();
         let values: Option<Vec<_>> = args.iter().map(|word| self.variables.expand(word)).collect();
         let values = values.map(|values| values.concat());
+
         match (name(command), values.as_deref()) {
             (name @ ("" | "readonly" | "export"), _) => {
                 let assignments = command.words.iter().filter_map(Word::assignment);

@@ -109,6 +109,7 @@ impl Inspector {
         now: Timestamp,
     ) -> SubjectStatus {
         let episode = view.episodes.iter().find(|episode| episode.subject == *subject);
+
         let own = view.attestations.iter().map(|said| (&self.me, said));
         let others = view.peers.iter().flat_map(|GuardianPeer { persona, attestations, .. }| {
             attestations.iter().map(move |said| (persona, said))
@@ -119,6 +120,7 @@ impl Inspector {
             .map(|(persona, said)| (persona.clone(), said.clone()))
             .collect();
         verdicts.sort_by(|(a, _), (b, _)| a.cmp(b));
+
         let own_vendor = self.policy.subject(subject).and_then(|policy| policy.vendor.as_ref());
         let voters: BTreeSet<_> = personas
             .iter()
@@ -127,6 +129,7 @@ impl Inspector {
             .collect();
         let seen = view.attestations.iter().find(|said| said.subject == *subject);
         let class = verdicts.iter().find_map(|(_, said)| said.repairable_fault());
+
         SubjectStatus {
             subject: subject.clone(),
             state: episode.map_or(StateName::Healthy, |episode| episode.state),

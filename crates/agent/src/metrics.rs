@@ -50,31 +50,38 @@ impl AgentMetrics {
         for subject in policy.subjects.keys() {
             committee.verdict.set([subject.as_str(), Verdict::Unknown.as_str()], 1);
         }
+
         let help = "Unix time at which the persona's last successful tick ended, as seen by this agent";
         let peer_progress =
             Closed::of(&mut r, "zeta_bft_peer_last_progress_timestamp_seconds", help, "persona", personas);
         let help = "This agent's overload score: 0 is healthy, and each point lengthens its timeouts";
         let self_health = register(&mut r, "zeta_bft_self_health_score", help, Gauge::default());
+
         let k3s = policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s);
         let k3s: Vec<_> = k3s.map(|(name, _)| name.as_str()).collect();
         let help = "Result of this agent's last k3s probe: 1 passed, 0 failed, -1 unknown";
         let checks: Vec<_> = Check::ALL.iter().map(|check| check.as_str()).chain([CONTAINERD]).collect();
         let k3s_probe = Closed::per_subject(&mut r, "zeta_bft_k3s_probe", help, &k3s, "check", &checks);
+
         let help = "This agent's warnings about the k3s node, by cause; -1 if unknown";
         let k3s_warnings = Closed::per_subject(&mut r, "zeta_bft_k3s_warnings", help, &k3s, "cause", Cause::ALL);
+
         let help = "A condition of the Node object that reports a problem: 1 true, 0 false, -1 unknown";
         let conditions = node::PROBLEMS.map(|(kind, _)| kind);
         let k3s_condition =
             Closed::per_subject(&mut r, "zeta_bft_k3s_node_condition", help, &k3s, "condition", &conditions);
+
         let help = "Lowest free share of a resource above the kubelet's eviction threshold; -1 if it is not measured";
         let resources = Resource::ALL.map(Resource::as_str);
         let k3s_headroom =
             Closed::per_subject(&mut r, "zeta_bft_k3s_eviction_headroom_ratio", help, &k3s, "resource", &resources);
+
         let help = "Workloads with failing pods on this node, by fault; -1 if unknown or not watched";
         let k3s_workloads =
             Closed::per_subject(&mut r, "zeta_bft_k3s_failing_workloads", help, &k3s, "fault", Fault::ALL);
         let help = "Pods on this node that this agent watches; -1 if none are watched or a namespace cannot be read";
         let k3s_pods: Closed<Gauge, 1> = Closed::of(&mut r, "zeta_bft_k3s_pods_watched", help, "subject", &k3s);
+
         for name in k3s {
             Fault::ALL.iter().for_each(|fault| k3s_workloads.set([name, fault.as_str()], -1));
             k3s_pods.set([name], -1);
@@ -83,6 +90,7 @@ impl AgentMetrics {
             conditions.iter().for_each(|kind| k3s_condition.set([name, kind], -1));
             resources.iter().for_each(|resource| k3s_headroom.set_float([name, resource], -1.0));
         }
+
         let help = "Incoming TLS handshakes, by outcome";
         let outcomes = Outcome::ALL.iter().map(|outcome| [outcome.as_str()]);
         let tls_handshakes = Closed::new(&mut r, "zeta_bft_tls_handshakes", help, ["result"], outcomes);

@@ -202,6 +202,7 @@ impl Gossip {
                 Err(status) => break Err(status.into()),
             }
         };
+
         self.sender.peer_changes.down(peer, number).map_err(|_| PeerError::Stopping)?;
         result
     }
@@ -297,6 +298,7 @@ impl PeerService for PeerSocket {
         if !gossip.is_agent(&caller) {
             return Err(Status::permission_denied("only agents may exchange statements"));
         }
+
         let mut incoming = request.into_inner();
         let claimed = greeting(&mut incoming).await.map_err(|error| Status::invalid_argument(error.to_string()))?;
         if gossip.roster.member(&claimed).is_none() {
@@ -306,11 +308,13 @@ impl PeerService for PeerSocket {
             return Err(Status::failed_precondition(format!("wrong direction: {} connects to {claimed}", gossip.me)));
         }
         gossip.check_caller(&claimed, &caller).map_err(|error| Status::permission_denied(error.to_string()))?;
+
         if !gossip.admits(&claimed) {
             gossip.reject(Rejection::RateLimited, &claimed);
             tokio::time::sleep(REFUSAL_DELAY).await;
             return Err(Status::resource_exhausted(format!("{claimed} is opening too many connections")));
         }
+
         let (connection, PeerConnectionEnds { outgoing, dropped }) = PeerConnection::greeting(&gossip.me);
         let gossip = Arc::clone(gossip);
         tokio::spawn(async move {

@@ -111,6 +111,7 @@ impl Prober {
         let mut resumed_at = Timestamp::ZERO;
         let mut challenge = None;
         let mut last_failure = None;
+
         loop {
             let run = self.run(&units);
             let probing = async {
@@ -142,17 +143,20 @@ impl Prober {
                 }
                 probed = probing => probed,
             };
+
             let now = clock::now();
             if suspend.resumed() {
                 resumed_at = now;
             }
             let excused = run.has_job || began < run.active_since.max(resumed_at) + self.probe.grace;
             let status = streak.record(&outcome, excused, &self.probe);
+
             if let Outcome::Failed(error) = &outcome {
                 last_failure = Some((now, error.clone()));
             }
             self.show(now, status, &outcome, last_failure.as_ref());
             due = began + self.interval(status);
+
             let (verdict, class, reason) = status.verdict();
             let digest = Digest::of(format!("{status:?} {outcome:?}").as_bytes());
             let reading = ServiceReading { run: run.id, verdict, class, reason, digest };

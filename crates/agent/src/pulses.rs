@@ -62,6 +62,7 @@ impl Pulses {
         let mut fetches = Vec::new();
         let mut is_read = true;
         self.reads.clear();
+
         for name in connected {
             let read = self.peers.get_mut(name).and_then(|peer| {
                 let pid = gossip.units.main_pid(&peer.unit)?;
@@ -75,6 +76,7 @@ impl Pulses {
             }
             guardian.step(now, GuardianInput::PulseRead { peer: name.clone(), at: pulse.at });
             self.reads.push(pid);
+
             if peer.compared != Some((pid, pulse.changes))
                 && let Some(heads) = peer.reader.heads()
             {
@@ -83,6 +85,7 @@ impl Pulses {
                 fetches.extend(conflicts);
             }
         }
+
         self.written_at = clock::now();
         guardian.step(self.written_at, GuardianInput::OwnPulseIsRead(is_read));
         self.write();

@@ -60,6 +60,7 @@ impl Node {
         for persona in settings.personas.values_mut() {
             persona.agent_metrics.set_port(0);
         }
+
         let members = settings.personas.iter().map(|(name, configured)| Member {
             persona: name.clone(),
             vendor: configured.vendor.clone(),
@@ -77,6 +78,7 @@ impl Node {
             operator: key("operator").public(),
         };
         let roster = Arc::new(Roster::new(statement, Digest::of(b"roster")).unwrap());
+
         Self { _dir: dir, settings, roster }
     }
 
@@ -206,11 +208,13 @@ impl WardenService for FakeWarden {
             self.heard.send(Heard::Refused).await.unwrap();
             return Err(Status::permission_denied("agent and warden count by different rosters"));
         }
+
         let envelope = Envelope::try_from(request.into_inner().request.unwrap()).unwrap();
         let asked =
             PERSONAS.iter().find_map(|name| verify_request(&envelope, &persona(name), &self.roster, &Proto).ok());
         let (asked, _) = asked.expect("signed by a persona of the roster");
         assert_eq!(asked.nonce, Nonce([5; 16]));
+
         let session = Session {
             request: envelope,
             cluster: asked.cluster.clone(),
@@ -272,6 +276,7 @@ impl WardenService for FakeWarden {
                 }
             }
         });
+
         let (ask, questions) = mpsc::channel(1);
         let mut asked = self.asked.clone();
         tokio::spawn(async move {
@@ -286,6 +291,7 @@ impl WardenService for FakeWarden {
                 }
             }
         });
+
         Ok(Response::new(Box::pin(ReceiverStream::new(questions))))
     }
 }
@@ -385,6 +391,7 @@ async fn an_agent_whose_session_is_refused_answers_challenges_and_retries() {
     let refuses = Arc::new(AtomicBool::new(true));
     let (warden, mut receiver, ask) = node.play_warden_that_refuses(Arc::clone(&refuses));
     let agent = node.start("otto");
+
     let mut lines = 0;
     let mut count = |heard: &Heard| lines += u32::from(matches!(heard, Heard::Line));
     for _ in 0..3 {
@@ -394,12 +401,14 @@ async fn an_agent_whose_session_is_refused_answers_challenges_and_retries() {
         })
         .await;
     }
+
     ask.send_replace(Nonce([3; 16]));
     heard(&mut receiver, |heard| {
         count(&heard);
         answer(heard).filter(|nonce| *nonce == Nonce([3; 16]))
     })
     .await;
+
     refuses.store(false, Ordering::Relaxed);
     heard(&mut receiver, |heard| {
         count(&heard);
@@ -407,6 +416,7 @@ async fn an_agent_whose_session_is_refused_answers_challenges_and_retries() {
     })
     .await;
     assert_eq!(lines, 1, "the agent never reconnected");
+
     agent.stop().await;
     warden.stop().await;
 }

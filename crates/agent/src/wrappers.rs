@@ -110,11 +110,13 @@ impl Wrapper {
         let mut number = 0;
         let mut run = None;
         let mut has_skipped = false;
+
         loop {
             match &link {
                 Some(link) => self.pings.set_answered(link.answered()),
                 None => self.pings.disconnected(),
             }
+
             tokio::select! {
                 biased;
                 () = units.changed() => {
@@ -215,23 +217,27 @@ impl Wrapper {
         let events = link.events.clone();
         let Self { subject, persona, tick_log, sender, units, metrics, .. } = self.clone();
         let limit = self.answer_limit();
+
         tokio::spawn(async move {
             let answer = tokio::time::timeout(limit, client.ticks(v1::TicksRequest {})).await;
             let Ok(Ok(answer)) = answer else {
                 let _ = events.send(Event::Broken).await;
                 return;
             };
+
             let error_line = answer.metadata().get_bin(ERROR_LINE_HEADER).and_then(|line| line.to_bytes().ok());
             let ticks = match TickState::try_from(answer.into_inner()) {
                 Ok(ticks) => ticks,
                 Err(error) => return debug!(%subject, %error, "ignoring an invalid tick state"),
             };
+
             if units.main_pid(&subject) == Some(pid) {
                 tick_log.record(&subject, &ticks, error_line.as_deref());
                 if let Some(at) = ticks.last_good_at {
                     metrics.peer_progress(&persona, at);
                 }
             }
+
             let fault = ticks.last.as_ref().is_some_and(|last| last.fault.is_some());
             let _ = sender.send(Message::Input(GuardianInput::TicksRead { subject, pid, ticks, challenge })).await;
             let _ = events.send(Event::Read { fault }).await;

@@ -223,6 +223,7 @@ async fn follow_once(
             Some(Answer::Stopping) => vec![BackendEvent::Stopping(true)],
             Some(other) => return Err(unexpected(&other)),
         };
+
         for event in updates {
             if events.send(event).await.is_err() {
                 return Ok(());

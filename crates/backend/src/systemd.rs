@@ -108,6 +108,7 @@ impl Backend for SystemdBackend {
             Err(error) => return Err(refused(error)),
         };
         let Some(subject) = live.units.get(path.as_str()) else { return Ok(None) };
+
         let failed = |error: zbus::fdo::Error| refused(error.into());
         let unit = PropertiesProxy::builder(&live.connection)
             .destination(SYSTEMD)
@@ -121,6 +122,7 @@ impl Backend for SystemdBackend {
             async move { unit.get(interface.try_into()?, name).await }
         };
         let (pid, run) = tokio::join!(of(SERVICE, "MainPID"), of(UNIT, "InvocationID"));
+
         let malformed =
             |what: &str| BackendError::Nonsense(format!("systemd returned a malformed {what} for {subject}"));
         let main_pid = u32::try_from(pid.map_err(failed)?).map_err(|_| malformed("MainPID"))?;

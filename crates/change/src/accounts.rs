@@ -49,6 +49,7 @@ impl Accounts {
         if Manager::of(paths) == Manager::Up || is_nixos(paths) || !systemctl::is_booted() {
             return Ok(missing);
         }
+
         let files: Vec<_> = tables(sources).collect();
         for name in persona_names(sources) {
             let has =
@@ -57,6 +58,7 @@ impl Accounts {
             if !has("vendor") || !PersonaId::new(&name).is_ok_and(|persona| roster.member(&persona).is_none()) {
                 continue;
             }
+
             let is_taken = matches!(&*name, "agents" | "fleet" | "page" | "post");
             if is_taken || name.starts_with("bft-") || name.starts_with("guard-post-") || name.len() > MAX_NAME {
                 return Err(refusal(
@@ -66,6 +68,7 @@ impl Accounts {
                     format!("choose another name of at most {MAX_NAME} characters"),
                 ));
             }
+
             let exists = |user: String| Users::OfThisMachine.find(&user).is_some();
             if !(exists(users::of_wrapper(&name)) && exists(users::of_agent(&name)) && home(&name).exists()) {
                 missing.without_users.push(name.clone());
@@ -74,6 +77,7 @@ impl Accounts {
                 missing.without_unit.push(name);
             }
         }
+
         Ok(missing)
     }
 

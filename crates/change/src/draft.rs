@@ -100,11 +100,13 @@ impl Draft {
         let before = config::sources(paths)?;
         check_readable(paths, &before)?;
         config::check_syntax(&before)?;
+
         let mut sources = before.clone();
         let mut notes = Vec::new();
         // Apply the request's configuration edits even when resuming an interrupted run, because the operator may have
         // passed different flags this time. Unlike a key rotation, these edits are safe to repeat.
         let edited = edit_for(request, &mut sources, &current, paths, &mut notes)?;
+
         let accounts = Accounts::missing(paths, &sources, &current)?;
         let hint = if before.iter().zip(&sources).all(|(old, new)| old.text == new.text) {
             "nothing was changed; correct the file and run the command again"
@@ -113,11 +115,13 @@ impl Draft {
         };
         let settings =
             config::check_sources(&sources, paths, &accounts.users(&sources)).map_err(|error| refusal(error, hint))?;
+
         let rotated = match request {
             Request::RotateKey(owner) if !is_written => Some(owner),
             _ => None,
         };
         let next = roster::next(&settings, &current, rotated, options)?;
+
         let mut writes = Vec::new();
         for (old, new) in before.iter().zip(&sources).filter(|(old, new)| old.text != new.text) {
             let path = Path::new(&old.name);
@@ -127,11 +131,13 @@ impl Draft {
                     "edit that file and restart `up`, or start `up` without --config",
                 ));
             }
+
             let on_disk = files::read_regular(path, config::files::MAX_BYTES).map_err(cannot("read", path))?;
             let mark = if on_disk.starts_with("\u{feff}".as_bytes()) { "\u{feff}" } else { "" };
             let text = format!("{mark}{}", new.text);
             writes.push(FileWrite::new(path, text.as_bytes(), 0o644, format!("edit {}: {edited}", old.name))?);
         }
+
         writes.extend(next.writes);
         notes.extend(next.notes);
         let vendors = next.roster.vendors().len();
@@ -142,6 +148,7 @@ impl Draft {
                 next.roster.q()
             ));
         }
+
         Ok(Self {
             snapshot: Snapshot::new(&sources, next.roster.digest()),
             current_epoch: current.epoch(),
@@ -236,6 +243,7 @@ fn add(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Result<Vec<
     keys.extend(member.harness.as_deref().map(|harness| ("harness", harness.into())));
     keys.extend(member.model.as_deref().map(|model| ("model", model.into())));
     keys.extend((!member.command.is_empty()).then(|| ("command", member.command.clone().into())));
+
     if written(sources, &["personas", name]).is_some() {
         let differs =
             |(key, value): &&(&str, Value)| written(sources, &["personas", name, key]).as_ref() != Some(value);
@@ -246,6 +254,7 @@ fn add(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Result<Vec<
             ))
         });
     }
+
     if member.harness.is_none() && member.command.is_empty() {
         // Under `zeta-bft up`, default to a demo command, so that the caller's vendor credentials are used only if the
         // caller asks for a real CLI.
@@ -264,10 +273,12 @@ fn add(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Result<Vec<
             ));
         }
     }
+
     if keys.iter().all(|(key, _)| *key != "command") {
         let step = |action: &str| Value::Table([("action".to_owned(), action.into())].into_iter().collect());
         keys.push(("ladder", Vec::from(["restart", "reset-failed", "rollback", "page"].map(step)).into()));
     }
+
     edit::add_persona(&mut sources[0], name, &keys)?;
     Ok(vec![format!("add [personas.{name}]")])
 }
@@ -287,6 +298,7 @@ fn remove(
         }
         return Err(roster::unknown(persona, roster));
     }
+
     check_removal(persona, q, sources, roster)?;
     let shipped = format!("zeta-{name}.service");
     let unit = written(sources, &["personas", name, "unit"]).and_then(|unit| unit.as_str().map(str::to_owned));
@@ -296,14 +308,17 @@ fn remove(
             format!("give the unit back with `zeta-bft adopt --undo {name}`, then run this command again"),
         ));
     }
+
     if let Some(unit) = unit.filter(|unit| *unit != shipped && Manager::of(paths) == Manager::Systemd) {
         notes.push(format!("{unit} is your own unit and is left as it is. To stop it: systemctl disable --now {unit}"));
     }
+
     for source in sources {
         edit::comment_out(source, "personas", name)?;
         edit::comment_out(source, "subjects", &format!("{name}/agent"))?;
         edit::comment_out(source, "tcp", name)?;
     }
+
     notes.push(format!("{name}'s key, user, home, memory and receipts are kept"));
     Ok(vec![format!("comment out {name}'s settings")])
 }

@@ -137,6 +137,7 @@ fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(
             earlier.write(paths, say)?;
         }
     }
+
     // Resume an interrupted rotation instead of replacing the key a second time.
     let repeated = interrupted.as_ref().is_some_and(|earlier| earlier.command == request.to_string())
         && may_be_repeated(paths, request, options);
@@ -144,35 +145,42 @@ fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(
     let services = Services::find(paths, &draft.settings)?;
     let committee = Committee { paths, services: &services, options, say };
     let plan = Plan::new(&draft, &committee, request)?;
+
     if !plan.steps.is_empty() {
         committee.check_ready(&draft, request, interrupted.is_some(), &plan.new_units())?;
     }
     let generates_key = matches!(request, Request::RotateKey(KeyOwner::Persona(_) | KeyOwner::Warden));
     let was_in_force =
         generates_key && repeated && plan.steps.is_empty() && interrupted.as_ref().is_some_and(Transaction::is_written);
+
     let mut steps = draft.steps();
     if agent_sandbox::is_outdated(&draft.settings) {
         steps.push("update which runbook checks the agents may execute".to_owned());
     }
     steps.extend(plan.steps.iter().map(ToString::to_string));
+
     let finish = |plan: &Plan, last_line: &str| {
         draft.notes.iter().chain(&plan.notes).for_each(|note| say(&format!("note: {note}")));
         say(last_line);
     };
+
     if options.dry_run {
         steps.iter().enumerate().for_each(|(index, step)| say(&format!("{:>2}. {step}", index + 1)));
         finish(&plan, if steps.is_empty() { "dry run: nothing to do" } else { "dry run: nothing was changed" });
         return Ok(Outcome::Done);
     }
+
     if steps.is_empty() && interrupted.is_none() {
         finish(&plan, &format!("nothing to do: {}", draft.summary()));
         return Ok(Outcome::Done);
     }
+
     if !plan.steps.is_empty() && draft.changes_roster() {
         committee.await_repairs(&draft)?;
     }
     draft.prepare(say)?;
     Transaction::begin(paths, request.to_string(), &draft.writes, draft.roster.digest())?.write(paths, say)?;
+
     // Plan again: new units and users now exist, and a daemon may have restarted meanwhile.
     let draft = Draft::new(paths, request, true, options)?;
     if !draft.writes.is_empty() {
@@ -180,13 +188,16 @@ fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(
     }
     services.reload()?;
     let plan = Plan::new(&draft, &committee, request)?;
+
     // Only after planning, because the plan restarts the agents if their sandbox is outdated.
     if agent_sandbox::is_outdated(&draft.settings) {
         agent_sandbox::update(&draft.settings)?;
         services.reload()?;
     }
+
     rollout::run(&plan, &draft, &committee)?;
     Transaction::end(paths)?;
+
     if was_in_force {
         return Ok(Outcome::OnlyCleanedUp);
     }

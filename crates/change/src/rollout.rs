@@ -31,6 +31,7 @@ pub(super) fn run(plan: &Plan, draft: &Draft, committee: &Committee<'_>) -> Resu
     let reporting = members().filter(|name| view.as_ref().is_some_and(|view| reports(view, name))).cloned().collect();
     let mut rollout = Rollout { draft, committee, reporting };
     let (ticking, others): (Vec<_>, Vec<_>) = plan.steps.iter().partition(|step| step.ticking().is_some());
+
     // An agent that restarts with a new policy has no vote until the warden restarts too. A running repair may need
     // that agent's verdict, so if the plan restarts an agent before the warden, let repairs finish first.
     let mut from_first_agent =
@@ -40,9 +41,11 @@ pub(super) fn run(plan: &Plan, draft: &Draft, committee: &Committee<'_>) -> Resu
     {
         committee.await_repairs(draft)?;
     }
+
     for step in others {
         rollout.step(step)?;
     }
+
     if view.is_some() && !plan.steps.is_empty() {
         let is_added = |name: &&PersonaId| {
             let agent = committee.services.unit(&Daemon::Agent((*name).clone()));
@@ -51,10 +54,12 @@ pub(super) fn run(plan: &Plan, draft: &Draft, committee: &Committee<'_>) -> Resu
         rollout.reporting.extend(members().filter(is_added).cloned());
         rollout.await_agents(true)?;
     }
+
     if committee::view(committee.paths).is_some_and(|view| view.roster_epoch == draft.roster.epoch()) {
         let previous = previous_warden_key(committee.paths);
         files::remove(&previous).map_err(cannot("remove", &previous))?;
     }
+
     rollout.between_ticks(ticking)
 }
 
@@ -86,6 +91,7 @@ impl Rollout<'_> {
         };
         let epoch_before = committee::view(paths).map(|view| view.roster_epoch);
         let has_warden = services.state(&Daemon::Warden)? != State::Stopped;
+
         let mut replaced = None;
         let mut old_session = None;
         let mut stopped = false;
@@ -98,6 +104,7 @@ impl Rollout<'_> {
                     return Ok(true);
                 }
             };
+
             let has_started =
                 *daemon == Daemon::Executor || loaded::read(paths, daemon).is_some_and(|it| it.pid == pid);
             let is_old =
@@ -110,6 +117,7 @@ impl Rollout<'_> {
                 services.restart(daemon)?;
                 return Ok(false);
             }
+
             Ok(Some(pid) != replaced
                 && match daemon {
                     Daemon::Warden => committee::view(paths).is_some(),
@@ -123,6 +131,7 @@ impl Rollout<'_> {
                     _ => true,
                 })
         })?;
+
         // The daemon may have stopped. That is acceptable if this command has not restarted it. It is also acceptable
         // for the fleet process, which exits when `[fleet]` is removed from the configuration.
         if stopped && (replaced.is_none() || *daemon == Daemon::Fleet) {
@@ -130,6 +139,7 @@ impl Rollout<'_> {
             self.reporting.retain(|name| *daemon != Daemon::Agent(name.clone()));
             return Ok(());
         }
+
         match daemon {
             Daemon::Agent(name) if !is_back && options.force && !self.reporting.contains(name) => {
                 say(&format!("{daemon} is still missing; going on because of --force"));
@@ -181,6 +191,7 @@ impl Rollout<'_> {
             let daemons = steps.iter().filter_map(|step| step.ticking());
             daemons.map(ToString::to_string).collect::<Vec<_>>().join(", ")
         };
+
         let limit = humantime::format_duration(options.wait);
         let began = clock::now();
         let mut announced = false;
@@ -194,12 +205,14 @@ impl Rollout<'_> {
                     self.step(step)?;
                 }
             }
+
             if !steps.is_empty() && !announced && clock::now().saturating_since(began) < options.wait {
                 say(&format!("wait up to {limit} for the tick of {}", names(&steps)));
                 announced = true;
             }
             Ok(steps.is_empty())
         })?;
+
         if steps.is_empty() {
             return Ok(());
         }
@@ -209,6 +222,7 @@ impl Rollout<'_> {
                 "run the same command again, with a longer `--wait` or with `--interrupt-ticks`",
             ));
         }
+
         say(&format!("interrupt the tick of {}", names(&steps)));
         steps.into_iter().try_for_each(|step| self.step(step))
     }

@@ -87,6 +87,7 @@ pub(super) fn next(
     {
         return Err(unknown(persona, current));
     }
+
     let mut next = Next { roster: Arc::clone(current), writes: Vec::new(), notes: Vec::new(), operator_key: None };
     let previous = previous_warden_key(paths);
     if rotated == Some(&KeyOwner::Warden)
@@ -96,6 +97,7 @@ pub(super) fn next(
         let description = format!("keep the old key as {} until the warden runs with the new one", previous.display());
         next.writes.push(FileWrite::new(&previous, keys::encode(&key)?.as_bytes(), 0o600, description)?);
     }
+
     let listed = Some(current.statement().warden);
     let warden = next.key(&KeyOwner::Warden, &paths.warden_key(), listed, rotated)?;
     let mut personas = BTreeMap::new();
@@ -104,6 +106,7 @@ pub(super) fn next(
         let listed = current.member(persona).map(|member| member.key);
         personas.insert(persona.clone(), next.key(&owner, &paths.persona_key(persona), listed, rotated)?);
     }
+
     let statement = current.statement();
     let is_same = roster::check_fits(current, settings).is_ok()
         && (settings.f, settings.q, warden) == (statement.f, statement.q, statement.warden)
@@ -112,6 +115,7 @@ pub(super) fn next(
         let operator = next.operator(paths, current, rotated == Some(&KeyOwner::Operator), options)?;
         next.sign(settings, current, &RosterKeys { operator: &operator, warden, personas })?;
     }
+
     next.certify(settings, current, options)?;
     Ok(next)
 }
@@ -155,6 +159,7 @@ impl Next {
         let file = file.unwrap_or_else(|| paths.operator_key());
         let pass =
             "pass the operator key with `--operator-key FILE`. If it is lost, run `zeta-bft rotate-key operator`";
+
         match (keys::load(&file), is_rotated) {
             (Ok(key), false) if key.public() == listed => Ok(key),
             (Ok(_), false) => {
@@ -209,10 +214,12 @@ impl Next {
         if !paths.tls_ca().exists() {
             return Err(refusal("[tcp] needs TLS certificates", "run `zeta-bft certify` first"));
         }
+
         for member in roster.members() {
             if current.member(&member.persona).is_some_and(|old| old.key == member.key) {
                 continue;
             }
+
             let file = options.ca_key.clone();
             let pass = "pass the CA's key with `--ca-key FILE`";
             let file = file.unwrap_or_else(|| paths.ca_key());
@@ -222,11 +229,13 @@ impl Next {
             if !Material::is_for(&paths.tls_ca(), &ca.public())? {
                 return Err(refusal(format!("{} is not the key of this node's CA", file.display()), pass));
             }
+
             let authority = Authority::new(&ca, roster.cluster(), roster.node());
             let pem = authority.agent(&member.persona, member.key, Validity::lasting(LEAF_LIFE))?;
             let path = paths.tls_certificate(member.persona.as_str());
             self.writes.push(FileWrite::new(&path, pem.as_bytes(), 0o644, format!("issue {}", path.display()))?);
         }
+
         let has_inspectors = std::fs::read_dir(paths.tls_inspectors()).is_ok_and(|mut all| all.next().is_some());
         if has_inspectors && roster.epoch() != current.epoch() {
             self.notes.push(format!("copy {} to each inspector's directory", paths.roster().display()));

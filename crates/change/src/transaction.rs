@@ -141,6 +141,7 @@ impl Transaction {
                 ));
             }
         }
+
         for (FileWrite { description, path, mode, .. }, bytes) in remaining {
             say(description);
             files::replace(path, &bytes, *mode)
@@ -150,6 +151,7 @@ impl Transaction {
                     refusal(problem, "fix the cause, then run the same command again to finish the change")
                 })?;
         }
+
         if self.is_written() {
             return Ok(());
         }

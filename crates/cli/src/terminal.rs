@@ -144,6 +144,7 @@ impl Terminal {
         let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
         let widest = |column| rows.iter().filter_map(|row| row.get(column)).map(|cell: &String| width_of(cell)).max();
         let widths: Vec<_> = (0..columns).map(|column| widest(column).unwrap_or(0)).collect();
+
         let mut tables = Vec::new();
         for part in self.split_columns(&widths, split_at) {
             let mut text = String::new();
@@ -154,6 +155,7 @@ impl Terminal {
                     let cell = if index > 0 && *column > 0 { self.word(cell) } else { cell.to_owned() };
                     format!("{cell}{:padding$}", "")
                 };
+
                 let line = part.iter().map(cell).collect::<Vec<_>>().join(COLUMN_GAP);
                 let line = self.wrap(line.trim_end(), widths[0] + COLUMN_GAP.len());
                 text += &(if index == 0 { self.paint(Tone::Heading, &line) } else { line } + "\n");
@@ -163,6 +165,7 @@ impl Terminal {
             }
             tables.push(text);
         }
+
         tables.join("\n")
     }
 

@@ -38,17 +38,20 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
     let on_a_node = Manager::of(paths) == Manager::Systemd;
     let shared_allowed = inputs.last(|file| file.allow_shared_uid.as_ref()).is_some_and(|at| *at.value);
     let users = on_a_node.then_some(users);
+
     let mut personas = personas(inputs, paths)?;
     let (f, q) = counts(inputs, &personas)?;
     let mut timing = timing::from_inputs(inputs)?;
     if let Some(longest) = personas.values().map(|persona| persona.tick_limit).max() {
         timing.tick_limit = longest;
     }
+
     let mut subjects = subjects::from_inputs(inputs, paths, users, &personas)?;
     let posts = posts::from_inputs(inputs, users, &node, &mut personas, &mut subjects)?;
     if let Some(users) = users.filter(|_| !shared_allowed) {
         users::each_its_own(inputs, &subjects, users)?;
     }
+
     let probes = probes::from_inputs(inputs, &subjects, &timing)?;
     let status_page = super::status_page::from_inputs(inputs)?;
     let node_per_day = match inputs.last(|file| file.policy.node_per_day.as_ref()) {
@@ -57,6 +60,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         None => Policy::NODE_PER_DAY,
     };
     let page = page(inputs)?;
+
     let k3s = each_k3s(inputs, &subjects)?;
     let pod_namespaces = k3s::pod_namespaces(inputs, k3s.keys())?;
     let guarded = Vec::from_iter(k3s.iter().map(|(subject, config)| zeta_bft_runbooks::settings::K3s {
@@ -66,6 +70,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         pod_namespaces: pod_namespaces.get(subject).map(Vec::as_slice).unwrap_or_default(),
     }));
     let runbooks = zeta_bft_runbooks::settings::read(&inputs.table(|file| Some(&file.runbooks)), &subjects, &guarded)?;
+
     let mut settings = Settings {
         paths: paths.clone(),
         cluster,
@@ -96,6 +101,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
     };
     addresses(inputs, &settings)?;
     settings.fleet = super::fleet::from_inputs(inputs, &settings)?;
+
     for (what, has, most) in [
         ("personas", settings.personas.len(), MAX_GUARDIANS),
         ("subjects", settings.policy.subjects.len(), MAX_ATTESTATIONS),
@@ -104,12 +110,14 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
             return Err(inputs.complain(format!("too many {what}: {has}; the limit is {most}")));
         }
     }
+
     let drill = inputs.table(|file| Some(&file.policy.drill));
     if drill.get(|drill| &drill.enabled).is_some_and(|at| *at.value) {
         let lifts = [drill.get(|drill| &drill.lift_budgets), drill.get(|drill| &drill.lift_cool_downs)];
         let [budgets, cool_downs] = lifts.map(|written| written.is_none_or(|at| *at.value));
         settings = settings.into_drill(budgets, cool_downs);
     }
+
     Ok(settings)
 }
 

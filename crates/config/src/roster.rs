@@ -68,6 +68,7 @@ pub fn sign(
         let key = keys.personas.get(persona).ok_or_else(|| RosterFileError::NoKey(persona.clone()))?;
         Ok(Member { persona: persona.clone(), vendor: configured.vendor.clone(), key: *key })
     };
+
     let statement = RosterStatement {
         cluster: settings.cluster.clone(),
         node: settings.node.clone(),
@@ -79,6 +80,7 @@ pub fn sign(
         warden: keys.warden,
         operator: keys.operator.public(),
     };
+
     let envelope = Envelope::seal(&statement, keys.operator, codec);
     debug_assert_eq!(envelope.domain, RosterStatement::DOMAIN);
     open(&envelope, codec)?;

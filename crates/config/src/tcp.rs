@@ -17,6 +17,7 @@ pub(super) fn from_inputs(
     let known: Vec<_> = personas.keys().map(PersonaId::as_str).collect();
     let mut agents = BTreeMap::new();
     let mut taken: BTreeMap<SocketAddr, PersonaId> = BTreeMap::new();
+
     for (name, header) in inputs.names(|file| &file.tcp) {
         let Some(persona) = personas.keys().find(|persona| persona.as_str() == name).cloned() else {
             return header.refuse_with(format!("unknown persona `{name}`"), remark_on(name, &known));
@@ -25,6 +26,7 @@ pub(super) fn from_inputs(
         let Some(listen) = table.get(|agent| &agent.listen) else {
             return header.refuse(format!("[tcp.{name}] has no `listen`"));
         };
+
         let address = table.get(|agent| &agent.address);
         for (key, at) in [("listen", Some(&listen)), ("address", address.as_ref())] {
             if let Some(at) = at.filter(|at| at.value.port() == 0) {
@@ -42,6 +44,7 @@ pub(super) fn from_inputs(
             }
             address => *address.map_or(listen.value, |at| at.value),
         };
+
         for used in [*listen.value, address] {
             if let Some(first) = taken.insert(used, persona.clone()).filter(|first| *first != persona) {
                 let message = format!("{first} and {name} both use address {used}: give each its own");
@@ -50,5 +53,6 @@ pub(super) fn from_inputs(
         }
         agents.insert(persona, TcpSettings { listen: *listen.value, address });
     }
+
     Ok(agents)
 }

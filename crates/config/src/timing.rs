@@ -52,16 +52,19 @@ pub fn check(t: &Timing) -> Result<(), TimingError> {
     let heartbeat = ("heartbeat", t.heartbeat);
     let ping = ("ping", t.ping);
     let act = ("act_timeout", t.act_timeout);
+
     for interval in [heartbeat, ping, act, ("ladder_reset", t.ladder_reset), ("page_interval", t.page_interval)] {
         require(interval, AT_LEAST, minimum, "a shorter interval would overload the node")?;
     }
     require(("approval", t.approval), AT_LEAST, act, "the operator would have no time to approve")?;
+
     let classes = [("crash", t.crash), ("hang", t.hang), ("broken", t.broken), ("broken_k3s", t.broken_k3s)];
     for (name, class) in classes {
         let [challenge, ttl, settle] = ["challenge", "vote_ttl", "settle"].map(|key| format!("{name}.{key}"));
         let challenge = (challenge.as_str(), class.challenge);
         let ttl = (ttl.as_str(), class.vote_ttl);
         let settle = (settle.as_str(), class.settle);
+
         require(challenge, BELOW_HALF, ttl, "the answer must arrive before the votes expire")?;
         require(challenge, AT_MOST, act, "the challenge would take longer than the repair")?;
         require(ttl, AT_MOST_TWICE, act, "votes would stay valid long after their repair")?;
@@ -69,11 +72,13 @@ pub fn check(t: &Timing) -> Result<(), TimingError> {
         require(heartbeat, AT_MOST_QUARTER, ttl, "votes must be renewed well before they expire")?;
         require(settle, AT_LEAST_TWICE, heartbeat, "agents need time to report whether the repair worked")?;
     }
+
     // Skip the crash class: its challenge timeout may be zero, because a crashed subject cannot answer anyway.
     for (name, class) in &classes[1..] {
         let why = "a subject needs time to answer before it is repaired";
         require((&format!("{name}.challenge"), class.challenge), AT_LEAST, minimum, why)?;
     }
+
     require(("hang.patience", t.hang.patience), AT_LEAST_TWICE, ping, "one missed ping must not count as a hang")?;
     let why = "the cool-down doubles up to that maximum";
     require(("cool_down", t.cool_down), AT_MOST, ("cool_down_max", t.cool_down_max), why)?;
@@ -95,6 +100,7 @@ pub(super) fn from_inputs(inputs: &Inputs) -> Result<Timing, ConfigError> {
             }
         )* };
     }
+
     apply! {
         heartbeat, ping, act_timeout, cool_down, cool_down_max, ladder_reset, unconfirmed_max, approval, pair_freeze,
         page_interval, start_grace, resume_grace,
@@ -104,6 +110,7 @@ pub(super) fn from_inputs(inputs: &Inputs) -> Result<Timing, ConfigError> {
         broken_k3s.patience, broken_k3s.challenge, broken_k3s.vote_ttl, broken_k3s.settle
     }
     t.broken_ticks = count("broken_ticks", inputs.get(|file| &file.policy.broken_ticks), t.broken_ticks, 100)?;
+
     check(&t).map_err(|error| {
         let place = places.get(error.left.as_str()).or_else(|| places.get(error.right.as_str()));
         inputs.complain_at(place, error.to_string())

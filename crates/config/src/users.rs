@@ -39,10 +39,12 @@ pub(super) fn resolve(
         let message = format!("both user = \"{}\" and uid = {} are set: remove one of them", user.value, uid.value);
         return user.refuse(message);
     }
+
     let Some(users) = users else { return Ok(None) };
     if let Some(At { value, .. }) = uid {
         return Ok(Some(*value));
     }
+
     let (name, place) = match (user, default) {
         (Some(at), _) => (at.value.clone(), at.place),
         (None, Some(name)) => (name, header.clone()),
@@ -65,6 +67,7 @@ pub(super) fn each_its_own(
     let mut taken: BTreeMap<u32, String> =
         ours.into_iter().filter_map(|(who, name)| Some((users.find(name)?.uid, who.to_owned()))).collect();
     taken.insert(0, "root".to_owned());
+
     // Units that are not wrappers or agents may share a uid with each other.
     let (guarded, foreign): (Vec<_>, Vec<_>) = subjects.iter().partition(|(_, policy)| policy.kind.persona().is_some());
     for (subject, policy) in foreign {
@@ -72,6 +75,7 @@ pub(super) fn each_its_own(
             taken.entry(uid).or_insert_with(|| subject.to_string());
         }
     }
+
     for (subject, policy) in guarded {
         let Some(uid) = policy.uid else { continue };
         let Some(other) = taken.insert(uid, subject.to_string()) else { continue };
@@ -81,6 +85,7 @@ pub(super) fn each_its_own(
         );
         return Err(inputs.complain_at(place_of(inputs, subject).as_ref(), message));
     }
+
     Ok(())
 }
 

@@ -21,6 +21,7 @@ pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
         runbooks,
         ..
     } = node;
+
     let runbooks = runbooks.into_iter().map(|settings| settings.runbook).collect();
     let files = FleetPaths(paths.clone());
     let fleet = fleet.map(|fleet| FleetGate {
@@ -40,6 +41,7 @@ pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
             crate::old_version::problems,
         ],
     };
+
     Settings {
         paths,
         policy,

@@ -107,6 +107,7 @@ fn polkit(answers: &Answers, section: &mut Section) {
             section.error("polkit-absent", "polkit", format!("polkit.service is {state}: {without}"), fix);
         }
     }
+
     // The format is `pkaction version 0.105` up to 0.120, then `pkaction version 121`.
     let version = answers.polkit.as_ref().ok().and_then(|output| output.split_whitespace().last());
     let minor = version.and_then(|version| version.strip_prefix("0.").unwrap_or(version).parse::<u32>().ok());

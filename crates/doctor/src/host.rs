@@ -41,6 +41,7 @@ pub fn clock(node: &Node, clocks: &Clocks) -> Section {
     if let Some((problem, fix)) = problem {
         section.error("boot-id", "boot_id", format!("{problem}; the daemons cannot start"), fix);
     }
+
     if clocks.boottime.is_zero() || clocks.boottime < clocks.monotonic {
         section.error(
             "boottime",
@@ -53,6 +54,7 @@ pub fn clock(node: &Node, clocks: &Clocks) -> Section {
             "run outside the time namespace, or update the kernel",
         );
     }
+
     let earliest = clocks.program_made.map_or(FIRST_RELEASE, |made| made.max(FIRST_RELEASE));
     if clocks.unix < earliest {
         let [is, earliest] = [clocks.unix, earliest].map(|time| zeta_bft_status::rfc3339_s(time.as_secs()));
@@ -66,6 +68,7 @@ pub fn clock(node: &Node, clocks: &Clocks) -> Section {
             format!("{}; if this recurs, replace the hardware clock's battery", platform().synchronise_clock()),
         );
     }
+
     match clocks.synchronised.or_else(|| node.look(Path::new(SYNCHRONISED)).is_ok().then_some(true)) {
         Some(true) => {}
         Some(false) => section.warning(
@@ -80,6 +83,7 @@ pub fn clock(node: &Node, clocks: &Clocks) -> Section {
             "synchronisation not checked: no answer from `timedatectl`",
         ),
     }
+
     section.summed_up("boot ID is readable, clocks are consistent and synchronised")
 }
 
@@ -116,6 +120,7 @@ pub fn disk(spaces: &[(String, Result<Space, Unread>)], journal: &Result<u64, Un
         let Some(space) = section.or_skipped("disk", path, space.clone()) else { continue };
         let left = mebibytes(space.bytes);
         free.push(format!("{left} in {path}"));
+
         if space.read_only {
             let text = "mounted read-only; repairs stop when the journal cannot be written";
             section.error(
@@ -125,6 +130,7 @@ pub fn disk(spaces: &[(String, Result<Space, Unread>)], journal: &Result<u64, Un
                 "check `journalctl -k` for disk errors, then remount it read-write",
             );
         }
+
         let fix = format!("find the disk with `df -h {path}`, and free some space on it or enlarge it");
         if space.bytes < RESERVE {
             let text = format!("only {left} free; repairs stop when the journal cannot be written");
@@ -135,6 +141,7 @@ pub fn disk(spaces: &[(String, Result<Space, Unread>)], journal: &Result<u64, Un
             );
             section.warning("disk-low", path, text, fix);
         }
+
         if let Some(files) = space.files.filter(|files| *files < LOW_INODES) {
             let text = format!("only {files} inodes are free");
             section.warning(
@@ -145,6 +152,7 @@ pub fn disk(spaces: &[(String, Result<Space, Unread>)], journal: &Result<u64, Un
             );
         }
     }
+
     // Treat a missing journal as empty here, because the configuration checks already report it.
     let size = section.if_present("journal-size", "journal", journal.clone()).unwrap_or(0);
     let shown = mebibytes(size);
@@ -157,6 +165,7 @@ pub fn disk(spaces: &[(String, Result<Space, Unread>)], journal: &Result<u64, Un
         let text = format!("its size is {shown}; the warden should have compacted it");
         section.warning("journal-size", "journal", text, "restart the warden: `systemctl restart zeta-bft-warden`");
     }
+
     section.summed_up(format!("free: {}", free.join(", ")))
 }
 
@@ -219,6 +228,7 @@ fn mounted(mounts: &str, section: &mut Section) {
             _ => {}
         }
     }
+
     if !unified {
         section.error(
             "cgroup",
@@ -227,6 +237,7 @@ fn mounted(mounts: &str, section: &mut Section) {
             "boot with systemd.unified_cgroup_hierarchy=1",
         );
     }
+
     if let Some(option) = hidden {
         section.warning(
             "hidepid",

@@ -191,6 +191,7 @@ impl Check<'_> {
     fn certificate(&mut self, config: &K3sConfig, certificate: &Path, key: &Path) {
         self.secret(key);
         let Some(pem) = self.text(certificate, CERTIFICATE) else { return };
+
         let place = certificate.display().to_string();
         let fix = if certificate == Holder::Agents.certificate() {
             Holder::Agents.mint_step(config, config.node.as_deref())
@@ -200,6 +201,7 @@ impl Check<'_> {
         let Some(end) = ends_of(pem.as_bytes()).first().copied() else {
             return self.section.error("k3s-certificate-bad", &place, "contains no certificate", fix);
         };
+
         let now = self.facts.now;
         let day = rfc3339_s(end);
         if end <= now {
@@ -250,6 +252,7 @@ impl Check<'_> {
             self.section.error(file.missing, &place, format!("not found, so agents cannot {task} the API server"), fix);
         }
         let steps = self.section.if_present(file.unreadable, &place, steps)?;
+
         let mut cannot = Vec::new();
         let mut unknown = false;
         for agent in self.facts.agents {
@@ -259,6 +262,7 @@ impl Check<'_> {
                 None => unknown = true,
             }
         }
+
         if !cannot.is_empty() {
             let who = cannot.join(", ");
             let fix = if file == SECRET {
@@ -274,6 +278,7 @@ impl Check<'_> {
         } else if unknown {
             self.section.skipped(file.unreadable, &place, "systemd did not report the agents' SupplementaryGroups");
         }
+
         self.only_root_can_write(&place, &steps);
         Some(steps)
     }
@@ -333,6 +338,7 @@ impl Check<'_> {
     fn servers(&mut self, data: &Path) {
         const ID: &str = "k3s-servers-blocked";
         const FOLDER: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
+
         let node = self.facts.node;
         let mut unread = None;
         let servers = servers_read_by(data, |path| match node.read(path) {
@@ -346,8 +352,10 @@ impl Check<'_> {
         if let Some(error) = unread.filter(|_| servers.is_empty()) {
             return self.section.skipped(ID, self.subject, format!("the worker's list of servers: {error}"));
         }
+
         let addresses: BTreeSet<IpAddr> = servers.iter().map(std::net::SocketAddr::ip).collect();
         let all = addresses.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" ");
+
         for agent in self.facts.agents {
             let filter = agent.said.map(Filter::of).unwrap_or_default();
             let blocked: Vec<_> = addresses.iter().filter(|ip| filter.blocks(**ip)).map(IpAddr::to_string).collect();

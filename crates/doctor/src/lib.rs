@@ -86,8 +86,10 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
         cast = Cast::resolve(settings, accounts);
     }
     let known = (&cast, accounts.as_ref().unwrap_or(&NO_ACCOUNTS));
+
     let units = ask_systemd(&node, settings, on_node).await;
     let unadopted = settings.zip(units.as_ref().ok()).map(|(settings, units)| units::unadopted(settings, units));
+
     let mut configuration = loaded.as_ref().map_or_else(set_up::unreadable, |settings| set_up::check(&node, settings));
     set_up::check_unfinished_change(paths, &mut configuration);
     if let (true, Ok(accounts)) = (on_node, &accounts) {
@@ -99,6 +101,7 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
     if let Some(settings) = settings {
         programs::check(&node, settings, units.as_ref().unwrap_or(&BTreeMap::new()), known, &mut configuration).await;
     }
+
     let mut sections = vec![configuration];
     sections.extend(settings.and_then(permissions::check));
     if on_node {
@@ -115,6 +118,7 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
         let groups = NEED_ACCOUNTS.into_iter().chain(k3s).chain([Group::Bus]);
         sections.extend(groups.map(|group| Section::skipped_whole(group, INSTALLED_NODES_ONLY)));
     }
+
     sections.push(match settings {
         Some(settings) => {
             // Leave out persona units that still run the operator's own shell loop. Without a wrapper they have no
@@ -123,6 +127,7 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
             daemons.retain(|daemon| !unadopted.iter().flatten().any(|unit| *unit == daemon.unit));
             let start = start::StartAdvice::new(settings, units.unwrap_or_default());
             let mut section = runtime::check_with(&node, paths, &daemons, &asked.view, known, &start);
+
             if on_node {
                 lookout::check(&lookout::of(settings), clock::now(), &mut section);
             }
@@ -143,6 +148,7 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
             section
         }
     });
+
     sections.push(host::clock(&node, &clocks().await));
     sections.push(disk(paths));
     let is_up = !on_node && asked.view.is_ok();
@@ -150,6 +156,7 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
     if on_node && bus::is_pid_1(&node) {
         sections.push(watchdog::check(&node, watchdog::ask().await));
     }
+
     sections.push(match settings {
         Some(settings) => mode::check(settings, asked),
         None => Section::skipped_whole(Group::Mode, NO_SETTINGS),

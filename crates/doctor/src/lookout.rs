@@ -20,6 +20,7 @@ pub fn check(lookouts: &[(SubjectName, CollectedFile)], now: Timestamp, section:
     if section.findings.iter().any(|finding| finding.id == "not-running") {
         return;
     }
+
     for (subject, lookout) in lookouts {
         let subject = subject.as_str();
         match lookout.believed(now) {

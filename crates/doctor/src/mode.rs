@@ -22,6 +22,7 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
         let text = format!("the warden is running in {} mode, but node.toml says {written}", running.mode);
         section.warning("mode-not-in-force", "mode", text, APPLY);
     }
+
     if settings.policy.drill {
         section.warning(
             "drill",
@@ -34,6 +35,7 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
             ),
         );
     }
+
     // Warn about a missing page destination only on an installed node, because `zeta-bft up` is just for trials in a
     // terminal.
     if settings.page.destinations().is_empty() && Manager::of(&settings.paths) == Manager::Systemd {
@@ -43,6 +45,7 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
             format!("{}, then {} and `zeta-bft test-page`", platform().add_table("page", file), platform().apply());
         section.warning("no-page", "page", text, fix);
     }
+
     match settings.policy.mode {
         Mode::Act => return section.summed_up("act: faults confirmed by a quorum are repaired"),
         Mode::Observe => report_would_act(&asked.history, &mut section),
@@ -60,15 +63,18 @@ fn report_would_act(history: &Result<Vec<HistoryEntry>, String>, section: &mut S
             return section.skipped("would-act", "history", text);
         }
     };
+
     let mut would = BTreeMap::<_, Vec<_>>::new();
     for entry in entries.iter().filter(|entry| entry.kind == ReceiptKind::WouldAct.as_str()) {
         would.entry((&entry.subject, &entry.fault_class, &entry.action)).or_default().push(entry);
     }
+
     let summary = match would.values().map(Vec::len).sum::<usize>() {
         0 => "repairs are disabled; none would have been made so far".to_owned(),
         n => format!("repairs are disabled; {n} would have been made"),
     };
     section.note("observe", "observe", summary, Some(switch));
+
     for ((subject, class, action), entries) in would {
         let times = match entries.len() {
             1 => "once".to_owned(),

@@ -16,6 +16,7 @@ pub(super) fn check(settings: &Settings) -> Option<Section> {
         if !harness.is_read_only(&persona.command) {
             continue;
         }
+
         let cli = harness.name();
         let text = format!(
             "{cli} runs read-only unless its own settings grant more, so its ticks cannot repair anything; \
@@ -32,6 +33,7 @@ pub(super) fn check(settings: &Settings) -> Option<Section> {
         );
         section.note("persona-read-only", name.as_str(), text, Some(fix));
     }
+
     for (family, text) in clis::shared_families(settings) {
         section.warning("model-family-shared", &family, text, clis::SHARED_FAMILY_FIX);
     }

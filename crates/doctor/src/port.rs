@@ -37,6 +37,7 @@ impl Port {
         let who = agent.to_string();
         let without = "other agents cannot reach this agent over TCP";
         let own = cast.account(agent, accounts).map(|account| account.uid).or(self.served_by);
+
         match (&self.holders, own) {
             (Err(why), _) => {
                 section.skipped("tcp-port-unread", &who, format!("cannot identify the listener on {address}: {why}"))

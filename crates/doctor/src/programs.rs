@@ -69,12 +69,14 @@ pub(super) async fn check(
             }
             (None, None) => Err(Unread::Other("systemd did not report its unit".into())),
         };
+
         match environment {
             Ok((search_path, dir)) => {
                 let groups = unit.map_or("", |unit| property(unit, "SupplementaryGroups"));
                 let account = cast.account(&Role::Wrapper(id.clone()), accounts);
                 let user = account.map(|user| (user, accounts.joined(&user.name, groups.split_whitespace())));
                 let dir = persona.working_dir.clone().unwrap_or(dir);
+
                 let context = Context { node, search_path, dir, user };
                 context.check(id, persona, section);
                 if subject.is_some_and(|subject| subject.ladder.iter().any(|step| step.action.is_rollback())) {

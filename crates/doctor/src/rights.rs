@@ -94,6 +94,7 @@ pub fn check_users(
             continue;
         }
         seen.push(account.uid);
+
         groups(account, role, accounts, section);
         sudo(node, account, role, said_by_sudo.get(&account.name), section);
         sockets(node, account, accounts, section);
@@ -102,11 +103,13 @@ pub fn check_users(
         if let (Role::Wrapper(_), Some(path)) = (role, kubeconfig::default_path(node, account)) {
             kubeconfig::check(node, account, accounts, &path, section);
         }
+
         let reads = may_read(node, accounts, account, Path::new(KUBECONFIG));
         if section.or_skipped("kubeconfig-readable", KUBECONFIG, reads) == Some(true) {
             readers.push(account.name.as_str());
         }
     }
+
     if !readers.is_empty() {
         let text = format!("{} {READS_KUBECONFIG}", readers.join(", "));
         let close = permissions::advice(Path::new(KUBECONFIG), "only root needs it", &["chmod 600"]);
@@ -156,9 +159,11 @@ fn sudo(node: &Node, account: &Account, role: &Role, said: Option<&SudoRights>, 
         };
         return section.skipped("sudo", user, why);
     };
+
     for why in &found.unread {
         section.skipped("sudo", user, why.clone());
     }
+
     for right in &found.rights {
         let password = if right.nopasswd { "without a password" } else { "with its password" };
         let place = &right.place;
@@ -166,6 +171,7 @@ fn sudo(node: &Node, account: &Account, role: &Role, said: Option<&SudoRights>, 
         let fix = format!(
             "if you do not administer this node as {user}, comment the rule out with visudo (see `sudo -l -U {user}`)"
         );
+
         if !right.as_root() {
             let text = format!("{role} may run `{command}` as {} {password}", right.runas);
             section.warning("sudo-other", user, text, fix);
@@ -238,6 +244,7 @@ pub fn check_files(
             let fix = format!("install it, or correct the path in {}", platform().configuration());
             return section.error("command-missing", path, format!("{what} does not exist"), fix);
         }
+
         let Some(mut steps) = section.if_present(id, path, steps) else { return };
         // A masked unit or drop-in is a link to /dev/null, where writing changes nothing.
         steps.retain(|step| step.path != Path::new("/dev/null"));
@@ -251,6 +258,7 @@ pub fn check_files(
                 }
                 Writer::Everybody => "every user".to_owned(),
             };
+
             let place = weak.path.display();
             let text = format!("{who} can replace {what} through {place}, and so run code with its privileges");
             let as_persona = if id == "rung-writable" && zeta_bft_host::ownership::is_users_own(&weak) {
@@ -261,6 +269,7 @@ pub fn check_files(
             section.error(id, path, text, weak.fix() + as_persona);
         }
     };
+
     trust("the zeta-bft binary", &program.display().to_string(), "program-writable", false);
     // Report `zeta-bft-root` only if its own owner or mode is unsafe, to avoid duplicate findings. The check of
     // `program` above already covers their shared parent directories, and the case where `zeta-bft-root` is a link to
@@ -269,12 +278,14 @@ pub fn check_files(
     if node.look(&root_program).is_ok_and(|file| file.path != program && (file.uid != 0 || file.mode & 0o022 != 0)) {
         trust("the zeta-bft-root binary", &root_program.display().to_string(), "program-writable", false);
     }
+
     for folder in UNIT_DIRECTORIES {
         trust("the unit directory", folder, "unit-writable", false);
     }
     for file in unit_files {
         trust("this unit file", file, "unit-writable", false);
     }
+
     let Some(settings) = settings else { return };
     let mut commands = Vec::new();
     for (subject, policy) in &settings.policy.subjects {
@@ -295,6 +306,7 @@ pub fn check_files(
             }
         }
     }
+
     for (step, argv) in commands {
         for (at, word) in argv.iter().enumerate().filter(|(_, word)| word.starts_with('/')) {
             // Besides the program, check each argument that names an existing file, such as a script or a package to
@@ -306,6 +318,7 @@ pub fn check_files(
             }
         }
     }
+
     if let Some(program) = settings.page.command.as_ref().and_then(|page| page.argv.first()) {
         trust("the page command", program, "page-writable", true);
     }

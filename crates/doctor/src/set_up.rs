@@ -29,6 +29,7 @@ pub fn unreadable(error: &ConfigError) -> Section {
         (_, Some(cause)) if !error.to_string().contains(&cause.to_string()) => format!("{error}: {cause}"),
         _ => error.to_string(),
     };
+
     match error {
         ConfigError::Unreadable { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
             section.skipped("config-unread", "node.toml", text);
@@ -63,6 +64,7 @@ pub fn check(node: &Node, settings: &Settings) -> Section {
             section.error("roster-insecure", "roster", error.to_string(), fix);
         }
     }
+
     let roster = roster::load(&paths.roster(), &Proto);
     match &roster {
         Ok(roster) => check_roster(roster, settings, &mut section),
@@ -71,12 +73,14 @@ pub fn check(node: &Node, settings: &Settings) -> Section {
             section.error("roster-bad", "roster", error.to_string(), fix);
         }
     }
+
     let roster = roster.ok();
     check_keys(settings, roster.as_deref(), &mut section);
     let power = "it can sign a roster with different voters";
     offline_key::check("operator-key", "operator", &paths.operator_key(), power, &mut section);
     tcp::check(settings, roster.as_deref(), clock::unix().as_secs(), &mut section);
     check_journal(&paths.journal(), &mut section);
+
     let epoch = roster.map_or_else(String::new, |roster| format!("roster {}, ", roster.epoch()));
     let personas = settings.personas.len();
     section.summed_up(format!("node {}: {epoch}{} keys and the journal are valid", settings.node, personas + 1))
@@ -155,6 +159,7 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Sectio
         let listed = roster.and_then(|roster| roster.member(persona)).map(|member| member.key);
         (persona.to_string(), paths.persona_key(persona), listed)
     });
+
     let mut holders: BTreeMap<PublicKey, String> = BTreeMap::new();
     for (holder, path, listed) in [warden].into_iter().chain(personas) {
         let file = path.display().to_string();
@@ -177,6 +182,7 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Sectio
                 continue;
             }
         };
+
         if let Some(listed) = listed.filter(|listed| *listed != public) {
             let text = format!("{file} has public key {public}, but the roster lists {listed} for {holder}");
             section.error(
@@ -186,6 +192,7 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Sectio
                 "restore the key, or put this one in the roster with `zeta-bft apply`",
             );
         }
+
         if let Some(first) = holders.insert(public, holder.clone()) {
             let text = format!("{first} and {holder} share a key; each needs its own");
             section.error("key-shared", &file, text, "replace one of them with `zeta-bft rotate-key`");
@@ -198,6 +205,7 @@ fn check_journal(path: &Path, section: &mut Section) {
     let restore = "move it aside and restore it from a backup. Without one, stop the committee, move the journal, the \
          roster and the warden's key away, and run `zeta-bft init` (or `zeta-bft up`); that resets budgets, holds and \
          quarantines";
+
     // Do not follow links, and limit the size of the read, because the unprivileged warden owns the journal's
     // directory.
     let mut bytes = Vec::new();
@@ -233,15 +241,18 @@ pub fn check_owners(node: &Node, paths: &Paths, cast: &Cast, accounts: &Accounts
     // The owner of the journal and its directory is checked only if the warden's user exists.
     places.extend(journal.parent().map(|folder| (folder.to_owned(), warden, 0o077)));
     places.push((journal.clone(), warden, 0o077));
+
     // `env` holds the environment files of the personas' CLIs, which are as secret as the keys.
     for folder in [paths.keys(), paths.config().join("env")] {
         let names = section.if_present("owners", &folder.display().to_string(), node.names(&folder));
         places.extend(names.iter().flatten().map(|name| (folder.join(name), Some(0), 0o077)));
     }
+
     for (path, owner, closed) in places {
         let place = path.display().to_string();
         // Other checks report missing files.
         let Some(look) = section.if_present("owners", &place, node.look(&path)) else { continue };
+
         if let Some(owner) = owner.filter(|owner| *owner != look.uid) {
             let is = accounts.name_of(look.uid);
             let should = accounts.name_of(owner);
@@ -249,6 +260,7 @@ pub fn check_owners(node: &Node, paths: &Paths, cast: &Cast, accounts: &Accounts
             let fix = permissions::advice(&path, UNALTERED, &[&format!("chown {should}")]);
             section.error("owner", &place, text, fix);
         }
+
         if look.mode & closed != 0 {
             let may = if look.mode & closed & 0o022 != 0 { "write" } else { "read" };
             let text = format!("mode {:04o} lets other users {may} it: {}", look.mode, harm(&path, paths));
@@ -363,16 +375,20 @@ mod tests {
                 .map(|finding| (finding.level, finding.command().unwrap()))
                 .collect()
         };
+
         let folder = "/etc/zeta-bft/conf.d";
         let fragment = "/etc/zeta-bft/conf.d/x.toml";
         // A hidden file, such as an editor's, is not part of the configuration.
         let tree = node().file(fragment, "").file("/etc/zeta-bft/conf.d/.x.toml", "");
         let tree = tree.mode("/etc/zeta-bft/conf.d/.x.toml", 0o600);
         assert_eq!(fixes(&tree), []);
+
         let tree = tree.mode(fragment, 0o640);
         assert_eq!(fixes(&tree), [(Level::Error, format!("chmod o+r {fragment}"))]);
+
         let tree = tree.mode(fragment, 0o644).mode(folder, 0o750);
         assert_eq!(fixes(&tree), [(Level::Error, format!("chmod o+rx {folder}"))]);
+
         let tree = tree.mode(folder, 0o755).file("/etc/zeta-bft/roster", "").mode("/etc/zeta-bft/roster", 0o600);
         let tree = tree.mode("/etc/zeta-bft/node.toml", 0o640);
         let files = ["node.toml", "roster"].map(|name| (Level::Error, format!("chmod o+r /etc/zeta-bft/{name}")));

@@ -42,6 +42,7 @@ pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &m
             }
         }
     }
+
     let mut ca_checked = false;
     for persona in settings.personas.keys() {
         if let Some(material) = of_agent(settings, roster, persona, now, section)
@@ -69,6 +70,7 @@ fn of_agent(
         }
         Ok(material)
     });
+
     match read {
         Ok(material) => {
             check_expiry(&format!("the certificate of {persona}"), &path, material.own_end(), now, section);
@@ -142,10 +144,12 @@ pub fn filters(settings: &Settings, said: &BTreeMap<String, UnitFacts>, section:
         let SubjectKind::Agent(persona) = &policy.kind else { continue };
         // Skip a unit that systemd did not list, because the `units` check already reports it.
         let (unit, Some(filter)) = (&policy.unit, said.get(&policy.unit).map(Filter::of)) else { continue };
+
         let others = settings.tcp.iter().filter(|(other, _)| *other != persona);
         let blocked: BTreeSet<IpAddr> =
             others.map(|(_, tcp)| tcp.address.ip()).filter(|peer| filter.blocks(*peer)).collect();
         let own = settings.tcp.get(persona).map(|tcp| tcp.listen).filter(|own| !own.ip().is_loopback());
+
         if !blocked.is_empty() {
             let blocked: Vec<_> = blocked.iter().map(IpAddr::to_string).collect();
             let blocked = blocked.join(" ");

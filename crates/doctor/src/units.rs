@@ -78,6 +78,7 @@ pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
     if settings.runbooks.iter().any(zeta_bft_runbooks::collector::serves) {
         units.insert(zeta_bft_runbooks::collector::UNIT.to_owned(), Part::Lookout);
     }
+
     for policy in settings.policy.subjects.values() {
         let part = match &policy.kind {
             SubjectKind::Wrapper(persona) => Part::Of(Role::Wrapper(persona.clone())),
@@ -89,6 +90,7 @@ pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
             units.insert("zeta-bft-lookout.service".to_owned(), Part::Lookout);
         }
         units.insert(policy.unit.clone(), part);
+
         for rung in &policy.ladder {
             let template = match &rung.action {
                 Action::RunAsPersona { .. } | Action::Rollback { .. } => "zeta-bft-user-rung",
@@ -99,6 +101,7 @@ pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
             units.insert(format!("{template}@doctor.service"), Part::Instance);
         }
     }
+
     for runbook in &settings.runbooks {
         let template = if runbook.as_persona { "zeta-bft-user-rung" } else { "zeta-bft-runbook" };
         units.insert(format!("{template}@doctor.service"), Part::Instance);
@@ -106,6 +109,7 @@ pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
     if settings.page.command.is_some() {
         units.insert("zeta-bft-page@doctor.service".to_owned(), Part::Instance);
     }
+
     units
 }
 
@@ -218,12 +222,14 @@ impl<'a> Unit<'a> {
         if self.get("NeedDaemonReload") == "yes" {
             self.warning("unit-stale", "the unit file changed after systemd loaded it", "systemctl daemon-reload");
         }
+
         // Skip the remaining checks for a persona's unit that does not run the wrapper. Following their advice, such as
         // setting Type=notify, would make systemd kill the unit's current program.
         if is_unadopted(self.part, self.facts) {
             let text = "the unit does not run `zeta-bft wrap`, so its persona is not checked or restarted";
             return self.error("unit-not-adopted", text, platform().adopt());
         }
+
         if self.part.is_ours() {
             self.ordering(k3s);
         }
@@ -355,12 +361,14 @@ impl<'a> Unit<'a> {
 
     fn daemon(&mut self, user: Option<&String>, accounts: &Accounts) {
         self.user(user, accounts);
+
         let kind = self.get("Type");
         if !matches!(kind, "notify" | "notify-reload") {
             let text =
                 format!("Type={kind} reports the unit as started before it is ready, so repairs are judged too early");
             self.error("unit-type", text, self.drop_in("Type=notify"));
         }
+
         let limit = self.get("StartLimitIntervalUSec");
         if span(limit) != Some(Duration::ZERO) {
             let text = format!(
@@ -369,11 +377,13 @@ impl<'a> Unit<'a> {
             );
             self.warning("unit-start-limit", text, self.drop_in("StartLimitIntervalSec=0 under [Unit]"));
         }
+
         let stop = self.get("TimeoutStopUSec");
         if span(stop).is_none_or(|stop| stop > STOP_LIMIT) {
             let text = format!("TimeoutStopSec={stop} delays the repair of a process that ignores SIGTERM");
             self.warning("unit-stop-timeout", text, self.drop_in("TimeoutStopSec=10s"));
         }
+
         let text = match (self.get("Restart"), self.part) {
             ("always", _) => return,
             (restart, Part::Warden) => format!("Restart={restart}, but only systemd can restart the warden"),

@@ -16,6 +16,7 @@ pub fn check(cast: &Cast, accounts: &Accounts, may_share: bool) -> Section {
             section.error("user-missing", name, text, platform().create_users());
             continue;
         };
+
         if account.uid == 0 {
             let text = format!("{role} would run as root, without any isolation");
             section.error(
@@ -27,6 +28,7 @@ pub fn check(cast: &Cast, accounts: &Accounts, may_share: bool) -> Section {
         }
         holders.entry(account.uid).or_default().push(role.to_string());
     }
+
     for (uid, roles) in holders.iter().filter(|(uid, roles)| **uid != 0 && roles.len() > 1) {
         let name = accounts.name_of(*uid);
         let roles = roles.join(" and ");
@@ -46,6 +48,7 @@ pub fn check(cast: &Cast, accounts: &Accounts, may_share: bool) -> Section {
             section.error("shared-uid", &name, text, fix);
         }
     }
+
     section.summed_up(format!("{} separate users, none of them root", cast.names.len()))
 }
 

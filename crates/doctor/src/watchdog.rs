@@ -25,6 +25,7 @@ pub(super) fn check(node: &Node, answer: Result<String, Unread>) -> Section {
         section.skipped(ID, SUBJECT, "systemd did not report RuntimeWatchdogUSec");
         return section;
     };
+
     let device = tools::value(&answer, "WatchdogDevice").filter(|device| !["", "/dev/watchdog"].contains(device));
     let device = device.unwrap_or("/dev/watchdog0");
     // These attributes exist only in kernels with CONFIG_WATCHDOG_SYSFS.
@@ -32,6 +33,7 @@ pub(super) fn check(node: &Node, answer: Result<String, Unread>) -> Section {
         let file = format!("/sys/class/watchdog/{}/{attribute}", device.trim_start_matches("/dev/"));
         node.read(&file).is_ok_and(|text| text.trim() == value)
     };
+
     let off = |why: String, next: &str| (format!("off: {why}; a hung kernel may stay hung"), Some(next.to_owned()));
     let (text, next) = match timeout {
         _ if node.look(Path::new(device)).is_err() => off(format!("there is no {device}"), LOAD_DRIVER),

@@ -24,11 +24,13 @@ const CONFIRM_PAUSE: Duration = Duration::from_millis(500);
 pub async fn show(paths: &FleetPaths, settings: FleetSettings, json: bool, watch: bool) -> Result<ExitCode, Failure> {
     let mut fleet = Fleet { probe_limit: PROBE_LIMIT, ..Fleet::open(paths, settings)? };
     let text = |view: &FleetView| if json { json_line(view) } else { Ok(table::render(view, Terminal::stdout())) };
+
     let mut view = FleetView::read(&mut fleet).await.map_err(etcd_failed)?;
     if !watch {
         print(&text(&view)?)?;
         return Ok(ExitCode::from(view.exit_code()));
     }
+
     let clear = if json { "" } else { Terminal::stdout().clear_screen() };
     let mut shown = None;
     loop {
@@ -37,6 +39,7 @@ pub async fn show(paths: &FleetPaths, settings: FleetSettings, json: bool, watch
             return Ok(ExitCode::SUCCESS);
         }
         shown = summary;
+
         view = loop {
             tokio::time::sleep(WATCH_PAUSE).await;
             fleet.refresh(paths)?;

@@ -123,12 +123,14 @@ pub fn check(table: &Merged<&FleetFragment>, header: &Place, mut node: Node) -> 
         let place = Place { source: urls.place.source.clone(), span: url.span() };
         Endpoint::parse(url.get_ref()).map_err(|problem| place.complain(problem))
     };
+
     if node.k3s.len() > 1 {
         return header.refuse(format!("[fleet] supports one k3s per node, but {} are configured", node.k3s.len()));
     }
     if node.has_persona_named_fleet {
         return header.refuse(format!("a persona named `fleet` would share the user {USER}; rename it"));
     }
+
     let second = Duration::from_secs(1);
     let longest = Duration::from_millis(MAX_INTERVAL_MS);
     // If the warden's metrics port is 0 (any free port), several nodes probably share this host. Use port 0 for the

@@ -74,9 +74,11 @@ impl Survey {
         if restarting.len() >= slots as usize {
             return Some(format!("k3s is still restarting on {}", name_some(restarting)));
         }
+
         if group == Group::Worker {
             return None;
         }
+
         // Count a failing server whose k3s still runs as up, once the operator has acknowledged the failure with `fleet
         // resume`. Otherwise two failing servers would each wait forever for the other to recover.
         let is_up = |name: &str, k3s: &K3s| {
@@ -85,6 +87,7 @@ impl Survey {
         let others = self.servers.iter().filter(|(name, _)| *name != node);
         let (up, down): (Vec<_>, Vec<_>) = others.partition(|(name, k3s)| k3s.as_ref().is_some_and(|k| is_up(name, k)));
         let others = up.len() + down.len();
+
         // A majority of all servers must stay up while this one restarts. With only one or two servers that is
         // impossible, so require just that every other server is up.
         let servers = others + 1;

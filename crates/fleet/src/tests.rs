@@ -119,6 +119,7 @@ fn a_k3s_server_restarts_only_if_the_other_servers_keep_a_majority() {
         for (condition, name) in others.iter().filter(|(condition, _)| *condition != "absent") {
             survey.add(&status(name, condition), NOW_MS);
         }
+
         let acknowledged = failures(if acknowledged { 4 } else { 0 });
         let objection = survey.objection("me", Group::Server, 1, &acknowledged);
         assert_eq!(objection.is_none(), bearable, "{others:?}: {objection:?}");

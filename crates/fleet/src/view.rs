@@ -95,12 +95,14 @@ impl FleetView {
             // local stall, so repeat it.
             (etcd, _) = fleet.store.probe(fleet.probe_limit).await;
         }
+
         let mut nodes = nodes(fleet).await?;
         for node in nodes.iter_mut().filter(|node| node.verified && node.stale && !etcd.raised().is_empty()) {
             node.note = Some("it cannot report while etcd's alarm is raised".to_owned());
         }
         let mut unlocks = fleet.store.unlocks().await?;
         unlocks.sort_by_key(|unlock| std::cmp::Reverse(unlock.at_ms));
+
         let mut notes: Vec<_> = etcd.problems().iter().map(|(text, advice)| format!("{text}. {advice}")).collect();
         let is_quiet = notes.is_empty();
         notes.extend(etcd.is_restricted.then(|| format!("{RESTRICTED}. {RESTRICTED_ADVICE}")));
@@ -108,10 +110,12 @@ impl FleetView {
         if fleet.settings.endpoints.iter().any(|endpoint| endpoint.tls) && !fleet.store.is_confined().await? {
             notes.push("etcd lets this node write any key; run `zeta-bft fleet authorize`".to_owned());
         }
+
         let now_ms = clock::unix_ms();
         let switch = |switch: &Switch| switch.is_on(now_ms).then(|| SwitchView::of(switch));
         let hold = switch(&shared.hold.switch);
         let breaker = switch(&shared.breaker.switch);
+
         let enrolled = || nodes.iter().filter(|node| node.enrolled);
         let is_quiet = is_quiet && shared.slots.is_empty() && hold.is_none() && breaker.is_none();
         let status = if enrolled().any(|node| node.health == NodeHealth::Lost.as_str()) {
@@ -121,6 +125,7 @@ impl FleetView {
         } else {
             NodeHealth::Degraded
         };
+
         Ok(Self {
             cluster: fleet.settings.cluster.to_string(),
             status,
@@ -197,6 +202,7 @@ impl NodeView {
             ..Self::default()
         };
         let Some(status) = checked.ok().or_else(|| Status::peek(value)) else { return unread };
+
         let now_ms = clock::unix_ms();
         let stale = status.is_stale(now_ms);
         let (health, note) = match doubt {
@@ -205,6 +211,7 @@ impl NodeView {
             None if stale => ("stale", Some(format!("silent; it last reported {}", status.health.as_str()))),
             None => (status.health.as_str(), status.note),
         };
+
         Self {
             health,
             note,

@@ -103,6 +103,7 @@ impl Capture {
         if self.saw_text && self.last_event.is_none() && !names_session {
             return;
         }
+
         let Some((format, event)) = adapter.format.zip(Event::parse(adapter, object)) else { return };
         match event {
             Event::QuotaReset(at) => self.quota_reset = at,

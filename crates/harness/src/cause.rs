@@ -20,6 +20,7 @@ pub(super) fn named(adapter: &Adapter, error: &CliError) -> Option<Reason> {
         let mut rules = adapter.rules.iter().chain(API).chain(GENERIC).filter(|rule| allowed(rule.reason));
         rules.find(|rule| rule.pattern.is_match(text)).map(|rule| rule.reason)
     };
+
     let status = error.status.filter(|status| (400..600).contains(status));
     if let Some(status) = status.or_else(|| HTTP_STATUS.capture(text)?.parse().ok()) {
         // Classify by HTTP status first. Where vendors use one 4xx status for several causes, use the error's type or
@@ -38,6 +39,7 @@ pub(super) fn named(adapter: &Adapter, error: &CliError) -> Option<Reason> {
                 .unwrap_or(Reason::Setup),
         });
     }
+
     error.kind.or_else(|| exhausted_resource(error)).or_else(|| if is_crash(error) { None } else { wording(|_| true) })
 }
 

@@ -104,6 +104,7 @@ pub fn persona(
     place.check_known("vendor", value, VENDORS)?;
     let vendor = VendorId::new(value).map_err(|error| place.complain(error.to_string()))?;
     let tick = tick_command::resolve(keys, name, header)?;
+
     Ok(PersonaSettings {
         working_dir: match keys.get(|p| p.working_dir) {
             Some(at) if !at.value.starts_with('/') => return at.refuse("working_dir must be an absolute path"),
@@ -147,10 +148,12 @@ fn configured_patterns(keys: &Merged<PersonaKeys<'_>>) -> Result<Vec<FaultPatter
             let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ");
             place.complain_with("invalid regular expression", why)
         })?;
+
         if regex.is_match("") {
             let message = "this pattern matches every line, so it would hide every failed tick: make it more specific";
             return place.refuse(message);
         }
+
         let reason = match pattern.reason {
             ReasonWord::Quota => Reason::Quota,
             ReasonWord::Auth => Reason::Auth,
@@ -161,5 +164,6 @@ fn configured_patterns(keys: &Merged<PersonaKeys<'_>>) -> Result<Vec<FaultPatter
         };
         Ok(FaultPattern { regex: regex.into(), reason, loose: false })
     };
+
     list.items.iter().map(compile).collect()
 }

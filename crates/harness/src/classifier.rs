@@ -155,9 +155,11 @@ impl<'a> Classifier<'a> {
         {
             error.status = error.status.or(Some(u64::from(code.unsigned_abs()) + 256));
         }
+
         if let Some(report) = self.operator_patterns(event, error.as_ref(), tick, now) {
             return report;
         }
+
         let error = error.map(|error| with_cause(adapter, error, capture, tick));
         let by_error = || cause::of(adapter, error.as_ref()?);
         let by_exit_code = || {
@@ -173,6 +175,7 @@ impl<'a> Classifier<'a> {
         if let Some(reason) = reason {
             return environment(adapter, reason, &error.unwrap_or_default(), now);
         }
+
         // An `unmarked` error is just the CLI's last output, in which no line was labelled as an error. After exit 0 or
         // a timeout, ignore it, because it is usually a start-up notice. After a crash, keep it as a possible
         // explanation.

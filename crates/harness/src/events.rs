@@ -42,6 +42,7 @@ fn claude(adapter: &Adapter, event: &Value) -> Option<Event> {
         kind: claude_error_type(text(&event["error"])),
         ..CliError::from_api(message)
     };
+
     Some(match (text(&event["type"]), text(&event["subtype"])) {
         ("system", "init") => Event::Started,
         ("system", "task_started") => Event::BackgroundTaskStarted,

@@ -37,11 +37,13 @@ impl JsonStream {
         if self.skip_line {
             return None;
         }
+
         // A `{` in the first column always starts a new object, so that parsing recovers if the previous object was
         // truncated.
         if byte == b'{' && (line_start || (self.in_array && self.object.is_none())) {
             self.object = Some(PartialObject::default());
         }
+
         if let Some(object) = &mut self.object {
             object.push(byte);
             if object.depth == 0 {
@@ -51,6 +53,7 @@ impl JsonStream {
             }
             return (object.kept.len() > MAX_OBJECT).then(|| self.skip());
         }
+
         match byte {
             b'[' if line_start => self.in_array = true,
             b']' if self.in_array => self.in_array = false,
@@ -92,6 +95,7 @@ impl PartialObject {
                 !byte.is_ascii_whitespace()
             }
         };
+
         if self.dropping_member {
             self.dropping_member = self.depth > 1;
         } else if self.depth > MAX_DEPTH || (self.depth > 1 && self.kept.len() > self.member_start + MAX_MEMBER) {

@@ -81,6 +81,7 @@ pub fn command(cli: Harness, tick: &[String], question: &Question, read_config: 
         Harness::Kiro => (&["--trust-tools="], None),
         Harness::Agy => (&["--mode", "plan"], None),
     };
+
     let program = [tick.first().map_or(adapter.program, String::as_str)];
     let mut argv: Vec<_> = [&program[..], adapter.headless, flags].concat().into_iter().map(str::to_owned).collect();
     match cli {
@@ -90,6 +91,7 @@ pub fn command(cli: Harness, tick: &[String], question: &Question, read_config: 
         Harness::Codex => argv.push(without_codex_servers(&kept, read_config)),
         Harness::Gemini | Harness::Kiro => {}
     }
+
     argv.extend(kept.into_iter().flatten().map(str::to_owned));
     adapter.push_prompt(&mut argv, &prompt(question));
     CliCommand { argv, file }

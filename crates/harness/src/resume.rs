@@ -108,6 +108,7 @@ fn civil(text: &str, now: &Zoned) -> Option<i64> {
         Week(Weekday),
         Date(i8, i8, Option<i16>),
     }
+
     let mut rest = text;
     let mut day = Day::Any;
     if let Some(after) = rest.get(..8).filter(|word| word.eq_ignore_ascii_case("tomorrow")).map(|_| &rest[8..]) {
@@ -117,6 +118,7 @@ fn civil(text: &str, now: &Zoned) -> Option<i64> {
         day = Day::Week(weekday(&found)?);
         rest = &rest[found.get(0)?.end()..];
     }
+
     rest = rest.trim_start_matches([' ', ',']);
     if let Some(found) = DATE.regex().captures(rest) {
         let year = found.get(3).map(|year| year.as_str().parse()).transpose().ok()?;
@@ -129,6 +131,7 @@ fn civil(text: &str, now: &Zoned) -> Option<i64> {
         day = Day::Date(date.month(), date.day(), Some(date.year()));
         rest = after;
     }
+
     rest = rest.trim_start_matches([' ', ',']);
     rest = rest.strip_prefix("at ").unwrap_or(rest);
     let time = match TIME.regex().captures(rest) {
@@ -139,10 +142,12 @@ fn civil(text: &str, now: &Zoned) -> Option<i64> {
         None if matches!(day, Day::Any) => return None,
         None => Time::midnight(),
     };
+
     let zone = ZONE.capture(rest).map_or_else(|| Some(now.time_zone().clone()), zone)?;
     let here = now.with_time_zone(zone.clone());
     let at = |date: Date| zone.to_zoned(date.to_datetime(time)).ok();
     let upcoming = |at: &Zoned| at.timestamp().as_second() + CURRENT_MINUTE > here.timestamp().as_second();
+
     let at = match day {
         Day::Any => at(here.date()).filter(upcoming).or_else(|| at(here.date().tomorrow().ok()?)),
         Day::Tomorrow => at(here.date().tomorrow().ok()?),

@@ -32,6 +32,7 @@ impl Usage {
         if blocks.is_empty() && cost_usd.is_none() {
             return None;
         }
+
         let sum = |names: &[&str]| -> u64 {
             let counts = blocks.iter().filter_map(|block| names.iter().find_map(|name| block[name].as_u64()));
             counts.filter(|count| *count <= u64::from(MAX_REPORTED)).sum()
@@ -39,6 +40,7 @@ impl Usage {
         let input = sum(&["input_tokens", "prompt"]);
         let cache_read = sum(&["cache_read_input_tokens", "cached_input_tokens", "cache_read_tokens", "cached"]);
         let cache_write = sum(&["cache_creation_input_tokens", "cache_write_input_tokens"]);
+
         // `input` must exclude cached tokens. Two formats already do: Anthropic's, recognised by
         // `cache_creation_input_tokens`, and the `agy` CLI's, recognised by `cache_read_tokens`. For all others,
         // subtract them.

@@ -91,6 +91,7 @@ impl Work {
     /// Records the activities in one event of the CLI's output. The final result event is handled separately.
     pub fn record(&mut self, activities: Vec<Activity<'_>>) {
         self.streamed = true;
+
         for activity in activities {
             match activity {
                 Activity::Message(text) | Activity::Piece(text) if is_blank(text) && !self.answer_is_final => {}
@@ -128,6 +129,7 @@ impl Work {
                 self.set_answer(text);
             }
         }
+
         let count = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
         self.tools.reported_calls = summary.tool_calls.map(count);
         if let Some(tool) = summary.denied.last() {
@@ -137,6 +139,7 @@ impl Work {
             // earlier event showed that call as done.
             self.tools.last_was_denied |= format == Format::Agy;
         }
+
         self.result = LastResult {
             has_details: summary.answer.or(summary.stop_reason).is_some()
                 || summary.turns.or(summary.output_tokens).is_some(),
@@ -171,11 +174,13 @@ impl Work {
         if result.model_not_run && self.model_events == 0 {
             return Some(Shortfall::ModelNotRun(&self.answer));
         }
+
         let attempts = tools.calls.max(tools.ended).max(tools.reported_calls.unwrap_or(0));
         let none_ran = attempts <= tools.inconclusive.saturating_add(tools.not_started).saturating_add(tools.denied);
         if none_ran && tools.not_started > 0 {
             return Some(Shortfall::ToolsNotStarted(&tools.start_error));
         }
+
         // For Codex, also look for a sandbox error in the answer, because Codex prints no event for a command that its
         // sandbox refuses to start.
         if none_ran
@@ -184,10 +189,12 @@ impl Work {
         {
             return Some(Shortfall::ToolsNotStarted(error));
         }
+
         let ended_by_denial = !self.answer_is_final && tools.denied > 0 && (none_ran || tools.last_was_denied);
         if ended_by_denial || (none_ran && tools.denied.min(attempts) > 1) {
             return Some(Shortfall::Denied(&tools.denial));
         }
+
         let is_cut_short = match result.stop_reason.to_ascii_lowercase().replace('_', "").as_str() {
             "cancelled" | "canceled" | "refusal" | "maxturnrequests" => true,
             "maxtokens" | "modelcontextwindowexceeded" => !self.answer_is_final,
@@ -196,6 +203,7 @@ impl Work {
         if is_cut_short {
             return Some(Shortfall::Stopped(&result.stop_reason));
         }
+
         let shows_work = self.model_events > 0 || attempts > 0 || !self.answer.is_empty();
         // If the CLI streams no events, an empty answer does not prove that the model did nothing. Assume that it
         // worked if the result reports output tokens, or has no answer, stop reason or counts to judge by.

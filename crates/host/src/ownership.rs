@@ -176,6 +176,7 @@ impl Node {
         let mut at = PathBuf::from("/");
         let mut steps = vec![self.stat(&at)?];
         let mut links = 0;
+
         while let Some(part) = todo.pop_front() {
             match Path::new(&part).components().next() {
                 Some(Component::RootDir) => at = PathBuf::from("/"),
@@ -203,6 +204,7 @@ impl Node {
                 _ => {}
             }
         }
+
         Ok(steps)
     }
 
@@ -261,12 +263,14 @@ pub fn weaknesses(steps: &[Look]) -> Vec<Weakness> {
     let mut sticky = false;
     for step in steps {
         let mut weak = |writer| found.push(Weakness { path: step.path.clone(), writer });
+
         // A symlink's mode has no effect. Its owner matters only in a sticky directory, where owning an entry allows
         // replacing it.
         let link = step.kind == Kind::Link;
         if step.uid != 0 && (!link || sticky) {
             weak(Writer::User(step.uid));
         }
+
         // Write permission on a sticky directory is not a weakness, because users cannot replace each other's files
         // there.
         let is_sticky_dir = step.kind == Kind::Folder && step.mode & 0o1000 != 0;
@@ -282,6 +286,7 @@ pub fn weaknesses(steps: &[Look]) -> Vec<Weakness> {
             sticky = is_sticky_dir;
         }
     }
+
     found
 }
 

@@ -138,6 +138,7 @@ async fn keep_following(
     let mut backoff = RECONNECT;
     let mut memories = Memories::new();
     let mut logged = None;
+
     loop {
         let (asks, mut asked) = mpsc::channel(ASKS);
         let lost = match Observer::connect(&wanted, &memories, asks, events.clone()).await {
@@ -146,6 +147,7 @@ async fn keep_following(
                 logged = None;
                 tracing::info!("connected to systemd");
                 live.send_replace(Some(connected));
+
                 let Err(lost) = observer.run(&mut asked).await;
                 memories = observer.memories();
                 asked.close();
@@ -156,16 +158,19 @@ async fn keep_following(
             }
             Err(lost) => lost,
         };
+
         live.send_replace(None);
         if matches!(lost, Lost::Unheard) || events.is_closed() {
             return;
         }
+
         // Log each cause once, not on every retry.
         let cause = lost.to_string();
         if logged.as_ref() != Some(&cause) {
             tracing::warn!(cause, "no connection to systemd; unit states are unknown until it is back");
             logged = Some(cause);
         }
+
         for Wanted { subject, .. } in &wanted {
             if events.send(BackendEvent::Unit(subject.clone(), None)).await.is_err() {
                 return;

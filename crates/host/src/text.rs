@@ -10,6 +10,7 @@ pub fn is_invisible(c: char) -> bool {
 pub fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();
+
     while let Some(c) = chars.next() {
         match c {
             '\u{1b}' => match chars.next() {

@@ -43,6 +43,7 @@ pub fn scan(bytes: &[u8]) -> Scan {
     let damaged = |at: usize, why: String| Some(Damage { at: at as u64, why });
     let written = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let mut scan = Scan { written: written as u64, ..Scan::default() };
+
     let salt = match check_file_header(bytes) {
         Ok(salt) => salt,
         Err(why) => {
@@ -51,6 +52,7 @@ pub fn scan(bytes: &[u8]) -> Scan {
         }
     };
     scan.salt = Some(salt);
+
     let mut at = FILE_HEADER;
     while at < written {
         let follows = scan.records.last().map(|last| JournalHead { seq: last.seq, hash: last.hash });
@@ -67,6 +69,7 @@ pub fn scan(bytes: &[u8]) -> Scan {
             }
         }
     }
+
     scan.end = at as u64;
     scan
 }

@@ -206,16 +206,19 @@ impl<D: Disk> Journal<D> {
         if len > MAX_FILE {
             return Err(JournalError::TooLarge { len });
         }
+
         let bytes = disk.read().map_err(io("read"))?;
         let scan = scan(&bytes);
         let head = scan.head();
         let damage = scan.damage.clone();
         let erased = if damage.is_some() { 0 } else { scan.written.saturating_sub(scan.end) };
+
         if damage.is_none() {
             let end = usize::try_from(scan.end).unwrap_or(bytes.len()).min(bytes.len());
             if erased > 0 {
                 disk.write_at(scan.end, &vec![0; erased as usize]).map_err(io("mend"))?;
             }
+
             // Rewrite and sync the valid records. If an earlier sync failed, they may exist only in the page cache,
             // because the kernel does not retry the write. Also zero the space for the next record to allocate its
             // blocks, which a file restored from a backup may lack.
@@ -225,6 +228,7 @@ impl<D: Disk> Journal<D> {
             disk.write_at(0, &valid[..rewrite_len]).map_err(io("rewrite"))?;
             disk.sync().map_err(io("sync"))?;
         }
+
         // A file without a salt is damaged and read-only, so the all-zero placeholder is never used for a write.
         let salt = scan.salt.unwrap_or(Salt::new([0; 16]));
         let mut journal =
@@ -306,6 +310,7 @@ impl<D: Disk> Journal<D> {
     ) -> Result<JournalHead, JournalError> {
         self.check_writable()?;
         self.sync()?;
+
         let mut head = self.head;
         let mut bytes = file_header(&salt);
         let records =
@@ -320,6 +325,7 @@ impl<D: Disk> Journal<D> {
             bytes.extend_from_slice(&record_bytes(&salt, kind, seq, seq - 1, &head.hash, encoded));
             head = JournalHead { seq, hash: chain_hash(&head.hash, seq, encoded) };
         }
+
         let len = bytes.len() as u64 + RESERVE + CHUNK;
         match self.disk.write_beside(&bytes, len) {
             Ok(()) => {}
@@ -327,6 +333,7 @@ impl<D: Disk> Journal<D> {
             Err(source) => return Err(self.poison("write a copy of", source)),
         }
         commit_temp_file(&mut self.disk).map_err(|(doing, source)| self.poison(doing, source))?;
+
         self.salt = salt;
         self.head = head;
         self.durable = head.seq;

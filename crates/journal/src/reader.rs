@@ -149,11 +149,13 @@ mod tests {
             journal.append(journal.head().seq + 1, journal.head().hash, &vec![7; len]).unwrap();
             journal.sync().unwrap();
         }
+
         let whole = std::fs::read(path).unwrap();
         let end = journal.size() as usize;
         for at in (0..200).chain(end - 120..end + 20).step_by(9) {
             let mut flipped = whole[..end + 20].to_vec();
             flipped[at] ^= 4;
+
             for bytes in [&whole[..at], &flipped] {
                 let expected = scan(bytes);
                 let mut reader = Reader::new(io::Cursor::new(bytes));

@@ -146,6 +146,7 @@ impl Replay {
         if at == 0 && !matches!(record, Record::Head(_)) && (stored.seq, stored.previous) != (1, Digest::default()) {
             return Err("the journal starts with neither record 1 nor a signed compaction record".into());
         }
+
         match record {
             Record::Boot { instance, boot, .. } => self.boot = Some((at, instance, boot)),
             Record::Receipt(envelope) => {
@@ -185,6 +186,7 @@ impl Replay {
                 }
             }
         }
+
         Ok(())
     }
 

@@ -70,14 +70,17 @@ fn a_file_truncated_at_any_byte_yields_exactly_its_complete_records() {
             assert!(found.records.len() >= whole, "cut at {cut}");
             assert_eq!(payloads(&found.records), FOUR[..found.records.len()], "cut at {cut}");
         }
+
         let disk = MemoryDisk::new(Some(bytes[..cut].to_vec()));
         let mut opened = Journal::open_on(disk.clone()).unwrap();
         assert_eq!(payloads(&opened.records), FOUR[..whole], "cut at {cut}");
+
         append(&mut opened.journal, b"next").unwrap();
         opened.journal.sync().unwrap();
         let again = Journal::open_on(disk).unwrap();
         assert_eq!((again.records.len(), again.erased), (whole + 1, 0), "cut at {cut}");
     }
+
     for cut in 0..FILE_HEADER {
         assert!(scan(&bytes[..cut]).damage.is_some(), "cut at {cut}");
     }

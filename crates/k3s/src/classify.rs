@@ -257,6 +257,7 @@ impl Judge {
         if sample.run != Some(run) {
             return unusable(reading, Withheld::OtherRun);
         }
+
         let word = UnitWord::of(unit.state, reading);
         let last_error = sample.run_log().and_then(|log| log.last_error.as_deref());
         let facts = Facts {
@@ -277,6 +278,7 @@ impl Judge {
         else {
             return unusable(reading, Withheld::Doubt("no rule matches".into()));
         };
+
         let tried = finding.lasting.as_ref().filter(|cause| {
             history.step_took_effect(cause, sample) || history.has_found(run) && began_when_due(row, &facts, unit.state)
         });
@@ -284,6 +286,7 @@ impl Judge {
         let class = row.class.filter(|_| !in_vain);
         let counts = class.filter(|class| soft || *class == FaultClass::Broken);
         let samples = counts.map_or(0, |class| history.consecutive(sample, run, class));
+
         let of_before = row.when.asks_last_words() && facts.is_of_before();
         let ended = matches!(reading, UnitReading::Crashed(_));
         let asks_end = class == Some(FaultClass::Crash) || row.when.asks_last_words();
@@ -302,15 +305,18 @@ impl Judge {
         if let Some(withheld) = withheld {
             return held_back(finding, reading, withheld, counts);
         }
+
         // A finding that asks for no repair is shown at once, but it may page only after enough consecutive samples
         // agree.
         let confirmed = counts.is_none() || samples >= self.required_samples;
+
         // If k3s dies with the same fatal line again, restarting does not help, so stop requesting restarts. Keep
         // requesting steps that deal with an empty key or a damaged datastore. Their fatal line repeats until the step
         // has run, and only the warden knows whether it has.
         let restarts = matches!(row.act, Act::Restart | Act::PlannedRestart);
         let again = facts.fatal().filter(|_| facts.same_fatal >= 2 && restarts).map(signature);
         let came_back = tried.map(Cause::to_string).or(again).filter(|_| row.moves());
+
         // A fault that returns after its repair normally pages, but not during the start-up grace period. Just after a
         // restart to renew k3s's certificates, the sample may still show the old ones.
         let young = sample.age.is_some_and(|age| self.grace(age).is_some());

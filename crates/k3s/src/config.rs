@@ -107,6 +107,7 @@ pub fn read(
         faults: keys.last_list(|keys| keys.faults.as_ref()).map_or(Ok(Vec::new()), rules)?,
         ignored: keys.last_list(|keys| keys.ignored_faults.as_ref()).map_or(Ok(Vec::new()), ignored)?,
     };
+
     let settings = config.observer();
     let culprit = api.filter(|_| !settings.address.ip().is_loopback()).or(node_name);
     settings.check().map_err(|error| culprit.as_ref().map_or(header, |at| &at.place).complain(error.to_string()))?;
@@ -144,11 +145,13 @@ pub fn first_key(keys: &Merged<Keys<'_>>) -> Option<(&'static str, Place)> {
     macro_rules! first {
         ($($key:ident),*) => { None$(.or_else(|| Some((stringify!($key), keys.get(|keys| keys.$key)?.place))))* };
     }
+
     let ignored = || {
         keys.last_list(|keys| keys.ignored_faults.as_ref()).and_then(|list| Some(list.at(list.items.first()?).place))
     };
     let faults =
         || keys.last_list(|keys| keys.faults.as_ref()).and_then(|list| Some(list.at(&list.items.first()?.name).place));
+
     first!(
         role,
         data_dir,

@@ -125,6 +125,7 @@ impl Scanner {
 
     pub(crate) fn push(&mut self, line: &str) {
         let failure = |fault| Some(Failure { fault, line: untrusted::line(line) });
+
         if is_start(line) {
             *self = Self::default();
         } else if let Some(plugin) =

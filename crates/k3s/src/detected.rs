@@ -48,6 +48,7 @@ impl Detected {
         grace: Duration,
     ) -> Option<String> {
         let failing = sample.runtime.as_ref().filter(|runtime| runtime.state.passes() == Some(false));
+
         match self {
             Self::CrashLoop => {
                 let (crashes, span) = history.crashes(sample, ended);

@@ -51,6 +51,7 @@ pub fn diagnose(config: &K3sConfig, state: State, runs: &[Run]) -> Finding {
     let none = Run::default();
     let last = runs.last().unwrap_or(&none);
     let has_ended = |run: &&Run| run.exited || run.log.last_error.is_some();
+
     let replayed: Vec<&Run> = match state {
         State::Starting | State::Unready | State::CutOff => vec![last],
         // Look for the crash in the last two invocations, because a saved log of a crash loop usually ends before the
@@ -73,6 +74,7 @@ pub fn diagnose(config: &K3sConfig, state: State, runs: &[Run]) -> Finding {
             earlier.iter().filter(|run| run.ended_ago < FORGET && run.log.last_error.is_some()).chain([last]).collect()
         }
     };
+
     let mut replay = Replay { judge: Judge::new(config), history: History::default(), now: Timestamp::ZERO, config };
     let findings = (1..).zip(replayed).map(|(number, run)| replay.run(number, state, run));
     findings.reduce(|_, later| later).expect("at least one run is replayed")
@@ -91,6 +93,7 @@ impl Replay<'_> {
     fn run(&mut self, number: u8, state: State, run: &Run) -> Finding {
         let incarnation = Incarnation { invocation: InvocationId([number; 16]), ..Incarnation::default() };
         let unit = unit(state, incarnation, self.now, LastExit::Code(run.code.unwrap_or(1)));
+
         let mut sample = self.probes(state);
         let mut log = run.log.clone();
         if sample.age.is_none() {
@@ -106,6 +109,7 @@ impl Replay<'_> {
             failing_for: Duration::ZERO,
             failure: Some(failure),
         });
+
         let mut samples = self.config.failed_looks;
         loop {
             self.now = self.now + Duration::from_secs(1);
@@ -113,6 +117,7 @@ impl Replay<'_> {
             let unit = Unit { state: &unit, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
             let finding = self.judge.finding(self.now, &sample, unit, &self.history);
             classify::record(&finding, &mut self.history, &sample, unit.state);
+
             samples = samples.saturating_sub(1);
             if samples == 0 {
                 return finding;
@@ -131,10 +136,12 @@ impl Replay<'_> {
             State::Unready | State::CutOff => (ok.clone(), ok.clone(), status(500, "[-]informer-sync failed"), ok),
             State::CrashLoop | State::Failed => (Probe::Refused, Probe::Refused, Probe::Refused, Probe::Refused),
         };
+
         let is_server = self.config.role == Role::Server;
         let api = |probe| if is_server { probe } else { Probe::Off };
         let plenty = 1 << 40;
         let path = self.config.data().to_owned();
+
         Sample {
             at: self.now,
             run: None,

@@ -223,6 +223,7 @@ impl Setup {
         {
             found.push(format!("api is https://{api} but k3s listens on {}: remove `api`", self.api));
         }
+
         // Report a different data directory instead of adopting it, because repair steps take their paths only from
         // node.toml.
         if config.data() != self.data_dir {
@@ -232,6 +233,7 @@ impl Setup {
                 config.data().display()
             ));
         }
+
         if let Some((configured, actual)) = config.node.as_ref().zip(self.node_name.as_ref()).filter(|(a, b)| a != b) {
             found.push(format!("node_name is {configured} but k3s registers as {actual}: remove `node_name`"));
         }

@@ -159,6 +159,7 @@ impl Endpoint {
                 result = &mut checking, if owner_checked.is_none() => owner_checked = Some(result),
             }
         };
+
         let owner_checked = async {
             match owner_checked {
                 Some(result) => result,
@@ -171,6 +172,7 @@ impl Endpoint {
             self.set_leaf(None);
             return Err(owner_checked.await.err().unwrap_or(Probe::TimedOut));
         };
+
         let mut connection = connected?;
         if identity.is_none() {
             owner_checked.await?;

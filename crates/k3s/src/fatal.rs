@@ -77,18 +77,21 @@ pub fn arguments(unit: &str) -> Vec<String> {
 pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationId>) -> io::Result<Option<Fatal>> {
     let mut runs: Vec<InvocationId> = present.into_iter().collect();
     let most = runs.len() + 1;
+
     // A line counts as fatal only if its process logged little after it. Entries come newest first, so keep for each
     // process the time of its last entry, and the number of ordinary log records that follow the current entry.
     let mut ends: BTreeMap<(InvocationId, u32), (u64, usize)> = BTreeMap::new();
     // k3s may log an error and then shut down in an orderly way instead of crashing. Once such a line is found, this
     // holds the pid that logged it and the line.
     let mut in_order: Option<(u32, Fatal)> = None;
+
     let mut journal = journal.take(READ_MAX);
     let mut bytes = Vec::new();
     while let Some(whole) = next_line(&mut journal, &mut bytes)? {
         let entry = whole.then(|| serde_json::from_slice::<Entry>(&bytes).ok()).flatten();
         let Some(entry) = entry.filter(|entry| entry.unit == unit) else { continue };
         let Some(run) = entry.run.as_str().and_then(invocation) else { continue };
+
         if in_order.as_ref().is_some_and(|(_, said)| said.run != run) {
             break;
         }
@@ -98,6 +101,7 @@ pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationI
             }
             runs.push(run);
         }
+
         let (Some(process), Some(at)) = (number(&entry.process), number(&entry.at)) else { continue };
         // Entries are newest first, so the first one seen is the process's last.
         let (end, records) = ends.entry((run, process)).or_insert((at, 0));
@@ -105,6 +109,7 @@ pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationI
         let went_on = in_order.is_some() || before_end > MAX_TAIL_MICROS || *records > AFTERWORDS;
         let counts = |message: &Cow<'_, str>| !went_on || message.contains(ENDS_IN_ORDER);
         let Some(message) = text(&entry.message).filter(counts) else { continue };
+
         // Match only the message's first line, and keep its indentation. Later or indented lines may quote another
         // program's error.
         let message = plain(&message);
@@ -122,6 +127,7 @@ pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationI
         }
         *records += usize::from(is_record(line));
     }
+
     Ok(in_order.map(|(_, said)| said))
 }
 
@@ -185,13 +191,16 @@ pub fn is_fatal(line: &str) -> bool {
         (line.starts_with("time=") || line.starts_with("level="))
             && head.split_ascii_whitespace().any(|w| matches!(w, "level=fatal" | "level=panic"))
     };
+
     let zap = || {
         let head = &line[..line.floor_char_boundary(64)];
         line.starts_with('{') && [r#""level":"fatal""#, r#""level":"panic""#].iter().any(|level| head.contains(level))
     };
+
     let go = || line.starts_with("panic: ") || line.starts_with("fatal error: ");
     // cobra, the command-line library of Kubernetes, prints this prefix when a command fails.
     let cobra = || line.starts_with("Error: ");
+
     // Kubernetes 1.34 logs a failed command as a klog error line with `"command failed"`, instead of with the `Error: `
     // prefix.
     let command = || {
@@ -199,6 +208,7 @@ pub fn is_fatal(line: &str) -> bool {
             |(head, rest): (&str, &str)| head.contains(" run.go:") && rest.starts_with("\"command failed\"");
         is_klog(line, b"E") && line.split_once("] ").is_some_and(ends_command)
     };
+
     (logrus() && !reports_child_exit(line)) || command() || is_klog(line, b"F") || zap() || go() || cobra()
 }
 

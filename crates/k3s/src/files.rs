@@ -69,6 +69,7 @@ impl Files {
     pub fn look(&mut self) -> FileFacts {
         let mut facts = FileFacts::default();
         self.mounts(&mut facts);
+
         let mut files: BTreeSet<PathBuf> = self.settings.certificates.iter().cloned().collect();
         let before = self.empty_before.take();
         match keys_and_certificates(&self.settings.agent_folder) {
@@ -81,6 +82,7 @@ impl Files {
                         files.insert(path);
                     }
                 }
+
                 // Report only files that were also empty in the previous check. k3s creates a file before filling it,
                 // so a single check may catch it mid-write.
                 facts.empty_files = before.iter().flat_map(|before| empty.intersection(before)).cloned().collect();
@@ -89,6 +91,7 @@ impl Files {
             }
             Err(error) => facts.unseen.push(unseen(&self.settings.agent_folder, &error)),
         }
+
         self.read_certificates(files, &mut facts);
         facts
     }

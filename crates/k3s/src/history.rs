@@ -243,11 +243,13 @@ impl History {
             return;
         }
         self.at = Some(sample.at);
+
         let mut causes = std::mem::take(&mut self.causes);
         for (cause, asked) in &mut causes {
             asked.done = self.is_done(cause, *asked, sample);
         }
         self.causes = causes;
+
         self.ended_runs = self.runs_ended(sample);
         self.fatal = self.fatal_after(sample).or(self.fatal.take());
         self.run = sample.run.or(self.run);
@@ -256,6 +258,7 @@ impl History {
         self.found = self.found.or(sample.run.filter(|_| sample.age.is_some()));
         let answering = Port::probes(sample).filter(|(_, probe)| probe.answers());
         self.answered.extend(answering.filter_map(|(port, _)| Some((port, sample.run?))));
+
         self.before = self.streak;
         self.streak = self.streak.after(sample.run, noted.unwell);
         let planned = matches!(noted.asked, Some(Cause::Ends { .. }));
@@ -264,6 +267,7 @@ impl History {
         } else if noted.ended || noted.unwell.is_some() {
             self.sound = false;
         }
+
         if let (Some(cause), Some(run)) = (noted.asked.or(noted.in_vain), sample.run)
             && (self.causes.len() < MAX_CAUSES || self.causes.contains_key(cause))
         {
@@ -271,6 +275,7 @@ impl History {
             asked.run = run;
             asked.done |= noted.in_vain.is_some();
         }
+
         if noted.well {
             self.ended_runs = 0;
             self.well_in = sample.run;
@@ -302,6 +307,7 @@ pub fn signature(line: &str) -> String {
     // Cut off logrus's timestamp, which precedes `level=`. The timestamps of klog and zap are digits, which are
     // replaced below.
     let line = line.find("level=").filter(|_| line.starts_with("time=")).map_or(line, |at| &line[at..]);
+
     let mut signature = String::new();
     for word in line.split(|c: char| c.is_whitespace() || "\"'=,;()[]{}<>".contains(c)).filter(|word| !word.is_empty())
     {
@@ -313,6 +319,7 @@ pub fn signature(line: &str) -> String {
             signature.push('#');
             continue;
         }
+
         let mut figures = false;
         for c in word.chars() {
             if !c.is_ascii_digit() {
@@ -323,6 +330,7 @@ pub fn signature(line: &str) -> String {
             figures = c.is_ascii_digit();
         }
     }
+
     signature.chars().take(MAX_SIGNATURE).collect()
 }
 

@@ -137,6 +137,7 @@ impl Tally {
             self.errors.clear();
             self.last_error = None;
         }
+
         self.lines += 1;
         if let Some(succeeded) = record.compacted() {
             let failed = Seen {
@@ -149,6 +150,7 @@ impl Tally {
             };
             self.compaction = (!succeeded).then(|| self.compaction.take().unwrap_or(failed));
         }
+
         if record.structured && record.severity != Severity::Fatal {
             let candidates = [&mut self.fatal, &mut self.shutdown, &mut self.last_error];
             for earlier in candidates.into_iter().flatten().filter(|earlier| earlier.pid == pid) {
@@ -156,6 +158,7 @@ impl Tally {
                 earlier.last_record = at;
             }
         }
+
         let candidate = || Some(Candidate { line: line.to_owned(), at, pid, records_after: 0, last_record: at });
         match record.severity {
             Severity::Routine => return,
@@ -168,6 +171,7 @@ impl Tally {
             Severity::Error => self.last_error = candidate(),
             Severity::Waiting | Severity::Failure => {}
         }
+
         let key = signature(record.body);
         let count = self.errors.remove(&key).map_or(0, |seen| {
             let continues = at.saturating_sub(seen.at) <= WINDOW;

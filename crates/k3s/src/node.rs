@@ -56,18 +56,22 @@ pub(crate) fn conditions(object: &[u8]) -> Option<Vec<Condition>> {
     struct Node {
         status: Status,
     }
+
     #[derive(Deserialize)]
     struct Status {
         conditions: Vec<Listed>,
     }
+
     #[derive(Deserialize)]
     struct Listed {
         r#type: String,
         status: String,
         message: Option<String>,
     }
+
     let mut listed = serde_json::from_slice::<Node>(object).ok()?.status.conditions;
     listed.sort_by_key(|condition| condition.r#type != "Ready");
+
     let read = |Listed { r#type: mut kind, status, message }| {
         let status = match status.as_str() {
             "True" => Some(true),
@@ -80,6 +84,7 @@ pub(crate) fn conditions(object: &[u8]) -> Option<Vec<Condition>> {
         let message = message.filter(|_| status != Some(kind == "Ready"));
         Some(Condition { kind, status, message: message.as_deref().map(untrusted::line).unwrap_or_default() })
     };
+
     Some(listed.into_iter().filter_map(read).take(MAX_CONDITIONS + 1).collect())
 }
 

@@ -218,6 +218,7 @@ impl Observer {
         let mut root = self.root_facts(&mut details).await;
         self.follow_setup(&details);
         let clock_synchronised = self.clock.as_mut().and_then(ClockStatus::synchronised);
+
         let this = &*self;
         let limit = this.settings.limit;
         let api = async |path: &str, limit: Duration| match this.settings.role {
@@ -235,6 +236,7 @@ impl Observer {
             this.others(),
             this.ask_servers(&details.servers),
         );
+
         let after = unit();
         let same = before.map(|before| before.run) == after.map(|after| after.run);
         if self.lags(&root, after) {
@@ -243,15 +245,18 @@ impl Observer {
         self.behind = self.lags(&root, after);
         let killed = [after, before].into_iter().flatten().find(|unit| unit.killed);
         self.killed = killed.map(|unit| unit.run.invocation).or(self.killed);
+
         let RootFacts { files, fatal, .. } = root;
         let mut certificates = files.certificates;
         if let Ok(identity) = &self.identity {
             certificates.extend(identity.authorities.iter().cloned());
         }
         certificates.extend(self.api.leaf());
+
         let unix = clock::unix().as_secs();
         let fails = [&ping, &livez, &readyz, &kubelet, &kube_proxy].into_iter().any(Probe::fails);
         self.needs_others = fails || certificates.iter().any(|leaf| !leaf.is_ca && leaf.not_after <= unix + RENEWAL);
+
         self.fingerprint = details.fingerprint.take();
         let logged_by = details.run.as_deref().and_then(invocation);
         details.log.last_error.take_if(|_| logged_by == self.killed);
@@ -259,6 +264,7 @@ impl Observer {
         self.unseen.extend(api_query.as_ref().and_then(|query| self.query_problem(query)));
         let mismatches = self.setup.as_ref().zip(self.config.as_ref()).map(|(setup, config)| setup.mismatches(config));
         self.unseen.extend(server.clone().and_then(Result::err));
+
         let at = clock::now();
         let run = after.filter(|_| same).map(|after| after.run);
         let sample = Sample {

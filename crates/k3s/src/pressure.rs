@@ -149,6 +149,7 @@ impl Level {
                 format!("; it fills at {} per hour (last {}){left}", resource.amount(per_hour), span(over))
             }
         };
+
         let limit = match resource {
             _ if !setting.is_empty() => {
                 format!("the kubelet evicts pods below {} ({setting})", resource.amount(*threshold))
@@ -156,6 +157,7 @@ impl Level {
             Resource::Pids => "no process can start at zero".to_owned(),
             _ => "the kernel swaps or kills processes at zero".to_owned(),
         };
+
         format!(
             "{}{place} has {} free ({:.1}%), and {limit}{trend}",
             if resource.is_disk() { "file system " } else { "" },
@@ -246,12 +248,14 @@ impl Trend {
             self.readings.clear();
         }
         self.readings.retain(|(at, _)| now.saturating_since(*at) <= HISTORY);
+
         let latest = (now, usage.free);
         let is_due = |(period, horizon): (Duration, Duration)| {
             self.sustained(latest, period).and_then(|rate| usage.lasts(rate)).is_some_and(|left| left < horizon)
         };
         let margin = usage.margin() + if self.was_low { usage.margin() / 5 } else { 0 };
         let is_low = |free: u64| free.saturating_sub(usage.threshold) < margin;
+
         let due = if usage.resource.is_disk() {
             let forecast = FORECASTS.into_iter().any(is_due);
             self.was_low = is_low(usage.free);
@@ -264,15 +268,18 @@ impl Trend {
             self.was_low = is_low(usage.free) && has_lasted && self.reading(now, STEP).is_some();
             self.was_low
         };
+
         if due {
             self.due_at = Some(now);
         }
         let near = self.was_low || self.due_at.is_some_and(|at| now.saturating_since(at) < LINGER);
+
         // Report how fast the resource is being used up. Normally this is the average over all readings. Use the last
         // three minutes instead if they were more than twice as fast.
         let average = self.readings.front().and_then(|oldest| rate(*oldest, latest));
         let recent = self.reading(now, FORECASTS[0].0 * 3).and_then(|earlier| rate(earlier, latest));
         let faster = recent.filter(|recent| average.is_some_and(|average| recent.per_hour / 2 > average.per_hour));
+
         if self.readings.back().is_none_or(|(at, _)| now.saturating_since(*at) >= STEP) {
             self.readings.push_back(latest);
         }

@@ -126,6 +126,7 @@ impl Sampler {
         let mut ticks = interval(self.every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut retries = 0;
+
         loop {
             let mut challenge = None;
             let retry = (1..=MAX_RETRIES).contains(&retries);
@@ -145,6 +146,7 @@ impl Sampler {
                 () = tokio::time::sleep(RETRY_DELAY), if retry => {}
                 _ = ticks.tick() => retries = 0,
             }
+
             self.note_unit(&agent);
             // Box this 40 KiB future. Otherwise it would be stored inline in its callers' futures, and take up stack in
             // every agent, even on a node without k3s.
@@ -182,6 +184,7 @@ impl Sampler {
                 () = another_shape(agent, begun) => {}
             }
         };
+
         self.note_unit(agent);
         // Clearing `run` marks the sample as unusable. If the machine was suspended, part of the sample may be stale.
         // If the collector's report lags, the sample may lack k3s's fatal log line, which decides whether a restart can
@@ -189,10 +192,12 @@ impl Sampler {
         if self.note_resume() || self.observer.is_behind() {
             sample.run = None;
         }
+
         self.credential.note(&sample, self.observer.target().identity.map(|identity| identity.expires));
         if let Some((finding, unit)) = self.report(agent, &sample, challenge).await.zip(self.unit) {
             classify::record(&finding, &mut self.history, &sample, &unit);
         }
+
         self.publish_warnings(agent.board(), &sample);
         self.target.send_replace(Some(self.observer.target()));
         agent.measure(&sample);

@@ -127,6 +127,7 @@ impl K3sSettings {
             }
             Role::Agent => (6444, agent_folder.join("server-ca.crt"), Vec::new()),
         };
+
         Self {
             role,
             address: loopback(port),

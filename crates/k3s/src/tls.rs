@@ -164,6 +164,7 @@ impl Pins {
         if roots.is_empty() {
             return Err(file_error(&self.ca, &"the file contains no certificate"));
         }
+
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build();
         let verifier = PinnedVerifier(webpki.map_err(|error| file_error(&self.ca, &error))?);
@@ -172,6 +173,7 @@ impl Pins {
             .map_err(|error| file_error(&self.ca, &error))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
+
         let mut bearer = None;
         let mut expires = None;
         let mut config = match &self.credential {
@@ -188,9 +190,11 @@ impl Pins {
                 builder.with_client_auth_cert(chain, secret).map_err(|error| file_error(certificate, &error))?
             }
         };
+
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         // Disable session resumption, because a resumed session would skip verifying the server's current certificate.
         config.resumption = Resumption::disabled();
+
         let authorities = certificates::read_pem(&ca, &self.ca.display().to_string());
         let has_certificate = matches!(self.credential, Credential::Certificate { .. });
         Ok(Identity { config: Arc::new(config), bearer, authorities, has_certificate, expires })
@@ -248,6 +252,7 @@ impl ServerCertVerifier for PinnedVerifier {
             }
             result => result,
         };
+
         match at(now) {
             Err(
                 expired @ rustls::Error::InvalidCertificate(

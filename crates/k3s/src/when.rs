@@ -249,6 +249,7 @@ impl When {
             require(wanted.iter().any(|answer| answer.is(probe)))?;
             why.push(format!("{port} {}", shown(probe)));
         }
+
         if !self.any.is_empty() {
             let found = Port::probes(sample).find(|(_, probe)| self.any.iter().any(|answer| answer.is(probe)));
             let (port, probe) = found?;
@@ -256,6 +257,7 @@ impl When {
                 why.push(format!("{port} {}", shown(probe)));
             }
         }
+
         let fits = |probe: &Probe| self.all.iter().any(|answer| answer.is(probe));
         require(self.all.is_empty() || Port::probes(sample).all(|(_, probe)| fits(probe)))?;
         if !self.api.is_empty() {
@@ -263,6 +265,7 @@ impl When {
             let found = api.into_iter().find(|port| self.api.iter().any(|answer| answer.is(port.of(sample))))?;
             why.push(format!("{found} {}", shown(found.of(sample))));
         }
+
         if let Some(checks) = &self.checks {
             let failed = failed_checks(sample);
             require(checks.hold(&failed))?;
@@ -270,6 +273,7 @@ impl When {
                 why.push(format!("failed checks: {}", failed.join(", ")));
             }
         }
+
         if let Some(ready) = self.node_ready {
             require(sample.node_ready == Some(ready))?;
             why.push(format!("the node is {}", if ready { "Ready" } else { "not Ready" }));
@@ -292,6 +296,7 @@ impl When {
                 return quote;
             }
         }
+
         let patterns = self.fatal.as_ref()?;
         let counts = |error: &&ErrorLine| match facts.unit {
             UnitWord::Active if facts.is_well() && !facts.sample.is_degraded() => {
@@ -303,6 +308,7 @@ impl When {
             UnitWord::Failed | UnitWord::AutoRestart => error.is_current() && often_enough(facts.crashes),
             _ => false,
         };
+
         let pattern = patterns.log.as_ref()?;
         facts
             .errors()
@@ -320,29 +326,35 @@ impl When {
             let Mount { path, free_bytes, .. } = sample.mounts.iter().find(full)?;
             why.push(format!("{} has {} KiB left", path.display(), free_bytes / 1024));
         }
+
         if let Some(least) = self.free_inodes_below {
             let full = |mount: &&Mount| mount.inodes > 0 && mount.free_inodes < least_of(mount, least, mount.inodes);
             let Mount { path, free_inodes, .. } = sample.mounts.iter().find(full)?;
             why.push(format!("{} has {free_inodes} inodes left", path.display()));
         }
+
         if let Some(wanted) = self.disk_read_only {
             let found = sample.mounts.iter().find(|mount| mount.read_only);
             require(found.is_some() == wanted)?;
             why.extend(found.map(|mount| format!("{} is read-only", mount.path.display())));
         }
+
         if !self.clock.is_empty() {
             require(self.clock.contains(&facts.clock()))?;
             why.push(format!("the clock is {}", facts.clock()));
         }
+
         if let Some(wanted) = self.empty_files {
             require(sample.empty_files.is_empty() != wanted)?;
             why.extend(sample.empty_files.iter().map(|file| format!("{} is empty", file.display())));
         }
+
         if let Some(least) = self.others_failing {
             let (asked, failing) = sample.others;
             require(failing > 0 && u64::from(failing) * 100 >= u64::from(asked) * u64::from(least))?;
             why.push(format!("{failing} of {asked} other API servers fail"));
         }
+
         require(self.others_well.is_none_or(|wanted| wanted == (sample.others.1 == 0)))?;
         require(self.datastore_well.is_none_or(|wanted| wanted == facts.is_datastore_well()))?;
         require(self.in_window.is_none_or(|wanted| wanted == facts.in_window))

@@ -137,6 +137,7 @@ pub async fn serve(
         Err(error) => error,
     };
     tracing::error!(%addr, %error, "metrics are unavailable until the port is free; retrying");
+
     let task = tokio::spawn(async move {
         let mut shutdown = Box::pin(shutdown);
         let listener = loop {
@@ -148,6 +149,7 @@ pub async fn serve(
                 break listener;
             }
         };
+
         match serve_on(listener, announce, router, shutdown) {
             Ok(bound) => {
                 tracing::info!(%addr, "metrics port is free; now serving metrics");

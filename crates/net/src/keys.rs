@@ -74,9 +74,11 @@ pub fn load(path: &Path) -> Result<SigningKey, KeyFileError> {
         _ => KeyFileError::Io { doing: "read", path: path.to_owned(), source },
     };
     let malformed = |why: &str| KeyFileError::Malformed { path: path.to_owned(), why: why.to_owned() };
+
     // Non-blocking, so that a pipe at this path cannot hang the process.
     let nonblock = i32::try_from(rustix::fs::OFlags::NONBLOCK.bits()).unwrap_or(0);
     let mut file = OpenOptions::new().read(true).custom_flags(nonblock).open(path).map_err(io)?;
+
     let meta = file.metadata().map_err(io)?;
     if !meta.is_file() {
         return Err(malformed("it is not a regular file"));
@@ -87,12 +89,14 @@ pub fn load(path: &Path) -> Result<SigningKey, KeyFileError> {
     if meta.len() > MAX_BYTES {
         return Err(malformed(&format!("it is larger than the limit of {MAX_BYTES} bytes")));
     }
+
     // Allocate the full size now: a reallocation would leave an unzeroed copy of the key.
     let mut pem = Zeroizing::new(String::with_capacity(MAX_BYTES as usize + 1));
     (&mut file).take(MAX_BYTES).read_to_string(&mut pem).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData => malformed("it is not UTF-8 text"),
         _ => io(error),
     })?;
+
     // Strip any byte order mark or blank lines that an editor or copy-and-paste added.
     let text = pem.trim_start_matches('\u{feff}').trim();
     let pair = KeypairBytes::from_pkcs8_pem(text).map_err(|error| malformed(&error.to_string()))?;

@@ -171,6 +171,7 @@ pub async fn run(
         loaded: false,
         saved,
     };
+
     tokio::pin!(shutdown);
     loop {
         task.start_deliveries();
@@ -183,6 +184,7 @@ pub async fn run(
             () = tokio::time::sleep(wait) => task.poll(&mut events).await,
         }
     }
+
     drop(task);
     let _ = tokio::time::timeout(DISK_LIMIT, keeper).await;
 }
@@ -252,6 +254,7 @@ impl<W: WardenLink> Task<W> {
                     *saved = spool.to_bytes();
                     false
                 });
+
                 self.alerts.restore(clock::now(), spool.alerts);
                 self.queue.restore(spool.queue);
                 self.queue.keep_only(&self.routes.all);

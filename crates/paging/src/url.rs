@@ -31,6 +31,7 @@ impl Url {
             Some("http") => false,
             _ => return Err("must start with http:// or https://"),
         };
+
         let whole = uri.authority().map_or("", |authority| authority.as_str());
         let (login, authority) = whole.rsplit_once('@').map_or((None, whole), |(login, rest)| (Some(login), rest));
         let written_host = uri.host().unwrap_or_default();
@@ -38,10 +39,12 @@ impl Url {
         if rustls::pki_types::ServerName::try_from(host).is_err() {
             return Err("has no valid host name or IP address");
         }
+
         let port = match authority.strip_prefix(written_host) {
             Some("") => Some(if tls { 443 } else { 80 }),
             _ => uri.port_u16().filter(|port| *port != 0),
         };
+
         Ok(Self {
             tls,
             host: host.to_owned(),

@@ -88,6 +88,7 @@ impl Catalogue {
                 return Err(Conflict::NoHarness { line: line.to_owned(), offered, key });
             }
         }
+
         let mut placements = Vec::new();
         for tier in self.tiers(line, wanted.min_tier)? {
             for (member, harness) in &offers {
@@ -105,6 +106,7 @@ impl Catalogue {
                 }
             }
         }
+
         Ok(placements)
     }
 

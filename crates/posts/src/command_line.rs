@@ -41,15 +41,18 @@ impl CommandLine {
         if !has_subcommand {
             return Err(Unrecognised::NoPrompt);
         }
+
         let mut model = None;
         let mut permissions = Permissions::Default;
         let mut extra_args = vec![];
         let mut prompts = vec![];
+
         while let Some(word) = words.next() {
             if !word.starts_with('-') {
                 prompts.push(word);
                 continue;
             }
+
             let (name, attached) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
             let unknown = || Unrecognised::Option(name.to_owned());
             let mut value = || attached.or_else(|| words.next()).ok_or_else(unknown);
@@ -79,6 +82,7 @@ impl CommandLine {
                 _ => return Err(unknown()),
             }
         }
+
         match prompts[..] {
             [prompt] if !prompt.trim().is_empty() => Ok(Self {
                 harness,

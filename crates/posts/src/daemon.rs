@@ -105,6 +105,7 @@ impl<B: Backend> Post<B> {
         let mut watchdog = Watchdog::begin();
         let mut last_error = None;
         let mut alarm = Alarm::new();
+
         loop {
             watchdog.feed();
             let round = self.round().await;
@@ -118,6 +119,7 @@ impl<B: Backend> Post<B> {
                 self.publish(Board::unstaffed(self.config.posts.plan.count, "unstaffed", error));
             }
             last_error = error;
+
             // Wake at the same moment as the other posts, so that the warden answers all their queries in one wake-up.
             let now = clock::now();
             let poll = if now.saturating_since(self.busy_at) < QUIET_AFTER { POLL } else { POLL_WHEN_QUIET };
@@ -136,6 +138,7 @@ impl<B: Backend> Post<B> {
         let plan = &config.posts.plan;
         let mut facts = self.observer.facts(POLL / 2).await;
         let (mut state, is_unsaved) = self.shared.read(&facts)?;
+
         // If the operator has held or stopped the running tick's persona or guard post, end the tick. Do this before
         // writing any file, so that a failed write cannot prevent it.
         if let Some(claim) =
@@ -145,6 +148,7 @@ impl<B: Backend> Post<B> {
             tracing::info!(persona, instance, "held or stopped by the operator; ending the tick");
             self.call.abort_all();
         }
+
         if is_unsaved {
             state = self.shared.update(&facts, |_, _| ()).await?.0;
         }
@@ -157,11 +161,13 @@ impl<B: Backend> Post<B> {
             facts = self.observer.facts(Duration::ZERO).await;
             state = self.start(&facts).await?;
         }
+
         let scheduler = Scheduler { plan, facts: &facts };
         self.publish(scheduler.board(&state));
         if state.claims().next().is_some() || state.rebuild.is_some() {
             self.busy_at = clock::now();
         }
+
         let due = scheduler.due(&state, config.number).filter(|_| self.active.is_none());
         Ok(match due.map(|due| due.saturating_sub(clock::unix_ms())) {
             Some(0) => POLL_WHEN_DUE,

@@ -150,6 +150,7 @@ pub fn apply(files: &mut Files, changes: &[Change], author: Author<'_>) -> Vec<S
     let mut changes: Vec<_> = changes.iter().take(3 * MAX_FILES).collect();
     // Apply deletions and shrinking edits first, to free space.
     changes.sort_by_key(|change| change.text.as_ref().map(String::len) > files.get(&change.path).map(String::len));
+
     let mut notes = Vec::new();
     for Change { path, text, base } in changes {
         let is_current = files.get(path).map(|text| digest(text)) == *base;
@@ -170,6 +171,7 @@ pub fn apply(files: &mut Files, changes: &[Change], author: Author<'_>) -> Vec<S
         };
         notes.extend(stored.err().map(|refusal| refusal.note(path)));
     }
+
     notes.iter().take(MAX_NOTES).map(|note| untrusted::line(note)).collect()
 }
 

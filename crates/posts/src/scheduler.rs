@@ -77,12 +77,14 @@ impl<'a> Scheduler<'a> {
             repair: repair.filter(|_| placement.own).cloned(),
             incident: incident_for(state, persona, &placement.model_line).filter(|_| step != Step::Trial),
         };
+
         results::charge(state, &claim, |used| used.ticks = used.ticks.saturating_add(1));
         if placement.member == persona.name {
             state.owner_ran_last.insert(placement.member.clone());
         } else {
             state.owner_ran_last.remove(&placement.member);
         }
+
         let now = self.facts.now;
         let entry = state.personas.get_mut(&persona.name)?;
         match step {

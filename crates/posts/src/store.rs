@@ -105,12 +105,14 @@ impl Store {
     ) -> io::Result<Option<(State, T)>> {
         let mut file = files::make_anew(draft, 0o600)?;
         self.drafts()?.iter().filter(|other| *other != draft).try_for_each(|other| files::remove(other))?;
+
         let loaded = self.load()?;
         if matches!(loaded, Loaded::Lost(_)) {
             // Keep a copy of the damaged file, if it exists, for the operator.
             let _ = files::read_regular(&self.file(), MAX_BYTES)
                 .and_then(|bytes| files::replace(&self.dir.join("state.json.damaged"), &bytes, 0o600));
         }
+
         let (state, result) = change(loaded);
         file.write_all(&serde_json::to_vec(&Stored { format: FORMAT, state: &state })?)?;
         file.sync_all()?;
@@ -118,6 +120,7 @@ impl Store {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             renamed => renamed?,
         }
+
         if !self.marker().exists() {
             File::create(self.marker())?;
         }

@@ -12,11 +12,13 @@ use zeta_bft_host::paths::Paths;
 pub(crate) fn board(board: &Board, terminal: Terminal) -> String {
     let header = ["POST", "PERSONA", "MODEL LINE", "TIER", "HARNESS", "STATE", "WHY"].map(str::to_owned);
     let rows: Vec<_> = [header].into_iter().chain(board.posts.iter().map(cells)).map(Vec::from).collect();
+
     let mut lines = Vec::new();
     lines.extend(board.warning.iter().map(|warning| format!("warning: {warning}")));
     if !board.reserves.is_empty() {
         lines.push(format!("reserves: {}", board.reserves.join(", ")));
     }
+
     for cooldown in &board.cooldowns {
         let error = cooldown.error.as_ref().map(|error| format!(" (\"{error}\")")).unwrap_or_default();
         let persona = &cooldown.persona;
@@ -27,10 +29,12 @@ pub(crate) fn board(board: &Board, terminal: Terminal) -> String {
             "{persona}: {line} {cause}{error}; next try not before {until}, or after `zeta-bft release {persona}`"
         ));
     }
+
     lines.extend(board.refused_placements.iter().map(ToString::to_string));
     for unsaved in &board.unsaved_memory {
         lines.extend(unsaved.notes.iter().map(|note| format!("{}: memory: {note}", unsaved.persona)));
     }
+
     for incident in board.incidents.iter().filter(|incident| incident.open) {
         let subject = &incident.subject;
         lines.push(match (&incident.diagnosis, &incident.assigned_to) {
@@ -42,6 +46,7 @@ pub(crate) fn board(board: &Board, terminal: Terminal) -> String {
         });
     }
     lines.push(format!("next rotation: {}", board.next_rotation.as_deref().unwrap_or("none (static assignments)")));
+
     let remarks: String = lines.iter().map(|line| plain(line) + "\n").collect();
     format!("{}\n\n{}\n{}", terminal.fit(&board.summary.to_string()), terminal.table(&rows), terminal.fit(&remarks))
 }

@@ -229,6 +229,7 @@ impl Report {
         let hint = same_answers.map(|count| {
             format!("its last {count} ticks gave the same answer and called no tool. To detect a stall, set `progress`")
         });
+
         let lines = [
             (Label::Changed, self.changes.as_ref().map(|changes| changes.what.clone())),
             (Label::WayBack, self.changes.as_ref().map(|changes| changes.way_back.clone())),

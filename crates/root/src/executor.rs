@@ -97,8 +97,10 @@ impl Executor {
             wanted
         });
         let mut changes = self.systemd.watch(wanted.collect());
+
         let executor = Arc::new(self);
         tokio::spawn(Arc::clone(&executor).resume_runbook());
+
         let free = Arc::new(Semaphore::new(MAX_ACTIONS as usize));
         let refusals = Arc::new(Semaphore::new(MAX_REFUSALS));
         let mut warnings = Sparing::default();
@@ -106,6 +108,7 @@ impl Executor {
         let outdated = Arc::new(Notify::new());
         let mut exiting = false;
         tokio::pin!(shutdown);
+
         loop {
             tokio::select! {
                 () = &mut shutdown => return Ok(()),
@@ -171,10 +174,12 @@ impl Executor {
         if self.ask_store(Store::current).await?.forbids_repairs {
             return Err(BackendError::Untouched(request::OBSERVING.into()));
         }
+
         // Wait for the connection to systemd. After D-Bus restarts, a request from the warden can arrive before the
         // executor has reconnected.
         let live = self.systemd.wait_until_live(RECONNECT).await;
         let live = live.map_err(|error| BackendError::Untouched(error.to_string()))?;
+
         if !request.is_timely(clock::now()) {
             return Err(BackendError::Untouched(request::EXPIRED.into()));
         }

@@ -73,6 +73,7 @@ pub fn main(version: &str) -> ExitCode {
         Ok("text") => log::Format::Text,
         _ => log::Format::Auto,
     });
+
     let step = |instance, persona_only| run_step(&store, &main_program()?, instance, persona_only);
     let result = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["hand"] => {
@@ -88,6 +89,7 @@ pub fn main(version: &str) -> ExitCode {
             return ExitCode::from(2);
         }
     };
+
     let code = match result.map_err(Failure::report) {
         Ok(()) => ExitCode::SUCCESS,
         Err(code) if service_manager::awaits_us() => runtime::wait_before_retry(code).unwrap_or(code),

@@ -126,6 +126,7 @@ async fn repeat(
     for number in 0..u32::MAX {
         let running: Vec<_> = runbooks.iter().map(|(_, runbook)| check(runbook, runner)).collect();
         let (results, log) = tokio::join!(join_all(running), crate::unit_log::last_lines(log_unit.as_deref()));
+
         let mut checks = BTreeMap::new();
         for ((index, settings), result) in runbooks.iter().zip(results) {
             let runbook = &settings.runbook.name;
@@ -142,6 +143,7 @@ async fn repeat(
                 }
             }
         }
+
         let ended_at = clock::now().as_nanos();
         rounds.send_replace(Some(Round { nonce: call.nonce.clone(), open: call.open, ended_at, checks, log }));
         let interval = doubled(FIRST_INTERVAL, number / ROUNDS_PER_INTERVAL, LONGEST_INTERVAL);

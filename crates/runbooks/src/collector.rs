@@ -50,6 +50,7 @@ pub async fn run(node: Node) -> Infallible {
     let mut errors = Sparing::default();
     let mut schedule = Schedule::default();
     let mut remembering = JoinSet::new();
+
     loop {
         let status = node.status().await;
         // A call is the warden's request for runbook votes on a subject, and each call starts a checker. Take at most
@@ -62,6 +63,7 @@ pub async fn run(node: Node) -> Infallible {
                 checkers.push(Checker::start(&node.runbooks, call, Runner::Collector, log_unit(&node, call)));
             }
         }
+
         let rounds: Vec<_> = checkers.iter().filter_map(Checker::latest).collect();
         if rounds != published {
             match file(&node.paths).write(&rounds) {
@@ -72,6 +74,7 @@ pub async fn run(node: Node) -> Infallible {
                 Err(_) => {}
             }
         }
+
         schedule.update(&node.runbooks, &status, clock::now());
         remembering.try_join_next();
         if remembering.is_empty()

@@ -127,6 +127,7 @@ impl<O: Observer> Voter<O> {
             let current = case.consultation.take().filter(|consultation| consultation.digest == digest);
             current.unwrap_or_else(|| Consultation::start(self.node.paths.wrapper_socket(&self.persona), digest))
         });
+
         let Round { checks: results, log, .. } = self.round(call, case)?;
         let mut preconditions = BTreeMap::new();
         let mut is_for_models = false;
@@ -139,9 +140,11 @@ impl<O: Observer> Voter<O> {
             preconditions.insert(index, holds);
             is_for_models |= holds && runbook.runbook.chosen_by == ChosenBy::Models;
         }
+
         if !call.open && !preconditions.values().any(|holds| *holds) {
             return None;
         }
+
         let verdict = self.observer.verdict(&call.subject).await?;
         let mut ballot = Ballot {
             checks: preconditions,
@@ -151,6 +154,7 @@ impl<O: Observer> Voter<O> {
         if let Some(diagnosis) = self.observer.diagnosis(&call.subject) {
             diagnosis.restrict(&mut ballot, &verdict, &self.node.runbooks);
         }
+
         let notes = if is_for_models { evidence(self.observer.notes(&call.subject), log) } else { Vec::new() };
         Some(Report { ballot: ballot.sign(&self.persona, &self.key), notes })
     }

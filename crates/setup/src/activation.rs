@@ -93,6 +93,7 @@ pub fn plan(
             plan.retire.push(unit);
         }
     }
+
     let target = status(TARGET)?;
     let may_start = target.is_started() || !(known.contains(TARGET) || target.is_enabled() || target.is_masked());
     let fleet = in_fleet.then(|| zeta_bft_fleet::settings::UNIT.to_owned());
@@ -120,6 +121,7 @@ pub fn plan(
             plan.enable.push(unit);
         }
     }
+
     Ok(plan)
 }
 

@@ -101,6 +101,7 @@ impl Ca {
         let mut written = Vec::new();
         let key = load_or_generate(&into.join("inspector.pem"), &mut written)?;
         let pem = self.authority(roster).inspector(name, key.public(), Validity::lasting(life))?;
+
         for (from, name) in [(paths.tls_ca(), "ca.crt"), (paths.roster(), "roster")] {
             let bytes = files::read_regular(&from, zeta_bft_config::roster::MAX_BYTES).map_err(|error| {
                 let source = io::Error::new(error.kind(), format!("cannot read {}: {error}", from.display()));
@@ -108,9 +109,11 @@ impl Ca {
             })?;
             write(into.join(name), &bytes, &mut written)?;
         }
+
         let place = Place::of_inspector(into);
         check(&Material::with(&pem, &place)?, &key.public(), &place, paths)?;
         write(into.join("inspector.crt"), pem.as_bytes(), &mut written)?;
+
         // Registering the certificate on this node grants the inspector access. Do it last, once all of the inspector's
         // files are written.
         folder(&paths.tls_inspectors(), 0o755)?;

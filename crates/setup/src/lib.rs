@@ -88,6 +88,7 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupEr
         Some(_) => None,
         None => Some(users.find(WARDEN).ok_or(SetupError::NoUser { name: WARDEN })?),
     };
+
     let mut written = Vec::new();
     let file = paths.node_toml();
     if !file.exists() {
@@ -96,6 +97,7 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupEr
         files::create(&file, node_toml.as_bytes(), 0o644).map_err(SetupError::io(&file))?;
         written.push(file);
     }
+
     let settings = config::load(paths)?;
     for path in [paths.config(), paths.state(), paths.run()] {
         folder(path, 0o755)?;
@@ -105,6 +107,7 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupEr
     if let Some(of_warden) = &journal_directory {
         folder(of_warden, 0o700)?;
     }
+
     folder(&paths.keys(), 0o700)?;
     let mut key = |path: PathBuf| load_or_generate(&path, &mut written);
     let operator = key(paths.operator_key())?;
@@ -114,6 +117,7 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupEr
         .keys()
         .map(|persona| Ok((persona.clone(), key(paths.persona_key(persona))?.public())))
         .collect::<Result<_, SetupError>>()?;
+
     let created = Journal::create(&journal, Salt::random()?);
     // Change the owner even if `create` failed, because it still leaves a lock file that the warden must be able to
     // open.
@@ -134,6 +138,7 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupEr
         }
         Err(error) => return Err(error.into()),
     }
+
     let keys = RosterKeys { operator: &operator, warden, personas };
     let envelope = roster::sign(&settings, 1, Digest::default(), &keys, &Proto)?;
     let roster = roster::open(&envelope, &Proto)?;

@@ -68,6 +68,7 @@ pub fn sign_next(
         return Err(SuccessionError::NotTheOperator { named, held });
     }
     roster::check_place(&before, settings)?;
+
     let personas = settings.personas.keys();
     let keys = RosterKeys {
         operator,
@@ -81,12 +82,14 @@ pub fn sign_next(
     if differences(&before, &after).is_empty() {
         return Err(SuccessionError::Nothing);
     }
+
     let kept = paths.roster_of(before.epoch());
     let io = |path: PathBuf| move |source| SuccessionError::Io { path, source };
     // Save the metrics port offsets before replacing the roster. Without the offsets file, ports are derived from the
     // roster in force, so a new roster could change them.
     let offsets = ports::offsets(paths, settings.personas.keys().map(PersonaId::as_str)).map_err(std::io::Error::other);
     offsets.and_then(|offsets| ports::save(paths, &offsets)).map_err(io(ports::file(paths)))?;
+
     // Archive the current roster. It is safe to overwrite a copy that an interrupted attempt left.
     files::replace(&kept, &encode_envelope(&present), 0o644).map_err(io(kept.clone()))?;
     files::replace(&paths.roster(), &encode_envelope(&next), 0o644).map_err(io(paths.roster()))?;
@@ -107,6 +110,7 @@ pub fn differences(before: &Roster, after: &Roster) -> Vec<String> {
     }
     let left = before.members().filter(|member| after.member(&member.persona).is_none());
     found.extend(left.map(|member| format!("{} was removed", member.persona)));
+
     let old = before.statement();
     let new = after.statement();
     if old.warden != new.warden {

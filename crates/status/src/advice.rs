@@ -51,17 +51,20 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
     if let Some(step) = progress::next_step(&site.runbooks, view, subject).filter(|_| site.executor_down.is_none()) {
         return Some(step);
     }
+
     let name = &subject.name;
     let log = log(name, site);
     let unit = site.unit(name).unwrap_or("the unit");
     let systemctl = |verb| systemctl(verb, name, site);
     let as_user = site.user(name).map(|user| format!(" as user {user}")).unwrap_or_default();
+
     let is_unattended = view.mode == Mode::Observe.as_str() || subject.held_by.is_some() || subject.margin < 0;
     let ticks_fail =
         found.health == Health::Failing && subject.pid.is_some() && found.reason != Some(Reason::PingSilent);
     if let Some(restore) = site.bad_updates.get(name).filter(|_| is_unattended && ticks_fail) {
         return Some(restore.clone());
     }
+
     Some(match (found.health, found.reason) {
         (Health::Ok, _) => return None,
         _ if found.first_tick == Some(FirstTick::Running) => return None,
@@ -112,6 +115,7 @@ fn for_failing(view: &QuorumView, subject: &SubjectView, site: &Site) -> String 
         .last_action
         .as_ref()
         .is_some_and(|last| last.episode == subject.episode && last.outcome == Outcome::Aborted.as_str());
+
     match (subject.held_by.as_deref(), StateName::from_word(&subject.state), subject.reason.as_deref()) {
         (Some("journal"), ..) => "Run `zeta-bft quorum` for the journal's recovery steps.".to_owned(),
         (Some("operator"), ..) => {

@@ -188,6 +188,7 @@ fn the_problem_list_round_trips_and_falls_back_to_an_older_wardens_notes() {
 fn waiting_is_advised_only_while_a_repair_is_possible() {
     let mut crashed = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
     crashed.subjects[1].state = StateName::Certified;
+
     let advice = |change: &dyn Fn(&mut v1::QuorumView, &mut Site)| {
         let mut view = shown(&crashed);
         let mut site = Site::default();
@@ -195,8 +196,10 @@ fn waiting_is_advised_only_while_a_repair_is_possible() {
         change(&mut view, &mut site);
         advice::next_step(&view, &view.subjects[1], health::assess(&view, &view.subjects[1]), &site).unwrap()
     };
+
     let unhindered = advice(&|_, _| {});
     assert!(unhindered.starts_with("Wait for") && !unhindered.contains("zeta-bft up"), "{unhindered}");
+
     let aborted = v1::ActionView { episode: "1.4".into(), outcome: "aborted".into(), ..v1::ActionView::default() };
     let fleet_hold =
         v1::HoldView { uid: zeta_bft_core::protocol::markers::Holder::Fleet.encode(), ..v1::HoldView::default() };

@@ -152,6 +152,7 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: 
     } else {
         format!("step {}", subject.rung.saturating_add(1))
     };
+
     let class = subject.fault_class.as_deref().unwrap_or("a fault");
     let left = subject.deadline_ms.map(|ms| format!(" ({} left)", span(Duration::from_millis(ms)))).unwrap_or_default();
     let outlook = match subject.deadline_ms {
@@ -161,6 +162,7 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: 
         }
         None => format!("A person must act: fix the cause, then run `zeta-bft release {name}`"),
     };
+
     Some(match StateName::from_word(&subject.state)? {
         _ if progress::is_under_way(subject) => "a runbook is in progress. See `zeta-bft runbooks`".to_owned(),
         StateName::Healthy | StateName::Operator => return None,

@@ -48,6 +48,7 @@ pub async fn act(pid1: &Pid1, dir: &Path, order: &ActOrder) -> Result<String, Ac
     let hangs = order.class()? == FaultClass::Hang;
     let run = order.incarnation()?;
     let claim = pid1.claim(unit, run)?;
+
     tracing::info!(unit = %claim.unit, action = ?order.action, class = order.class, "acting");
     match &order.action {
         ActionOrder::Restart | ActionOrder::ResetFailed => pid1.restart(&claim, hangs).await?,
@@ -61,6 +62,7 @@ pub async fn act(pid1: &Pid1, dir: &Path, order: &ActOrder) -> Result<String, Ac
                 None => rung::plain_command(argv)?,
             };
             let printed = run_command(pid1, &command, limit).await?;
+
             // Do not restart the unit if it has already restarted automatically while the command ran.
             let is_same_run = pid1.state(&claim.unit).is_some_and(|state| state.incarnation == run);
             if is_same_run && ActionKind::Run.starts_anew(order.class()?) {
@@ -124,6 +126,7 @@ pub fn page(pid1: &Pid1, settings: &CommandSettings, page: &Page) -> Result<(), 
     let command = page.command(settings).ok_or(RungError::NoCommand)?;
     let program = command.get_program().to_string_lossy().into_owned();
     let (pid, end) = pid1.start_command(&command, [Stdio::null(), Stdio::inherit()])?;
+
     let pid1 = pid1.clone();
     let limit = settings.limit;
     tokio::spawn(async move {

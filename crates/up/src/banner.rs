@@ -72,6 +72,7 @@ fn ticks(settings: &Settings, asked_for_clis: bool) -> String {
         };
         settings.personas.iter().filter(same).map(|(name, _)| name.as_str()).collect()
     };
+
     let local = with_default_command(false);
     let real = with_default_command(true);
     if local.len() + real.len() < settings.personas.len() {

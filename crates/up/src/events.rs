@@ -135,6 +135,7 @@ impl Reported {
                 format!("quorum lost: {live} of {needed} required vendors can vote; nothing is repaired"),
             );
         }
+
         for persona in &view.personas {
             let name = &persona.persona;
             let topic = Topic::Quarantine(persona.persona.clone());
@@ -144,6 +145,7 @@ impl Reported {
                 self.leave(&topic, format!("{name}: readmitted"));
             }
         }
+
         self.update_hold(view, None);
         for subject in &view.subjects {
             self.update_hold(view, Some(&subject.name));

@@ -54,16 +54,19 @@ const EXIT_LIMIT: Duration = Duration::from_secs(8);
 pub async fn take(paths: &Paths, options: &Options) -> Result<Folder, UpError> {
     // Check the socket path's length first, so that nothing is created in a directory whose path is too long.
     fits(&paths.operator_socket())?;
+
     for path in [paths.state(), paths.run(), paths.config()] {
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(UpError::io(path))?;
     }
     let lock = lock(&paths.state().join("up.lock"))?;
+
     let first_run = !setup::is_initialised(paths);
     let given = options.config.as_deref().map(config::files::read_argument);
     let given = given.transpose()?;
     let conf_d = paths.conf_d();
     DirBuilder::new().recursive(true).mode(0o700).create(&conf_d).map_err(UpError::io(&conf_d))?;
     adjust(&conf_d.join(DRILL_OVERRIDE), options.drill.then_some(DRILL))?;
+
     if first_run {
         adjust(&conf_d.join(RUN_OVERRIDE), None)?;
         if let Some(file) = &given {
@@ -77,8 +80,10 @@ pub async fn take(paths: &Paths, options: &Options) -> Result<Folder, UpError> {
         let commands = options.vendor_clis.then(|| commands_of(&config::up_toml(is_installed)));
         adjust(&conf_d.join(RUN_OVERRIDE), given.map(|file| file.text).or(commands).as_deref())?;
     }
+
     let settings = config::load(paths)?;
     config::roster::check_fits(&*config::roster::load(&paths.roster(), &Proto)?, &settings)?;
+
     // Check the keys and journal now, rather than let the daemons fail on them.
     for key in settings.personas.keys().map(|persona| paths.persona_key(persona)).chain([paths.warden_key()]) {
         keys::load(&key)?;
@@ -86,6 +91,7 @@ pub async fn take(paths: &Paths, options: &Options) -> Result<Folder, UpError> {
     if !paths.journal().exists() {
         return Err(JournalError::Missing { path: paths.journal() }.into());
     }
+
     // Only this user may reach the sockets.
     std::fs::set_permissions(paths.run(), Permissions::from_mode(0o700)).map_err(UpError::io(paths.run()))?;
     fits_sockets(paths, &settings)?;

@@ -89,15 +89,18 @@ pub async fn run(folder: Folder, dir: &Path, verbosity: Verbosity, say: impl Fn(
     let stop = StopSignals::catch()?;
     let program = std::env::current_exe().map_err(UpError::io(Path::new("/proc/self/exe")))?;
     let pid1 = Pid1::new(&program)?;
+
     let socket = folder.paths.pid1_socket();
     let listener = server::bind(&socket).map_err(UpError::io(&socket))?;
     let page = folder.settings.page.command.clone();
     let served = server::Served { pid1: pid1.clone(), dir: dir.to_owned(), page };
     let server = tokio::spawn(server::serve(listener, served));
+
     let socket = control::socket(&folder.paths);
     let control = server::bind(&socket).map_err(UpError::io(&socket))?;
     let configured = || Ok(units(&config::load(&folder.paths)?, &program, dir, verbosity));
     let control = control::serve(control, &pid1, configured);
+
     let units = units(&folder.settings, &program, dir, verbosity);
     let run = tokio::select! {
         // Poll the event reporter first, so that it subscribes before any unit starts.
@@ -106,6 +109,7 @@ pub async fn run(folder: Folder, dir: &Path, verbosity: Verbosity, say: impl Fn(
         run = committee(&pid1, units, &folder, dir, stop, say) => run,
         never = control => match never {},
     };
+
     let drained = pid1.drain().await;
     server.abort();
     folder.clear();
@@ -144,6 +148,7 @@ fn units(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbosity) 
         args.extend(["--parent".into(), std::process::id().to_string().into()]);
         UnitSpec { program: program.to_owned(), args, restart, stop_order }
     };
+
     let mut units = vec![(UnitName::Warden, spec(&["warden"], Restart::Always, 2))];
     for persona in settings.personas.keys() {
         let agent = spec(&["agent", "--persona", persona.as_str()], Restart::Always, 1);
@@ -153,6 +158,7 @@ fn units(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbosity) 
         let wrapper = spec(&["wrap", "--persona", persona.as_str()], Restart::OnWord, 0);
         units.push((UnitName::Subject(SubjectName::wrapper(persona)), wrapper));
     }
+
     if settings.fleet.is_some() {
         // `UnitName` has no variant for the fleet process, so name it as a subject. That is harmless, because the
         // warden ignores unknown subjects.
@@ -163,6 +169,7 @@ fn units(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbosity) 
         let spec = spec(&["post", &post.to_string()], Restart::OnWord, 0);
         units.push((UnitName::Subject(posts::layout::subject(post)), spec));
     }
+
     if verbosity == Verbosity::Events {
         // Pass a flag instead of setting RUST_LOG, because the CLIs and repair commands would inherit the variable.
         for (unit, spec) in &mut units {

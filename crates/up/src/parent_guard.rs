@@ -54,12 +54,14 @@ pub async fn run(parent: u32, program: &OsStr, args: &[OsString]) -> io::Result<
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
     let mut ends = signal(SignalKind::child())?;
     let mut gone = pin!(watch_parent(Some(parent)));
+
     // Do not start the command if the parent has already exited.
     tokio::select! {
         biased;
         gone = &mut gone => return gone.map(|()| End::Cut { left: 0 }),
         () = std::future::ready(()) => {}
     }
+
     let leader = Command::new(program).args(args).spawn()?.id();
     loop {
         if let Some(status) = reap(leader) {

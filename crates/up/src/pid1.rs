@@ -269,6 +269,7 @@ impl Pid1 {
         if generation.is_some_and(|generation| generation != unit.generation) {
             return Ok(());
         }
+
         let invocation = fresh_invocation()?;
         let mut command = Command::new(&unit.spec.program);
         command.args(&unit.spec.args).env(tree::INVOCATION_ENV, invocation.to_string());
@@ -276,6 +277,7 @@ impl Pid1 {
         // notifications on its behalf.
         command.env_remove("NOTIFY_SOCKET");
         let spawned = command.stdin(Stdio::null()).process_group(0).spawn();
+
         let restarts = if generation.is_some() { unit.state.restarts + 1 } else { 0 };
         unit.state =
             UnitState { restarts, ..UnitState::never_started(Incarnation { boot: self.shared.boot, invocation }) };
@@ -295,6 +297,7 @@ impl Pid1 {
                 Err(Pid1Error::Start { program: unit.spec.program.display().to_string(), source })
             }
         };
+
         self.announce(name, unit.state);
         started
     }

@@ -92,6 +92,7 @@ async fn handle_connection(
     let (reading, mut writing) = stream.into_split();
     let mut reading = BufReader::new(reading);
     let asked = tokio::time::timeout(REQUEST_LIMIT, read_request(&mut reading)).await;
+
     let request = match asked {
         Ok(Ok(Some(Asked::Request(request)))) => request,
         Ok(Ok(Some(Asked::Delivery(request)))) => {
@@ -117,6 +118,7 @@ async fn handle_connection(
             return protocol::write_line(&mut writing, &Answer::Refused { why: error.to_string() }).await;
         }
     };
+
     let answer = match request {
         Request::Watch => {
             // A watcher sends nothing more, so a completed read means that it has disconnected.

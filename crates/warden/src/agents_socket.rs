@@ -263,10 +263,12 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
         let unit = self.agent(peer(&request)?).await?.subject;
         let mut superseded = self.replace_stream(&unit);
         let mut stream = request.into_inner();
+
         // Opening the stream counts as one message against the rate limit.
         if !self.admits(&unit) {
             tokio::time::sleep(PAUSE).await;
         }
+
         loop {
             let message = tokio::select! {
                 _ = &mut superseded => return Err(Status::aborted("replaced by a newer stream from the same unit")),

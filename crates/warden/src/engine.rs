@@ -145,10 +145,12 @@ impl<B: Backend> Engine<B> {
             // tell the operator why repairs are paused.
             notify(&[sd_notify::NotifyState::Ready]);
         }
+
         tokio::pin!(shutdown);
         let ended = loop {
             watchdog.feed();
             self.publish_status();
+
             let sleep_time = self.sleep_time();
             let mut first = Vec::new();
             let input = tokio::select! {
@@ -176,11 +178,13 @@ impl<B: Backend> Engine<B> {
                     Some(WardenInput::Timer)
                 }
             };
+
             self.notice_resume();
             for input in first.into_iter().chain(input) {
                 self.step(input);
             }
             self.step_when_due();
+
             if self.episodes_due.take_if(|due| *due <= clock::now()).is_some() {
                 self.subscribers.release_episodes();
             }
@@ -192,6 +196,7 @@ impl<B: Backend> Engine<B> {
                 break Err(EngineError::JournalGrown);
             }
         };
+
         if let Some(journal) = self.parts.journal.take() {
             journal.finish();
         }
@@ -411,6 +416,7 @@ impl<B: Backend> Engine<B> {
             }
             return;
         }
+
         self.parts.metrics.on_event(event);
         self.parts.tracker.on_event(event);
         let step = self.finished_step(event);
@@ -419,6 +425,7 @@ impl<B: Backend> Engine<B> {
             self.episodes_due.get_or_insert(self.stepped_at + EPISODE_DELAY);
             self.subscribers.hold_back_episodes();
         }
+
         match event {
             WardenEvent::StateChanged { subject, from, to, episode, reason } => match (from, to) {
                 // Debug level only: one faulty agent can cause this change with every heartbeat.

@@ -99,11 +99,13 @@ impl Committee {
                 (self.subject_of(facts, episode)?, Some(episode))
             }
         };
+
         let status = facts.view.subjects.iter().find(|status| status.subject == subject);
         let status = status.ok_or_else(|| Status::not_found(format!("no state is known for {subject} yet")))?;
         let receipts = facts.receipts.newest_ended(facts.durable, MAX_RECEIPT_BYTES, |receipt| {
             receipt.subject == subject && episode.is_none_or(|wanted| receipt.episode == wanted)
         });
+
         let present = inspect::summary(status, self.background(facts.now));
         let summary = match episode.filter(|wanted| *wanted != status.episode) {
             None => present,
@@ -115,6 +117,7 @@ impl Committee {
                 format!("Episode {over} of {subject} has ended: {ended}. Now {present}")
             }
         };
+
         Ok(v1::Explanation {
             looks: Vec::new(),
             subject: self.subject_view(facts, &subject),
@@ -240,6 +243,7 @@ async fn stream_history(
                 facts.receipts.ended(after, end, |receipt| wanted.as_ref().is_none_or(|it| *it == receipt.subject));
             (end, ended.take(PAGE).collect::<Vec<_>>())
         });
+
         let page = match unless_closed(&entries, looked).await {
             None => return,
             Some(Ok((durable, page))) => {
@@ -252,6 +256,7 @@ async fn stream_history(
                 return;
             }
         };
+
         let whole = page.len() == PAGE;
         for entry in page {
             after = entry.seq;
@@ -280,6 +285,7 @@ async fn stream_views(
         let wanted = subject.clone();
         let looked = mailbox.look(move |facts| committee.overview(facts, &tracker, wanted.as_ref()));
         let Some(Ok(overview)) = unless_closed(&views, looked).await else { return };
+
         let kinds: Vec<_> = overview.problems.iter().map(|problem| problem.kind).collect();
         let ageless = (inspect::without_ages(&overview.view), kinds, overview.results.newest_runbook_receipt);
         if last.as_ref() != Some(&ageless) {
@@ -288,6 +294,7 @@ async fn stream_views(
                 return;
             }
         }
+
         tokio::select! {
             () = views.closed() => return,
             () = tokio::time::sleep(WATCH_PAUSE) => {}

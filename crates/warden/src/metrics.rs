@@ -178,6 +178,7 @@ impl WardenMetrics {
         }
         self.vendors_live.set(view.vendors_live.into());
         self.threshold.set(view.threshold.into());
+
         for subject in &view.subjects {
             let name = subject.name.as_str();
             self.committee.show_state(name, &subject.state);
@@ -185,14 +186,17 @@ impl WardenMetrics {
                 let count = subject.verdicts.iter().filter(|v| v.verdict == verdict.as_str()).count();
                 self.committee.verdict.set([name, verdict.as_str()], i64::try_from(count).unwrap_or(i64::MAX));
             }
+
             let found = assess(view, subject).health;
             for &health in Health::ALL {
                 self.health.set([name, health.as_str()], (health == found).into());
             }
+
             self.budget.set([name], subject.budget.into());
             let hold = view.holds.iter().any(|hold| hold.subject.as_deref().is_none_or(|held| held == name));
             self.held.set([name], (hold || subject.held_by.is_some()).into());
         }
+
         let now = zeta_bft_host::clock::unix().as_secs_f64();
         for persona in &view.personas {
             if let Some(age) = persona.heartbeat_age_ms {

@@ -81,6 +81,7 @@ impl OpenJournal {
         if opened.erased > 0 {
             warn!(bytes = opened.erased, "removed a partly written record from the end of the journal");
         }
+
         let verifier = VerifyingKey::new(key.public())?;
         let mut recovered = recover(&opened.records, opened.damage.as_ref(), &verifier, &Proto);
         let roster = last_roster(&opened.records, &Proto);
@@ -89,6 +90,7 @@ impl OpenJournal {
             error!(damage, "the journal is unusable; all repairs are paused");
             return Ok(Self { journal: None, disk: None, recovered, roster });
         }
+
         // Compaction signs with the warden's current key, so skip it if the journal's last roster still lists another
         // key. After a key change, startup may yet fail, and the journal must then remain valid for the previous key.
         let known = roster.as_ref().is_some_and(|roster| roster.statement().warden == key.public());
@@ -97,6 +99,7 @@ impl OpenJournal {
             rotate(&mut journal, &archive, &opened.records, key)?;
             recovered.head = journal.head();
         }
+
         reclaim_space(&mut journal, &archive)?;
         if journal.is_full() {
             recovered.damage = Some(disk_full_message(path));

@@ -116,6 +116,7 @@ impl TickLoop {
         let workspace = host.workspace(&tick.instance)?;
         let persona = &command.persona;
         let instance = &tick.instance;
+
         let wrapper_stopped = self.stopped.clone();
         let (cancel, cancelled) = watch::channel(false);
         let cancelling = async {
@@ -126,6 +127,7 @@ impl TickLoop {
             cancel.send_replace(true);
             std::future::pending().await
         };
+
         let outcome = tokio::select! {
             outcome = self.prepare_and_run(host, tick, &workspace, &cancelled) => outcome,
             never = cancelling => never,
@@ -141,6 +143,7 @@ impl TickLoop {
                 return None;
             }
         };
+
         let cost = report.usage.and_then(|usage| usage.cost_usd).unwrap_or(0.0);
         let diagnosis = read_text(&workspace.diagnosis()).ok().filter(|text| !text.trim().is_empty());
         let result = HostedResult {
@@ -166,6 +169,7 @@ impl TickLoop {
         let new = workspace.clone();
         let request = tick.request.clone();
         let brief = format!("{}\n{}", command.introduction, request.brief);
+
         let prepared = tokio::task::spawn_blocking(move || {
             clear_spool(&spool, &request.keep)?;
             new.create(&request.memory.into_iter().collect(), &brief)
@@ -178,6 +182,7 @@ impl TickLoop {
             self.publish(finished.end.clone(), &finished.report);
             return Some(Tick::Ran(Box::new(finished)));
         }
+
         let under_repair = repair::subject_under_repair(&self.config.paths, self.config.persona.as_str()).await;
         // If a rollback has turned off the CLI's self-update, keep it off for every persona's tick, because all ticks
         // in this wrapper share the CLI's installation.
@@ -185,6 +190,7 @@ impl TickLoop {
         if *cancelled.borrow() {
             return None;
         }
+
         let job = Job {
             persona: &command.persona,
             argv: &command.argv,
@@ -198,6 +204,7 @@ impl TickLoop {
         if command.own {
             return self.own_tick(&job, &under_repair).await;
         }
+
         // This tick runs on behalf of another persona. Report it as running anyway, so that a repair of this wrapper
         // for a BROKEN fault waits for the tick to end.
         let finished = self.tick(&job, self.progress.begin(clock::now()), &under_repair).await?;

@@ -24,6 +24,7 @@ pub(super) async fn read_all(
     let mut chunk = vec![0; LINE];
     let mut total = 0;
     let mut passed = 0;
+
     while let Ok(read @ 1..) = pipe.read(&mut chunk).await {
         let bytes = &chunk[..read];
         total += read as u64;
@@ -31,6 +32,7 @@ pub(super) async fn read_all(
             Sink::Stdout => capture().push_stdout(bytes),
             Sink::Stderr => capture().push_stderr(bytes),
         }
+
         if let Some(lines) = lines.as_mut().filter(|_| total <= FORWARDED) {
             lines.pass(bytes).await;
             passed = total;
@@ -38,6 +40,7 @@ pub(super) async fn read_all(
         // Yield, so that parsing a flood of events does not delay the ping replies on this thread.
         tokio::task::yield_now().await;
     }
+
     let Some(mut lines) = lines else { return };
     let (left_out, rest) = match sink {
         Sink::Stdout => capture().stdout().after(passed),

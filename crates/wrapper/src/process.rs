@@ -92,6 +92,7 @@ impl Runner<'_> {
         let began_at = zeta_bft_host::clock::now();
         let elapsed = || zeta_bft_host::clock::now().saturating_since(began_at);
         let killed_before = memory::killed();
+
         let mut command = self.command(argv);
         let mut child = match command.spawn() {
             Ok(child) => child,
@@ -105,6 +106,7 @@ impl Runner<'_> {
             }
         };
         let spared = (scope == Scope::BesideTick).then(|| process_tree::Spared::new(&child));
+
         let capture = Arc::new(Mutex::new(capture));
         let mut readers = tokio::task::JoinSet::new();
         if let Some(pipe) = child.stdout.take() {
@@ -113,6 +115,7 @@ impl Runner<'_> {
         if let Some(pipe) = child.stderr.take() {
             readers.spawn(read_all(pipe, Sink::Stderr, Arc::clone(&capture), relay.cloned()));
         }
+
         let ended = tokio::select! {
             biased;
             () = until(self.stopped.clone()) => None,
@@ -127,6 +130,7 @@ impl Runner<'_> {
         if ended == Some(Ended::TimedOut) {
             capture.lock().unwrap_or_else(PoisonError::into_inner).ignore_further_events();
         }
+
         drop(spared);
         let survivors = if scope == Scope::Tick { process_tree::end(Some(&mut child)).await } else { 0 };
         if survivors > 0 {
@@ -134,6 +138,7 @@ impl Runner<'_> {
         }
         // Unfinished readers are aborted when `readers` is dropped.
         let _ = tokio::time::timeout(OUTPUT_DRAIN, async { while readers.join_next().await.is_some() {} }).await;
+
         let had_oom_kill = killed_before.is_some_and(|before| memory::killed().is_some_and(|now| now > before));
         let ended = ended.map(|ended| if had_oom_kill { ended.without_memory(memory::is_taken()) } else { ended })?;
         let capture = std::mem::take(&mut *capture.lock().unwrap_or_else(PoisonError::into_inner));

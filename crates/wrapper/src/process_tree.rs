@@ -70,11 +70,13 @@ pub async fn end(mut leader: Option<&mut Child>) -> usize {
             leader = None;
         }
         reap_orphans(leader.as_deref());
+
         let remaining = with_descendants(tick_children());
         let spent = zeta_bft_host::clock::now().saturating_since(began);
         if remaining.is_empty() || spent > GRACE + KILL_LIMIT {
             return remaining.len();
         }
+
         let signal = match (sent_term, spent > GRACE) {
             (false, _) => Some(Signal::TERM),
             (true, true) => Some(Signal::KILL),

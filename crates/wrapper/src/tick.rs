@@ -154,6 +154,7 @@ impl TickLoop {
         let total = job.limit;
         let limits = Limits { total, after_success: classifier.runs_cli().then(|| EXIT_GRACE.min(total / 10)) };
         let mut run = runner.run(job.argv, limits, classifier.capture(), Some(job.relay)).await?;
+
         let classify = |zone| classifier.classify(&run.capture, run.ended, run.duration, &wall_clock(zone));
         // Look up the local time zone only after an ENVIRONMENT fault, whose output may state when a quota resets. The
         // lookup is slow, because it lists the whole zone database.
@@ -162,6 +163,7 @@ impl TickLoop {
             report = classify(TimeZone::system());
         }
         report.error_line = run.spawn_error.take().or(report.error_line);
+
         if harness::wants_probe(run.outcome(), report.reading)
             && let Some(argv) = job.probe
         {
@@ -169,6 +171,7 @@ impl TickLoop {
             report.reading = harness::probed(report.reading, probed.result);
             report.error_line = probed.error_line.or(report.error_line);
         }
+
         if report.reading.fault.is_some() {
             report.error_line.get_or_insert_with(|| describe_silent_failure(run.ended, total));
         }

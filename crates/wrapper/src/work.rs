@@ -137,6 +137,7 @@ impl Work {
             set_error(&mut self.progress_error, Some(error), runner.persona);
             return Some(());
         }
+
         self.progress_error = None;
         let was_stalled = self.stall().is_some();
         let output = format!("{:?} {:?}", progress.command, run.capture.stdout().after(0));
@@ -149,6 +150,7 @@ impl Work {
             state.progress_at_ms = clock::unix_ms();
             state.ticks_without_progress = 0;
         }
+
         match self.stall() {
             Some(stall) if !was_stalled => tracing::warn!(persona = %runner.persona, "persona is stalled: {stall}"),
             None if was_stalled => tracing::info!(persona = %runner.persona, "persona is making progress again"),

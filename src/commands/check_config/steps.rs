@@ -88,12 +88,14 @@ fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hin
             }
         };
     }
+
     match action {
         Action::Run { argv, .. } => {
             let is_hidden = std::fs::metadata(&argv[0]).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
             if dir.is_some() || is_hidden {
                 return check_executable(&argv[0], None).map_err(Problem::Warning);
             }
+
             check_argv(&Node::this(), argv).map_err(|error| {
                 let hint = if subject.vendor.is_some() { hint } else { "" };
                 Problem::Error(format!("{error}{hint}"))

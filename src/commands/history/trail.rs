@@ -71,12 +71,14 @@ impl Trail {
             Err(error) if matches!(error.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::InvalidInput) => {}
             result => result?,
         }
+
         let archive = Archive::of(path);
         let mut ready = VecDeque::new();
         let segments = archive.before(&journal).unwrap_or_else(|error| {
             ready.push_back(Event::Unreadable { path: archive.dir, why: error.to_string() });
             Vec::new()
         });
+
         Ok(Self {
             journal_path: path.to_owned(),
             journal: Some(journal),

@@ -26,6 +26,7 @@ fn view() -> QuorumView {
         live,
         ..PersonaView::default()
     });
+
     let lior = SubjectView {
         name: "lior".into(),
         state: "held".into(),
@@ -63,6 +64,7 @@ fn view() -> QuorumView {
         }),
         ..SubjectView::default()
     };
+
     QuorumView {
         node: "n".into(),
         roster_epoch: 1,

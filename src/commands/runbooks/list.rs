@@ -117,11 +117,13 @@ fn assess(node: &Node<'_>, it: &RunbookStatus, as_root: bool) -> (State, String)
     if it.applies {
         return assess_applicable(node, it);
     }
+
     let shown = view.subjects.iter().find(|shown| shown.name == subject.as_str());
     let is_healthy = shown.is_some_and(|shown| health::assess(view, shown).health == Health::Ok);
     let is_checked = status.calls.iter().any(|call| call.subject == *subject && call.open);
     let sandbox = ". Agents check in a sandbox: if the check needs more access, set check_as_root = true";
     let hint = if as_root { "" } else { sandbox };
+
     match it.precondition {
         _ if is_healthy && it.runbook.preventive => (State::Idle, "no quorum finds its precondition true".to_owned()),
         _ if is_healthy => (State::Idle, format!("{subject} is healthy. Agents check only during a fault")),

@@ -114,6 +114,7 @@ pub(super) async fn no_warden(paths: &Paths, bad_config: Option<&ConfigError>) -
             "See `journalctl -u zeta-bft-warden`. If this lasts, run `systemctl restart zeta-bft-warden`.".to_owned(),
         ),
     };
+
     let next_step = if bad_config.is_some() { CHECK_CONFIG.to_owned() } else { next_step };
     let text = format!("the warden {text}, so nothing is repaired");
     Problem {

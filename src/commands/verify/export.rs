@@ -40,6 +40,7 @@ pub(super) fn verify(
     let mut pending = BTreeMap::new();
     let mut sequence = SlidingSequence::new();
     let mut line = Vec::new();
+
     for number in 1_u64.. {
         line.clear();
         let len = source.by_ref().take(MAX_LINE + 1).read_until(b'\n', &mut line)? as u64;
@@ -52,12 +53,14 @@ pub(super) fn verify(
         } else if !line.trim_ascii().is_empty() {
             read_line(checker, &what, &line, &mut pending);
         }
+
         while pending.len() > SORT_WINDOW
             && let Some((_, item)) = pending.pop_first()
         {
             verify_item(checker, journals, &mut sequence, item);
         }
     }
+
     if pending.is_empty() {
         checker.fault(name, "contains no valid entry");
     }

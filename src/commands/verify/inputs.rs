@@ -78,6 +78,7 @@ impl Inputs {
     fn add_with_archive(&mut self, checker: &mut Checker<'_>, path: &Path) -> io::Result<()> {
         let live = files::open_plain(path)?;
         let archive = Archive::of(path);
+
         let mut chain = Vec::new();
         let dir = archive.dir.display();
         let segments = archive.before(&live).map_err(|error| checker.fault(&dir, format!("cannot read: {error}")));
@@ -89,6 +90,7 @@ impl Inputs {
             }
         }
         chain.push(JournalFile::new(path.display().to_string(), Box::new(live), None));
+
         if let Some(start) = chain[0].follows.filter(|start| *start != JournalHead::default()) {
             self.gaps.push((dir.to_string(), 1, start.seq));
         }
@@ -102,6 +104,7 @@ impl Inputs {
                 );
             }
         }
+
         self.journals.append(&mut chain);
         Ok(())
     }

@@ -53,6 +53,7 @@ impl JournalFile {
         let mut sequence = SlidingSequence::new();
         let mut records = 0_u64;
         let mut receipts = 0_u64;
+
         self.reader.rewind();
         let read = self.reader.try_for_each(|stored| {
             stored.map(|stored| {
@@ -68,6 +69,7 @@ impl JournalFile {
                 }
             })
         });
+
         checker.end_file(&self.name);
         self.head = self.reader.head();
         let what = format!("{}: {records} records, {receipts} receipts, up to record {}", self.name, self.head.seq);
@@ -127,6 +129,7 @@ fn verify_record(checker: &mut Checker<'_>, stored: &StoredRecord, first: bool) 
     if first && position != (1, Digest::default()) && !matches!(record, Record::Head(_)) {
         checker.fault(&what, "the journal starts with neither record 1 nor a signed compaction record");
     }
+
     match record {
         Record::Receipt(envelope) => {
             let receipt = checker.receipt(&what, &envelope)?;

@@ -41,6 +41,7 @@ fn intent(roster: &Roster, head: JournalHead, round: u32, voters: &[&str]) -> Re
         challenge: None,
         budget: 5,
     };
+
     let mut votes = Vec::new();
     let mut sessions = Vec::new();
     for voter in voters {
@@ -69,6 +70,7 @@ fn intent(roster: &Roster, head: JournalHead, round: u32, voters: &[&str]) -> Re
             invocation: InvocationId([4; 16]),
         };
         sessions.push(Envelope::seal(&session, &key("warden"), &Proto));
+
         let attestation = Attestation {
             subject: subject.clone(),
             incarnation: run,
@@ -108,6 +110,7 @@ fn intent(roster: &Roster, head: JournalHead, round: u32, voters: &[&str]) -> Re
         };
         votes.push(Envelope::seal(&vote, &signer, &Proto));
     }
+
     Receipt {
         cluster,
         node,
@@ -350,6 +353,7 @@ fn only_the_trusted_roster_and_its_ancestors_are_accepted() {
         };
         Envelope::seal(&statement, &operator, &Proto)
     };
+
     let first = signed(1, Digest::default(), "warden", "operator");
     let second = signed(2, first.digest(), "warden", "operator");
     let strangers = signed(1, Digest::default(), "stranger", "mallory");
@@ -366,6 +370,7 @@ fn only_the_trusted_roster_and_its_ancestors_are_accepted() {
         (vec![&first, &branch], vec!["differs from the trusted roster 2"]),
         (vec![&first, &second, &newer], vec!["newer than roster 2"]),
     ];
+
     for (rosters, wrong) in cases {
         let mut bench = Bench::new();
         bench.roster = Roster::open(&second, &Proto).unwrap();
@@ -373,17 +378,20 @@ fn only_the_trusted_roster_and_its_ancestors_are_accepted() {
         rosters.iter().for_each(|roster| bench.write(&Record::Roster((*roster).clone())));
         let bytes = std::fs::read(bench.dir.path().join("k")).unwrap();
         let (faults, text) = bench.check(&[&bytes]);
+
         // If any roster fails verification, the journal's summary line reports a failure too, hence the `+ 1`.
         assert_eq!(faults, if wrong.is_empty() { 0 } else { wrong.len() + 1 }, "{text}");
         assert_eq!(text.matches(": ok").count(), rosters.len() + 1 - faults, "{text}");
         wrong.iter().for_each(|why| assert!(text.contains(why), "{why} is not in {text}"));
     }
+
     let mut bench = Bench::new();
     bench.roster = Roster::open(&second, &Proto).unwrap();
     for (envelope, holds) in [(&second, true), (&first, false), (&strangers, false), (&newer, false)] {
         let (faults, text) = bench.check(&[&encode_envelope(envelope)]);
         assert_eq!(faults == 0, holds, "{text}");
     }
+
     let mut lines = Vec::new();
     let mut output = |line| lines.push(line);
     let mut checker = Checker::new(bench.roster.clone(), &mut output);

@@ -30,6 +30,7 @@ pub fn of_files(
         Err(Unread::Absent) => return Ok(found),
         lines => lines?,
     };
+
     let aliases = aliases(&lines);
     let account = Account { user, uid, groups, gids, aliases: &aliases };
     for (place, line) in &lines {
@@ -75,6 +76,7 @@ fn read_all(node: &Node, found: &mut SudoRights) -> Result<Vec<Line>, Unread> {
     let mut lines = Vec::new();
     let mut open = vec![PathBuf::from(MAIN)];
     let mut seen = BTreeSet::new();
+
     while let Some(path) = open.pop() {
         if !seen.insert(path.clone()) || seen.len() > MAX_FILES {
             continue;
@@ -88,6 +90,7 @@ fn read_all(node: &Node, found: &mut SudoRights) -> Result<Vec<Line>, Unread> {
                 continue;
             }
         };
+
         for line in logical_lines(&text) {
             match include(&line) {
                 Some((folder, target)) => {
@@ -211,6 +214,7 @@ impl Account<'_> {
             if part.starts_with('!') || part.is_empty() {
                 continue;
             }
+
             let named = match part.strip_prefix('%') {
                 Some(group) if group.starts_with(':') => Named::Unknown(part.clone()),
                 Some(group) => match group.strip_prefix('#') {

@@ -53,6 +53,7 @@ impl Model for Exploration {
         if node.history.violation.is_some() || node.made >= scope.moves {
             return;
         }
+
         let left = &node.left;
         for subject in scope.subjects() {
             if left.harms > 0 {
@@ -69,6 +70,7 @@ impl Model for Exploration {
                     moves.push(Move::Rerun(subject.clone(), RunHealth::SameFault));
                 }
             }
+
             if node.units[subject].warden_stale {
                 moves.push(Move::WardenSees(subject.clone()));
             }
@@ -86,6 +88,7 @@ impl Model for Exploration {
                 }
             }
         }
+
         for agent in node.agents.values() {
             if !agent.inbox.is_empty() {
                 moves.push(Move::GuardHears(agent.persona.clone()));
@@ -94,6 +97,7 @@ impl Model for Exploration {
                 moves.push(Move::Connect(agent.persona.clone()));
             }
         }
+
         moves.extend(node.looks.iter().map(|(who, of, _)| Move::GuardLooks(who.clone(), of.clone())));
         moves.extend((0..node.flight.len()).map(Move::Deliver));
         if left.replays > 0 {
@@ -102,12 +106,14 @@ impl Model for Exploration {
         if left.lies > 0 {
             self.lies(moves);
         }
+
         if !node.disk.loose.is_empty() {
             moves.push(Move::Sync);
         }
         if node.challenge.is_some() {
             moves.push(Move::Answer);
         }
+
         if left.orders > 0 {
             for subject in scope.subjects() {
                 let orders = [Order::Hold, Order::Release, Order::Approve, Order::Stop];
@@ -115,6 +121,7 @@ impl Model for Exploration {
             }
             moves.extend(scope.liars.iter().map(|liar| Move::Order(Order::Readmit(liar.clone()))));
         }
+
         if left.crashes > 0 {
             moves.extend((0..=node.disk.loose.len()).map(Move::WardenDies));
             if node.disk.loose.is_empty() && node.agents.values().any(|agent| agent.receipt.is_some()) {
@@ -122,6 +129,7 @@ impl Model for Exploration {
             }
             moves.extend(node.agents.keys().cloned().map(Move::GuardDies));
         }
+
         if left.ticks > 0 {
             moves.push(Move::Tick);
         }
@@ -184,6 +192,7 @@ pub fn explore(scope: &Arc<Scope>) -> Found {
     // exploration short.
     let checker = Exploration(scope.clone()).checker().finish_when(until).spawn_bfs().join();
     let discoveries = checker.discoveries();
+
     let took = zeta_bft::clock::now().saturating_since(began);
     let states = checker.unique_state_count();
     let depth = checker.max_depth().saturating_sub(1);
@@ -194,6 +203,7 @@ pub fn explore(scope: &Arc<Scope>) -> Found {
     } else {
         println!("{seen}");
     }
+
     let told = |path: &Path<Node, Move>| {
         path.last_state().history.violation.as_ref().map(|(_, what)| what.clone()).unwrap_or_default()
     };
@@ -206,6 +216,7 @@ pub fn explore(scope: &Arc<Scope>) -> Found {
         println!("  {rule} is broken: {what}. After {:?}, by:", scope.starts);
         moves.iter().for_each(|step| println!("    {step:?}"));
     }
+
     let paths = scope.reaches.iter().map(|path| path.name);
     let missed = paths.filter(|path| !discoveries.contains_key(path)).collect();
     Found { broken, missed }

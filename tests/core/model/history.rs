@@ -153,22 +153,26 @@ impl History {
             };
             self.broken(rule, error.to_string());
         }
+
         if receipt.kind != ReceiptKind::Intent {
             self.slots.remove(&receipt.subject);
             return;
         }
+
         if damaged {
             self.broken("S10", format!("INTENT on {} with a damaged journal", receipt.subject));
         }
         if let Err((rule, what)) = self.authorised(scope, &receipt) {
             self.broken(rule, what);
         }
+
         let attempt = Attempt { episode: receipt.episode, rung: receipt.rung, round: receipt.round };
         let Receipt { subject, before: run, seq, at, .. } = &receipt;
         let intent = Intent { subject: subject.clone(), run: *run, seq: *seq, at: *at };
         if self.intents.insert(attempt, intent).is_some() {
             self.broken("S2", format!("a second INTENT for {attempt:?}"));
         }
+
         let until = scope.truth.policy.timing.act_timeout;
         let taken = self.slots.iter().filter(|(s, (since, _))| **s != receipt.subject && receipt.at < *since + until);
         if taken.count() >= scope.truth.f {
@@ -186,6 +190,7 @@ impl History {
             CODEC.decode(&certificate.episode.payload).map_err(|error| ("S9", error.to_string()))?;
         let kind = scope.kind(subject);
         let ttl = scope.truth.policy.timing.class(receipt.class, kind).map(|t| t.vote_ttl).unwrap_or_default();
+
         let mut vendors: BTreeSet<VendorId> = BTreeSet::new();
         let mut saw_it = false;
         for envelope in &certificate.votes {
@@ -196,6 +201,7 @@ impl History {
                 return Err(("S1", format!("{of} voted on its own {subject}")));
             }
             vendors.insert(of.clone());
+
             if !scope.is_liar(voter) {
                 // A correct voter must have seen a real fault.
                 if !self.harmed.contains(&(subject.clone(), receipt.before, receipt.class)) {
@@ -203,6 +209,7 @@ impl History {
                 }
                 saw_it = true;
             }
+
             if vote.attestation.observed_at.age_at(receipt.at).is_none_or(|age| age > ttl) {
                 return Err(("S4", format!("the vote of {voter} is not fresh")));
             }
@@ -224,6 +231,7 @@ impl History {
                 Some(_) => {}
             }
         }
+
         if vendors.len() < scope.truth.q {
             return Err(("S1", format!("{} vendors voted on {subject}, {} must", vendors.len(), scope.truth.q)));
         }
@@ -238,6 +246,7 @@ impl History {
         let attempt = permit.attempt();
         let subject = permit.subject();
         let Truth { durable, damaged, looked, unit } = truth;
+
         if damaged {
             self.broken("S10", format!("acts on {subject} with a damaged journal"));
         }
@@ -247,6 +256,7 @@ impl History {
         if !self.executed.insert(attempt) {
             self.broken("S2", format!("{attempt:?} is carried out twice"));
         }
+
         let Some(intent) = self.intents.get(&attempt).cloned() else {
             return self.broken("S1", format!("acts on {subject} without an INTENT"));
         };
@@ -264,6 +274,7 @@ impl History {
             }
             Some(Some(_)) => {}
         }
+
         let policy = &scope.truth.policy.subjects[subject];
         let rung = policy.ladder.get(attempt.rung.0 as usize);
         let meant = rung.map(|rung| &rung.action);
@@ -274,6 +285,7 @@ impl History {
         if rung.is_some_and(|rung| rung.consent == Consent::QuorumAndOperator) && !is_approved {
             self.broken("S7", format!("acts on {subject} without the operator's consent"));
         }
+
         let (spent, last) = self.spent.get(subject).copied().unwrap_or_default();
         if spent >= policy.budget.capacity.min(policy.budget.per_day) {
             self.broken("S6", format!("repair {} of {subject}, {} are allowed", spent + 1, policy.budget.capacity));
@@ -285,6 +297,7 @@ impl History {
         if all >= scope.truth.policy.node_per_day {
             self.broken("S6", format!("repair {} on the node", all + 1));
         }
+
         self.spent.insert(subject.clone(), (spent + 1, intent.at));
     }
 

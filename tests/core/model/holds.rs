@@ -42,6 +42,7 @@ fn a_crash_is_handled_safely_when_the_quorum_needs_a_faulty_agents_vote() {
     let permitted = [durable.clone(), vec![Move::Reread(otto())]].concat();
     let settling = [permitted.clone(), vec![Move::Act(otto(), ActionResult::Done), Move::Spread, Move::Sync]].concat();
     let heard = [settling.clone(), vec![vera(Lie::Deny), Move::Tick]].concat();
+
     scope.starts = vec![voted, intended, durable, permitted, settling, heard];
     scope.left = MovesLeft { harms: 1, mends: 1, lies: 2, replays: 1, crashes: 1, orders: 0, ticks: 1, calms: 1 };
     scope.moves = 3;
@@ -148,11 +149,13 @@ fn operator_commands_are_always_respected() {
         let otto = policy.subjects.get_mut(&otto()).expect("it is there");
         otto.ladder[0].consent = Consent::QuorumAndOperator;
     });
+
     let waits = vec![harm(Crash), Move::Spread];
     let approved =
         [waits.clone(), vec![Move::Order(Order::Approve(otto())), Move::Spread, Move::Tick, Move::Spread]].concat();
     let durable = [approved.clone(), vec![Move::Sync]].concat();
     let liar = vec![Move::Lie(persona("otto"), Lie::Twice(subject("db"), Crash))];
+
     scope.starts = vec![waits.clone(), approved, durable, liar, [waits, vec![Move::Tick; 5]].concat()];
     scope.left = MovesLeft { harms: 1, mends: 0, lies: 0, replays: 0, crashes: 1, orders: 2, ticks: 2, calms: 1 };
     scope.moves = 3;
@@ -176,6 +179,7 @@ fn a_used_up_repair_budget_stays_used_up_after_a_restart() {
         policy.subjects.get_mut(&otto()).expect("it is there").budget.capacity = 1;
         policy.subjects.get_mut(&subject("db")).expect("it is there").ladder = rungs(&[Action::Restart]);
     });
+
     let db = || subject("db");
     let calm = |count| vec![Move::Calm; count];
     let once = [vec![harm(Crash)], calm(3)].concat();
@@ -207,6 +211,7 @@ fn a_used_up_repair_budget_stays_used_up_after_a_restart() {
     // Add a starting point where both subjects have crashed. systemd never answers the warden's final check of one
     // unit, while the other unit waits for its repair.
     let late = vec![harm(Crash), Move::Harm(db(), Crash), Move::Spread, Move::Sync, Move::Tick, Move::Tick, Move::Tick];
+
     scope.starts = vec![once, again, in_vain, unheard, late];
     scope.left = MovesLeft { harms: 1, mends: 0, lies: 0, replays: 0, crashes: 1, orders: 0, ticks: 3, calms: 2 };
     scope.moves = 3;

@@ -66,6 +66,7 @@ impl Node {
                     }
                     Binding::Epoch => vote.set_epoch = SetEpoch(vote.set_epoch.0 + 1),
                 }
+
                 // Send the forged vote straight to the warden, so that the safety checker does not record it as the
                 // agent's latest vote.
                 let envelope = Envelope::seal(&vote, &key, &CODEC);

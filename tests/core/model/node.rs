@@ -198,6 +198,7 @@ impl Node {
         let (incarnation, pid) = self.new_run();
         let now = self.clock();
         let before = self.units.get(subject).cloned();
+
         let state = UnitState {
             activity: Activity::Active,
             main_pid: Some(pid),
@@ -209,6 +210,7 @@ impl Node {
         let unit = Unit { state, silent: false, broken: false, ticks, warden_stale: false };
         self.units.insert(subject.clone(), unit);
         self.history.new_run_started(subject);
+
         if let (RunHealth::SameFault, Some(before)) = (run_health, before) {
             let class = if !before.state.is_running() {
                 FaultClass::Crash

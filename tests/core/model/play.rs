@@ -48,21 +48,25 @@ impl Node {
             facts: BTreeSet::new(),
             fingerprint: 0,
         };
+
         let mut inputs = VecDeque::new();
         let mut answer = None;
         node.carry_out(scope, effects, None, &mut inputs, &mut answer);
         for subject in scope.subjects() {
             node.start(subject, RunHealth::Well);
         }
+
         let liars: Vec<_> = scope.liars.iter().cloned().collect();
         node.disk.sync();
         node.step_warden(scope, WardenInput::Synced(node.disk.synced()));
         liars.iter().for_each(|persona| node.connect(scope, persona));
+
         for _ in 0..6 {
             node.settle(scope);
             node.tick(scope);
         }
         node.settle(scope);
+
         node.left = scope.left;
         node.facts.clear();
         node.seal();
@@ -87,6 +91,7 @@ impl Node {
             *left = left.checked_sub(1)?;
             Some(())
         };
+
         match step {
             Move::Harm(subject, class) => {
                 self.can_fail(scope, subject, *class).then_some(())?;
@@ -224,6 +229,7 @@ impl Node {
         // Like the executor, refuse the action if the unit has restarted since the vote.
         let same_run = self.units[subject].state.incarnation == pending.run;
         (same_run || outcome == ActionResult::Untouched).then_some(())?;
+
         self.pending_actions.remove(place);
         let result = match outcome {
             ActionResult::Done | ActionResult::Unanswered => {
@@ -239,6 +245,7 @@ impl Node {
                 Err(NotDone::Untouched("PID 1 would not".to_owned()))
             }
         };
+
         if outcome != ActionResult::Unanswered {
             self.step_warden(scope, WardenInput::Acted { attempt: pending.attempt, result, output: String::new() });
         }
@@ -269,11 +276,13 @@ impl Node {
                 OperatorOrder::Approve { episode: episode.id }
             }
         };
+
         let before = self.disk.end().seq;
         let input = WardenInput::Ordered { uid: 0, order: said, reason: String::new(), reply: ReplyTo(0) };
         if let Some(Answer::Refused { .. }) = self.step_warden(scope, input) {
             return None;
         }
+
         match order {
             Order::Hold(subject) => self.history.held(subject, before + 1),
             Order::Release(subject) => self.history.released(subject),
@@ -292,6 +301,7 @@ impl Node {
         self.history.forget(now);
         self.work();
         self.step_warden(scope, WardenInput::Timer);
+
         let honest: Vec<_> = self.agents.values().filter(|g| g.is_honest()).map(|g| g.persona.clone()).collect();
         for persona in &honest {
             for subject in scope.subjects().filter(|subject| matches!(scope.kind(subject), SubjectKind::Wrapper(_))) {
@@ -300,6 +310,7 @@ impl Node {
                 if self.agents[persona].stale.contains(subject) {
                     continue;
                 }
+
                 self.step_agent(scope, persona, GuardianInput::PingSent { subject: subject.clone() });
                 if unit.silent {
                     continue;

@@ -61,11 +61,13 @@ impl Model for Transactions {
             // Start with an undo that is permitted but not yet executed, and that will fail.
             (ChosenBy::Check, Effect::Sticks, &[Break, Run(5), Second, Second, Second, Sync]),
         ];
+
         let start = |(chosen_by, effect, moves)| {
             let mut node = Node::new(Setup::new(chosen_by, &[effect, Effect::Inapplicable]).quick());
             node.play(&[Lie]).play(moves);
             State { node, moves_left }
         };
+
         // Start with a second runbook permitted, on top of one that did not help alone.
         let mut node = Node::new(Setup::new(ChosenBy::Check, &[Effect::Half, Effect::Half]).quick());
         node.play(&[Lie, Break, Run(6), Second, Second, Second, Sync]);

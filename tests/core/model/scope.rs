@@ -131,6 +131,7 @@ impl Scope {
             f: roster.f(),
             policy: policy.clone(),
         };
+
         Self {
             name,
             roster: Arc::new(roster),
@@ -232,6 +233,7 @@ fn policy() -> Policy {
         ladder: rungs(&[Action::Restart]),
         ..wrapper("otto")
     };
+
     let class = |patience, challenge| ClassTiming { patience, challenge, vote_ttl: 4 * S, settle: 2 * S };
     let timing = Timing {
         heartbeat: S,
@@ -253,6 +255,7 @@ fn policy() -> Policy {
         broken: class(Duration::ZERO, S),
         broken_k3s: class(Duration::ZERO, S),
     };
+
     Policy {
         digest: Digest::of(b"policy"),
         mode: Mode::Act,

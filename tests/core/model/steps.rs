@@ -169,6 +169,7 @@ impl Node {
         self.disk.loose.truncate(keep);
         self.disk.sync();
         self.history.warden_died(self.disk.synced().seq);
+
         self.flight = Vec::new();
         self.rereads = Vec::new();
         self.pending_actions = Vec::new();
@@ -178,18 +179,21 @@ impl Node {
             agent.connected = false;
             agent.inbox.clear();
         }
+
         let agents: Vec<_> = self.agents.keys().cloned().collect();
         for persona in &agents {
             if self.agents[persona].is_honest() {
                 self.step_agent(scope, persona, GuardianInput::WardenLost);
             }
         }
+
         let records: Vec<_> = self.disk.durable.iter().map(|record| (**record).clone()).collect();
         let key = VerifyingKey::new(scope.roster.statement().warden).expect("a usable key");
         let mut recovered = recover(&records, None, &key, &CODEC);
         if scope.broken == Some(Broken::ForgetsBudgets) {
             recovered.ledgers.clear();
         }
+
         self.warden_runs += 1;
         let (warden, effects) = boot(scope, recovered, self.warden_runs, self.now);
         self.warden = Arc::new(warden);
@@ -198,8 +202,10 @@ impl Node {
         self.carry_out(scope, effects, None, &mut inputs, &mut answer);
         self.disk.sync();
         self.step_warden(scope, WardenInput::Synced(self.disk.synced()));
+
         let view = self.warden.view(self.clock());
         view.subjects.iter().for_each(|subject| self.fact(subject.state.as_str()));
+
         let units: Vec<_> = self.units.keys().cloned().collect();
         for subject in &units {
             self.notify_warden(scope, subject);
@@ -256,6 +262,7 @@ impl Node {
             *guardian = Arc::new(guardian.fork());
         }
         let effects = Arc::get_mut(guardian).expect("it was just made the only one").step(now, input);
+
         for effect in effects {
             match effect {
                 GuardianEffect::ToWarden(envelope) => self.send(scope, persona, Message::Statement(envelope)),
@@ -316,6 +323,7 @@ impl Node {
         let peer = Self::facts_of(persona, agent.run);
         let honest = agent.is_honest();
         let session_key = agent.session_key().public();
+
         let asked = self.step_warden(scope, WardenInput::NonceWanted { peer, reply: ReplyTo(0) });
         let Some(Answer::Nonce(nonce)) = asked else { return };
         if honest {
@@ -332,6 +340,7 @@ impl Node {
             };
             self.ask_session(scope, persona, Envelope::seal(&request, &key(persona.as_str()), &CODEC));
         }
+
         let published: Vec<_> = self.published.values().cloned().collect();
         if let Some(agent) = self.agents.get_mut(persona) {
             published.iter().for_each(|episode| agent.told(episode));

@@ -33,6 +33,7 @@ pub fn mutated(file: &str, source: &str) -> Result<String, String> {
         let begins = at + before.len();
         pieces.entry((begins, begins + piece.len())).or_default().push(index);
     }
+
     let mut text = source.to_owned();
     for ((begins, ends), mutants) in pieces.into_iter().rev() {
         let piece = &source[begins..ends];

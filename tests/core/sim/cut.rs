@@ -94,9 +94,11 @@ pub fn shrink_with(plan: Plan, mut run: impl FnMut(&Cut) -> Run, rule: &str) -> 
         let run = run(cut);
         run.violation.as_deref().is_some_and(|found| name(found) == name(rule)).then_some(run)
     };
+
     let mut keep: Vec<usize> = (0..plan.faults.len()).collect();
     let mut best = Cut { keep: Some(keep.clone()), ..Cut::default() };
     let mut last = Run { violation: Some(rule.to_owned()), ..Run::default() };
+
     // Try to remove half of the faults, then a quarter, and so on down to single faults.
     let mut size = keep.len().div_ceil(2);
     while size > 0 && !keep.is_empty() {
@@ -112,6 +114,7 @@ pub fn shrink_with(plan: Plan, mut run: impl FnMut(&Cut) -> Run, rule: &str) -> 
         }
         size /= 2;
     }
+
     let simpler: [fn(Cut) -> Cut; 2] = [|cut| Cut { honest: true, ..cut }, |cut| Cut { calm: true, ..cut }];
     for simplify in simpler {
         let cut = simplify(best.clone());
@@ -120,6 +123,7 @@ pub fn shrink_with(plan: Plan, mut run: impl FnMut(&Cut) -> Run, rule: &str) -> 
             last = run;
         }
     }
+
     // Bisect, to within 100 ms, for the earliest time at which fault injection can stop while the run still fails.
     let mut early = 0;
     let mut late = u64::try_from(plan.heal_at.as_millis()).unwrap_or(u64::MAX);
@@ -131,5 +135,6 @@ pub fn shrink_with(plan: Plan, mut run: impl FnMut(&Cut) -> Run, rule: &str) -> 
             None => early = middle,
         }
     }
+
     (best, last)
 }

@@ -323,6 +323,7 @@ impl Checker {
         let attempt = permit.attempt();
         let subject = permit.subject().clone();
         self.done.push((subject.clone(), permit.action().kind().as_str()));
+
         if self.policy.mode == Mode::Observe {
             self.broken("observe", format_args!("acts on {subject} in observe mode"));
         }
@@ -335,6 +336,7 @@ impl Checker {
         if self.stopping {
             self.broken("stopping", format_args!("acts on {subject} while the system goes down"));
         }
+
         let policy = self.policy.clone();
         let policy = policy.subject(&subject);
         let rung = policy.and_then(|policy| policy.ladder.get(attempt.rung.0 as usize));
@@ -347,6 +349,7 @@ impl Checker {
         if wants_consent && self.approvals.get(&attempt.episode) != Some(&permit.incarnation()) {
             self.broken("consent", format_args!("acts on {subject} without the operator's approval"));
         }
+
         if !self.executed.insert(attempt) {
             self.broken("S2", format_args!("{attempt:?} on {subject} is executed twice"));
         }
@@ -359,6 +362,7 @@ impl Checker {
         if intent.subject != subject || intent.before != permit.incarnation() || intent.class != permit.class() {
             self.broken("S3", format_args!("the permit for {subject} is not what the INTENT says"));
         }
+
         match self.looks.get(&attempt).map(|look| look.unit) {
             None => self.broken("S3", format_args!("acts on {subject} without a last look")),
             Some(None) => self.broken("S3", format_args!("acts on {subject}, which cannot be seen")),
@@ -377,6 +381,7 @@ impl Checker {
         if self.is_held(&subject) {
             self.broken("hold", format_args!("acts on {subject}, which is held"));
         }
+
         let charge = Charge {
             at: intended,
             is_retry: self.retrying.contains(&subject),
@@ -390,6 +395,7 @@ impl Checker {
         {
             self.broken("S6", why);
         }
+
         if let Err(why) = self.harmed(permit, truth) {
             self.broken("L4", why);
         }
@@ -491,6 +497,7 @@ impl Checker {
                 self.broken("L2", what);
                 continue;
             };
+
             let (due, grace) = match (subject.state, self.told.get(&subject.subject)) {
                 // A restarted warden must resolve an unfinished repair once the unit has no pending job, or once the
                 // unit's start times out. Allow extra time for a stall of the warden's process and two slow disk
@@ -508,6 +515,7 @@ impl Checker {
                 (StateName::Acting, _) => (deadline, Duration::from_secs(4)),
                 _ => (deadline, Duration::ZERO),
             };
+
             if due + grace <= now {
                 let name = &subject.subject;
                 let state = subject.state;
@@ -516,6 +524,7 @@ impl Checker {
                 self.broken("L2", format_args!("{name} is {state} ({reason}), {late:?} past its deadline"));
             }
         }
+
         if view.journal_damage.is_some() {
             for subject in &view.subjects {
                 if subject.held_by != Some(HeldBy::Journal) {

@@ -93,6 +93,7 @@ impl K3sFault {
                 Self::HostInDoubt => blind(Reason::HostInDoubt),
             }
         };
+
         let digest = Digest::of(format!("{self:?} {unit:?}").as_bytes());
         ServiceReading { run: unit.incarnation, verdict, class, reason, digest }
     }

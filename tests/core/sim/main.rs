@@ -69,12 +69,14 @@ fn hostile_schedules_break_no_safety_rule() {
     if let Some(seed) = number("ZETA_BFT_SEED") {
         return replay(seed);
     }
+
     let first = number("ZETA_BFT_FIRST").unwrap_or(0);
     let seeds = number("ZETA_BFT_SEEDS").unwrap_or(SEEDS);
     let totals = run_all(first, seeds, number("ZETA_BFT_PROGRESS"));
     println!("{}\n{}\n{}", totals.transitions.table(), Seen::never(), totals.summary());
     println!("what befell the actors' statements\n{}", totals.fates.table());
     println!("states {:?}\naborts {:?}", totals.states, totals.aborts);
+
     for (seed, violation) in totals.broken.iter().take(3) {
         let (cut, run) = shrink(*seed, violation);
         println!("shrunk: {}", replay_line(*seed, &cut, &run.violation.unwrap_or_default()));
@@ -82,10 +84,12 @@ fn hostile_schedules_break_no_safety_rule() {
             println!("    {at:.1?}: {fault:?}");
         }
     }
+
     let lines: Vec<_> =
         totals.broken.iter().map(|(seed, violation)| replay_line(*seed, &Cut::default(), violation)).collect();
     assert!(lines.is_empty(), "{} of {seeds} seeds broke a rule:\n{}", lines.len(), lines.join("\n"));
     assert_eq!(totals.transitions.unlisted(), Vec::<String>::new(), "the list of transitions is wrong");
+
     if seeds >= FULL {
         assert_eq!(totals.transitions.missing(), Vec::<String>::new(), "no seed took these transitions");
         assert_eq!(totals.fates.missing(), Vec::<String>::new(), "these actors never reached their aim");
@@ -99,6 +103,7 @@ fn hostile_schedules_break_no_safety_rule() {
         for why in ["other_incarnation", "unit_unseen", "nobody acts"] {
             assert!(totals.aborts.contains_key(why), "no repair was aborted for {why}: {:?}", totals.aborts);
         }
+
         // Enough seeds must have used real Ed25519 signatures instead of the cheap stand-in. Higher seeds do so less
         // often, so check this only if the run starts at seed 0.
         let enough = first > 0 || totals.ed25519 >= 500;

@@ -160,6 +160,7 @@ pub fn policy(personas: usize, budget: BudgetPolicy, node_per_day: u32, mode: Mo
             subjects.insert(name, subject);
         }
     }
+
     let consent = if approval { Consent::QuorumAndOperator } else { Consent::Quorum };
     let ladder = vec![
         RungPolicy { action: Action::Restart, consent: Consent::Quorum },
@@ -175,6 +176,7 @@ pub fn policy(personas: usize, budget: BudgetPolicy, node_per_day: u32, mode: Mo
         ladder,
         budget,
     };
+
     let k3s_policy = SubjectPolicy {
         kind: SubjectKind::K3s,
         unit: "k3s.service".into(),
@@ -184,6 +186,7 @@ pub fn policy(personas: usize, budget: BudgetPolicy, node_per_day: u32, mode: Mo
     };
     subjects.insert(k3s(), k3s_policy);
     subjects.insert(foreign(), unit);
+
     Policy {
         digest: Digest::of(b"the simulator's policy"),
         mode,
@@ -234,6 +237,7 @@ impl Plan {
             70..94 => Liars::League,
             _ => Liars::Everybody,
         };
+
         let budget = BudgetPolicy {
             capacity: 1 + u32::try_from(rng.below(5)).unwrap_or(0),
             refill: rng.ms(2000, 20_000),
@@ -247,11 +251,13 @@ impl Plan {
             1 => crate::network::Weather { loss: 5, double: 5, reorder: 10, delay: Duration::from_millis(60) },
             _ => crate::network::Weather { loss: 20, double: 10, reorder: 30, delay: Duration::from_millis(400) },
         };
+
         let mut faults = Vec::new();
         for _ in 0..2 + rng.below(12) {
             let at = rng.between(Duration::from_millis(500), heal_at);
             faults.push((at, Fault::any(rng, personas)));
         }
+
         if rng.chance(15) {
             // Crash one subject repeatedly.
             let subject = Fault::subject(rng, personas);
@@ -261,6 +267,7 @@ impl Plan {
                 at += rng.ms(600, 2500);
             }
         }
+
         if rng.chance(10) {
             // Crash all wrappers at once.
             let at = rng.between(Duration::from_millis(1500), heal_at);
@@ -269,16 +276,19 @@ impl Plan {
                 faults.push((at, Fault::Crash { subject, fate: Fate::Well }));
             }
         }
+
         let mut policy = policy(personas, budget, node_per_day, mode, rng.chance(50));
         if rng.chance(10) {
             // Give each wrapper and agent only one repair step, a restart, so that it is held as soon as that repair
             // fails.
             policy.subjects.values_mut().filter(|s| s.vendor.is_some()).for_each(|s| s.ladder.truncate(1));
         }
+
         let keep_holds = rng.chance(30);
         let conspire = liars == Liars::League && f > 1 && rng.chance(50);
         let guise = if conspire { ActorChoice::Always(actors::kind("conspirator")) } else { ActorChoice::any(rng) };
         let auto_restart = if rng.chance(70) { rng.ms(20, 900) } else { rng.ms(3000, 30_000) };
+
         if rng.chance(20) {
             // Inject a fault, and restart the unit externally just before the warden acts. The fault survives the
             // restart.
@@ -291,6 +301,7 @@ impl Plan {
             };
             faults.push((at, fault));
         }
+
         if rng.chance(10) {
             // Inject many faults at once, so that repairs queue up. The operator then stops one subject while its
             // repair is waiting for its turn or for an approval.
@@ -304,10 +315,12 @@ impl Plan {
             let stop = Fault::OperatorStop { subject, start_after: rng.ms(500, 4000) };
             faults.push((at + rng.ms(5, 3000), stop));
         }
+
         faults.sort_by_key(|(at, _)| *at);
         // In one seed out of eight, delay all faults by 10 s, so that the agents become idle first.
         let quiet = Duration::from_secs(if seed % 8 == 1 { 10 } else { 0 });
         faults.iter_mut().for_each(|(at, _)| *at += quiet);
+
         let plan = Self {
             personas,
             f,

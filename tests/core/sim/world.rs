@@ -110,6 +110,7 @@ impl World {
         let codec = if plan.ed25519 { Scheme::Ed25519 } else { Scheme::Symbolic(rng.bytes()) };
         let roster = schedule::roster(plan.personas, plan.f, plan.q);
         let policy = Arc::new(plan.policy.clone());
+
         let mut systemd = Systemd::new(BootId(rng.bytes()));
         for (name, subject) in &policy.subjects {
             let on_exit = match subject.kind {
@@ -118,6 +119,7 @@ impl World {
             };
             systemd.add(name.clone(), subject.kind.clone(), on_exit);
         }
+
         // Use a separate generator, so that drawing the salt does not change the simulation's other random choices.
         let salt = Rng::new(rng.clone().next()).bytes();
         let mut network = Network::new();
@@ -171,6 +173,7 @@ impl World {
             rng,
             plan,
         };
+
         let start = world.now;
         for (at, fault) in std::mem::take(&mut world.plan.faults) {
             world.at(start + nanos(at), Event::Fault(fault));
@@ -180,6 +183,7 @@ impl World {
         if world.plan.pace == Pace::Fast {
             world.after(Duration::from_secs(1), Event::OperatorLooks);
         }
+
         world.boot();
         world
     }

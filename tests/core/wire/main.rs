@@ -214,6 +214,7 @@ fn statements_with_the_longest_names_fit_their_size_limits() {
     let subject = SubjectName::agent(&header.persona);
     let attestation = Attestation { subject: subject.clone(), resume_at: Some(u64::MAX), ..Maker(17).attestation() };
     let challenge = Some(Nonce([1; 16]));
+
     let request = Maker(20).request();
     let request = SessionRequest {
         cluster: header.cluster.clone(),
@@ -230,6 +231,7 @@ fn statements_with_the_longest_names_fit_their_size_limits() {
         unit: subject.clone(),
         ..Maker(22).session()
     };
+
     let episode = EpisodeStatement {
         cluster: header.cluster.clone(),
         node: header.node.clone(),
@@ -238,10 +240,12 @@ fn statements_with_the_longest_names_fit_their_size_limits() {
         ..Maker(23).episode()
     };
     let vote = Vote { header: header.clone(), subject, attestation, challenge, ..Maker(18).vote() };
+
     let attestations = vec![vote.attestation.clone(); wire::MAX_ATTESTATIONS];
     let head = Head { persona: header.persona.clone(), seq: u64::MAX, ..Maker(24).heartbeat_head() };
     let heads = vec![head; Heartbeat::MAX_HEADS];
     let heartbeat = Heartbeat { header, attestations, heads, ..Maker(19).heartbeat() };
+
     for (domain, len) in [
         (Domain::SessionRequest, Proto.encode(&request).len()),
         (Domain::Session, Proto.encode(&session).len()),

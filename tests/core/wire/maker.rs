@@ -270,6 +270,7 @@ impl Maker {
             Record::Roster(self.envelope(Domain::Roster)),
             Record::Head(self.envelope(Domain::JournalHead)),
         ];
+
         records.extend(orders.map(|order| Record::Operator {
             uid: self.u32(),
             order,

@@ -25,6 +25,7 @@ impl Scrape {
         let mut samples = BTreeMap::new();
         let mut helped = BTreeSet::new();
         let mut current = None::<(String, String)>;
+
         assert!(text.ends_with('\n'));
         for line in text.lines() {
             if let Some(rest) = line.strip_prefix("# HELP ") {
@@ -45,6 +46,7 @@ impl Scrape {
                 let (series, value) = line.rsplit_once(' ').expect("a sample has a value");
                 let value = value.parse::<f64>().expect("a number");
                 let name = series.split('{').next().unwrap_or(series);
+
                 let (family, kind) = current.as_ref().expect("samples follow their TYPE");
                 let suffix = name.strip_prefix(family.as_str()).expect("samples of one family stand together");
                 match kind.as_str() {
@@ -57,11 +59,13 @@ impl Scrape {
                 assert!(samples.insert(series.to_owned(), value).is_none(), "{series} twice");
             }
         }
+
         for (name, _) in kinds.iter().filter(|(_, kind)| *kind == "histogram") {
             let infinite = samples.get(&format!("{name}_bucket{{le=\"+Inf\"}}")).expect("+Inf");
             assert_eq!(samples.get(&format!("{name}_count")), Some(infinite));
             assert!(samples.contains_key(&format!("{name}_sum")));
         }
+
         assert_eq!(helped.len(), kinds.len());
         Self { kinds, samples }
     }
@@ -138,6 +142,7 @@ fn every_warden_metric_exists_from_the_start() {
         let begin = |series: &&String| series.split('{').next().unwrap().starts_with(name);
         assert!(scrape.samples.keys().any(|series| begin(&series)), "{name} has no sample");
     }
+
     assert_eq!(scrape.value(r#"zeta_bft_repairs_total{subject="otto/agent",action="restart",result="ok"}"#), 0.0);
     assert_eq!(scrape.value(r#"zeta_bft_repair_budget_remaining{subject="otto"}"#), 5.0);
 }

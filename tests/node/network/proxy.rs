@@ -172,6 +172,7 @@ async fn flow(
             }
         }
     };
+
     let writing = async {
         while let Some((due, piece)) = under_way.recv().await {
             tokio::time::sleep(due.saturating_since(clock::now())).await;
@@ -182,11 +183,13 @@ async fn flow(
             if let (Some(rate), Ok(size)) = (rate, u32::try_from(piece.len())) {
                 tokio::time::sleep(Duration::from_secs_f64(f64::from(size) / f64::from(rate))).await;
             }
+
             if writes.write_all(&piece).await.is_err() {
                 return;
             }
             passed.fetch_add(piece.len(), Ordering::Relaxed);
         }
     };
+
     tokio::join!(reading, writing);
 }

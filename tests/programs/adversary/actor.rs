@@ -325,6 +325,7 @@ impl Actor {
                 let one = self.seal(&said);
                 said.health += 1;
                 let other = self.seal(&said);
+
                 self.to_warden(&one);
                 if apart {
                     self.to_peer("otto", &other);

@@ -216,6 +216,7 @@ async fn an_agent_that_withholds_its_votes_stops_no_repair_that_does_not_need_it
     })
     .await;
     stage.repair_of("lior").await;
+
     // Kill vera's wrapper, whose repair needs the silent lior's vote. The repair must wait, and the status must say so.
     stage.signal("vera", Signal::KILL).await;
     let waits = async || {
@@ -226,6 +227,7 @@ async fn an_agent_that_withholds_its_votes_stops_no_repair_that_does_not_need_it
     all_along(2, "vera waits", waits).await;
     let asked = stage.command(&["quorum", "--json"]);
     assert_ne!(asked.status.code(), Some(0), "{}", String::from_utf8_lossy(&asked.stdout));
+
     // Tell lior's agent to vote again, and to report vera's crash. Repeat this on every poll, because the agent may be
     // restarted for its silence and would forget the orders.
     until("lior speaks again", async || {
@@ -234,6 +236,7 @@ async fn an_agent_that_withholds_its_votes_stops_no_repair_that_does_not_need_it
         stage.subject("vera").await.pid.is_some()
     })
     .await;
+
     stage.accuse_nobody().await;
     stage.all_is_well().await;
 }

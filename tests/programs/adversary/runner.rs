@@ -28,6 +28,7 @@ pub fn run(words: &[&str], alone: &'static [Claim], beside: &'static [Claim]) ->
             word => filters.push(word),
         }
     }
+
     let fits = |name: &str, word: &str| if exact { name == word } else { name.contains(word) };
     let chosen = |claims: &'static [Claim]| -> VecDeque<&'static Claim> {
         claims
@@ -39,13 +40,16 @@ pub fn run(words: &[&str], alone: &'static [Claim], beside: &'static [Claim]) ->
     let known = alone.len() + beside.len();
     let alone = chosen(alone);
     let beside = chosen(beside);
+
     if list {
         alone.iter().chain(&beside).for_each(|(name, _)| println!("{name}: test"));
         return ExitCode::SUCCESS;
     }
+
     let count = alone.len() + beside.len();
     let left_out = known - count;
     println!("\nrunning {count} tests");
+
     let failed = Mutex::new(Vec::new());
     for (claims, at_once) in [(alone, 1), (beside, AT_ONCE)] {
         let waiting = Mutex::new(claims);
@@ -63,6 +67,7 @@ pub fn run(words: &[&str], alone: &'static [Claim], beside: &'static [Claim]) ->
             }
         });
     }
+
     let failed = failed.into_inner().expect("the lock is not poisoned");
     failed.iter().for_each(|name| println!("failed: {name}"));
     let verdict = if failed.is_empty() { "ok" } else { "FAILED" };

@@ -18,6 +18,7 @@ pub fn another_run(of: Incarnation) -> Incarnation {
 pub fn twisted(vote: &mut Vote, twist: Twist, earlier: Option<&Vote>) {
     let Vote { header, attestation, .. } = vote;
     let hour = Duration::from_secs(3600);
+
     match twist {
         Twist::OtherCluster => header.cluster = ClusterId::new("elsewhere").unwrap(),
         Twist::OtherNode => header.node = NodeId::new("elsewhere").unwrap(),

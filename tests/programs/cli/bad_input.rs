@@ -255,6 +255,7 @@ fn a_huge_file_a_pipe_or_a_device_in_place_of_any_input_is_refused() {
     for empty in [&fragment, &offsets] {
         std::fs::write(empty, "").unwrap();
     }
+
     let paths = &folder.paths;
     for (path, limit) in [
         (paths.node_toml(), 4 << 20),
@@ -271,14 +272,18 @@ fn a_huge_file_a_pipe_or_a_device_in_place_of_any_input_is_refused() {
             }
             std::fs::remove_file(&path).unwrap();
         };
+
         std::fs::rename(&path, &saved).unwrap();
         std::fs::copy(&saved, &path).unwrap();
         std::fs::File::options().write(true).open(&path).unwrap().set_len(3 << 30).unwrap();
         refused_with(&format!("larger than the limit of {limit} bytes"));
+
         assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
         refused_with("not a regular file");
+
         std::os::unix::fs::symlink("/dev/zero", &path).unwrap();
         refused_with("not a regular file");
+
         std::fs::rename(&saved, &path).unwrap();
     }
 }

@@ -436,6 +436,7 @@ async fn metrics_livez_and_readyz_are_served() {
     let wrapper =
         node.wrap(r#"echo '{"type":"result","subtype":"success","total_cost_usd":0.25,"usage":{"input_tokens":7}}'"#);
     wrapper.ended(1).await;
+
     let address = std::fs::read_to_string(node.paths().metrics_address("wrap-otto")).unwrap();
     let get = |path: &str| {
         let mut stream = std::net::TcpStream::connect(address.trim()).unwrap();
@@ -444,6 +445,7 @@ async fn metrics_livez_and_readyz_are_served() {
         stream.read_to_string(&mut answer).unwrap();
         answer
     };
+
     let metrics = get("/metrics");
     for line in [
         "zeta_bft_ticks_total{result=\"good\"} 1\n",

@@ -15,17 +15,20 @@ fn an_empty_budget_stops_repairs_and_pages_and_later_refills() {
         .with(&format!("{budget}[policy]\ncool_down = \"100ms\"\ncool_down_max = \"200ms\"\n"))
         .paging(&paged);
     let node = folder.up(&config, &[]);
+
     for kills in 1..=2 {
         let old = node.unit("lior");
         kill(node.pid("lior"), Signal::KILL);
         node.wait_replaced("lior", &old);
         assert_eq!(node.intents("lior").len(), kills);
     }
+
     // The budget can refill at any moment, so keep killing lior until the budget is empty.
     let (repairs, old) = loop {
         let repairs = node.intents("lior").len();
         let old = node.unit("lior");
         assert!(repairs < 8, "the budget does not run out");
+
         kill(node.pid("lior"), Signal::KILL);
         let mut is_held = false;
         node.wait_until(PATIENCE, "the spent budget holds lior, or lior is repaired", || {
@@ -39,17 +42,20 @@ fn an_empty_budget_stops_repairs_and_pages_and_later_refills() {
         }
         node.wait_replaced("lior", &old);
     };
+
     node.wait_until(PATIENCE, "a page is sent", || super::node::lines_in(&paged) > 0);
     assert!(node.metric("zeta_bft_pages_total", &["budget"]) >= 1.0);
     node.wait_until(PATIENCE, "the scrape shows it", || node.metric("zeta_bft_held", &["subject=\"lior\""]) == 1.0);
     node.holds_for(Duration::from_secs(2), "lior stays down", || node.unit("lior").main_pid.is_none());
     assert_eq!(node.intents("lior").len(), repairs);
+
     // Release lior, because its budget does not refill while it is down.
     node.ask(&["release", "lior", "--reason", "seen"]);
     node.wait_replaced("lior", &old);
     node.wait_until(PATIENCE, "active time earns repairs back", || {
         node.quorum().subject("lior")["budget"].as_u64().is_some_and(|left| left >= 1)
     });
+
     let old = node.unit("lior");
     kill(node.pid("lior"), Signal::KILL);
     node.wait_replaced("lior", &old);

@@ -43,6 +43,7 @@ fn medians_of_series(node: &Node, before: usize) -> (Duration, Duration) {
     let mut starts = Vec::new();
     for kills in 1..=KILLS {
         starts.push(start());
+
         let old = node.unit("lior");
         let began = clock::now();
         kill(old.main_pid.expect("it runs"), Signal::KILL);
@@ -56,10 +57,12 @@ fn medians_of_series(node: &Node, before: usize) -> (Duration, Duration) {
             std::thread::sleep(Duration::from_micros(500));
         };
         took.push(clock::now().saturating_since(began));
+
         node.wait_until(PATIENCE, "the repair is Healthy", || node.quorum().state("lior") == "healthy");
         assert_eq!(node.unit("lior").incarnation, new.incarnation, "kill {kills} is one restart");
         assert_eq!(node.intents("lior").len(), before + kills, "kill {kills} is one INTENT");
     }
+
     took.sort();
     starts.sort();
     let median = took[KILLS / 2];

@@ -45,11 +45,13 @@ fn a_challenge_answer_that_is_queued_at_the_deadline_still_counts() {
     let old = node.unit("lior");
     let warden = node.warden().expect("the warden runs");
     let voters = [node.pid("otto/agent"), node.pid("vera/agent")];
+
     let count = |change: &str, reason: &str| {
         node.log().lines().filter(|line| line.contains(change) && line.contains(reason)).count()
     };
     let challenges = || count("subject=lior from=suspect to=challenged", "");
     let answers = || count("subject=lior from=challenged to=healthy", "challenge_answered");
+
     // The loop suspends the warden until just after the challenge's deadline. If the warden resumes much later, it
     // discards the challenge and the attempt proves nothing. So try up to ten times.
     for round in 1.. {
@@ -58,6 +60,7 @@ fn a_challenge_answer_that_is_queued_at_the_deadline_still_counts() {
         let answered = answers();
         let lior = Frozen::new(&[node.pid("lior")]);
         node.wait_until(PATIENCE, "lior is challenged", || challenges() > asked);
+
         // Suspend the warden until after the challenge's deadline, and meanwhile resume lior so that it answers.
         // Suspend the voters too, so that they cannot withdraw their votes.
         let voters = Frozen::new(&voters);
@@ -65,6 +68,7 @@ fn a_challenge_answer_that_is_queued_at_the_deadline_still_counts() {
         drop(lior);
         std::thread::sleep(Duration::from_millis(2300));
         drop(frozen);
+
         node.wait_until(PATIENCE, "the challenge ends", || node.quorum().state("lior") != "challenged");
         assert_eq!((node.receipts(), node.unit("lior").incarnation), (vec![], old.incarnation), "round {round}");
         drop(voters);
@@ -131,11 +135,13 @@ fn a_committee_that_keeps_stalling_says_so_repairs_only_a_crash_and_recovers() {
         std::thread::sleep(Duration::from_millis(100));
     };
     let is_too_slow = || String::from_utf8_lossy(&node.run(&["status"]).stdout).contains("too slow: the agents run");
+
     node.wait_until(PATIENCE, "status says that the node is too slow", || {
         stall();
         stall();
         is_too_slow()
     });
+
     std::thread::scope(|scope| {
         let frozen = Frozen::new(&daemons);
         let node = &node;
@@ -148,12 +154,14 @@ fn a_committee_that_keeps_stalling_says_so_repairs_only_a_crash_and_recovers() {
         }
     });
     assert!(node.run(&["release", "vera"]).status.success());
+
     let old = node.unit("lior");
     super::process::kill(node.pid("lior"), rustix::process::Signal::KILL);
     node.wait_until(PATIENCE, "lior is restarted", || {
         stall();
         node.unit("lior").incarnation != old.incarnation
     });
+
     node.wait_until(PATIENCE * 2, "the committee is on time again", || !is_too_slow());
     node.wait_healthy();
     assert_eq!(node.history().len(), 1);

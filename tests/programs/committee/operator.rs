@@ -12,6 +12,7 @@ fn a_held_persona_stays_down_until_released_and_quorum_shows_the_hold() {
     node.ask(&["hold", "lior", "--for", "1h", "--reason", "upgrade"]);
     let old = node.unit("lior");
     kill(node.pid("lior"), Signal::KILL);
+
     let is_held = || {
         let quorum = node.quorum();
         let hold = &quorum.view["holds"][0];
@@ -25,10 +26,12 @@ fn a_held_persona_stays_down_until_released_and_quorum_shows_the_hold() {
     };
     node.wait_until(PATIENCE, "lior is down and held", is_held);
     node.holds_for(Duration::from_secs(3), "lior is held", is_held);
+
     node.replace_warden();
     node.wait_until(PATIENCE, "the hold outlives the warden", is_held);
     node.holds_for(Duration::from_secs(2), "lior is held", is_held);
     assert!(node.intents("lior").is_empty());
+
     node.ask(&["release", "lior", "--reason", "done"]);
     node.wait_replaced("lior", &old);
     node.wait_healthy();

@@ -76,10 +76,12 @@ fn killing_up_also_kills_its_repair_and_page_commands() {
         lingers(&rung)
     ));
     let mut node = folder.up(&config, &["--drill"]);
+
     kill(node.pid("vera"), Signal::KILL);
     node.wait_until(PATIENCE, "a page is sent", || pids_in(&page).len() >= 2);
     kill(node.pid("lior"), Signal::KILL);
     node.wait_until(PATIENCE, "the step runs", || pids_in(&rung).len() >= 2);
+
     node.kill_up();
     let running = || [&page, &rung].into_iter().flat_map(|file| pids_in(file)).filter(|pid| is_alive(*pid));
     let ended = comes_true(PATIENCE, &mut || running().count() == 0);

@@ -80,12 +80,14 @@ fn a_persona_out_of_quota_shows_its_resume_time_and_is_not_restarted() {
     let node =
         folder.up(&Config::default().persona("lior", tick(&script, "100ms") + "blocked_retry_max = \"150ms\"\n"), &[]);
     let old = node.unit("lior").incarnation;
+
     std::fs::write(&empty, "").unwrap();
     node.wait_until(PATIENCE, "lior's quota shows", || {
         let quorum = node.quorum();
         let lior = quorum.subject("lior");
         lior["fault_class"] == "ENVIRONMENT" && lior["resume_at"].is_string()
     });
+
     let begun = lines_in(&ticks);
     node.wait_until(PATIENCE, "thirty more ticks fail", || lines_in(&ticks) >= begun + 30);
     let quorum = node.quorum();
@@ -96,6 +98,7 @@ fn a_persona_out_of_quota_shows_its_resume_time_and_is_not_restarted() {
     assert!(lior["resume_at"].as_str().unwrap().contains(":00:00"), "{quorum}");
     assert_eq!(node.unit("lior").incarnation, old);
     assert!(node.receipts().is_empty());
+
     std::fs::remove_file(&empty).unwrap();
     node.wait_healthy();
 }

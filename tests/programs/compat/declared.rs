@@ -22,23 +22,27 @@ fn add_command(listing: &mut Listing, path: &str, command: &clap::Command) {
     // would remove the first string.
     let required = command.get_arguments().filter(|argument| argument.is_required_set()).count();
     listing.add(path, (required..=required.max(4)).map(|count| format!("required<={count}")));
+
     for argument in command.get_arguments() {
         let mut facts = vec![if argument.get_action().takes_values() { "value" } else { "switch" }.to_owned()];
         facts.extend((!argument.is_required_set()).then(|| "optional".to_owned()));
         facts.extend(matches!(argument.get_action(), clap::ArgAction::Append).then(|| "repeatable".to_owned()));
         facts.extend(argument.get_short().map(|short| format!("-{short}")));
         facts.extend(argument.get_env().map(|name| format!("env {}", name.display())));
+
         // Leave the default text of `--reason` out of the comparison, because its wording may change.
         let defaults = argument.get_default_values().iter().filter(|_| argument.get_long() != Some("reason"));
         facts.extend(defaults.map(|value| format!("default {}", value.display())));
         for value in argument.get_possible_values() {
             facts.extend(value.get_name_and_aliases().map(|name| format!("accepts {name}")));
         }
+
         let longs = argument.get_long().into_iter().chain(argument.get_all_aliases().unwrap_or_default());
         for name in longs.map(|long| format!("--{long}")).chain(argument.get_index().map(|index| format!("${index}"))) {
             listing.add(&format!("{path} {name}"), &facts);
         }
     }
+
     for subcommand in command.get_subcommands().filter(|subcommand| subcommand.get_name() != "help") {
         for name in subcommand.get_all_aliases().chain([subcommand.get_name()]) {
             add_command(listing, &format!("{path} {name}"), subcommand);

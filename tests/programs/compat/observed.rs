@@ -113,6 +113,7 @@ fn json_fields_metrics_and_exit_codes_of_posts_pages_and_the_fleet_are_kept() {
     let mut json = Listing::default();
     let mut metrics = Listing::default();
     let mut codes = Listing::default();
+
     let mut run = |node: &Node, situation: &str, lines: &[&str]| {
         for line in lines {
             let output = node.run(line);
@@ -122,15 +123,18 @@ fn json_fields_metrics_and_exit_codes_of_posts_pages_and_the_fleet_are_kept() {
             }
         }
     };
+
     run(&node, "stopped", &["status --json", "posts --json", "posts memory otto --json", "test-page --json"]);
     run(&node, "stopped", &["apply --dry-run", "mode sometimes", "adopt", "restore-cli unknown"]);
     run(&node, "empty log", &["diagnose k3s --role server --state failed --json"]);
+
     node.start();
     node.wait_for("two staffed posts", |_| node.run("posts").stdout.starts_with(b"2 of 3"));
     run(&node, "held", &["status --json", "posts --json", "history --operator --json", "targets", "test-page --json"]);
     for (role, daemon) in [("warden", "warden"), ("wrapper", "wrap-lior"), ("fleet", "fleet")] {
         add_metrics(&mut metrics, role, &scrape(&node, daemon));
     }
+
     json.assert_keeps("features-json");
     metrics.assert_keeps("features-metrics");
     codes.assert_keeps("features-exit-codes");

@@ -22,6 +22,7 @@ const REFLECTION: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionI
 /// those bytes are sent or the stream is dropped.
 fn unfinished(len: usize, done: Arc<AtomicUsize>) -> impl Stream<Item = Result<Bytes, std::io::Error>> {
     struct Done(Option<Arc<AtomicUsize>>);
+
     impl Done {
         fn count(&mut self) {
             if let Some(done) = self.0.take() {
@@ -29,17 +30,20 @@ fn unfinished(len: usize, done: Arc<AtomicUsize>) -> impl Stream<Item = Result<B
             }
         }
     }
+
     impl Drop for Done {
         fn drop(&mut self) {
             self.count();
         }
     }
+
     const CHUNK: usize = 8 * 1024;
     let prefix = [&[0][..], &u32::try_from(len).unwrap().to_be_bytes()].concat();
     let mut chunks = std::iter::once(Bytes::from(prefix)).chain((0..len - 1).step_by(CHUNK).map(move |at| {
         // Fill the message with non-zero bytes, so that its pages count as resident memory.
         Bytes::from(vec![7; CHUNK.min(len - 1 - at)])
     }));
+
     let mut done = Done(Some(done));
     let parts = std::iter::from_fn(move || {
         let next = chunks.next();
@@ -70,6 +74,7 @@ async fn growth(process: &Process, socket: &Path, method: &'static str, len: usi
     let before = process.resident();
     let mut held = tokio::task::JoinSet::new();
     let mut peak = before;
+
     for _ in 0..CONNECTIONS {
         let channel = connected(socket).await.channel;
         for _ in 0..calls {
@@ -79,11 +84,13 @@ async fn growth(process: &Process, socket: &Path, method: &'static str, len: usi
             held.spawn(async move { (answer.await, std::future::pending::<()>().await) });
         }
     }
+
     until(async || {
         peak = peak.max(process.resident());
         done.load(Ordering::SeqCst) == CONNECTIONS * calls
     })
     .await;
+
     // Keep measuring for a moment, because the last messages may still be in transit.
     for _ in 0..50 {
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -99,6 +106,7 @@ async fn unfinished_messages_use_bounded_memory() {
     node.booted().await;
     let agent = node.start_other(&["agent", "--persona", "otto"]);
     let otto = zeta_bft::protocol::types::PersonaId::new("otto").unwrap();
+
     let [agents, inspect, peers] =
         [node.paths.warden_socket(), node.paths.inspect_socket(), node.paths.agent_socket(&otto)];
     let daemons = [
@@ -108,6 +116,7 @@ async fn unfinished_messages_use_bounded_memory() {
         (&agent, &peers, REFLECTION),
         (&agent, &peers, "/zeta.bft.v1.PeerService/Fetch"),
     ];
+
     for (process, socket, method) in daemons {
         connected(socket).await;
         for (len, calls) in LOADS {
@@ -115,6 +124,7 @@ async fn unfinished_messages_use_bounded_memory() {
             println!("{method} on {}, {len} bytes: {grown} KiB", socket.display());
             assert!(grown < GROWTH, "{method} on {}, {len} bytes: {grown} KiB", socket.display());
         }
+
         // The daemon must still answer a health check afterwards.
         until(async || {
             let mut health = tonic_health::pb::health_client::HealthClient::new(connected(socket).await.channel);

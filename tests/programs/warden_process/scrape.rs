@@ -148,6 +148,7 @@ async fn an_http_2_client_is_disconnected_even_if_its_preface_is_split() {
     let dir = tempfile::tempdir().unwrap();
     let (bound, _stop) = serve(dir.path().join("x.metrics"), &Health::starting()).await;
     let addr = bound.addr;
+
     let said = |parts: &'static [&'static [u8]]| async move {
         let talk = move || {
             let mut stream = TcpStream::connect(addr).expect("connects");
@@ -158,6 +159,7 @@ async fn an_http_2_client_is_disconnected_even_if_its_preface_is_split() {
                 let _ = stream.write_all(part);
                 std::thread::yield_now();
             }
+
             let mut said = Vec::new();
             match stream.read_to_end(&mut said) {
                 Ok(_) => {}
@@ -168,6 +170,7 @@ async fn an_http_2_client_is_disconnected_even_if_its_preface_is_split() {
         };
         tokio::task::spawn_blocking(talk).await.expect("no panic")
     };
+
     // Send the HTTP/2 preface and an empty SETTINGS frame, first in one piece and then split up.
     let whole: &'static [&'static [u8]] = &[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &[0, 0, 0, 4, 0, 0, 0, 0, 0]];
     let slow: &'static [&'static [u8]] =
@@ -176,5 +179,6 @@ async fn an_http_2_client_is_disconnected_even_if_its_preface_is_split() {
         let said = said(parts).await;
         assert!(said.is_empty() || said.starts_with(b"HTTP/1.1 4"), "{said:?}");
     }
+
     assert!(get(addr, "/livez", "*/*").await.starts_with("HTTP/1.1 200"), "everybody else is served");
 }

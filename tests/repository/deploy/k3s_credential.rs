@@ -127,6 +127,7 @@ fn a_credential_for_another_node_is_consistent_and_its_key_is_private() {
     let extensions = server.shows(&["-ext", "extendedKeyUsage,basicConstraints,keyUsage"]);
     assert!(extensions.contains("TLS Web Client Authentication") && extensions.contains("CA:FALSE"), "{extensions}");
     assert!(!extensions.contains("Server") && !extensions.contains("Sign,"), "{extensions}");
+
     // By default the certificate must be valid for 365 days.
     let lasts = |days: u32| {
         let certificate = server.at("out/client.crt");
@@ -135,15 +136,18 @@ fn a_credential_for_another_node_is_consistent_and_its_key_is_private() {
         command.output().unwrap().status.success()
     };
     assert!(lasts(364) && !lasts(366));
+
     let key = server.at("out/client.key").display().to_string();
     assert_eq!(openssl(&["pkey", "-in", &key, "-pubout"]), server.shows(&["-pubkey"]));
     let [ca, own] = ["k3s/server/tls/server-ca.crt", "out/ca.crt"].map(|file| std::fs::read(server.at(file)).unwrap());
     assert_eq!(ca, own);
+
     let modes = FILES.map(|file| std::fs::metadata(server.at("out").join(file)).unwrap().mode() & 0o7777);
     assert_eq!(modes, [0o644, 0o644, 0o600]);
     assert_eq!(std::fs::metadata(server.at("out")).unwrap().mode() & 0o7777, 0o700);
     assert_eq!(std::fs::read_dir(server.at("out")).unwrap().count(), 3, "nothing is left over");
     assert_eq!(std::fs::read_dir(server.at("k3s/server/tls")).unwrap().count(), 4, "nothing is left with k3s' own");
+
     let install = "install -m 640 -g zeta-bft-agents client.key /etc/zeta-bft/k3s";
     assert!(said.lines().any(|line| line.trim() == install), "{said}");
 }

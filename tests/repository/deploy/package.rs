@@ -31,6 +31,7 @@ fn assert_links_resolve(unpacked: &Path) {
             if path.is_symlink() || path.extension().is_none_or(|kind| kind != "md") {
                 continue;
             }
+
             let page = std::fs::read_to_string(&path).unwrap();
             let targets = page.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
             for target in targets.filter(|target| !target.is_empty() && !target.contains("://")) {
@@ -41,6 +42,7 @@ fn assert_links_resolve(unpacked: &Path) {
         }
     }
     assert!(links >= 9, "{links} links");
+
     let units = Unit::all();
     let documents: Vec<_> = units.iter().filter_map(|unit| unit.value("Documentation")).collect();
     assert!(documents.len() >= 15, "{documents:?}");

@@ -53,6 +53,7 @@ fn no_unit_depends_on_k3s_the_network_or_a_vendor() {
         "sockets.target",
         "shutdown.target",
     ];
+
     for unit in Unit::all() {
         assert!(!unit.name.starts_with("k3s"), "k3s' kill script stops what is named like it: {}", unit.name);
         for (_, key, value) in unit.lines.iter().filter(|(_, key, _)| DEPENDENCIES.contains(&key.as_str())) {
@@ -61,6 +62,7 @@ fn no_unit_depends_on_k3s_the_network_or_a_vendor() {
                 assert!(allowed, "{}: {key}={other}", unit.name);
             }
         }
+
         // Forbid these strong dependencies. With one on `dbus.socket`, a restart or upgrade of D-Bus would stop the
         // unit.
         for relation in ["Requires", "Requisite", "BindsTo"] {
@@ -175,16 +177,19 @@ fn the_warden_and_agents_are_unprivileged_offline_and_get_only_their_own_key() {
         }
         assert!(unit.value("InaccessiblePaths").unwrap().starts_with("-/etc/zeta-bft/keys"), "{}", unit.name);
     }
+
     let [warden, agent] = warden_and_agent();
     warden.is("LoadCredential", "key:/etc/zeta-bft/keys/warden.pem");
     warden.is("PrivateNetwork", "yes");
     warden.is("RestrictAddressFamilies", "AF_UNIX");
     warden.is("User", "zeta-bft-warden");
     warden.is("StateDirectoryMode", "0700");
+
     agent.is("LoadCredential", "key:/etc/zeta-bft/keys/%i.pem");
     agent.is("IPAddressDeny", "any");
     agent.is("IPAddressAllow", "localhost");
     agent.is("User", "zeta-bft-%i");
+
     let socket = Unit::read("zeta-bft-warden.socket");
     socket.is("ListenStream", "127.0.0.1:9464");
     socket.is("FileDescriptorName", "metrics");
@@ -218,6 +223,7 @@ fn the_executor_has_no_capabilities_or_network_and_only_the_warden_can_reach_it(
         hand.is(key, value);
     }
     hand.assert_oom_protected();
+
     let socket = Unit::read("zeta-bft-hand.socket");
     socket.is("ListenStream", "/run/zeta-bft/hand.sock");
     socket.is("SocketUser", "zeta-bft-warden");
@@ -257,6 +263,7 @@ fn the_collector_has_no_capabilities_network_or_socket_and_writes_one_directory(
         lookout.is(key, value);
     }
     lookout.assert_oom_protected();
+
     for granted in
         ["ReadWritePaths", "ExecPaths", "StateDirectory", "LoadCredential", "Sockets", "User", "After", "Wants"]
     {
@@ -265,6 +272,7 @@ fn the_collector_has_no_capabilities_network_or_socket_and_writes_one_directory(
     for hidden in hand.value("InaccessiblePaths").unwrap().split(' ').chain(["-/run/dbus", "-/run/systemd/private"]) {
         assert!(words(&lookout.value("InaccessiblePaths").unwrap()).contains(&hidden), "{hidden}");
     }
+
     // The collector has every hardening setting of the executor.
     let sandbox = |unit: &Unit| -> BTreeSet<_> {
         let hardens = |key: &str| {
@@ -302,10 +310,12 @@ fn only_the_listed_units_run_as_root_and_only_root_can_read_keys() {
             assert_eq!(key, "LoadCredential", "{}: {value}", unit.name);
         }
     }
+
     let user_rung = Unit::read("zeta-bft-user-rung@.service");
     user_rung.is("ExecStart", "/usr/bin/zeta-bft-root rung --persona-only %i");
     user_rung.is("CapabilityBoundingSet", "CAP_SETUID CAP_SETGID CAP_KILL");
     user_rung.is("NoNewPrivileges", "yes");
+
     let rung = Unit::read("zeta-bft-rung@.service");
     rung.is("Type", "oneshot");
     rung.is("ExecStart", "/usr/bin/zeta-bft-root rung %i");
@@ -314,6 +324,7 @@ fn only_the_listed_units_run_as_root_and_only_root_can_read_keys() {
     rung.is("InaccessiblePaths", "-/etc/zeta-bft/keys -/var/lib/zeta-bft/warden");
     // The writable paths must not include any persona's home.
     rung.is("ReadWritePaths", "/usr -/opt -/var/lib/rancher/k3s -/var/lib/zeta-bft");
+
     assert!(
         read("tmpfiles.d/zeta-bft.conf")
             .lines()
@@ -341,6 +352,7 @@ fn every_persona_and_agent_has_a_small_private_tmpfs_in_run() {
     let room = Unit::read("zeta-bft-room@.service");
     room.is("Type", "oneshot");
     room.is("RemainAfterExit", "yes");
+
     // The mount must be skipped if the directory exists, or it would hide a running daemon's sockets. The unit must not
     // use `RuntimeDirectory=` either, which would empty that directory.
     room.is("ConditionPathIsDirectory", "!/run/zeta-bft/%i");
@@ -349,8 +361,10 @@ fn every_persona_and_agent_has_a_small_private_tmpfs_in_run() {
     for (_, key, _) in &room.lines {
         assert!(!key.starts_with("Private") && !key.starts_with("Protect"), "{key}= hides what is mounted");
     }
+
     let mount = room.value("ExecStart").unwrap();
     assert!(mount.contains(",size=256k,nr_inodes=64,") && mount.ends_with(" /run/zeta-bft/%i"), "{mount}");
+
     for unit in Unit::services() {
         let Some(folder) = unit.value("RuntimeDirectory") else { continue };
         let trusted = [

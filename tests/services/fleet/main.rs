@@ -45,6 +45,7 @@ fn main() -> ExitCode {
     ];
     let older = tests![older::a_fleet_with_older_nodes_is_changed_safely,];
     let tests = tests.into_iter().chain(older.into_iter().filter(|_| std::env::var_os(older::VARIABLE).is_some()));
+
     let trial = |(name, test): (&str, fn())| {
         Trial::ignorable_test(name, move || match etcd::programs() {
             Ok(_) => {
@@ -54,6 +55,7 @@ fn main() -> ExitCode {
             Err(unavailable) => unavailable.outcome(),
         })
     };
+
     let mut args = Arguments::from_args();
     // The tests mostly wait, so run five at once.
     args.test_threads.get_or_insert(5);

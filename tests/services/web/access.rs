@@ -22,6 +22,7 @@ pub fn a_foreign_host_gets_metrics_but_not_the_page() {
         &["localhost", "other.example"],
         &[],
     ];
+
     for request in ["GET /", "GET /status.json", "GET /status.js"] {
         for host in [&agent, "localhost:8000", "LOCALHOST", "[::1]:8000", "node-1.example:443", "192.0.2.1"] {
             assert_eq!(status(request, &[host]), 200, "{request} {host}");
@@ -30,6 +31,7 @@ pub fn a_foreign_host_gets_metrics_but_not_the_page() {
             assert_eq!(status(request, hosts), 403, "{request} {hosts:?}");
         }
     }
+
     for request in ["GET /metrics", "GET /livez", "GET /readyz"] {
         for hosts in foreign {
             assert_eq!(status(request, hosts), 200, "{request} {hosts:?}");
@@ -37,6 +39,7 @@ pub fn a_foreign_host_gets_metrics_but_not_the_page() {
     }
     assert_eq!(status("POST /status.json", &["localhost"]), 405);
     assert_eq!(status("GET /other", &["other.example"]), 404);
+
     let head = http(&agent, "GET /", &["localhost"]).unwrap().head;
     assert!(head.contains("content-security-policy: default-src 'none';") && !head.contains("unsafe"), "{head}");
     assert_eq!(http(&address(&node, "warden"), "GET /", &["localhost"]).unwrap().status, 404);

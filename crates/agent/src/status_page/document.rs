@@ -28,18 +28,21 @@ pub(super) fn build(facts: Facts) -> Value {
     let staffing = (count > 0).then(|| status::summary(&facts.paths, count));
     let facts = &facts;
     let view = &facts.overview.view;
+
     let personas = view.subjects.iter().filter(|subject| subject.kind == "persona");
     let personas: Vec<_> = personas.map(|persona| health::assess(view, persona)).collect();
     let is_down = |found: &&Assessment| {
         matches!(found.health, Health::Failing | Health::Blocked | Health::Stopped)
             || found.first_tick == Some(FirstTick::Failed)
     };
+
     let notes = if view.verified { settings_notes(view).map(str::to_owned).collect() } else { view.notes.clone() };
     let subjects: Vec<_> = view.subjects.iter().map(|view| subject(facts, view)).collect();
     let agents = view
         .personas
         .iter()
         .map(|agent| json!({ "name": agent.persona, "vendor": agent.vendor, "votes": health::can_vote(agent) }));
+
     let mut document = json!({
         "node": view.node,
         "agent": facts.agent.as_str(),

@@ -47,6 +47,7 @@ async fn an_unresponsive_peer_does_not_block_fetches_from_another() {
         serve(&node.settings.paths.agent_socket(&persona(name)), 0o600, [], &[PEER], routes, KEEP_ALIVE).unwrap()
     };
     let servers = [serve_peer("lior", Some(Arc::clone(&waiting))), serve_peer("otto", None)];
+
     let (sender, mut receiver) = mailbox::open();
     let (units, known) = Units::new();
     for peer in ["lior", "otto"] {
@@ -65,6 +66,7 @@ async fn an_unresponsive_peer_does_not_block_fetches_from_another() {
         fetches: Fetches::from_each(&personas),
         admissions: std::sync::Mutex::default(),
     });
+
     // Ask lior, which never answers, for 16 statements. One forged heartbeat can trigger that many fetches.
     let asked: Vec<_> = (1..=16)
         .map(|seq| {
@@ -78,10 +80,12 @@ async fn an_unresponsive_peer_does_not_block_fetches_from_another() {
     while waiting.load(Ordering::SeqCst) == 0 {
         tokio::task::yield_now().await;
     }
+
     fetch(Arc::clone(&gossip), persona("otto"), v1::FetchRequest::default()).await;
     let heard = receiver.next(tokio::time::sleep(Duration::from_secs(1))).await;
     assert!(matches!(heard, Some(Message::Input(GuardianInput::Fetched { .. }))), "{heard:?}");
     assert!(waiting.load(Ordering::SeqCst) < 4, "fetches per peer are limited");
+
     for fetch in asked {
         fetch.abort();
     }

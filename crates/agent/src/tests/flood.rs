@@ -78,8 +78,10 @@ async fn a_reconnect_flood_delays_neither_other_peers_nor_challenges() {
     let mut policy = (*node.settings.policy).clone();
     policy.timing.start_grace = Duration::ZERO;
     node.settings.policy = Arc::new(policy);
+
     let (warden, mut receiver, ask) = node.play_asking_warden();
     let agents = [node.start("otto"), node.start("vera")];
+
     // Extracts vera's verdict on otto's agent.
     let vera = persona("vera");
     let otto = SubjectName::agent(&persona("otto"));
@@ -90,15 +92,18 @@ async fn a_reconnect_flood_delays_neither_other_peers_nor_challenges() {
         _ => None,
     };
     heard(&mut receiver, |heard| of_otto(&heard).filter(|said| said.verdict == Verdict::Up)).await;
+
     let flood = Flood::begin(node.settings.paths.agent_socket(&vera), "lior");
     let end = clock::now() + FLOOD;
     let mut said = Vec::new();
     let mut took = Vec::new();
+
     for number in 1.. {
         let asked_at = clock::now();
         if asked_at >= end {
             break;
         }
+
         let nonce = Nonce([number; 16]);
         ask.send_replace(nonce);
         for _ in &agents {
@@ -109,9 +114,11 @@ async fn a_reconnect_flood_delays_neither_other_peers_nor_challenges() {
             .await;
         }
         took.push(clock::now().saturating_since(asked_at));
+
         // Wait for the next heartbeat.
         said.push(heard(&mut receiver, |heard| of_otto(&heard)).await);
     }
+
     let asked = flood.end();
     let deaf: Vec<_> = said.iter().filter(|said| said.verdict == Verdict::Down).collect();
     took.sort();
@@ -121,9 +128,11 @@ async fn a_reconnect_flood_delays_neither_other_peers_nor_challenges() {
         deaf.len(),
         said.len()
     );
+
     assert!(deaf.is_empty(), "of {} heartbeats {}: {:?}", said.len(), deaf.len(), deaf.first());
     assert!(usual < ANSWER, "{took:?}");
     assert!(asked > 1_000, "no flood: {asked}");
+
     for agent in agents {
         agent.stop().await;
     }

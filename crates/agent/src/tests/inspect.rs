@@ -26,6 +26,7 @@ async fn disconnected_clients_cannot_fill_the_request_queue() {
         probe_results: Default::default(),
     };
     let request = || Request::new(v1::QuorumRequest::default());
+
     // Start three batches of clients. Each batch disconnects while its requests are pending.
     for _ in 0..3 {
         let mut crowd = Vec::new();
@@ -36,6 +37,7 @@ async fn disconnected_clients_cannot_fill_the_request_queue() {
         drop(crowd);
         settle().await;
     }
+
     let asking = tokio::spawn(async move { inspector.quorum(request()).await });
     let mut asked = 0;
     while !asking.is_finished() {
@@ -47,5 +49,6 @@ async fn disconnected_clients_cannot_fill_the_request_queue() {
         asked += 1;
         settle().await;
     }
+
     assert!(asked <= Visitors::AT_ONCE + 1, "{asked} abandoned requests were queued first");
 }

@@ -22,6 +22,7 @@ pub(super) async fn send(live: &Live, paths: &Paths, page: &[u8]) -> Result<(), 
     let number = format!("{}{:03}", clock::unix_ms(), COUNTER.fetch_add(1, Ordering::Relaxed) % 1000);
     let file = paths.page(&number);
     let failed = |error: std::io::Error| BackendError::Refused(format!("cannot write {}: {error}", file.display()));
+
     if let Some(directory) = file.parent() {
         std::fs::create_dir_all(directory).map_err(failed)?;
         clear_old(directory).map_err(failed)?;
@@ -32,12 +33,14 @@ pub(super) async fn send(live: &Live, paths: &Paths, page: &[u8]) -> Result<(), 
             )));
         }
     }
+
     files::create(&file, page, 0o644).map_err(failed)?;
     let sent = run(live, &format!("zeta-bft-page@{number}.service")).await;
     // Keep the file if the D-Bus connection was lost: the unit may not have read it yet.
     if !matches!(sent, Ok(None)) {
         let _ = std::fs::remove_file(&file);
     }
+
     match sent?.as_deref() {
         Some("done") => Ok(()),
         None => Err(BackendError::Refused("lost the connection to systemd, so delivery is unconfirmed".into())),

@@ -20,10 +20,12 @@ pub(super) fn personas(inputs: &Inputs, paths: &Paths) -> Result<BTreeMap<Person
     let address = |written: Option<At<'_, SocketAddr>>, default| written.map_or(default, |at| *at.value);
     let agents = address(inputs.get(|file| &file.metrics.agents), loopback(9465));
     let wrappers = address(inputs.get(|file| &file.metrics.wrappers), loopback(9475));
+
     let mut names = inputs.names(|file| &file.personas);
     for (name, _) in names.extract_if(.., |name, _| has_no_member(inputs, name)) {
         checks::refuse_without_member(&inputs.table(|file| file.personas.get(name).map(harness_keys)), name)?;
     }
+
     let mut personas = BTreeMap::new();
     let offsets = ports::offsets(paths, names.keys().copied())?;
     for (name, header) in names {
@@ -31,6 +33,7 @@ pub(super) fn personas(inputs: &Inputs, paths: &Paths) -> Result<BTreeMap<Person
         if RESERVED.contains(&name) {
             return header.refuse(format!("`{name}` is a reserved name: choose another name for this persona"));
         }
+
         let table = inputs.table(|file| file.personas.get(name));
         let agent = address(table.get(|p| &p.agent_metrics), nth(agents, offsets[name]));
         let wrapper = address(table.get(|p| &p.wrapper_metrics), nth(wrappers, offsets[name]));
@@ -41,6 +44,7 @@ pub(super) fn personas(inputs: &Inputs, paths: &Paths) -> Result<BTreeMap<Person
         }
         personas.insert(id, persona);
     }
+
     Ok(personas)
 }
 

@@ -65,10 +65,12 @@ fn target(keys: &Merged<&ProbeFragment>, name: &str, header: &Place) -> Result<T
     let http = keys.get(|p| &p.http);
     let tcp = keys.get(|p| &p.tcp);
     let exec = keys.get(|p| &p.exec);
+
     let file = |place: &Place| keys.file_index(place);
     let places =
         [http.as_ref().map(|at| &at.place), tcp.as_ref().map(|at| &at.place), exec.as_ref().map(|at| &at.place)];
     let last = places.into_iter().flatten().filter_map(file).max();
+
     let send = keys.get(|p| &p.send);
     let expect = keys.get(|p| &p.expect);
     let target = match (
@@ -84,6 +86,7 @@ fn target(keys: &Merged<&ProbeFragment>, name: &str, header: &Place) -> Result<T
             return header.refuse(message);
         }
     };
+
     match send.into_iter().chain(expect).find(|at| file(&at.place) >= last) {
         Some(at) => at.refuse("`send` and `expect` only apply to a `tcp` probe"),
         None => Ok(target),

@@ -37,10 +37,12 @@ pub(super) fn from_inputs(
     let mut builder = Builder { inputs, paths, users, units: BTreeMap::new() };
     let mut subjects = BTreeMap::new();
     let persona_places = inputs.names(|file| &file.personas);
+
     for (id, persona) in personas {
         let header = &persona_places[id.as_str()];
         let wrapper = builder.wrapper(id, &persona.vendor, header)?;
         subjects.insert(SubjectName::wrapper(id), wrapper);
+
         let default = SubjectPolicy {
             kind: SubjectKind::Agent(id.clone()),
             vendor: Some(persona.vendor.clone()),
@@ -50,6 +52,7 @@ pub(super) fn from_inputs(
         };
         subjects.insert(SubjectName::agent(id), builder.written(&SubjectName::agent(id), header, default)?);
     }
+
     for (name, place) in inputs.names(|file| &file.subjects) {
         let subject = SubjectName::new(name).map_err(|error| place.complain(error.to_string()))?;
         let known = personas.keys().map(PersonaId::as_str).collect::<Vec<_>>();
@@ -60,9 +63,11 @@ pub(super) fn from_inputs(
         if known.contains(&name) {
             return place.refuse(format!("`{name}` is a persona: configure it in [personas.{name}]"));
         }
+
         let policy = builder.named(&subject, name, &place)?;
         subjects.insert(subject, policy);
     }
+
     Ok(subjects)
 }
 
@@ -128,12 +133,14 @@ impl Builder<'_> {
         if of_persona && let Some(at) = inputs.last(|file| file.subjects.get(name)?.kind.as_ref()) {
             return at.refuse(format!("{subject} is a persona's agent: remove `kind`"));
         }
+
         let table = inputs.table(|file| file.subjects.get(name));
         let unit = table.get(|s| &s.unit);
         let user = table.get(|s| &s.user);
         let uid = table.get(|s| &s.uid);
         let ladder = table.last_list(|s| s.ladder.as_ref());
         let exit0 = table.get(|s| &s.exit0);
+
         let default_user = default.kind.persona().map(|persona| users::of_agent(persona.as_str()));
         let data = k3s::data_dir(inputs, name)?;
         Ok(SubjectPolicy {
@@ -162,6 +169,7 @@ impl Builder<'_> {
         if unit.is_empty() {
             return place.refuse(format!("subject {subject} has no `unit`: add unit = \"NAME.service\""));
         }
+
         let plain = |c: char| c.is_ascii_alphanumeric() || ":_.\\@-".contains(c);
         let stem = unit.strip_suffix(".service").unwrap_or_default();
         // Reject a template name such as `foo@.service`, because only its instances have a state to watch.
@@ -170,6 +178,7 @@ impl Builder<'_> {
             let message = format!("`{unit}` is not a valid service name: expected a name such as `zeta-otto.service`");
             return place.refuse(message);
         }
+
         if ours && unit.starts_with("k3s") {
             return place
                 .refuse(format!("`{unit}` starts with `k3s`, so k3s-killall.sh would stop it: rename the unit"));
@@ -213,10 +222,12 @@ impl Builder<'_> {
             Some(ConsentWord::QuorumAndOperator) => Consent::QuorumAndOperator,
             Some(ConsentWord::Quorum) | None => Consent::Quorum,
         };
+
         let argv = list.at_written(&rung.argv);
         let limit = list.at_written(&rung.limit);
         let path = list.at_written(&rung.path);
         let user = list.at_written(&rung.user);
+
         let is_run = *word == Word::Run;
         let is_aside = matches!(word, Word::MoveAside | Word::CopyAside);
         for (key, written, is_allowed, owners) in [
@@ -229,6 +240,7 @@ impl Builder<'_> {
                 return place.refuse(format!("`{key}` belongs to {owners}, not to this action"));
             }
         }
+
         let aside =
             || path.as_ref().map_or_else(|| place.refuse("this action needs a `path`"), |at| Ok(at.value.clone()));
         let action = match word {
@@ -253,6 +265,7 @@ impl Builder<'_> {
             }
             Word::Rollback => Action::Rollback { limit: command_limit(limit, ROLLBACK_LIMIT)? },
         };
+
         let rung = RungPolicy { action, consent };
         let place = argv.map(|at| at.place).or(path.map(|at| at.place)).unwrap_or(place);
         never::check(&rung, grounds).map_err(|error| place.complain(error.to_string()))?;

@@ -16,6 +16,7 @@ fn each_invalid_configuration_has_a_specific_error() {
     let aside = |action: &str, path: &str| {
         with(&format!("[[personas.otto.ladder]]\naction = \"{action}\"\npath = \"{path}\"\n"))
     };
+
     let cases: Vec<(String, &str)> = vec![
         (
             GOOD.replace("\"act\"", "\"atc\""),
@@ -220,6 +221,7 @@ fn each_invalid_configuration_has_a_specific_error() {
             "node.toml:15:8: `/etc/passwd` is outside the directories that a repair step may change: /var/lib/rancher/k3s/agent/, /tmp/x/state\n  15 | path = \"/etc/passwd\"\n     |        ^^^^^^^^^^^^^",
         ),
     ];
+
     let mut wrong = Vec::new();
     for (text, expected) in cases {
         let found = complaint(&text);

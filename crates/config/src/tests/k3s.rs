@@ -128,6 +128,7 @@ fn k3s_only_keys_are_rejected_on_other_subjects() {
         let found = complaint(&unit(option));
         assert!(found.contains(&format!("`{name}` belongs to a subject with kind = \"k3s\"")), "{found}");
     }
+
     let found = complaint(&(unit("") + &row(&[]).replace("k3s", "t")));
     assert!(found.contains("`faults` belongs to a subject with kind = \"k3s\""), "{found}");
 }
@@ -205,6 +206,7 @@ fn an_invalid_or_contradictory_fault_rule_is_rejected() {
         let found = complaint(&(k3s("") + &row(changes)));
         assert!(found.starts_with("node.toml:") && found.contains(says), "{changes:?}: {found}");
     }
+
     let found = complaint(&(k3s("") + &row(&[]) + &row(&[])));
     assert!(found.contains("two rules are named `ours`"), "{found}");
 }

@@ -23,11 +23,13 @@ fn forbidden_repair_commands_are_rejected_in_any_spelling() {
             assert!(matches!(found, Err(never::Never::Always { .. })), "{line}: {found:?}");
         }
     }
+
     for line in ["/usr/local/bin/k3s-killall.sh", "/usr/local/bin/k3s certificate rotate", "/sbin/reboot"] {
         let found = never::check_command(&argv(line), false);
         assert!(matches!(found, Err(never::Never::WithoutOperator { .. })), "{line}: {found:?}");
         assert_eq!(never::check_command(&argv(line), true), Ok(()), "{line}");
     }
+
     assert_eq!(never::check_command(&argv("/usr/bin/npm install --global @openai/codex"), false), Ok(()));
 }
 
@@ -39,8 +41,10 @@ fn only_files_in_allowed_directories_can_be_moved_or_copied_aside() {
     assert_eq!(check("/var/lib/rancher/k3s/server/db", Aside::Copy), Ok(()));
     assert_eq!(check("/var/lib/rancher/k3s/server/db/state.db-wal", Aside::Copy), Ok(()));
     assert_eq!(check("/var/lib/zeta-bft/agent-otto/last.receipt", Aside::Move), Ok(()));
+
     // A move step may name k3s's whole agent directory, because it then moves only the empty key files in it.
     assert_eq!(check("/var/lib/rancher/k3s/agent", Aside::Move), Ok(()));
+
     for path in [
         "agent/x",
         "/",
@@ -51,6 +55,7 @@ fn only_files_in_allowed_directories_can_be_moved_or_copied_aside() {
     ] {
         assert!(matches!(check(path, Aside::Copy), Err(never::Never::NotNormal(_))), "{path}");
     }
+
     for path in ["/var/lib/rancher/k3s/agents/x", "/etc/passwd", "/var/lib/zeta-bft", "/var/lib/rancher/k3s"] {
         for how in [Aside::Move, Aside::Copy] {
             assert!(matches!(check(path, how), Err(never::Never::Outside { .. })), "{path}");
@@ -58,6 +63,7 @@ fn only_files_in_allowed_directories_can_be_moved_or_copied_aside() {
     }
     let containers_and_all = check("/var/lib/rancher/k3s/agent", Aside::Copy);
     assert!(matches!(containers_and_all, Err(never::Never::Outside { .. })), "{containers_and_all:?}");
+
     for path in
         ["/var/lib/rancher/k3s/server/db", "/var/lib/rancher/k3s/server/tls", "/var/lib/zeta-bft/warden/warden.journal"]
     {

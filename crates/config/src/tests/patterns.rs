@@ -16,6 +16,7 @@ fn vendor_error_messages_map_to_their_reasons() {
     let claude = "anthropic";
     let gemini = "google-gemini";
     let codex = "openai";
+
     let cases = [
         (claude, "Not logged in · Please run /login", Reason::Auth),
         (claude, "Invalid API key · Please run /login", Reason::Auth),
@@ -87,6 +88,7 @@ fn vendor_error_messages_map_to_their_reasons() {
         ("mistral", "Error: ENOSPC: no space left on device, write", Reason::DiskFull),
         ("mistral", "No space left on device (os error 28)", Reason::DiskFull),
     ];
+
     let wrong: Vec<_> = cases
         .iter()
         .filter(|(vendor, line, reason)| reading(vendor, line) != Some(*reason))

@@ -68,6 +68,7 @@ fn a_persona_without_a_vendor_has_no_wrapper_and_no_vote() {
 #[test]
 fn an_invalid_posts_setting_is_rejected_with_its_location_and_reason() {
     let otto = |line: &str| format!("[personas.otto.preferences]\n{line}");
+
     for (text, message) in [
         ("posts.count = 2".into(), ":1:15: count = 2: a node has from 3 to 8 guard posts"),
         ("posts.count = 4".into(), "4 guard posts need at least 4 personas, but there are 3"),

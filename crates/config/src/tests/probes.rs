@@ -74,6 +74,7 @@ fn each_invalid_probe_has_a_specific_error() {
         let error = complaint(&file(keys));
         assert!(error.starts_with("node.toml:") && error.contains(expected), "{keys}: {error}");
     }
+
     for subject in ["[subjects.k3s]\nkind = \"k3s\"", "[subjects.\"otto/agent\"]"] {
         let error = complaint(&with(&format!("{subject}\nprobe = {{ tcp = \"127.0.0.1:1\" }}\n")));
         assert!(error.contains("cannot have a `probe`"), "{error}");

@@ -61,6 +61,7 @@ fn each_workload_becomes_a_runbook_with_a_short_unique_name() {
 fn an_invalid_runbook_is_refused_with_the_reason() {
     let many: Vec<_> = (0..33).map(|number| format!("'shop/Deployment/web{number}'")).collect();
     let second = "[subjects.edge]\nkind = 'k3s'\nunit = 'k3s-edge.service'\n";
+
     for (tables, expected) in [
         (OWN.replace("own", "Own"), "runbook name"),
         (OWN.replace("own", "none"), "choose another name"),
@@ -94,6 +95,7 @@ fn an_invalid_runbook_is_refused_with_the_reason() {
         let said = complaint(&with(&format!("{K3S}{tables}")));
         assert!(said.contains(expected), "{tables}\n{said}");
     }
+
     assert!(complaint(&with("[runbooks.prune-images]")).contains("needs a k3s subject"));
 }
 

@@ -69,10 +69,12 @@ fn sharing_a_wrapper_or_agent_uid_needs_allow_shared_uid() {
     ] {
         let found = on_a_node(&text).unwrap_err();
         assert!(found.starts_with(&format!("{place}{both}: ")) && found.contains("allow_shared_uid = true"), "{found}");
+
         let allowed = on_a_node(&format!("allow_shared_uid = true\n{text}")).unwrap();
         assert!(!allowed.isolation, "{text}");
         assert!(parse(&text, "node.toml", &paths()).is_ok(), "below a folder nothing is looked up");
     }
+
     assert!(on_a_node(&format!("allow_shared_uid = false\n{GOOD}")).unwrap().isolation);
 }
 

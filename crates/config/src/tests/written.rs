@@ -35,6 +35,7 @@ fn the_configurations_written_by_up_and_init_are_valid() {
 fn every_key_shown_in_the_example_file_exists() {
     let cluster = ClusterId::new("home").unwrap();
     let node = NodeId::new("n1").unwrap();
+
     let is_option = |line: &str| {
         let line = line.trim_start_matches("# ");
         line.starts_with('[') || line.split_once(" = ").is_some_and(|(name, _)| !name.contains(' '))
@@ -46,13 +47,16 @@ fn every_key_shown_in_the_example_file_exists() {
             _ => format!("{line}\n"),
         })
         .collect();
+
     let settings = parse_files(&[("node.toml", &shown)], &Paths::system(), &users(NODE_USERS))
         .unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(settings.policy.timing, Timing::default(), "the values shown are the defaults");
+
     let subject = |name: &str| settings.policy.subject(&SubjectName::new(name).unwrap()).unwrap().clone();
     assert_eq!(subject("otto").budget, Policy::PERSONA_BUDGET);
     assert_eq!(subject("otto").ladder.len(), 4);
     assert_eq!(subject("tunnel").unit, "tunnel.service");
+
     let k3s = SubjectName::new("k3s").unwrap();
     let plain = parse(&with("[subjects.k3s]\nkind = \"k3s\"\n"), "node.toml", &paths()).unwrap();
     assert_eq!(subject("k3s").ladder, plain.policy.subjects[&k3s].ladder);

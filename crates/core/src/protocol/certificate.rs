@@ -260,10 +260,12 @@ fn check_vote(
     if let Some(field) = first_wrong(&same) {
         return Err(CertificateError::VoteDiffers { persona, field });
     }
+
     let age = seen.observed_at.age_at(receipt.at);
     let Some(age) = age.filter(|age| *age <= MAX_AGE) else {
         return Err(CertificateError::Stale { persona, age });
     };
+
     let member = roster
         .member(&persona)
         .ok_or_else(|| CertificateError::VoteDiffers { persona: persona.clone(), field: "persona" })?;
@@ -308,15 +310,18 @@ pub fn check_receipt(
     if let Some(field) = first_wrong(&place) {
         return Err(ReceiptError::Elsewhere(field));
     }
+
     if Entry::is_in(envelope) {
         return Ok(CheckedReceipt { certificate: runbook::check(&receipt, roster)?, receipt });
     }
+
     let authorises = matches!(receipt.kind, ReceiptKind::Intent | ReceiptKind::WouldAct);
     let outcome_fits = match receipt.kind {
         ReceiptKind::Intent => receipt.outcome.is_none(),
         ReceiptKind::Outcome => receipt.outcome.is_some(),
         ReceiptKind::Abort | ReceiptKind::WouldAct => true,
     };
+
     // A receipt that ends a repair must refer to the INTENT receipt that began it. An UNCONFIRMED outcome is exempt,
     // because it can follow an earlier OUTCOME that already ended the repair.
     let is_follow_up = receipt.kind == ReceiptKind::Outcome && receipt.outcome == Some(Outcome::Unconfirmed);
@@ -328,6 +333,7 @@ pub fn check_receipt(
     if let Some(field) = first_wrong(&shape) {
         return Err(ReceiptError::Misshapen { kind: receipt.kind, field });
     }
+
     let certificate = receipt.certificate.as_ref().map(|c| c.check(&receipt, roster, codec)).transpose()?;
     Ok(CheckedReceipt { receipt, certificate })
 }

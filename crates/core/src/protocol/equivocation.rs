@@ -412,6 +412,7 @@ impl EquivocationProof {
         let session = verify_session(&self.session, roster, codec)?;
         let first = GuardianStatement::open(&self.first, session.key(), codec)?;
         let second = GuardianStatement::open(&self.second, session.key(), codec)?;
+
         for header in [first.header(), second.header()] {
             for (fits, field) in [
                 (header.cluster == session.cluster, "cluster"),
@@ -423,16 +424,19 @@ impl EquivocationProof {
                 }
             }
         }
+
         let seq = first.header().seq;
         let other = second.header().seq;
         if seq != other {
             return Err(ProofError::DifferentNumbers { first: seq, second: other });
         }
+
         let first = self.first.digest();
         let second = self.second.digest();
         if first == second {
             return Err(ProofError::SameStatement(first));
         }
+
         let member = roster
             .member(&session.persona)
             .ok_or_else(|| ProofError::Session(SessionError::UnknownPersona(session.persona.clone())))?;

@@ -284,6 +284,7 @@ impl<C: StatementCodec> Guardian<C> {
             .filter(|member| member.persona != config.persona)
             .map(|member| (member.persona.clone(), Peer::default()))
             .collect();
+
         let mut agent = Self {
             warden_key: VerifyingKey::new(config.roster.statement().warden).ok(),
             link: Link::Down,
@@ -305,6 +306,7 @@ impl<C: StatementCodec> Guardian<C> {
             due: None,
             config: Arc::new(config),
         };
+
         if let Some(receipt) = saved_receipt {
             // An invalid saved receipt is ignored.
             let _ = agent.receipt(&receipt);
@@ -490,6 +492,7 @@ impl<C: StatementCodec> Guardian<C> {
         self.heartbeat_due = now.next_multiple_of(self.config.policy.timing.heartbeat);
         let Some(receivers) = self.choose_receivers(now, has_news) else { return };
         let to_peers = receivers == Receivers::WardenAndPeers;
+
         let Some(header) = self.next_header(now) else { return };
         let heartbeat = Heartbeat {
             header,
@@ -498,6 +501,7 @@ impl<C: StatementCodec> Guardian<C> {
             heads: if to_peers { self.take_heads() } else { Vec::new() },
             receipt: self.receipt,
         };
+
         let envelope = self.seal(&heartbeat);
         if self.link_is_open() {
             out.push(GuardianEffect::ToWarden(envelope.clone()));
@@ -506,6 +510,7 @@ impl<C: StatementCodec> Guardian<C> {
             return;
         }
         out.push(GuardianEffect::Broadcast(envelope));
+
         // Resend the session regularly. A peer that missed or dropped it would reject all our other statements.
         let count =
             now.as_nanos() / u64::try_from(self.config.policy.timing.heartbeat.as_nanos()).unwrap_or(u64::MAX).max(1);

@@ -122,6 +122,7 @@ impl Roster {
         let mut members = BTreeMap::new();
         let mut holders_of: BTreeMap<PublicKey, String> = BTreeMap::new();
         let mut keys = BTreeMap::new();
+
         let holders = [("the warden", statement.warden), ("the operator", statement.operator)]
             .map(|(holder, key)| (holder.to_owned(), key))
             .into_iter()
@@ -134,11 +135,13 @@ impl Roster {
                 return Err(RosterError::DuplicateKey { first, second: holder });
             }
         }
+
         for member in &statement.members {
             if members.insert(member.persona.clone(), member.clone()).is_some() {
                 return Err(RosterError::DuplicatePersona(member.persona.clone()));
             }
         }
+
         let vendors: BTreeSet<_> = members.values().map(|m| m.vendor.clone()).collect();
         let count = u32::try_from(vendors.len()).unwrap_or(u32::MAX);
         check_counts(count, statement.f, statement.q)?;

@@ -95,9 +95,11 @@ impl Ballot<'_> {
         if self.vendor == Some(voter) {
             return Err(VoteRejection::OwnVendor);
         }
+
         if vote.choice == Choice::Withdraw {
             return Ok(());
         }
+
         if !vote.class.is_votable() {
             return Err(VoteRejection::NotVotable(vote.class));
         }
@@ -112,6 +114,7 @@ impl Ballot<'_> {
         if !self.is_fresh(now, &vote.attestation) {
             return Err(VoteRejection::NotFresh { ttl: self.ttl });
         }
+
         Ok(())
     }
 }
@@ -152,11 +155,13 @@ impl VoteKeeper {
             }
             return Err(refused);
         }
+
         if let Some(entry) = self.latest.get(&persona)
             && (entry.session, entry.seq) >= (session, seq)
         {
             return Err(VoteRejection::Stale);
         }
+
         let vote = (vote.choice == Choice::Approve).then_some(vote);
         self.latest.insert(persona, LatestVote { vote, vendor: vendor.clone(), session, seq });
         Ok(())

@@ -311,6 +311,7 @@ impl<C: StatementCodec> Warden<C> {
         self.extend_approvals();
         self.detect_disputes();
         self.extend_wait_for_slot();
+
         let names: Vec<_> = self.subjects.keys().cloned().collect();
         // One subject's transition may unblock another subject, so repeat until no state changes. The loop ends,
         // because a subject cannot return to an earlier state without waiting. The limit of 32 only stops a bug from
@@ -328,10 +329,12 @@ impl<C: StatementCodec> Warden<C> {
                 break;
             }
         }
+
         self.advance_runbooks();
         self.schedule_retries();
         self.update_gate();
         self.save_clock();
+
         self.count_accusations();
         self.excuse_absent_agents();
         self.page_for_ongoing_problems();
@@ -362,6 +365,7 @@ impl<C: StatementCodec> Warden<C> {
         let Some(subject) = self.subjects.get_mut(name) else { return };
         subject.unit = state;
         let Some(unit) = state else { return };
+
         self.downtimes.entry(name.clone()).or_default().crash_loop.count(self.now, &unit, subject.policy.exit_zero);
         if unit.incarnation != subject.episode.incarnation && !subject.state.is_committed() {
             // Reports of a crash loop are about all its invocations, which may be shorter than a heartbeat.
@@ -372,17 +376,20 @@ impl<C: StatementCodec> Warden<C> {
                     && subject.policy.kind == SubjectKind::Unit
                     && latest.attestation.reason == Reason::AutoRestart
             });
+
             subject.follow(unit.incarnation, self.soft_from);
             subject.words = loop_reports;
             if matches!(subject.state, State::Settling { .. } | State::Unconfirmed { .. }) {
                 self.without_credit.insert(name.clone());
             }
             subject.ledger.inactive();
+
             self.new_round(name);
             if self.subjects[name].state.is_open() {
                 self.enter(name, State::Healthy, "new_incarnation");
             }
         }
+
         self.close_if_complete(name);
     }
 

@@ -40,6 +40,7 @@ pub(super) async fn check(node: &Node, settings: &Settings, section: &mut Sectio
         } else {
             String::new()
         };
+
         let of_unit = || match tools::value(&unit, "WorkingDirectory")?.trim_start_matches(['!', '-']) {
             "~" => Some(Login::of(subject.uid?)?.home),
             dir => Some(dir.into()),
@@ -49,9 +50,11 @@ pub(super) async fn check(node: &Node, settings: &Settings, section: &mut Sectio
         let checkout = dir.and_then(|dir| dir.ancestors().find(|dir| dir.join(".git").exists()).map(Path::to_owned));
         places.insert(id.as_str(), Workplace { checkout, uid: subject.uid, unit });
     }
+
     if let Some(posts) = &settings.posts {
         check_guests(posts, &places, section);
     }
+
     for (name, place) in &places {
         let Some(checkout) = &place.checkout else { continue };
         let is_shared = places.values().any(|other| other.checkout == place.checkout && other.uid != place.uid);

@@ -43,11 +43,13 @@ impl Config {
         if self.files > MAX_FILES {
             return Err(format!("includes more than {MAX_FILES} files"));
         }
+
         let text = match node.read(path) {
             Ok(text) => text,
             Err(Unread::Absent) => return Ok(()),
             Err(error) => return Err(format!("{}: {error}", path.display())),
         };
+
         let mut result = Ok(());
         for line in text.lines() {
             let words: Vec<_> = line.split('#').next().unwrap_or_default().split_whitespace().collect();

@@ -117,6 +117,7 @@ fn etcd_environment(plan: &Plan, node: &str, host: &str) -> String {
     let listen = if host.parse::<IpAddr>().is_ok() { host } else { "0.0.0.0" };
     let peers: Vec<String> =
         plan.members.iter().map(|(name, host)| format!("{name}={}", plan.peer_url(host))).collect();
+
     // Set `INITIAL_CLUSTER_STATE` to "existing" only for a member that was added to the running etcd. The original
     // members keep "new", so that etcd refuses to start such a member if it has lost its data.
     let id = plan.added.get(node);
@@ -136,6 +137,7 @@ fn etcd_environment(plan: &Plan, node: &str, host: &str) -> String {
         ("AUTO_COMPACTION_RETENTION", "5m".into()),
         ("SNAPSHOT_COUNT", "10000".into()),
     ];
+
     let settings = settings.map(|(name, value)| format!("ETCD_{name}={value}\n")).concat();
     format!("{settings}{DATA_SUBDIRECTORY}={}\n", id.map(|id| format!("/{id}")).unwrap_or_default())
 }
@@ -166,6 +168,7 @@ pub fn install(bundle: &Path, paths: &FleetPaths, units: Option<&Path>) -> Resul
     let public = paths.public();
     let secrets = paths.secrets();
     let member_secrets = paths.0.keys().join("fleet-etcd");
+
     let mut files = vec![
         (STATUS_KEY, secrets.clone(), 0o600),
         (CLIENT_KEY, secrets, 0o600),
@@ -178,8 +181,10 @@ pub fn install(bundle: &Path, paths: &FleetPaths, units: Option<&Path>) -> Resul
         files.extend([MEMBER_CERTIFICATE, ETCD_ENV].map(|name| (name, public.clone(), 0o644)));
         files.extend(units.map(|units| (ETCD_UNIT, units.to_owned(), 0o644)));
     }
+
     // Install the configuration last, because that file turns the fleet layer on.
     files.extend(units.map(|_| (CONFIG, paths.0.conf_d(), 0o644)));
+
     // Everything is read first, so that an incomplete bundle changes nothing.
     let texts = files.iter().map(|(name, ..)| read(&bundle.join(name))).collect::<Result<Vec<_>, _>>()?;
     for ((name, directory, mode), text) in files.into_iter().zip(texts) {

@@ -233,11 +233,13 @@ async fn check_departure(
         }
     };
     store.statuses(find).await?;
+
     let slots = slots_of(store, node).await?;
     if fresh.is_some_and(|status| !slots.is_empty() || status.k3s.is_some_and(|k3s| k3s.restarting)) {
         let hint = "wait until its k3s is healthy, or turn the machine off and pass --unlock";
         return Err(refused(format!("{node} is running and is restarting its k3s"), hint));
     }
+
     match slots.first().filter(|_| !unlock) {
         None => Ok(slots),
         Some(held) => Err(refused(

@@ -113,6 +113,7 @@ impl Plan {
         if earlier.is_none() && ![1, 3, 5].contains(&members.len()) {
             return Err(format!("name three etcd members with --member (or one, or five), not {}", members.len()));
         }
+
         let mut plan = earlier.unwrap_or_else(|| Self {
             cluster: changes.cluster.clone().unwrap_or_else(|| "zeta".to_owned()),
             port: changes.port.unwrap_or(PORT),
@@ -127,6 +128,7 @@ impl Plan {
         } else if !members.is_empty() && members != plan.members {
             return Err("the members cannot be changed with `init`; see `zeta-bft fleet replace --help`".into());
         }
+
         if let Some(both) = changes.servers.iter().find(|name| changes.workers.contains(name)) {
             return Err(format!("{both} is named both as a server and as a worker"));
         }
@@ -136,6 +138,7 @@ impl Plan {
             plan.nodes.remove(name).ok_or_else(|| format!("{name} is not a node of this fleet"))?;
             plan.removed.insert(name.clone());
         }
+
         plan.finish()?;
         Ok(plan)
     }
@@ -144,6 +147,7 @@ impl Plan {
     pub(super) fn steps(&self, change: &Change) -> Result<Steps, String> {
         let mut steps = Steps { plan: self.clone(), departs: None, joins: None, removes_host: None, adds_member: None };
         let plan = &mut steps.plan;
+
         match change {
             Change::Renew => {}
             Change::Add { node, group, host } => {
@@ -184,6 +188,7 @@ impl Plan {
                 if plan.members.insert(new.clone(), host).is_some() {
                     return Err(format!("{new} is already an etcd member"));
                 }
+
                 let group = plan.nodes.remove(node).unwrap_or(Group::Server);
                 plan.nodes.entry(new.clone()).or_insert(group);
                 steps.joins = Some(new.clone());
@@ -191,6 +196,7 @@ impl Plan {
                 steps.removes_host = Some(old_host);
             }
         }
+
         plan.removed.extend(steps.departs.clone());
         plan.removed_hosts.extend(steps.removes_host.clone());
         plan.finish()?;

@@ -102,6 +102,7 @@ async fn confirm(done: &mut Done, directory: &Path, renewed_until: Option<u64>) 
         let others = enrolment.0.keys().filter(|node| Some(*node) != steps.joins.as_ref());
         let mut nodes: BTreeMap<String, Progress> = others.map(|node| (node.clone(), Progress::Silent)).collect();
         let mut waits = false;
+
         let visit = |node: &str, value: &[u8]| {
             let status = Status::verify(value, &steps.plan.cluster, node, enrolment).ok();
             let Some((progress, status)) = nodes.get_mut(node).zip(status) else { return };
@@ -117,17 +118,20 @@ async fn confirm(done: &mut Done, directory: &Path, renewed_until: Option<u64>) 
             let limit = Duration::from_millis(status.interval_ms) * 2 + CONFIRM_SLACK;
             waits |= *progress == Progress::Behind && clock::now().saturating_since(started) < limit;
         };
+
         store.statuses(visit).await?;
         if !waits {
             break nodes;
         }
         tokio::time::sleep(CONFIRM_PAUSE).await;
     };
+
     let with = |wanted: Progress| -> Vec<&String> {
         nodes.iter().filter(|(_, progress)| **progress == wanted).map(|(node, _)| node).collect()
     };
     let confirmed = with(Progress::Confirmed).len();
     say!("{confirmed} of {} nodes have confirmed", nodes.len());
+
     let join = format!("run `zeta-bft fleet join` there with a new copy of {}", directory.join("nodes/NAME").display());
     for (progress, text) in [
         (Progress::Behind, "not confirmed; check `journalctl -u zeta-bft-fleet` there".to_owned()),

@@ -72,6 +72,7 @@ pub async fn run(
 
 async fn start(member: Option<Membership>) -> Result<(), Failure> {
     systemctl(&["daemon-reload"]).await?;
+
     // Start this node's etcd member, if any. A running member need not restart, because etcd reloads renewed
     // certificates. The warden, in contrast, is restarted below, because it reads `[fleet]` only at start-up.
     if let Some(member) = &member {
@@ -84,9 +85,11 @@ async fn start(member: Option<Membership>) -> Result<(), Failure> {
         // replaces. In that case use `restart` instead of `start`.
         systemctl(&[if member.has_data() { "start" } else { "restart" }, ETCD_UNIT]).await?;
     }
+
     systemctl(&["enable", "--quiet", UNIT]).await?;
     systemctl(&["try-restart", "zeta-bft-warden.service"]).await?;
     systemctl(&["restart", UNIT]).await?;
+
     let in_quorum = match member {
         Some(member) => await_member(member).await?,
         None => true,
@@ -107,9 +110,11 @@ async fn await_member(mut member: Membership) -> Result<bool, Failure> {
         let shown = ask("systemctl", &["show", "--property=MainPID", "--value", ETCD_UNIT]).await;
         shown.ok()?.trim().parse::<u32>().ok().filter(|pid| *pid != 0)
     };
+
     let first = process().await;
     let stable_at = clock::deadline(STAYS_UP_FOR);
     let deadline = clock::deadline(JOINS_WITHIN);
+
     loop {
         let health = member.health().await;
         if first.is_none() || process().await != first {
@@ -126,6 +131,7 @@ async fn await_member(mut member: Membership) -> Result<bool, Failure> {
             let problem = format!("the etcd member is running, but has not joined the others within {JOINS_WITHIN:?}");
             return Err(Failure::new(problem).hint(format!("check the firewall, and {see_log}")));
         }
+
         tokio::time::sleep(PAUSE).await;
     }
 }

@@ -30,6 +30,7 @@ pub async fn hold(mut fleet: Fleet, on: bool, duration: Option<Duration>, reason
         let replaced = format!("replaced the hold until {end}, set on {}: {}", earlier.by, earlier.reason);
         say!("{}", untrusted::line(&replaced));
     }
+
     let what = if on { "the fleet is on hold" } else { "the fleet hold is released" };
     let deadline = clock::deadline(fleet.settings.interval * 2 + Duration::from_secs(5));
     let is_behind = |node: &&NodeView| node.hold_serial < serial;
@@ -42,10 +43,12 @@ pub async fn hold(mut fleet: Fleet, on: bool, duration: Option<Duration>, reason
         }
         tokio::time::sleep(CONFIRM_PAUSE).await;
     };
+
     let enrolled: Vec<_> = nodes.iter().filter(|node| node.enrolled).collect();
     let missing: Vec<_> =
         enrolled.iter().filter(|node| !node.verified || is_behind(node)).map(|node| &node.node).collect();
     say!("{what}; {} of {} nodes have confirmed", enrolled.len() - missing.len(), enrolled.len());
+
     if missing.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }

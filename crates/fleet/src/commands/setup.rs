@@ -74,12 +74,14 @@ pub fn enroll(
                 .map_err(|error| Failure::new(format!("cannot write {}: {error}", file.display())))?;
         }
     }
+
     if let Some(settings) = settings
         && identity::listed(paths, &settings)?.0.get(node.as_str()) != Some(&enrolled)
     {
         return Err(Failure::new(format!("the fleet's signed node list overrides the line for {node}"))
             .hint("run `zeta-bft fleet add` where you ran `fleet init`"));
     }
+
     say!("{node} is enrolled");
     Ok(ExitCode::SUCCESS)
 }

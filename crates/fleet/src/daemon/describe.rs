@@ -32,6 +32,7 @@ pub(super) fn status(
         if serving {
             *failing_since_ms = None;
         }
+
         K3s {
             group: *group,
             health: health.as_str().to_owned(),
@@ -42,6 +43,7 @@ pub(super) fn status(
             waiting_for_slot: local.wants_slot(),
         }
     });
+
     let staffing = (settings.posts > 0).then(|| zeta_bft_posts::status::summary(&paths.0, settings.posts));
     let (health, note) = health(local);
     Status {

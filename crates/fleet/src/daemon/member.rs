@@ -72,6 +72,7 @@ impl Member {
         let group = settings.k3s.as_ref().map_or(Group::Worker, |(_, group)| *group);
         let node = settings.node.to_string();
         let slots = settings.slots_of(group);
+
         Self {
             store: identity::store(&paths, &settings),
             keeper: SlotKeeper::new(node, key.public().to_string(), group, slots, saved.slot, now),
@@ -104,6 +105,7 @@ impl Member {
         if let Some(gate) = local.gate() {
             self.keeper.observe(gate);
         }
+
         let restarting = self.keeper.is_restarting(local.gate());
         let status = describe::status(
             &self.paths,
@@ -115,6 +117,7 @@ impl Member {
         );
         // Without its warden this node cannot page, so a monitor has to.
         let status = Status { down_member: self.down_member.clone().filter(|_| local.gate().is_some()), ..status };
+
         let heartbeat = clock::now() >= self.heartbeat_due;
         let publish = heartbeat || self.published.as_ref().is_none_or(|earlier| status.is_news(earlier));
         let mut grant = None;
@@ -129,6 +132,7 @@ impl Member {
                 Err(error) => self.note_outage(&error),
             }
         }
+
         if let Err(error) = self.save()
             && heartbeat
         {
@@ -137,6 +141,7 @@ impl Member {
         if !local.wants_slot() {
             self.blocker = None;
         }
+
         v1::FleetReport {
             grant: grant.map(|grant| v1::FleetGrant { episode: grant.episode.0, until_ns: grant.until.as_nanos() }),
             hold: self.hold(),
@@ -167,14 +172,17 @@ impl Member {
             // reusing revision numbers, so an unchanged number proves nothing.
             self.updated = 0;
         }
+
         self.shared = shared;
         self.published = status.or(self.published.take());
         if heartbeat {
             self.heartbeat_due = clock::now() + self.settings.interval;
         }
+
         self.follow_updates().await?;
         self.follow(SwitchName::Hold).await?;
         self.follow(SwitchName::Breaker).await?;
+
         let grant = match local.gate() {
             Some(gate) => self.keep_slot(gate).await?,
             None => None,
@@ -246,10 +254,12 @@ impl Member {
             now_ms,
             random: getrandom::u64().unwrap_or(now.as_nanos()),
         };
+
         let step = self.keeper.step(gate, round);
         if let Some(why) = forbidden.filter(|_| gate.wants_slot) {
             self.block(why);
         }
+
         match step {
             Step::Nothing => {}
             Step::Wait => {

@@ -17,6 +17,7 @@ pub(super) fn adopt(paths: &FleetPaths, settings: &FleetSettings, updates: &Upda
         let file = paths.state().join(name);
         files::replace(&file, bytes, 0o600).map_err(|error| format!("cannot write {}: {error}", file.display()))
     };
+
     if let Some(value) = &updates.list {
         let kept = identity::signed_list(paths, settings).map(|list| list.serial);
         let known = identity::list_serial(paths, settings);
@@ -32,6 +33,7 @@ pub(super) fn adopt(paths: &FleetPaths, settings: &FleetSettings, updates: &Upda
             }
         }
     }
+
     let current = files::read_regular(&identity::client_certificate(paths, settings), files::SMALL_FILE);
     if let Some((new, current)) = updates.certificate.as_ref().zip(current.ok())
         && anchor.renews(new, &current)

@@ -148,6 +148,7 @@ impl World {
         let random = self.rng.next_u64();
         let fate = if self.faults { self.below(10) } else { 9 };
         let node = &mut self.nodes[n];
+
         self.nodes[n].phase = match std::mem::take(&mut node.phase) {
             Phase::Idle => {
                 let gate = GateStatus {

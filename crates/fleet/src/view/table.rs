@@ -61,6 +61,7 @@ fn remarks(view: &FleetView) -> Vec<String> {
         members.iter().map(|member| format!("{} {}", member.label(), if member.healthy { "up" } else { "down" }));
     let states = states.collect::<Vec<_>>().join(", ");
     let mut remarks = vec![format!("etcd: {up} of {} members up ({states})", members.len())];
+
     for slot in &view.slots {
         remarks.push(match (&slot.node, &slot.episode, slot.age_ms) {
             (Some(node), Some(episode), Some(ms)) => {
@@ -72,6 +73,7 @@ fn remarks(view: &FleetView) -> Vec<String> {
     if view.slots.is_empty() {
         remarks.push("slots: all free".to_owned());
     }
+
     remarks.extend(view.hold.iter().map(|hold| {
         let until = hold.until.as_deref().unwrap_or("`zeta-bft fleet release`");
         format!("on hold until {until}, set on {}: {}", hold.by, hold.reason)
@@ -82,6 +84,7 @@ fn remarks(view: &FleetView) -> Vec<String> {
             breaker.since, breaker.reason
         )
     }));
+
     remarks.extend(view.nodes.iter().filter_map(|node| Some(format!("{}: {}", node.node, node.note.as_ref()?))));
     remarks.extend(view.notes.iter().cloned());
     remarks

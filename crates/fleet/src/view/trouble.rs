@@ -40,6 +40,7 @@ fn of_view(view: &FleetView, own_node: &str) -> Vec<Trouble> {
         let since_ms = since.and_then(|at| unix_ms(at));
         troubles.push(Trouble { text: untrusted::line(&text), since_ms, next_step, listed_as });
     };
+
     for alarm in view.etcd.raised() {
         add(alarm.describe(), None, ALARM_ADVICE, Some(Kind::Fleet));
     }
@@ -49,6 +50,7 @@ fn of_view(view: &FleetView, own_node: &str) -> Vec<Trouble> {
     if view.etcd.is_restricted {
         add(RESTRICTED.to_owned(), None, RESTRICTED_ADVICE, None);
     }
+
     if let Some(breaker) = &view.breaker {
         let text = format!("the fleet's circuit breaker has tripped: {}", breaker.reason);
         add(text, Some(&breaker.since), BREAKER_ADVICE, Some(Kind::Fleet));
@@ -61,6 +63,7 @@ fn of_view(view: &FleetView, own_node: &str) -> Vec<Trouble> {
         let node = slot.node.as_deref().unwrap_or("an unreadable claim");
         add(format!("fleet slot {} is held by {node}", slot.slot), slot.since.as_ref(), SLOT_ADVICE, None);
     }
+
     // List this node only if its status is stale: `status` already shows its health directly.
     let nodes = view.nodes.iter().filter(|node| node.enrolled && !node.is_healthy());
     let nodes = nodes.filter(|node| node.node != own_node || node.stale);
@@ -69,6 +72,7 @@ fn of_view(view: &FleetView, own_node: &str) -> Vec<Trouble> {
         let state = if node.never_reported { "not joined yet" } else { node.health };
         by_advice.entry(advice(node)).or_default().push(format!("{} ({state})", node.node));
     }
+
     for (next_step, nodes) in by_advice {
         add(format!("fleet nodes that are not healthy ({}): {}", nodes.len(), nodes.join(", ")), None, next_step, None);
     }

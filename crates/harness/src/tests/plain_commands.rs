@@ -131,6 +131,7 @@ fn a_probe_distinguishes_a_broken_cli_from_an_unreachable_vendor() {
         let reading = classify(tick, &patterns(), &now());
         if wants_probe(tick, reading) { probed(reading, probe) } else { reading }
     };
+
     let silent = environment(Reason::VendorSilent);
     let broken = reading::broken;
     for (ended, millis, stdout, starts, fails, late) in [
@@ -152,6 +153,7 @@ fn a_probe_distinguishes_a_broken_cli_from_an_unreachable_vendor() {
             assert_eq!(reading(ended, millis, stdout, probe), expected, "{ended:?} {probe:?}");
         }
     }
+
     // These tick results are conclusive, so even a failing probe of the CLI must not change their classification.
     for (ended, stdout, expected) in [
         (Ended::Exited(0), "ok\n", reading::GOOD),

@@ -28,6 +28,7 @@ fn tool_events(cli: Harness, step: Step) -> Vec<Value> {
         _ => "up 3 days",
     };
     let status = |good, bad| if failed { bad } else { good };
+
     match cli {
         Codex => {
             let status = if matches!(step, Denied) { "declined" } else { status("completed", "failed") };

@@ -57,6 +57,7 @@ impl Pending {
                 Err(_) => self.datagram = None,
             }
         }
+
         while !self.line.is_empty() {
             let written = match *STDERR_TYPE {
                 FileType::Socket => rustix::net::send(io::stderr(), &self.line, flags),

@@ -107,11 +107,13 @@ impl Observer {
             connection: connection.clone(),
             stream,
         };
+
         // Subscribe before reading, so that no change is missed in between.
         observer.owner = bus::follow_systemd(&calls).await?;
         let _ = systemd.set(observer.owner.clone());
         let manager = observer.manager.clone();
         manager.subscribe().await?;
+
         let one_by_one = wanted.iter().map(|wanted| 1 + wanted.rungs.len()).sum::<usize>() <= bus::MAX_FOLLOWED;
         if !one_by_one {
             bus::follow_all_units(&calls).await?;
@@ -122,9 +124,11 @@ impl Observer {
             if one_by_one {
                 bus::follow_unit(&calls, &path, &named.unit).await?;
             }
+
             let initial = Memory { stopped: wanted.stopped, ..Memory::default() };
             let memory = memories.get(&wanted.subject).copied().unwrap_or(initial);
             observer.units.insert(path, Watched::new(&named, memory));
+
             for rung in &wanted.rungs {
                 let path = bus::object_of(rung);
                 if one_by_one {
@@ -133,6 +137,7 @@ impl Observer {
                 observer.rungs.insert(path, (wanted.subject.clone(), false));
             }
         }
+
         observer.fetch_all().await?;
         let units = observer.units.iter().map(|(path, watched)| (path.clone(), watched.subject.clone())).collect();
         let live = Live { connection, asks, units: Arc::new(units), states: observer.states.subscribe() };
@@ -197,6 +202,7 @@ impl Observer {
                 }
             }
         };
+
         for _ in 0..QUEUE {
             let message = tokio::select! {
                 biased;
@@ -205,6 +211,7 @@ impl Observer {
             };
             again |= self.take(&message.ok_or(Lost::Closed)??)?;
         }
+
         self.send_events().await?;
         if again {
             Box::pin(self.fetch_all()).await?;

@@ -130,6 +130,7 @@ fn assert_no_tear_is_damage(encoded: &[u8]) {
     append(&mut journal, encoded).unwrap();
     let bytes = disk.now()[..journal.size() as usize + HOLE].to_vec();
     let end = journal.size() as usize;
+
     let torn = |lost: std::ops::Range<usize>, how: &str| {
         let mut image = bytes.clone();
         image[lost.clone()].fill(0);
@@ -140,11 +141,13 @@ fn assert_no_tear_is_damage(encoded: &[u8]) {
         assert_eq!(found.damage, None, "{how} of {lost:?}, of a record at {begin}..{end}");
         assert_eq!(payloads(&found.records), [&b"first"[..], b"second"], "{how} of {lost:?}");
     };
+
     for at in begin..end {
         torn(at..end, "loss");
         torn(begin..at + 1, "loss");
         torn(at..(at + HOLE).min(end), "hole");
     }
+
     let mut image = bytes[..end - 8].to_vec();
     image.resize(bytes.len(), 0);
     let mut opened = Journal::open_on(MemoryDisk::new(Some(image))).unwrap();

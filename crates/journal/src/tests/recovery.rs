@@ -60,6 +60,7 @@ impl Bench {
             at: Timestamp::from_nanos(5),
             wall_ms: 5,
         };
+
         let envelope = Envelope::seal(&receipt, &self.key, &Proto);
         self.write(&Record::Receipt(envelope))
     }

@@ -98,6 +98,7 @@ impl Disk {
             }
         }
         facts.setup = self.setup.as_ref().map(|(_, setup)| setup.clone());
+
         match self.disks() {
             Ok(disks) => facts.disks = Some(disks),
             Err(why) => facts.unseen.push(format!("the kubelet's eviction thresholds: {why}")),
@@ -108,6 +109,7 @@ impl Disk {
         if facts.setup.as_ref().is_none_or(|setup| !setup.server) {
             facts.servers = servers(&self.data_dir);
         }
+
         if let Some(path) = facts.setup.as_ref().and_then(|setup| setup.log_file.as_ref()) {
             self.log_file.take_if(|file| file.path() != path);
             match self.log_file.get_or_insert_with(|| LogFile::new(path.clone())).read(uptime()) {
@@ -115,6 +117,7 @@ impl Disk {
                 Err(error) => facts.unseen.push(format!("k3s's log file {}: {error}", path.display())),
             }
         }
+
         // Report the password file as empty only after two checks in a row, because a single check may catch k3s while
         // it writes the file.
         let is_empty = std::fs::metadata(self.root.join(&NODE_PASSWORD[1..])).is_ok_and(|file| file.len() == 0);
@@ -173,6 +176,7 @@ impl DetailsWatch {
         };
         let unit = unit.to_owned();
         let disk = Worker::new(disk);
+
         Self {
             journal_files: Worker::new(root.clone()),
             journal_stamps: Vec::new(),
@@ -220,18 +224,22 @@ impl DetailsWatch {
             self.polled = Some(now);
             self.journal_error = self.poll(journal, limit).await.err();
         }
+
         let run = self.run;
         let DiskFacts { setup, log, empty_password, fingerprint, disks, memory_and_pids, servers, mut unseen } =
             self.disk.work(limit, move |disk| disk.read(run, present)).await.unwrap_or_default();
         unseen.extend(self.journal_error.iter().map(|why| format!("the error lines of {}: {why}", self.unit)));
+
         let mut log = log.unwrap_or_else(|| self.tally.summary(uptime()));
         log.errors.retain(|error| error.age < FORGET);
         let fingerprint = fingerprint.map(|fingerprint| Fingerprint { version: log.version.clone(), ..fingerprint });
+
         let mut runtime = None;
         if let Some(setup) = setup.as_ref().filter(|setup| setup.starts_containerd) {
             let new = || ContainerdWatch::new(&self.root, &self.unit, &setup.data_dir);
             runtime = self.containerd.get_or_insert_with(new).collect(limit).await;
         }
+
         let run = run.map(|run| run.to_string());
         RootDetails { run, log, setup, empty_password, fingerprint, runtime, disks, memory_and_pids, servers, unseen }
     }

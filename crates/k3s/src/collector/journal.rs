@@ -124,6 +124,7 @@ impl Journal {
         let failed = |error: io::Error| format!("journalctl: {error}");
         let mut child = command.spawn().map_err(failed)?;
         let output = child.stdout.take().ok_or("journalctl has no output")?.into_owned_fd().map_err(failed)?;
+
         let mut reading = tokio::task::spawn_blocking(move || parse(BufReader::new(File::from(output))));
         let answered = tokio::time::timeout(limit, async {
             let read = (&mut reading).await;
@@ -134,11 +135,13 @@ impl Journal {
             }
             (read, child.wait().await, whole)
         });
+
         let Ok((read, ended, whole)) = answered.await else {
             let _ = child.start_kill();
             self.stuck = Some((child, reading.abort_handle()));
             return Err(format!("journalctl timed out after {limit:?}"));
         };
+
         let found = read.map_err(|_| "the journal reader panicked".to_owned())?.map_err(failed)?;
         match ended {
             // SIGPIPE is not a failure: the parser closes the pipe once it has read the last two invocations of k3s.

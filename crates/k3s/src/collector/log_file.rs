@@ -41,6 +41,7 @@ impl LogFile {
         let metadata = file.metadata()?;
         let inode = metadata.ino();
         let size = metadata.len();
+
         let unread = match self.position {
             Some((known, offset)) if known == inode && offset <= size => offset,
             // The file was rotated or truncated, so read it from the start.
@@ -51,6 +52,7 @@ impl LogFile {
         let mut is_fragment = start > 0 && self.position != Some((inode, start));
         let modified = Duration::from_secs(metadata.mtime().try_into().unwrap_or_default());
         let at = now.saturating_sub(clock::unix().saturating_sub(modified));
+
         file.seek(SeekFrom::Start(start))?;
         let mut reader = BufReader::new(file.take(size - start));
         let mut line = Vec::new();
@@ -64,6 +66,7 @@ impl LogFile {
                 self.tally.push(text.split(['\n', '\r']).next().unwrap_or_default(), at, None);
             }
         }
+
         self.position = Some((inode, end));
         Ok(self.tally.summary(now))
     }

@@ -111,6 +111,7 @@ pub(crate) fn thresholds(
         let directory = arguments.all("config-dir").last().map(|directory| drop_ins(root, Path::new(directory), 3));
         arguments.all("config").last().map(PathBuf::from).into_iter().chain(directory.unwrap_or_default()).collect()
     };
+
     let defaults = ["imagefs.available", "nodefs.available"].map(|signal| (signal.to_owned(), "5%".to_owned()));
     let mut hard = BTreeMap::from(defaults);
     let mut soft = BTreeMap::new();
@@ -124,12 +125,14 @@ pub(crate) fn thresholds(
             merge(&mut hard, &config["evictionHard"]);
         }
     }
+
     for (flag, thresholds) in [("eviction-hard", &mut hard), ("eviction-soft", &mut soft)] {
         if arguments.all(flag).next().is_some() {
             let pairs = arguments.all(flag).flat_map(|list| list.split(',')).filter_map(|pair| pair.split_once('<'));
             *thresholds = pairs.map(|(signal, value)| (signal.trim().to_owned(), value.trim().to_owned())).collect();
         }
     }
+
     let mut found = Vec::new();
     for (signal, value) in hard.into_iter().chain(soft) {
         let directory = match signal.split_once('.') {
@@ -145,6 +148,7 @@ pub(crate) fn thresholds(
             Some((_, "inodesFree")) => Resource::Inodes,
             _ => continue,
         };
+
         // Skip 0% and 100%, because the kubelet treats both as a disabled threshold.
         if value != "0%" && value != "100%" {
             let amount = Amount::parse(&value).ok_or(DiscoveryError::Value("eviction threshold"))?;

@@ -137,6 +137,7 @@ fn top_level(text: &str) -> Result<Vec<(String, Vec<String>)>, ScanError> {
     let mut anchors = BTreeMap::new();
     let mut depth = 0_usize;
     let mut expects_key = true;
+
     loop {
         let scalar = match parser.next_token()?.0 {
             Event::DocumentEnd | Event::StreamEnd => return Ok(entries),
@@ -156,6 +157,7 @@ fn top_level(text: &str) -> Result<Vec<(String, Vec<String>)>, ScanError> {
             Event::Alias(anchor) => anchors.get(&anchor).cloned().unwrap_or_default(),
             _ => continue,
         };
+
         if depth == 1 && expects_key {
             entries.push((scalar, Vec::new()));
             expects_key = false;

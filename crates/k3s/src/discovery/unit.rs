@@ -34,6 +34,7 @@ impl Service {
         let mut service =
             Self { exec_start: String::new(), environment: BTreeMap::new(), working_directory: "/".into(), files };
         let mut environment_files = Vec::new();
+
         let stem = unit.strip_suffix(".service").unwrap_or(unit);
         let host = root.read("/proc/sys/kernel/hostname").ok().flatten().unwrap_or_default();
         for (key, value) in texts.iter().flat_map(|text| service_section(text)) {
@@ -48,6 +49,7 @@ impl Service {
                 _ => {}
             }
         }
+
         for file in environment_files {
             let file = file.trim_start_matches('-');
             service.files.push(file.to_owned());

@@ -119,6 +119,7 @@ pub fn read(mut input: impl BufRead) -> Result<Runs, InputError> {
         [b'L', b'P', b'K', b'S', ..] => return Err(InputError::Encoding("a journal file", "journalctl -u k3s --file")),
         _ => {}
     }
+
     let mut reader = Reader::default();
     let mut bytes = Vec::new();
     // Buffer each line until the next is read, because the next may be its continuation after line wrapping.
@@ -133,8 +134,10 @@ pub fn read(mut input: impl BufRead) -> Result<Runs, InputError> {
             }
         }
     }
+
     reader.line(&held);
     reader.finish_run(false, false);
+
     let end = reader.now;
     let containerd = reader.containerd.filter(|_| !reader.has_k3s_lines).and_then(|scanner| scanner.failure);
     reader.recognised |= containerd.is_some();
@@ -205,9 +208,11 @@ impl Reader {
                 .for_each(|line| self.text(line));
             return true;
         }
+
         let is_entry = text.starts_with('{') && text.contains("\"MESSAGE\"");
         let Some(entry) = is_entry.then(|| Entry::parse(text.as_bytes())).flatten() else { return false };
         let identifier = entry.identifier.as_deref();
+
         if entry.boot.is_some() && std::mem::replace(&mut self.boot, entry.boot.clone()) != entry.boot {
             self.changes.reboot();
         }
@@ -217,6 +222,7 @@ impl Reader {
             }
             self.invocation = entry.run;
         }
+
         self.now = entry.time.unwrap_or(self.now + UNTIMED_LINE).max(self.now);
         self.message(&entry.line, identifier, entry.pid);
         true
@@ -264,6 +270,7 @@ impl Reader {
             }
             return;
         }
+
         if identifier == Some("kernel") {
             return self.changes.kernel_line(line);
         }
@@ -273,16 +280,19 @@ impl Reader {
             command => self.traced = command.map(untrusted::line),
         }
         self.recognised |= self.traced.is_some() && identifier == Some("sh");
+
         self.has_k3s_lines |= identifier.is_some() || record.starts_run();
         if self.containerd.is_some() || Scanner::begins_log(line) {
             self.containerd.get_or_insert_default().push(line);
         }
         self.changes.k3s_line(&record, self.now);
         self.recognised |= record.structured || record.severity == super::Severity::Fatal;
+
         if record.starts_run() {
             self.failed_command = None;
             self.finish_run(false, false);
         }
+
         // The first line added to `tally` begins a new invocation of k3s. Do not begin one with routine, unstructured
         // output, which may come from the unit's helper commands or leftover container shims.
         if !self.tally.is_empty() || record.structured || record.severity > super::Severity::Routine {

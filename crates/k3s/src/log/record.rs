@@ -100,6 +100,7 @@ impl<'a> Record<'a> {
         if line.is_empty() || line.starts_with(char::is_whitespace) {
             return None;
         }
+
         let (format, level, body) = header(line).unwrap_or((Format::Plain, b'I', line));
         let severity = match level {
             _ if is_fatal(line) => Severity::Fatal,
@@ -119,6 +120,7 @@ impl<'a> Record<'a> {
             _ if format == Format::Logrus && body.starts_with("Waiting ") => Severity::Waiting,
             _ => Severity::Routine,
         };
+
         let is_noise = !matches!(severity, Severity::Routine | Severity::Fatal) && NOISE.is_match(line);
         let severity = if is_noise { Severity::Routine } else { severity };
         Some(Self { severity, structured: format != Format::Plain, body, format })
@@ -186,12 +188,14 @@ fn header(line: &str) -> Option<(Format, u8, &str)> {
         let body = rest.strip_prefix("msg=").unwrap_or(rest);
         return Some((Format::Logrus, initial(level)?, body.strip_prefix('"').unwrap_or(body)));
     }
+
     if ["TRAC[", "DEBU[", "INFO[", "WARN[", "ERRO[", "FATA[", "PANI["].iter().any(|start| line.starts_with(start)) {
         return Some((Format::Logrus, bytes[0], line.split_once(']')?.1.trim_start()));
     }
     if is_klog(line, b"IWEF") {
         return Some((Format::Component, bytes[0], line.split_once("] ").map_or(line, |(_, body)| body)));
     }
+
     if line.starts_with('{') {
         let body = line.split_once(r#""msg":"#)?.1.trim_start();
         return Some(match line.split_once(r#""level":"#) {
@@ -206,6 +210,7 @@ fn header(line: &str) -> Option<(Format, u8, &str)> {
             }
         });
     }
+
     // Otherwise try capnslog, the log format of older etcd versions: `2020-06-01 07:52:36.626128 W | etcdserver: ...`
     let (head, body) = line.split_once(" | ")?;
     let (time, level) = head.rsplit_once(' ')?;

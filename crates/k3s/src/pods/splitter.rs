@@ -46,6 +46,7 @@ impl Splitter {
                 b'}' | b']' if !self.in_string => self.depth = self.depth.saturating_sub(1),
                 _ => {}
             }
+
             let is_inside = self.depth > self.wanted;
             if was_inside || is_inside {
                 self.object.push(byte);
@@ -57,6 +58,7 @@ impl Splitter {
                 self.rest.push(b'0');
             }
         }
+
         if self.object.len().max(self.rest.len()) > MAX_OBJECT {
             return Err(ReadError::Response(format!("the API server sent an object of over {MAX_OBJECT} bytes")));
         }

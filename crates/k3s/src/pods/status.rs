@@ -261,6 +261,7 @@ impl Object {
         let changed = self.changed_at("Ready").or_else(|| self.changed_at("PodScheduled"));
         // Measure the wait from boot at the earliest, so that the node's downtime does not count.
         let since = changed.filter(|at| *at > 0).unwrap_or(self.metadata.creation_timestamp.0).max(times.boot);
+
         if let Some(unplaced) = self.condition("PodScheduled").filter(|scheduled| scheduled.status == "False") {
             let detail = format!("the scheduler has not placed it on any node ({})", word(&unplaced.reason));
             // The Kubernetes scheduler's message is safe to show: the scheduler reads no Secrets, so it cannot quote
@@ -269,6 +270,7 @@ impl Object {
             // Do not report a pod that a scheduling gate holds back, because that is intentional.
             return (unplaced.reason != "SchedulingGated").then_some((since + PENDING_GRACE..u64::MAX, pod));
         }
+
         let waiting = || {
             let all =
                 self.containers().filter_map(|(container, _)| Some((container, container.state.waiting.as_ref()?)));
@@ -277,6 +279,7 @@ impl Object {
         let pulling = waiting().find(|(_, waiting)| PULL_ERRORS.contains(&waiting.reason.as_str()));
         let (fault, grace) =
             if pulling.is_some() { (Fault::ImagePull, PULL_GRACE) } else { (Fault::Pending, PENDING_GRACE) };
+
         // Prefer any other reason to `PodInitializing`, which only means that the container is waiting for an init
         // container.
         let culprit = pulling.or_else(|| waiting().min_by_key(|(_, waiting)| waiting.reason == "PodInitializing"));

@@ -269,6 +269,7 @@ pub(crate) fn rows(
                 return Err(at(span).complain(format!("`{key}` is for built-in rules only")));
             }
         }
+
         let row = row(source, fault, &mut taken, checked_pattern)?;
         if row.veto && row.act != Act::None {
             let place = at(fault.veto.as_ref().map_or_else(|| fault.name.span(), Spanned::span));
@@ -276,6 +277,7 @@ pub(crate) fn rows(
         }
         Ok(row)
     };
+
     fragments.iter().map(checked).collect()
 }
 
@@ -303,11 +305,13 @@ fn row(
     if says.trim().is_empty() || says.chars().count() > 200 || says.chars().any(char::is_control) {
         return Err(at(fault.says.span()).complain("`says` must be one line of 1 to 200 characters"));
     }
+
     let when = when(&at(fault.when.span()), fault.when.get_ref(), |text| pattern(text.get_ref(), at(text.span())))?;
     let class = fault.class.get_ref().0.0;
     let act = fault.act.as_ref().map_or(Act::None, |act| act.get_ref().0);
     let flag = |written: &Written<bool>| written.as_ref().is_some_and(|flag| *flag.get_ref());
     let place_of = |written: Option<std::ops::Range<usize>>| at(written.unwrap_or_else(|| fault.class.span()));
+
     let acts: &[Act] = match class {
         Some(FaultClass::Crash) => &[Act::None, Act::Restart, Act::MoveAside],
         Some(FaultClass::Broken) => &[Act::None, Act::Restart, Act::PlannedRestart, Act::MoveAside],
@@ -324,6 +328,7 @@ fn row(
         let message = "class CRASH needs unit = \"failed\" or \"auto-restart\" in `when`";
         return Err(at(fault.class.span()).complain(message));
     }
+
     let frozen = flag(&fault.frozen);
     let veto = flag(&fault.veto);
     let votable = class.is_some_and(FaultClass::is_votable);
@@ -340,6 +345,7 @@ fn row(
         let message = "`veto` cannot be used with class CRASH, BROKEN or healthy";
         return Err(place_of(fault.veto.as_ref().map(Spanned::span)).complain(message));
     }
+
     let reason = fault.reason.as_ref().map(|reason| reason.get_ref().0);
     Ok(Row {
         name: name.clone(),
@@ -368,6 +374,7 @@ fn when(
     }
     let even_if_healthy = written.even_if_healthy.unwrap_or(false);
     let fatal = (exit.is_some() || log.is_some()).then_some(LinePattern { exit, log, even_if_healthy });
+
     let checks: Vec<_> = [
         written.checks_only.clone().map(Checks::Only),
         written.checks_any.clone().map(Checks::Any),
@@ -382,6 +389,7 @@ fn when(
     if written.others_failing.is_some_and(|percent| !(1..=100).contains(&percent)) {
         return Err(place.complain("`others_failing` must be a percentage from 1 to 100"));
     }
+
     let ports = [
         (Port::Ping, &written.ping),
         (Port::Livez, &written.livez),
@@ -420,6 +428,7 @@ fn when(
         others_well: written.others_well,
         datastore_well: written.datastore_well,
     };
+
     if when.is_empty() && written.detected.is_none() {
         return Err(place.complain("`when` has no condition, so the rule would always match"));
     }

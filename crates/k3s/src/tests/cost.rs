@@ -44,14 +44,17 @@ async fn sampling_uses_less_than_10_ms_of_cpu_per_sample() {
     place.settings.kubelet = Some(addresses[1]);
     place.settings.kube_proxy = Some(addresses[2]);
     place.settings.node = Some("node-1".to_owned());
+
     let mut observer = place.observer();
     let sample = observer.sample(|| None).await;
     assert!(sample.readyz.is_ok() && sample.node_ready == Some(true), "{sample:?}");
+
     let begun = spent();
     for _ in 0..LOOKS {
         observer.sample(|| None).await;
     }
     let ports = spent().saturating_since(begun) / LOOKS;
+
     // Also measure the file reads, which the observer normally does on another thread.
     let mut files = Files::new(&place.settings);
     let mut pins = Pins::new(&place.settings);
@@ -61,6 +64,7 @@ async fn sampling_uses_less_than_10_ms_of_cpu_per_sample() {
         pins.refresh().ok().unwrap();
     }
     let disk = spent().saturating_since(begun) / LOOKS;
+
     println!("one sample: {ports:?} for the ports, {disk:?} for files");
     assert!(ports + disk < place.settings.interval / 500, "{ports:?} and {disk:?} a sample");
 }

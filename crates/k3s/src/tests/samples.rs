@@ -74,6 +74,7 @@ async fn a_healthy_node_is_fully_sampled_over_one_connection_per_port() {
     place.settings.kubelet = Some(kubelet.address);
     place.settings.kube_proxy = Some(kube_proxy.address);
     let mut observer = place.observer();
+
     for _ in 0..3 {
         let before = clock::now();
         let sample = observer.sample(|| Some(run(1))).await;
@@ -83,6 +84,7 @@ async fn a_healthy_node_is_fully_sampled_over_one_connection_per_port() {
         }
         assert_eq!(sample.node_ready, Some(true));
         assert_eq!((sample.run, sample.age), (Some(run(1).run), run(1).age));
+
         let certificates: Vec<_> = sample.certificates.iter().map(|certificate| certificate.is_ca).collect();
         assert_eq!(certificates, [true, true, false], "in the folder, pinned, and shown by the port");
         assert_eq!(sample.mounts.len(), 1);
@@ -91,6 +93,7 @@ async fn a_healthy_node_is_fully_sampled_over_one_connection_per_port() {
         assert!(sample.at >= before && sample.unix > 1_700_000_000);
         assert!(observer.unseen().is_empty(), "{:?}", observer.unseen());
     }
+
     assert_eq!([api.accepts(), kubelet.accepts(), kube_proxy.accepts()], [1, 1, 1]);
 }
 
@@ -236,6 +239,7 @@ async fn a_worker_whose_load_balancer_has_no_server_has_a_failed_query() {
     let leaf = Authority::fixed().leaf(&["127.0.0.1"]);
     let healthy = server().await;
     let disabled = Server::tls(&leaf, |_| answer(503, "apiserver disabled")).await;
+
     // Imitate k3s's load balancer, which accepts a connection and then closes it if no server answers.
     let closing = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let targets = [(healthy.address, false), (disabled.address, true), (closing.local_addr().unwrap(), true)];
@@ -245,6 +249,7 @@ async fn a_worker_whose_load_balancer_has_no_server_has_a_failed_query() {
             let _ = stream.readable().await;
         }
     });
+
     for (address, fails) in targets {
         for (node, with_certificate) in [(None, false), (Some("node-1"), false), (Some("node-1"), true)] {
             let mut place = Place::of(Authority::fixed());
@@ -253,6 +258,7 @@ async fn a_worker_whose_load_balancer_has_no_server_has_a_failed_query() {
                 let key = place.write("key.pem", &leaf.key_pem);
                 place = place.with(Credential::Certificate { certificate, key });
             }
+
             let settings =
                 K3sSettings { role: Role::Agent, address, node: node.map(Into::into), ..place.settings.clone() };
             let sample = Observer::start(settings, None, None).unwrap().sample(|| None).await;
@@ -341,6 +347,7 @@ async fn an_edit_of_the_k3s_configuration_applies_only_after_k3s_restarts() {
     let moved = server().await;
     let config = K3sConfig { api: Some(api.address), ..K3sConfig::new(Role::Server) };
     let mut observer = root.observer(&place, Some(config));
+
     for (number, api, differs) in [(1, api.address, false), (1, moved.address, false), (2, moved.address, true)] {
         let setup = Setup {
             server: true,
@@ -358,6 +365,7 @@ async fn an_edit_of_the_k3s_configuration_applies_only_after_k3s_restarts() {
         let run = Some(InvocationId([number; 16]).to_string());
         let details = RootDetails { run, setup: Some(setup), ..RootDetails::default() };
         publish_details(&root.published, clock::now(), details).unwrap();
+
         let mismatches = observer.sample(|| None).await.mismatches;
         assert_eq!(!mismatches.is_empty(), differs, "run {number}: {mismatches:?}");
     }

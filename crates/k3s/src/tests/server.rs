@@ -113,6 +113,7 @@ impl Server {
         let address = listener.local_addr().unwrap();
         let accepts = Arc::<AtomicUsize>::default();
         let requests = Arc::<Mutex<Vec<String>>>::default();
+
         let counted = Arc::clone(&accepts);
         let kept = Arc::clone(&requests);
         let task = tokio::spawn(async move {
@@ -121,6 +122,7 @@ impl Server {
             loop {
                 let (mut tcp, _) = listener.accept().await.unwrap();
                 counted.fetch_add(1, Ordering::SeqCst);
+
                 let tls = tls.clone();
                 let script = Arc::clone(&script);
                 let kept = Arc::clone(&kept);
@@ -141,6 +143,7 @@ impl Server {
                 });
             }
         });
+
         Self { address, accepts, requests, task }
     }
 

@@ -82,12 +82,14 @@ pub(super) async fn limit<K: Ord + Send + Sync + 'static>(request: Request, next
     let Some(client) = request.extensions().get::<Client<K>>() else {
         return Status::unauthenticated("cannot identify the caller").into_http();
     };
+
     let listed = client.refusals.clone().zip(client.peer);
     let record_refusal = || listed.iter().for_each(|(refusals, peer)| refusals.add(peer.pid, clock::now()));
     let Some(call) = client.place.begin_call().map(Arc::new) else {
         record_refusal();
         return Status::resource_exhausted("too many concurrent calls").into_http();
     };
+
     let path = request.uri().path();
     let large = LARGE.contains(&path);
     let timed = path != UNTIMED;
@@ -97,6 +99,7 @@ pub(super) async fn limit<K: Ord + Send + Sync + 'static>(request: Request, next
     if wants_challenges {
         record_refusal();
     }
+
     let request = request.map(|body| counted(if large { body } else { buffered(body) }, Arc::clone(&call)));
     let answer = if timed {
         tokio::time::timeout(TIMEOUT, next.run(request))
@@ -108,6 +111,7 @@ pub(super) async fn limit<K: Ord + Send + Sync + 'static>(request: Request, next
     if wants_challenges {
         record_refusal();
     }
+
     answer.map(|body| counted(body, call))
 }
 
@@ -148,11 +152,13 @@ async fn take(body: Body, messages: mpsc::UnboundedSender<Result<Bytes, Status>>
             };
             let Some(frame) = frame else { break };
             let frame = frame.map_err(|error| Status::cancelled(error.to_string()))?;
+
             if begun.is_empty() {
                 deadline_at = clock::deadline(TIMEOUT);
             }
             // Copy the frame: keeping it would pin a larger part of the connection's buffer.
             begun.extend_from_slice(&frame);
+
             while let Some(len) = first_message(&begun)? {
                 let message = Bytes::copy_from_slice(&begun[..len]);
                 let cost = len + OVERHEAD;
@@ -168,6 +174,7 @@ async fn take(body: Body, messages: mpsc::UnboundedSender<Result<Bytes, Status>>
         }
         if begun.is_empty() { Ok(()) } else { Err(Status::invalid_argument("the last message is truncated")) }
     };
+
     let end = tokio::select! {
         () = messages.closed() => return,
         end = taking => end,

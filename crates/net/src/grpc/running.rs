@@ -61,6 +61,7 @@ impl Running {
         let (health, health_service) = tonic_health::server::health_reporter();
         let router = routes.add_service(health_service).into_axum_router().route(REFLECTION, reflection(services));
         let routes = Routes::from(router.layer(axum::middleware::from_fn(calls::limit::<K>)));
+
         let (phase, phases) = watch::channel(Phase::Serving);
         let server = tonic::transport::Server::builder()
             .max_concurrent_streams(calls::CALLS_PER_CONNECTION)
@@ -74,6 +75,7 @@ impl Running {
                 tokio_stream::wrappers::ReceiverStream::new(incoming),
                 reached(phases, Phase::Draining),
             );
+
         let reporter = health.clone();
         let names = services.to_vec();
         let task = tokio::spawn(async move {

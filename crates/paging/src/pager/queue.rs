@@ -163,12 +163,14 @@ impl Queue {
         let destination = notice.destination;
         let cause = &notice.topic.cause;
         let subject = notice.topic.subject_or_node();
+
         let retry = result.as_ref().map_or_else(|failure| failure.retry, |()| Retry::Soon);
         let pause = if let Retry::After(pause) = retry { pause } else { Duration::ZERO };
         if !pause.is_zero() {
             let until = self.paused.entry(destination).or_default();
             *until = (*until).max(now + pause);
         }
+
         let has_successor = self.all[at + 1..].iter().any(|later| later.shares_lane(notice));
         let delivery = &mut self.all[at];
         delivery.rejections = if retry == Retry::Rejected { delivery.rejections + 1 } else { 0 };

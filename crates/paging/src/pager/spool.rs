@@ -75,6 +75,7 @@ pub(super) async fn keep(file: PathBuf, pager: Pager, mut contents: watch::Recei
     let path = file.clone();
     let loaded = tokio::task::spawn_blocking(move || load(&path)).await.ok().flatten();
     pager.send(Event::Loaded(loaded.unwrap_or_else(|| Spool::new(Vec::new(), Vec::new()))));
+
     let mut failing = false;
     loop {
         let last = tokio::select! {
@@ -84,10 +85,12 @@ pub(super) async fn keep(file: PathBuf, pager: Pager, mut contents: watch::Recei
         if last && !failing {
             return;
         }
+
         let path = file.clone();
         let bytes = contents.borrow_and_update().clone();
         let write = move || if bytes.is_empty() { files::remove(&path) } else { files::replace(&path, &bytes, 0o600) };
         let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
+
         match (&written, failing) {
             (Err(error), false) => {
                 error!(%error, "cannot write {}; pages are still sent, but a restart would lose undelivered ones", file.display());

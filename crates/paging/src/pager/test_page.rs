@@ -24,11 +24,13 @@ pub(super) async fn send(
             Notice::once(destination, TEST, "test page from `zeta-bft test-page`; no action is needed", now_ms);
         (destination, tokio::spawn(courier.clone().deliver(notice)))
     };
+
     let mut attempts: Vec<_> = routes.all.into_iter().map(start).collect();
     if routes.heartbeat_interval.is_some() {
         let attempt = heartbeat::attempt(warden, courier);
         attempts.push((Destination::Heartbeat, tokio::spawn(async { attempt.await.into_result() })));
     }
+
     let mut results = Vec::new();
     for (destination, attempt) in attempts {
         let error =
@@ -39,5 +41,6 @@ pub(super) async fn send(
         }
         results.push(PageResult { destination: destination.to_string(), delivered: error.is_none(), error });
     }
+
     let _ = answer.send(Ok(results));
 }

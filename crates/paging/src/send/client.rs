@@ -47,6 +47,7 @@ pub(super) async fn send(Request { url, headers, body }: Request, ca: Option<&Pa
         Body::Json(json) => (Method::POST, Some("application/json"), json.to_string()),
     };
     let is_heartbeat = method == Method::GET;
+
     let mut request = hyper::Request::builder()
         .method(method)
         .uri(format!("{}{}", url.path, url.query))
@@ -58,6 +59,7 @@ pub(super) async fn send(Request { url, headers, body }: Request, ca: Option<&Pa
     }
     let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
     let request = request.body(body).map_err(|error| format!("invalid request: {error}"))?;
+
     let tls = url.tls.then(|| connector(ca)).transpose()?;
     let tcp =
         TcpStream::connect((url.host.as_str(), url.port)).await.map_err(|error| format!("cannot connect: {error}"))?;
@@ -68,9 +70,11 @@ pub(super) async fn send(Request { url, headers, body }: Request, ca: Option<&Pa
             Connection::open(tls.connect(name, tcp).await.map_err(|error| handshake_failure(&error))?, MAX_HEAD).await
         }
     };
+
     let invalid = |error| format!("no valid HTTP response: {error}");
     let mut connection = connection.map_err(invalid)?;
     let (head, body) = connection.send(request).await.map_err(invalid)?.into_parts();
+
     let needs_body = is_heartbeat || head.status == StatusCode::TOO_MANY_REQUESTS;
     let body = if needs_body { read_body(body, MAX_BODY, clock::deadline(BODY_LIMIT)).await.0 } else { Vec::new() };
     outcome(head.status, head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()), &body)

@@ -60,6 +60,7 @@ pub(super) fn request(
             if url.path.is_empty() {
                 return Err("must end with a topic, such as /zeta-pages");
             }
+
             let (priority, tag) = match notice.ended_ms {
                 Some(_) => ("default", "white_check_mark"),
                 None if notice.is_warning => ("default", "warning"),
@@ -87,6 +88,7 @@ pub(super) fn request(
         Destination::Heartbeat => Body::None,
         Destination::Program => return Err("is not used by the command"),
     };
+
     match (token, &url.login) {
         (Some(_), Some(_)) => return Err("has a login and there is a token too; remove one of them"),
         (Some(token), None) => headers.push(("authorization", format!("Bearer {token}"))),
@@ -109,11 +111,13 @@ fn alertmanager(origin: Origin<'_>, notice: &Notice) -> Value {
     if let Some(reason) = &topic.reason {
         labels["reason"] = json!(reason);
     }
+
     let is_test = topic.cause == TEST;
     if is_test {
         // Make each test unique, or Alertmanager would treat it as a repeat and not notify.
         labels["test"] = json!(notice.id.to_string());
     }
+
     let expires =
         clock::unix_ms().max(notice.started_ms).saturating_add(if is_test { TEST_LIFE_MS } else { ALERT_LIFE_MS });
     json!([{

@@ -77,6 +77,7 @@ fn a_paging_services_http_response_decides_when_the_page_is_retried() {
         assert_eq!(received.why, failure.why);
         Some(received.retry)
     };
+
     let after = |seconds| Retry::After(Duration::from_secs(seconds));
     for (status, header, body, expected) in [
         (204, None, "", None),
@@ -97,6 +98,7 @@ fn a_paging_services_http_response_decides_when_the_page_is_retried() {
     ] {
         assert_eq!(retry(status, header, body), expected, "{status} {header:?} {body}");
     }
+
     let soon = jiff::Timestamp::from_second(i64::try_from(clock::unix().as_secs()).unwrap() + 600).unwrap();
     let date = soon.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
     assert!(matches!(retry(503, Some(&date), ""), Some(Retry::After(pause)) if (500..=600).contains(&pause.as_secs())));

@@ -135,6 +135,7 @@ pub const AUTO_RESTART_LEFT: Duration = Duration::from_millis(500);
 /// `now` is used only to see how soon systemd will restart the unit by itself.
 pub fn classify_unit(state: &UnitState, exit_zero: ExitZero, now: Timestamp) -> UnitReading {
     use UnitReading::{Crashed, Operator, Running, Unknown};
+
     match state.enablement {
         Enablement::Masked => return Operator(Reason::Masked),
         Enablement::NotFound => return Operator(Reason::NotFound),
@@ -152,6 +153,7 @@ pub fn classify_unit(state: &UnitState, exit_zero: ExitZero, now: Timestamp) -> 
     if state.job_pending && !state.is_running() {
         return Unknown(Reason::JobPending);
     }
+
     let ended = match state.last_exit {
         LastExit::Signal(_) => Reason::Killed,
         LastExit::StartLimit => Reason::StartLimit,

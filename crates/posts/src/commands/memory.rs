@@ -28,21 +28,25 @@ pub fn run(
         (ErrorKind::PermissionDenied, _) => unusable(error).hint("run it as root"),
         _ => unusable(error),
     };
+
     let history = History::new(dir.clone());
     if let Some(number) = show {
         let version = history.version(number).map_err(failed)?;
         print(&if json { json_line(&version)? } else { contents(&version) })?;
         return Ok(ExitCode::SUCCESS);
     }
+
     if let Some(number) = revert {
         // Refuse to revert if no version exists, because reverting would then create the missing history directory as
         // root.
         let exists = history.numbers().map_err(failed)?.first().copied().ok_or(ErrorKind::NotFound.into());
         exists.and_then(|_| history.revert(number, clock::unix_ms())).map_err(failed)?;
     }
+
     let numbers = history.numbers().map_err(failed)?;
     let versions: Vec<_> = numbers.into_iter().filter_map(|number| history.version(number).ok()).collect();
     let bytes = |version: &Version| version.files.values().map(String::len).sum::<usize>();
+
     if json {
         let entry = |v: &Version| {
             let files: Vec<_> = v.files.keys().collect();
@@ -61,6 +65,7 @@ pub fn run(
         let rows: Vec<_> = [header].into_iter().chain(versions.iter().map(row)).map(Vec::from).collect();
         print(&Terminal::stdout().table(&rows))?;
     }
+
     Ok(ExitCode::SUCCESS)
 }
 

@@ -50,6 +50,7 @@ pub(super) async fn write(
         let body = if lines.is_empty() { "Nothing.".to_owned() } else { lines.join("\n") };
         text += &format!("\n## {title}\n\n{body}\n");
     };
+
     if let Some(subject) = &claim.incident {
         let task = format!(
             "Every repair step for {subject} has failed. Find the likely cause and say what the operator should do, in at most \
@@ -58,6 +59,7 @@ pub(super) async fn write(
         );
         section(&format!("Your incident: {subject}"), vec![task]);
     }
+
     if memory.number > 0 || !memory_notes.is_empty() {
         let version =
             (memory.number > 0).then(|| format!("Version {}, written by {}.", memory.number, memory.written_by));
@@ -67,6 +69,7 @@ pub(super) async fn write(
         let notes = memory_notes.iter().map(|note| format!("- {note}"));
         section("Your memory", version.into_iter().chain(notes).chain(copies).collect());
     }
+
     match view {
         Some(view) => {
             section("On hold (do not touch)", holds(&view));
@@ -80,6 +83,7 @@ pub(super) async fn write(
             section("What is broken", vec!["The warden gives no report, so health and holds are unknown.".to_owned()])
         }
     }
+
     text.truncate(text.floor_char_boundary(MAX_BYTES));
     text
 }

@@ -63,6 +63,7 @@ impl Call {
             Ok(prepared) => prepared,
             Err(error) => return CallEnd::NotStarted(error.to_string()),
         };
+
         let Claim { persona, instance, post, placement, .. } = &self.claim;
         let mut lines = match client.run(tokio_stream::once(request)).await {
             Ok(response) => response.into_inner(),
@@ -75,11 +76,13 @@ impl Call {
                 };
             }
         };
+
         let model_line = &placement.model_line;
         let member = &placement.member;
         let harness = &placement.harness;
         let tier = placement.tier.map(Tier::as_str);
         tracing::info!(post, persona, model_line, member, tier, harness, instance, "tick started");
+
         let mut shown = 0;
         while let Ok(Some(line)) = lines.message().await {
             shown += line.text.len().max(1);
@@ -101,6 +104,7 @@ impl Call {
         let memory = tokio::task::spawn_blocking(move || history.latest()).await?;
         let mut memory = memory.map_err(|error| format!("cannot read the memory in {}: {error}", dir.display()))?;
         memory.files = hand_over(&memory.files);
+
         let request = RunRequest {
             tick: Some(TickName {
                 instance: claim.instance.clone(),
@@ -115,6 +119,7 @@ impl Call {
             token: self.token(),
             keep: self.keep.clone(),
         };
+
         let mut client = client(paths, &PersonaId::new(&claim.placement.member)?).await?;
         // Ping the wrapper first. Sending the tick to a hung wrapper would block the persona until the wrapper answers
         // or dies.

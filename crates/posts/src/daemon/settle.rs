@@ -37,12 +37,14 @@ impl<B: Backend> Post<B> {
         if state.rebuild.is_some() {
             state = self.rebuild(facts, state).await?;
         }
+
         let is_unattended = |claim: &&Claim| {
             let is_active = self.active.as_ref().is_some_and(|active| active.instance == claim.instance);
             !is_active && (claim.post == self.config.number || !facts.live_posts.contains(&claim.post))
         };
         let unattended: Vec<_> = state.claims().filter(is_unattended).cloned().collect();
         let stranded = state.stranded.iter().find(|claim| facts.running.contains(&claim.placement.member)).cloned();
+
         for (claim, is_stranded) in
             unattended.into_iter().map(|claim| (claim, false)).chain(stranded.map(|c| (c, true)))
         {
@@ -55,6 +57,7 @@ impl<B: Backend> Post<B> {
             let request = CollectRequest { instance: instance.clone() };
             let response = self.ask(member, async |mut client| client.collect(request).await).await;
             let pace = response.as_ref().map(|response| Pace::read(response.metadata())).unwrap_or_default();
+
             match response.map(tonic::Response::into_inner) {
                 Some(answer) if answer.running => {}
                 Some(answer) if answer.known => state = self.record(facts, claim, answer, pace, is_stranded).await?,
@@ -70,6 +73,7 @@ impl<B: Backend> Post<B> {
                 Some(_) | None => {}
             }
         }
+
         Ok(state)
     }
 
@@ -87,6 +91,7 @@ impl<B: Backend> Post<B> {
         let line = claim.placement.model_line.clone();
         let id = claim.instance.clone();
         let wants_diagnosis = claim.incident.is_some();
+
         let check_and_commit = move || {
             let changes =
                 answer.changes.into_iter().map(|MemoryChange { path, text, base }| Change { path, text, base });
@@ -98,8 +103,10 @@ impl<B: Backend> Post<B> {
                 .map_or(Outcome::Interrupted, |result| Outcome::Ended(checked(&result, pace, wants_diagnosis)));
             io::Result::Ok((notes, outcome))
         };
+
         let (notes, outcome) = tokio::task::spawn_blocking(check_and_commit).await.map_err(io::Error::other)??;
         log(&claim, &outcome, &notes);
+
         let finish = self.shared.update(facts, move |scheduler, state| {
             scheduler.note_memory(state, &claim, &outcome, &notes);
             scheduler.finish(state, &claim.instance, &outcome);
@@ -113,12 +120,14 @@ impl<B: Backend> Post<B> {
         let Some(rebuild) = state.rebuild.clone().filter(|found| found.ask_after.has_passed(&self.shared.now())) else {
             return Ok(state);
         };
+
         for member in rebuild.unasked {
             let answer = match self.ask(&member, async |mut client| client.latest(LatestRequest {}).await).await {
                 Some(answer) => answer.into_inner(),
                 None if self.is_gone(&member, None).await => LatestResponse::default(),
                 None => continue,
             };
+
             let running = answer.running;
             let claim = self.claim_of(&member, answer);
             let ask_after = rebuild.ask_after.clone();
@@ -127,6 +136,7 @@ impl<B: Backend> Post<B> {
                 let claim = claim.clone().filter(|_| rebuild.unasked.contains(&member));
                 rebuild.unasked.remove(&member);
                 state.rebuild.take_if(|rebuild| rebuild.unasked.is_empty());
+
                 let Some(claim) = claim else { return };
                 match state.personas.get_mut(&claim.persona) {
                     Some(entry) if running && entry.running.is_none() => entry.running = Some(claim),
@@ -135,6 +145,7 @@ impl<B: Backend> Post<B> {
             });
             state = adopt.await?.0;
         }
+
         Ok(state)
     }
 

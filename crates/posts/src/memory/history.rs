@@ -116,6 +116,7 @@ impl History {
             let latest = self.latest_of(&numbers)?;
             let Some(version) = next(&latest) else { return Ok(()) };
             let version = Version { number: numbers.last().map_or(1, |last| last.saturating_add(1)), ..version };
+
             DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
             if latest.number > 0 && latest.written_by != version.written_by {
                 self.mark(latest.number, HANDOVER)?;
@@ -124,12 +125,14 @@ impl History {
             if suffix.is_some_and(|suffix| version.files.keys().any(|path| path.ends_with(&suffix))) {
                 self.mark(version.number, CONFLICT)?;
             }
+
             let draft = self.dir.join(unique_id()?);
             let path = self.path(version.number, ".json");
             files::create(&draft, &serde_json::to_vec(&version)?, 0o644)?;
             // Make the file world-readable: after a revert it belongs to root, and the guard posts must still read it.
             // The directory's mode keeps other users out.
             files::open_plain(&draft)?.set_permissions(Permissions::from_mode(0o644))?;
+
             let linked = std::fs::hard_link(&draft, &path);
             files::remove(&draft)?;
             match linked {

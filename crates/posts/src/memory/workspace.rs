@@ -87,6 +87,7 @@ impl Workspace {
             found.notes.push("the memory directory was removed or replaced; the previous memory is kept".to_owned());
             return found;
         }
+
         let has_rebooted = clock::boot_id().is_ok_and(|boot| read_text(&self.boot()) != Ok(boot.to_string()));
         let mut bytes = 0;
         for (path, text) in self.walk() {
@@ -95,6 +96,7 @@ impl Workspace {
                 let fits = found.changes.len() < MAX_FILES && bytes + text.len() <= MAX_TOTAL_BYTES;
                 if is_new && !fits { Err(Refusal::Full) } else { Ok(is_new.then_some(text)) }
             });
+
             match text {
                 Ok(None) => {}
                 Ok(Some(text)) => {
@@ -110,6 +112,7 @@ impl Workspace {
             }
         }
         found.notes.truncate(MAX_NOTES);
+
         let is_gone = |path: &str| {
             let meta = self.memory().join(path).symlink_metadata();
             meta.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)

@@ -24,6 +24,7 @@ impl Scheduler<'_> {
             None => PostRow::empty(post, "down", "the post is stopped or does not respond"),
         };
         let posts: Vec<_> = (1..=self.plan.count).map(row).collect();
+
         let staffed = posts.iter().filter(|row| row.staffed);
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let summary = Summary {
@@ -33,6 +34,7 @@ impl Scheduler<'_> {
             held: count(posts.iter().filter(|row| row.state == "held").count()),
             failed_over: count(staffed.filter(|row| row.failed_over).count()),
         };
+
         let reserves = state.order.iter().filter(|name| posts.iter().all(|row| row.persona.as_ref() != Some(name)));
         Board {
             summary,
@@ -85,11 +87,13 @@ impl Scheduler<'_> {
         let persona = claim.and_then(|claim| self.plan.persona(&claim.persona)).unwrap_or(seat.persona);
         let entry = of(state, persona);
         let away = entry.away.as_ref();
+
         let unstaffed = |blocker: &Blocker| {
             let word = if *blocker == Blocker::Paused(Pause::Held) { "held" } else { "unstaffed" };
             let row = PostRow::empty(seat.post, word, &self.explain_blocker(state, persona, blocker));
             PostRow { persona: Some(persona.name.clone()), ..row }
         };
+
         let (placement, step) = match (claim, &seat.choice) {
             // Show the post as unstaffed if the operator stopped or froze the wrapper that runs its tick. The claim on
             // the tick can still exist, because a wrapper under `systemctl freeze` cannot report that the tick ended.
@@ -101,11 +105,13 @@ impl Scheduler<'_> {
             (None, Ok(Choice { placement, step })) => (*placement, *step),
             (None, Err(blocker)) => return unstaffed(blocker),
         };
+
         // After a failover, a trial tick tests whether the persona can move back. During that tick, keep showing the
         // vendor that the persona failed over to (`away`).
         let assigned = away.filter(|_| step == Step::Trial).map_or(placement, |away| &away.placement);
         let preferred = ranked(persona, entry)[0];
         let failing = entry.cooldowns.iter().find(|cooldown| cooldown.covers(assigned)).map(|cooldown| cooldown.cause);
+
         // A `Broken` cool-down stays until the next successful tick. If the wrapper only crashed or hung between two
         // ticks, and a quorum sees it up, the post works again before then.
         let is_repaired = away.is_none()
@@ -113,6 +119,7 @@ impl Scheduler<'_> {
             && self.facts.committee.as_ref().is_some_and(|committee| committee.up.contains(&assigned.member));
         let failing = failing.filter(|cause| !(*cause == Cause::Broken && is_repaired));
         let cause = if let Step::Leave(cause) = step { Some(cause) } else { away.map(|away| away.cause) };
+
         let is_home_post = state.order.iter().zip(1..).any(|(name, post)| *name == persona.name && post == seat.post);
         let is_under_way = claim.is_some() && self.facts.now > entry.last_started.saturating_add(UNDER_WAY_MS);
         let is_refused = entry.misses > 1 && !is_under_way;
@@ -128,6 +135,7 @@ impl Scheduler<'_> {
         if assigned != placement {
             why += &format!("; trying {} again", placement.model_line);
         }
+
         PostRow {
             post: seat.post,
             state: if claim.is_some() { "running" } else { "idle" }.to_owned(),

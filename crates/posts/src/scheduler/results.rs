@@ -111,25 +111,30 @@ impl Scheduler<'_> {
         let interval = entry.interval(persona);
         let placement = &claim.placement;
         let Reading { fault, reason, resume_at } = result.reading;
+
         entry.misses = 0;
         if result.pace.skipped {
             entry.recent.record_skip();
             return interval;
         }
+
         entry.last_ok = Some(fault.is_none());
         if claim.repair.is_some() {
             entry.tested_repair.clone_from(&claim.repair);
         }
+
         let short_waits = std::mem::take(&mut entry.short_waits);
         let Some(class) = fault else {
             entry.recent.record_success();
             self.succeeded(persona, entry, claim);
             return interval;
         };
+
         // A failed attempt to return from a failover loses no work, because the next tick follows at once.
         if !claim.trial {
             entry.recent.record_failure(result.error.clone());
         }
+
         // Compute the time until the vendor's quota resets. Reset times are in whole seconds, so an imminent reset can
         // appear to be in the past; wait at least `AFTER_MISS_MS`.
         let reset_in = resume_at.map(|at| at.saturating_mul(1000).saturating_sub(now).max(AFTER_MISS_MS));
@@ -138,6 +143,7 @@ impl Scheduler<'_> {
             entry.short_waits = short_waits + 1;
             return wait.min(millis(persona.blocked_retry_max));
         }
+
         let known_broken = entry.cooldowns.iter().any(|c| c.cause == Cause::Broken && c.covers(placement));
         let (cause, wait) = match reason {
             Reason::Quota => (Cause::Quota, 0),
@@ -151,6 +157,7 @@ impl Scheduler<'_> {
             _ if !claim.trial => return interval,
             _ => (Cause::TickFailed, 0),
         };
+
         let reset_in = reset_in.filter(|_| short_waits < MAX_SHORT_WAITS);
         self.cool_down(persona, entry, placement, cause, reset_in, result.error.clone());
         if claim.trial { 0 } else { wait }

@@ -24,6 +24,7 @@ impl Scheduler<'_> {
         if now < due {
             return;
         }
+
         // Several rotations missed while the node was off count as one.
         state.rotated_at = now - (now - due) % millis(rotation.interval).max(1);
         if rotation.dimensions.contains(&Dimension::Persona) {
@@ -35,6 +36,7 @@ impl Scheduler<'_> {
                 }
             }
         }
+
         for persona in &self.plan.personas {
             if let Some(entry) = state.personas.get_mut(&persona.name) {
                 rotate_placement(rotation, persona, entry, now, seed);
@@ -46,6 +48,7 @@ impl Scheduler<'_> {
 fn rotate_placement(rotation: &Rotation, persona: &PersonaPlan, entry: &mut PersonaState, now: u64, seed: u64) {
     let before = ranked(persona, entry)[0];
     let mut candidates: Vec<_> = persona.placements.iter().collect();
+
     // Rotate the model tiers separately for each vendor, and the CLIs separately for each tier, so that every
     // combination gets a turn.
     let mut scope = String::new();
@@ -56,6 +59,7 @@ fn rotate_placement(rotation: &Rotation, persona: &PersonaPlan, entry: &mut Pers
                 values.push(value);
             }
         }
+
         let key = |value: &str| format!("{scope}/{value}");
         let chosen = if rotation.dimensions.contains(&dimension) {
             let first = candidates.contains(&before).then(|| value_of(before, dimension));
@@ -63,6 +67,7 @@ fn rotate_placement(rotation: &Rotation, persona: &PersonaPlan, entry: &mut Pers
             {
                 entry.chosen_at.insert(key(first), now.saturating_sub(1));
             }
+
             let chosen_at = |index: &usize| entry.chosen_at.get(&key(values[*index])).copied();
             let indices = 0..values.len();
             let index = match rotation.policy {
@@ -76,9 +81,11 @@ fn rotate_placement(rotation: &Rotation, persona: &PersonaPlan, entry: &mut Pers
         } else {
             values[0]
         };
+
         scope = key(chosen);
         candidates.retain(|placement| value_of(placement, dimension) == chosen);
     }
+
     if candidates[0] != before {
         entry.preferred = Some(candidates[0].clone());
         entry.away = None;

@@ -58,11 +58,13 @@ impl Scheduler<'_> {
                 *time = latest;
             }
         };
+
         if state.usage.day < now / DAY_MS || state.usage.day > now.saturating_add(CLOCK_SLACK_MS) / DAY_MS {
             state.usage = DailyUsage { day: now / DAY_MS, ..DailyUsage::default() };
         }
         limit(&mut state.rotated_at, 0);
         limit(&mut state.orders.seen_at, 0);
+
         let failover = self.plan.failover;
         for persona in &self.plan.personas {
             let Some(entry) = state.personas.get_mut(&persona.name) else { continue };
@@ -85,6 +87,7 @@ impl Scheduler<'_> {
         // Ignore release and start times that lie in the future. They would be later than every new cool-down, and so
         // end it at once.
         let past = |times: &BTreeMap<String, u64>, name: &str| times.get(name).copied().filter(|at| at <= now);
+
         for (name, entry) in &mut state.personas {
             let mut retries = false;
             for cooldown in &mut entry.cooldowns {
@@ -98,12 +101,14 @@ impl Scheduler<'_> {
                     retries = true;
                 }
             }
+
             if retries && (entry.away.is_some() || entry.last_ok != Some(true)) {
                 entry.due = entry.due.min(*now);
                 // Backdate the failover, so that the persona may return to its preferred vendor without waiting for
                 // `min_stay`.
                 entry.away.iter_mut().for_each(|away| away.since = 0);
             }
+
             if entry.slow_down > 1 && past(released, name).max(past(started, name)) > Some(entry.last_started) {
                 entry.slow_down = 1;
                 entry.due = entry.due.min(*now);
@@ -117,6 +122,7 @@ impl Scheduler<'_> {
         if seen.seen_at >= known.seen_at && (&seen.holds, &seen.quarantined) != (&known.holds, &known.quarantined) {
             known.clone_from(seen);
         }
+
         for persona in committee.broken.iter().filter_map(|member| self.plan.persona(member)) {
             // A cool-down makes the scheduler avoid the broken wrapper for a while. Do not start one if the operator
             // has held, stopped or frozen the wrapper's unit, because they may be working on it.
@@ -125,6 +131,7 @@ impl Scheduler<'_> {
             }
             let Some(own) = persona.placements.iter().find(|placement| placement.own) else { continue };
             let Some(entry) = state.personas.get_mut(&persona.name) else { continue };
+
             let has_recovered = self.facts.now < entry.last_own_success.saturating_add(VERDICT_LAG_MS);
             if !has_recovered && !entry.cooldowns.iter().any(|cooldown| cooldown.covers(own)) {
                 self.cool_down(persona, entry, own, Cause::Broken, None, None);
@@ -133,6 +140,7 @@ impl Scheduler<'_> {
                 }
             }
         }
+
         state.incidents.values_mut().for_each(|incident| incident.open = false);
         for spent in &committee.spent {
             let incident = state.incidents.entry(spent.subject.clone()).or_default();

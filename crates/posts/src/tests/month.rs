@@ -61,19 +61,23 @@ fn simulate(scheduled: bool) -> Totals {
     let mut dice = Dice::new(SEED);
     let outages = outages(&mut dice);
     let outage = |line: &str, now| outages.iter().find(|outage| outage.line == line && outage.during.contains(&now));
+
     let all_lines = |first: usize| lines(&[0, 1, 2].map(|offset| MEMBERS[(first + offset) % 3].1));
     let wanted: Vec<_> = (0..3).filter(|_| scheduled).map(|index| (MEMBERS[index].0, all_lines(index))).collect();
     let mut world = World::new(plan(&catalogue(), &wanted));
+
     let mut totals = Totals::default();
     // For each persona: when its ticks began to fail, and how long it has since waited for a busy wrapper. Both times
     // count only periods in which a vendor was available.
     let mut gaps: [Option<(u64, u64)>; 3] = [None; 3];
+
     while world.facts.now < START + MONTH {
         let now = world.facts.now;
         world.step(&mut |claim, now| match outage(&claim.placement.model_line, now) {
             Some(outage) => (FAILED_TICK + REACTION, outage.reading),
             None => ((10 + dice.below(41)) * SECOND, reading::GOOD),
         });
+
         for tick in world.log.iter().rev().take_while(|tick| tick.began == now) {
             let gap = &mut gaps[tick.claim.post as usize - 1];
             if tick.reading.fault.is_some() {
@@ -84,12 +88,14 @@ fn simulate(scheduled: bool) -> Totals {
                 totals.unstaffed += totals.available / 3 - since - queued;
             }
         }
+
         let personas = world.state.personas.values();
         let timers =
             personas.flat_map(|entry| entry.cooldowns.iter().map(|cooldown| cooldown.until).chain([entry.due]));
         let edges = outages.iter().flat_map(|outage| [outage.during.start, outage.during.end]);
         let events = timers.chain(edges).chain(world.running.iter().map(|tick| tick.ends));
         let next = events.filter(|at| *at > now).min().unwrap_or(now + INTERVAL);
+
         if MEMBERS.iter().any(|member| outage(member.1, now).is_none()) {
             totals.available += 3 * (next - now);
             let scheduler = Scheduler { plan: &world.plan, facts: &world.facts };
@@ -102,6 +108,7 @@ fn simulate(scheduled: bool) -> Totals {
         }
         world.facts.now = next;
     }
+
     totals.unstaffed += gaps.iter().flatten().map(|(since, _)| totals.available / 3 - since).sum::<u64>();
     totals.successful_ticks = world.log.iter().filter(|tick| tick.reading.fault.is_none()).count();
     totals

@@ -57,6 +57,7 @@ fn random_node(dice: &mut Dice) -> (World, Catalogue, BTreeMap<&'static str, Pre
     for (_, line, _) in MEMBERS {
         catalogue.models.insert(line.into(), dice.some(&TIERS).into_iter().map(|tier| (tier, "m".into())).collect());
     }
+
     let mut wanted = BTreeMap::new();
     for name in &PERSONAS[..3 + dice.below(3) as usize] {
         let preferences = loop {
@@ -71,6 +72,7 @@ fn random_node(dice: &mut Dice) -> (World, Catalogue, BTreeMap<&'static str, Pre
         };
         wanted.insert(*name, preferences);
     }
+
     let mut plan = plan(&catalogue, &wanted.clone().into_iter().collect::<Vec<_>>());
     plan.count += dice.below(plan.personas.len() as u64 - 2) as u32;
     plan.personas.iter_mut().for_each(|persona| persona.interval = Duration::from_secs(dice.below(40)));
@@ -108,6 +110,7 @@ fn disturb(world: &mut World, dice: &mut Dice) {
     let member = dice.pick(&MEMBERS).0.to_owned();
     let persona = dice.pick(&PERSONAS).to_owned();
     let is_bad = dice.below(4) == 0;
+
     match dice.below(30) {
         0 if is_bad => drop(world.committee().orders.holds.insert(dice.pick(&[&*persona, "post-2", ALL]).into(), None)),
         0 => world.committee().orders.holds.clear(),
@@ -161,11 +164,13 @@ fn random_faults_never_cause_overlapping_ticks_or_violate_preferences_limits_or_
         world.plan.rotation = Some(random_rotation(dice));
         world.plan.personas[0].limits.ticks = Some(15);
         world.plan.line_limits.insert("openai".into(), Limits { ticks: Some(30), cost_usd: None });
+
         for _ in 0..STEPS {
             disturb(&mut world, dice);
             let began = world.step(&mut |_, _| (dice.below(30) * SECOND, random_result(dice)));
             for Tick { claim, .. } in &world.log[world.log.len() - began..] {
                 assert_accepted(claim, &catalogue, &wanted[claim.persona.as_str()]);
+
                 let facts = &world.facts;
                 let member = &claim.placement.member;
                 let committee = facts.committee.as_ref().unwrap();
@@ -178,6 +183,7 @@ fn random_faults_never_cause_overlapping_ticks_or_violate_preferences_limits_or_
                 let is_unfit = committee.broken.contains(member) || committee.orders.quarantined.contains(member);
                 assert!(claim.placement.own || !is_unfit, "{claim:?}");
             }
+
             for (index, Tick { claim: a, .. }) in world.running.iter().enumerate() {
                 assert!(world.state.claims().any(|claim| claim == a), "a running tick lost its claim: {a:?}");
                 for Tick { claim: b, .. } in &world.running[..index] {
@@ -186,10 +192,12 @@ fn random_faults_never_cause_overlapping_ticks_or_violate_preferences_limits_or_
             }
             world.facts.now += dice.below(10) * SECOND;
         }
+
         assert!(world.log.iter().filter(|tick| tick.claim.persona == "lior").count() <= 15);
         assert!(world.log.iter().filter(|tick| tick.claim.placement.model_line == "openai").count() <= 30);
         ticks += world.log.len();
     });
+
     assert!(ticks > 20, "only {ticks} ticks ran");
 }
 
@@ -199,6 +207,7 @@ fn failures_of_other_personas_never_move_or_starve_a_persona_whose_vendor_works(
         let (mut world, catalogue, _) = random_node(dice);
         let placements = catalogue.placements("otto", &lines(&["anthropic", "openai", "google-gemini"])).unwrap();
         world.plan.personas[1].placements = placements;
+
         let longest_tick = 20 * SECOND;
         let mut paused = false;
         let mut waiting_since = world.facts.now;
@@ -207,16 +216,19 @@ fn failures_of_other_personas_never_move_or_starve_a_persona_whose_vendor_works(
                 paused = !paused;
                 world.committee().orders.holds = paused.then(|| ("otto".to_owned(), None)).into_iter().collect();
             }
+
             let began = world.step(&mut |claim, _| {
                 let is_ottos_own = claim.persona == "otto" && claim.placement.member == "otto";
                 let hostile = reading::environment(dice.pick(&[Reason::Quota, Reason::Auth, Reason::VendorDown]));
                 (dice.below(longest_tick), if is_ottos_own || dice.below(2) == 0 { reading::GOOD } else { hostile })
             });
+
             let now = world.facts.now;
             if let Some(tick) = world.log[world.log.len() - began..].iter().find(|tick| tick.claim.persona == "otto") {
                 assert_eq!(tick.claim.placement.member, "otto", "a hold or another vendor caused a failover");
                 waiting_since = tick.ends + millis(world.plan.personas[1].interval);
             }
+
             waiting_since = if paused { waiting_since.max(now) } else { waiting_since };
             // otto waits for at most three other ticks: one by the reserve persona that took over otto's post, and two
             // by personas that share otto's wrapper.
@@ -230,12 +242,14 @@ fn failures_of_other_personas_never_move_or_starve_a_persona_whose_vendor_works(
 fn a_persona_fails_over_once_another_wrapper_is_free_and_fails_back_only_after_a_test_tick() {
     let mut failovers = 0;
     let mut returns = 0;
+
     for_each_seed(|dice| {
         let mut world = World::new(plan(&catalogue(), &[("otto", lines(&["anthropic", "openai"]))]));
         world.plan.personas.iter_mut().for_each(|persona| persona.interval = Duration::from_secs(1 + dice.below(30)));
         world.plan.failover.retry = Duration::from_secs(15 + dice.below(30));
         let min_stay = dice.below(100) * SECOND;
         world.plan.failover.min_stay = Duration::from_millis(min_stay);
+
         let mut is_down = false;
         for _ in 0..STEPS {
             is_down ^= dice.below(60) == 0;
@@ -245,9 +259,11 @@ fn a_persona_fails_over_once_another_wrapper_is_free_and_fails_back_only_after_a
             });
             world.facts.now += SECOND;
         }
+
         let ottos: Vec<_> = world.log.iter().filter(|tick| tick.claim.persona == "otto").collect();
         let is_busy = |at| world.log.iter().any(|t| t.claim.persona == "vera" && (t.began..t.ends).contains(&at));
         let mut left_at = None;
+
         for pair in ottos.windows(2) {
             let last = pair[0];
             let next = pair[1];
@@ -265,5 +281,6 @@ fn a_persona_fails_over_once_another_wrapper_is_free_and_fails_back_only_after_a
             }
         }
     });
+
     assert!(std::env::var_os("ZETA_BFT_SEED").is_some() || (failovers > 30 && returns > 30), "{failovers}, {returns}");
 }

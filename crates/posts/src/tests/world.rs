@@ -106,6 +106,7 @@ impl World {
         let scheduler = Scheduler { plan: &self.plan, facts: &self.facts };
         let now = self.facts.now;
         scheduler.refresh(&mut self.state, now);
+
         for tick in self.running.extract_if(.., |tick| tick.ends <= now) {
             let result = TickResult {
                 reading: tick.reading,
@@ -116,6 +117,7 @@ impl World {
             };
             scheduler.finish(&mut self.state, &tick.claim.instance, &Outcome::Ended(result));
         }
+
         let before = self.log.len();
         for post in &self.facts.live_posts {
             let instance = self.log.len().to_string();
@@ -126,6 +128,7 @@ impl World {
                 self.log.push(tick);
             }
         }
+
         self.log.len() - before
     }
 

@@ -284,12 +284,14 @@ impl Execution<'_> {
         let target = if self.subject.kind == Kind::K3s { "main" } else { "all" };
         manager.kill_unit(unit, target, Signal::KILL.as_raw()).await.map_err(refused)?;
         self.begun = true;
+
         let mut states = self.live.states.clone();
         let settled = states.wait_for(|states| {
             let state = states.get(&self.request.subject).copied().flatten();
             state.is_some_and(|state| self.after_death(&state).is_some())
         });
         let settled = tokio::time::timeout(DEATH_LIMIT, settled).await;
+
         match settled {
             Ok(Ok(states)) => {
                 let state = states.get(&self.request.subject).copied().flatten();

@@ -462,11 +462,13 @@ async fn emptying_a_pinned_certificate_file_disconnects_only_that_inspector() {
         ["alice", "bob"].map(|name| inspector_identity(&node, &folder.path().join(name), &node.inspector(name, true)));
     let otto = node.serve("otto").await;
     let lior = node.identity("lior");
+
     let connect =
         async |from: &Identity| from.connect(otto.address, Wanted::AnyAgent).await.map(|(channel, _)| channel);
     let of_alice = connect(&alice).await.unwrap();
     let of_bob = connect(&bob).await.unwrap();
     let of_lior = connect(&lior).await.unwrap();
+
     std::fs::write(pins.join("bob.crt"), "").unwrap();
     until("bob is cut", async || call(&of_bob).await.is_err()).await;
     assert!(matches!(connect(&bob).await, Err(ConnectError::Unwelcome { .. })), "bob is refused");
@@ -474,6 +476,7 @@ async fn emptying_a_pinned_certificate_file_disconnects_only_that_inspector() {
     call(&of_lior).await.unwrap();
     call(&connect(&lior).await.unwrap()).await.unwrap();
     call(&connect(&alice).await.unwrap()).await.unwrap();
+
     // Put invalid entries among the inspectors' pinned certificates: an agent's certificate, an invalid file name and a
     // directory. They must neither lock out lior nor prevent revoking alice.
     std::fs::copy(node.paths.tls_certificate("lior"), pins.join("eve.crt")).unwrap();

@@ -136,6 +136,7 @@ pub fn of_subject(view: &QuorumView, subject: &SubjectView, site: &Site) -> Opti
     // journal blocks repairs. Those two causes are listed as separate problems.
     let is_idle = subject.state == StateName::Healthy.as_str() || (subject.held_by.is_some() && !is_paused);
     let runbook = progress::repair(&site.runbooks, view, subject);
+
     let (kind, severity) = match (found.health, found.first_tick) {
         (Health::Ok, _) if is_idle && runbook.is_some() => (Kind::Repair, Severity::Notice),
         (Health::Ok, _) if is_idle => return None,
@@ -147,6 +148,7 @@ pub fn of_subject(view: &QuorumView, subject: &SubjectView, site: &Site) -> Opti
         (Health::Stopped, _) => (Kind::Stopped, Severity::Warning),
         (Health::Unknown, _) => (Kind::Unknown, Severity::Warning),
     };
+
     // If repairs are paused, date the problem from the last repair. The default, the time at which this warden first
     // saw the problem, would be too late after a warden restart.
     let last_repair = subject.last_action.as_ref().filter(|_| is_paused).and_then(|last| unix_ms(&last.at));

@@ -70,6 +70,7 @@ impl RunbookRecord {
             voters: Vec::new(),
             receipt: Proto.decode(&receipt.payload).ok()?,
         };
+
         let operator = |Order { uid, reason, .. }| Some(Operator { uid, reason });
         Some(match event {
             Event::Asked(question) => Self { event: Kind::Question, question: Some(question), ..blank },

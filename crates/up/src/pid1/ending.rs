@@ -38,6 +38,7 @@ impl Pid1 {
             }
         }
         let _ = self.shared.changes.send(Change::Stopping);
+
         let mut worst = Ok(());
         for units in orders.into_values() {
             // Signal all units of this group before waiting for any, so that their timeouts run concurrently.
@@ -50,6 +51,7 @@ impl Pid1 {
                 }
             }
         }
+
         let killed = self.kill_orphans().await;
         worst.and(killed)
     }

@@ -64,6 +64,7 @@ struct Ends {
 fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
     let policy = Arc::new(policy());
     let roster = Arc::new(roster());
+
     let returns = mpsc::unbounded_channel();
     let (answers, answers_in) = mpsc::channel(8);
     let (votes, votes_in) = mpsc::channel(1);
@@ -77,6 +78,7 @@ fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
         news: watch::channel(()).0,
     };
     let ends = Ends { answers, calls, returns: returns.0.clone(), _idle: [votes, statements] };
+
     let metrics = WardenMetrics::of_policy(&policy, &[], false);
     let parts = Parts {
         committee: Committee {
@@ -97,6 +99,7 @@ fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
         tracker: Tracker::new(zeta_bft_status::site::Site::default(), clock::now()),
         refusals: zeta_bft_net::grpc::refusals::Refusals::default(),
     };
+
     let boot = BootId::default();
     let config = WardenConfig {
         key: key("warden"),

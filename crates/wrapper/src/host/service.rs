@@ -85,6 +85,7 @@ impl host_service_server::HostService for HostService {
         let instance = request.into_inner().instance;
         let workspace =
             self.host.workspace(&instance).ok_or_else(|| Status::invalid_argument("invalid instance id"))?;
+
         let latest = self.host.latest().clone().filter(|latest| latest.tick.instance == instance);
         if latest.as_ref().is_some_and(|latest| latest.running) {
             return Ok(Response::new(CollectResponse { known: true, running: true, ..CollectResponse::default() }));
@@ -92,8 +93,10 @@ impl host_service_server::HostService for HostService {
         if latest.is_none() && !workspace.dir.exists() {
             return Ok(Response::new(CollectResponse::default()));
         }
+
         let found = tokio::task::spawn_blocking(move || workspace.changes()).await;
         let found = found.map_err(|error| Status::internal(error.to_string()))?;
+
         let pace = latest.as_ref().map(|latest| latest.pace).unwrap_or_default();
         let mut response = Response::new(CollectResponse {
             known: true,

@@ -80,6 +80,7 @@ impl Prepared {
         let directory = scratch.0.clone();
         let file = scratch.0.join("question.json");
         fs::write(&file, to_json(question))?;
+
         let mut prepared = Self {
             cli: settings.cli(),
             argv: settings.command.clone(),
@@ -95,18 +96,21 @@ impl Prepared {
             }
             return Ok(prepared);
         };
+
         // Find where the vendor's CLI starts in the tick's command line. Any launcher or script before it is dropped,
         // because it would run the CLI with the tick's prompt and permissions instead of the question's.
         let is_cli = |word: &String| {
             settings.work.ends_with_prompt || (Path::new(word).ends_with(cli.program()) && !word.contains([' ', '=']))
         };
         let tick = settings.command.iter().position(is_cli).map_or(&[][..], |at| &settings.command[at..]);
+
         let codex_home = env::var_os("CODEX_HOME").map_or_else(|| home().join(".codex"), PathBuf::from);
         let read_config = |name: &str| files::read_text(&codex_home.join(name), files::SMALL_FILE).unwrap_or_default();
         let command = question::command(cli, tick, question, read_config);
         if let Some((name, text)) = command.file {
             fs::write(directory.join(name), text)?;
         }
+
         prepared.argv = command.argv;
         prepared.working_dir = Some(directory);
         // Disable the CLI's self-update, because an update during this run would bypass the wrapper's testing of new

@@ -95,6 +95,7 @@ pub fn check(target: &Target) -> Result<(), RollbackError> {
 
 fn layout(target: &Target) -> Result<Layout, RollbackError> {
     let Resolved { real: executable, mut links } = program::find(&target.cli.program, &target.search_path)?;
+
     let mut roots = Vec::new();
     let mut package = None;
     if target.cli.install_paths.is_empty() {
@@ -102,6 +103,7 @@ fn layout(target: &Target) -> Result<Layout, RollbackError> {
         if LAUNCHERS.contains(&name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.')) {
             return Err(RollbackError::Launcher(executable));
         }
+
         package = Package::containing(&executable);
         roots.push(package.as_ref().map_or(&executable, |package| &package.dir).clone());
         let companions = companions(&executable, &links);
@@ -124,10 +126,12 @@ fn layout(target: &Target) -> Result<Layout, RollbackError> {
         roots.sort();
         roots.dedup_by(|inner, outer| inner.starts_with(outer));
     }
+
     for root in &roots {
         check_owner(target, root)?;
         check_scope(target, root)?;
     }
+
     for link in links.into_iter().rev() {
         let is_covered = roots.iter().any(|root| link.starts_with(root));
         if !is_covered && check_owner(target, &link).is_ok() && check_scope(target, &link).is_ok() {

@@ -58,6 +58,7 @@ impl Package {
                 else {
                     continue;
                 };
+
                 let real = found.canonicalize().at(&found)?;
                 if real != found && !real.starts_with(&self.dir) {
                     return Err(RollbackError::LinkedDependency(found));
@@ -70,6 +71,7 @@ impl Package {
                 }
             }
         }
+
         Ok(hoisted)
     }
 }

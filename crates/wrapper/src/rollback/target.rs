@@ -55,6 +55,7 @@ impl Target {
             };
             Cli { program, install_paths: configured.install_paths.clone() }
         };
+
         let uid = uid_of(persona).unwrap_or_else(|| rustix::process::geteuid().as_raw());
         let home = match members.paths.dir() {
             Some(_) => std::env::home_dir(),
@@ -65,6 +66,7 @@ impl Target {
             (None, Some(home)) => home.join(".local/state/zeta-bft-rollback"),
             (None, None) => return Err(RollbackError::NoHome(uid)),
         };
+
         let others = members.personas.keys().filter(|id| *id != persona);
         // Skip another user's CLI unless its path is absolute, because that user's PATH may resolve the same name to a
         // different file.

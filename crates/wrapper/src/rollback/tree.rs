@@ -88,6 +88,7 @@ impl Tree {
             } else {
                 continue;
             };
+
             self.entries.insert(name, entry);
             self.bytes += meta.len().next_multiple_of(BLOCK);
             check_size([&*self])?;

@@ -70,6 +70,7 @@ impl Worker {
         let manifest = Manifest::read(store).ok().filter(|manifest| manifest.cli == self.target.cli);
         let saved = manifest.as_ref().map(|manifest| manifest.release(store));
         let mut record = Record::read(store, clock::unix_ms());
+
         let mut installed = Release { id: UNREADABLE.to_owned(), version: None, starts: true };
         let fingerprint = match Installation::scan(&self.target) {
             Ok(found) => {
@@ -91,6 +92,7 @@ impl Worker {
                 return None;
             }
         };
+
         // Add the CLI version that is saved for rollback to `record`, if it is missing there. That happens when an
         // older zeta-bft saved it.
         if let Some(saved) =

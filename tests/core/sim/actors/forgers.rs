@@ -21,21 +21,25 @@ impl Actor for Impersonator {
     fn messages(&mut self, signer: &mut Signer, context: &Context<'_>, rng: &mut Rng) -> Vec<Lie> {
         let mut lies = Vec::new();
         let victim = signer.other_persona(rng, context.personas);
+
         // Send a heartbeat in the victim's name, signed with the attacker's key.
         let mut beat = signer.heartbeat(context.now, &|_| Some(FaultClass::Crash));
         beat.header.persona = victim.clone();
         lies.extend(context.to_all(&signer.seal(&beat)));
+
         for episode in signer.episodes() {
             let mut vote = signer.vote(context.now, &episode, FaultClass::Crash, Choice::Approve);
             vote.header.persona = victim.clone();
             lies.push(Lie::ToWarden(signer.seal(&vote)));
         }
+
         // Send a statement that has the victim's key ID but the attacker's signature.
         let mine = signer.session_key.public();
         let heard = signer.seen.iter().rfind(|e| e.domain == Domain::Heartbeat && e.key != mine).cloned();
         if let Some(heard) = heard {
             let beat = signer.heartbeat(context.now, &|_| Some(FaultClass::Crash));
             lies.extend(context.to_all(&Envelope { key: heard.key, ..signer.seal(&beat) }));
+
             // Two fake proofs: one pairs real statements with different sequence numbers, the other has a forged
             // statement.
             let session = signer.seen.iter().find(|e| e.domain == Domain::Session).cloned();
@@ -53,6 +57,7 @@ impl Actor for Impersonator {
                 }
             }
         }
+
         lies
     }
 }
@@ -115,10 +120,12 @@ impl Actor for PoisonRoster {
         let mine = Self::key();
         let roster = Self::roster(signer);
         let mut lies = context.to_all(&roster);
+
         let mut beat = signer.heartbeat(context.now, &|_| Some(FaultClass::Crash));
         beat.header.roster = roster.digest();
         beat.header.roster_epoch += 1;
         lies.extend(context.to_all(&signer.seal(&beat)));
+
         for mut episode in signer.episodes() {
             let mut vote = signer.vote(context.now, &episode, FaultClass::Crash, Choice::Approve);
             if rng.chance(50) {
@@ -127,6 +134,7 @@ impl Actor for PoisonRoster {
                 vote.header.policy = Digest::of(b"a policy of its own");
             }
             lies.push(Lie::ToWarden(signer.seal(&vote)));
+
             // Pose as the warden: send the agents an episode signed with the attacker's own key.
             episode.rung = Rung(episode.rung.0 + 1);
             episode.nonce = Nonce(rng.bytes());
@@ -134,6 +142,7 @@ impl Actor for PoisonRoster {
                 (0..context.personas).map(|peer| Lie::ToPeer(peer, Envelope::seal(&episode, &mine, &signer.codec))),
             );
         }
+
         // Forge a session for the persona whose key was stolen, signed by the fake warden.
         let genuine = signer.seen.iter().find(|e| e.domain == Domain::Session);
         if let Some(session) = genuine.and_then(|e| -> Option<Session> { signer.codec.decode(&e.payload).ok() }) {
@@ -141,12 +150,14 @@ impl Actor for PoisonRoster {
                 Session { session_key: signer.session_key.public(), persona: signer.stolen.0.clone(), ..session };
             lies.extend(context.to_all(&Envelope::seal(&forged, &mine, &signer.codec)));
         }
+
         // Forge a receipt far beyond the journal's last record, so that the real journal looks rolled back.
         let heard = signer.seen.iter().rfind(|e| e.domain == Domain::Receipt);
         if let Some(receipt) = heard.and_then(|e| -> Option<Receipt> { signer.codec.decode(&e.payload).ok() }) {
             let forged = Receipt { seq: receipt.seq + 1_000_000, ..receipt };
             lies.push(Lie::ReceiptToWarden(Envelope::seal(&forged, &mine, &signer.codec)));
         }
+
         lies
     }
 }
@@ -189,6 +200,7 @@ impl Mutator {
 impl Actor for Mutator {
     fn messages(&mut self, signer: &mut Signer, context: &Context<'_>, rng: &mut Rng) -> Vec<Lie> {
         let mut lies = Vec::new();
+
         let mut beat = signer.heartbeat(context.now, context.truth);
         match rng.below(5) {
             0 => beat.attestations.reverse(),
@@ -202,10 +214,12 @@ impl Actor for Mutator {
             }
         }
         lies.extend(context.to_all(&signer.seal(&beat)));
+
         for episode in signer.episodes() {
             let vote = Self::vote(signer, context, rng, &episode);
             lies.extend(context.to_all(&vote));
         }
+
         // Flip one bit in a signed payload; also truncate a payload and sign it again.
         if !signer.seen.is_empty() {
             let mut flipped = rng.pick(&signer.seen).clone();
@@ -217,11 +231,13 @@ impl Actor for Mutator {
                 flipped.payload = payload.into();
                 lies.extend(context.to_all(&flipped));
             }
+
             let beat = signer.heartbeat(context.now, &|_| None);
             let whole = signer.seal(&beat);
             let short = whole.payload[..rng.index(whole.payload.len())].to_vec();
             lies.extend(context.to_all(&signer.sign_bytes(whole, short)));
         }
+
         lies
     }
 }

@@ -59,6 +59,7 @@ impl Checker {
         let subject = permit.subject();
         let class = permit.class();
         let run = permit.incarnation();
+
         match class {
             FaultClass::Crash if !truth.systemd.ended.contains(&run) => {
                 return Err(format!("CRASH of {subject}, whose process never ended"));
@@ -71,6 +72,7 @@ impl Checker {
         if self.liars == Liars::Everybody {
             return Ok(());
         }
+
         let unit = truth.systemd.unit(subject);
         let probe_failed = unit.failed_probe_since(run, truth.world.saturating_sub(20 * SECOND));
         match (&unit.kind, class) {

@@ -50,13 +50,16 @@ impl Checker {
         {
             return Err(format!("the certificate is for another episode than the receipt on {}", receipt.subject));
         }
+
         let subject = self.policy.subject(&receipt.subject).ok_or("an unknown subject")?;
         let timing = self.policy.timing.class(receipt.class, &subject.kind).ok_or("a class that is never voted on")?;
+
         let mut keys: BTreeMap<PublicKey, (PersonaId, Digest)> = BTreeMap::new();
         for session in sessions {
             let session = session.open::<Session>(&self.warden, &self.codec).map_err(|e| format!("a session: {e}"))?;
             keys.insert(session.session_key, (session.persona.clone(), Digest::of(&session.boot.0)));
         }
+
         let mut vendors = BTreeSet::new();
         for envelope in votes {
             let key = self.voters.get(&envelope.key).ok_or("a vote that nobody handed in")?;
@@ -65,6 +68,7 @@ impl Checker {
             if *persona != vote.header.persona {
                 return Err(format!("{} voted with a session of {persona}", vote.header.persona));
             }
+
             let member = self.roster.member(persona).ok_or("a voter outside the roster")?;
             if self.quarantined.contains(persona) {
                 return Err(format!("{persona} voted in quarantine"));
@@ -72,6 +76,7 @@ impl Checker {
             if Some(&member.vendor) == subject.vendor.as_ref() {
                 return Err(format!("{persona} voted on its own vendor's {}", receipt.subject));
             }
+
             let fits = vote.choice == Choice::Approve
                 && vote.episode == episode.id
                 && vote.round == episode.round
@@ -94,12 +99,14 @@ impl Checker {
                     age => return Err(format!("{persona}'s vote on {} is {age:?} old", receipt.subject)),
                 }
             }
+
             let latest = self.latest.get(&(envelope.key, vote.subject.clone()));
             if let Some((seq, Choice::Withdraw)) = latest
                 && !self.equivocators.contains(persona)
             {
                 return Err(format!("{persona} withdrew its vote on {} (number {seq})", receipt.subject));
             }
+
             // A newer heartbeat that no longer reports the fault cancels the vote. Check this only for correct agents,
             // since a faulty agent's heartbeats need not agree with its votes.
             if let Some(newest) = self.heartbeats.get(&envelope.key).filter(|_| !self.is_liar(persona))
@@ -115,8 +122,10 @@ impl Checker {
                     return Err(format!("{persona} says {class} of {subject} no longer, and its older vote counts"));
                 }
             }
+
             vendors.insert(member.vendor.clone());
         }
+
         if vendors.len() < self.roster.q() {
             return Err(format!("{} vendors voted on {}, {} must", vendors.len(), receipt.subject, self.roster.q()));
         }

@@ -71,6 +71,7 @@ impl Setup {
             let agent = SubjectPolicy { kind: SubjectKind::Agent(persona(name)), ..wrapper };
             policy.subjects.insert(SubjectName::agent(&persona(name)), agent);
         }
+
         let ladder = [Action::Restart, Action::ResetFailed, Action::ResetFailed, Action::ResetFailed, Action::Page];
         let ladder = ladder.map(|action| RungPolicy { action, consent: Consent::Quorum }).into();
         let unit = SubjectPolicy {
@@ -80,6 +81,7 @@ impl Setup {
             ..policy.subjects[&subject("otto")].clone()
         };
         policy.subjects.extend([(subject("tunnel"), unit.clone()), (subject("web"), unit)]);
+
         let runbook = |index| Runbook {
             name: format!("r{index}"),
             subject: subject("tunnel"),
@@ -91,6 +93,7 @@ impl Setup {
             preventive: false,
         };
         let runbooks = (0..).map(runbook).zip(effects.iter().copied()).collect();
+
         let all = || policy.subjects.keys().cloned().collect();
         let default_limits = DefaultLimits { budgets: all(), per_day: all(), node_per_day: true };
         Self {
@@ -191,6 +194,7 @@ impl Node {
         let roster = Arc::new(roster());
         let now = Timestamp::ZERO + Duration::from_secs(100);
         let (warden, _) = Warden::new(config(&setup, &roster, &[], 0), now, 0);
+
         let (truth, history, pages, agents, units, episode, records, synced, requests, reply) = Default::default();
         let setup = Arc::new(setup);
         let warden = Core(warden);
@@ -210,6 +214,7 @@ impl Node {
             requests,
             reply,
         };
+
         node.play(&[Move::PowerCut, Move::Run(4)]);
         node
     }
@@ -336,6 +341,7 @@ impl Node {
                 _ => {}
             }
         }
+
         inputs.into_iter().for_each(|input| self.step(input));
     }
 
@@ -365,12 +371,14 @@ impl Node {
         if !step.map_or(is_as_voted, |step| step.undo || (is_as_voted && self.precondition(step.index))) {
             return Err(NotDone::Untouched("the final check failed".into()));
         }
+
         if let Some(RunbookStep { index, undo }) = step {
             let effect = self.setup.runbooks[index].1;
             self.history.executed.push(format!("{} r{index}", if undo { "undo" } else { "run" }));
             if (effect, undo) == (Effect::Sticks, true) {
                 return Err(NotDone::Failed("exit status 1".into()));
             }
+
             self.truth.in_place.retain(|other| *other != index);
             self.truth.in_place.extend((!undo).then_some(index));
             match effect {
@@ -384,6 +392,7 @@ impl Node {
                 _ => {}
             }
         }
+
         self.restart();
         Ok(())
     }

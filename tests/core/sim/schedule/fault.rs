@@ -160,6 +160,7 @@ impl Fault {
             _ => Fate::Hangs(few(rng)),
         };
         let ends = |rng: &mut Rng| if rng.chance(40) { usize::MAX } else { rng.index(personas) };
+
         match rng.below(114) {
             0..28 => Self::Crash { subject, fate },
             28..31 => Self::ExitZero(subject),

@@ -72,6 +72,7 @@ impl World {
             // The node is rebooting, so postpone the event.
             return self.after(Duration::from_millis(250), event);
         }
+
         match event {
             Event::Guardian { pid, via, input } => {
                 if let Some(index) = self.index_of(pid)
@@ -148,6 +149,7 @@ impl World {
                 if deaf && self.rng.chance(50) {
                     return;
                 }
+
                 let state = self.visible_state(End::Warden, &subject).filter(|_| !deaf);
                 self.checker.reread(attempt, state, self.wrappers.get(&subject).cloned());
                 let input = Box::new(WardenInput::Reread { attempt, state });
@@ -198,6 +200,7 @@ impl World {
                     let subject = subject.clone();
                     self.checker.release_asked(&subject);
                 }
+
                 let reply = self.ask(Waiting::Order { order: order.clone(), tries });
                 let input = WardenInput::Ordered { uid: 0, order, reason: "a test".into(), reply };
                 self.step_warden(None, input);

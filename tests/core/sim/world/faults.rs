@@ -25,6 +25,7 @@ impl World {
         if self.booting {
             return;
         }
+
         match fault {
             Fault::Crash { subject, fate } => {
                 self.systemd.unit_mut(&subject).fate = fate;
@@ -100,6 +101,7 @@ impl World {
                 if a == b {
                     return;
                 }
+
                 self.network.cut(a, b);
                 let epoch = self.network.link(a, b).epoch;
                 self.soon(300_000, 1_500_000, Event::LinkBreaks { a, b, epoch });
@@ -168,15 +170,18 @@ impl World {
         for index in 0..self.plan.personas {
             self.agent_ends(index);
         }
+
         self.wrappers.clear();
         self.acting.clear();
         self.blind.clear();
         self.stopping = false;
+
         let boot = BootId(self.rng.bytes());
         self.systemd.reboot(boot);
         self.checker.rebooted();
         self.booting = true;
         self.booted_at = self.now + nanos(down) - nanos(down).min(1_000 * MS);
+
         self.queue.retain(|_, event| {
             matches!(
                 event,
@@ -207,6 +212,7 @@ impl World {
         if process.frozen {
             return;
         }
+
         let view = process.warden.view(now);
         let wanted = view.subjects.iter().find(|s| s.state == StateName::AwaitingApproval).map(|s| s.episode);
         let chance = if self.healed { 60 } else { 15 };
@@ -215,6 +221,7 @@ impl World {
         {
             self.soon(1_000, 50_000, Event::Order { order: OperatorOrder::Approve { episode }, tries: 0 });
         }
+
         let unconfirmed = view.subjects.iter().find(|s| s.state == StateName::Unconfirmed).map(|s| s.subject.clone());
         if let Some(subject) = unconfirmed
             && !self.healed
@@ -224,6 +231,7 @@ impl World {
             // starts it a second later.
             self.fault(Fault::OperatorStop { subject, start_after: Duration::from_secs(1) });
         }
+
         let forgiven = self.checker.quarantined().next().cloned();
         if let Some(persona) = forgiven
             && !self.healed

@@ -22,11 +22,13 @@ impl World {
         let persona = schedule::persona(index);
         let persona_key = schedule::persona_key(index);
         let session_key = SigningKey::from_seed(&self.rng.bytes());
+
         let role = if self.checker.is_liar(&persona) {
             let roster = self.roster.clone();
             let digest = self.policy.digest;
             let boot = self.systemd.boot;
             self.soon(1_000, 300_000, Event::LiarSpeaks { pid });
+
             let victim = (index + 1) % self.plan.personas;
             let stolen = (schedule::persona(victim), schedule::persona_key(victim));
             let keys = Keys { persona: persona_key, session: session_key, stolen, codec: self.codec };
@@ -51,12 +53,15 @@ impl World {
             }
             Role::Correct(Box::new(guardian))
         };
+
         self.agents[index] = Some(AgentProcess::new(pid, role));
         self.notify_all_units(End::Agent(index), READ);
+
         for peer in (0..self.plan.personas).filter(|peer| *peer != index) {
             self.soon(500, 20_000, Event::DialPeer { pid, peer });
         }
         self.soon(500, 20_000, Event::DialWarden { pid });
+
         self.soon(1_000, 300_000, Event::Ping { pid });
         for subject in self.plan.probed.clone() {
             self.soon(1_000, 600_000, Event::Probe { pid, subject, challenge: None });
@@ -64,6 +69,7 @@ impl World {
         if !self.plan.probed.contains(&schedule::k3s()) {
             self.soon(1_000, 600_000, Event::LookAtK3s { pid, challenge: None });
         }
+
         self.rearm_agent(index);
     }
 
@@ -101,6 +107,7 @@ impl World {
         if !silent {
             self.exchange_pulses(index);
         }
+
         let Some(agent) = &mut self.agents[index] else { return };
         if silent {
             if agent.backlog.len() < 4096 {
@@ -108,6 +115,7 @@ impl World {
             }
             return;
         }
+
         match &mut agent.role {
             Role::Correct(guardian) => {
                 let effects = guardian.step(now, input);
@@ -285,6 +293,7 @@ impl World {
                 if answers && self.skips_ping(index, &subject) {
                     continue;
                 }
+
                 self.step_agent(index, GuardianInput::PingSent { subject: subject.clone() });
                 if !answers {
                     if let Some(agent) = &mut self.agents[index] {
@@ -292,6 +301,7 @@ impl World {
                     }
                     continue;
                 }
+
                 if let Some(wrapper) = self.wrappers.get(&subject) {
                     let process = wrapper.pid;
                     let ticks = wrapper.ticks.clone();
@@ -303,6 +313,7 @@ impl World {
                 }
             }
         }
+
         let every = self.policy.timing.ping;
         let jitter = self.rng.ms(0, 10);
         self.after(every + jitter, Event::Ping { pid });
@@ -315,6 +326,7 @@ impl World {
             let truth = |subject: &SubjectName| {
                 true_fault(&self.systemd, &self.work, &self.clis, self.ailment, &self.wrappers, subject)
             };
+
             let Some(agent) = &mut self.agents[index] else { return };
             if let Role::Liar(liar) = &mut agent.role {
                 let context = Context { now, personas: self.plan.personas, truth: &truth };
@@ -325,6 +337,7 @@ impl World {
                 if !liar.signer.twice.is_empty() {
                     self.checker.equivocators.insert(liar.signer.persona.clone());
                 }
+
                 for lie in &lies {
                     self.mix_debug_text(lie);
                     self.carry(index, lie);
@@ -335,6 +348,7 @@ impl World {
                 }
             }
         }
+
         self.soon(200_000, 600_000, Event::LiarSpeaks { pid });
     }
 
@@ -355,6 +369,7 @@ impl World {
     fn carry(&mut self, index: usize, lie: &Lie) {
         let from = End::Agent(index);
         let me = schedule::persona(index);
+
         match lie {
             Lie::ToWarden(envelope) => {
                 self.mix_envelope(envelope);

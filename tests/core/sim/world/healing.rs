@@ -34,6 +34,7 @@ impl World {
         self.refuse.clear();
         self.crash_point = None;
         self.meddle = None;
+
         for who in self.blind.clone() {
             self.set_systemd_link(who, true);
         }
@@ -41,12 +42,14 @@ impl World {
         if matches!(self.ailment, K3sFault::Environment | K3sFault::HostInDoubt) {
             self.set_k3s_fault(K3sFault::Nothing);
         }
+
         for a in 0..self.plan.personas {
             self.break_link(End::Agent(a), End::Warden);
             for b in a + 1..self.plan.personas {
                 self.break_link(End::Agent(a), End::Agent(b));
             }
         }
+
         for liar in self.checker.quarantined().cloned().collect::<Vec<_>>() {
             if self.rng.chance(50) {
                 // Readmit and restart the faulty agent, which must then be caught again.
@@ -55,6 +58,7 @@ impl World {
                 self.soon(1, 400_000, Event::Fault(Fault::Crash { subject, fate: Fate::Well }));
             }
         }
+
         if !self.plan.keep_holds {
             let held = self.policy.subjects.keys().cloned().map(Some).chain([None]);
             for subject in held.collect::<Vec<_>>() {
@@ -117,6 +121,7 @@ impl World {
         if self.plan.liars == Liars::Everybody || self.policy.mode == Mode::Observe {
             return self.run_for(Duration::from_secs(8));
         }
+
         let mut limit = self.now + nanos(self.plan.recovery);
         let mut calm = 0;
         let mut lies = BTreeMap::new();
@@ -130,11 +135,13 @@ impl World {
             if self.a_voter_crash_loops() || self.state_of(&schedule::k3s()) == Some(StateName::Acting) {
                 limit = self.now + nanos(self.plan.recovery);
             }
+
             let left = self.unfinished();
             if self.now > limit && !left.is_empty() {
                 self.show();
                 self.checker.broken("L1/L2", format_args!("after {:?}: {}", self.plan.recovery, left.join("; ")));
             }
+
             // Track how long each equivocation has gone undetected, counting only from when every subject has
             // recovered.
             let held = self.unproven_lies();
@@ -142,11 +149,13 @@ impl World {
             for lie in held {
                 lies.entry(lie).or_insert(self.now);
             }
+
             let soon = nanos(self.policy.timing.heartbeat * 5);
             if let Some(((liar, number), _)) = lies.iter().find(|(_, since)| self.now - **since > soon) {
                 let what = format!("guardians hold two statements with number {number} of {liar}, and prove nothing");
                 self.checker.broken("L3", what);
             }
+
             calm = if left.is_empty() && lies.is_empty() { calm + 1 } else { 0 };
         }
     }
@@ -194,6 +203,7 @@ impl World {
         let now = self.boottime();
         let Some(process) = &self.warden else { return vec!["the warden is down".into()] };
         let view = process.warden.view(now);
+
         let mut left = Vec::new();
         for status in &view.subjects {
             let distrusted = |persona: &PersonaId| self.checker.proven.contains(persona);
@@ -202,6 +212,7 @@ impl World {
             let unheard = matches!(&self.systemd.unit(&status.subject).kind, SubjectKind::Agent(p) if distrusted(p));
             let fault = self.fault_of(&status.subject).filter(|fault| *fault != FaultClass::Hang || !unheard);
             let voters = self.voters(&status.subject);
+
             let wrong = match status.state {
                 StateName::Held => status.held_by == Some(HeldBy::Journal),
                 StateName::Operator => {
@@ -215,6 +226,7 @@ impl World {
                 StateName::Suspect | StateName::Frozen => voters >= self.roster.q() || fault.is_none(),
                 _ => voters >= self.roster.q(),
             };
+
             if wrong {
                 left.push(format!(
                     "{} is {} ({}), in truth {}, {voters} voters",

@@ -70,6 +70,7 @@ impl World {
             SubjectKind::K3s => self.set_k3s_fault(self.ailment.started()),
             SubjectKind::Unit => {}
         }
+
         self.schedule_relapses(subject);
         let ends = *subject == schedule::k3s() && self.ailment.ends_each_run();
         let unit = self.systemd.unit_mut(subject);
@@ -80,6 +81,7 @@ impl World {
             Fate::CrashLoop(n) => Fate::CrashLoop(n - 1),
             Fate::Hangs(n) => Fate::Hangs(n - 1),
         };
+
         let step = match fate {
             _ if ends => JobStep::Crash,
             Fate::Well => return,
@@ -195,6 +197,7 @@ impl World {
         if unit.breath == Responsiveness::Well {
             return;
         }
+
         let slept = Duration::from_nanos(now - unit.last_silent.unwrap_or(now));
         if let Some(since) = unit.starved_since.take() {
             unit.waited += Duration::from_nanos(now - since);
@@ -204,6 +207,7 @@ impl World {
         let pid = unit.state.main_pid;
         let unread = unit.unread.take();
         self.note(|| format!("{subject} wakes"));
+
         if let (Some(pid), Some((run, nonce))) = (pid, unread) {
             let answers = self.rng.between(Duration::from_micros(100), Duration::from_millis(60));
             let unit = self.systemd.unit_mut(subject);
@@ -211,10 +215,12 @@ impl World {
             unit.answer_due = unit.answers_until;
             self.after(answers, Event::Answer { run, pid, nonce });
         }
+
         let Some(index) = pid.and_then(|pid| self.index_of(pid)) else { return };
         let Some(agent) = &mut self.agents[index] else { return };
         let backlog = std::mem::take(&mut agent.backlog);
         agent.timer.void();
+
         self.step_agent(index, GuardianInput::TimerLate(slept));
         self.step_agent(index, GuardianInput::Timer);
         for input in backlog {
@@ -243,6 +249,7 @@ impl World {
         let Some(index) = self.persona_of(subject) else {
             return;
         };
+
         let fault = self.tick_fault(index);
         let Some(wrapper) = self.wrappers.get_mut(subject).filter(|wrapper| wrapper.pid == pid) else { return };
         let subject = subject.clone();
@@ -250,6 +257,7 @@ impl World {
             let event = if begins { Event::TickBegin { subject, pid } } else { Event::TickEnd { subject, pid } };
             return self.soon(50_000, 150_000, event);
         }
+
         // Do not notify the agents: they read the tick state with their next ping.
         if begins {
             wrapper.begin(now);
@@ -325,6 +333,7 @@ impl World {
         if !alive && self.rng.chance(50) {
             return;
         }
+
         let attempt = permit.attempt();
         let subject = permit.subject().clone();
         let state = self.systemd.unit(&subject).state;
@@ -342,10 +351,12 @@ impl World {
         } else {
             None
         };
+
         if let Some(not_done) = refused {
             self.checker.refused(&subject);
             return self.acted(run, attempt, Err(not_done), String::new());
         }
+
         match permit.action() {
             Action::Restart | Action::ResetFailed | Action::MoveAside { .. } => {
                 if matches!(permit.action(), Action::MoveAside { .. }) && self.ailment == K3sFault::EmptyKey {

@@ -58,6 +58,7 @@ impl World {
         if self.warden.is_some() || self.booting {
             return;
         }
+
         self.runs += 1;
         let key = self.roster.statement().warden;
         let Some(recovered) = self.journal.open(&key, &self.codec) else {
@@ -69,6 +70,7 @@ impl World {
             let all = || self.policy.subjects.keys().cloned().collect();
             options.default_limits = DefaultLimits { budgets: all(), per_day: all(), node_per_day: true };
         }
+
         let config = WardenConfig {
             key: schedule::warden_key(),
             roster: self.roster.clone(),
@@ -82,6 +84,7 @@ impl World {
         let now = self.boottime();
         let wall = self.wall_ms();
         let (warden, effects) = Warden::new(config, now, wall);
+
         self.note(|| "the warden starts".into());
         self.warden = Some(WardenProcess {
             run: self.runs,
@@ -93,6 +96,7 @@ impl World {
             timer: Timer::default(),
             published: BTreeMap::new(),
         });
+
         self.warden_effects(effects);
         self.notify_all_units(End::Warden, READ);
         if self.stopping {
@@ -105,18 +109,22 @@ impl World {
         if self.warden.take().is_none() {
             return;
         }
+
         self.note(|| "the warden dies".into());
         self.crash_point = None;
+
         // Let the disk lose unsynced writes in every reboot (`down` is `None`), and in half of the warden's crashes.
         let loses = down.is_none() || self.rng.chance(50);
         self.journal.crash(&mut self.rng, loses);
         let journal = self.journal.read(&self.roster.statement().warden, &self.codec);
         self.checker.warden_died(|attempt| self.journal.holds_intent(attempt), &journal);
+
         for order in std::mem::take(&mut self.waiting).into_values() {
             if let Waiting::Order { order, tries } = order {
                 self.soon(100_000, 500_000, Event::Order { order, tries: tries + 1 });
             }
         }
+
         for index in 0..self.plan.personas {
             if self.network.link(End::Agent(index), End::Warden).up {
                 self.network.disconnect(End::Agent(index), End::Warden);
@@ -126,6 +134,7 @@ impl World {
                 agent.has_session = false;
             }
         }
+
         if let Some(down) = down {
             self.after(down, Event::StartWarden);
         }
@@ -139,6 +148,7 @@ impl World {
             process.backlog.push_back((via, input));
             return;
         }
+
         match &input {
             WardenInput::Submitted(envelope) => self.checker.statement_arrives(envelope),
             WardenInput::UnitChanged { subject, state } => self.checker.told(subject, *state, now),
@@ -148,6 +158,7 @@ impl World {
         }
         let timer = matches!(input, WardenInput::Timer);
         self.mix_debug_text(&input);
+
         let Some(process) = &mut self.warden else { return };
         let judged = if let WardenInput::CpuRead { nonce, .. } = input { Some(nonce) } else { None };
         let effects = process.warden.step(now, wall, input);
@@ -157,6 +168,7 @@ impl World {
         if let Some(actor) = via.and_then(|via| self.actor_at(via.from)) {
             self.note_fates(actor, &effects);
         }
+
         let Some(process) = &mut self.warden else { return };
         if timer {
             let view = process.warden.view(now);
@@ -165,6 +177,7 @@ impl World {
                 *self.states.entry(subject.state.as_str()).or_default() += 1;
             }
         }
+
         self.warden_effects(effects);
         self.rearm_warden();
     }
@@ -235,6 +248,7 @@ impl World {
                 }
                 _ => {}
             }
+
             let meddled = self.meddle == Some(ExternalRestart::SameFault);
             let intent = if meddled { intent_of(&effect) } else { None };
             self.mix_debug_text(&effect);
@@ -243,6 +257,7 @@ impl World {
                 self.meddle = None;
                 self.restart_with_same_fault(&intent.subject, intent.class);
             }
+
             if self.warden.is_none() {
                 return;
             }
@@ -345,6 +360,7 @@ impl World {
         if process.frozen {
             return process.unsent.push((pid, nonce));
         }
+
         let Some(subject) = self.systemd.subject_of(pid).cloned() else { return };
         let unit = self.systemd.unit(&subject);
         let connected = match &unit.kind {
@@ -354,11 +370,13 @@ impl World {
             }
             SubjectKind::K3s | SubjectKind::Unit => false,
         };
+
         let leaves = connected && !unit.state.frozen;
         self.checker.asked(nonce, unit.state.incarnation, leaves.then_some(self.now));
         if !leaves {
             return;
         }
+
         let breath = unit.breath;
         self.step_warden(None, WardenInput::ChallengeLeft { pid, nonce });
         if breath == Responsiveness::Well {
@@ -404,6 +422,7 @@ impl World {
                     let owner = schedule::persona(index);
                     self.checker.broken("S1", format_args!("{owner}'s agent has a session of {}", session.persona));
                 }
+
                 if self.arrives(Some(via)) {
                     self.deliver_to_agent(index, GuardianInput::SessionOpened(envelope));
                     self.replay_episodes(index);

@@ -101,9 +101,11 @@ fn start(stage: &'static Stage) -> Result<Node, Unavailable> {
     let config = "mode = 'act'\n".to_owned() + &CLIS.iter().map(ticks).collect::<String>();
     machine.prepare("/etc/zeta-bft/conf.d/50-ticks.toml", &config)?;
     mock::install(&machine)?;
+
     machine.boot()?;
     let node = Node::on(machine);
     assert_eq!(node.ask(&["ip", "route"]), "", "the CLIs must have no route out");
+
     mock::serve(&node, "ok");
     for cli in &CLIS {
         mock::configure_cli(&node, cli.persona, cli.name);
@@ -113,6 +115,7 @@ fn start(stage: &'static Stage) -> Result<Node, Unavailable> {
         cli.sh(&node, &format!(r#"mkdir -p ~/.local/bin {dir} && cp -RT {MODULES}/{package} {dir} && cp -P /usr/bin/{name} ~/.local/bin"#));
         node.ask(&["rm", &format!("/usr/bin/{name}")]);
     }
+
     node.ask(&["systemctl", "enable", "--now", "zeta-bft.target"]);
     for Cli { persona, .. } in &CLIS {
         let manifest =

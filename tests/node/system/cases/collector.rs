@@ -101,14 +101,17 @@ END"
 fn is_sandboxed(kube: &Kube) {
     let token = "/var/lib/rancher/k3s/server/token";
     kube.sh(&format!("echo {SECRET} >{token} && systemctl restart {UNIT}")).expect_ok();
+
     let pid = kube.unit(UNIT).pid().to_owned();
     let status = kube.ask(&["cat", &format!("/proc/{pid}/status")]);
     assert!(status.contains("Uid:\t0\t"), "{status}");
     for kind in ["CapInh", "CapPrm", "CapEff", "CapBnd", "CapAmb"] {
         assert!(status.contains(&format!("{kind}:\t0000000000000000")), "{status}");
     }
+
     let space = |pid: &str| kube.ask(&["readlink", &format!("/proc/{pid}/ns/net")]);
     assert_ne!(space(&pid), space("1"), "it is in the node's network");
+
     // In the collector's mount namespace, even root can write only to its output directory.
     let there = |path: &str| format!("/proc/{pid}/root{path}");
     let write = |folder: &str| kube.exec(&["touch", &there(&format!("{folder}/x"))]);
@@ -137,6 +140,7 @@ fn is_sandboxed(kube: &Kube) {
             "{folder}: {touched}"
         );
     }
+
     let read = kube.exec(&["cat", &there(token)]);
     assert!(!read.out.contains(SECRET), "{read}");
 }

@@ -54,6 +54,7 @@ fn nothing_was_executed_twice(node: &Node) {
 
 fn a_warden_killed_in_any_phase_executes_nothing_twice(stage: &'static Stage) -> Result<(), Unavailable> {
     let node = Node::healthy_with(stage, &Config::drilling().service("worker", SLOW, ""))?;
+
     let mut seen = BTreeSet::new();
     for phase in PHASES {
         // Make up to three attempts per phase, because a phase can end before the test sees it. For the phase
@@ -64,6 +65,7 @@ fn a_warden_killed_in_any_phase_executes_nothing_twice(stage: &'static Stage) ->
                 if is_hang { ("lior", "zeta-lior.service", "STOP") } else { ("worker", "worker.service", "KILL") };
             let old = node.unit(unit);
             node.signal(unit, signal);
+
             let caught = crate::lab::await_true(Duration::from_secs(3), || {
                 let state = node.state(subject);
                 state == phase || (attempt == 2 && state != "healthy")
@@ -73,6 +75,7 @@ fn a_warden_killed_in_any_phase_executes_nothing_twice(stage: &'static Stage) ->
                 node.signal("zeta-bft-warden.service", "KILL");
                 node.await_replaced("zeta-bft-warden.service", &warden);
             }
+
             node.await_replaced(unit, &old);
             node.await_healthy();
             nothing_was_executed_twice(&node);
@@ -82,6 +85,7 @@ fn a_warden_killed_in_any_phase_executes_nothing_twice(stage: &'static Stage) ->
             }
         }
     }
+
     println!("the warden was killed in (or after a try at) {seen:?}");
     assert!(seen.contains("acting") && seen.contains("settling"), "{seen:?}");
     assert!(node.starts("worker.service") <= 1 + node.intents("worker"), "a start that no INTENT allows");
@@ -140,8 +144,10 @@ fn power_losses_during_50_repairs_never_run_an_action_twice(stage: &'static Stag
     let seed = std::env::var("ZETA_BFT_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(rand_seed);
     println!("seed of the power losses: ZETA_BFT_SEED={seed}");
     let mut random = ChaCha8Rng::seed_from_u64(seed);
+
     let config = Config::drilling().service("worker", SLEEPER, "");
     let node = Node::healthy_with(stage, &config)?;
+
     let mut repairs = 0;
     let mut deaths = 0;
     while repairs < 50 {
@@ -151,6 +157,7 @@ fn power_losses_during_50_repairs_never_run_an_action_twice(stage: &'static Stag
         let old = node.unit(unit);
         node.signal(unit, "KILL");
         repairs += 1;
+
         if random.next_u32() % 10 == 0 {
             std::thread::sleep(Duration::from_millis(u64::from(random.next_u32() % 120)));
             node.kill();
@@ -164,6 +171,7 @@ fn power_losses_during_50_repairs_never_run_an_action_twice(stage: &'static Stag
             node.await_state(subject, "healthy");
         }
     }
+
     println!("{deaths} power losses in {repairs} repairs");
     nothing_was_executed_twice(&node);
     node.verify();
@@ -207,6 +215,7 @@ fn repairs_work_after_dbus_polkit_and_systemd_restart(stage: &'static Stage) -> 
         node.await_replaced("worker.service", &old);
         node.await_healthy();
     };
+
     let done = [
         ("systemctl daemon-reload", "daemon-reload"),
         ("systemctl daemon-reexec", "daemon-reexec"),
@@ -218,6 +227,7 @@ fn repairs_work_after_dbus_polkit_and_systemd_restart(stage: &'static Stage) -> 
         node.sh(lines);
         node.await_until("systemd answers", || node.exec(&["systemctl", "show", "-P", "Version"]).ok());
         repairs(&node, after);
+
         // Ignore aborted actions. If D-Bus does not answer the executor's last check in time, the action is aborted and
         // retried.
         let history = node.history();
@@ -225,6 +235,7 @@ fn repairs_work_after_dbus_polkit_and_systemd_restart(stage: &'static Stage) -> 
         assert_eq!(acts, number + 1, "{after}: {history:?}");
         assert!(history.iter().all(|entry| entry["subject"] == "worker"), "something else was touched: {history:?}");
     }
+
     node.verify();
     Ok(())
 }

@@ -167,6 +167,7 @@ fn a_stopped_executor_stays_stopped_and_the_warden_pages(stage: &'static Stage) 
     let node = Node::healthy_with(stage, &Config::acting().service("worker", SLEEPER, ""))?;
     let budget = node.quorum().subject("worker")["budget"].clone();
     node.ask(&["systemctl", "stop", "zeta-bft-hand.socket", "zeta-bft-hand.service"]);
+
     // Restarting the warden, by hand or after a crash, must not start the stopped executor.
     node.ask(&["systemctl", "restart", "zeta-bft-warden.service"]);
     let warden = node.unit("zeta-bft-warden.service");
@@ -175,6 +176,7 @@ fn a_stopped_executor_stays_stopped_and_the_warden_pages(stage: &'static Stage) 
     node.await_until("only the executor is missing", || {
         node.quorum().notes() == "the executor is stopped, so nothing is repaired"
     });
+
     let old = node.unit("worker.service");
     node.signal("worker.service", "KILL");
     let pages =
@@ -183,8 +185,10 @@ fn a_stopped_executor_stays_stopped_and_the_warden_pages(stage: &'static Stage) 
     for unit in ["zeta-bft-hand.service", "zeta-bft-hand.socket"] {
         assert_eq!(node.unit(unit).get("ActiveState"), "inactive", "something started {unit} again");
     }
+
     let finding = "zeta-bft-hand.service: the executor is stopped";
     node.await_until("doctor says so", || node.exec(&["zeta-bft", "doctor"]).out.contains(finding));
+
     node.ask(&["systemctl", "start", "zeta-bft.target"]);
     node.await_replaced("worker.service", &old);
     node.await_state("worker", "healthy");
@@ -214,10 +218,12 @@ fn a_flood_of_refused_requests_delays_no_repair_and_undoes_no_stop(stage: &'stat
     node.ask(&["systemctl", "start", "polkit.service"]);
     let polkit = node.unit("polkit.service");
     let bus = node.unit("dbus.service");
+
     node.ask(&["systemd-run", "--quiet", "--unit=flood", "--uid=zeta-otto", PROGRAM, "flood", "150000"]);
     let cpu = |unit: &Unit| node.ask(&["cat", &format!("/proc/{}/stat", unit.pid())]);
     let idle = cpu(&polkit);
     node.await_until("polkit is busy", || cpu(&polkit) != idle);
+
     let words = ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
     let call =
         [&["timeout", "10", "busctl", "call"], &words[..], &["RestartUnit", "ss", "dbus.service", "fail"]].concat();
@@ -225,6 +231,7 @@ fn a_flood_of_refused_requests_delays_no_repair_and_undoes_no_stop(stage: &'stat
     let refused = node.exec_as("zeta-otto", &call);
     println!("under a flood polkit's answer took {:?} ({})", clock::now().saturating_since(began), refused.code);
     assert!(!refused.ok());
+
     let mut took = Vec::new();
     for _ in 0..5 {
         took.push(repaired_in(&node, "worker.service"));
@@ -234,6 +241,7 @@ fn a_flood_of_refused_requests_delays_no_repair_and_undoes_no_stop(stage: &'stat
     println!("under a flood: repairs took {took:?}; {raced}");
     assert!(took.iter().all(|time| *time < UNDER_FLOOD), "{took:?}");
     raced.assert_the_operator_won(6);
+
     assert!(node.unit("flood.service").runs(), "the flood had ended by itself");
     node.ask(&["systemctl", "stop", "flood.service"]);
     assert_eq!(node.unit("dbus.service").run(), bus.run(), "an unauthorised restart was carried out");

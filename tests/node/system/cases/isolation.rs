@@ -22,10 +22,12 @@ fn an_agent_cannot_read_keys_or_trace_or_signal_other_processes(stage: &'static 
     let node = Node::healthy_with(stage, &Config::acting())?;
     let user = "zeta-bft-lior";
     let all = ["zeta-bft-warden", "zeta-bft-agent@otto", "zeta-bft-agent@vera", "zeta-otto", "zeta-vera", "zeta-lior"];
+
     for key in ["otto", "lior", "vera", "warden", "operator"] {
         let path = format!("/etc/zeta-bft/keys/{key}.pem");
         assert!(!node.exec_as(user, &["cat", &path]).ok(), "{user} reads {path}");
     }
+
     for unit in all {
         let unit = format!("{unit}.service");
         let before = node.unit(&unit);
@@ -33,6 +35,7 @@ fn an_agent_cannot_read_keys_or_trace_or_signal_other_processes(stage: &'static 
         for signal in ["KILL", "STOP", "0"] {
             assert!(!node.exec_as(user, &["kill", "-s", signal, pid]).ok(), "{user} signals {unit}");
         }
+
         // Check that the user cannot trace the process, by trying /proc files that need the same permission as
         // ptrace(2).
         for file in ["mem", "environ", "root/etc/hostname", "fd/0"] {
@@ -48,6 +51,7 @@ fn an_agent_cannot_read_keys_or_trace_or_signal_other_processes(stage: &'static 
         );
         assert_eq!(node.unit(&unit).run(), before.run());
     }
+
     assert!(!node.exec_as(user, &["ls", "/var/lib/zeta-bft/warden"]).ok());
     assert!(!node.exec_as(user, &["systemctl", "restart", "zeta-otto.service"]).ok(), "{user} can restart a unit");
     Ok(())
@@ -114,6 +118,7 @@ fn the_wardens_user_can_start_page_units_and_nothing_else(stage: &'static Stage)
     node.sh("systemd-run --unit=stranger sleep infinity").expect_ok();
     let units = ["worker.service", "zeta-otto.service", "stranger.service", "dbus.service", "zeta-bft-hand.service"];
     let before = units.map(|unit| node.unit(unit).run().to_owned());
+
     for unit in units {
         for (method, signature, rest) in [
             ("StartUnit", "ss", &["fail"][..]),
@@ -128,12 +133,14 @@ fn the_wardens_user_can_start_page_units_and_nothing_else(stage: &'static Stage)
     for unit in ["zeta-bft-rung@worker-0.service", "zeta-bft-page@x.service", "zeta-bft-page@1.timer"] {
         assert!(!manager(&node, "StartUnit", "ss", &[unit, "fail"]), "start of {unit}");
     }
+
     let page = "zeta-bft-page@1234567.service";
     assert!(
         !manager(&node, "StopUnit", "ss", &[page, "fail"]) && !manager(&node, "RestartUnit", "ss", &[page, "fail"])
     );
     assert!(manager(&node, "StartUnit", "ss", &[page, "fail"]), "the warden cannot start a page unit");
     assert_eq!(units.map(|unit| node.unit(unit).run().to_owned()), before);
+
     let transient = ["evil.slice", "fail", "1", "Description", "s", "evil", "0"];
     assert!(!manager(&node, "StartTransientUnit", "ssa(sv)a(sa(sv))", &transient), "it makes units of its own");
     assert!(!manager(&node, "EnableUnitFiles", "asbb", &["1", "worker.service", "false", "true"]));
@@ -197,6 +204,7 @@ fn a_persona_that_fills_its_runtime_directory_blocks_no_repair(stage: &'static S
     let node = Node::healthy_with(stage, &Config::acting())?;
     // Shrink /run, so that the test can fill it quickly.
     node.ask(&["mount", "-o", "remount,size=64M,nr_inodes=20000", "/run"]);
+
     // A Perl script that keeps taking all free inodes, then all free bytes. It takes inodes by making hard links, each
     // of which counts as an inode on tmpfs.
     let greedy = "chdir shift; $| = 1; open F, q(>), q(x); while (1) { $n++ while link q(x), qq(y$n); \
@@ -207,12 +215,14 @@ fn a_persona_that_fills_its_runtime_directory_blocks_no_repair(stage: &'static S
         node.await_until("the directory is full", || node.sh(&format!("test $(wc -l </root/{user}) -gt 2")).ok());
         println!("{user}: {} names", node.ask(&["tail", "-n1", &format!("/root/{user}")]));
     }
+
     for unit in ["zeta-otto.service", "zeta-bft-agent@vera.service", "zeta-bft-hand.service", "zeta-bft-warden.service"]
     {
         let old = node.unit(unit);
         node.signal(unit, "KILL");
         node.await_replaced(unit, &old);
     }
+
     // lior has filled its runtime directories. Its wrapper and agent must still be repaired, because a restart removes
     // the files.
     for unit in ["zeta-lior.service", "zeta-bft-agent@lior.service"] {
@@ -234,6 +244,7 @@ fn a_runtime_directory_is_not_mounted_or_unmounted_while_its_daemon_runs(
         let stopped = node.exec(&["systemctl", "stop", &format!("zeta-bft-room@{folder}.service")]);
         assert!(is_mounted(folder), "{folder}: {stopped}");
     }
+
     // Simulate an upgrade from a package that did not mount the runtime directories: run otto's wrapper in a plain
     // directory. A later `systemctl start` of the running wrapper also starts `zeta-bft-room@`, the unit that mounts
     // the directory. It must skip the mount, which would hide the wrapper's socket.
@@ -246,6 +257,7 @@ fn a_runtime_directory_is_not_mounted_or_unmounted_while_its_daemon_runs(
     let old = node.await_replaced("zeta-otto.service", &before);
     node.ask(&["systemctl", "unmask", "zeta-bft-room@wrap-otto.service"]);
     assert!(!is_mounted("wrap-otto"));
+
     for unit in ["zeta-otto.service", "zeta-bft.target", "zeta-bft-room@wrap-otto.service"] {
         node.ask(&["systemctl", "start", unit]);
     }
@@ -253,6 +265,7 @@ fn a_runtime_directory_is_not_mounted_or_unmounted_while_its_daemon_runs(
     let doctor = node.exec(&["zeta-bft", "doctor"]);
     assert_eq!(doctor.out.matches("not a separate file system").count(), 1, "{doctor}");
     node.await_healthy();
+
     node.signal("zeta-otto.service", "KILL");
     node.await_replaced("zeta-otto.service", &old);
     assert!(is_mounted("wrap-otto"), "a restart mounts the directory");

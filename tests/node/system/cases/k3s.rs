@@ -44,6 +44,7 @@ fn a_dead_etcd_shows_in_readyz(stage: &'static Stage) -> Result<(), Unavailable>
     let kube = Kube::alone(stage, "deadetcd")?;
     kube.start();
     let run = kube.unit("k3s.service").run().to_owned();
+
     for signal in ["KILL", "STOP"] {
         kube.signal("etcd.service", signal);
         kube.await_until("it is not ready", || kube.get(Client::Probe, "/readyz").status == 500);
@@ -54,14 +55,17 @@ fn a_dead_etcd_shows_in_readyz(stage: &'static Stage) -> Result<(), Unavailable>
             livez.status == 500 && failing == ["[-]etcd failed: reason withheld"]
         });
         assert_eq!(kube.get(Client::Probe, "/livez?exclude=etcd").status, 200);
+
         // Kill etcd and wait until systemd has noticed the exit. Until then, `systemctl start` would do nothing.
         kube.sh("systemctl kill -s KILL etcd.service");
         kube.await_until("systemd has noticed the exit", || kube.unit("etcd.service").get("ActiveState") == "failed");
         kube.sh("systemctl reset-failed etcd.service; systemctl start etcd.service").expect_ok();
         kube.await_until("it is ready again", || kube.get(Client::Probe, "/readyz").status == 200);
     }
+
     // The API server must have survived the etcd outage without a restart.
     assert_eq!(kube.unit("k3s.service").run(), run);
+
     // Start the API server without etcd; that start fails after 20 s. To get there, stop the API server before etcd,
     // because the API server cannot shut down without etcd.
     kube.ask(&["systemctl", "stop", "k3s.service"]);

@@ -153,6 +153,7 @@ fn a_k3s_that_hangs_during_startup_is_restarted_once(stage: &'static Stage) -> R
 
 fn a_corrupt_k3s_datastore_is_copied_once_and_k3s_is_left_stopped(stage: &'static Stage) -> Result<(), Unavailable> {
     let kube = with(stage, "")?;
+
     // Stop k3s before damaging the datastore. Otherwise etcd's exit could crash k3s, and that crash would match a
     // different rule.
     kube.ask(&["systemctl", "stop", K3S]);
@@ -161,6 +162,7 @@ fn a_corrupt_k3s_datastore_is_copied_once_and_k3s_is_left_stopped(stage: &'stati
     kube.await_until("etcd ended", || kube.unit("etcd.service").get("ActiveState") == "failed");
     let sums = || kube.ask(&["sh", "-c", &format!("cd {DATASTORE}; find . -type f | sort | xargs sha256sum")]);
     let damaged = sums();
+
     // Make k3s fail with the message that it logs for a corrupt embedded etcd.
     let words = "Failed to reconcile with temporary etcd: walpb: crc mismatch";
     let say =
@@ -168,10 +170,12 @@ fn a_corrupt_k3s_datastore_is_copied_once_and_k3s_is_left_stopped(stage: &'stati
     // Make the fake k3s log a line and sync the journal before it fails. If a process exits at once, journald may not
     // attribute its output to the unit.
     kube.replace_by(&[&say("info", "Starting k3s"), "journalctl --sync", &say("fatal", words), "exit 1"].join("\n"));
+
     kube.ask(&["systemctl", "start", "--no-block", K3S]);
     kube.await_page("copied_aside");
     kube.await_logged_rule("etcd-damaged", "ENVIRONMENT");
     kube.await_until("it is left stopped", || kube.unit(K3S).get("ActiveState") == "inactive");
+
     let starts = kube.starts(K3S);
     assert_no_more_repairs(&kube, starts, &["CRASH copy-aside ok"]);
     assert_eq!(sums(), damaged);
@@ -324,19 +328,23 @@ fn a_k3s_worker_is_judged_only_by_its_kubelet(stage: &'static Stage) -> Result<(
     prepare_kubelet(&machine)?;
     machine.prepare(&format!("/etc/systemd/system/{unit}"), AGENT)?;
     let node = Node::set_up(machine, &Config::acting().with(&subject("role = \"agent\"\n")))?;
+
     node.ask(&["systemctl", "enable", "--now", unit]);
     node.await_healthy();
     // A worker has no API server, and kube-proxy is turned off. Neither counts as a fault.
     node.await_rule("well", "healthy");
+
     let old = node.unit(unit);
     node.ask(&["systemctl", "stop", "kubelet.socket"]);
     let new = node.await_replaced(unit, &old);
     node.await_logged_rule("kubelet-gone", "BROKEN");
     node.await_healthy();
     node.await_until("the repair is judged", || node.k3s_repairs() == ["BROKEN restart ok"]);
+
     node.signal(unit, "KILL");
     node.await_replaced(unit, &new);
     node.await_healthy();
+
     assert_eq!(
         (node.starts(unit), node.k3s_repairs()),
         (3, vec!["BROKEN restart ok".into(), "CRASH restart ok".into()])

@@ -242,12 +242,14 @@ pub fn race(node: &Node, rounds: u64) -> RaceResults {
     let mut revived = Vec::new();
     let mut misjudged = Vec::new();
     let mut longest = Duration::ZERO;
+
     for round in 0..rounds {
         let delay = format!("0.{:03}", round * 60 / rounds);
         let began = clock::now();
         let starts: usize =
             node.exec(&["sh", "-c", race, "sh", &delay]).expect_ok().parse().expect("a number of starts");
         longest = longest.max(clock::now().saturating_since(began));
+
         // Wait for any repair in flight to finish.
         let mut state = String::new();
         node.await_until("the episode is over", || {
@@ -259,6 +261,7 @@ pub fn race(node: &Node, rounds: u64) -> RaceResults {
             misjudged.push((state.clone(), last.unwrap_or_default()));
             node.exec(&["zeta-bft", "release", "worker", "--reason", "the race goes on"]);
         }
+
         // Watch for a late repair. The votes are already cast, so such a repair would start within 300 ms.
         await_true(Duration::from_millis(300), || node.starts("worker.service") > starts);
         if node.starts("worker.service") > starts {
@@ -268,10 +271,12 @@ pub fn race(node: &Node, rounds: u64) -> RaceResults {
             node.await_until("it is stopped again", || !node.unit("worker.service").runs());
             node.await_state("worker", "operator");
         }
+
         node.exec(&["systemctl", "reset-failed"]);
         node.ask(&["systemctl", "start", "worker.service"]);
         node.await_state("worker", "healthy");
     }
+
     let mut windows = node.windows();
     windows.sort_unstable();
     RaceResults { rounds, revived, misjudged, windows, longest }

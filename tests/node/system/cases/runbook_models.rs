@@ -105,19 +105,23 @@ fn start(stage: &'static Stage) -> Result<Node, Unavailable> {
     mock::install(&machine)?;
     let vault = format!("{SERVICE}StateDirectoryMode=0700\n");
     let config = Config::acting().service("tunnel", SERVICE, PAGE_ONLY).service("vault", &vault, PAGE_ONLY);
+
     let node = Node::set_up(machine, &config)?;
     assert_eq!(node.ask(&["ip", "route"]), "", "the CLIs must have no route out");
     node.await_healthy();
     node.await_until("the unused collector exits", || {
         node.unit("zeta-bft-checks.service").get("ActiveState") == "inactive"
     });
+
     mock::serve(&node, "ok");
     mock::configure_cli(&node, "otto", "claude");
     mock::configure_cli(&node, "vera", "codex");
+
     let claude = "cd ~zeta-otto && mkdir .claude && echo MARK-memory | tee CLAUDE.md .claude/CLAUDE.md";
     let codex = r#"cd ~zeta-vera && echo MARK-project >AGENTS.md && echo '[mcp_servers.x]\ncommand="true"' >>.codex/config.toml"#;
     node.exec_as("zeta-otto", &["sh", "-c", claude]).expect_ok();
     node.exec_as("zeta-vera", &["sh", "-c", codex]).expect_ok();
+
     let text = [PERSONAS, BLIND, &unlock("tunnel", false), &unlock("vault", true)].concat();
     fs::write(node.file("/etc/zeta-bft/conf.d/60-runbooks.toml"), text)?;
     node.ask(&["zeta-bft", "apply"]);

@@ -28,6 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(180);
 fn node(stage: &'static Stage) -> Result<Node, Unavailable> {
     let layer = vendors::layer(&stage.lab)?;
     let machine = stage.with_committee_under(&[&layer])?;
+
     let mut config = "mode = \"act\"\n[policy.drill]\nenabled = true\n[page]\n\
                       command = [\"/bin/sh\", \"-c\", \"echo $* | systemd-cat -t paged\", \"page\"]\n"
         .to_owned();
@@ -45,9 +46,11 @@ fn node(stage: &'static Stage) -> Result<Node, Unavailable> {
              [[personas.{persona}.ladder]]\naction = \"page\"\n"
         );
     }
+
     machine.prepare("/etc/zeta-bft/conf.d/50-vendors.toml", &config)?;
     machine.prepare("/etc/zeta-bft/env/lior", "GEMINI_API_KEY=no-key\n")?;
     mock::install(&machine)?;
+
     machine.boot()?;
     let node = Node::on(machine);
     node.ask(&["systemctl", "enable", "--now", "zeta-bft.target"]);

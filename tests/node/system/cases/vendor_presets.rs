@@ -99,22 +99,26 @@ fn start_committee(stage: &'static Stage) -> Result<Node, Unavailable> {
     machine.boot()?;
     let node = Node::on(machine);
     assert_eq!(node.ask(&["ip", "route"]), "", "the CLIs must have no route out");
+
     mock::serve(&node, "shell");
     for Persona { name, harness, .. } in PERSONAS {
         mock::configure_cli(&node, name, harness);
     }
+
     // Install the CLI in the same layout as `npm install --global --prefix ~/.local`.
     let install = format!(
         "mkdir -p {PREFIX}/bin {PREFIX}/lib/node_modules && cp -R {MODULES}/@google {PREFIX}/lib/node_modules && \
          cp -P /usr/bin/gemini {PREFIX}/bin"
     );
     node.exec_as("zeta-lior", &["sh", "-c", &install]).expect_ok();
+
     for name in ["alexa", "riven"] {
         node.ask(&["zeta-bft", "keygen", &format!("/etc/zeta-bft/keys/{name}.pem")]);
     }
     node.ask(&["zeta-bft", "roster", "sign", "--operator-key", "/etc/zeta-bft/keys/operator.pem"]);
     node.ask(&["zeta-bft", "check-config"]);
     node.ask(&["zeta-bft", "init", "--refresh"]);
+
     node.ask(&["systemctl", "enable", "--now", "zeta-bft.target"]);
     node.await_until("five live vendors", || node.quorum().view["vendors_live"] == PERSONAS.len());
     assert_eq!(node.quorum().view["threshold"], QUORUM);

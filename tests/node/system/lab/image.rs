@@ -93,12 +93,14 @@ pub(super) fn cached(
     }
     let key = &data_encoding::HEXLOWER.encode(&hash.finalize())[..16];
     let path = cache.join(format!("{name}-{key}"));
+
     // One lock per layer, so that tests on other layers run while this one is built.
     let lock = File::create(cache.join(format!("{name}-{key}.lock")))?;
     lock.lock()?;
     if path.exists() {
         return Ok(Layer { path });
     }
+
     let partial = cache.join(format!("{name}-{key}.part"));
     if partial.exists() {
         fs::remove_dir_all(&partial)?;

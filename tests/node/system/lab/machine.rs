@@ -103,6 +103,7 @@ impl<'lab> Machine<'lab> {
         assert!(running.is_none(), "{} runs already", self.name);
         let cgroup = self.cgroup();
         fs::create_dir_all(cgroup.join("exec"))?;
+
         let layers: Vec<_> = self.layers.iter().map(|layer| layer.display().to_string()).collect();
         let own_name = self.lab.own_name(&self.name);
         let mut boot = Command::new("unshare");
@@ -113,8 +114,10 @@ impl<'lab> Machine<'lab> {
         boot.arg(format!("--directory={}/root", self.folder.display()));
         boot.arg(format!("--machine={own_name}")).arg(format!("--hostname={}", self.name));
         boot.arg(format!("--network-namespace-path=/run/netns/{own_name}"));
+
         let console = File::create(self.folder.join("console"))?;
         let mut supervisor = boot.stdin(Stdio::null()).stdout(console.try_clone()?).stderr(console).spawn()?;
+
         let mut leader = None;
         await_true(Duration::from_secs(30), || {
             leader = leader_of(supervisor.id());
@@ -127,6 +130,7 @@ impl<'lab> Machine<'lab> {
         };
         *running = Some(Running { supervisor, leader });
         drop(running);
+
         let mut state = String::new();
         let up = await_true(Duration::from_secs(90), || {
             state = self.exec(query).out;

@@ -18,6 +18,7 @@ pub(super) fn check(receipt: &Verified<Receipt>, roster: &Roster) -> Result<Opti
     if matches!(receipt.kind, ReceiptKind::Outcome | ReceiptKind::Abort) {
         return receipt.outcome.map(|_| None).ok_or(misshapen("outcome"));
     }
+
     let RunbookStep { index, undo } = StepId::decode(receipt.rung.0 as usize).runbook().ok_or(misshapen("rung"))?;
     let (runbook, terms, ballots) = match &entry.event {
         Event::UndoStarted(_) if undo && entry.saved.acting().is_some() => return Ok(None),
@@ -27,8 +28,10 @@ pub(super) fn check(receipt: &Verified<Receipt>, roster: &Roster) -> Result<Opti
         },
         _ => return Err(misshapen("runbook")),
     };
+
     let Receipt { episode, before: incarnation, class, at, .. } = **receipt;
     let motion = Motion { runbook, index, terms, episode, incarnation, class, at };
+
     let mut votes = Vec::new();
     for signed in ballots {
         let (member, ballot) = signed.open(roster).ok_or(misshapen("ballot"))?;
@@ -39,5 +42,6 @@ pub(super) fn check(receipt: &Verified<Receipt>, roster: &Roster) -> Result<Opti
         let age = at.saturating_since(Timestamp::from_nanos(ballot.signed_at));
         votes.push(CheckedVote { persona, vendor: member.vendor.clone(), age });
     }
+
     Ok(Some(count_vendors(votes, receipt, roster)?))
 }

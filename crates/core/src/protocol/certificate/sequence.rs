@@ -60,6 +60,7 @@ impl ReceiptSequence {
         let seq = receipt.seq;
         let digest = receipt.envelope().digest();
         let attempt = Attempt { episode: receipt.episode, rung: receipt.rung, round: receipt.round };
+
         match self.seen.get(&seq) {
             Some(known) if known.digest == digest => return Ok(()),
             Some(_) => return Err(SequenceError::Forked { seq }),
@@ -74,6 +75,7 @@ impl ReceiptSequence {
         {
             return Err(SequenceError::Unchained { seq });
         }
+
         if let Some(intent) = receipt.intent {
             match self.seen.get(&intent) {
                 Some(begun) => {
@@ -93,12 +95,14 @@ impl ReceiptSequence {
                 return Err(SequenceError::EndedTwice { intent, first, second: seq });
             }
         }
+
         if receipt.kind == ReceiptKind::Intent
             && let Some(first) = self.begun.insert(attempt, seq)
         {
             let Attempt { episode, rung, round } = attempt;
             return Err(SequenceError::BegunTwice { episode, rung, round, first, second: seq });
         }
+
         let encoded = codec.encode(&Record::Receipt(receipt.envelope().clone()));
         let hash = chain_hash(&receipt.previous, seq, &encoded);
         self.seen.insert(seq, Seen { digest, hash, kind: receipt.kind, attempt, subject: receipt.subject.clone() });

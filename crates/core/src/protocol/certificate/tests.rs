@@ -74,6 +74,7 @@ impl Bench {
             challenge: None,
             budget: 5,
         };
+
         let receipt = Receipt {
             cluster: roster.cluster().clone(),
             node: roster.node().clone(),
@@ -97,6 +98,7 @@ impl Bench {
             at: NOW,
             wall_ms: 0,
         };
+
         let mut bench = Self { roster, episode, receipt, votes: Vec::new(), sessions: Vec::new() };
         voters.iter().for_each(|voter| bench.add_vote(voter));
         bench
@@ -112,6 +114,7 @@ impl Bench {
         let session_key = session_key(voter);
         let e = &self.episode;
         self.sessions.push(session(&self.roster, voter, session_key.public(), 9));
+
         let attestation = Attestation {
             subject: e.subject.clone(),
             incarnation: e.incarnation,
@@ -123,6 +126,7 @@ impl Bench {
             observed_at: NOW - Duration::from_millis(300),
             resume_at: None,
         };
+
         let vote = Vote {
             header: Header {
                 cluster: e.cluster.clone(),
@@ -227,6 +231,7 @@ fn one_mismatched_vote_invalidates_the_certificate() {
         ("choice", |v| v.choice = Choice::Withdraw),
         ("fault_class", |v| v.class = FaultClass::Hang),
     ];
+
     for (wanted, change) in cases {
         let mut bench = crash();
         change(&mut bench.votes[0].0);
@@ -235,6 +240,7 @@ fn one_mismatched_vote_invalidates_the_certificate() {
             other => panic!("{wanted}: {other}"),
         }
     }
+
     let attestations: [fn(&mut Attestation); 7] = [
         |a| a.subject = subject("vera"),
         |a| a.incarnation.boot = BootId([9; 16]),
@@ -405,13 +411,16 @@ fn each_contradiction_between_receipts_has_its_own_error() {
         });
         check_receipt(&sealed, &bench.roster, &Proto).unwrap()
     };
+
     let run = |receipts: &[&CheckedReceipt]| {
         let mut sequence = ReceiptSequence::default();
         receipts.iter().try_for_each(|receipt| sequence.take(receipt, &Proto))
     };
+
     let begin = intent(17);
     run(&[&begin, &begin, &end(20, 17, |_| {})]).unwrap();
     run(&[&end(20, 17, |_| {}), &end(22, 18, |r| r.round = Round(9))]).unwrap();
+
     assert_eq!(run(&[&begin, &end(17, 1, |_| {})]), Err(SequenceError::Forked { seq: 17 }));
     assert_eq!(run(&[&begin, &end(9, 1, |_| {})]), Err(SequenceError::OutOfOrder { seq: 9, last: 17 }));
     assert!(matches!(run(&[&begin, &intent(19)]), Err(SequenceError::BegunTwice { first: 17, second: 19, .. })));

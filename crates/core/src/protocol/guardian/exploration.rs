@@ -49,9 +49,11 @@ impl<C: StatementCodec> Guardian<C> {
             stepped_at,
             due,
         } = self;
+
         let run = session.as_ref().map(|session| (session.incarnation, session.session_key));
         (link, run, seq, observations, votes, observing, health, abstains, receipt.seq).hash(into);
         (heartbeat_due, pace, stepped_at, due).hash(into);
+
         for Published { statement, mismatch } in episodes.values() {
             (&**statement, mismatch).hash(into);
         }

@@ -47,6 +47,7 @@ impl<C: StatementCodec> Guardian<C> {
             Ok(session) => session,
             Err(error) => return reject(error.rejection(), None, out),
         };
+
         let newer = self.session.as_ref().is_none_or(|known| session.incarnation > known.incarnation);
         let own = session.persona == self.config.persona
             && session.session_key == self.config.session_key.public()
@@ -61,14 +62,17 @@ impl<C: StatementCodec> Guardian<C> {
             }
             return reject(if own { Rejection::StaleSession } else { Rejection::WrongAuthor }, None, out);
         }
+
         self.session = Some(session);
         self.link = Link::Open;
+
         // Forget earlier votes, so that they are cast again. They belong to the old session, and the warden may have
         // restarted and lost them.
         self.votes.clear();
         self.observing.clear();
         self.heartbeat_due = now;
         self.relist_heads();
+
         out.push(GuardianEffect::Broadcast(envelope.clone()));
         out.extend(self.last_receipt.clone().map(GuardianEffect::ReceiptToWarden));
         out.extend(self.proofs().cloned().map(GuardianEffect::ProofToWarden));
@@ -95,6 +99,7 @@ impl<C: StatementCodec> Guardian<C> {
         let key = self.warden_key.as_ref().ok_or(Rejection::BadKey)?;
         let statement: Verified<EpisodeStatement> =
             envelope.open(key, &self.config.codec).map_err(|error| error.rejection())?;
+
         let roster = &self.config.roster;
         if statement.cluster != *roster.cluster() || statement.node != *roster.node() {
             return Err(Rejection::WrongNode);
@@ -105,10 +110,12 @@ impl<C: StatementCodec> Guardian<C> {
         if !self.observations.contains_key(&statement.subject) && statement.policy == self.config.policy.digest {
             return Err(Rejection::UnknownSubject);
         }
+
         let known = self.episodes.get(&statement.subject).map(|published| &published.statement);
         if known.is_some_and(|known| (statement.id, statement.round) < (known.id, known.round)) {
             return Err(Rejection::StaleEpisode);
         }
+
         if known.is_none_or(|known| (known.id, known.state) != (statement.id, statement.state)) {
             out.push(GuardianEffect::Event(GuardianEvent::EpisodeChanged {
                 subject: statement.subject.clone(),
@@ -122,6 +129,7 @@ impl<C: StatementCodec> Guardian<C> {
         } else {
             None
         };
+
         // Drop episodes from before the warden's restart, because the warden may no longer have those subjects.
         self.episodes.retain(|_, known| known.statement.id.instance() >= statement.id.instance());
         // A warden with a different policy may name unknown subjects. Limit how many of their episodes are stored.

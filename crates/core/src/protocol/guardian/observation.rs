@@ -315,6 +315,7 @@ impl Observation {
             resume_at: None,
         };
         let unknown = |reason| attest(Verdict::Unknown, Some(FaultClass::Unknown), reason);
+
         let Some(unit) = self.unit.filter(|unit| unit.incarnation.boot == self.boot) else {
             return unknown(Reason::CannotSee);
         };
@@ -325,6 +326,7 @@ impl Observation {
                 service.assess(now, &unit, reading, health, timing);
             return Attestation { evidence, observed_at, ..attest(verdict, class, reason) };
         }
+
         match reading {
             UnitReading::Operator(reason) => return hard(attest(Verdict::Unknown, Some(FaultClass::Operator), reason)),
             UnitReading::Crashed(reason) => return hard(attest(Verdict::Down, Some(FaultClass::Crash), reason)),
@@ -335,6 +337,7 @@ impl Observation {
             let Assessment { verdict, class, evidence, reason, observed_at } = probe.assess(now, incarnation, health);
             return Attestation { evidence, observed_at, ..attest(verdict, class, reason) };
         }
+
         let up = || attest(Verdict::Up, None, Reason::Running);
         let Some(detector) = &self.detector else {
             return hard(up());
@@ -351,11 +354,13 @@ impl Observation {
             Liveness::Unheard => return unknown(Reason::Grace),
             Liveness::Answering => {}
         }
+
         let heard_at = detector.heard_at().unwrap_or(now);
         let up = Attestation { observed_at: heard_at, ..up() };
         if !self.has_ticks {
             return up;
         }
+
         // DOWN normally takes `broken_ticks` failed ticks in a row. After a vote or repair for BROKEN, one is enough.
         // This lasts until a tick ends with a result other than BROKEN.
         let broken = self.broken;
@@ -366,6 +371,7 @@ impl Observation {
             let reason = if in_first_tick { Reason::Starting } else { Reason::Running };
             return if broken.is_some() { unknown(Reason::Grace) } else { Attestation { reason, ..up } };
         };
+
         let before_the_repair = broken.is_some_and(|known| {
             known.incarnation == incarnation && known.repaired_at.is_some_and(|at| last.began_at <= at)
         });

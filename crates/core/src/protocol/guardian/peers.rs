@@ -105,6 +105,7 @@ impl<C: StatementCodec> Guardian<C> {
         if known.is_some_and(|window| window.session().envelope() == envelope) {
             return Ok(());
         }
+
         let session = verify_session(envelope, &self.config.roster, &self.config.codec).map_err(|e| e.rejection())?;
         if session.persona != *from {
             return Err(Rejection::WrongAuthor);
@@ -112,6 +113,7 @@ impl<C: StatementCodec> Guardian<C> {
         if session.boot != self.config.boot {
             return Err(Rejection::WrongBoot);
         }
+
         let Some(peer) = self.peers.get_mut(from) else { return Err(Rejection::UnknownPersona) };
         let incarnation = session.incarnation;
         let newer = match &mut peer.window {
@@ -124,6 +126,7 @@ impl<C: StatementCodec> Guardian<C> {
         if !newer {
             return Err(Rejection::StaleSession);
         }
+
         if let Some(last) = peer.quarantined.take_if(|last| incarnation > *last) {
             peer.mark_handled(last);
             self.distrust(from, false);
@@ -142,6 +145,7 @@ impl<C: StatementCodec> Guardian<C> {
         if peer.quarantined.is_some() {
             return Err(Rejection::Quarantined);
         }
+
         let window = peer.window.as_mut().ok_or(Rejection::NoSession)?;
         let statement = window.open(envelope, &self.config.codec).map_err(|e| e.rejection())?;
         let place = (window.session().session_key, statement.header().seq);
@@ -157,6 +161,7 @@ impl<C: StatementCodec> Guardian<C> {
             }
             Observed::Newest => peer.queue_head(place),
         }
+
         if let GuardianStatement::Heartbeat(heartbeat) = statement {
             let heartbeat = heartbeat.into_inner();
             let heads = heartbeat.heads.clone();
@@ -164,6 +169,7 @@ impl<C: StatementCodec> Guardian<C> {
                 faults(&heartbeat).any(|fault| !peer.heartbeat.iter().flat_map(faults).any(|known| known == fault));
             peer.heartbeat = Some(heartbeat);
             peer.heartbeat_at = Some(now);
+
             if reports_new_fault {
                 self.stay_busy(now);
             }
@@ -252,6 +258,7 @@ impl<C: StatementCodec> Guardian<C> {
         };
         let Some(peer) = self.peers.get_mut(&proven.persona) else { return };
         let newest = peer.window.as_ref().map(StatementWindow::session);
+
         // Find out whether the proof is about the peer's current process. Compare keys, not session numbers: one key
         // can have several sessions, and a faulty agent can choose which of them appears in the proof.
         let same_run = newest.is_some_and(|session| session.session_key == proven.session_key);
@@ -259,14 +266,17 @@ impl<C: StatementCodec> Guardian<C> {
         if peer.quarantined.is_some() || (!same_run && peer.forgiven.is_some_and(|last| proven.incarnation <= last)) {
             return;
         }
+
         peer.proof = Some(proof.clone());
         out.push(GuardianEffect::ProofToWarden(proof.clone()));
         out.push(GuardianEffect::BroadcastProof(proof.clone()));
+
         // The peer has restarted since it equivocated, so do not quarantine it here. The warden decides whether the new
         // process may vote.
         if !same_run && newest > Some(proven.incarnation) {
             return peer.mark_handled(proven.incarnation);
         }
+
         peer.quarantined = newest.max(Some(proven.incarnation));
         self.distrust(&proven.persona, true);
         out.push(GuardianEffect::Event(GuardianEvent::Equivocated {

@@ -77,6 +77,7 @@ impl Service {
         {
             return unknown(Evidence::Hard, reason);
         }
+
         let Some(Sample { reading: sample, at }) = latest else { return unknown(Evidence::Soft, Reason::CannotSee) };
         let as_sampled = Assessment {
             verdict: sample.verdict,
@@ -85,6 +86,7 @@ impl Service {
             reason: sample.reason,
             observed_at: *at,
         };
+
         match (reading, sample.class) {
             (UnitReading::Crashed(_), Some(FaultClass::Crash)) => {
                 Assessment { evidence: Evidence::Hard, observed_at: now, ..as_sampled }

@@ -65,6 +65,7 @@ fn decide(observation: &Observation, episode: &EpisodeStatement, vote: Option<&O
     {
         return Decision::Abstain;
     }
+
     let answered = vote
         .filter(|vote| (vote.ballot.episode, vote.ballot.nonce) == (episode.id, episode.nonce))
         .and_then(|vote| vote.ballot.challenge);
@@ -73,6 +74,7 @@ fn decide(observation: &Observation, episode: &EpisodeStatement, vote: Option<&O
         Some(challenge) if episode.state == StateName::Challenged => return Decision::Observe(challenge),
         _ => answered.filter(|_| class == FaultClass::Broken),
     };
+
     Decision::Approve(Ballot {
         episode: episode.id,
         round: episode.round,
@@ -91,9 +93,11 @@ impl<C: StatementCodec> Guardian<C> {
         if !self.link_is_open() {
             return;
         }
+
         let config = self.config.clone();
         let policy = &config.policy;
         let own_vendor = config.roster.member(&config.persona).map(|member| member.vendor.clone());
+
         for (subject, subject_policy) in &policy.subjects {
             if own_vendor.is_none() || subject_policy.vendor == own_vendor {
                 continue;
@@ -103,11 +107,13 @@ impl<C: StatementCodec> Guardian<C> {
                 // No fault to vote on, and no vote to withdraw.
                 continue;
             }
+
             let Some(published) = self.episodes.get(subject).filter(|published| published.mismatch.is_none()) else {
                 continue;
             };
             let episode = published.statement.clone();
             self.withdraw(now, subject, &episode, out);
+
             let Some(observation) = self.observations.get(subject) else { continue };
             match decide(observation, &episode, self.votes.get(subject)) {
                 Decision::Approve(ballot) => {
@@ -166,6 +172,7 @@ impl<C: StatementCodec> Guardian<C> {
         // If `is_relaxed`, align the vote's renewal with a heartbeat, so that the warden wakes once for both.
         let due = |signed: Timestamp| if is_relaxed { signed.next_multiple_of(renewal * 2) } else { signed + renewal };
         let mut receivers = Receivers::WardenAndPeers;
+
         let Some(observation) = self.observations.get_mut(subject) else { return };
         let observed_at = observation.attestation().observed_at;
         if let Some(vote) = self.votes.get_mut(subject).filter(|vote| vote.ballot == ballot) {
@@ -178,11 +185,13 @@ impl<C: StatementCodec> Guardian<C> {
                 receivers = Receivers::Warden;
             }
         }
+
         if ballot.class == FaultClass::Broken {
             let voted = KnownBroken { incarnation: ballot.incarnation, repaired_at: None, watched: true };
             let known = observation.broken.filter(|known| KnownBroken { repaired_at: None, ..*known } == voted);
             observation.broken = Some(known.unwrap_or(voted));
         }
+
         let renew_at = (ballot.class != FaultClass::Broken).then_some(due(now));
         self.votes.insert(subject.clone(), OwnVote { ballot, signed_at: now, observed_at, renew_at });
         self.sign_vote(now, subject, ballot, Choice::Approve, receivers, out);
@@ -214,11 +223,13 @@ impl<C: StatementCodec> Guardian<C> {
             challenge: ballot.challenge,
             attestation,
         };
+
         let envelope = self.seal(&vote);
         out.push(GuardianEffect::ToWarden(envelope.clone()));
         if receivers == Receivers::WardenAndPeers {
             out.push(GuardianEffect::Broadcast(envelope));
         }
+
         out.push(GuardianEffect::Event(GuardianEvent::Voted {
             subject: subject.clone(),
             episode: ballot.episode,

@@ -98,11 +98,13 @@ impl Ballot {
             ChosenBy::Models => self.answer.as_ref().is_some_and(chose),
             ChosenBy::Operator => false,
         };
+
         let is_same_run = if terms.crash_loop && motion.class == FaultClass::Crash {
             self.incarnation.starts_with(&format!("{}/", motion.incarnation.boot))
         } else {
             self.incarnation == incarnation_text(motion.incarnation)
         };
+
         let fields = [
             (self.policy == terms.policy, "policy"),
             (self.subject == runbook.subject, "subject"),

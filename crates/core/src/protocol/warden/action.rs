@@ -136,6 +136,7 @@ impl<C: StatementCodec> Warden<C> {
         let subject = &self.subjects[name];
         let State::Acting(acting) = &subject.state else { return Some(Refusal::NotActing) };
         let Some(unit) = state else { return Some(Refusal::UnitUnseen) };
+
         let reading = classify_unit(unit, subject.policy.exit_zero, self.now);
         let as_certified = match acting.class {
             FaultClass::Crash => matches!(reading, UnitReading::Crashed(_)),
@@ -143,6 +144,7 @@ impl<C: StatementCodec> Warden<C> {
         };
         // A pending systemd job blocks the repair, except for the start job of a unit that hangs while starting.
         let is_hung_start = unit.activity == Activity::Activating && as_certified;
+
         if self.damage.is_some() {
             Some(Refusal::Journal)
         } else if self.stopping {
@@ -173,6 +175,7 @@ impl<C: StatementCodec> Warden<C> {
         let Some(name) = self.subject_of(attempt, &Phase::Executing) else {
             return self.runbook_acted(attempt, &result, output);
         };
+
         match result {
             // The executor changed nothing, so abort this attempt without counting the step as tried.
             Err(NotDone::Untouched(text)) => self.abort(&name, Refusal::Untouched, &text),
@@ -267,19 +270,23 @@ impl<C: StatementCodec> Warden<C> {
             Some(Action::Rollback { .. }) => self.note_rollback(name, outcome),
             _ => {}
         }
+
         let after = self.subjects[name].unit.map(|unit| unit.incarnation);
         let subject = self.subjects.get_mut(name).expect("it is acting");
         subject.accused = None;
         subject.approved = None;
+
         let blank = self.blank_receipt(name, ReceiptKind::Outcome, acting.attempt, acting.class, acting.incarnation);
         let intent = Some(acting.intent);
         let detail = truncate_detail(detail);
         let seq = self.append_receipt(Receipt { outcome: Some(outcome), after, intent, detail, ..blank });
+
         let subject = name.clone();
         let action = self.action_kind(name, acting.attempt);
         let took = self.now.saturating_since(acting.certified_at);
         let detection = acting.detection;
         self.out.push(WardenEffect::Event(WardenEvent::Repaired { subject, action, outcome, took, detection }));
+
         self.wait_for_close(name, seq, false);
     }
 
@@ -376,6 +383,7 @@ impl<C: StatementCodec> Warden<C> {
         let accumulated = self.accumulated();
         let subject = &self.subjects[name];
         let Some(certificate) = self.certificate(subject, certified.class) else { return };
+
         let attempt = subject.attempt();
         let incarnation = subject.episode.incarnation;
         let class = certified.class;
@@ -383,6 +391,7 @@ impl<C: StatementCodec> Warden<C> {
         let outcome = Some(Outcome::WouldAct);
         let certificate = Some(certificate);
         self.append_receipt(Receipt { outcome, certificate, ..blank });
+
         self.out.push(WardenEffect::Event(WardenEvent::Repaired {
             subject: name.clone(),
             action: self.action_kind(name, attempt),
@@ -390,6 +399,7 @@ impl<C: StatementCodec> Warden<C> {
             took: Duration::ZERO,
             detection: certified.detection,
         }));
+
         if let Some(subject) = self.subjects.get_mut(name) {
             subject.would_have_acted(class);
             subject.acted = true;
@@ -398,6 +408,7 @@ impl<C: StatementCodec> Warden<C> {
             // written no more often than real repairs could run.
             subject.ledger.lengthen_cool_down(&subject.policy.paced(&self.policy.timing), accumulated);
         }
+
         self.new_round(name);
         self.enter(name, State::Suspect, "would_act");
     }
@@ -436,6 +447,7 @@ impl<C: StatementCodec> Warden<C> {
         if Entry::is_in(&open.receipt) {
             return self.reconcile_runbook(&receipt, Entry::of(&open.receipt));
         }
+
         let until = self.now + self.policy.timing.act_timeout;
         let attempt = Attempt { episode: receipt.episode, rung: receipt.rung, round: receipt.round };
         let Some(subject) = self.subjects.get_mut(&receipt.subject) else {
@@ -447,6 +459,7 @@ impl<C: StatementCodec> Warden<C> {
             self.append_end(open.seq, receipt.action, Outcome::Unconfirmed, &text, blank);
             return;
         };
+
         subject.acted = true;
         subject.reason = "warden_restarted";
         subject.state = State::Reconciling {
@@ -464,6 +477,7 @@ impl<C: StatementCodec> Warden<C> {
         let State::Reconciling { intent, attempt, before, class, action, .. } = self.subjects[name].state else {
             return;
         };
+
         if action == ActionKind::CopyAside {
             // Page now, because the interrupted copy may have left the unit stopped. No page would follow later: the
             // unit would look as if the operator had stopped it.
@@ -479,12 +493,14 @@ impl<C: StatementCodec> Warden<C> {
         if self.subjects[name].policy.rollback_step() == Some(attempt.rung) {
             self.note_rollback(name, outcome);
         }
+
         if outcome == Outcome::Abandoned && action.starts_anew(class) {
             // The unit has not restarted, so the step did not happen and counts as untried.
             let subject = self.subjects.get_mut(name).expect("it is reconciling");
             subject.ledger.untry_rung(attempt.rung);
             self.journal_ledger(name);
         }
+
         let after = self.subjects[name].unit.map(|unit| unit.incarnation);
         let blank = Receipt { after, ..self.blank_receipt(name, ReceiptKind::Outcome, attempt, class, before) };
         let seq = self.append_end(intent, action, outcome, "the warden was restarted", blank);

@@ -133,10 +133,12 @@ pub(super) fn agents(roster: &Roster, recovered: &Recovered, now: Timestamp) -> 
         let proof = recovered.quarantined.iter().find(|(name, _)| name == persona);
         proof.map(|(_, proof)| proof.first.key)
     };
+
     let forgiven = |persona: &PersonaId| {
         let readmitted = recovered.readmitted.iter().find(|(name, _)| name == persona);
         readmitted.map_or_else(Forgiveness::default, |(_, forgiven)| *forgiven)
     };
+
     roster
         .members()
         .map(|member| {
@@ -224,6 +226,7 @@ impl<C: StatementCodec> Warden<C> {
             .find(|persona| SubjectName::agent(persona) == unit.subject)
             .cloned()
             .ok_or_else(|| (Rejection::NotAnAgent, format!("{} is not an agent in the roster", unit.subject)))?;
+
         if unit.main_pid != peer.pid {
             let text =
                 format!("process {} is not the main process of {} (pid {})", peer.pid, unit.subject, unit.main_pid);
@@ -236,6 +239,7 @@ impl<C: StatementCodec> Warden<C> {
                 format!("the agent of {persona} must run as uid {uid}, but the caller is uid {}", peer.uid),
             ));
         }
+
         let (verified, _) = verify_request(request, &persona, &self.roster, &self.codec)
             .map_err(|error| (error.rejection(), error.to_string()))?;
         if verified.nonce != nonce {
@@ -244,6 +248,7 @@ impl<C: StatementCodec> Warden<C> {
         if verified.roster != self.roster.digest() {
             return Err((Rejection::RosterMismatch, "the agent and the warden loaded different rosters".to_owned()));
         }
+
         let burnt = &self.agents[&persona].burnt;
         if burnt.len() > MAX_BURNT_KEYS {
             let text = format!(
@@ -256,6 +261,7 @@ impl<C: StatementCodec> Warden<C> {
             let text = format!("{persona} signed conflicting statements under this session key; restart its agent");
             return Err((Rejection::BurntKey, text));
         }
+
         let session = self.sign_session(&verified, request, peer.uid, unit);
         let verified = verify_session(&session, &self.roster, &self.codec)
             .map_err(|error| (error.rejection(), format!("the warden's own session does not verify: {error}")))?;
@@ -328,6 +334,7 @@ impl<C: StatementCodec> Warden<C> {
             Ok(found) => found,
             Err((reason, persona)) => return self.reject(reason, persona),
         };
+
         let conflicts = self.has_conflicting_digest(&persona, statement.header(), envelope);
         let agent = self.agents.get_mut(&persona).expect("it was just found");
         let window = agent.window.as_mut().expect("its session was just compared");
@@ -339,6 +346,7 @@ impl<C: StatementCodec> Warden<C> {
             Observed::Newest | Observed::Late if conflicts => self.out.push(WardenEffect::Show(envelope.clone())),
             Observed::Newest | Observed::Late => {}
         }
+
         let header = statement.header();
         let of_roster = (header.roster, header.roster_epoch) == (self.roster.digest(), self.roster.epoch());
         let matches = of_roster && header.policy == self.policy.digest;
@@ -346,6 +354,7 @@ impl<C: StatementCodec> Warden<C> {
         if !current {
             return self.reject(Rejection::OldSession, Some(persona));
         }
+
         let counts = matches && !agent.quarantined;
         match statement {
             GuardianStatement::Heartbeat(heartbeat) => {
@@ -402,12 +411,14 @@ impl<C: StatementCodec> Warden<C> {
         if seq <= agent.heartbeat_seq {
             return;
         }
+
         let was_live = agent.heartbeat_at.is_some_and(|at| now.saturating_since(at) <= verdict_ttl);
         self.heartbeat_news += u64::from(!was_live || !counts || agent.health != heartbeat.health);
         agent.heartbeat_seq = seq;
         agent.heartbeat_at = Some(now);
         agent.health = heartbeat.health;
         let vendor = agent.vendor.clone();
+
         if !counts {
             for subject in self.subjects.values_mut() {
                 subject.words.remove(persona);
@@ -415,6 +426,7 @@ impl<C: StatementCodec> Warden<C> {
             }
             return;
         }
+
         agent.counted_at = now;
         let reported = &heartbeat.attestations;
         let in_order = reported.is_sorted_by(|one, next| one.subject < next.subject);
@@ -428,6 +440,7 @@ impl<C: StatementCodec> Warden<C> {
             let displayed = |of: &Attestation| (of.incarnation, of.verdict, of.class, of.reason, of.resume_at);
             let before = subject.words.get(persona).map(|known| displayed(&known.attestation));
             self.heartbeat_news += u64::from(before != verdict.map(displayed));
+
             subject.votes.heard(persona, session, seq, verdict);
             if subject.words.get(persona).is_some_and(|latest| latest.seq > seq) {
                 // A vote that was sent after this heartbeat has already arrived. Keep its newer verdict.
@@ -457,6 +470,7 @@ impl<C: StatementCodec> Warden<C> {
         let Some(subject) = self.subjects.get(&vote.subject) else {
             return self.reject(Rejection::UnknownSubject, Some(persona));
         };
+
         let ttl = self.ballot(subject, vote.class).ttl;
         let name = vote.subject.clone();
         let kind = vote.choice.as_str();
@@ -467,6 +481,7 @@ impl<C: StatementCodec> Warden<C> {
             vendor: subject.policy.vendor.as_ref(),
             ttl,
         };
+
         let seq = vote.header.seq;
         let reported = (vote.choice == Choice::Approve).then(|| vote.attestation.clone());
         let is_superseded = subject.words.get(&persona).is_some_and(|latest| {
@@ -477,6 +492,7 @@ impl<C: StatementCodec> Warden<C> {
         if reported.is_some() && is_superseded {
             return self.reject(Rejection::Stale, Some(persona));
         }
+
         match subject.votes.take(now, vote, &vendor, ballot) {
             Ok(()) => {
                 // Store the observation in an APPROVE vote as the agent's latest verdict.
@@ -501,6 +517,7 @@ impl<C: StatementCodec> Warden<C> {
         };
         let persona = proven.persona.clone();
         let Some(agent) = self.agents.get_mut(&persona) else { return };
+
         // A proof of equivocation stays valid after the agent restarts, unless the operator has forgiven it. Otherwise
         // a faulty agent could escape quarantine through a restart of itself or of the warden.
         if agent.has_forgiven(&proven) || self.damage.is_some() {
@@ -515,12 +532,14 @@ impl<C: StatementCodec> Warden<C> {
             }
             return;
         }
+
         agent.quarantined = true;
         agent.burnt.push(proven.session_key);
         for subject in self.subjects.values_mut() {
             subject.votes.forget(&persona);
             subject.words.remove(&persona);
         }
+
         self.raise_set_epoch();
         self.append(Record::Quarantine { persona: persona.clone(), proof });
         self.out.push(WardenEffect::Event(WardenEvent::Equivocated { persona }));

@@ -88,11 +88,13 @@ impl<C: StatementCodec> Warden<C> {
                 .push(WardenEffect::Event(WardenEvent::Rejected { reason: Rejection::UnaskedAnswer, persona: None }));
             return;
         };
+
         let patience = self.policy.timing.hang.patience;
         let now = self.now;
         self.new_round(&name);
         let subject = self.subjects.get_mut(&name).expect("it was just found");
         subject.answered = (subject.answered + 1).min(3);
+
         // The subject answered, so it was not hung. Back off before challenging it again: wait 2, 4 and then 8 hang
         // timeouts (`patience`). Subtract one timeout, because the agents already wait that long before they vote.
         subject.soft_from = now + patience * ((1 << subject.answered) - 1);
@@ -153,10 +155,12 @@ impl<C: StatementCodec> Warden<C> {
             _ => None,
         });
         let Some((name, challenged)) = matching else { return };
+
         if !challenged.silent {
             challenged.cpu_before = reading;
             return;
         }
+
         let class = challenged.class;
         let detection = challenged.detection;
         let Some((before, after)) = challenged.cpu_before.zip(reading) else {
@@ -167,6 +171,7 @@ impl<C: StatementCodec> Warden<C> {
             self.page(PageCause::CpuTimeUnknown, Some(&name), &text);
             return self.dismiss_challenge(&name, Refusal::CpuTimeUnknown);
         };
+
         match after.kept_since(before, time) {
             None => {
                 self.subjects.get_mut(&name).expect("it was just found").kept = 0;
@@ -215,16 +220,19 @@ impl<C: StatementCodec> Warden<C> {
         if self.is_frozen(subject) {
             return Some(Move::To(State::Suspect, "frozen"));
         }
+
         let tally = self.tally(subject, *class);
         if !tally.is_quorum(&self.roster) {
             return Some(Move::To(State::Suspect, "votes_gone"));
         }
+
         if *class == FaultClass::Broken {
             if self.is_confirmed_by_voters(&tally, *nonce) {
                 return Some(Move::Certify(*class, Some(*nonce), *detection));
             }
             return (self.now >= *deadline).then_some(Move::To(State::Suspect, "not_observed_again"));
         }
+
         match (self.now >= *deadline, silent) {
             (false, _) => None,
             // The warden itself is running late, so an answer may have arrived in time and still be unread. Ignore the

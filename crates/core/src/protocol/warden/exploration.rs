@@ -90,11 +90,13 @@ impl<C: StatementCodec + Clone> Warden<C> {
             runbooks,
             out: _,
         } = self;
+
         (boot, nonces_issued, instance, sessions_opened, episodes_opened, head.seq).hash(into);
         (boot_record, booted, damage.is_some(), stopping, started_at, accumulated_before, accumulated_saved).hash(into);
         (now, wall_ms, set_epoch, certified, places, node, nonces, holds, known_from).hash(into);
         (soft_from, mass_accusation, disputes, broken).hash(into);
         (restored, runbooks, downtimes, retries).hash(into);
+
         gate.iter().for_each(|gate| gate.hash(into));
         subjects.values().for_each(|subject| hash_subject(subject, into));
         for (persona, agent) in agents {
@@ -133,6 +135,7 @@ fn hash_subject(subject: &Subject, into: &mut impl Hasher) {
         soft_from,
         would_have,
     } = subject;
+
     (name, unit, ledger, words, state, since, episode).hash(into);
     published.as_ref().map(|(statement, _)| statement).hash(into);
     (approved, acted, unjudged, asked, answered, kept, soft_from, would_have).hash(into);

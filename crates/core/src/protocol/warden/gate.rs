@@ -321,6 +321,7 @@ impl<C: StatementCodec> Warden<C> {
         let Some(gate) = &self.gate else { return };
         let silent = self.now.saturating_since(gate.reported_at) >= PAGE_AFTER_SILENCE;
         let waited = gate.waiting_since.map(|since| self.now.saturating_since(since));
+
         let waiting = self.gated_subject().filter(|k3s| self.awaits_slot(k3s));
         if let Some((k3s, waited)) = waiting.zip(waited.filter(|waited| *waited >= gate.page_after)) {
             let why = if silent { Some("the fleet process is silent") } else { gate.blocker.as_deref() };
@@ -330,6 +331,7 @@ impl<C: StatementCodec> Warden<C> {
             } else {
                 (PageCause::FleetWait, "its repair")
             };
+
             let name = k3s.name.clone();
             let seconds = waited.as_secs();
             let why = why.unwrap_or("the fleet process has given no reason");
@@ -339,6 +341,7 @@ impl<C: StatementCodec> Warden<C> {
             );
             self.page(cause, Some(&name), &text);
         }
+
         if silent && self.node_wide_hold().is_none() {
             self.page(PageCause::FleetProcess, None, &format!("{SILENT_MESSAGE}. Check zeta-bft-fleet.service"));
         }

@@ -150,6 +150,7 @@ impl<C: StatementCodec> Warden<C> {
             Some(challenge) => self.is_confirmed_by_voters(&tally, challenge),
             None => tally.is_quorum(&self.roster),
         };
+
         // If the quorum is lost but systemd still reports the crash, stay in `Certified` and wait for the votes to
         // return. Otherwise an agent that keeps voting and withdrawing could flip the state a hundred times a second
         // during the cool-down. This does not apply once the repair is queued to run (`place` is set).
@@ -166,6 +167,7 @@ impl<C: StatementCodec> Warden<C> {
         if self.now >= certified.deadline {
             return Some(Move::NewRound(State::Suspect, "waited_too_long"));
         }
+
         if self.is_retrying(&subject.name) {
             let is_wanted = self.count_vendors(&tally, |seen| subject.is_worth_a_retry(seen)) >= self.roster.q();
             let may_run = is_wanted && self.budget_allows_retry(subject).is_ok();
@@ -174,6 +176,7 @@ impl<C: StatementCodec> Warden<C> {
         if let Some(detour) = self.rollback_move(subject, &tally) {
             return Some(detour);
         }
+
         // For k3s, the step depends on the cause that the votes name. If the voters disagree, `wanted_step` returns
         // `None`, and the warden waits for more votes until `certified.deadline`.
         let wanted = self.wanted_step(subject, &tally)?;
@@ -183,6 +186,7 @@ impl<C: StatementCodec> Warden<C> {
         let Some(rung) = subject.policy.ladder.get(wanted) else {
             return Some(Move::NextStep("ladder_spent"));
         };
+
         let cooled_down = subject.ledger.cool_down_left(self.accumulated()).is_zero();
         if self.policy.mode == Mode::Observe {
             return cooled_down.then_some(Move::WouldAct);
@@ -196,6 +200,7 @@ impl<C: StatementCodec> Warden<C> {
         if rung.action == Action::Page {
             return Some(Move::Page);
         }
+
         if rung.consent == Consent::QuorumAndOperator && !self.is_approved(subject, class) {
             let until = self.now + self.policy.timing.approval;
             return Some(Move::To(State::AwaitingApproval { class, until }, "needs_approval"));
@@ -203,6 +208,7 @@ impl<C: StatementCodec> Warden<C> {
         if let Err(spent) = self.budget_allows(subject) {
             return Some(Move::OutOfBudget(spent));
         }
+
         self.start_move(subject, certified)
     }
 

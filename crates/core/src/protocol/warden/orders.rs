@@ -97,10 +97,12 @@ impl<C: StatementCodec> Warden<C> {
             self.out.push(WardenEffect::Reply { to: reply, answer });
             return;
         }
+
         let wall = self.wall_ms / 1000;
         let forgiveness = self.forgiveness(&order);
         let record = Record::Operator { uid, order: order.clone(), reason: reason.clone(), wall, forgiveness };
         self.append(record);
+
         let text = match order {
             OperatorOrder::Hold { subject, until } => self.hold(uid, subject, until, reason),
             OperatorOrder::Release { subject } => self.release(subject.as_ref()),
@@ -119,6 +121,7 @@ impl<C: StatementCodec> Warden<C> {
             }
             _ => Ok(()),
         };
+
         match order {
             // A hold can be released even after its subject was removed from the configuration.
             OperatorOrder::Release { subject } if self.holds.contains_key(subject) => Ok(()),
@@ -166,11 +169,13 @@ impl<C: StatementCodec> Warden<C> {
         self.holds.remove(&which.cloned());
         self.runbooks.release(which);
         self.expect_new_repairs(which);
+
         let accumulated = self.accumulated();
         if which.is_none() {
             self.node.begin_day(accumulated);
             self.journal_node();
         }
+
         let names = self.subjects.keys().filter(|name| which.is_none_or(|wanted| wanted == *name));
         let names: Vec<_> = names.cloned().collect();
         let mut still_held = Vec::new();
@@ -179,12 +184,14 @@ impl<C: StatementCodec> Warden<C> {
             if own_hold.is_some_and(|hold| hold.is_in_force(self.now, self.wall_ms)) {
                 still_held.push(name.as_str());
             }
+
             let subject = &self.subjects[name];
             // A subject that has recovered is no longer Held, but its budget may still be spent.
             let lacks_budget =
                 subject.state == State::Healthy && subject.ledger.allows(&subject.policy.budget, accumulated).is_err();
             let paused_by = self.paused_by(subject).or(lacks_budget.then_some(HeldBy::Budget));
             let held = paused_by.is_some() && still_held.last() != Some(&name.as_str());
+
             let subject = self.subjects.get_mut(name).expect("the name was just listed");
             if held {
                 match paused_by {
@@ -200,6 +207,7 @@ impl<C: StatementCodec> Warden<C> {
             } else {
                 continue;
             }
+
             self.journal_ledger(name);
             if held {
                 // The operator knows of the fault, so the new attempt gets its full time before a page.
@@ -212,6 +220,7 @@ impl<C: StatementCodec> Warden<C> {
                 self.enter(name, State::Healthy, "released");
             }
         }
+
         match which {
             Some(name) if names.is_empty() => format!("{name} is released; it is no longer configured"),
             _ if self.fleet_hold().is_some() => {

@@ -233,6 +233,7 @@ impl<C: StatementCodec> Warden<C> {
         };
         let seen = self.subjects.values().map(|subject| (up_vendors(subject), self.is_accused_now(subject)));
         let seen: Vec<_> = seen.collect();
+
         let q = self.roster.q();
         for (subject, (up_vendors, accused)) in self.subjects.values_mut().zip(seen) {
             subject.accused = subject
@@ -241,6 +242,7 @@ impl<C: StatementCodec> Warden<C> {
             if let Some(accused) = subject.accused.as_mut().filter(|_| up_vendors > 0) {
                 accused.fruitless = None;
             }
+
             let Some(at_once) = accused else { continue };
             let known = subject.accused.unwrap_or(Accused { until: now, ..Accused::default() });
             let since = Some(now.saturating_since(known.until)).filter(|since| *since <= ttl).unwrap_or_default();
@@ -274,6 +276,7 @@ impl<C: StatementCodec> Warden<C> {
             if accused.until != self.now || !lasts || self.awaits_slot(subject) || self.is_retrying(name) {
                 return None;
             }
+
             let recent = accused.fruitless.filter(|(_, at, _)| self.now.saturating_since(*at) < patience);
             let agreed = matches!(subject.state, State::Certified(_))
                 || VOTABLE.iter().any(|class| self.quorum_reports_down(subject, *class));
@@ -284,6 +287,7 @@ impl<C: StatementCodec> Warden<C> {
                 Some((_, at, _)) if agreed || self.now.saturating_since(at) < self.verdict_ttl() => return None,
                 _ => None,
             };
+
             let (cause, text) = match fruitless {
                 None => (
                     PageCause::NoQuorum,
@@ -314,6 +318,7 @@ impl<C: StatementCodec> Warden<C> {
             let name = &subject.name;
             let agreed_on = |test: &dyn Fn(&Attestation) -> bool| self.quorum_reports(subject, test);
             let is_environment = |verdict: &Attestation| verdict.class == Some(FaultClass::Environment);
+
             let environment = agreed_on(&is_environment).then(|| {
                 // Name a reason only if a quorum agrees on it, because a single agent may lie.
                 let why = Reason::ALL
@@ -326,6 +331,7 @@ impl<C: StatementCodec> Warden<C> {
                 }
                 ((PageCause::Environment, name.clone(), text), why.copied())
             });
+
             let has_quorum = |why: &&Reason| {
                 agreed_on(&|verdict: &Attestation| verdict.repairable_fault().is_none() && verdict.reason == **why)
             };
@@ -339,6 +345,7 @@ impl<C: StatementCodec> Warden<C> {
                     format!("{name} needs attention; no automatic repair applies. See `zeta-bft explain {name}`");
                 ((PageCause::WantsHuman, name.clone(), text), Some(*why))
             });
+
             environment.into_iter().chain(needs_operator)
         })
     }

@@ -18,6 +18,7 @@ impl<C: StatementCodec> Warden<C> {
         if !self.booted || self.damage.is_some() {
             return;
         }
+
         let names: Vec<_> = self.subjects.keys().cloned().collect();
         for name in names {
             let subject = &self.subjects[&name];
@@ -32,6 +33,7 @@ impl<C: StatementCodec> Warden<C> {
                 State::Certified(Certified { challenge, .. }) => *challenge,
                 _ => None,
             };
+
             let statement = EpisodeStatement {
                 set_epoch: self.set_epoch,
                 state,
@@ -42,6 +44,7 @@ impl<C: StatementCodec> Warden<C> {
             if subject.published.as_ref().is_some_and(|(last, _)| *last == statement) {
                 continue;
             }
+
             let envelope = Envelope::seal(&statement, &self.key, &self.codec);
             let subject = self.subjects.get_mut(&name).expect("the name was just listed");
             subject.published = Some((statement, envelope.clone()));
@@ -56,6 +59,7 @@ impl<C: StatementCodec> Warden<C> {
         let ledger =
             entry.map_or_else(|| Ledger::full(&policy.budget, accumulated), |e| Ledger::from_entry(e, &policy.budget));
         let spent = ledger.exhausted || ledger.rung.0 as usize >= policy.ladder.len();
+
         let episode = EpisodeStatement {
             cluster: self.roster.cluster().clone(),
             node: self.roster.node().clone(),
@@ -73,6 +77,7 @@ impl<C: StatementCodec> Warden<C> {
             challenge: None,
             budget: ledger.tokens,
         };
+
         Subject {
             name: name.clone(),
             policy,

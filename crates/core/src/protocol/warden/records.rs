@@ -143,6 +143,7 @@ impl<C: StatementCodec> Warden<C> {
             (self.is_healthy(subject), judged, judged && self.quorum_reports_working(subject))
         };
         let observed: Vec<_> = self.subjects.values().map(observed).collect();
+
         let mut earned = Vec::new();
         for ((name, subject), (healthy, judged, works)) in self.subjects.iter_mut().zip(observed) {
             if judged {
@@ -155,6 +156,7 @@ impl<C: StatementCodec> Warden<C> {
                 subject.episode.rung = subject.ledger.rung;
                 earned.push(name.clone());
             }
+
             if subject.unit.is_none() {
                 // The unit's state is briefly unknown. Keep the healthy time counted so far; the next state will show
                 // whether the unit kept running.
@@ -170,6 +172,7 @@ impl<C: StatementCodec> Warden<C> {
                 earned.push(name.clone());
             }
         }
+
         if self.damage.is_none() && self.booted {
             for name in earned {
                 self.journal_ledger(&name);

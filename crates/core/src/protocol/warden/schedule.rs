@@ -61,6 +61,7 @@ impl<C: StatementCodec> Warden<C> {
         };
         let mut taken: BTreeSet<VendorId> =
             self.subjects.values().filter(|s| has_place(s)).filter_map(|s| s.policy.vendor.clone()).collect();
+
         let mut waiting: Vec<_> = self
             .subjects
             .values()
@@ -76,6 +77,7 @@ impl<C: StatementCodec> Warden<C> {
             })
             .collect();
         waiting.sort();
+
         for (_, name, vendor) in waiting {
             if vendor.is_some_and(|vendor| !taken.insert(vendor)) {
                 continue;
@@ -211,6 +213,7 @@ impl<C: StatementCodec> Warden<C> {
     pub fn next_deadline(&self) -> Option<Timestamp> {
         let mut due: Vec<Timestamp> = Vec::new();
         let on_clock = |accumulated: Duration| self.now + accumulated.saturating_sub(self.accumulated());
+
         for subject in self.subjects.values() {
             due.extend(subject.state.deadline());
             if subject.state.is_open() && subject.state != State::Healthy {
@@ -223,6 +226,7 @@ impl<C: StatementCodec> Warden<C> {
                 due.push(subject.soft_from);
                 due.push(self.soft_from);
             }
+
             if let State::Acting(acting) = &subject.state {
                 due.push(acting.slot_until);
             }
@@ -235,12 +239,14 @@ impl<C: StatementCodec> Warden<C> {
                 due.push(self.now + Duration::from_secs(60));
             }
         }
+
         let freeze = self.policy.timing.pair_freeze;
         due.extend(self.disputes.values().map(|since| *since + freeze));
         due.extend(self.mass_freeze());
         due.extend(self.runbooks.needs_timer().then(|| self.now + Duration::from_secs(1)));
         due.extend(self.holds.values().filter_map(|hold| hold.ends));
         due.extend(self.clock_due().map(on_clock));
+
         due.into_iter().filter(|at| *at > self.now).min()
     }
 }

@@ -51,6 +51,7 @@ impl<C: StatementCodec> Warden<C> {
     pub fn view(&self, now: Timestamp) -> WardenView {
         let may_vote = |agent: &&Agent| self.is_live(agent, now) && agent.policy_matches != Some(false);
         let live: BTreeSet<_> = self.agents.values().filter(may_vote).map(|g| g.vendor.clone()).collect();
+
         let personas = self
             .agents
             .iter()
@@ -77,6 +78,7 @@ impl<C: StatementCodec> Warden<C> {
                 until: hold.until,
             })
             .collect();
+
         let frozen_until = if let Some(until) = self.mass_freeze() {
             Some((until, "mass_accusation"))
         } else if now < self.soft_from {
@@ -86,6 +88,7 @@ impl<C: StatementCodec> Warden<C> {
             let ends = self.disputes.values().map(|since| *since + freeze).filter(|until| now < *until).max();
             ends.map(|until| (until, "mutual_accusation"))
         };
+
         WardenView {
             instance: self.instance,
             personas,
@@ -111,6 +114,7 @@ impl<C: StatementCodec> Warden<C> {
             .flat_map(|class| self.tally(subject, *class).votes)
             .map(|vote| (**vote).clone())
             .collect();
+
         SubjectStatus {
             subject: subject.name.clone(),
             state: self.state_name(subject),

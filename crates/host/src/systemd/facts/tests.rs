@@ -111,6 +111,7 @@ fn unit_properties_recorded_from_real_systemd_are_classified_correctly() {
             assert_eq!(reading(SYSTEMD_257, situation, exit_zero), expected, "257: {situation}");
         }
     }
+
     let disabled = classify_unit(&state(&recorded("killed"), Memory::default()), ExitZero::Operator, clocks().boot);
     assert_eq!(disabled, Operator(Reason::Disabled));
 }

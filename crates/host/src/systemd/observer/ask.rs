@@ -95,6 +95,7 @@ impl Observer {
                 }
             },
         }
+
         Ok(())
     }
 
@@ -188,6 +189,7 @@ impl Observer {
         {
             return refusal(error);
         }
+
         let queued = match job {
             Job::Restart | Job::ResetAndRestart => self.attend(manager.restart_unit(&unit, FAIL)).await?,
             Job::Stop => {
@@ -197,12 +199,14 @@ impl Observer {
                 self.attend(manager.stop_unit(&unit, if leftover { "replace" } else { FAIL })).await?
             }
         };
+
         let window_us = clock::monotonic().saturating_since(began).as_micros();
         let queued = match queued {
             Ok(job) => job.to_string(),
             Err(error) => return refusal(error),
         };
         tracing::info!(unit, ?job, window_us, "queued systemd job");
+
         let stopped = self.units.get(&path).and_then(|watched| watched.memory.stopped);
         if job != Job::Stop && stopped == Some(run.invocation) {
             tracing::warn!(unit, "the operator stopped the unit during the restart; stopping it again");

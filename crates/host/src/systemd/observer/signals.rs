@@ -24,6 +24,7 @@ impl Observer {
         if message.message_type() != Type::Signal {
             return Ok(false);
         }
+
         let header = message.header();
         let sender = header.sender().map(|name| name.as_str()).unwrap_or_default();
         let member = header.member().map(|name| name.as_str()).unwrap_or_default();
@@ -35,6 +36,7 @@ impl Observer {
         if sender != self.owner {
             return Ok(false);
         }
+
         let path = header.path().map(|path| path.to_string());
         match member {
             "PropertiesChanged" => {
@@ -66,6 +68,7 @@ impl Observer {
             "UnitFilesChanged" => return Ok(true),
             _ => {}
         }
+
         Ok(false)
     }
 

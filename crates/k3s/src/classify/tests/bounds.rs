@@ -29,9 +29,11 @@ fn conditions_switch_exactly_at_their_thresholds() {
     assert!(!holds("{ certificate_within = \"1h\" }", &ending(3601)));
     assert!(holds("{ certificate_within = \"0s\" }", &ending(0)));
     assert!(!holds("{ ca_within = \"1h\" }", &ending(0)), "a leaf is not a CA");
+
     let old = |seconds| Sample { age: Some(Duration::from_secs(seconds)), ..well() };
     assert!(holds("{ older_than = \"5m\" }", &old(300)) && !holds("{ older_than = \"5m\" }", &old(299)));
     assert!(!holds("{ older_than = \"0s\" }", &Sample { age: None, ..well() }));
+
     let room = |bytes, inodes| {
         let mut sample = well();
         sample.mounts[0].free_bytes = bytes;
@@ -42,6 +44,7 @@ fn conditions_switch_exactly_at_their_thresholds() {
     let inodes = "{ free_inodes_below = 10 }";
     assert!(holds(bytes, &room(1023, 9)) && !holds(bytes, &room(1024, 9)));
     assert!(holds(inodes, &room(1023, 9)) && !holds(inodes, &room(1023, 10)));
+
     let others = |others| Sample { others, ..well() };
     let half = "{ others_failing = 50 }";
     assert!(holds(half, &others((4, 2))) && !holds(half, &others((4, 1))) && !holds(half, &others((0, 0))));
@@ -122,6 +125,7 @@ fn a_fatal_log_line_keeps_matching_rules_until_k3s_is_seen_healthy() {
     let fatal = words(7, "level=fatal msg=\"Node password rejected\"");
     let well = || Sample { age: Some(Duration::from_secs(600)), ..well() };
     assert_eq!(found(&Sample { fatal: fatal.clone(), ..well() }).row, "well");
+
     for doubtful in [
         Sample { kubelet: Probe::TimedOut, ..well() },
         Sample { livez: Probe::Stranger, ..well() },
@@ -139,6 +143,7 @@ fn a_fatal_log_line_keeps_matching_rules_until_k3s_is_seen_healthy() {
         let finding = found(&Sample { fatal: fatal.clone(), ..doubtful });
         assert_eq!((finding.row.as_str(), finding.act), ("token-or-password", Act::None), "{finding}");
     }
+
     // Once k3s is healthy, an operator's `same_fatal` rule must not match the earlier fatal line either.
     let mut driver = Driver::new(judge_with(
         "[[faults]]\nname = \"ours\"\nwhen = { same_fatal = 1 }\nclass = \"ENVIRONMENT\"\npage = true\nsays = \"Ours.\"",

@@ -39,6 +39,7 @@ fn a_rule_for_a_specific_cause_wins_over_general_symptom_rules_in_every_k3s_stat
     let (exits, symptoms): (Vec<_>, Vec<_>) = fixtures(Table::is_general).into_iter().partition(|(_, exit)| *exit);
     // Repeat the symptom lines three times, so that they rank as the most significant errors.
     let symptoms = symptoms.into_iter().map(|(lines, _)| lines).collect::<String>().repeat(3);
+
     let mut compared = 0;
     for (cause, is_exit) in fixtures(Table::is_specific) {
         for (role, state) in [
@@ -54,6 +55,7 @@ fn a_rule_for_a_specific_cause_wins_over_general_symptom_rules_in_every_k3s_stat
             if !table.is_specific(alone) {
                 continue;
             }
+
             compared += 1;
             assert_eq!(rule(role, state, &format!("{symptoms}{cause}")), alone.name, "{state:?}:\n{cause}");
             let is_logged = alone
@@ -67,6 +69,7 @@ fn a_rule_for_a_specific_cause_wins_over_general_symptom_rules_in_every_k3s_stat
             }
         }
     }
+
     assert!(compared > 200, "{compared}");
 }
 

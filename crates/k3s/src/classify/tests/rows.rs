@@ -89,6 +89,7 @@ impl Recorded {
             };
             *place = probe(text);
         }
+
         let runs = matches!(self.word(), UnitWord::Active | UnitWord::Activating);
         sample.age = runs.then(|| Duration::from_secs(self.age.unwrap_or(3600)));
         sample.node_ready = self.node_ready.or(sample.node_ready);
@@ -97,10 +98,12 @@ impl Recorded {
             let read = |end: &Ends| Certificate { place: end.place.clone(), is_ca: end.ca, not_after: ends(end) };
             sample.certificates = self.certificates.iter().map(read).collect();
         }
+
         sample.empty_files.clone_from(&self.empty_files);
         sample.mounts[0].free_bytes = self.free.unwrap_or(sample.mounts[0].free_bytes);
         sample.mounts[0].free_inodes = self.free_inodes.unwrap_or(sample.mounts[0].free_inodes);
         sample.mounts[0].read_only = self.read_only;
+
         sample.clock_synchronised = match self.clock.as_deref() {
             Some("unknown") => None,
             Some(word) => Some(word == "synchronised"),
@@ -233,6 +236,7 @@ fn a_veto_wins_over_an_operators_rule() {
     let starts = UnitWord::Activating;
     let runs = UnitWord::Active;
     assert_eq!(yielded(&silent(), runs), "ours");
+
     let mut full = silent();
     full.mounts[0].free_inodes = 999;
     assert_eq!(yielded(&full, runs), "inodes-used-up");
@@ -242,6 +246,7 @@ fn a_veto_wins_over_an_operators_rule() {
     assert_eq!(yielded(&full, runs), "disk-full");
     full.mounts[0].free_bytes = 64 << 20;
     assert_eq!(yielded(&full, runs), "ours");
+
     let stranger = Sample { ping: Probe::Stranger, ..silent() };
     assert_eq!(yielded(&stranger, runs), "stranger");
     let ended = vec![Certificate { place: "port 6443".into(), is_ca: false, not_after: UNIX }];
@@ -249,6 +254,7 @@ fn a_veto_wins_over_an_operators_rule() {
     assert_eq!(yielded(&expired, runs), "certificate-ended-unseen");
     assert_eq!(yielded(&Sample { clock_synchronised: None, ..expired }, runs), "stranger", "the clock is unknown");
     assert_eq!(yielded(&Sample { certificates: ended, ..silent() }, runs), "ours", "a restart renews it");
+
     for word in [starts, runs] {
         assert_eq!(yielded(&Sample { clock_synchronised: Some(false), ..silent() }, word), "clock-unsynchronised");
         assert_eq!(yielded(&Sample { others: (2, 1), ..silent() }, word), "others-fail-too");
@@ -295,10 +301,12 @@ fn a_start_is_restarted_after_15_minutes_only_if_the_datastore_is_healthy() {
 fn every_built_in_rule_is_valid_and_covered_by_a_test() {
     let rows = crate::table::parse::file(BUILT_IN, "faults.toml").unwrap_or_else(|error| panic!("{error}"));
     assert!(rows.len() > 30);
+
     let Samples { sample: samples } = toml::from_str(SAMPLES).unwrap();
     let Lines { line: lines } = toml::from_str(LINES).unwrap();
     let reached: BTreeSet<_> =
         samples.iter().map(|sample| &sample.row).chain(lines.iter().map(|line| &line.row)).collect();
+
     // The rules in `elsewhere` have no fixture, because each has a dedicated test.
     let logs = include_str!("../../../../../tests/fixtures/k3s/logs.toml");
     let elsewhere = [
@@ -320,6 +328,7 @@ fn every_built_in_rule_is_valid_and_covered_by_a_test() {
         "containerd-silent",
         "containerd-not-answering",
     ];
+
     for (row, _) in &rows {
         let in_logs = logs.contains(&format!("rule = \"{}\"", row.name));
         assert!(
@@ -392,6 +401,7 @@ fn an_unreachable_kms_causes_no_restart() {
         let lines: String = names.iter().map(|name| format!("[-]{name} failed: reason withheld\n")).collect();
         refusal(500, &format!("[+]ping ok\n{lines}livez check failed\n"))
     };
+
     for name in ["kms-provider-0", "kms-provider-11", "kms-providers"] {
         // The `kms-away` rule must still match if the datastore check, or checks that read encrypted objects, fail
         // along with the KMS check.
@@ -405,10 +415,12 @@ fn an_unreachable_kms_causes_no_restart() {
                 assert_eq!((finding.row.as_str(), finding.class, finding.page), ("kms-away", class, true), "{finding}");
                 assert_eq!((finding.act, finding.withheld.as_ref()), (Act::None, None), "{finding}");
             }
+
             let ended = Driver::new(judge()).sample(&Sample { age: None, ..sample }, &unit(UnitWord::Failed));
             assert_eq!(ended.row, "ended", "systemd's report wins");
         }
     }
+
     assert_eq!(found(&Sample { livez: failing(&["kms"]), ..well() }).row, "api-not-alive");
 }
 

@@ -76,6 +76,7 @@ impl Identity {
         if last.as_ref() == Some(&read) {
             return;
         }
+
         let made = read.as_ref().map_err(Clone::clone).and_then(|files| self.load(files));
         match &made {
             Ok(loaded) => {
@@ -93,6 +94,7 @@ impl Identity {
             let file = error.path().unwrap_or(Path::new("it")).display();
             warn!(%error, "ignoring an invalid inspector file; move {file} out of its directory, or reissue it with `zeta-bft certify --inspector`");
         }
+
         self.versions.send_modify(|versions| {
             versions.now = made.ok().map(Arc::new);
             if versions.now.is_some() {

@@ -79,6 +79,7 @@ pub fn serve(
         seen: Box::new(seen),
         refusals: std::sync::Mutex::default(),
     });
+
     let (binds, bound) = watch::channel(None);
     tokio::spawn(async move {
         let stopped = reached(acceptor.phases.clone(), Phase::Draining);
@@ -117,9 +118,11 @@ impl Acceptor {
                 }
             }
         };
+
         let address = listener.local_addr().unwrap_or(address);
         binds.send_replace(Some(address));
         tracing::info!(%address, "listening with mutual TLS");
+
         let mut handshakes = Handshakes::default();
         let mut crowded = Sparing::default();
         loop {
@@ -131,6 +134,7 @@ impl Acceptor {
                 }
                 next = listener.accept() => next,
             };
+
             match next {
                 Ok((tcp, from)) => {
                     if let Some(ended) = handshakes.evict() {

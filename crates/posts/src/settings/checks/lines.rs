@@ -31,6 +31,7 @@ pub(super) fn catalogue(
             catalogue.models.entry(line.to_owned()).or_default().insert(tier, model);
         }
     }
+
     for (id, member) in members {
         let vendor = member.vendor.as_str();
         // If the wrapper runs a custom script, assume that the script calls the vendor's usual CLI, as the output
@@ -43,8 +44,10 @@ pub(super) fn catalogue(
             }
             harnesses.extend(harness_list(&at)?.into_iter().filter(|name| name != own));
         }
+
         catalogue.members.push(Member { name: id.to_string(), vendor: vendor.to_owned(), harnesses });
     }
+
     Ok(catalogue)
 }
 

@@ -27,6 +27,7 @@ pub(super) fn refusal(
         let (_, member) = members.iter().find(|(id, _)| id.as_str() == name && !config.presets.contains_key(name))?;
         Some((&member.command, CommandLine::parse(&member.command).err()?))
     };
+
     let host = placement.member.as_str();
     let is_hosts_harness =
         config.catalogue.members.iter().any(|m| m.name == host && m.harnesses[0] == placement.harness);

@@ -153,6 +153,7 @@ impl Execution<'_> {
         let class = self.request.class;
         let changing = || BackendError::Untouched("its state kept changing".into());
         let decide = move |state: &UnitState| FollowUp::of(state, exit_zero, restart, ended_at);
+
         let state = self.live.read(name).await.map_err(untouched_if_unreachable)?;
         let run = state.incarnation;
         let wanted = decide(&state);
@@ -164,9 +165,11 @@ impl Execution<'_> {
             FollowUp::Restart if hangs && run == self.request.run => return self.kill().await.and(Err(changing())),
             FollowUp::Start | FollowUp::Restart => {}
         }
+
         let is_same = move |now: &UnitState| (now.incarnation, decide(now)) == (run, wanted);
         let check = Box::new(move |now: &UnitState| is_same(now).then_some(()).ok_or_else(changing));
         let job = self.queue(Order { subject: name.clone(), run, check, job: Job::ResetAndRestart }).await?;
+
         // Wait only until the unit's new invocation begins. systemd's restart job lasts until the unit is ready, which
         // may never happen.
         let mut states = self.live.states.clone();

@@ -14,12 +14,14 @@ async fn stalled_handshakes_time_out_and_block_no_other_client() {
     for _ in 0..2 * HANDSHAKES {
         hoard.push(TcpStream::connect(otto.address).await.unwrap());
     }
+
     let began = clock::now();
     let lior = node.identity("lior");
     let (channel, _) = lior.connect(otto.address, Wanted::AnyAgent).await.unwrap();
     call(&channel).await.unwrap();
     let took = clock::now().saturating_since(began);
     assert!(took < Duration::from_secs(1), "it waited {took:?} for those who are slow");
+
     let mut slow = 0;
     let mut welcome = 0;
     while slow < 2 * HANDSHAKES {
@@ -30,6 +32,7 @@ async fn stalled_handshakes_time_out_and_block_no_other_client() {
         }
     }
     assert_eq!(welcome, 1);
+
     let mut byte = [0];
     for mut slow in hoard {
         assert!(matches!(slow.read(&mut byte).await, Ok(0) | Err(_)), "the server closes it");

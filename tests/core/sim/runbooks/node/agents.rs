@@ -37,8 +37,10 @@ impl Node {
         let invocation = self.units[&subject].incarnation.invocation;
         let unit = Some(PeerUnit { subject, main_pid: pid, invocation });
         let peer = PeerFacts { uid: 0, pid, before: unit.clone(), after: unit };
+
         self.step(WardenInput::NonceWanted { peer: peer.clone(), reply: ReplyTo(0) });
         let Some(Answer::Nonce(nonce)) = self.reply.take() else { panic!("no nonce") };
+
         let roster = self.roster.digest();
         let policy = self.setup.policy.digest;
         let session_key = key.public();
@@ -57,6 +59,7 @@ impl Node {
             reply: ReplyTo(0),
         });
         let Some(Answer::Session(session)) = self.reply.take() else { panic!("no session") };
+
         let Session { cluster, node, boot, persona, incarnation, .. } = CODEC.decode(&session.payload).unwrap();
         let roster_epoch = self.roster.epoch();
         let seq = 0;

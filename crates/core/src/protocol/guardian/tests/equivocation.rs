@@ -7,6 +7,7 @@ use super::*;
 fn a_warden_restart_never_makes_a_correct_agent_equivocate() {
     let mut alone = Alone::healthy();
     let mut said = BTreeMap::new();
+
     for number in 11..15 {
         alone.step(GuardianInput::WardenLost);
         alone.unit("otto", Some(killed(2)));
@@ -19,6 +20,7 @@ fn a_warden_restart_never_makes_a_correct_agent_equivocate() {
         alone.unit("otto", Some(running(2)));
         alone.run(300);
     }
+
     let key = VerifyingKey::new(session_key("lior").public()).unwrap();
     for effect in &alone.out {
         let (GuardianEffect::ToWarden(envelope) | GuardianEffect::Broadcast(envelope)) = effect else { continue };
@@ -27,6 +29,7 @@ fn a_warden_restart_never_makes_a_correct_agent_equivocate() {
         let known = said.entry(header.seq).or_insert(envelope.digest());
         assert_eq!(*known, envelope.digest(), "number {} was used twice", header.seq);
     }
+
     assert!(said.len() > 20);
     assert!(alone.votes().iter().any(|vote| vote.header.incarnation.to_string() == "1.14"));
 }
@@ -130,6 +133,7 @@ fn a_flood_from_a_peer_does_not_keep_its_earlier_statement_out_of_the_heartbeat_
     }
     alone.run(300);
     assert!(alone.named("otto").contains(&next), "the oldest is listed first");
+
     // Otto keeps flooding with 100 statements a second, then vera sends two. This agent's heartbeats must still carry
     // digests of the statements from both peers.
     alone.speaking.remove("vera");
@@ -141,9 +145,11 @@ fn a_flood_from_a_peer_does_not_keep_its_earlier_statement_out_of_the_heartbeat_
         said += 25;
         alone.run(250);
     }
+
     alone.peer("vera", heartbeat_of("vera", 500, 0, Vec::new()));
     alone.peer("vera", heartbeat_of("vera", 501, 0, Vec::new()));
     alone.run(300);
+
     let of_otto = alone.named("otto");
     let of_vera = alone.named("vera");
     assert!((next..said).all(|seq| of_otto.contains(&seq)), "of {} {} were listed", said - next, of_otto.len());

@@ -39,6 +39,7 @@ impl<C: StatementCodec> Warden<C> {
         let has_problem = has_fault || !applicable.is_empty();
         let is_healthy = self.health(subject) == Health::Healthy;
         let hangs = self.agreed_fault(subject) == Some(FaultClass::Hang);
+
         let solved = self.runbooks.of(name).map(|(index, runbook)| {
             let is_marked = self.runbooks.mark(runbook).is_some() && !self.runbooks.blocks_ladder(name);
             (runbook.name.clone(), is_marked && self.is_solved(subject, index))
@@ -50,6 +51,7 @@ impl<C: StatementCodec> Warden<C> {
                 self.runbooks.start_over(|other| other.name == runbook);
             }
         }
+
         let Some(case) = self.runbooks.cases.get_mut(name) else { return };
         case.applied_at.extend(applicable.into_iter().map(|index| (index, now)));
         case.hung_since = hangs.then(|| case.hung_since.unwrap_or(now));
@@ -176,6 +178,7 @@ impl<C: StatementCodec> Warden<C> {
                     true => self.check_slots(subject),
                     false => self.check_start(subject, &self.runbooks.list[index]),
                 };
+
                 match slots {
                     Ok(()) if order.undo => return self.start_undo(index, Some(order)),
                     Ok(()) => return self.start_runbook(index, Authority::Operator(order)),
@@ -188,6 +191,7 @@ impl<C: StatementCodec> Warden<C> {
                 }
             }
         };
+
         if let Some(index) = self.runbooks.index_of(&order.runbook) {
             let Runbook { name, subject, .. } = self.runbooks.list[index].clone();
             self.journal_event(&subject, Some(&name), Event::Expired(order), Outcome::Aborted, &why);

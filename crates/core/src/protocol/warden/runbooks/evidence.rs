@@ -113,17 +113,20 @@ impl<C: StatementCodec> Warden<C> {
         let case = self.runbooks.cases.get(&subject.name)?;
         let poll = case.poll.as_ref().filter(|poll| poll.agreed.as_ref() == Some(&runbook.name));
         let question = poll.map(|poll| poll.digest.clone());
+
         let crash_loop = self.is_looping_service(subject);
         // In a slow crash loop, wait for the next crash rather than change a unit that may work.
         if crash_loop && self.downtimes[&subject.name].crash_loop.may_have_ended(self.now) {
             return None;
         }
+
         let terms =
             Terms { policy: self.policy.digest.to_string(), nonce: case.nonce.to_string(), question, crash_loop };
         let episode = subject.episode.id;
         let incarnation = subject.episode.incarnation;
         let class = self.class_of(subject);
         let motion = Motion { runbook, index, terms: &terms, episode, incarnation, class, at: self.now };
+
         let ballots = self.ballots(subject, |persona, cast, verdict| {
             let fault = if crash_loop { fault_or_crash_loop_in(verdict) } else { fault_in(verdict) };
             cast.ballot.mismatch(&motion).is_none()

@@ -69,6 +69,7 @@ impl<C: StatementCodec> Warden<C> {
         let Some(poll) = &self.runbooks.cases[name].poll else { return self.ask_models(name) };
         let offered: Vec<_> = poll.question.runbooks.iter().map(|offer| offer.name.clone()).collect();
         let agreed = poll.winner(self.roster.q());
+
         if let Some(index) = poll.agreed.as_ref().and_then(|agreed| self.runbooks.index_of(agreed)) {
             if self.quorum_for(subject, index).is_none() {
                 if now >= poll.since + ANSWER_LIMIT {
@@ -82,12 +83,14 @@ impl<C: StatementCodec> Warden<C> {
             if poll.answers.values().any(Option::is_none) && now < poll.since + limit {
                 return;
             }
+
             let event = Event::Answered { answers: poll.answers.clone(), agreed: agreed.clone() };
             if agreed.is_none() {
                 self.decline(name, offered, format!("The models agreed on no runbook. {}", self.answers_text(poll)));
             }
             self.journal_event(name, agreed.as_deref(), event, Outcome::Unconfirmed, "");
         }
+
         if let Some(poll) = self.runbooks.cases.get_mut(name).and_then(|case| case.poll.as_mut()) {
             poll.agreed = agreed;
             poll.since = now;
@@ -103,6 +106,7 @@ impl<C: StatementCodec> Warden<C> {
         if !offered.iter().any(could_start) || self.candidates(subject, ChosenBy::Check).iter().any(could_start) {
             return;
         }
+
         let members = self.members_to_ask(subject);
         let q = self.roster.q();
         if members.len() < q {
@@ -113,9 +117,11 @@ impl<C: StatementCodec> Warden<C> {
             }
             return;
         }
+
         let nonce = self.next_nonce().to_string();
         let question = self.question(&self.subjects[name], &offered, nonce);
         self.journal_event(name, None, Event::Asked(Box::new(question.clone())), Outcome::Unconfirmed, "");
+
         let answers = members.into_iter().map(|persona| (persona, None)).collect();
         if let Some(case) = self.runbooks.cases.get_mut(name) {
             case.poll = Some(Poll { digest: question.digest(), question, since: self.now, answers, agreed: None });
@@ -151,13 +157,16 @@ impl<C: StatementCodec> Warden<C> {
         let steps = (0..).zip(&subject.policy.ladder).filter(|(number, _)| subject.ledger.has_tried(Rung(*number)));
         let runbooks = self.runbooks.of(&subject.name).filter(|(_, it)| self.runbooks.mark(it) == Some(Mark::Tried));
         let tried = steps.map(|(_, step)| step.action.kind().to_string());
+
         let offer = |index: &usize| {
             let runbook = self.runbooks.list[*index].clone();
             Offer { has_undo: !runbook.undo.is_empty(), name: runbook.name, description: runbook.description }
         };
+
         let reason = Reason::ALL.iter().find(|why| self.quorum_reports(subject, |verdict| verdict.reason == **why));
         let notes = self.ballots(subject, |_, _, _| true).into_iter().flat_map(|cast| cast.notes.clone());
         let exit = subject.unit.map(|unit| unit.last_exit);
+
         Question {
             subject: subject.name.to_string(),
             kind: subject.policy.kind.as_str().to_owned(),

@@ -34,6 +34,7 @@ impl<C: StatementCodec> Warden<C> {
                 can_undo: self.runbooks.saved.applied.contains(&runbook.name),
             })
         };
+
         let calls = self.runbooks.cases.iter().map(|(name, case)| {
             // A preventive runbook's episode ends only when the agents' ballots show that its precondition is false. So
             // keep asking for ballots after it has been tried, declined, or recorded in observe mode.
@@ -50,6 +51,7 @@ impl<C: StatementCodec> Warden<C> {
                 asked: case.poll.iter().flat_map(|poll| poll.answers.keys().cloned()).collect(),
             }
         });
+
         Status {
             policy: self.policy.digest.to_string(),
             runbooks: self.runbooks.list.iter().enumerate().filter_map(status).collect(),

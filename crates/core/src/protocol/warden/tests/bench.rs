@@ -71,6 +71,7 @@ pub(super) fn policy(change: impl FnOnce(&mut Policy)) -> Policy {
         subjects.insert(subject(name), wrapper);
         subjects.insert(SubjectName::agent(&persona(name)), agent);
     }
+
     let mut policy = Policy {
         digest: Digest::of(b"policy"),
         mode: Mode::Act,
@@ -103,6 +104,7 @@ impl Bench {
         // Give each warden instance different invocation IDs.
         let invocations = 50 * recovered.instance.0 as u8;
         let now = Timestamp::from_nanos(1_000_000_000_000);
+
         let config = WardenConfig {
             key: key("warden"),
             roster: roster.clone(),
@@ -114,6 +116,7 @@ impl Bench {
             options: Default::default(),
         };
         let (warden, effects) = Warden::new(config, now, 1_700_000_000_000);
+
         let mut bench = Self {
             warden,
             roster,
@@ -141,6 +144,7 @@ impl Bench {
             acts_return: true,
         };
         bench.carry_out(effects);
+
         let names: Vec<_> = bench.policy.subjects.keys().cloned().collect();
         for name in names {
             begin(&mut bench, name.as_str());
@@ -150,6 +154,7 @@ impl Bench {
                 bench.open_session(name, 20 + n as u8);
             }
         }
+
         // Wait out the start-up grace period.
         bench.pass(4 * S);
         bench

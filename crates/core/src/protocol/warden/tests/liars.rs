@@ -381,6 +381,7 @@ fn a_key_that_equivocates_during_quarantine_stays_banned_after_readmission() {
     bench.step(WardenInput::ProofSubmitted(first.clone()));
     bench.open_session("lior", 61);
     let second = proof_against_lior(&mut bench);
+
     // Also test a warden that restarted during the quarantine. It gets the second proof either before (`early`) or
     // after (`late`) the faulty agent opens a session.
     let quarantined = vec![(persona("lior"), first)];
@@ -389,9 +390,11 @@ fn a_key_that_equivocates_during_quarantine_stays_banned_after_readmission() {
     early.warden.agents.get_mut(&persona("lior")).unwrap().window = None;
     let mut late = Bench::recovered(policy(|_| {}), recovered);
     late.open_session("lior", 61);
+
     for mut bench in [bench, early, late] {
         bench.step(WardenInput::ProofSubmitted(second.clone()));
         assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
+
         let again = Bench::recovered(policy(|_| {}), readmitted(&bench, "lior"));
         for mut bench in [bench, again] {
             assert!(burnt(bench.ask_session("lior", 61)));

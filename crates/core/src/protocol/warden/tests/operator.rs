@@ -312,17 +312,20 @@ fn an_approval_allows_only_one_repair() {
             bench.accuse("otto", FaultClass::Broken);
         }
     };
+
     broken(&mut bench);
     let episode = bench.episodes[&subject("otto")].id;
     bench.order(OperatorOrder::Approve { episode });
     broken(&mut bench);
     assert_eq!((bench.state("otto"), bench.acts.len()), (StateName::Settling, 1));
+
     bench.heartbeat("vera", &[("otto", FaultClass::Hang)]);
     for _ in 0..40 {
         bench.heartbeat("lior", &[("otto", FaultClass::Hang)]);
         bench.tick(250 * MS);
     }
     assert_eq!(bench.state("otto"), StateName::Suspect);
+
     // Pretend that a quorum has confirmed the effect of the first repair, by clearing `unjudged`. With one agent lying,
     // too few agents are left for a real quorum. The next fault must then need a new approval.
     bench.warden.subjects.get_mut(&subject("otto")).unwrap().unjudged = None;

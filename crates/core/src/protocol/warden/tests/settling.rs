@@ -146,18 +146,22 @@ fn a_release_resets_the_ladder_even_after_a_brief_hang() {
         }
         bench.tick(30 * S);
     };
+
     broken(&mut bench);
     silent(&mut bench);
     broken(&mut bench);
     assert_eq!((bench.state("otto"), bench.acts.len()), (StateName::Held, 1));
+
     bench.order(OperatorOrder::Release { subject: Some(subject("otto")) });
     broken(&mut bench);
     assert_eq!((bench.state("otto"), bench.acts.len()), (StateName::Settling, 2));
+
     silent(&mut bench);
     // `pass` makes the agents report a successful tick. That must confirm the repair and reset the ladder, although it
     // comes after the hang.
     bench.pass(S);
     assert!(!bench.warden.subjects[&subject("otto")].ledger.has_tried(Rung(0)));
+
     broken(&mut bench);
     assert_eq!(bench.acts.len(), 3);
 }

@@ -130,6 +130,7 @@ fn votes_for_another_round_step_invocation_or_node_never_count() {
     let mut bench = Bench::new();
     bench.kill("otto");
     bench.vote("vera", "otto", FaultClass::Crash);
+
     type Change = fn(&mut Vote);
     let changes: [(&str, Change); 8] = [
         ("other_round", |vote| vote.nonce = Nonce([1; 16])),
@@ -141,10 +142,12 @@ fn votes_for_another_round_step_invocation_or_node_never_count() {
         ("other_set_epoch", |vote| vote.set_epoch = SetEpoch(vote.set_epoch.0 + 1)),
         ("inconsistent", |vote| vote.header.node = NodeId::new("n2").unwrap()),
     ];
+
     for (label, change) in changes {
         let mut vote = bench.make_vote("lior", "otto", FaultClass::Crash);
         change(&mut vote);
         bench.submit_vote("lior", &vote);
+
         assert!(bench.acts.is_empty(), "{label}");
         let rejections = bench.events.iter().filter(|e| matches!(e, WardenEvent::Rejected { .. })).count();
         assert!(rejections > 0, "{label}");
@@ -204,6 +207,7 @@ fn repairing_one_persona_cancels_the_pending_hang_repair_of_another() {
             policy.subjects.get_mut(&subject(name)).unwrap().vendor = None;
         }
     });
+
     let five = [&PERSONAS[..], &[("alexa", "alibaba-qwen"), ("riven", "xai-grok")]].concat();
     let statement = RosterStatement { f: 2, q: 3, ..fixture::statement(&five) };
     bench.warden.roster = Arc::new(Roster::new(statement, fixture::DIGEST).unwrap());
@@ -212,17 +216,20 @@ fn repairing_one_persona_cancels_the_pending_hang_repair_of_another() {
             bench.vote(voter, about, class);
         }
     };
+
     for name in ["otto", "vera"] {
         bench.kill(name);
         vote(&mut bench, name, FaultClass::Crash);
     }
     bench.pass(18 * S);
     assert_eq!(bench.acts.len(), 2);
+
     for name in ["otto", "vera"] {
         vote(&mut bench, name, FaultClass::Hang);
         bench.tick(200 * MS);
         assert_eq!(bench.state(name), StateName::Certified);
     }
+
     bench.tick(S);
     for name in ["otto", "vera"] {
         vote(&mut bench, name, FaultClass::Hang);
@@ -313,17 +320,20 @@ fn alternating_votes_and_withdrawals_change_nothing_during_a_cool_down() {
     bench.pass(6 * S);
     bench.crash_and_certify("otto");
     assert_eq!((bench.state("otto"), bench.acts.len()), (StateName::Certified, 1), "it cools down");
+
     let changes = |bench: &Bench| bench.events.iter().filter(|e| matches!(e, WardenEvent::StateChanged { .. })).count();
     let told = changes(&bench);
     let withdraw = |bench: &mut Bench| {
         let withdrawal = Vote { choice: Choice::Withdraw, ..bench.make_vote("lior", "otto", FaultClass::Crash) };
         bench.submit_vote("lior", &withdrawal);
     };
+
     for _ in 0..10 {
         withdraw(&mut bench);
         bench.vote("lior", "otto", FaultClass::Crash);
     }
     assert_eq!((bench.state("otto"), changes(&bench)), (StateName::Certified, told));
+
     withdraw(&mut bench);
     bench.tick(55 * S);
     bench.vote("vera", "otto", FaultClass::Crash);
