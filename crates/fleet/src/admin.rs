@@ -8,7 +8,7 @@
 pub mod bundle;
 mod certificates;
 pub mod change;
-pub mod membership;
+pub(crate) mod membership;
 pub mod plan;
 
 use std::os::unix::fs::DirBuilderExt as _;

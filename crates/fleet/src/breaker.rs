@@ -24,7 +24,7 @@ impl Failures {
 }
 
 /// Returns the reason to trip the breaker, or `None` if there is none.
-pub fn trips(failing: &Failures, enrolled: usize, acknowledged: &Failures) -> Option<String> {
+pub(crate) fn trips(failing: &Failures, enrolled: usize, acknowledged: &Failures) -> Option<String> {
     let count = failing.0.len();
     let too_many = count >= AT_LEAST && count * 100 > enrolled * PERCENT;
     let is_new = failing.0.iter().any(|(node, since)| !acknowledged.covers(node, *since));

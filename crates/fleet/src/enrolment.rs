@@ -52,7 +52,7 @@ impl Enrolment {
 
     /// Whether `node` is a monitor, which pages for problems anywhere in the fleet. The monitors are the first
     /// [`MONITORS`] nodes when sorted with servers before workers, then by name.
-    pub fn is_monitor(&self, node: &str) -> bool {
+    pub(crate) fn is_monitor(&self, node: &str) -> bool {
         self.monitors().any(|name| name == node)
     }
 

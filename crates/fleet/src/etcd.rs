@@ -4,7 +4,7 @@
 //! instead. There are no watches and no leases: callers read the current state, so etcd's compaction of old revisions
 //! cannot make them miss anything.
 
-pub mod access;
+pub(crate) mod access;
 mod client;
 pub mod cluster;
 mod connect;

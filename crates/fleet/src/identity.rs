@@ -1,7 +1,7 @@
 //! A node's fleet identity: its status key, its etcd credential, and its list of enrolled nodes.
 
 pub mod expiry;
-pub mod trust;
+pub(crate) mod trust;
 
 use crate::enrolment::{Enrolled, Enrolment};
 use crate::etcd::store::Store;
@@ -20,11 +20,11 @@ use zeta_bft_host::paths::Manager;
 use zeta_bft_net::keys::{self, KeyFileError};
 use zeta_bft_settings::{merged::ConfigError, ownership::owned_by_root};
 
-pub const STATUS_KEY: &str = "status.pem";
-pub const CLIENT_KEY: &str = "client.key";
+pub(crate) const STATUS_KEY: &str = "status.pem";
+pub(crate) const CLIENT_KEY: &str = "client.key";
 pub const CLIENT_CERTIFICATE: &str = "client.crt";
-pub const CA_CERTIFICATE: &str = "ca.crt";
-pub const MEMBER_CERTIFICATE: &str = "member.crt";
+pub(crate) const CA_CERTIFICATE: &str = "ca.crt";
+pub(crate) const MEMBER_CERTIFICATE: &str = "member.crt";
 pub const SIGNED_LIST: &str = "nodes.signed";
 
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +61,7 @@ pub fn load_or_create_key(paths: &FleetPaths) -> Result<SigningKey, IdentityErro
 }
 
 /// Reads the root-owned enrolment file, without applying any signed node list. A missing file gives an empty enrolment.
-pub fn read_enrolment(paths: &FleetPaths) -> Result<Enrolment, IdentityError> {
+pub(crate) fn read_enrolment(paths: &FleetPaths) -> Result<Enrolment, IdentityError> {
     let file = paths.enrolment();
     let unusable = |problem: String| IdentityError::File { path: file.clone(), problem };
     let text = match files::read_text(&file, files::SMALL_FILE) {
@@ -74,7 +74,7 @@ pub fn read_enrolment(paths: &FleetPaths) -> Result<Enrolment, IdentityError> {
     Enrolment::parse(&text).map_err(|error| unusable(error.to_string()))
 }
 
-pub fn anchor(paths: &FleetPaths, settings: &FleetSettings) -> Option<Anchor> {
+pub(crate) fn anchor(paths: &FleetPaths, settings: &FleetSettings) -> Option<Anchor> {
     Anchor::read(&paths.public().join(CA_CERTIFICATE), settings.cluster.as_str())
 }
 
@@ -84,7 +84,7 @@ fn installed_serial(paths: &FleetPaths) -> u64 {
 
 /// The signed node list that the fleet process saved from etcd. `None` if it is missing, fails verification, or is
 /// older than the list that `fleet join` installed.
-pub fn signed_list(paths: &FleetPaths, settings: &FleetSettings) -> Option<NodeList> {
+pub(crate) fn signed_list(paths: &FleetPaths, settings: &FleetSettings) -> Option<NodeList> {
     let value = read_state(paths, SIGNED_LIST)?;
     anchor(paths, settings)?.list(&value).filter(|list| list.serial >= installed_serial(paths))
 }
@@ -96,7 +96,7 @@ fn read_state(paths: &FleetPaths, name: &str) -> Option<Vec<u8>> {
 }
 
 /// The serial of the newest node list that this node has; 0 if it has none.
-pub fn list_serial(paths: &FleetPaths, settings: &FleetSettings) -> u64 {
+pub(crate) fn list_serial(paths: &FleetPaths, settings: &FleetSettings) -> u64 {
     signed_list(paths, settings).map_or_else(|| installed_serial(paths), |list| list.serial)
 }
 
@@ -125,7 +125,7 @@ pub fn enrolment(
 }
 
 /// The certificate that `fleet join` installed, or the renewed one that the fleet process has saved.
-pub fn client_certificate(paths: &FleetPaths, settings: &FleetSettings) -> PathBuf {
+pub(crate) fn client_certificate(paths: &FleetPaths, settings: &FleetSettings) -> PathBuf {
     let installed = paths.public().join(CLIENT_CERTIFICATE);
     let is_renewed = || {
         let new = read_state(paths, CLIENT_CERTIFICATE)?;

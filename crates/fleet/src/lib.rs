@@ -19,7 +19,7 @@
 extern crate zeta_bft_cli;
 
 pub mod admin;
-pub mod breaker;
+mod breaker;
 pub mod commands;
 pub mod connection;
 pub mod daemon;
@@ -33,8 +33,8 @@ pub mod paths;
 pub mod settings;
 pub mod slot;
 pub mod status;
-pub mod survey;
-pub mod switch;
+mod survey;
+mod switch;
 pub mod view;
 
 #[cfg(test)]

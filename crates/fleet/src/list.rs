@@ -19,7 +19,7 @@ const SERIAL_COMMENT: &str = "# node list ";
 
 /// The fleet's nodes and etcd endpoints, as signed by the fleet's CA. Later versions may add fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeList {
+pub(crate) struct NodeList {
     pub cluster: String,
     pub serial: u64,
     /// The enrolled nodes, in the text format of [`Enrolment`].
@@ -41,12 +41,12 @@ pub struct Applied {
 
 impl NodeList {
     /// Formats this list as the file of enrolled nodes that `fleet join` installs.
-    pub fn to_file(&self) -> String {
+    pub(crate) fn to_file(&self) -> String {
         format!("{SERIAL_COMMENT}{}\n{}", self.serial, self.nodes)
     }
 
     /// Returns the locally enrolled nodes (`local`), with this list's removals and additions applied.
-    pub fn applied_to(&self, mut local: Enrolment) -> Result<Enrolment, EnrolmentError> {
+    pub(crate) fn applied_to(&self, mut local: Enrolment) -> Result<Enrolment, EnrolmentError> {
         local.0.retain(|name, _| !self.removed.contains(name));
         local.0.extend(Enrolment::parse(&self.nodes)?.0);
         Ok(local)
@@ -55,7 +55,7 @@ impl NodeList {
 
 /// An enrolment file is generated from the fleet's node list, and a comment in it gives that list's serial number.
 /// Returns that number, or 0 if there is none.
-pub fn serial_of_file(text: &str) -> u64 {
+pub(crate) fn serial_of_file(text: &str) -> u64 {
     text.lines().find_map(|line| line.strip_prefix(SERIAL_COMMENT)?.trim().parse().ok()).unwrap_or(0)
 }
 

@@ -5,7 +5,7 @@ use zeta_bft_core::protocol::evidence::closed_set;
 
 pub use zeta_bft_status::problems::fleet::{ALARM_ADVICE, MEMBER_ADVICE};
 
-pub const JOIN_ADVICE: &str = "Copy its bundle there and run `zeta-bft fleet join`.";
+pub(crate) const JOIN_ADVICE: &str = "Copy its bundle there and run `zeta-bft fleet join`.";
 pub const RESTRICTED: &str = "the fleet's etcd refuses to list its members or alarms to this node";
 /// The versions are from etcd's CHANGELOG-3.5.md and CHANGELOG-3.6.md.
 pub const RESTRICTED_ADVICE: &str =
@@ -102,7 +102,7 @@ impl EtcdHealth {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub(crate) enum Refusal {
     #[error("etcd would be left with one member, and adding a second one stops it until that one has started")]
     TooFew,
     #[error("etcd would lose its quorum: only {up} of the {staying} members that stay are up")]
@@ -113,7 +113,7 @@ pub enum Refusal {
 
 /// Checks that a membership change keeps etcd's quorum. `staying` members remain, and `up` of them are healthy. With
 /// `adds`, the change also adds a member that is not running yet.
-pub fn check_change(staying: usize, up: usize, adds: bool) -> Result<(), Refusal> {
+pub(crate) fn check_change(staying: usize, up: usize, adds: bool) -> Result<(), Refusal> {
     if staying < 2 {
         Err(Refusal::TooFew)
     } else if up <= staying / 2 {

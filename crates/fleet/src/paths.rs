@@ -41,7 +41,7 @@ impl FleetPaths {
     }
 
     /// Where this node's etcd member keeps its data.
-    pub fn etcd_data(&self) -> PathBuf {
+    pub(crate) fn etcd_data(&self) -> PathBuf {
         match self.0.dir() {
             Some(dir) => dir.join("etcd"),
             // `/var/lib/zeta-bft-etcd` is a link that systemd creates when the unit starts. Until then, use the link's

@@ -42,11 +42,11 @@ pub struct FleetSettings {
 
 impl FleetSettings {
     /// How long a new node or etcd member may take to join before a page.
-    pub fn join_grace(&self) -> Duration {
+    pub(crate) fn join_grace(&self) -> Duration {
         self.page_after * JOIN_GRACE_FACTOR
     }
 
-    pub fn slots_of(&self, group: Group) -> u32 {
+    pub(crate) fn slots_of(&self, group: Group) -> u32 {
         match group {
             Group::Server => 1,
             Group::Worker => self.worker_slots,

@@ -104,7 +104,7 @@ pub struct Unlock {
 
 /// The state that a node must save before it carries out a [`Step`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Memory {
+pub(crate) struct Memory {
     /// Identifies the newest k3s restart that the warden has reported; `None` before the first [`SlotKeeper::step`].
     last_restart: Option<u64>,
     /// True if k3s has not been seen healthy since `last_restart`.
@@ -126,7 +126,7 @@ pub struct Round<'a> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     Nothing,
     /// The node needs a repair slot to restart k3s, but all of the fleet's slots are taken.
     Wait,
@@ -142,7 +142,7 @@ pub enum Step {
 }
 
 #[derive(Clone, Debug)]
-pub struct SlotKeeper {
+pub(crate) struct SlotKeeper {
     node: String,
     key: String,
     group: Group,
@@ -154,17 +154,17 @@ pub struct SlotKeeper {
 }
 
 impl SlotKeeper {
-    pub fn new(node: String, key: String, group: Group, capacity: u32, memory: Memory, now: Timestamp) -> Self {
+    pub(crate) fn new(node: String, key: String, group: Group, capacity: u32, memory: Memory, now: Timestamp) -> Self {
         Self { node, key, group, capacity, memory, grants_end: now + GRANT_LIFE }
     }
 
-    pub fn memory(&self) -> Memory {
+    pub(crate) fn memory(&self) -> Memory {
         self.memory
     }
 
     /// Records whether k3s has been restarted and has recovered since, according to the warden's `gate` status. This
     /// updates only local state, so it works while etcd is unreachable.
-    pub fn observe(&mut self, gate: &GateStatus) {
+    pub(crate) fn observe(&mut self, gate: &GateStatus) {
         let Some(known) = self.memory.last_restart else { return };
         // Ignore the value 0. A restarted warden reports 0 if the last k3s restart is older than the journal entries
         // that it read.
@@ -177,17 +177,17 @@ impl SlotKeeper {
 
     /// Whether a k3s restart is under way, or k3s has not been healthy since the last one. Without the warden's status
     /// (`gate`), uses the last known state.
-    pub fn is_restarting(&self, gate: Option<&GateStatus>) -> bool {
+    pub(crate) fn is_restarting(&self, gate: Option<&GateStatus>) -> bool {
         self.memory.unconfirmed || gate.is_some_and(|gate| gate.acting)
     }
 
-    pub fn owns(&self, held: &Held) -> bool {
+    pub(crate) fn owns(&self, held: &Held) -> bool {
         held.claim().is_some_and(|claim| claim.node == self.node && claim.key == self.key)
     }
 
     /// Decides whether to take, keep or release a slot. The warden's status (`gate`) must have been read before the
     /// etcd state in `round`.
-    pub fn step(&mut self, gate: &GateStatus, round: Round<'_>) -> Step {
+    pub(crate) fn step(&mut self, gate: &GateStatus, round: Round<'_>) -> Step {
         let own: Vec<&Held> = round.slots.iter().filter(|held| self.owns(held)).collect();
         if self.memory.last_restart.is_none() {
             // No state was saved, so it is unknown whether this node has used its restart slot. If it holds one, assume
@@ -232,7 +232,7 @@ impl SlotKeeper {
 
     /// Issues a short-lived permission for the warden to restart k3s. Call it once a [`Step::Take`] has succeeded;
     /// `sent_at` is when that write was sent.
-    pub fn grant(&mut self, gate: &GateStatus, sent_at: Timestamp) -> Grant {
+    pub(crate) fn grant(&mut self, gate: &GateStatus, sent_at: Timestamp) -> Grant {
         let until = sent_at + GRANT_LIFE;
         self.grants_end = self.grants_end.max(until);
         Grant { episode: gate.episode, until }

@@ -16,9 +16,9 @@ const APPLIED: &str = "applied";
 /// The size limit of a status. A longer status is not parsed.
 const MAX_BYTES: usize = 8 * 1024;
 /// A status is stale once its node has missed this many status updates.
-pub const STALE_INTERVALS: u32 = 4;
+pub(crate) const STALE_INTERVALS: u32 = 4;
 /// The longest allowed interval between a node's status updates.
-pub const MAX_INTERVAL_MS: u64 = 60_000;
+pub(crate) const MAX_INTERVAL_MS: u64 = 60_000;
 
 closed_set!(
     /// A node's overall health, as `zeta-bft quorum` shows it. A node whose warden does not answer is `Lost`.
@@ -125,14 +125,14 @@ impl Status {
 
     /// Reads which node list and certificates a node has applied, without verifying the signature of its status. `None`
     /// if the node's zeta-bft version does not support the signed node list.
-    pub fn peek_applied(value: &[u8]) -> Option<Applied> {
+    pub(crate) fn peek_applied(value: &[u8]) -> Option<Applied> {
         let payload: serde_json::Value = serde_json::from_slice(split(value)?.1).ok()?;
         Applied::deserialize(payload.get(APPLIED)?).ok()
     }
 
     /// Whether the status is dated too far in the past or the future. A future date is stale too, because a wrong clock
     /// could otherwise make a dead node look alive.
-    pub fn is_stale(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_stale(&self, now_ms: u64) -> bool {
         now_ms.abs_diff(self.at_ms) > self.interval_ms.min(MAX_INTERVAL_MS) * u64::from(STALE_INTERVALS)
     }
 

@@ -61,12 +61,12 @@ impl Survey {
     }
 
     /// Whether `node` is the first of the monitors that are able to page.
-    pub fn is_first_monitor(&self, node: &str) -> bool {
+    pub(crate) fn is_first_monitor(&self, node: &str) -> bool {
         self.monitors.iter().find(|monitor| !self.stale.contains(*monitor)).is_none_or(|first| first == node)
     }
 
     /// The reason why restarting k3s on `node` is unsafe for the fleet, or `None` if it is safe.
-    pub fn objection(&self, node: &str, group: Group, slots: u32, acknowledged: &Failures) -> Option<String> {
+    pub(crate) fn objection(&self, node: &str, group: Group, slots: u32, acknowledged: &Failures) -> Option<String> {
         // Refuse if other restarting nodes already fill the group's limit. Repair slots normally enforce the limit, but
         // a node can be restarting without a slot after `fleet override` or an etcd restore.
         let restarting = self.restarting.iter().filter(|(other, of)| other != node && *of == group);

@@ -41,7 +41,7 @@ impl Switch {
 
     /// Whether this node's copy should overwrite `stored`, the record now in etcd. That is needed when etcd has lost a
     /// newer record, for example after a restore from backup.
-    pub fn supersedes(&self, stored: &Self) -> bool {
+    pub(crate) fn supersedes(&self, stored: &Self) -> bool {
         // `parse` turns an unreadable record into one that is on and has serial 0. The real record may be a newer hold,
         // which must not be lifted by mistake. So overwrite it only with a record that is on and never expires.
         let is_unreadable = stored.on && stored.serial == 0;

@@ -20,7 +20,7 @@ use zeta_bft_status::rfc3339_ms;
 const UNLOCKS: usize = 5;
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct FleetView {
+pub(crate) struct FleetView {
     pub cluster: String,
     pub status: NodeHealth,
     pub nodes: Vec<NodeView>,
@@ -59,7 +59,7 @@ pub struct NodeView {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct SlotView {
+pub(crate) struct SlotView {
     pub slot: String,
     pub group: Group,
     /// The node that holds the slot. `None` if the slot's value in etcd is unreadable.
@@ -70,7 +70,7 @@ pub struct SlotView {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct SwitchView {
+pub(crate) struct SwitchView {
     pub by: String,
     pub reason: String,
     pub since: String,
@@ -78,7 +78,7 @@ pub struct SwitchView {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct UnlockView {
+pub(crate) struct UnlockView {
     node: String,
     episode: String,
     by: String,
@@ -87,7 +87,7 @@ pub struct UnlockView {
 }
 
 impl FleetView {
-    pub async fn read(fleet: &mut Fleet) -> Result<Self, EtcdError> {
+    pub(crate) async fn read(fleet: &mut Fleet) -> Result<Self, EtcdError> {
         let (mut etcd, _) = fleet.store.probe(fleet.probe_limit).await;
         let shared = fleet.store.exchange(fleet.settings.node.as_str(), None).await?;
         if etcd.up() == 0 {
@@ -139,7 +139,7 @@ impl FleetView {
         })
     }
 
-    pub fn exit_code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         match self.status {
             NodeHealth::Healthy => 0,
             NodeHealth::Degraded => 1,
@@ -148,7 +148,7 @@ impl FleetView {
     }
 
     /// A copy without the ages and the nodes' notes, which can change just because time passes.
-    pub fn without_ages(&self) -> Self {
+    pub(crate) fn without_ages(&self) -> Self {
         let mut view = self.clone();
         view.nodes.iter_mut().for_each(|node| (node.age_ms, node.note) = (None, None));
         view.slots.iter_mut().for_each(|slot| slot.age_ms = None);

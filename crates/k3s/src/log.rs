@@ -54,7 +54,7 @@ impl ErrorLine {
     }
 
     /// Whether k3s is still repeating the error.
-    pub fn is_repeating(&self) -> bool {
+    pub(crate) fn is_repeating(&self) -> bool {
         self.count >= RECURRING && self.is_recent()
     }
 

@@ -30,7 +30,7 @@ use zeta_bft_host::clock;
 use zeta_bft_status::warnings::{Board, Cause};
 
 /// The entry of `pod_namespaces` that stands for every namespace.
-pub const ALL_NAMESPACES: &str = "*";
+pub(crate) const ALL_NAMESPACES: &str = "*";
 /// How often the report of failing pods is rebuilt and published.
 const INTERVAL: Duration = Duration::from_secs(2);
 

@@ -47,7 +47,7 @@ pub enum Resource {
 impl Resource {
     pub const ALL: [Self; 4] = [Self::Bytes, Self::Inodes, Self::Memory, Self::Pids];
 
-    pub const fn is_disk(self) -> bool {
+    pub(crate) const fn is_disk(self) -> bool {
         matches!(self, Self::Bytes | Self::Inodes)
     }
 

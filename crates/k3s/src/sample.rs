@@ -164,12 +164,12 @@ impl Sample {
     }
 
     /// Whether containerd is not ready, and has logged why during this invocation of k3s.
-    pub fn containerd_cannot_start(&self) -> bool {
+    pub(crate) fn containerd_cannot_start(&self) -> bool {
         self.containerd_failure().is_some()
     }
 
     /// Whether containerd cannot start because `meta.db` or the snapshotter's database is damaged.
-    pub fn containerd_database_damaged(&self) -> bool {
+    pub(crate) fn containerd_database_damaged(&self) -> bool {
         self.containerd_failure().is_some_and(|failure| failure.fault != Fault::Other)
     }
 

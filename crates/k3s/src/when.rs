@@ -138,7 +138,7 @@ impl<'a> Facts<'a> {
     }
 
     /// The lines of those [`Self::errors`] that describe the present state.
-    pub fn current_errors(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+    pub(crate) fn current_errors(&self) -> impl Iterator<Item = &'a str> + use<'a> {
         self.errors().iter().filter(|error| error.is_current()).map(|error| error.line.as_str())
     }
 

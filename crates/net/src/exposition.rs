@@ -42,7 +42,7 @@ impl Format {
 
 /// Converts OpenMetrics to text format 0.0.4, in which a counter's `HELP` and `TYPE` lines use the `_total` name, and
 /// `UNIT` and `EOF` do not exist.
-pub fn text_of_open_metrics(open: &str) -> String {
+pub(crate) fn text_of_open_metrics(open: &str) -> String {
     let mut text = String::with_capacity(open.len());
     let mut help: Option<(&str, &str)> = None;
     for line in open.lines() {

@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// Maximum number of `alertmanager` URLs.
-pub const MAX_ALERTMANAGERS: u8 = 8;
+pub(crate) const MAX_ALERTMANAGERS: u8 = 8;
 
 /// A page destination, serialised and displayed as its key in `[page]`. Alertmanagers after the first are numbered:
 /// `alertmanager-2`, and so on.
@@ -47,7 +47,7 @@ impl Destination {
     }
 
     /// Whether the destination's URL contains its credential.
-    pub const fn has_secret_url(self) -> bool {
+    pub(crate) const fn has_secret_url(self) -> bool {
         matches!(self, Self::Slack | Self::Discord | Self::Telegram)
     }
 

@@ -16,7 +16,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_untrusted as untrusted;
 
 /// The `cause` value of a page sent by `zeta-bft test-page`.
-pub const TEST: &str = "test";
+pub(crate) const TEST: &str = "test";
 /// A failed page delivery leaves its error in a file for the warden. This many files are kept, which must stay below
 /// their tmpfs's limit of 64 inodes. Deleting older ones is safe, because the warden reads each as soon as the delivery
 /// unit exits.
@@ -32,11 +32,11 @@ pub struct Topic {
 }
 
 impl Topic {
-    pub fn of_node(cause: &str) -> Self {
+    pub(crate) fn of_node(cause: &str) -> Self {
         Self { cause: cause.to_owned(), subject: None, reason: None }
     }
 
-    pub fn subject_or_node(&self) -> &str {
+    pub(crate) fn subject_or_node(&self) -> &str {
         self.subject.as_deref().unwrap_or("node")
     }
 }

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// The value in `node.toml` that means "read this URL from its secret file".
-pub const SECRET: &str = "secret";
+pub(crate) const SECRET: &str = "secret";
 
 #[derive(Clone, Debug, Default)]
 pub struct PageSettings {

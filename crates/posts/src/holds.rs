@@ -51,11 +51,11 @@ fn release_file(paths: &Paths, persona: &str) -> PathBuf {
     layout::holds_dir(paths).join(format!("{persona}.released"))
 }
 
-pub fn note_release(paths: &Paths, persona: &str, now_ms: u64) -> io::Result<()> {
+pub(crate) fn note_release(paths: &Paths, persona: &str, now_ms: u64) -> io::Result<()> {
     write(paths, &release_file(paths, persona), now_ms.to_string().as_bytes())
 }
 
 /// When the operator last released `persona`, in Unix milliseconds.
-pub fn released_at(paths: &Paths, persona: &str) -> Option<u64> {
+pub(crate) fn released_at(paths: &Paths, persona: &str) -> Option<u64> {
     files::read_text(&release_file(paths, persona), files::SMALL_FILE).ok()?.parse().ok()
 }

@@ -8,17 +8,17 @@ use zeta_bft_host::paths::Paths;
 pub const USER: &str = "zeta-bft-post";
 
 /// The directory for the posts' shared state and the personas' memory files. Only the posts' user can enter it.
-pub fn state_dir(paths: &Paths) -> PathBuf {
+pub(crate) fn state_dir(paths: &Paths) -> PathBuf {
     paths.state().join("posts")
 }
 
-pub fn memory_dir(paths: &Paths, persona: &str) -> PathBuf {
+pub(crate) fn memory_dir(paths: &Paths, persona: &str) -> PathBuf {
     state_dir(paths).join("memory").join(persona)
 }
 
 /// The directory that records when the operator last ran `zeta-bft release` for each persona. It also stores the holds
 /// on personas that have no wrapper of their own. Only root can write to it.
-pub fn holds_dir(paths: &Paths) -> PathBuf {
+pub(crate) fn holds_dir(paths: &Paths) -> PathBuf {
     paths.state().join("post-holds")
 }
 

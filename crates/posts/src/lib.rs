@@ -28,7 +28,7 @@ pub mod memory;
 pub mod pace;
 pub mod plan;
 pub mod problems;
-pub mod scheduler;
+mod scheduler;
 pub mod settings;
 pub mod state;
 pub mod status;

@@ -27,7 +27,7 @@ const MAX_HANDED_COPIES: usize = 8;
 const MAX_PATH_BYTES: usize = 160;
 const MAX_DEPTH: usize = 4;
 /// The maximum number of messages per tick about memory files that could not be saved.
-pub const MAX_NOTES: usize = 8;
+pub(crate) const MAX_NOTES: usize = 8;
 
 /// File names that tools use for credentials or for hooks that they run.
 const FORBIDDEN_NAMES: &[&str] =
@@ -128,7 +128,7 @@ pub fn is_copy(path: &str) -> bool {
 
 /// Selects which of the persona's memory files a tick receives. It gets all ordinary files, but only a limited number
 /// of conflict copies (left by concurrent edits). The other copies wait until a tick has deleted earlier ones.
-pub fn hand_over(files: &Files) -> Files {
+pub(crate) fn hand_over(files: &Files) -> Files {
     let mut count = 0;
     let mut bytes = 0;
     let mut handed = files.clone();

@@ -145,6 +145,6 @@ impl Default for Failover {
 }
 
 /// Converts a duration to milliseconds, the scheduler's unit of time.
-pub fn millis(duration: Duration) -> u64 {
+pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

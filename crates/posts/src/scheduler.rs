@@ -29,7 +29,7 @@ use placing::{Blocker, Choice, Step};
 const DIAGNOSIS_ATTEMPTS: u32 = 3;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Scheduler<'a> {
+pub(crate) struct Scheduler<'a> {
     pub plan: &'a Plan,
     pub facts: &'a Facts,
 }
@@ -43,14 +43,14 @@ struct Seat<'a> {
 
 impl<'a> Scheduler<'a> {
     /// How the operator has paused `name`, which is a persona, a wrapper or a post. `None` if it is not paused.
-    pub fn pause(&self, state: &State, name: &str) -> Option<Pause> {
+    pub(crate) fn pause(&self, state: &State, name: &str) -> Option<Pause> {
         let holds = &state.orders.holds;
         let held = holds.contains_key(name) || holds.contains_key(ALL);
         held.then_some(Pause::Held).or_else(|| self.facts.paused.get(name).copied())
     }
 
     /// Whether the operator has held or stopped this tick's persona or post, so that the tick must end.
-    pub fn must_end(&self, state: &State, claim: &Claim) -> bool {
+    pub(crate) fn must_end(&self, state: &State, claim: &Claim) -> bool {
         [claim.persona.as_str(), layout::subject(claim.post).as_str()]
             .iter()
             .any(|name| matches!(self.pause(state, name), Some(Pause::Held | Pause::Stopped)))
@@ -58,13 +58,13 @@ impl<'a> Scheduler<'a> {
 
     /// When the next tick of `post` is due, in Unix milliseconds. `None` if the post is down or paused, or its persona
     /// cannot run in any wrapper.
-    pub fn due(&self, state: &State, post: u32) -> Option<u64> {
+    pub(crate) fn due(&self, state: &State, post: u32) -> Option<u64> {
         let seat = self.seats(state).into_iter().find(|seat| seat.post == post && seat.choice.is_ok())?;
         Some(of(state, seat.persona).due)
     }
 
     /// Reserves the next tick for `post`, if a tick can start now.
-    pub fn start(&self, state: &mut State, post: u32, instance: &str, start_by: Deadline) -> Option<Claim> {
+    pub(crate) fn start(&self, state: &mut State, post: u32, instance: &str, start_by: Deadline) -> Option<Claim> {
         let (persona, Choice { placement, step }) = self.ready(state, post)?;
         let repair = self.facts.committee.as_ref().and_then(|committee| committee.repairs.get(&placement.member));
         let claim = Claim {
@@ -98,7 +98,7 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Whether [`Self::start`] would reserve a tick.
-    pub fn can_start(&self, state: &State, post: u32) -> bool {
+    pub(crate) fn can_start(&self, state: &State, post: u32) -> bool {
         self.ready(state, post).is_some()
     }
 

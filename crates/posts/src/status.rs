@@ -45,16 +45,16 @@ fn board_file(paths: &Paths, post: u32) -> PolledFile<Board> {
     PolledFile::new(layout::run_dir(paths, post).join("board.json"), MAX_BOARD)
 }
 
-pub fn publish_board(paths: &Paths, post: u32, board: &Board) -> io::Result<()> {
+pub(crate) fn publish_board(paths: &Paths, post: u32, board: &Board) -> io::Result<()> {
     board_file(paths, post).write(board)
 }
 
-pub fn publish_heartbeat(paths: &Paths, post: u32, summary: Summary) -> io::Result<()> {
+pub(crate) fn publish_heartbeat(paths: &Paths, post: u32, summary: Summary) -> io::Result<()> {
     heartbeat_file(paths, post).write(&Heartbeat { at_ns: clock::now().as_nanos(), summary })
 }
 
 /// Removes a guard post's heartbeat file, so that the post counts as down at once.
-pub fn withdraw(paths: &Paths, post: u32) -> io::Result<()> {
+pub(crate) fn withdraw(paths: &Paths, post: u32) -> io::Result<()> {
     heartbeat_file(paths, post).remove()
 }
 
@@ -67,7 +67,7 @@ pub fn live_posts(paths: &Paths, count: u32) -> Vec<(u32, Summary)> {
 
 /// Whether every live guard post has noticed the holds on `names`. Each must have sent a heartbeat after `since`, and
 /// must list them all in [`Board::on_hold`].
-pub fn all_posts_hold(paths: &Paths, count: u32, names: &[String], since: Timestamp) -> bool {
+pub(crate) fn all_posts_hold(paths: &Paths, count: u32, names: &[String], since: Timestamp) -> bool {
     fresh_heartbeats(paths, count).all(|(post, beat)| {
         beat.at_ns > since.as_nanos()
             && board_of(paths, post).is_some_and(|board| names.iter().all(|name| board.on_hold.contains(name)))

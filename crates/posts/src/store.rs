@@ -36,7 +36,7 @@ struct Stored<S> {
 }
 
 #[derive(Debug)]
-pub enum Loaded {
+pub(crate) enum Loaded {
     /// The state, or an empty one on first use.
     Intact(Box<State>),
     /// The file was damaged or deleted. Holds the reason.
@@ -44,16 +44,16 @@ pub enum Loaded {
 }
 
 #[derive(Clone, Debug)]
-pub struct Store {
+pub(crate) struct Store {
     dir: PathBuf,
 }
 
 impl Store {
-    pub fn new(dir: PathBuf) -> Self {
+    pub(crate) fn new(dir: PathBuf) -> Self {
         Self { dir }
     }
 
-    pub fn file(&self) -> PathBuf {
+    pub(crate) fn file(&self) -> PathBuf {
         self.dir.join("state.json")
     }
 
@@ -63,7 +63,7 @@ impl Store {
         self.dir.join("initialised")
     }
 
-    pub fn load(&self) -> io::Result<Loaded> {
+    pub(crate) fn load(&self) -> io::Result<Loaded> {
         let was_used = self.marker().exists();
         let mut bytes = Vec::new();
         match files::open_plain(&self.file()) {
@@ -81,7 +81,7 @@ impl Store {
 
     /// Replaces the state with the one that `change` returns. `change` may be called more than once. Blocks the calling
     /// thread.
-    pub fn update<T>(&self, mut change: impl FnMut(Loaded) -> (State, T)) -> io::Result<(State, T)> {
+    pub(crate) fn update<T>(&self, mut change: impl FnMut(Loaded) -> (State, T)) -> io::Result<(State, T)> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         for attempt in 0..ATTEMPTS {
             self.wait_for_others(backoff::doubled(PATIENCE, attempt, 16 * PATIENCE))?;
@@ -152,6 +152,6 @@ impl Store {
 }
 
 /// 16 random hexadecimal digits.
-pub fn unique_id() -> io::Result<String> {
+pub(crate) fn unique_id() -> io::Result<String> {
     getrandom::u64().map(|id| format!("{id:016x}")).map_err(io::Error::other)
 }

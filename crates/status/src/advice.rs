@@ -13,11 +13,11 @@ use zeta_bft_core::protocol::warden::gate::WAITS_FOR_SLOT;
 use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView};
 use zeta_bft_settings::platform::platform;
 
-pub const RESET_DAILY_LIMITS: &str =
+pub(crate) const RESET_DAILY_LIMITS: &str =
     "To reset the daily limits and resume all paused repairs now, run `zeta-bft release --all`.";
 
 /// The command that ends a hold, so that repairs resume.
-pub fn release_command(hold: &HoldView) -> String {
+pub(crate) fn release_command(hold: &HoldView) -> String {
     match &hold.subject {
         _ if Holder::decode(hold.uid) == Holder::Fleet => "`zeta-bft fleet release`".to_owned(),
         Some(subject) => format!("`zeta-bft release {subject}`"),
@@ -25,7 +25,7 @@ pub fn release_command(hold: &HoldView) -> String {
     }
 }
 
-pub fn for_silent_agent(persona: &str, site: &Site) -> String {
+pub(crate) fn for_silent_agent(persona: &str, site: &Site) -> String {
     let subject = format!("{persona}/agent");
     format!("If this lasts, see {}, then {}.", log(&subject, site), systemctl("restart", &subject, site))
 }

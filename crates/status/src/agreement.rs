@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 
 /// The number of distinct vendors among the authors of some reports.
-pub fn count_vendors<V: Ord>(authors: impl IntoIterator<Item = V>) -> usize {
+pub(crate) fn count_vendors<V: Ord>(authors: impl IntoIterator<Item = V>) -> usize {
     authors.into_iter().collect::<BTreeSet<_>>().len()
 }
 
 /// Whether at least `quorum` distinct vendors are among the authors of some reports.
-pub fn is_quorum<V: Ord>(authors: impl IntoIterator<Item = V>, quorum: usize) -> bool {
+pub(crate) fn is_quorum<V: Ord>(authors: impl IntoIterator<Item = V>, quorum: usize) -> bool {
     count_vendors(authors) >= quorum.max(1)
 }
 

@@ -5,7 +5,7 @@ use zeta_bft_core::protocol::statement::{Codec as _, Envelope, Receipt};
 use zeta_bft_core::wire::{Proto, decode_envelope};
 
 /// Reads the `receipt` or `intent` field of a history entry. The signature is not checked.
-pub fn decode_base64(text: &str) -> Option<Envelope> {
+pub(crate) fn decode_base64(text: &str) -> Option<Envelope> {
     decode_envelope(&BASE64.decode(text.as_bytes()).ok()?).ok()
 }
 

@@ -59,7 +59,7 @@ impl Results {
 
     /// Restores results that were lost when the warden restarted. If a subject is held because it has no repair step
     /// left, its last step cannot have helped.
-    pub fn with_spent_ladders(mut self, view: &QuorumView) -> Self {
+    pub(crate) fn with_spent_ladders(mut self, view: &QuorumView) -> Self {
         let spent = view.subjects.iter().filter(|subject| subject.held_by.as_deref() == Some("ladder"));
         for last in spent.filter_map(|subject| subject.last_action.as_ref()) {
             self.episodes.push_back((last.episode.clone(), Finding::DidNotHelp));

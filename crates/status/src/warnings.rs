@@ -28,7 +28,7 @@ use zeta_bft_host::polled::{Dated, PolledFile};
 use zeta_bft_untrusted as untrusted;
 
 /// Maximum number of warnings per cause.
-pub const MAX_WARNINGS: usize = 32;
+pub(crate) const MAX_WARNINGS: usize = 32;
 const MAX_BYTES: u64 = 256 * 1024;
 /// An agent rewrites its warnings file this often even if nothing changed, so that readers know that it is current.
 const REWRITE: Duration = Duration::from_secs(30);

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::sync::LazyLock;
 
 /// The replacement for a secret.
-pub const MASK: &str = "[masked]";
+pub(crate) const MASK: &str = "[masked]";
 
 /// Patterns that match secrets. A pattern's first group, if it has one, is context and is kept.
 const SECRETS: [&str; 15] = [

@@ -7,13 +7,13 @@ use zeta_bft_backend::children::listed_children;
 use zeta_bft_core::protocol::types::InvocationId;
 
 /// The environment variable that `up`, like systemd, sets for every unit and command. Child processes inherit it.
-pub const INVOCATION_ENV: &str = "INVOCATION_ID";
+pub(crate) const INVOCATION_ENV: &str = "INVOCATION_ID";
 
 /// The children of `parent`, excluding zombies.
 ///
 /// # Errors
 /// If the kernel lacks `CONFIG_PROC_CHILDREN`. Wrappers need that option too.
-pub fn children_of(parent: u32) -> std::io::Result<Vec<u32>> {
+pub(crate) fn children_of(parent: u32) -> std::io::Result<Vec<u32>> {
     children_except(parent, |_| false)
 }
 
@@ -31,7 +31,7 @@ pub(super) fn children_except(parent: u32, known: impl Fn(&u32) -> bool) -> std:
     Ok(alive)
 }
 
-pub fn descends_from(pid: u32, ancestor: u32) -> bool {
+pub(crate) fn descends_from(pid: u32, ancestor: u32) -> bool {
     // The process tree can change during the walk, so limit the number of steps.
     let mut current = pid;
     for _ in 0..64 {
@@ -46,12 +46,12 @@ pub fn descends_from(pid: u32, ancestor: u32) -> bool {
     false
 }
 
-pub fn leads_a_group(pid: u32) -> bool {
+pub(crate) fn leads_a_group(pid: u32) -> bool {
     stat(pid).is_some_and(|stat| stat.pgrp.cast_unsigned() == pid)
 }
 
 /// The unit invocation that a process came from, according to its environment. A process can forge this.
-pub fn invocation_of(pid: u32) -> Option<InvocationId> {
+pub(crate) fn invocation_of(pid: u32) -> Option<InvocationId> {
     let mut environ = Vec::new();
     std::fs::File::open(format!("/proc/{pid}/environ")).ok()?.take(1 << 20).read_to_end(&mut environ).ok()?;
     let value = environ

@@ -4,13 +4,13 @@ use procfs_core::{FromBufRead as _, ProcessCGroups};
 use std::path::{Path, PathBuf};
 
 /// The number of OOM kills in this control group so far. `None` if the kernel does not report it.
-pub fn killed() -> Option<u64> {
+pub(crate) fn killed() -> Option<u64> {
     killed_in(&own_group()?)
 }
 
 /// Whether unreclaimable memory exceeds half of the control group's limit. Between ticks, this indicates files left in
 /// a tmpfs `/tmp`, which count against the limit until a restart removes them.
-pub fn is_taken() -> bool {
+pub(crate) fn is_taken() -> bool {
     own_group().and_then(|group| is_taken_in(&group)).unwrap_or(false)
 }
 

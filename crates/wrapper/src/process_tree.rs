@@ -20,11 +20,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A guard that exempts a child process and its descendants from being killed at the end of each tick. Dropping the
 /// guard kills them.
-pub struct Spared(Pid);
+pub(crate) struct Spared(Pid);
 
 impl Spared {
     /// Exempts `child` from the clean-up after each tick. `child` must lead its own process group.
-    pub fn new(child: &Child) -> Option<Self> {
+    pub(crate) fn new(child: &Child) -> Option<Self> {
         let pid = Pid::from_raw(child.id()?.try_into().ok()?)?;
         spared().push(pid);
         Some(Self(pid))
@@ -53,7 +53,7 @@ fn tick_children() -> Vec<Pid> {
 }
 
 /// Makes this process a subreaper. Fails if the kernel refuses, or cannot list children (`CONFIG_PROC_CHILDREN`).
-pub fn adopt_orphans() -> std::io::Result<()> {
+pub(crate) fn adopt_orphans() -> std::io::Result<()> {
     set_child_subreaper(Some(getpid()))?;
     children_of(getpid()).map(drop)
 }
@@ -62,7 +62,7 @@ pub fn adopt_orphans() -> std::io::Result<()> {
 /// number of survivors.
 ///
 /// `leader` is the tick's first process, unless it was already reaped.
-pub async fn end(mut leader: Option<&mut Child>) -> usize {
+pub(crate) async fn end(mut leader: Option<&mut Child>) -> usize {
     let began = zeta_bft_host::clock::now();
     let mut sent_term = false;
     loop {
@@ -92,7 +92,7 @@ pub async fn end(mut leader: Option<&mut Child>) -> usize {
 }
 
 /// Reaps exited children, except `leader`, which tokio waits for.
-pub fn reap_orphans(leader: Option<&Child>) {
+pub(crate) fn reap_orphans(leader: Option<&Child>) {
     let leader = leader.and_then(Child::id).and_then(|pid| i32::try_from(pid).ok());
     for pid in tick_children() {
         if Some(pid.as_raw_nonzero().get()) != leader {

@@ -20,7 +20,7 @@ const LONG_LIMIT: Duration = Duration::from_secs(2);
 const NONE: &str = "none";
 
 /// Asks the warden which subject is under repair. `own` is the caller's subject, which is never reported.
-pub async fn subject_under_repair(paths: &Paths, own: &str) -> String {
+pub(crate) async fn subject_under_repair(paths: &Paths, own: &str) -> String {
     let limit = if slowness::is_reported(paths.run()) { LONG_LIMIT } else { LIMIT };
     match tokio::time::timeout(limit, ask(&paths.inspect_socket())).await {
         Ok(Some(view)) => most_relevant(&view, own).map_or(NONE, |subject| &subject.name).to_owned(),
@@ -30,7 +30,7 @@ pub async fn subject_under_repair(paths: &Paths, own: &str) -> String {
 
 /// Whether the caller may repair its own subject, `own`: the warden must be in act mode, and no hold may cover that
 /// subject. False if the warden does not answer.
-pub async fn is_allowed(inspect: &Path, own: &str) -> bool {
+pub(crate) async fn is_allowed(inspect: &Path, own: &str) -> bool {
     let view = tokio::time::timeout(LONG_LIMIT, ask(inspect)).await.ok().flatten();
     view.is_some_and(|view| {
         view.mode == Mode::Act.as_str()

@@ -17,7 +17,7 @@ use zeta_bft_untrusted as untrusted;
 
 /// The state of the ticks: written by the tick loop, read by the service.
 #[derive(Clone, Debug)]
-pub struct Progress {
+pub(crate) struct Progress {
     reported: Arc<Mutex<Reported>>,
     pub metrics: WrapperMetrics,
 }
@@ -34,7 +34,7 @@ struct Reported {
 }
 
 impl Progress {
-    pub fn new(interval: Duration, metrics: WrapperMetrics) -> Self {
+    pub(crate) fn new(interval: Duration, metrics: WrapperMetrics) -> Self {
         let state = TickState { interval, ..TickState::default() };
         Self { reported: Arc::new(Mutex::new(Reported { state, ..Reported::default() })), metrics }
     }
@@ -54,7 +54,7 @@ impl Progress {
     }
 
     /// Records the start of a tick and returns its number.
-    pub fn begin(&self, at: Timestamp) -> u64 {
+    pub(crate) fn begin(&self, at: Timestamp) -> u64 {
         self.metrics.tick_began();
         self.change(|state| {
             state.begun += 1;
@@ -65,7 +65,7 @@ impl Progress {
 
     /// Ends the running tick without recording a result for this wrapper. Used for another persona's tick or an
     /// interrupted tick.
-    pub fn end_without_result(&self) {
+    pub(crate) fn end_without_result(&self) {
         self.metrics.tick_ended_without_result();
         self.change(|state| state.running_since = None);
     }
@@ -92,7 +92,7 @@ impl Progress {
     }
 
     /// Records the result of the running tick. `error_line` is for display only.
-    pub fn end(&self, end: TickEnd, error_line: Option<&str>) {
+    pub(crate) fn end(&self, end: TickEnd, error_line: Option<&str>) {
         self.metrics.tick_ended(&end);
         let mut reported = self.reported();
         reported.changes += 1;

@@ -118,13 +118,13 @@ impl SubjectPolicy {
 
     /// Extra time for repairing a unit whose probe fails. The unit may ignore SIGTERM until systemd's stop timeout,
     /// which is 90 seconds by default.
-    pub fn time_to_stop(&self, class: FaultClass) -> Duration {
+    pub(crate) fn time_to_stop(&self, class: FaultClass) -> Duration {
         if self.kind == SubjectKind::Unit && class == FaultClass::Broken { S(120) } else { Duration::ZERO }
     }
 
     /// Whether the verdict says that a plain unit (not k3s or a persona) is running, but that its probe fails or has
     /// not passed yet.
-    pub fn runs_without_pass(&self, word: &Attestation) -> bool {
+    pub(crate) fn runs_without_pass(&self, word: &Attestation) -> bool {
         self.kind == SubjectKind::Unit
             && matches!(word.reason, Reason::Grace | Reason::ProbeFailed | Reason::WantsHuman)
     }

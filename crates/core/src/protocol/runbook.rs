@@ -21,7 +21,7 @@ pub const MAX_RUNBOOKS: usize = 32;
 /// The maximum number of runbooks that start automatically in one episode.
 pub const MAX_PER_EPISODE: usize = 3;
 /// How often each preventive runbook may start automatically in 24 hours of uptime.
-pub const PREVENTIVE_PER_DAY: u32 = 3;
+pub(crate) const PREVENTIVE_PER_DAY: u32 = 3;
 
 closed_set!(
     /// Who chooses to run a runbook, once a quorum finds its precondition true.
@@ -65,7 +65,7 @@ impl Runbook {
 }
 
 /// The fault that a verdict reports, including faults that only page and get no ladder step.
-pub fn fault_in(verdict: &Attestation) -> Option<FaultClass> {
+pub(crate) fn fault_in(verdict: &Attestation) -> Option<FaultClass> {
     match verdict.verdict {
         Verdict::Down => verdict.class.filter(|class| *class != FaultClass::Operator),
         Verdict::Unknown => (verdict.reason == Reason::WantsHuman).then_some(FaultClass::Unknown),
@@ -74,7 +74,7 @@ pub fn fault_in(verdict: &Attestation) -> Option<FaultClass> {
 }
 
 /// Like [`fault_in`], but a unit that systemd keeps restarting counts as crashed.
-pub fn fault_or_crash_loop_in(verdict: &Attestation) -> Option<FaultClass> {
+pub(crate) fn fault_or_crash_loop_in(verdict: &Attestation) -> Option<FaultClass> {
     fault_in(verdict).or((verdict.reason == Reason::AutoRestart).then_some(FaultClass::Crash))
 }
 

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use zeta_bft_host::clock;
 use zeta_bft_net::keys;
 
-pub const ETCD_UNIT: &str = "zeta-bft-etcd.service";
+pub(crate) const ETCD_UNIT: &str = "zeta-bft-etcd.service";
 const ETCD_UNIT_TEXT: &str = include_str!("../../../../deploy/fleet/zeta-bft-etcd.service");
 /// The common name in every etcd member's certificate. Members accept peer traffic only from this name. It is not the
 /// name of an etcd user, so the certificate grants no user's permissions.
@@ -27,7 +27,7 @@ pub(crate) const ETCD_ENV: &str = "etcd.env";
 /// The environment variable whose value etcd's unit appends to the data directory's path.
 pub(super) const DATA_SUBDIRECTORY: &str = "ZETA_BFT_DATA_SUBDIRECTORY";
 
-pub fn directory_of(directory: &Path, node: &str) -> PathBuf {
+pub(crate) fn directory_of(directory: &Path, node: &str) -> PathBuf {
     directory.join("nodes").join(node)
 }
 
@@ -143,7 +143,7 @@ fn etcd_environment(plan: &Plan, node: &str, host: &str) -> String {
 }
 
 /// Checks that the directory `bundle` holds the fleet files of the node `owner`, given as `CLUSTER/NODE`.
-pub fn check_owner(bundle: &Path, owner: &str) -> Result<(), SetupError> {
+pub(crate) fn check_owner(bundle: &Path, owner: &str) -> Result<(), SetupError> {
     if bundle.join(OWNER).try_exists().is_ok_and(|exists| !exists) || bundle.is_file() {
         let node = owner.rsplit('/').next().unwrap_or(owner);
         let inside = [directory_of(bundle, node), bundle.join(node)].into_iter().find(|dir| dir.join(OWNER).exists());
@@ -196,7 +196,7 @@ pub fn install(bundle: &Path, paths: &FleetPaths, units: Option<&Path>) -> Resul
 
 /// Deletes a copy of a bundle, the keys and configuration with which a node joins the fleet. The directory is removed
 /// if it is then empty. Returns false and deletes nothing if `bundle` is the original that `fleet init` wrote.
-pub fn delete_copy(bundle: &Path) -> Result<bool, SetupError> {
+pub(crate) fn delete_copy(bundle: &Path) -> Result<bool, SetupError> {
     if plan::file(&bundle.join("../..")).exists() {
         return Ok(false);
     }

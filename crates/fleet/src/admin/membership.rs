@@ -13,14 +13,14 @@ use std::path::{Path, PathBuf};
 
 /// Why an etcd member would fail to start, or would harm the other members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle {
+pub(crate) enum Obstacle {
     #[error("this bundle is outdated: its etcd member has been retired or replaced")]
     Outdated,
     #[error("etcd knows this member, but its data is not on this machine, so it cannot start")]
     DataLost,
 }
 
-pub struct Membership {
+pub(crate) struct Membership {
     client_url: Endpoint,
     peer_url: Endpoint,
     /// The suffix of etcd's data directory: `/ID` for a member that was added to a running etcd, otherwise empty.
@@ -39,7 +39,7 @@ pub(crate) fn setting<'a>(environment: &'a str, name: &str) -> &'a str {
 impl Membership {
     /// Reads the settings of a node's etcd member from `bundle`, the directory with that node's fleet configuration and
     /// certificates. `None` if the node runs no etcd member.
-    pub fn read(bundle: &Path, paths: &FleetPaths, cluster: &str) -> Result<Option<Self>, SetupError> {
+    pub(crate) fn read(bundle: &Path, paths: &FleetPaths, cluster: &str) -> Result<Option<Self>, SetupError> {
         let file = bundle.join(ETCD_ENV);
         let config = bundle.join(CONFIG);
         if !file.exists() {
@@ -69,13 +69,13 @@ impl Membership {
 
     /// Whether the etcd member has data, judged by its write-ahead log. The database file is not checked, because a
     /// failed start also creates it.
-    pub fn has_data(&self) -> bool {
+    pub(crate) fn has_data(&self) -> bool {
         self.data.join("member/wal").exists()
     }
 
     /// Asks the other etcd members whether anything stops this member from joining. Returns `None` if nothing does, or
     /// if they have no quorum to answer, as during the first setup.
-    pub async fn obstacle(&mut self) -> Option<Obstacle> {
+    pub(crate) async fn obstacle(&mut self) -> Option<Obstacle> {
         if self.is_superseded {
             return Some(Obstacle::Outdated);
         }
@@ -96,11 +96,11 @@ impl Membership {
         (own.has_started() && !self.is_up_in(&health) && !self.has_data()).then_some(Obstacle::DataLost)
     }
 
-    pub async fn health(&mut self) -> EtcdHealth {
+    pub(crate) async fn health(&mut self) -> EtcdHealth {
         self.store.probe(PROBE_LIMIT).await.0
     }
 
-    pub fn is_up_in(&self, health: &EtcdHealth) -> bool {
+    pub(crate) fn is_up_in(&self, health: &EtcdHealth) -> bool {
         health.is_up(&self.client_url.to_string())
     }
 }

@@ -250,7 +250,7 @@ impl Plan {
     }
 
     /// Returns a client for the fleet's etcd, with the administrator's credential.
-    pub fn admin_store(&self, directory: &Path) -> Store {
+    pub(crate) fn admin_store(&self, directory: &Path) -> Store {
         let [ca, certificate, key] = ["ca.crt", "admin.crt", "admin.key"].map(|name| authority(directory).join(name));
         Store::new(Client::new(self.endpoints(), Credential { ca, certificate, key }), &self.cluster)
     }

@@ -17,7 +17,7 @@ const GAUGES: [(&str, &str); 6] = [
 ];
 
 #[derive(Clone, Copy, Debug)]
-pub struct Gauges {
+pub(crate) struct Gauges {
     pub etcd_up: bool,
     pub slot_held: bool,
     pub slot_waiting: bool,
@@ -29,7 +29,7 @@ pub struct Gauges {
 }
 
 #[derive(Clone, Debug)]
-pub struct FleetMetrics {
+pub(crate) struct FleetMetrics {
     exposition: Exposition,
     gauges: [Gauge; 6],
     nodes: Closed<Gauge, 1>,
@@ -40,7 +40,7 @@ pub struct FleetMetrics {
 }
 
 impl FleetMetrics {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut r = registry();
         let gauges = GAUGES.map(|(name, help)| register(&mut r, name, help, Gauge::default()));
         let help = "Nodes of the fleet; 0 on a node that is not one of its monitors";
@@ -53,11 +53,11 @@ impl FleetMetrics {
         Self { exposition: expose(r), gauges, nodes, members, alarms }
     }
 
-    pub fn exposition(&self) -> Exposition {
+    pub(crate) fn exposition(&self) -> Exposition {
         self.exposition.clone()
     }
 
-    pub fn set_etcd(&self, etcd: &EtcdHealth) {
+    pub(crate) fn set_etcd(&self, etcd: &EtcdHealth) {
         self.members.clear();
         for member in &etcd.members {
             self.members.get_or_create(&[("endpoint", member.endpoint.clone())]).set(member.healthy.into());
@@ -67,7 +67,7 @@ impl FleetMetrics {
         }
     }
 
-    pub fn set(&self, now: &Gauges) {
+    pub(crate) fn set(&self, now: &Gauges) {
         let age = i64::try_from(now.oldest_slot_ms / 1000).unwrap_or(i64::MAX);
         let [up, held, waiting, hold, breaker] =
             [now.etcd_up, now.slot_held, now.slot_waiting, now.hold, now.breaker].map(i64::from);

@@ -12,11 +12,11 @@ use super::store::Store;
 use tonic::Code;
 
 /// The name of etcd's administrator user, and of its role.
-pub const ADMIN: &str = "root";
+pub(crate) const ADMIN: &str = "root";
 const USER_PREFIX: &str = "zeta-bft-node-";
 
 /// The name of a node's etcd user. The node's etcd role has the same name.
-pub fn user_of(node: &str) -> String {
+pub(crate) fn user_of(node: &str) -> String {
     format!("{USER_PREFIX}{node}")
 }
 
@@ -67,7 +67,7 @@ impl Store {
     }
 
     /// Whether etcd restricts this credential, tested by reading a key outside the cluster's prefix.
-    pub async fn is_confined(&mut self) -> Result<bool, EtcdError> {
+    pub(crate) async fn is_confined(&mut self) -> Result<bool, EtcdError> {
         match self.client.run(vec![get("/zeta-bft")]).await {
             Err(EtcdError::Refused { code: Code::PermissionDenied, .. }) => Ok(true),
             other => other.map(|_| false),

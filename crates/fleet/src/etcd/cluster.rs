@@ -26,7 +26,7 @@ impl Listed {
         self.0.id
     }
 
-    pub fn has_peer_url(&self, url: &Endpoint) -> bool {
+    pub(crate) fn has_peer_url(&self, url: &Endpoint) -> bool {
         contains(&self.0.peer_urls, url)
     }
 
@@ -40,7 +40,7 @@ impl Listed {
     }
 
     /// Whether the member was added to a running cluster and has not started yet. Only such a member has no name.
-    pub fn is_awaited(&self) -> bool {
+    pub(crate) fn is_awaited(&self) -> bool {
         self.0.name.is_empty()
     }
 }
@@ -87,7 +87,7 @@ impl Store {
     }
 
     /// Removes the member with this peer URL, if there is one. Needs etcd's administrator credential.
-    pub async fn remove_member(&mut self, peer_url: &Endpoint) -> Result<(), EtcdError> {
+    pub(crate) async fn remove_member(&mut self, peer_url: &Endpoint) -> Result<(), EtcdError> {
         let Some(id) = self.find_member(peer_url).await? else { return Ok(()) };
         let send = |channel, request| async { ClusterClient::new(channel).member_remove(request).await };
         self.client.call(MemberId { id }, send).await.map(drop)
@@ -95,7 +95,7 @@ impl Store {
 
     /// Adds a member with this peer URL, unless there is one, and returns its id. Needs etcd's administrator
     /// credential.
-    pub async fn add_member(&mut self, peer_url: &Endpoint) -> Result<u64, EtcdError> {
+    pub(crate) async fn add_member(&mut self, peer_url: &Endpoint) -> Result<u64, EtcdError> {
         if let Some(id) = self.find_member(peer_url).await? {
             return Ok(id);
         }

@@ -210,7 +210,7 @@ impl Store {
 
     /// Calls `visit` for each node status in etcd, with the node's name and the status's bytes. Signatures are not
     /// verified.
-    pub async fn statuses(&mut self, visit: impl FnMut(&str, &[u8])) -> Result<(), EtcdError> {
+    pub(crate) async fn statuses(&mut self, visit: impl FnMut(&str, &[u8])) -> Result<(), EtcdError> {
         self.scan("status/", visit).await
     }
 

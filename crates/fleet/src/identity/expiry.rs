@@ -62,7 +62,7 @@ pub fn read(paths: &FleetPaths, settings: &FleetSettings) -> Vec<Expiry> {
 
 /// Checks certificate expiry once a minute, and pages at most once a day.
 #[derive(Default)]
-pub struct Reminder {
+pub(crate) struct Reminder {
     check_at: Timestamp,
     page_at: Timestamp,
     problem: Option<String>,
@@ -73,7 +73,12 @@ pub struct Reminder {
 impl Reminder {
     /// Raises or clears the certificate-expiry alert in a report to the warden. The alert is sent only once a day, so
     /// it waits until the warden is accepting reports (`warden_listens`).
-    pub fn add_to(&mut self, report: &mut FleetReport, warden_listens: bool, read: impl FnOnce() -> Vec<Expiry>) {
+    pub(crate) fn add_to(
+        &mut self,
+        report: &mut FleetReport,
+        warden_listens: bool,
+        read: impl FnOnce() -> Vec<Expiry>,
+    ) {
         let now = clock::now();
         if now >= self.check_at {
             self.check_at = now + CHECK_EVERY;

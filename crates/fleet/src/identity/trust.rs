@@ -11,20 +11,20 @@ use x509_cert::der::Decode as _;
 use zeta_bft_host::files;
 
 /// The common name of the CA that `fleet init` makes.
-pub fn authority_name(cluster: &str) -> String {
+pub(crate) fn authority_name(cluster: &str) -> String {
     format!("zeta-bft fleet {cluster}")
 }
 
 /// The CA that verifies the fleet's node lists and renewed certificates. Only a CA that `fleet init` created is trusted
 /// for this. The CA of a pre-existing etcd is not, because its private key may be on etcd's hosts.
-pub struct Anchor {
+pub(crate) struct Anchor {
     cluster: String,
     der: CertificateDer<'static>,
     key: Vec<u8>,
 }
 
 impl Anchor {
-    pub fn read(ca_file: &Path, cluster: &str) -> Option<Self> {
+    pub(crate) fn read(ca_file: &Path, cluster: &str) -> Option<Self> {
         let (der, parsed) = first_certificate(&files::read_regular(ca_file, files::SMALL_FILE).ok()?)?;
         let ca = parsed.tbs_certificate();
         let key = ca.subject_public_key_info().subject_public_key.raw_bytes().to_vec();
@@ -33,7 +33,7 @@ impl Anchor {
     }
 
     /// Parses a signed node list. `None` unless this CA has signed it for this cluster.
-    pub fn list(&self, value: &[u8]) -> Option<NodeList> {
+    pub(crate) fn list(&self, value: &[u8]) -> Option<NodeList> {
         let (signature, payload) = std::str::from_utf8(value).ok()?.split_once('\n')?;
         let signature = data_encoding::HEXLOWER.decode(signature.as_bytes()).ok()?;
         let schemes = rustls::crypto::ring::default_provider().signature_verification_algorithms.mapping;
@@ -48,7 +48,7 @@ impl Anchor {
 
     /// Whether `new` is a renewal of the certificate `old`: valid, issued by this CA, with the same name and key, and a
     /// later expiry.
-    pub fn renews(&self, new: &[u8], old: &[u8]) -> bool {
+    pub(crate) fn renews(&self, new: &[u8], old: &[u8]) -> bool {
         let (Some((der, parsed)), Some((_, old))) = (first_certificate(new), first_certificate(old)) else {
             return false;
         };

@@ -12,7 +12,7 @@ const HEADER: [&str; 8] = ["NODE", "HEALTH", "K3S", "POSTS", "MODE", "VERSION", 
 /// The maximum length of a cell. Cells hold text from other nodes, which could be of any length.
 const MAX_CELL: usize = 64;
 
-pub fn render(view: &FleetView, terminal: Terminal) -> String {
+pub(crate) fn render(view: &FleetView, terminal: Terminal) -> String {
     let enrolled: Vec<_> = view.nodes.iter().filter(|node| node.enrolled).collect();
     let healthy = enrolled.iter().filter(|node| node.is_healthy()).count();
     let cluster = &view.cluster;

@@ -144,7 +144,7 @@ impl<'de, T: Vocabulary> Deserialize<'de> for Word<T> {
 
 /// One keyword, or a list of them. Empty only if the key is absent.
 #[derive(Clone, Debug)]
-pub struct Words<T>(Vec<T>);
+pub(crate) struct Words<T>(Vec<T>);
 
 impl<T> Default for Words<T> {
     fn default() -> Self {

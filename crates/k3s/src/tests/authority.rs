@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 /// The expiry of valid certificates: 1 January 2096.
 pub const END: u64 = 3_976_214_400;
 /// The expiry date given to test certificates that must already be expired: 1 January 2021.
-pub const PAST: u64 = 1_609_459_200;
+pub(crate) const PAST: u64 = 1_609_459_200;
 
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
@@ -60,7 +60,7 @@ impl Authority {
     }
 
     /// A certificate for `hosts`, valid from 1 January of `years.0` to 1 January of `years.1`.
-    pub fn leaf_of(&self, hosts: &[&str], years: (i32, i32)) -> Leaf {
+    pub(crate) fn leaf_of(&self, hosts: &[&str], years: (i32, i32)) -> Leaf {
         let key = KeyPair::generate().unwrap();
         let certificate = params("k3s", hosts, years).signed_by(&key, &self.issuer).unwrap();
         Leaf {

@@ -56,7 +56,7 @@ pub fn config(leaf: &Leaf) -> ServerConfig {
 }
 
 /// A configuration limited to TLS 1.2.
-pub fn config_of_old(leaf: &Leaf) -> ServerConfig {
+pub(crate) fn config_of_old(leaf: &Leaf) -> ServerConfig {
     ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS12])
         .unwrap()
@@ -66,7 +66,7 @@ pub fn config_of_old(leaf: &Leaf) -> ServerConfig {
 }
 
 /// A configuration that requires a client certificate signed by `of`.
-pub fn config_for_clients(leaf: &Leaf, of: &Authority) -> ServerConfig {
+pub(crate) fn config_for_clients(leaf: &Leaf, of: &Authority) -> ServerConfig {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(of.der.clone().into()).unwrap();
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build().unwrap();
@@ -75,7 +75,7 @@ pub fn config_for_clients(leaf: &Leaf, of: &Authority) -> ServerConfig {
 
 /// A TLS server configuration that presents the certificate from `chain`, but signs with the unrelated private key from
 /// `key`.
-pub fn config_with_stolen(chain: &Leaf, key: &Leaf) -> ServerConfig {
+pub(crate) fn config_with_stolen(chain: &Leaf, key: &Leaf) -> ServerConfig {
     let key = provider().key_provider.load_private_key(key.key()).unwrap();
     let shown = SingleCertAndKey::from(CertifiedKey::new(chain.chain.clone(), key));
     builder().with_no_client_auth().with_cert_resolver(Arc::new(shown))
@@ -104,7 +104,7 @@ impl Server {
 
     /// Starts a server that sends `words` to each client without waiting for a request. If `words` is `None`, it closes
     /// each connection at once.
-    pub async fn shouting(words: Option<&'static [u8]>) -> Self {
+    pub(crate) async fn shouting(words: Option<&'static [u8]>) -> Self {
         Self::start(None, Some(words), Arc::new(|_: &str| Reply::Silence)).await
     }
 

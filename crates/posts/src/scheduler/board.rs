@@ -14,7 +14,7 @@ use zeta_bft_status::staffing::Summary;
 const UNDER_WAY_MS: u64 = 5000;
 
 impl Scheduler<'_> {
-    pub fn board(&self, state: &State) -> Board {
+    pub(crate) fn board(&self, state: &State) -> Board {
         let seats = self.seats(state);
         let row = |post| match seats.iter().find(|seat| seat.post == post) {
             Some(seat) => self.row(state, seat),

@@ -40,7 +40,7 @@ pub struct TickResult {
 impl Scheduler<'_> {
     /// Records the outcome of the tick whose ID is `instance`, and releases its reservation (`Claim`). Call this only
     /// once the tick is known to be over. A repeated call changes nothing.
-    pub fn finish(&self, state: &mut State, instance: &str, outcome: &Outcome) {
+    pub(crate) fn finish(&self, state: &mut State, instance: &str, outcome: &Outcome) {
         state.stranded.retain(|claim| claim.instance != instance);
         let Some(claim) = state.claims().find(|claim| claim.instance == instance).cloned() else { return };
         match outcome {
@@ -67,7 +67,7 @@ impl Scheduler<'_> {
 
     /// Marks a tick as interrupted after its wrapper and processes have died, and releases its reservation. The tick is
     /// added to `stranded`, so that its edits to the persona's memory files are collected once the wrapper restarts.
-    pub fn strand(&self, state: &mut State, instance: &str) {
+    pub(crate) fn strand(&self, state: &mut State, instance: &str) {
         let Some(claim) = state.claims().find(|claim| claim.instance == instance).cloned() else { return };
         self.finish(state, instance, &Outcome::Interrupted);
         if state.stranded.len() >= MAX_STRANDED {
@@ -78,7 +78,7 @@ impl Scheduler<'_> {
 
     /// Records the messages about memory files that a tick could not save. The messages stay until a later successful
     /// tick saves everything.
-    pub fn note_memory(&self, state: &mut State, claim: &Claim, outcome: &Outcome, notes: &[String]) {
+    pub(crate) fn note_memory(&self, state: &mut State, claim: &Claim, outcome: &Outcome, notes: &[String]) {
         let Some(entry) = state.personas.get_mut(&claim.persona) else { return };
         let ran = matches!(outcome, Outcome::Ended(result) if result.reading.fault.is_none() && !result.pace.skipped);
         if entry.memory_notes.is_empty() && !notes.is_empty() {

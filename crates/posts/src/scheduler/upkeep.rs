@@ -17,7 +17,7 @@ const CLOCK_SLACK_MS: u64 = 60_000;
 impl Scheduler<'_> {
     /// Updates `state` for changes in the configuration, the time and the warden's report. Call this before any other
     /// method. `seed` drives the random choices when rotation is configured as random.
-    pub fn refresh(&self, state: &mut State, seed: u64) {
+    pub(crate) fn refresh(&self, state: &mut State, seed: u64) {
         self.follow_plan(state);
         self.follow_clock(state);
         self.follow_retries(state);

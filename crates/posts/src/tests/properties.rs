@@ -19,14 +19,14 @@ const STEPS: usize = 400;
 const PERSONAS: [&str; 5] = ["lior", "otto", "vera", "nova", "pax"];
 const TIERS: [Tier; 3] = [Tier::Fast, Tier::Medium, Tier::High];
 
-pub struct Dice(ChaCha8Rng);
+pub(crate) struct Dice(ChaCha8Rng);
 
 impl Dice {
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self(ChaCha8Rng::seed_from_u64(seed))
     }
 
-    pub fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0.next_u64() % bound
     }
 

@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_harness::{BLOCKED_RETRY_MAX, Reading};
 
-pub const MEMBERS: [(&str, &str, &str); 3] =
+pub(crate) const MEMBERS: [(&str, &str, &str); 3] =
     [("lior", "google-gemini", "gemini"), ("otto", "anthropic", "claude"), ("vera", "openai", "codex")];
 /// The start of the simulation, 2026-01-01T00:00:00Z, in Unix milliseconds.
-pub const START: u64 = 1_767_225_600_000;
-pub const SECOND: u64 = 1000;
-pub const MINUTE: u64 = 60 * SECOND;
+pub(crate) const START: u64 = 1_767_225_600_000;
+pub(crate) const SECOND: u64 = 1000;
+pub(crate) const MINUTE: u64 = 60 * SECOND;
 
 pub fn catalogue() -> Catalogue {
     let member = |(name, vendor, harness): (&str, &str, &str)| Member {
@@ -66,7 +66,7 @@ pub struct Tick {
     pub reading: Reading,
 }
 
-pub struct World {
+pub(crate) struct World {
     pub plan: Plan,
     pub facts: Facts,
     pub state: State,
@@ -78,7 +78,7 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(plan: Plan) -> Self {
+    pub(crate) fn new(plan: Plan) -> Self {
         let facts = Facts {
             now: START,
             live_posts: (1..=plan.count).collect(),
@@ -90,19 +90,19 @@ impl World {
         Self { plan, facts, state: State::default(), running, log, diagnosis, pace: Pace::default() }
     }
 
-    pub fn committee(&mut self) -> &mut Committee {
+    pub(crate) fn committee(&mut self) -> &mut Committee {
         let committee = self.facts.committee.get_or_insert_default();
         committee.orders.seen_at = self.facts.now;
         committee
     }
 
-    pub fn board(&self) -> Board {
+    pub(crate) fn board(&self) -> Board {
         Scheduler { plan: &self.plan, facts: &self.facts }.board(&self.state)
     }
 
     /// Finishes the ticks that are over and lets every live post start a tick. The callback `vendor` simulates the
     /// vendor: it returns each tick's duration and result. Returns the number of ticks started.
-    pub fn step(&mut self, vendor: &mut impl FnMut(&Claim, u64) -> (u64, Reading)) -> usize {
+    pub(crate) fn step(&mut self, vendor: &mut impl FnMut(&Claim, u64) -> (u64, Reading)) -> usize {
         let scheduler = Scheduler { plan: &self.plan, facts: &self.facts };
         let now = self.facts.now;
         scheduler.refresh(&mut self.state, now);
@@ -133,7 +133,7 @@ impl World {
     }
 
     /// Runs for `length` in one-second steps and returns the ticks that began. Each tick takes five seconds.
-    pub fn run(&mut self, length: u64, mut result: impl FnMut(&Claim, u64) -> Reading) -> Vec<Tick> {
+    pub(crate) fn run(&mut self, length: u64, mut result: impl FnMut(&Claim, u64) -> Reading) -> Vec<Tick> {
         let first = self.log.len();
         let end = self.facts.now + length;
         while self.facts.now < end {

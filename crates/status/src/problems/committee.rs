@@ -163,7 +163,7 @@ pub fn of_subject(view: &QuorumView, subject: &SubjectView, site: &Site) -> Opti
 
 /// The warning that a subject has used up its repair budget. `None` in observe mode. Also `None` if the subject is
 /// held, because the subject's own problem entry already says why repairs are paused.
-pub fn of_budget(view: &QuorumView, subject: &SubjectView, spent: BudgetSpent) -> Option<Problem> {
+pub(crate) fn of_budget(view: &QuorumView, subject: &SubjectView, spent: BudgetSpent) -> Option<Problem> {
     if view.mode == Mode::Observe.as_str() || subject.held_by.is_some() {
         return None;
     }

@@ -94,7 +94,7 @@ pub(super) fn problems(node: &Node) -> Option<Problem> {
 
 /// Converts the faults from the fleet process's reports, except those that are already `listed`. A fault without an
 /// alert means that the fleet process is silent.
-pub fn of_faults(faults: Vec<(Option<Alert>, String)>, listed: &[Problem], on_systemd: bool) -> Vec<Problem> {
+pub(crate) fn of_faults(faults: Vec<(Option<Alert>, String)>, listed: &[Problem], on_systemd: bool) -> Vec<Problem> {
     let is_listed = |new: &Problem| listed.iter().any(|old| old.kind == new.kind && old.key == new.key);
     let problems = faults.into_iter().map(|(alert, text)| problem(alert, text, next_step(alert, on_systemd)));
     problems.filter(|problem| !is_listed(problem)).collect()

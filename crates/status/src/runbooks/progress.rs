@@ -15,7 +15,7 @@ pub fn is_under_way(subject: &SubjectView) -> bool {
 }
 
 /// Whether the warden is currently asking the models to choose a runbook for the subject.
-pub fn is_asking(status: &Status, subject: &str) -> bool {
+pub(crate) fn is_asking(status: &Status, subject: &str) -> bool {
     status.calls.iter().any(|call| call.subject.as_str() == subject && call.question.is_some())
 }
 

@@ -7,7 +7,7 @@ use crate::protocol::types::{ClusterId, Digest, NodeId, PersonaId, SubjectName, 
 /// Each persona with its vendor, in name order, as a roster lists them.
 pub const PERSONAS: [(&str, &str); 3] = [("lior", "google-gemini"), ("otto", "anthropic"), ("vera", "openai")];
 /// Digest of [`roster`].
-pub const DIGEST: Digest = Digest([42; 32]);
+pub(crate) const DIGEST: Digest = Digest([42; 32]);
 
 pub fn cluster() -> ClusterId {
     ClusterId::new("home").unwrap()

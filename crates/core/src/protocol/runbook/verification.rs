@@ -65,7 +65,7 @@ pub enum Decision {
 
 /// Tracks how long the subject has been healthy, failing, dead or paused since the runbook ran.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Verification {
+pub(crate) struct Verification {
     previous: Option<(Timestamp, Sample)>,
     restarts: Option<u32>,
     healthy: Duration,
@@ -88,17 +88,17 @@ pub struct Verification {
 }
 
 impl Verification {
-    pub fn after_step(run_before: Incarnation) -> Self {
+    pub(crate) fn after_step(run_before: Incarnation) -> Self {
         Self { run_before, ..Self::default() }
     }
 
     /// For a step that did not help, once the step after it is undone. It has already had its time.
-    pub fn after_undo() -> Self {
+    pub(crate) fn after_undo() -> Self {
         Self { follows_undo: true, ..Self::default() }
     }
 
     /// Whether the unit has started since the step, so that a fault reported now is not from before it.
-    pub fn has_new_run(&self) -> bool {
+    pub(crate) fn has_new_run(&self) -> bool {
         self.elapsed >= MIN_FAULT && self.run.is_some_and(|(run, _)| run != self.run_before)
     }
 
@@ -110,11 +110,17 @@ impl Verification {
     }
 
     /// Whether a process that started after the step has crashed. The first crash may be of an older process.
-    pub const fn keeps_crashing(&self) -> bool {
+    pub(crate) const fn keeps_crashing(&self) -> bool {
         self.crashes >= 2
     }
 
-    pub fn step(&mut self, now: Timestamp, sample: Sample, verify: Duration, patience: Duration) -> Option<Decision> {
+    pub(crate) fn step(
+        &mut self,
+        now: Timestamp,
+        sample: Sample,
+        verify: Duration,
+        patience: Duration,
+    ) -> Option<Decision> {
         if self.follow_run(sample) && self.failing >= MIN_FAULT {
             *self = Self { elapsed: self.elapsed, ..Self::default() };
             return Some(Decision::Restarted);
