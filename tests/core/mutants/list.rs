@@ -143,7 +143,7 @@ pub const MUTANTS: &[Mutant] = &[
     m("warden/orders.rs", "subject.episode.rung) && ⟦self.now < approved.until⟧", Becomes("true")),
     m("warden/orders.rs", "⟦(approved.class, approved.rung) == (class, subject.episode.rung)⟧", Becomes("true")),
     m("warden/orders.rs", "until: ⟦approved.until.max(self.now + SAME_FAULT_WINDOW)⟧", Becomes("approved.until")),
-    m("warden/action.rs", "(subject.accused, subject.approved) = (None, ⟦None⟧);", Becomes("subject.approved")),
+    m("warden/action.rs", "subject.approved = ⟦None⟧;", Becomes("subject.approved")),
     m("warden/orders.rs", "if ⟦earlier.is_some_and(|asked| !is_same(asked))⟧ {", Becomes("false")),
     m("warden/orders.rs", "if ⟦earlier.is_some_and(|asked| !is_same(asked))⟧ {", Becomes("true")),
     m("warden/pages.rs", "if ⟦excused⟧ {", Becomes("false")),
@@ -166,7 +166,7 @@ pub const MUTANTS: &[Mutant] = &[
     m("episode.rs", "Self::Acting(acting) => ⟦!matches!(acting.phase, Phase::Closing { .. }) && now < acting.slot_until⟧,", Becomes("false")),
     m("warden/schedule.rs", "⟦taken < self.roster.f()⟧", Becomes("taken <= self.roster.f()")),
     m("warden/challenge.rs", "c.pid == pid && ⟦c.nonce == nonce⟧", Becomes("true")),
-    m("warden/challenge.rs", "challenged.silent) = (⟦deadline⟧, false);", Becomes("challenged.deadline")),
+    m("warden/challenge.rs", "challenged.deadline = ⟦deadline⟧;", Becomes("challenged.deadline")),
     m(
         "warden/challenge.rs",
         "if ⟦self.now.saturating_since(*deadline) > self.policy.timing.hang.challenge / 2⟧ =>",
