@@ -143,7 +143,7 @@ pub const MUTANTS: &[Mutant] = &[
     m("warden/orders.rs", "subject.episode.rung) && ⟦self.now < approved.until⟧", Becomes("true")),
     m("warden/orders.rs", "⟦(approved.class, approved.rung) == (class, subject.episode.rung)⟧", Becomes("true")),
     m("warden/orders.rs", "until: ⟦approved.until.max(self.now + SAME_FAULT_WINDOW)⟧", Becomes("approved.until")),
-    m("warden/action.rs", "subject.approved = ⟦None⟧;", Becomes("subject.approved")),
+    m("warden/action.rs", "subject.accused = None;\n        subject.approved = ⟦None⟧;", Becomes("subject.approved")),
     m("warden/orders.rs", "if ⟦earlier.is_some_and(|asked| !is_same(asked))⟧ {", Becomes("false")),
     m("warden/orders.rs", "if ⟦earlier.is_some_and(|asked| !is_same(asked))⟧ {", Becomes("true")),
     m("warden/pages.rs", "if ⟦excused⟧ {", Becomes("false")),
