@@ -293,8 +293,14 @@ impl Node {
             Move::OrderRun(index) | Move::OrderUndo(index) => {
                 let undo = matches!(next, Move::OrderUndo(_));
                 let order = Order { runbook: format!("r{index}"), undo, uid: 0, reason: "test".into() };
-                self.step(WardenInput::RunbookOrdered { order, dry_run: false, reply: ReplyTo(0) });
-                self.history.orders += u32::from(matches!(self.reply.take(), Some(Answer::Accepted { .. })));
+                let input = WardenInput::RunbookOrdered { order, dry_run: false, reply: ReplyTo(0) };
+                let effects = self.warden.0.step(self.now, 0, input);
+
+                // Count the order first, because the same step may already start its runbook.
+                let is_accepted =
+                    matches!(effects.first(), Some(WardenEffect::Reply { answer: Answer::Accepted { .. }, .. }));
+                self.history.orders += u32::from(is_accepted);
+                self.carry_out(effects);
             }
         }
     }
