@@ -1,6 +1,6 @@
 # The fleet layer (../../docs/fleet.md): the options below `zeta.bft.fleet`, its table in node.toml, and its units.
-# `service` and `stamped` are those of zeta-bft.nix.
-{ cfg, lib, pkgs, service, stamped }:
+# `service` comes from shipped-units.nix.
+{ cfg, lib, pkgs, service }:
 
 let
   inherit (lib) filterAttrs literalExpression mkEnableOption mkOption optionalAttrs types;
@@ -43,7 +43,7 @@ in
 
   services = optionalAttrs on {
     # A switch may restart it at any time: a slot that it holds stays held.
-    zeta-bft-fleet = stamped cfg.settings (service "zeta-bft-fleet.service" (_: { })) // { restartIfChanged = true; };
+    zeta-bft-fleet = service "zeta-bft-fleet.service" (_: { }) // { restartIfChanged = true; };
   } // optionalAttrs fleet.etcd.enable {
     # A switch does not restart it, so that switching several members at once cannot cost etcd its quorum.
     zeta-bft-etcd = service "../fleet/zeta-bft-etcd.service" (unit: {

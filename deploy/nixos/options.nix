@@ -15,6 +15,9 @@ let
   derived = type: default: text: description: mkOption { inherit type default description; defaultText = literalExpression text; };
   # A persona's option that defaults to the option of the same name for all personas.
   inherited = name: type: derived type cfg.${name} "config.zeta.bft.${name}";
+  # For directories on the node. Nix would copy an unquoted path, such as /home/zeta, into the world-readable store.
+  asString = { apply = toString; };
+  asStrings = { apply = map toString; };
 
   strings = types.listOf types.str;
   packages = types.listOf types.package;
@@ -55,6 +58,7 @@ let
       chosen_by = nullable (types.enum [ "check" "models" "operator" ]) "What decides that it runs, once `check` holds.";
       harmless_to_repeat = nullable types.bool "Whether it may run without the operator although it has no `undo`.";
       workloads = nullable strings "For `restart-workload`: the workloads, each as NAMESPACE/KIND/NAME.";
+      air_gapped = nullable types.bool "For `prune-images`: whether the node cannot pull images again. By default this is guessed.";
     };
   };
   pattern = types.submodule {
@@ -81,7 +85,9 @@ let
     };
     options = {
       vendor = required types.str "The vendor of the model. Each vendor has one vote.";
-      command = required (types.nullOr strings) "The command of one tick. No shell is used.";
+      stopped = option types.bool false
+        "Keeps the persona's wrapper stopped, also after a reboot. It is not repaired and does not page. Its agent still votes.";
+      command = nullable strings "The command of one tick. No shell is used.";
       harness = nullable types.str "The CLI's preset, such as `claude`. Replaces the default command and adds `rollback` to the default ladder.";
       model = nullable types.str "With `harness`: the model.";
       prompt = nullable types.str "With `harness`: the prompt of every tick.";
@@ -98,7 +104,7 @@ let
         "The user that runs the persona. This module declares `zeta-<persona>`; declare any other user yourself.";
       group = inherited "group" (types.nullOr types.str) "The group that runs the persona. Null selects the user's primary group.";
       home = derived types.path (defaultHome name config.user) ''config.zeta.bft.home, the user's home, or "/var/lib/zeta/<persona>"''
-        "The persona's HOME, which holds the CLI's login and settings.";
+        "The persona's HOME, which holds the CLI's login and settings." // asString;
       unit = derived unitName "zeta-${name}.service" ''"zeta-<persona>.service"'' "The wrapper's unit.";
       workingDir = inherited "workingDir" (types.nullOr types.path) "The directory in which ticks run. It must exist. Null selects `home`.";
       environment = option (types.attrsOf types.str) { }
@@ -111,7 +117,8 @@ let
       memoryMax = inherited "memoryMax" types.str "The memory limit of the wrapper and its tick.";
       cpuQuota = inherited "cpuQuota" types.str "The CPU limit. 200% is two cores.";
       restartSec = inherited "restartSec" types.ints.unsigned "Seconds before systemd restarts the wrapper, if the committee has not.";
-      rungWritePaths = derived (types.listOf types.path) [ config.home ] "[ home ]" "Paths that this persona's root steps may write.";
+      rungWritePaths = derived (types.listOf types.path) [ config.home ] "[ home ]"
+        "Paths that this persona's root steps may write." // asStrings;
       patterns = option (types.listOf pattern) [ ] "Error texts that mark a tick as blocked, so that it causes no restart.";
       inherit ladder budget;
     };
@@ -127,7 +134,7 @@ let
       rungWritePaths = derived (types.listOf types.path)
         (optional (!lib.hasSuffix "/agent" name) (if config.data_dir != null then config.data_dir else "/var/lib/rancher/k3s"))
         ''[ "/var/lib/rancher/k3s" ]''
-        "Paths that this subject's root steps may write. Do not list a persona's home: its owner could redirect the writes.";
+        "Paths that this subject's root steps may write. Do not list a persona's home: its owner could redirect the writes." // asStrings;
       inherit ladder budget;
       role = nullable role "k3s: whether the node runs the control plane.";
       data_dir = nullable types.str "k3s: its `--data-dir`.";
@@ -257,7 +264,7 @@ in
   tcpAllow = option strings [ ] "Addresses of peers and inspectors that agents may talk to, in addition to loopback.";
   allowSharedUid = option types.bool false "Allow personas to share a user. They can then kill each other and read each other's files.";
   checkConfig = option types.bool true "Run `zeta-bft check-config` when the system is built. Turn it off for cross builds.";
-  rungWritePaths = option (types.listOf types.path) [ ] "Paths that every root step may write, in addition to its subject's own.";
+  rungWritePaths = option (types.listOf types.path) [ ] "Paths that every root step may write, in addition to its subject's own." // asStrings;
   rungPath = option packages [ ] "Packages to add to the PATH of `run` steps and runbooks that run as root.";
   settings = mkOption {
     inherit (toml) type;

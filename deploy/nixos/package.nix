@@ -1,6 +1,6 @@
 # The zeta-bft and zeta-bft-root binaries. `pkgs.callPackage ./package.nix { }`; protos compile without protoc.
 # `sourceRevision` is the commit that `--version` shows.
-{ lib, rustPlatform, sourceRevision ? "" }:
+{ lib, bash, rustPlatform, sourceRevision ? "" }:
 
 rustPlatform.buildRustPackage {
   pname = "zeta-bft";
@@ -15,6 +15,8 @@ rustPlatform.buildRustPackage {
         [ "Cargo.toml" "Cargo.lock" "build.rs" "src" "crates" "proto" "deploy" ];
   };
   cargoLock.lockFile = ../../Cargo.lock;
+  # buildRustPackage sets `strictDeps`, so the scripts' shebangs are patched only if their shell is listed here.
+  buildInputs = [ bash ];
   env = {
     ZETA_BFT_COMMIT = sourceRevision;
     # Link-time optimisation, as in the `dist` profile of Cargo.toml.

@@ -2,7 +2,9 @@
 # Restarts outdated daemons after `nixos-rebuild switch`: each agent, the executor, the warden, then each wrapper between two ticks.
 # zeta-bft-rollout.service runs it as root.
 #
-#   rollout KIND,UNIT,GENERATION[,PERSONA,METRICS-ADDRESS...]...      KIND: hand, warden, agent or wrap; only wrap has the rest
+#   rollout KIND,UNIT,GENERATION[,NAME]...
+#
+# KIND is hand, warden, agent, wrap or post. NAME is a wrapper's persona, or a guard post's number.
 #
 # Rules:
 #   * One at a time. The next waits until the last runs the new generation and every agent that was reporting still is.
@@ -10,6 +12,7 @@
 #   * A unit that is not running is not started. The operator stopped it, or the committee will repair it.
 #   * An up-to-date unit is skipped, so an interrupted rollout can be repeated.
 #   * The first failure ends the rollout. The remaining units keep running unchanged.
+#   * Only worse health than before counts as a failure.
 #   * A wrapper is under the AI's control. None of its files is opened, its answers are limited in time and size, and one
 #     that never finishes a tick delays only itself.
 set -euo pipefail
@@ -42,28 +45,58 @@ until_true() {
     done
 }
 
-# Whether root carries out no step of a repair, such as the copy of a datastore. What follows it the hand does, and would not if it
-# were restarted meanwhile.
+# Whether no repair step is running. An executor that is restarted during a step would not finish that repair.
 no_rung_runs() {
     [ -z "$(systemctl list-units --plain --no-legend --state=activating,active 'zeta-bft-*rung@*.service' 'zeta-bft-runbook@*.service')" ]
 }
 
-# A filling disk or a failing pod degrades the node, but says nothing about the committee.
-is_well() {
-    local view
-    view=$(zeta-bft quorum --json 2>/dev/null) || [[ $view == *'"only_warnings":true'* ]]
+# Prints the JSON of `zeta-bft status` or `zeta-bft quorum`. Fails if the warden does not answer.
+ask() {
+    local code=0
+    timeout 5 zeta-bft "$1" --json 2>/dev/null || code=$?
+    # 0 is healthy, 1 degraded and 2 lost.
+    [ "$code" -le 2 ]
 }
 
-# Sets `heard`: the personas whose agents the warden hears, one a line; and `epoch`: the number of its roster. Fails while it is silent.
-# Heard is also who counts by another policy than the warden, as everybody does after a change of it until all are new; and a proven
-# liar counts as heard, who has no vote to lose.
+no_repair_is_due() {
+    local status
+    status=$(ask status) || return 0
+    jq -e 'all(.problems[]; .kind != "failing" and .kind != "repair")' <<<"$status" >/dev/null
+}
+
+# Records the node's health before the first restart. A repair gets time to finish, but a degraded node must still get its fix.
+record_health() {
+    [ -z "${status_before-}" ] || return 0
+    until_true "$PATIENCE" no_repair_is_due || true
+    status_before=$(ask status) || status_before=null
+    quorum_before=$(ask quorum) || quorum_before=null
+}
+
+# Sets `worse` to the text of each problem that makes the node's health worse than before, and fails if there is one: a subject
+# that worked and no longer does, a new error of the whole node, or a lost quorum. Problems of kind $1 count for a subject too.
+is_no_worse() {
+    local status
+    worse="the warden does not answer"
+    status=$(ask status) || return 1
+
+    worse=$(jq -r --argjson before "$status_before" --argjson quorum "$quorum_before" --arg also "${1-}" '
+        [$before.problems[]? | select(.severity != "notice")] as $known
+        | [$known[] | select(.kind == "ticks_fail").subject] as $unsteady
+        | ([$quorum.subjects[]? | select(.health == "ok").name] - $unsteady) as $worked
+        | def stopped_working: IN(.subject; $worked[]) and IN(.kind; "failing", "no_good_tick", "blocked", "unknown", $also);
+          def is_new_error: $before and .subject == null and .severity == "error" and (IN(.kind; "agent", $known[].kind) | not);
+          [.problems[] | select(stopped_working or is_new_error or .kind == "no_quorum").text] | join("; ")
+    ' <<<"$status") && [ -z "$worse" ]
+}
+
+# Sets `heard` to the configured personas whose agents report to the warden, one per line, and `epoch` to the number of the
+# warden's roster. An agent with another policy counts, as it does in every rollout. So does a quarantined one: it has no vote to lose.
 listen() {
-    local code=0 view
-    view=$(timeout 5 zeta-bft quorum --json 2>/dev/null) || code=$?
-    # 0 healthy, 1 degraded, 2 lost; beyond that it is not the warden's word.
-    [ "$code" -le 2 ] || return 1
-    epoch=$(grep -oE '"roster_epoch":"?[0-9]+' <<<"$view" | grep -oE '[0-9]+$') || true
-    heard=$(grep -oE '[{][^{}]*"(live|quarantined)":true[^{}]*[}]' <<<"$view" | grep -oE '"persona":"[^"]*"' | cut -d'"' -f4) || true
+    local view
+    view=$(ask quorum) || return 1
+    epoch=$(jq -r '.roster_epoch // empty' <<<"$view")
+    heard=$(jq -r --arg configured "${agents[*]}" \
+        '.personas[] | select(.live or .quarantined).persona | select("@\(.).service," | inside($configured))' <<<"$view")
 }
 
 hears() {
@@ -72,25 +105,41 @@ hears() {
     for persona in "$@"; do grep -qxF -- "$persona" <<<"$heard" || return 1; done
 }
 
-# Whether this persona's wrapper says that no tick runs. One that says nothing, or no end of it, may be in a tick.
-# Ports follow the names of those who take part, and a wrapper keeps the one that it was started with: since somebody came or
-# went, another may answer where it should. So the first that names the persona counts.
-# Any process of this machine may answer at an address when no wrapper does: so no proxy, no redirect, no other protocol,
-# none of root's curl settings, and no name that somebody could resolve elsewhere.
+# Prints the loopback addresses at which a process listens. The configuration cannot tell: it may have moved them since.
+loopback_addresses() {
+    local address owners
+    while read -r _ _ _ address _ owners; do
+        address=${address/#0.0.0.0:/127.0.0.1:}
+        address=${address/#'*:'/127.0.0.1:}
+        address=${address/#'[::]:'/[::1]:}
+        if [[ $owners == *",pid=$1,"* && $address =~ ^(127\.[0-9.]+|\[::1\]):[0-9]+$ ]]; then echo "$address"; fi
+    done < <(ss --no-header --listening --tcp --numeric --processes)
+}
+
+# Whether a wrapper or guard post runs no tick. A wrapper that does not answer may be in a tick.
+# Its answer is untrusted, so curl uses no proxy, no redirect, no other protocol and none of root's settings.
 between_ticks() {
-    local persona=$1 candidates address text
-    # A guard post is passed like a wrapper, with its number as the persona and "post" as the address.
-    if [ "$2" = post ]; then
+    local kind=$1 unit=$2 name=$3 pid addresses address text
+    if [ "$kind" = post ]; then
         text=$(timeout 5 zeta-bft posts --json 2>/dev/null) || true
-        [[ $text != *"\"post\":$persona,\"state\":\"running\""* ]]
+        [[ $text != *"\"post\":$name,\"state\":\"running\""* ]]
         return
     fi
-    IFS=, read -ra candidates <<<"$2"
-    for address in "${candidates[@]}"; do
-        [[ $address =~ ^(127\.[0-9.]+|\[::1\]):[0-9]+$ ]] || continue
+
+    pid=$(systemctl show --property=MainPID --value -- "$unit") || return 1
+    [ "$pid" != 0 ] || return 0
+    mapfile -t -n 4 addresses < <(loopback_addresses "$pid")
+
+    # Its metrics port is taken, or is on another interface. A tick is a child process.
+    if [ "${#addresses[@]}" -eq 0 ]; then
+        text=$(cat "$PROC/$pid"/task/*/children 2>/dev/null) && [ -z "$text" ]
+        return
+    fi
+
+    for address in "${addresses[@]}"; do
         text=$(curl --disable --silent --noproxy '*' --proto '=http' --max-redirs 0 --connect-timeout 2 --max-time 5 \
             --max-filesize "$MOST" "http://$address/metrics" 2>/dev/null | head -c "$MOST" | tr -d '\0') || true
-        if [[ $'\n'$text$'\n' == *$'\n'"zeta_bft_wrapper_info{persona=\"$persona\"} 1"$'\n'* ]]; then
+        if [[ $'\n'$text$'\n' == *$'\n'"zeta_bft_wrapper_info{persona=\"$name\"} 1"$'\n'* ]]; then
             [[ $'\n'$text$'\n' == *$'\nzeta_bft_tick_running 0\n'* ]]
             return
         fi
@@ -110,11 +159,8 @@ is_old() {
     fi
 }
 
-# Whatever is under repair gets the time to settle; a committee that stays degraded must still be able to get a fix.
-settle() { until_true "$PATIENCE" is_well || true; }
-
-# A daemon did not come back: whoever was not reached keeps running as before. But where no quorum is left, as when a change of the
-# policy has reached some agents and not the warden, going on is what brings it back.
+# Ends the rollout, unless the quorum is lost. That happens when a new policy has reached some agents but not the warden, and only
+# going on brings the quorum back.
 stop_unless_lost() {
     local code=0
     zeta-bft quorum >/dev/null 2>&1 || code=$?
@@ -124,7 +170,7 @@ stop_unless_lost() {
 
 # Restarts a unit, if it still runs and is old. Fails, with nothing done, where that would end a tick.
 renew() {
-    local kind=$1 unit=$2 generation=$3 persona=${4-} addresses=${5-} wanted
+    local kind=$1 unit=$2 generation=$3 name=${4-} persona wanted
     heard=
     case $kind in
     hand | warden) listen || true ;;
@@ -143,7 +189,7 @@ renew() {
     # Not try-restart, and not restart of what ended meanwhile: both would make a unit that failed look like the operator's.
     is_old "$unit" "$generation" || return 0
     # A tick may have begun since it was asked.
-    if [ "$kind" = wrap ] && ! between_ticks "$persona" "$addresses"; then return 1; fi
+    if [ -n "$name" ] && ! between_ticks "$kind" "$unit" "$name"; then return 1; fi
     printf 'restarting %s\n' "$unit"
     restarted=yes
     if ! systemctl restart -- "$unit"; then
@@ -163,9 +209,9 @@ renew() {
 }
 
 zeta-bft check-config ||
-    fail "nothing was restarted. Fix the error above (after changing personas or vendors, run zeta-bft roster sign), then run: systemctl restart zeta-bft-rollout"
+    fail "nothing was restarted. Fix the error above (after changing personas or vendors, run zeta-bft apply), then run: systemctl restart zeta-bft-rollout"
 
-# Whoever was taken out of the committee has no place in its roster any more, and could not start again.
+# A switch leaves the agent of a removed persona running, because its template unit still exists.
 while read -r unit _; do
     [[ " $* " != *",$unit,"* ]] || continue
     printf 'stopping %s, which is no longer configured\n' "$unit"
@@ -177,7 +223,7 @@ daemons=() agents=() wrappers=()
 for what in "$@"; do
     case $what in
     agent,*) agents+=("$what") ;;
-    wrap,*) wrappers+=("$what") ;;
+    wrap,* | post,*) wrappers+=("$what") ;;
     *) daemons+=("$what") ;;
     esac
 done
@@ -188,7 +234,6 @@ listen || true
 order=("${agents[@]}" "${daemons[@]}")
 if [ -z "$epoch" ] || [ -e "$CONFIG/roster.$epoch" ]; then order=("${daemons[@]}" "${agents[@]}"); fi
 
-settled=no
 for what in "${order[@]}"; do
     IFS=, read -r kind unit generation _ <<<"$what"
     if ! is_old "$unit" "$generation"; then
@@ -200,9 +245,7 @@ for what in "${order[@]}"; do
         fi
         continue
     fi
-    # Once: until all count by one policy again the committee may not be well.
-    [ "$settled" = yes ] || settle
-    settled=yes
+    record_health
     renew "$kind" "$unit" "$generation"
 done
 
@@ -213,16 +256,17 @@ for what in "${wrappers[@]}"; do
 done
 wrappers=("${old[@]}")
 
-# Whichever wrapper is between two ticks is next. What it says is true for a moment: so the committee settles before it is asked.
+# The next wrapper is whichever is between two ticks. That holds only for a moment, so the wait for health comes first.
 end=$((SECONDS + TICK_PATIENCE))
 settled=no
 while [ "${#wrappers[@]}" -gt 0 ]; do
+    record_health
     ticking=()
     for what in "${wrappers[@]}"; do
-        IFS=, read -r kind unit generation persona addresses <<<"$what"
-        [ "$settled" = yes ] || settle
+        IFS=, read -r kind unit generation name <<<"$what"
+        [ "$settled" = yes ] || until_true "$PATIENCE" is_no_worse || true
         settled=yes
-        if between_ticks "$persona" "$addresses" && renew "$kind" "$unit" "$generation" "$persona" "$addresses"; then
+        if between_ticks "$kind" "$unit" "$name" && renew "$kind" "$unit" "$generation" "$name"; then
             settled=no
         else
             ticking+=("$what")
@@ -235,15 +279,17 @@ done
 
 skipped=
 for what in "${wrappers[@]}"; do
-    IFS=, read -r kind unit generation persona addresses <<<"$what"
+    IFS=, read -r kind unit generation name <<<"$what"
     skipped+=" $unit"
-    printf 'SKIPPED %s: in %s s, its metrics (%s) never showed a pause between ticks. Check its log, then run: systemctl restart %s\n' \
-        "$unit" "$TICK_PATIENCE" "${addresses:-no address}" "$unit" >&2
+    printf 'SKIPPED %s: in %s s, it never showed a pause between ticks. Check its log, then run: systemctl restart %s\n' \
+        "$unit" "$TICK_PATIENCE" "$unit" >&2
 done
 
-# This also runs at every boot. A persona that is not logged in yet must not make it fail.
 if [ "$restarted" = yes ]; then
-    until_true "$PATIENCE" is_well || fail "the restarts are done, but the committee is not healthy. See: zeta-bft quorum"
+    # Wait for the first ticks, which show whether the new settings work. One that is still running is no failure.
+    sleep "$PAUSE"
+    until_true "$PATIENCE" is_no_worse starting || is_no_worse '' ||
+        fail "the restarts are done, but the node is less healthy than before: $worse. See: zeta-bft status"
 fi
 [ -z "$skipped" ] || fail "still outdated:$skipped. To try again, run: systemctl restart zeta-bft-rollout"
 echo "all running daemons are up to date"

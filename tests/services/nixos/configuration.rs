@@ -280,7 +280,7 @@ fn every_node_toml_key_has_a_nix_option() {
         ("[subjects.x]\nzzz = 1", &["subjects", "tunnel"], &["uid"]),
         ("[personas.otto.budget]\nzzz = 1", &["personas", "otto", "budget"], &[]),
         ("[page]\ncommand = []\nzzz = 1", &["page"], &[]),
-        ("[runbooks.x]\nzzz = 1", &["runbooks", "clear-lock"], &["workloads"]),
+        ("[runbooks.x]\nzzz = 1", &["runbooks", "clear-lock"], &["workloads", "air_gapped"]),
         ("[metrics]\nzzz = 1", &["metrics"], &[]),
         ("[tcp.otto]\nzzz = 1", &["tcp", "otto"], &[]),
     ] {
@@ -298,9 +298,9 @@ fn every_node_toml_key_has_a_nix_option() {
 
 fn a_k3s_runbook_gets_its_script_and_its_programs() {
     let node = node(
-        "{ services.k3s.enable = true; zeta.bft = { active = true; k3s.enable = true; runbooks.restore-token = { }; }; }",
+        "{ services.k3s.enable = true; zeta.bft = { active = true; k3s.enable = true; runbooks.prune-images.air_gapped = false; }; }",
     );
-    assert_eq!(node.0["settings"]["runbooks"], serde_json::json!({ "restore-token": {} }));
+    assert_eq!(node.0["settings"]["runbooks"], serde_json::json!({ "prune-images": { "air_gapped": false } }));
     assert!(node.0.to_string().contains("L+ /usr/share/zeta-bft - - - - /nix/store/"));
     let path = node.service("zeta-bft-runbook@")["path"].to_string();
     assert!(path.contains("k3s") && path.contains("iproute2"), "{path}");
@@ -332,7 +332,9 @@ fn the_polkit_rule_is_the_one_that_zeta_bft_writes() {
 fn an_invalid_committee_fails_an_assertion_with_the_reason() {
     for (configuration, says) in [
         ("enable.vera = false;", "needs at least three vendors, but the enabled personas have 2"),
+        ("enable.vera = false;", "zeta.bft.personas.<persona>.stopped = true"),
         (r#"personas.vera.vendor = "anthropic";"#, "have 2 (google-gemini, anthropic)"),
+        ("enable.riven = true;", "there is no command for riven"),
         ("f = 2;", "zeta.bft.f = 2 needs 5 distinct vendors"),
         ("q = 3;", "zeta.bft.q = 3 must be from f+1 = 2 to vendors-1 = 2"),
         ("q = 1;", "zeta.bft.q = 1 must be from f+1 = 2"),
@@ -366,14 +368,13 @@ fn an_unknown_option_or_a_value_of_another_type_is_refused() {
         ("tickInterval = 60;", "The option `zeta.bft.tickInterval' does not exist"),
         ("personas.otto.tick = 1;", "The option `zeta.bft.personas.otto.tick' does not exist"),
         (r#"subjects.x.kindd = "unit";"#, "The option `zeta.bft.subjects.x.kindd' does not exist"),
-        (r#"personas.otto.ladder = [ { acton = "restart"; } ];"#, "ladder.acton' does not exist"),
+        (r#"personas.otto.ladder = [ { acton = "restart"; } ];"#, ".acton' does not exist"),
         (r#"personas.otto.ladder = [ { action = "reboot"; } ];"#, "is not of type"),
         (r#"mode = "dry";"#, "`zeta.bft.mode' is not of type"),
         (r#"tickIntervalSec = "60";"#, "`zeta.bft.tickIntervalSec' is not of type"),
         ("personas.otto.tickLimit = 30;", "`zeta.bft.personas.otto.tickLimit' is not of type"),
         (r#"enable.otto = "yes";"#, "`zeta.bft.enable.otto' is not of type"),
         ("settings = { };", "`zeta.bft.settings' is read-only"),
-        ("enable.riven = true;", "`zeta.bft.personas.riven.command' was accessed but has no value"),
     ] {
         let error = evaluate(&format!("{{ zeta.bft = {{ active = true; {configuration} }}; }}")).err();
         let error = error.unwrap_or_else(|| panic!("{configuration} was accepted"));

@@ -14,8 +14,8 @@ tests! {
 const OLD_RUST: &str = "1.91.1";
 
 /// A Nix module that imports the node configuration from the flake's VM test. The flake's inputs, `nixpkgs` and
-/// `nixpkgs-rust`, are stubs. Only the second can build the package, and it uses the store path
-/// `/nix/store/from-flake`. That path shows the test that the package came from the flake.
+/// `nixpkgs-rust`, are stubs. Only the second can build the package, and it names it
+/// `from-flake`. That name shows the test that the package came from the flake.
 const VM_NODE: &str = r#"{ lib, pkgs, ... }:
 let
   input = packages: { inherit lib; legacyPackages.x86_64-linux = packages; };
@@ -23,7 +23,7 @@ let
     inherit self;
     nixpkgs = input { testers.runNixOSTest = test: test; };
     nixpkgs-rust = input {
-      callPackage = file: args: pkgs.callPackage file args // { outPath = "/nix/store/from-flake"; };
+      callPackage = file: args: pkgs.callPackage file args // { inherit (pkgs.writeText "from-flake" "") outPath; };
       testers.runNixOSTest = test: test // { isNewer = true; };
     };
   };
@@ -35,7 +35,7 @@ assert test.testScript != "" && self.checks.x86_64-linux.vm-26_05.isNewer;
 fn the_vm_tests_node_gets_the_flakes_package() {
     let node = evaluate_with_rust(VM_NODE, OLD_RUST).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(node.failed(), [""; 0]);
-    assert_eq!(node.0["program"], "/nix/store/from-flake/bin/zeta-bft");
+    assert!(node.exec_start("zeta-otto").contains("-from-flake/bin/zeta-bft "));
     assert_eq!(node.environment("zeta-otto", "ADDED"), "later");
     assert_eq!(settings(&node.node_toml()).personas.len(), 3);
 }
@@ -53,9 +53,10 @@ fn the_manuals_examples_evaluate() {
     let installed = node(example("k3s.enable"));
     assert_eq!(installed.0["warnings"], serde_json::json!([]));
     for (persona, package) in [("otto", "claude-code"), ("lior", "gemini-cli"), ("vera", "codex")] {
-        let (name, package) = (format!("zeta-{persona}"), format!("/nix/store/stub-{package}"));
-        assert!(installed.environment(&name, "PATH").starts_with(&format!("{package}/bin:")), "{persona}");
-        assert_eq!(installed.0["users"][&name]["packages"][0], package, "the login shell has the CLI");
+        let name = format!("zeta-{persona}");
+        let in_login_shell = installed.0["users"][&name]["packages"][0].as_str().unwrap();
+        assert!(in_login_shell.ends_with(package), "{in_login_shell}");
+        assert!(installed.environment(&name, "PATH").starts_with(&format!("{in_login_shell}/bin:")), "{persona}");
     }
     assert_eq!(installed.environment("zeta-lior", "GEMINI_CLI_TRUST_WORKSPACE"), "true");
     let first = settings(&installed.node_toml());

@@ -22,9 +22,9 @@ fn fleet_units_exist_only_when_asked_for() {
     assert_eq!(member.0["settings"]["fleet"], table);
     assert_eq!(settings(&member.node_toml()).policy, settings(&alone.node_toml()).policy);
     assert_eq!(member.service("zeta-bft-fleet")["restartIfChanged"], true);
-    let start = member.service("zeta-bft-etcd")["serviceConfig"]["ExecStart"].as_str().unwrap();
-    assert!(
-        start.starts_with("/nix/store/stub-etcd/bin/etcd --data-dir=") && start.contains("--peer-key-file"),
-        "{start}"
-    );
+    assert!(!member.generation("zeta-bft-fleet").is_empty());
+
+    let start = member.exec_start("zeta-bft-etcd");
+    assert!(start.starts_with(&format!("{}/bin/etcd --data-dir=", member.package("etcd"))), "{start}");
+    assert!(start.contains("--peer-key-file"), "{start}");
 }

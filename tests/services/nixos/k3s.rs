@@ -2,16 +2,20 @@
 //! network access.
 
 use crate::configuration::settings;
-use crate::nix::{Node, evaluate, node, strings};
+use crate::nix::{Node, evaluate, node, root, strings};
 use serde_json::json;
+use std::collections::BTreeMap;
+use std::fs;
 use std::path::Path;
+use std::process::Command;
 use zeta_bft::config::k3s::K3sConfig;
 use zeta_bft::observe::k3s::{Credential, Role};
 use zeta_bft::protocol::types::SubjectName;
 
 tests! {
     the_k3s_subject_follows_the_role_and_uses_the_minted_credential,
-    a_server_installs_the_rbac_rules_by_manifest_option_or_symlink,
+    a_server_installs_the_rbac_rules,
+    manifests_replace_old_links_and_leave_the_operators_files,
     agents_can_reach_only_localhost_and_the_named_servers,
     probes_follow_the_flags_of_services_k3s,
     another_data_dir_moves_the_manifest_and_the_steps,
@@ -19,14 +23,6 @@ tests! {
     personas_get_the_read_only_kubeconfig_only_on_request,
     the_right_to_watch_pods_is_granted_only_for_the_listed_namespaces,
 }
-
-const LINK: &str = "L+ /var/lib/rancher/k3s/server/manifests/zeta-bft.yaml - - - - ";
-const RIGHTS: &str = "/share/zeta-bft/k3s/rbac.yaml";
-/// A stub declaration of `services.k3s.manifests`, an option that NixOS has had since 24.11.
-const NEWER: &str = r#"options.services.k3s.manifests = lib.mkOption {
-    type = lib.types.attrsOf (lib.types.submodule { options.source = lib.mkOption { type = lib.types.path; }; });
-    default = { };
-  };"#;
 
 fn with(k3s: &str) -> Node {
     node(&format!("{{ networking.hostName = \"Box\"; zeta.bft = {{ active = true; node = \"n1\"; {k3s} }}; }}"))
@@ -38,8 +34,11 @@ fn configured(node: &Node) -> (K3sConfig, String) {
     (settings.k3s[&name].clone(), settings.policy.subjects[&name].unit.clone())
 }
 
-fn link(node: &Node) -> Option<&str> {
-    strings(&node.0["tmpfiles"]).into_iter().find_map(|rule| rule.strip_prefix(LINK))
+/// The source of each manifest that the node installs, by file name.
+fn manifests(node: &Node) -> BTreeMap<String, String> {
+    let command = node.0["services"]["zeta-bft-manifests"]["serviceConfig"]["ExecStart"].as_str().unwrap_or_default();
+    let pairs = command.split(' ').filter_map(|word| word.trim_matches('\'').split_once('='));
+    pairs.map(|(name, source)| (name.to_owned(), source.to_owned())).collect()
 }
 
 fn the_k3s_subject_follows_the_role_and_uses_the_minted_credential() {
@@ -61,24 +60,30 @@ fn the_k3s_subject_follows_the_role_and_uses_the_minted_credential() {
     assert!(!with("").node_toml().contains("k3s"), "nothing unless asked");
 }
 
-fn a_server_installs_the_rbac_rules_by_manifest_option_or_symlink() {
-    let older = with("k3s.enable = true;");
-    assert!(link(&older).unwrap().ends_with(RIGHTS));
-    let newer = |runs: &str| {
-        node(&format!(
-            "{{ lib, ... }}: {{ {NEWER} config = {{ {runs} zeta.bft = {{ active = true; k3s.enable = true; }}; }}; }}"
-        ))
-    };
-    let by_nixos = newer("services.k3s.enable = true;");
-    assert!(by_nixos.0["manifests"]["zeta-bft"]["source"].as_str().unwrap().ends_with(RIGHTS));
-    assert_eq!(link(&by_nixos), None);
-    // If NixOS does not run k3s, its `manifests` option has no effect, so the module must fall back to a symlink.
-    let by_others = newer("");
-    assert_eq!(by_others.0["manifests"], json!({}));
-    assert_eq!(link(&by_others), link(&older));
+fn a_server_installs_the_rbac_rules() {
+    assert!(manifests(&with("k3s.enable = true;"))["zeta-bft.yaml"].ends_with("/share/zeta-bft/k3s/rbac.yaml"));
+
     for none in ["", "k3s = { enable = true; role = \"agent\"; };", "k3s = { enable = true; giveRights = false; };"] {
-        assert_eq!(link(&with(none)), None, "{none}");
+        assert!(manifests(&with(none)).is_empty(), "{none}");
     }
+}
+
+fn manifests_replace_old_links_and_leave_the_operators_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = |name| directory.path().join(name);
+    for name in ["zeta-bft.yaml", "zeta-bft-pods.yaml"] {
+        std::os::unix::fs::symlink("/nix/store/collected-zeta-bft-0.3.0/rbac.yaml", file(name)).unwrap();
+    }
+    fs::write(file("zeta-bft-personas.yaml"), "the operator's").unwrap();
+
+    let source = root().join("deploy/k3s/rbac.yaml");
+    let mut install = Command::new("bash");
+    install.arg(root().join("deploy/nixos/manifests.sh")).arg(directory.path());
+    assert!(install.arg(format!("zeta-bft.yaml={}", source.display())).status().unwrap().success());
+
+    assert_eq!(fs::read(file("zeta-bft.yaml")).unwrap(), fs::read(source).unwrap());
+    assert_eq!(fs::read(file("zeta-bft-pods.yaml")).unwrap(), b"");
+    assert_eq!(fs::read(file("zeta-bft-personas.yaml")).unwrap(), b"the operator's");
 }
 
 fn agents_can_reach_only_localhost_and_the_named_servers() {
@@ -130,7 +135,7 @@ fn personas_get_the_read_only_kubeconfig_only_on_request() {
     // The renewal unit names the personas' directory, but only renews a certificate that is already there.
     let mut services = without.0["services"].clone();
     services["zeta-bft-renew"].take();
-    assert!(!json!([services, without.0["manifests"]]).to_string().contains("-personas"));
+    assert!(!services.to_string().contains("-personas"));
     assert!(without.service("zeta-otto")["serviceConfig"]["SupplementaryGroups"].is_null());
 
     let asked = "k3s.personaKubeconfig = true;";
@@ -139,31 +144,31 @@ fn personas_get_the_read_only_kubeconfig_only_on_request() {
         assert_eq!(server.environment(unit, "KUBECONFIG"), "/etc/zeta-bft/k3s-personas/kubeconfig");
         assert_eq!(server.service(unit)["serviceConfig"]["SupplementaryGroups"], "zeta-bft-viewers");
     }
-    let manifest = server.0["manifests"]["zeta-bft-personas"]["source"].as_str().unwrap();
+    let manifest = &manifests(&server)["zeta-bft-personas.yaml"];
     assert!(manifest.ends_with("/share/zeta-bft/k3s/rbac-personas.yaml"), "{manifest}");
     let hint = server.0["etc"]["zeta-bft/README"]["text"].as_str().unwrap();
     assert!(hint.contains("--personas --server https://127.0.0.1:7443"), "{hint}");
-    assert_eq!(running(r#"role = "agent";"#, asked).0["manifests"], json!({}));
+    assert!(manifests(&running(r#"role = "agent";"#, asked)).is_empty());
     let idle = evaluate(&format!("{{ zeta.bft = {{ active = true; {asked} }}; }}")).unwrap();
     assert!(idle.failed()[0].contains("personaKubeconfig need zeta.bft.k3s.enable"), "{:?}", idle.failed());
 }
 
 fn the_right_to_watch_pods_is_granted_only_for_the_listed_namespaces() {
-    let manifests =
-        |list: &str| running("", &format!("subjects.k3s.pod_namespaces = [ {list} ];")).0["manifests"].clone();
-    assert!(!manifests("").to_string().contains("pods"));
-    let system = manifests(r#""kube-system""#);
-    assert!(system["zeta-bft-pods"]["source"].as_str().unwrap().ends_with("/share/zeta-bft/k3s/rbac-pods.yaml"));
-    assert!(system["zeta-bft-pods-bindings"].is_null());
-    let bindings = |list| manifests(list)["zeta-bft-pods-bindings"]["source"].as_str().unwrap().to_owned();
+    let installed = |list: &str| manifests(&running("", &format!("subjects.k3s.pod_namespaces = [ {list} ];")));
+    assert_eq!(installed("").len(), 1);
+
+    let system = installed(r#""kube-system""#);
+    assert!(system["zeta-bft-pods.yaml"].ends_with("/share/zeta-bft/k3s/rbac-pods.yaml"));
+    assert_eq!(system.len(), 2);
+
+    let bindings = |list| installed(list)["zeta-bft-pods-bindings.yaml"].clone();
     assert!(bindings(r#""web" "db""#).ends_with("-zeta-bft-pods-bindings.yaml"));
     assert_ne!(bindings(r#""web" "db""#), bindings(r#""*""#));
 }
 
 fn running(k3s: &str, ours: &str) -> Node {
     node(&format!(
-        "{{ lib, ... }}: {{ {NEWER} config = {{ services.k3s = {{ enable = true; {k3s} }}; \
-         zeta.bft = {{ active = true; k3s.enable = true; {ours} }}; }}; }}"
+        "{{ services.k3s = {{ enable = true; {k3s} }}; zeta.bft = {{ active = true; k3s.enable = true; {ours} }}; }}"
     ))
 }
 
@@ -209,9 +214,7 @@ fn probes_follow_the_flags_of_services_k3s() {
 
 fn another_data_dir_moves_the_manifest_and_the_steps() {
     let node = running(r#"extraFlags = [ "--data-dir /mnt/k3s" ];"#, "");
-    assert_eq!(node.0["manifests"], json!({}), "services.k3s.manifests writes to the default directory");
-    let rules = strings(&node.0["tmpfiles"]);
-    assert!(rules.iter().any(|rule| rule.starts_with("L+ /mnt/k3s/server/manifests/zeta-bft.yaml ")), "{rules:?}");
+    assert!(node.exec_start("zeta-bft-manifests").contains("/mnt/k3s/server/manifests"));
     assert_eq!(node.service("zeta-bft-rung@k3s-0")["serviceConfig"]["ReadWritePaths"], "-/mnt/k3s");
     let mint = node.0["commands"]["zeta-bft-k3s-credential"].as_str().unwrap();
     assert!(mint.contains("mint-credential --tls /mnt/k3s/server/tls \"$@\""), "{mint}");

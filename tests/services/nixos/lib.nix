@@ -29,7 +29,8 @@ let
     if hasPrefix start text then substring (stringLength start) (stringLength text) text else text;
   toLower = replaceStrings (splitChars "ABCDEFGHIJKLMNOPQRSTUVWXYZ") (splitChars "abcdefghijklmnopqrstuvwxyz");
   splitChars = text: genList (n: substring n 1 text) (stringLength text);
-  splitString = by: text: filter isString (split (escapeRegex by) text);
+  # The empty substring carries the text's context, which `split` drops.
+  splitString = by: text: map (part: substring 0 0 text + part) (filter isString (split (escapeRegex by) text));
   escapeRegex = replaceStrings
     [ "\\" "[" "{" "(" ")" "^" "$" "?" "*" "+" "|" "." ]
     [ "\\\\" "\\[" "\\{" "\\(" "\\)" "\\^" "\\$" "\\?" "\\*" "\\+" "\\|" "\\." ];
@@ -117,6 +118,8 @@ let
   };
   types = {
     inherit int str listOf attrsOf nullOr oneOf submodule;
+    raw = mkType "raw value" (_: true) // { merge = _: head; };
+    float = mkType "floating point number" builtins.isFloat;
     bool = mkType "boolean" isBool;
     package = mkType "package" isDerivation;
     path = mkType "absolute path" (x: isDerivation x || builtins.isPath x || isString x && hasPrefix "/" x);
@@ -152,7 +155,7 @@ let
           in
           if option.readOnly or false && length given > 1 then throw "The option `${showPath at}' is read-only"
           else if given ++ default == [ ] then throw "The option `${showPath at}' was accessed but has no value defined"
-          else mergeAs option.type at (strongest (given ++ default));
+          else (option.apply or (x: x)) (mergeAs option.type at (strongest (given ++ default)));
     in
     if unknown != [ ]
     then throw "The option `${showPath (path ++ [ (head unknown) ])}' does not exist"
@@ -169,10 +172,10 @@ let
       isRepeated = seen: next: next.file != null && any (other: other.file == next.file) seen;
       closed = map (entry: entry.m)
         (foldl' (seen: next: if isRepeated seen next then seen else seen ++ [ next ]) [ ] (concatMap close modules));
-      structured = m: m ? options || m ? config || m ? imports;
+      structured = m: m ? options || m ? config;
       options = foldl' (mergeOptions path) { } (map (m: m.options or { }) closed);
       config = evalTree path options
-        (concatMap (m: pushDown (if structured m then m.config or { } else m)) closed);
+        (concatMap (m: pushDown (if structured m then m.config or { } else removeAttrs m [ "imports" ])) closed);
       result = { inherit config options; };
     in
     result;
@@ -191,7 +194,7 @@ let
     mkDefault = mkOverride 1000;
     mkForce = mkOverride 50;
     mkOption = option:
-      let known = [ "default" "defaultText" "description" "example" "readOnly" "internal" "type" ];
+      let known = [ "apply" "default" "defaultText" "description" "example" "readOnly" "internal" "type" ];
       in
       if all (n: elem n known) (attrNames option) && option ? type then option // { _type = "option"; }
       else throw "mkOption: ${toJSON (attrNames option)}";

@@ -1,7 +1,8 @@
-//! Tests the NixOS module by evaluating it with a real Nix against a small stub of nixpkgs (`stub.nix`, `lib.nix`).
+//! Tests the NixOS module by evaluating it with a real Nix against a small stand-in for nixpkgs (`system.nix`).
+//! With `ZETA_BFT_NIXPKGS_LIB` set to a checkout of nixpkgs.lib, the real module system is used.
 //!
-//! Needs `nix-instantiate`, but no nixpkgs, store or network. As root on Debian, `nix-bin` is installed if it is
-//! missing. Elsewhere the tests that need it are skipped with a reason. With `CI=true` a failed download fails the test
+//! Needs `nix-instantiate` and `jq`, but no nixpkgs, store or network. As root on Debian, they are installed if
+//! missing. Elsewhere the tests are skipped with a reason. With `CI=true` a failed download fails the test
 //! instead of skipping it.
 
 /// Lists a module's tests, each under its function's name.
@@ -36,23 +37,27 @@ static NIX: OnceLock<Result<(), Unavailable>> = OnceLock::new();
 
 fn main() -> ExitCode {
     let arguments = Arguments::from_args();
-    let evaluated = configuration::TESTS.iter().chain(host::TESTS).chain(units::TESTS).chain(k3s::TESTS);
-    let evaluated = evaluated.chain(personas::TESTS).chain(flake::TESTS).chain(fleet::TESTS).chain(posts::TESTS);
-    let trials = evaluated.map(|&(name, test)| Trial::ignorable_test(name, move || with_nix(test)));
-    let plain = rollout::TESTS.iter().map(|&(name, test)| {
-        Trial::test(name, move || {
-            test();
-            Ok(())
-        })
-    });
-    libtest_mimic::run(&arguments, trials.chain(plain).collect()).exit_code()
+    let areas = [
+        configuration::TESTS,
+        host::TESTS,
+        units::TESTS,
+        k3s::TESTS,
+        personas::TESTS,
+        flake::TESTS,
+        fleet::TESTS,
+        posts::TESTS,
+        rollout::TESTS,
+    ];
+
+    let trials = areas.concat().into_iter().map(|(name, test)| Trial::ignorable_test(name, move || with_nix(test)));
+    libtest_mimic::run(&arguments, trials.collect()).exit_code()
 }
 
 /// Runs a test, or skips it if Nix is not available.
 fn with_nix(test: fn()) -> Result<Completion, Failed> {
     // Install Nix only when the first test runs, so that `--list` or a filter without matches installs nothing.
     let nix = NIX.get_or_init(|| {
-        let nix = prerequisites::install(&[(nix::PROGRAM, "nix-bin")]);
+        let nix = prerequisites::install(&[(nix::PROGRAM, "nix-bin"), ("jq", "jq")]);
         if let Err(unavailable) = &nix {
             println!("the NixOS module is not evaluated: {unavailable}");
         }

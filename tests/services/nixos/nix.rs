@@ -44,10 +44,11 @@ pub fn evaluate_with_rust(configuration: &str, rust: &str) -> Result<Node, Strin
     Ok(Node(serde_json::from_str(&json).unwrap()))
 }
 
-/// Like [`evaluate`], but panics on an error or a failed assertion.
+/// Like [`evaluate`], but panics on an error, a failed assertion, or a store path that has lost its string context.
 pub fn node(configuration: &str) -> Node {
     let node = evaluate(configuration).unwrap_or_else(|error| panic!("{configuration}\n{error}"));
     assert_eq!(node.failed(), [""; 0], "{configuration}");
+    assert_eq!(strings(&node.0["withoutContext"]), [""; 0], "{configuration}");
     node
 }
 
@@ -71,6 +72,21 @@ impl Node {
 
     pub fn services(&self) -> Vec<&str> {
         self.0["services"].as_object().unwrap().keys().map(String::as_str).collect()
+    }
+
+    /// The store path of a package that `stub.nix` lists.
+    pub fn package(&self, name: &str) -> &str {
+        self.0["pkgs"][name].as_str().unwrap()
+    }
+
+    pub fn exec_start(&self, service: &str) -> &str {
+        self.service(service)["serviceConfig"]["ExecStart"].as_str().unwrap()
+    }
+
+    /// The hash by which the rollout tells whether a service is outdated.
+    pub fn generation(&self, service: &str) -> &str {
+        let drop_in = &self.0["dropIns"][format!("/lib/systemd/system/{service}.service.d/zeta-bft-generation.conf")];
+        drop_in.as_str().expect(service).split_once("ZETA_BFT_GENERATION=").unwrap().1.trim()
     }
 
     /// The value of a variable in a service's environment.

@@ -9,6 +9,9 @@ tests! {
     a_shared_user_always_has_a_working_directory,
     pages_and_root_steps_can_extend_their_path,
     a_page_secret_comes_from_the_named_file,
+    options_accept_store_paths,
+    an_unquoted_home_is_not_copied_to_the_store,
+    a_stopped_persona_is_masked_but_stays_in_the_committee,
 }
 
 fn with(ours: &str, others: &str) -> Node {
@@ -58,15 +61,55 @@ fn a_shared_user_always_has_a_working_directory() {
     }
 }
 
+fn options_accept_store_paths() {
+    let ours = r#"
+        environment.TOOL = PROGRAM; rungWritePaths = [ PROGRAM ];
+        personas.otto = {
+          harness = "claude"; program = PROGRAM; prompt = PROGRAM; extraArgs = [ PROGRAM ]; installPaths = [ PROGRAM ];
+          probe = [ PROGRAM ]; when = [ PROGRAM ]; progress.command = [ PROGRAM ]; environmentFile = PROGRAM;
+        };
+        personas.lior = { command = [ PROGRAM ]; workingDir = pkgs.git; ladder = [ { action = "run"; argv = [ PROGRAM ]; } ]; };
+        personas.vera = { path = [ pkgs.codex ]; environment.QUOTED = "a ${pkgs.jq}"; };
+        subjects.web = { kind = "unit"; unit = "web.service"; probe.exec = [ PROGRAM ]; };
+        subjects.k3s.ca = PROGRAM; k3s.enable = true;
+        runbooks.fix = { subject = "web"; description = "Fix."; check = [ PROGRAM ]; run = [ PROGRAM ]; undo = [ PROGRAM ]; };
+        page = { command = [ PROGRAM ]; ca = PROGRAM; secrets.command-token = PROGRAM; };"#;
+    let others = r#"
+        services.k3s = { enable = true; configPath = pkgs.writeText "k3s.yaml" ""; extraFlags = [ "--resolv-conf" PROGRAM ]; };
+        systemd.services.zeta-otto.serviceConfig.ExecStartPre = PROGRAM;
+        zeta.guardPosts.count = 3; zeta.guardPostScheduler.personas.nova.prompt = PROGRAM;"#;
+
+    let [ours, others] = [ours, others].map(|text| text.replace("PROGRAM", r#""${pkgs.curl}/bin/curl""#));
+    let node = with(&ours, &others);
+
+    assert_eq!(node.0["settings"]["personas"]["otto"]["program"], format!("{}/bin/curl", node.package("curl")));
+    assert_eq!(node.0["warnings"], json!([]));
+}
+
+fn an_unquoted_home_is_not_copied_to_the_store() {
+    let quoted = with(r#"personas.otto.home = "/home/otto"; rungWritePaths = [ "/srv/tools" ];"#, "");
+    let unquoted = with("personas.otto.home = /home/otto; rungWritePaths = [ /srv/tools ];", "");
+    assert_eq!(unquoted.0, quoted.0);
+}
+
+fn a_stopped_persona_is_masked_but_stays_in_the_committee() {
+    let node = with("personas.vera.stopped = true;", "");
+    assert_eq!(node.service("zeta-vera")["enable"], false);
+    assert_eq!(node.0["settings"], with("", "").0["settings"]);
+
+    let rollout = node.exec_start("zeta-bft-rollout");
+    assert!(rollout.contains("zeta-bft-agent@vera.service") && !rollout.contains("zeta-vera.service"), "{rollout}");
+}
+
 fn pages_and_root_steps_can_extend_their_path() {
     let node = with(
         r#"page = { command = [ "/bin/page" ]; path = [ pkgs.curl ]; };
            rungPath = [ pkgs.openssl ]; personas.otto.ladder = [ { action = "run"; argv = [ "/bin/true" ]; } ];"#,
         "",
     );
-    assert_eq!(strings(&node.service("zeta-bft-page@")["path"]), ["/nix/store/stub-curl"]);
+    assert_eq!(strings(&node.service("zeta-bft-page@")["path"]), [node.package("curl")]);
     for unit in ["zeta-bft-rung@", "zeta-bft-rung@otto-0"] {
-        assert_eq!(strings(&node.service(unit)["path"]), ["/nix/store/stub-openssl"], "{unit}");
+        assert_eq!(strings(&node.service(unit)["path"]), [node.package("openssl")], "{unit}");
     }
     assert_eq!(node.0["settings"]["page"], json!({ "command": ["/bin/page"] }));
 }

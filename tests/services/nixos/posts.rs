@@ -30,10 +30,10 @@ fn guard_posts_get_units_a_user_and_a_valid_configuration() {
     assert!(posts.len() == 4 && posts.iter().all(|post| guarded.contains(post)), "{posts:?} {guarded:?}");
     assert_eq!(node.0["settings"]["posts"]["rotation"]["interval"], "12h");
     let rollout = node.service("zeta-bft-rollout")["serviceConfig"]["ExecStart"].as_str().unwrap();
-    for service in ["zeta-guard-post-4", "zeta-lior"] {
-        let generation = node.environment(service, "ZETA_BFT_GENERATION");
-        assert!(rollout.contains(&format!("wrap,{service}.service,{generation},")), "{rollout}");
-        assert_ne!(generation, changed.environment(service, "ZETA_BFT_GENERATION"), "it reads the posts' tables");
+    for (kind, service) in [("post", "zeta-guard-post-4"), ("wrap", "zeta-lior")] {
+        let generation = node.generation(service);
+        assert!(rollout.contains(&format!("{kind},{service}.service,{generation},")), "{rollout}");
+        assert_ne!(generation, changed.generation(service), "it reads the posts' tables");
     }
 }
 

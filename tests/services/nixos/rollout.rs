@@ -1,7 +1,7 @@
 //! Tests the NixOS rollout script (`deploy/nixos/rollout.sh`), with stand-ins for systemd, the committee and /proc.
-//! These tests need bash but not Nix.
 
 use crate::nix::root;
+use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -12,7 +12,7 @@ tests! {
     a_rollout_restarts_old_daemons_in_order_and_no_others,
     a_rollout_starts_nothing_that_was_stopped,
     a_degraded_committee_at_boot_does_not_fail_the_rollout,
-    a_warning_about_pods_or_disks_does_not_fail_the_rollout,
+    only_worse_health_than_before_fails_the_rollout,
     a_rollout_waits_for_a_running_repair_step,
     a_daemon_that_does_not_come_back_ends_the_rollout,
     a_committee_that_gets_worse_ends_the_rollout,
@@ -31,6 +31,7 @@ tests! {
     a_hostile_metrics_file_is_neither_read_nor_waited_for,
     an_endless_metrics_response_is_cut_off,
     only_loopback_addresses_are_scraped,
+    a_wrapper_without_a_metrics_port_is_restarted_when_it_has_no_child,
 }
 
 const HAND: &str = "zeta-bft-hand.service";
@@ -73,14 +74,23 @@ esac
 "#;
 
 /// A stub `zeta-bft` that exits with the code in the file named after the subcommand. `quorum` shows agents as live
-/// unless they have a file in `unheard`.
+/// unless they have a file in `unheard`. otto works, and lior is blocked. `status` lists the file `problems`.
 const ZETA: &str = r#"#!/bin/sh
-[ "$1" != quorum ] || echo '"roster_epoch":7,'
-for name in otto lior; do
+agent() {
     live=true
-    [ ! -e "$NODE/unheard/$name" ] || live=false
-    [ "$1" != quorum ] || printf '{"persona":"%s","vendor":"x","live":%s},' $name $live
-done
+    [ ! -e "$NODE/unheard/$1" ] || live=false
+    printf '{"persona":"%s","live":%s}' "$1" $live
+}
+case $1 in
+status)
+    printf '{"problems":%s}' "$(cat "$NODE/problems")"
+    set -- quorum
+    ;;
+quorum)
+    printf '{"roster_epoch":7,"personas":[%s,%s,%s],' "$(agent otto)" "$(agent lior)" "$(agent riven)"
+    echo '"subjects":[{"name":"otto","health":"ok"},{"name":"lior","health":"blocked"}]}'
+    ;;
+esac
 exit "$(cat "$NODE/$1")"
 "#;
 
@@ -104,6 +114,10 @@ fn scrape(persona: &str, ticking: bool) -> String {
     metrics.exposition().render(Format::Text)
 }
 
+fn problem(kind: &str, severity: &str, subject: Option<&str>) -> Value {
+    json!({ "kind": kind, "severity": severity, "subject": subject, "text": kind })
+}
+
 struct Node(tempfile::TempDir);
 
 impl Node {
@@ -116,12 +130,14 @@ impl Node {
             node.write(&format!("proc/{}/environ", pid + 100), "ZETA_BFT_GENERATION=old\0");
         }
         node.write("quorum", "0");
+        node.write("problems", "[]");
         node.write("check-config", "0");
         node.write(OTTO, &scrape("otto", false));
         node.write(VERA, &scrape("vera", false));
         node.program("systemctl", SYSTEMCTL);
         node.program("zeta-bft", ZETA);
         node.program("curl", CURL);
+        node.program("ss", "#!/bin/sh\ncat \"$NODE/sockets\"\n");
         node
     }
 
@@ -150,9 +166,17 @@ impl Node {
         self.roll_out_at(OTTO, 60)
     }
 
-    /// Runs `rollout.sh`. `otto` holds that persona's metrics addresses, and `patience` is how many seconds to wait for
-    /// running ticks to end.
+    /// Makes these the node's problems once the warden has been restarted.
+    fn set_problems_after(&self, problems: &[Value]) {
+        self.write(&format!("{WARDEN}/on-restart"), &format!("echo '{}' >\"$NODE/problems\"", json!(problems)));
+    }
+
+    /// Runs `rollout.sh`. `otto` is the address at which that wrapper listens, and `patience` is how many seconds to
+    /// wait for running ticks to end.
     fn roll_out_at(&self, otto: &str, patience: u32) -> Output {
+        let socket = |address, pid| format!("LISTEN 0 128 {address} *:* users:((\"zeta-bft\",pid={pid},fd=9))\n");
+        self.write("sockets", &(socket(otto, 104) + &socket(VERA, 105)));
+
         let path = format!("{}:{}", self.path().join("bin").display(), std::env::var("PATH").unwrap());
         Command::new("bash")
             .arg(root().join("deploy/nixos/rollout.sh"))
@@ -161,8 +185,8 @@ impl Node {
                 format!("warden,{WARDEN},new"),
                 format!("agent,{},new", AGENTS[0]),
                 format!("agent,{},new", AGENTS[1]),
-                format!("wrap,{},new,otto,{otto}", WRAPPERS[0]),
-                format!("wrap,{},new,vera,{VERA}", WRAPPERS[1]),
+                format!("wrap,{},new,otto", WRAPPERS[0]),
+                format!("wrap,{},new,vera", WRAPPERS[1]),
             ])
             .env("PATH", path)
             .env("NODE", self.path())
@@ -210,13 +234,36 @@ fn a_degraded_committee_at_boot_does_not_fail_the_rollout() {
     assert_eq!(node.restarted(), [""; 0]);
 }
 
-fn a_warning_about_pods_or_disks_does_not_fail_the_rollout() {
-    let node = Node::new();
-    node.write("quorum", "1");
-    node.program("zeta-bft", &ZETA.replace("for name", "echo '\"only_warnings\":true,'\nfor name"));
-    let output = node.roll_out();
-    assert!(output.status.success(), "{output:?}");
-    assert_eq!(node.restarted(), ALL);
+fn only_worse_health_than_before_fails_the_rollout() {
+    let clock = problem("node", "warning", None);
+    let disk = problem("disk_full", "error", None);
+    let ticks = problem("ticks_fail", "warning", Some("otto"));
+    let broken = problem("no_good_tick", "error", Some("otto"));
+    let harmless = vec![
+        problem("pressure", "error", Some("k3s")),
+        problem("failing", "error", Some("lior")),
+        problem("starting", "notice", Some("otto")),
+        problem("stopped", "warning", Some("otto")),
+    ];
+
+    for (before, after, failure) in [
+        (vec![clock.clone(), disk.clone(), ticks], vec![clock.clone(), disk.clone(), broken.clone()], None),
+        (vec![], harmless, None),
+        (vec![disk.clone()], vec![disk.clone(), broken], Some("than before: no_good_tick.")),
+        (vec![clock.clone()], vec![clock, disk], Some("than before: disk_full.")),
+    ] {
+        let node = Node::new();
+        node.write("quorum", "1");
+        node.write("problems", &json!(before).to_string());
+        node.set_problems_after(&after);
+
+        let output = node.roll_out();
+        match failure {
+            Some(text) => ended(&output, text),
+            None => assert!(output.status.success(), "{output:?}"),
+        }
+        assert_eq!(node.restarted(), ALL);
+    }
 }
 
 fn a_rollout_starts_nothing_that_was_stopped() {
@@ -273,7 +320,8 @@ fn a_rollout_that_loses_the_quorum_continues_to_the_warden() {
     let node = Node::new();
     let silence = "mkdir \"$NODE/unheard\"; touch \"$NODE/unheard/otto\"; echo 2 >\"$NODE/quorum\"\n";
     node.write(&format!("{}/on-restart", AGENTS[1]), silence);
-    ended(&node.roll_out(), "the committee is not healthy");
+    node.set_problems_after(&[problem("no_quorum", "error", None)]);
+    ended(&node.roll_out(), "less healthy than before: no_quorum");
     assert_eq!(node.restarted()[..4], [AGENTS[0], AGENTS[1], HAND, WARDEN]);
 }
 
@@ -305,6 +353,9 @@ fn with_a_new_roster_the_warden_restarts_before_the_agents() {
 fn the_agent_of_a_removed_persona_is_stopped() {
     let node = Node::new();
     node.write("zeta-bft-agent@riven.service/pid", "1");
+    // The warden still hears the stopped agent for a moment.
+    node.write(&format!("{}/on-restart", AGENTS[0]), "mkdir \"$NODE/unheard\"; touch \"$NODE/unheard/riven\"\n");
+
     let output = node.roll_out();
     assert!(output.status.success(), "{output:?}");
     assert_eq!(node.restarted()[0], "stopped zeta-bft-agent@riven.service");
@@ -357,7 +408,7 @@ fn a_wrapper_is_found_on_its_previous_port() {
         let node = Node::new();
         node.write(OTTO, &scrape("lior", !ticking));
         node.write(before, &scrape("otto", ticking));
-        node.roll_out_at(&format!("{OTTO},{before}"), 0);
+        node.roll_out_at("0.0.0.0:9474", 0);
         assert_eq!(node.restarted().contains(&WRAPPERS[0].to_owned()), !ticking, "its own word counts");
     }
 }
@@ -372,7 +423,7 @@ fn an_endless_tick_does_not_block_other_wrappers_restarts() {
         let output = node.roll_out_at(OTTO, 1);
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{output:?}");
-        assert!(error.starts_with("SKIPPED zeta-otto.service: ") && error.contains(OTTO), "{error}");
+        assert!(error.starts_with("SKIPPED zeta-otto.service: "), "{error}");
         assert!(error.contains("stopped: still outdated: zeta-otto.service."), "{error}");
         assert_eq!(node.restarted(), [AGENTS[0], AGENTS[1], HAND, WARDEN, WRAPPERS[1]]);
     }
@@ -383,7 +434,7 @@ fn a_unit_that_fails_during_the_rollout_is_left_alone() {
     // Make otto's wrapper fail midway: the rollout script has already seen it running, and is waiting for the
     // committee.
     let fails = "if [ -e \"$NODE/curl-log\" ]; then rm -f \"$NODE/zeta-otto.service/pid\"; fi\n";
-    node.program("zeta-bft", &ZETA.replace("for name", &format!("{fails}for name")));
+    node.program("zeta-bft", &ZETA.replace("case $1", &format!("{fails}case $1")));
     let output = node.roll_out();
     assert!(output.status.success(), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stdout).contains("zeta-otto.service is not running"), "{output:?}");
@@ -434,6 +485,17 @@ fn an_endless_metrics_response_is_cut_off() {
     let output = node.roll_out_at(OTTO, 0);
     assert!(String::from_utf8_lossy(&output.stderr).contains("SKIPPED zeta-otto.service"), "{output:?}");
     assert_eq!(node.restarted(), [AGENTS[0], AGENTS[1], HAND, WARDEN, WRAPPERS[1]]);
+}
+
+fn a_wrapper_without_a_metrics_port_is_restarted_when_it_has_no_child() {
+    for children in ["", "4711 "] {
+        let node = Node::new();
+        node.write("proc/104/task/104/children", "");
+        node.write("proc/104/task/110/children", children);
+
+        node.roll_out_at("", 0);
+        assert_eq!(node.restarted().contains(&WRAPPERS[0].to_owned()), children.is_empty());
+    }
 }
 
 fn only_loopback_addresses_are_scraped() {

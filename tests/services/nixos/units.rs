@@ -14,7 +14,6 @@ tests! {
     only_changed_units_get_a_new_generation,
     a_step_can_write_only_its_own_subjects_directories,
     root_daemons_can_read_the_k3s_data_directory_but_not_its_secrets,
-    the_rollout_knows_every_wrappers_scrape_address,
     the_setup_unit_runs_once_before_the_daemons,
     no_service_depends_on_k3s_the_network_or_a_vendor,
 }
@@ -75,9 +74,8 @@ fn differs(file: &str, key: &str) -> bool {
         "ExecStart" | "ExecStopPost" | "ExecPaths" | "ReadOnlyPaths" => true,
         // On Debian, a repair step may install files under /usr. NixOS has no such directory to make writable.
         "ReadWritePaths" => file == "zeta-bft-rung@.service",
-        // The NixOS module adds `ZETA_BFT_GENERATION` and, for a persona, `PATH`. The units listed here get neither, so
-        // their environment must match Debian's.
-        "Environment" => !["rung@", "runbook@", "page@", "lookout", "checks"].iter().any(|plain| file.contains(plain)),
+        // A persona has another `PATH`.
+        "Environment" => !file.starts_with("zeta-bft"),
         _ => false,
     }
 }
@@ -106,13 +104,13 @@ fn every_unit_of_the_package_is_there_with_the_same_settings() {
         if let Some([start]) = theirs.get("Service").map(|service| &service["ExecStart"][..]) {
             let here = |command: &str| {
                 let moved = command.replace("/usr/bin/zeta-bft", program);
-                if moved.starts_with("/bin/") { format!("/nix/store/stub-util-linux{moved}") } else { moved }
+                if moved.starts_with("/bin/") { format!("{}{moved}", node.package("util-linux")) } else { moved }
             };
             let expected = here(start);
             assert_eq!(ours[config]["ExecStart"], expected, "{file}");
             if theirs["Service"].contains_key("ExecStopPost") {
-                let after = ours[config]["ExecStopPost"].as_str();
-                assert_eq!(after, Some("-/nix/store/stub-coreutils/bin/rmdir /run/zeta-bft/%i"), "{file}");
+                let remove = format!("-{}/bin/rmdir /run/zeta-bft/%i", node.package("coreutils"));
+                assert_eq!(ours[config]["ExecStopPost"], remove, "{file}");
             }
             assert!(expected.starts_with("/nix/store/"), "{expected}");
             let kept = |key: &str| theirs["Service"].contains_key(key) == ours[config].get(key).is_some();
@@ -236,25 +234,35 @@ fn the_rollout_lists_the_executor_first_and_the_wrappers_last() {
     for word in &words {
         let [_, unit, generation, ..] = word.split(',').collect::<Vec<_>>()[..] else { panic!("{word}") };
         let service = if unit.contains('@') { "zeta-bft-agent@" } else { unit.strip_suffix(".service").unwrap() };
-        assert_eq!(node.environment(service, "ZETA_BFT_GENERATION"), generation, "{word}");
+        assert_eq!(node.generation(service), generation, "{word}");
     }
 }
 
 fn only_changed_units_get_a_new_generation() {
-    let was = node("{ zeta.bft.active = true; }");
-    let generation = |node: &Node, service| node.environment(service, "ZETA_BFT_GENERATION").to_owned();
-    let changed = |more: &str| -> Vec<&str> {
-        let is = node(&format!("{{ zeta.bft = {{ active = true; {more} }}; }}"));
-        let daemons = ["zeta-bft-hand", "zeta-bft-warden", "zeta-bft-agent@", "zeta-otto", "zeta-lior"];
-        daemons.into_iter().filter(|service| generation(&is, service) != generation(&was, service)).collect()
-    };
-    assert_eq!(changed(""), [""; 0]);
-    assert_eq!(
-        changed("personas.otto.tickIntervalSec = 61;"),
-        ["zeta-bft-hand", "zeta-bft-warden", "zeta-bft-agent@", "zeta-otto"]
-    );
-    assert_eq!(changed(r#"personas.lior.memoryMax = "3G";"#), ["zeta-lior"]);
-    assert_eq!(changed(r#"mode = "act";"#), ["zeta-bft-hand", "zeta-bft-warden", "zeta-bft-agent@"]);
+    let daemons = ["zeta-bft-hand", "zeta-bft-warden", "zeta-bft-agent@", "zeta-otto", "zeta-lior"];
+    let with = |change: &str| node(&format!("{{ lib, pkgs, ... }}: {{ zeta.bft.active = true; {change} }}"));
+    let before = with("");
+
+    for (change, expected) in [
+        ("", &[][..]),
+        ("zeta.bft.personas.vera.stopped = true;", &[]),
+        (r#"zeta.bft.mode = "act";"#, &daemons[..3]),
+        ("zeta.bft.personas.otto.tickIntervalSec = 61;", &daemons[..4]),
+        (r#"zeta.bft.metrics.wrappers = "127.0.0.1:9600";"#, &daemons),
+        (r#"zeta.bft.enable.alexa = true; zeta.bft.personas.alexa.harness = "qwen";"#, &daemons),
+        (r#"zeta.bft.package = pkgs.callPackage ./deploy/nixos/package.nix { sourceRevision = "next"; };"#, &daemons),
+        (r#"zeta.bft.personas.lior.memoryMax = "3G";"#, &["zeta-lior"]),
+        ("systemd.services.zeta-lior.serviceConfig.NoNewPrivileges = true;", &["zeta-lior"]),
+        ("systemd.services.zeta-lior.serviceConfig.Environment = lib.mkForce [ ];", &["zeta-lior"]),
+        (r#"systemd.services.zeta-bft-hand.environment.RUST_LOG = "debug";"#, &["zeta-bft-hand"]),
+        (r#"systemd.services."zeta-bft-agent@otto".overrideStrategy = "asDropin";"#, &["zeta-bft-agent@"]),
+        ("systemd.services.zeta-bft-checks.path = [ pkgs.git ];", &["zeta-bft-warden"]),
+        ("systemd.sockets.zeta-bft-warden.socketConfig.FreeBind = true;", &["zeta-bft-warden"]),
+    ] {
+        let after = with(change);
+        let changed = daemons.into_iter().filter(|name| after.generation(name) != before.generation(name));
+        assert_eq!(changed.collect::<Vec<_>>(), expected, "{change}");
+    }
 }
 
 fn the_setup_unit_runs_once_before_the_daemons() {
@@ -340,34 +348,6 @@ fn root_daemons_can_read_the_k3s_data_directory_but_not_its_secrets() {
         assert!(hidden.contains(&format!("-{data}/server/token -{data}/server/cred")), "{hidden:?}");
         assert!(hidden.len() > 1, "{hidden:?}");
     }
-}
-
-fn the_rollout_knows_every_wrappers_scrape_address() {
-    for (first, on_loopback) in [
-        ("127.0.0.1:9475", "127.0.0.1"),
-        ("127.0.0.1:9600", "127.0.0.1"),
-        ("0.0.0.0:9475", "127.0.0.1"),
-        ("[::]:1", "[::1]"),
-    ] {
-        let node = node(&format!("{{ zeta.bft = {{ active = true; metrics.wrappers = \"{first}\"; }}; }}"));
-        let words: Vec<_> = rollout(&node).into_iter().filter(|word| word.contains("wrap,")).collect();
-        let personas = settings(&node.node_toml()).personas;
-        assert_eq!(words.len(), personas.len());
-        for (word, (name, persona)) in words.iter().zip(&personas) {
-            assert!(word.contains(&format!("wrap,zeta-{name}.service,")), "{word}");
-            let mut rest = word.trim_matches('\'').split(',').skip(3);
-            assert_eq!(rest.next(), Some(name.as_str()));
-            let address = |port: u16| format!("{on_loopback}:{port}");
-            assert_eq!(rest.next(), Some(&*address(persona.wrapper_metrics.port())), "{first}");
-            // The remaining fields are other addresses to try, and must list the ports of all five personas. A running
-            // wrapper may be on any of them, because it keeps its old port when personas are added or removed.
-            let port = first.rsplit_once(':').unwrap().1.parse::<u16>().unwrap();
-            let all: BTreeSet<_> = (port..port + 5).map(address).collect();
-            assert!(rest.all(|at| all.contains(at)) && word.split(',').count() == 4 + all.len(), "{word}");
-        }
-    }
-    let any = node(r#"{ zeta.bft = { active = true; metrics.wrappers = "127.0.0.1:0"; }; }"#);
-    assert!(rollout(&any).iter().filter(|word| word.contains("wrap,")).all(|word| word.ends_with(',')));
 }
 
 fn no_service_depends_on_k3s_the_network_or_a_vendor() {

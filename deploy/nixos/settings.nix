@@ -1,0 +1,53 @@
+# Turns the options into the content of node.toml. The fleet layer and the guard posts add their own tables.
+{ lib, node }:
+
+let
+  inherit (lib) filterAttrs mapAttrs optionalAttrs;
+  inherit (node) cfg own personas;
+
+  without = value: set: filterAttrs (_: v: v != value) set;
+  rungs = map (without null);
+
+  persona = name: p: without null {
+    inherit (p) vendor command harness model prompt permissions program;
+    extra_args = p.extraArgs;
+    blocked_retry_max = p.blockedRetryMax;
+    install_paths = p.installPaths;
+    tick_interval = "${toString p.tickIntervalSec}s";
+    tick_limit = p.tickLimit;
+    inherit (p) probe when progress limits;
+    working_dir = p.workingDir;
+    unit = if p.unit == "${own name}.service" then null else p.unit;
+    user = if p.user == own name then null else p.user;
+    patterns = if p.patterns == [ ] then null else p.patterns;
+    ladder = if p.ladder == null then null else rungs p.ladder;
+    budget = if p.budget == { } then null else p.budget;
+  };
+
+  subject = s: without null (builtins.removeAttrs s [ "rungWritePaths" ] // {
+    ladder = if s.ladder == null then null else rungs s.ladder;
+    budget = if s.budget == { } then null else s.budget;
+  });
+in
+{
+  inherit (cfg) cluster node mode f q;
+  metrics = without null {
+    inherit (cfg.metrics) warden agents wrappers;
+    status_page = cfg.metrics.statusPage;
+    status_hosts = cfg.metrics.statusHosts;
+  };
+  personas = mapAttrs persona personas;
+}
+// optionalAttrs cfg.allowSharedUid { allow_shared_uid = true; }
+// optionalAttrs (cfg.subjects != { }) { subjects = mapAttrs (_: subject) cfg.subjects; }
+// optionalAttrs (cfg.runbooks != { }) { runbooks = mapAttrs (_: without null) cfg.runbooks; }
+// optionalAttrs (cfg.policy != { }) { inherit (cfg) policy; }
+// optionalAttrs (cfg.page != null && cfg.page.severities) { page_severities = true; }
+// optionalAttrs (cfg.page != null) {
+  page = without null (builtins.removeAttrs cfg.page [ "path" "secrets" "severities" "commandResolved" "heartbeatInterval" ] // {
+    command = if cfg.page.command == [ ] then null else cfg.page.command;
+    command_resolved = cfg.page.commandResolved;
+    heartbeat_interval = cfg.page.heartbeatInterval;
+  });
+}
+// optionalAttrs (cfg.tcp != { }) { tcp = mapAttrs (_: without null) cfg.tcp; }
