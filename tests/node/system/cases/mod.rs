@@ -21,6 +21,7 @@ mod k3s_worker;
 mod limits;
 mod logs;
 mod machines;
+mod nixos;
 mod operator;
 mod outcomes;
 mod posts;
@@ -82,9 +83,9 @@ fn cpu_heavy() -> impl Iterator<Item = Test> {
     areas.into_iter().flatten().copied()
 }
 
-/// The tests of unit settings that were added in systemd 254, and so cannot run on 252.
+/// The tests that cannot run on systemd 252: the imitation of NixOS, and those of unit settings that were added in 254.
 pub fn since_systemd_254() -> impl Iterator<Item = Test> {
-    restart_modes::TESTS.iter().copied()
+    nixos::TESTS.iter().chain(restart_modes::TESTS).copied()
 }
 
 /// The tests that depend on systemd's version: unit states, jobs, D-Bus, sandboxes and the package.

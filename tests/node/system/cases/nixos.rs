@@ -1,0 +1,51 @@
+//! Runs the NixOS module's own units and `node.toml` on a node whose programs are in a real, read-only Nix store.
+//!
+//! The node is not NixOS: `nixos/imitation` makes it from Debian 13, and stands in for the boot and for
+//! `nixos-rebuild`. The assertions are in `nixos/scenarios.sh`.
+
+use crate::kube;
+use crate::lab::{Layer, Machine, Unavailable, run};
+use crate::stage::{self, Stage};
+use std::time::Duration;
+
+super::tests! {
+    the_nixos_module_survives_switches_a_rollback_and_a_reboot,
+}
+
+const FETCH: &str = include_str!("nixos/imitation/fetch.sh");
+const COPY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/system/cases/nixos/imitation/copy.sh");
+/// The scripts' directory on the node.
+const SCRIPTS: &str = "/etc/nixos/zeta-bft/tests/node/system/cases/nixos";
+const PROGRAMS: &str = "/run/current-system/sw/bin";
+const LIMIT: Duration = Duration::from_secs(15 * 60);
+
+fn the_nixos_module_survives_switches_a_rollback_and_a_reboot(stage: &'static Stage) -> Result<(), Unavailable> {
+    let machine = stage.lab.machine("nixos", &[&nix_layer(stage)?, &kube::layer(&stage.lab)?, &stage.debian])?;
+    machine.boot()?;
+    run(LIMIT, &["sh", COPY, &machine.file("").to_string_lossy(), &stage::binary()]).expect_ok();
+    machine.exec_within(LIMIT, &["bash", &format!("{SCRIPTS}/imitation/install.sh")]).expect_ok();
+    // The installation has removed the programs that Debian needs to shut down.
+    machine.kill();
+
+    boot_and_run(&machine, "before_reboot")?;
+    machine.off()?;
+    boot_and_run(&machine, "after_reboot")
+}
+
+fn boot_and_run(machine: &Machine<'_>, scenarios: &str) -> Result<(), Unavailable> {
+    machine.boot_until(&[&format!("{PROGRAMS}/systemctl"), "is-system-running"], &["running", "degraded"])?;
+
+    let command = ["env", &format!("PATH={PROGRAMS}"), "bash", &format!("{SCRIPTS}/scenarios.sh"), scenarios];
+    println!("{}", machine.exec_within(LIMIT, &command).expect_ok());
+    Ok(())
+}
+
+/// A disk layer with Nix and jq. It is downloaded once and cached.
+fn nix_layer(stage: &Stage) -> Result<Layer, Unavailable> {
+    let base = stage.debian.path().to_string_lossy();
+
+    stage.lab.cached("nix", &[FETCH, &base], |layer| {
+        let fetched = run(LIMIT, &["sh", "-c", FETCH, "fetch.sh", &layer.to_string_lossy(), &base]);
+        if fetched.ok() { Ok(()) } else { Err(Unavailable::FetchFailed(format!("cannot fetch Nix: {}", fetched.err))) }
+    })
+}

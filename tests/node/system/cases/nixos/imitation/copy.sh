@@ -1,0 +1,12 @@
+#!/bin/sh
+# Copies what install.sh needs from the host to a test node.
+#
+#   copy.sh NODE_ROOT ZETA_BFT_BINARY
+set -eu
+umask 022
+mkdir -p "$1/etc/nixos/zeta-bft" "$1/root/binaries"
+strip -o "$1/root/binaries/zeta-bft" "$2"
+strip -o "$1/root/binaries/zeta-bft-root" "$2-root"
+
+cd "$(dirname "$0")/../../../../../.."
+cp -r --parents Cargo.toml deploy tests/services/nixos tests/node/system "$1/etc/nixos/zeta-bft"
