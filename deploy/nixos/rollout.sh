@@ -89,14 +89,22 @@ is_no_worse() {
     ' <<<"$status") && [ -z "$worse" ]
 }
 
-# Sets `heard` to the configured personas whose agents report to the warden, one per line, and `epoch` to the number of the
-# warden's roster. An agent with another policy counts, as it does in every rollout. So does a quarantined one: it has no vote to lose.
+# Sets `heard` to the configured personas whose agents report to the warden, one per line.
+# An agent with another policy counts, because that is normal during a rollout. So does a quarantined one: it has no vote to lose.
 listen() {
     local view
     view=$(ask quorum) || return 1
-    epoch=$(jq -r '.roster_epoch // empty' <<<"$view")
     heard=$(jq -r --arg configured "${agents[*]}" \
         '.personas[] | select(.live or .quarantined).persona | select("@\(.).service," | inside($configured))' <<<"$view")
+}
+
+# The running warden refuses an agent that has a newer roster, or that its own configuration lacks.
+warden_accepts_agents() {
+    local view
+    view=$(ask quorum) || return 1
+    [ ! -e "$CONFIG/roster.$(jq -r .roster_epoch <<<"$view")" ] || return 1
+    jq -e --arg configured "${agents[*]}" \
+        '[$configured | scan("@([^,]+)[.]service,")[0] + "/agent"] - [.subjects[].name] == []' <<<"$view" >/dev/null
 }
 
 hears() {
@@ -227,12 +235,9 @@ for what in "$@"; do
     *) daemons+=("$what") ;;
     esac
 done
-# Agents first: where one does not come back, the others and the old warden still count by one policy. But a warden refuses those that
-# count by a roster which was signed after it began; and one that does not answer may need the new build.
-epoch=
-listen || true
-order=("${agents[@]}" "${daemons[@]}")
-if [ -z "$epoch" ] || [ -e "$CONFIG/roster.$epoch" ]; then order=("${daemons[@]}" "${agents[@]}"); fi
+
+# Agents go first if they can: when one does not come back, the others and the old warden still share one policy.
+if warden_accepts_agents; then order=("${agents[@]}" "${daemons[@]}"); else order=("${daemons[@]}" "${agents[@]}"); fi
 
 for what in "${order[@]}"; do
     IFS=, read -r kind unit generation _ <<<"$what"

@@ -88,7 +88,8 @@ status)
     ;;
 quorum)
     printf '{"roster_epoch":7,"personas":[%s,%s,%s],' "$(agent otto)" "$(agent lior)" "$(agent riven)"
-    echo '"subjects":[{"name":"otto","health":"ok"},{"name":"lior","health":"blocked"}]}'
+    echo '"subjects":[{"name":"otto","health":"ok"},{"name":"lior","health":"blocked"},'
+    echo '{"name":"otto/agent"},{"name":"lior/agent"}]}'
     ;;
 esac
 exit "$(cat "$NODE/$1")"

@@ -14,7 +14,7 @@ manifests=$data/server/manifests
 before_reboot() {
     run first_switch vm_test change_units guard_k3s renew_credential upgrade persona_runbook roll_back_k3s advice add_persona go_back
 }
-after_reboot() { run boot_earlier_generation catalogue; }
+after_reboot() { run boot_earlier_generation go_forward catalogue; }
 
 first_switch() {
     [[ $(echo /usr/bin/* /bin/*) == '/usr/bin/env /bin/sh' && ! -w /nix/store ]]
@@ -210,6 +210,14 @@ boot_earlier_generation() {
     # With alexa absent, this repair needs the vote of vera's agent.
     kill_and_await_repair otto
     zeta-bft verify /var/lib/zeta-bft/warden
+}
+
+go_forward() {
+    configure restart-vera <<<'zeta.bft.personas.vera.stopped = lib.mkForce false;'
+    switch
+    await has_voters 4
+    await has_health alexa ok
+    await has_health vera ok
 }
 
 # Runs the installed k3s runbooks with their unit's PATH: every check, and those tests in entries.sh that need nothing from Debian.

@@ -65,7 +65,7 @@ kill_and_await_repair() {
 }
 
 # Adds the options on standard input to the configuration, in place of an earlier change of this name.
-configure() { echo "{ lib, pkgs, ... }: { $(cat) }" >"/etc/nixos/changes/$1.nix"; }
+configure() { printf '%s\n' '{ lib, pkgs, ... }: {' "$(cat)" '}' >"/etc/nixos/changes/$1.nix"; }
 
 rollout_has_ended() { [[ $(show SubState zeta-bft-rollout) =~ ^(exited|failed)$ ]]; }
 await_rollout() {
