@@ -58,16 +58,16 @@ ask() {
     [ "$code" -le 2 ]
 }
 
-no_repair_is_due() {
-    local status
-    status=$(ask status) || return 0
-    jq -e 'all(.problems[]; .kind != "failing" and .kind != "repair")' <<<"$status" >/dev/null
+no_repair_runs() {
+    local view
+    view=$(ask quorum) || return 0
+    jq -e 'IN(.subjects[].state; "challenged", "certified", "acting", "settling") | not' <<<"$view" >/dev/null
 }
 
 # Records the node's health before the first restart. A repair gets time to finish, but a degraded node must still get its fix.
 record_health() {
     [ -z "${status_before-}" ] || return 0
-    until_true "$PATIENCE" no_repair_is_due || true
+    until_true "$PATIENCE" no_repair_runs || true
     status_before=$(ask status) || status_before=null
     quorum_before=$(ask quorum) || quorum_before=null
 }

@@ -236,7 +236,7 @@ fn a_degraded_committee_at_boot_does_not_fail_the_rollout() {
 }
 
 fn only_worse_health_than_before_fails_the_rollout() {
-    let clock = problem("node", "warning", None);
+    let clock = problem("repair", "warning", Some("otto"));
     let disk = problem("disk_full", "error", None);
     let ticks = problem("ticks_fail", "warning", Some("otto"));
     let broken = problem("no_good_tick", "error", Some("otto"));
