@@ -1,7 +1,7 @@
 //! A per-node committee of AI vendors that watches its members and k3s, and repairs them by quorum.
 //!
-//! Only `zeta_bft::` paths are public API. The workspace's other crates, and items marked `#[doc(hidden)]`, are
-//! internal and can change in any release. ARCHITECTURE.md describes the crates.
+//! Only `zeta_bft::` paths are public API. The workspace's other crates are internal and can change in any release.
+//! ARCHITECTURE.md describes the crates.
 //!
 //! Without the feature `node` only the protocol, its encoding and the journal are built.
 

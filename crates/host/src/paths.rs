@@ -31,21 +31,6 @@ impl Manager {
 }
 
 impl Paths {
-    #[doc(hidden)]
-    pub fn manager(&self) -> Manager {
-        Manager::of(self)
-    }
-
-    #[doc(hidden)]
-    pub fn last_valid_config(&self) -> PathBuf {
-        last_valid_config(self)
-    }
-
-    #[doc(hidden)]
-    pub fn root_policy(&self) -> PathBuf {
-        root_policy(self)
-    }
-
     /// The paths of an installed node.
     pub fn system() -> Self {
         Self {

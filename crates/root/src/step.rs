@@ -126,7 +126,7 @@ pub async fn carry_out(
 
     if let Some(step) = PersonaStep::of(&rung.action) {
         let mut command = persona::command(step, subject.name.as_str(), program, paths.dir());
-        if paths.manager() == Manager::Systemd {
+        if Manager::of(paths) == Manager::Systemd {
             let name = rung.action.command().map_or_else(|| rung.action.name().to_owned(), |argv| argv.join(" "));
             persona::switch_user(&mut command, subject)
                 .await
@@ -139,7 +139,7 @@ pub async fn carry_out(
         Action::Run { argv, limit } => {
             // Check that only root can change the program. Skip this with `--dir`, where the configuration belongs to
             // the calling user and there is no privilege to protect.
-            if paths.manager() == Manager::Systemd && rustix::process::geteuid().is_root() {
+            if Manager::of(paths) == Manager::Systemd && rustix::process::geteuid().is_root() {
                 check_argv(&Node::this(), argv)?;
             }
             run(plain_command(argv)?, *limit).await

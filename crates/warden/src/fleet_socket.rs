@@ -66,7 +66,7 @@ struct FleetSocket {
 
 pub(super) fn listen(fleet: &FleetGate, paths: &Paths, mailbox: Mailbox) -> Result<Server, ServeError> {
     let (user, hold_file) = (fleet.user, fleet.hold_file.clone());
-    let own = (paths.manager() == Manager::Up).then(|| rustix::process::geteuid().as_raw());
+    let own = (Manager::of(paths) == Manager::Up).then(|| rustix::process::geteuid().as_raw());
     let reporter = own.or_else(|| uzers::get_user_by_name(user).map(|account| account.uid()));
     if reporter.is_none() {
         tracing::error!("user {user} does not exist, so no fleet slot can be granted; run `systemd-sysusers`");

@@ -64,7 +64,7 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::service_manager::notify;
 use zeta_bft_journal::{Journal, JournalError};
 use zeta_bft_net::grpc::limits::unit_users;
-use zeta_bft_net::grpc::server::{KEEP_ALIVE, QUIET_KEEP_ALIVE, ServeError, Server, serve};
+use zeta_bft_net::grpc::server::{KEEP_ALIVE, QUIET_KEEP_ALIVE, ServeError, Server, refusals_of, serve};
 use zeta_bft_net::http::{self, Health, HttpError};
 use zeta_bft_paging::pager::{self, Pager};
 use zeta_bft_status::receipts::Receipts;
@@ -167,7 +167,7 @@ pub async fn run<B: Backend>(
         metrics,
         health: health.clone(),
         returns,
-        refusals: agents.refusals(),
+        refusals: refusals_of(&agents),
         tracker,
     };
     let (core, initial_effects) = start_core(&settings, roster, key, open.recovered)?;
@@ -216,7 +216,9 @@ async fn serve_metrics(
     // On an installed node the warden has no network access, so systemd passes in the listening socket.
     match http::passed_in()? {
         Some(listener) => http::serve_on(listener, announce, routes, ended(stopped)),
-        None => http::serve(settings.metrics, settings.paths.manager().into(), announce, routes, ended(stopped)).await,
+        None => {
+            http::serve(settings.metrics, Manager::of(&settings.paths).into(), announce, routes, ended(stopped)).await
+        }
     }
 }
 
@@ -294,7 +296,7 @@ fn listen<B: Backend>(
 ) -> Result<[Server; 3], ServeError> {
     // Under `zeta-bft up`, one user runs everything, so the sockets are private to that user. On an installed node each
     // persona has its own user, so any user may connect and each call checks its caller.
-    let (obeyed, mode) = match paths.manager() {
+    let (obeyed, mode) = match Manager::of(paths) {
         Manager::Up => (Obeyed::RootAnd { uid: rustix::process::geteuid().as_raw() }, 0o600),
         Manager::Systemd => (Obeyed::Root, 0o666),
     };

@@ -57,13 +57,12 @@ mod full_suite {
         let workspace = rust_api::merge(&files.iter().map(|file| std::fs::read(file).unwrap()).collect::<Vec<_>>());
         let released = Listing::released("rust-api");
         let today = rust_api::list(&workspace, &released);
-        let added = rust_api::additions(workspace, &released).join("\n");
-        // Unlike `today`, `added` has no `#[doc(hidden)]` items, which a later release may change.
+        let added = rust_api::additions(&workspace, &released).join("\n");
         Listing::record("rust-api", &added);
         today.assert_keeps("rust-api");
         assert!(
             added.is_empty(),
-            "the public Rust API has grown; make these `pub(crate)` or `#[doc(hidden)]`:\n{added}"
+            "the public Rust API has grown; make these `pub(crate)`, or functions of an internal crate:\n{added}"
         );
     }
 

@@ -57,12 +57,6 @@ impl SocketFile {
 }
 
 impl Server {
-    /// The committee's processes whose requests this server recently refused.
-    #[doc(hidden)]
-    pub fn refusals(&self) -> Refusals {
-        self.refusals.clone()
-    }
-
     /// Stops accepting, gives open calls one second to finish, closes the rest and removes the socket.
     pub async fn stop(mut self) {
         self.running.stop().await;
@@ -80,6 +74,11 @@ impl Server {
     pub async fn ended(&mut self) {
         self.running.ended().await;
     }
+}
+
+/// The committee's processes whose requests `server` recently refused.
+pub fn refusals_of(server: &Server) -> Refusals {
+    server.refusals.clone()
 }
 
 impl Drop for Server {

@@ -1,6 +1,6 @@
 use super::client::{ConnectError, connect};
 use super::error::ServeError;
-use super::server::{KEEP_ALIVE, peer, serve};
+use super::server::{KEEP_ALIVE, peer, refusals_of, serve};
 use super::{MAX_MESSAGE, Peer};
 use crate::v1;
 use crate::v1::wrapper_service_server::{SERVICE_NAME, WrapperService, WrapperServiceServer};
@@ -58,7 +58,7 @@ async fn a_process_that_cannot_open_a_challenge_stream_counts_as_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("warden.sock");
     let server = serve(&path, 0o600, [me().uid], &[SERVICE_NAME], echo(), KEEP_ALIVE).unwrap();
-    let is_refused = || server.refusals().includes(me().pid, zeta_bft_host::clock::now());
+    let is_refused = || refusals_of(&server).includes(me().pid, zeta_bft_host::clock::now());
     asked(&path).await;
     assert!(!is_refused());
     let mut client = v1::warden_service_client::WardenServiceClient::new(connect(&path).await.unwrap().channel);

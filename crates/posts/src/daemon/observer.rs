@@ -182,7 +182,7 @@ impl<B: Backend> Observer<B> {
     async fn read_frozen(&mut self) {
         self.frozen_read_at = clock::now();
         let PostConfig { paths, posts, .. } = &*self.config;
-        if paths.manager() != Manager::Systemd {
+        if Manager::of(paths) != Manager::Systemd {
             return;
         }
         let mut queries = Vec::new();

@@ -82,6 +82,7 @@ fn a_filling_disk_pages_before_evictions_and_a_cut_off_worker_is_still_restarted
     set_condition(&kube, "MemoryPressure", "True");
     let disk = "file system /var/lib/kubelet has 16.0 MiB free (8.0%), and the kubelet evicts pods below 10.0 MiB";
     await_notice(&kube, "firing eviction_near", &format!("{disk} (nodefs.available<5%); it fills at"));
+    await_notice(&kube, "firing eviction_near", "Runbook: prune-images may help");
     await_notice(&kube, "firing node_condition", "MemoryPressure");
     kube.await_rule("well", "healthy");
     for words in [&["zeta-bft", "status", "--json"][..], &["zeta-bft", "explain", "k3s", "--json"]] {

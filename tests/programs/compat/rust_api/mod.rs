@@ -25,12 +25,9 @@ use std::collections::BTreeMap;
 /// Compiler-implemented traits that are left out of the listing, because stable Rust cannot name them.
 const UNSTABLE_TRAITS: [&str; 4] = ["Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"];
 
-/// The public API added since `released`. Leaves out `#[doc(hidden)]` items, and impls that involve a type with no
-/// public path.
-pub fn additions(mut krate: Crate, released: &Listing) -> Vec<String> {
-    let is_hidden = |item: &Value| array(&item["attrs"]).iter().any(|attribute| attribute["other"] == "#[doc(hidden)]");
-    krate.index.retain(|_, item| !is_hidden(item));
-    let added = list(&krate, released).beyond(released).to_string();
+/// The public API added since `released`. Leaves out impls that involve a type with no public path.
+pub fn additions(krate: &Crate, released: &Listing) -> Vec<String> {
+    let added = list(krate, released).beyond(released).to_string();
     let is_usable = |line: &&str| {
         let mut facts = line.split(" | ").skip(1).peekable();
         facts.peek().is_none() || facts.any(|fact| !fact.contains("{unnameable}") || fact.contains("fn("))

@@ -53,10 +53,10 @@ fn changes_and_additions_in_another_crate_of_the_workspace_are_seen() {
     let released = list(RELEASED, &Listing::default());
     let check = |old, new| {
         let workspace = document("pub use inner::hand::{self, Line};", &RELEASED.replace(old, new));
-        (super::list(&workspace, &released).breaks(&released).len(), super::additions(workspace, &released).len())
+        (super::list(&workspace, &released).breaks(&released).len(), super::additions(&workspace, &released).len())
     };
     assert_eq!(check("impl Deed {", "impl Deed {"), (0, 0));
-    assert_eq!(check("impl Deed {", "impl Deed { #[doc(hidden)] pub fn internal() {}"), (0, 0));
+    assert_eq!(check("impl Deed {", "impl Deed { #[doc(hidden)] pub fn internal() {}"), (0, 1));
     assert_eq!(check("impl Deed {", "impl Deed { pub fn added() {}"), (0, 1));
     assert_eq!(check("pub const fn size", "const fn size"), (1, 0));
 }
