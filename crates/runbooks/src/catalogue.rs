@@ -5,7 +5,7 @@ mod symptoms;
 use symptoms::{API, BAD_RELEASE, CONTAINERD, EXITS, NODE, STUCK_START};
 
 /// The program that every entry's commands call.
-pub(crate) const SCRIPT: &str = "/usr/share/zeta-bft/k3s/runbook";
+pub const SCRIPT: &str = "/usr/share/zeta-bft/k3s/runbook";
 /// The name of the built-in runbook that expands into one runbook per item of its `workloads` setting.
 pub(crate) const RESTART_WORKLOAD: &str = "restart-workload";
 pub(crate) const PRUNE_IMAGES: &str = "prune-images";

@@ -9,6 +9,7 @@ use zeta_bft_host::ownership::Node;
 use zeta_bft_policy::steps::PersonaStep;
 use zeta_bft_root::step::runbook::trusted_part;
 use zeta_bft_root::step::{check_argv, persona};
+use zeta_bft_runbooks::catalogue::SCRIPT;
 use zeta_bft_runbooks::settings::RunbookSettings;
 use zeta_bft_wrapper::rollback::{self, Target};
 
@@ -41,6 +42,12 @@ pub(super) fn check(settings: &Settings) -> Vec<Problem> {
 
 fn check_runbook(settings: &Settings, entry: &RunbookSettings) -> Vec<Problem> {
     let RunbookSettings { runbook, check, run, as_persona, .. } = entry;
+
+    // The NixOS module checks node.toml in a Nix build, and links the catalogue's script only on the node.
+    if std::env::var_os("NIX_BUILD_TOP").is_some() && run.first().is_some_and(|program| program == SCRIPT) {
+        return Vec::new();
+    }
+
     let problems = [("check", check), ("run", run), ("undo", &runbook.undo)].into_iter().filter_map(|(key, argv)| {
         let (program, args) = argv.split_first()?;
         // A runbook's `check` program must be writable only by root, because the agents rely on its result. So validate
