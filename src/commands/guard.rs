@@ -9,6 +9,8 @@ use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::Role;
 use zeta_bft_k3s::credential::renewal::Holder;
+use zeta_bft_runbooks::catalogue::ENTRIES;
+use zeta_bft_runbooks::collector;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_setup::guard::{self, Found};
 use zeta_bft_setup::systemctl;
@@ -35,17 +37,20 @@ enum Service {
         /// The unit that runs k3s, if it is not k3s.service or k3s-agent.service.
         #[arg(long)]
         unit: Option<String>,
+        /// Also turn on the runbooks that are safe on any node. This works on a k3s that is already guarded, too.
+        #[arg(long)]
+        safe_runbooks: bool,
         /// Print the configuration and change nothing.
         #[arg(long)]
         dry_run: bool,
         /// Only renew the client certificates that are due. Run by `zeta-bft-renew.service`.
-        #[arg(long, hide = true, conflicts_with_all = ["unit", "dry_run"])]
+        #[arg(long, hide = true, conflicts_with_all = ["unit", "safe_runbooks", "dry_run"])]
         renew: bool,
     },
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let Service::K3s { unit, dry_run, renew } = &args.service;
+    let Service::K3s { unit, safe_runbooks, dry_run, renew } = &args.service;
     if Manager::of(paths) == Manager::Up {
         return Err(Failure::new("`guard` needs a node that was set up with `zeta-bft init`, without --dir"));
     }
@@ -55,8 +60,10 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let settings = config::load(paths).map_err(super::misconfigured)?;
     if let Some(name) = settings.k3s.keys().next() {
         say!("k3s is already guarded as subject {name}. See `zeta-bft explain {name}`.");
-        list_runbooks(&settings);
-        return Ok(ExitCode::SUCCESS);
+        if *safe_runbooks && add_safe_runbooks(paths, &settings, *dry_run)? {
+            restart_daemons()?;
+        }
+        return list_runbooks(paths);
     }
     let unit = unit.as_ref().map(|unit| format!("{}.service", unit.strip_suffix(".service").unwrap_or(unit)));
     let found = guard::find(unit.as_deref())
@@ -74,6 +81,9 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     if *dry_run {
         say!("# {}\n{}", file.display(), subject(found.setup.server || has_certificate()));
         found.drop_ins().iter().for_each(|(path, text)| say!("# {}\n{text}", path.display()));
+        if *safe_runbooks {
+            add_safe_runbooks(paths, &settings, *dry_run)?;
+        }
         return Ok(ExitCode::SUCCESS);
     }
     if platform().is_nixos() {
@@ -102,6 +112,10 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     for (path, text) in found.drop_ins() {
         write_new(&path, text.as_bytes())?;
     }
+    if *safe_runbooks {
+        add_safe_runbooks(paths, &settings, *dry_run)?;
+    }
+
     systemctl(&["daemon-reload"])?;
     // Restart the collector, because it exited while the node had no k3s subject. A failure, such as a masked unit, is
     // only a warning, because agents can check k3s without the collector.
@@ -110,8 +124,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     {
         complain!("warning: cannot start zeta-bft-lookout.service, so k3s's log is not read");
     }
-    // Without this job mode, the restart would also start stopped dependencies.
-    systemctl(&[&["try-restart", "--job-mode=ignore-requirements"][..], &DAEMONS].concat())?;
+    restart_daemons()?;
 
     say!("k3s ({}) is now a subject. See `zeta-bft explain k3s`.", found.unit);
     if !has_certificate() {
@@ -122,20 +135,68 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     if settings.policy.mode == Mode::Observe {
         say!("This node is in observe mode: nothing is repaired until you {}.", platform().set_mode("zeta-bft", "act"));
     }
-    list_runbooks(&settings);
-    Ok(ExitCode::SUCCESS)
+    list_runbooks(paths)
 }
 
-fn list_runbooks(settings: &config::Settings) {
+/// Writes a table for each safe runbook that has none. Returns whether the configuration changed.
+fn add_safe_runbooks(paths: &Paths, settings: &config::Settings, dry_run: bool) -> Result<bool, Failure> {
+    let is_configured = |name: &str| settings.runbooks.iter().any(|it| it.runbook.name == name);
+    let missing = ENTRIES.iter().filter(|entry| entry.is_safe_anywhere && !is_configured(entry.name));
+    let tables: Vec<_> = missing.map(|entry| format!("# {}\n[runbooks.{}]\n", entry.description, entry.name)).collect();
+    let text = tables.join("\n");
+    let file = paths.conf_d().join("k3s-runbooks.toml");
+
+    if text.is_empty() {
+        return Ok(false);
+    }
+    if dry_run {
+        say!("# {}\n{text}", file.display());
+        return Ok(false);
+    }
+    if platform().is_nixos() {
+        return Err(
+            Failure::new("NixOS manages this node's configuration").hint("set zeta.bft.k3s.safeRunbooks = true")
+        );
+    }
+    if file.exists() {
+        say!("kept {}, which leaves some safe runbooks off", file.display());
+        return Ok(false);
+    }
+
+    write_new(&file, text.as_bytes())?;
+    if let Err(error) = config::load(paths) {
+        files::remove(&file)?;
+        return Err(Failure::new(error).hint(format!("{} was removed again", file.display())));
+    }
+    Ok(true)
+}
+
+fn restart_daemons() -> Result<(), Failure> {
+    // Without this job mode, the restart would also start stopped dependencies.
+    systemctl(&[&["try-restart", "--job-mode=ignore-requirements"][..], &DAEMONS].concat())?;
+
+    // The runbook collector exits while no runbook needs it.
+    if systemctl::run(&["is-active", "--quiet", "zeta-bft-warden.service"]).is_ok()
+        && systemctl::run(&["restart", collector::UNIT]).is_err()
+    {
+        complain!("warning: cannot start {}, so no built-in runbook can run", collector::UNIT);
+    }
+    Ok(())
+}
+
+fn list_runbooks(paths: &Paths) -> Result<ExitCode, Failure> {
+    let settings = config::load(paths).map_err(super::misconfigured)?;
+
     say!(
         "\nRunbooks fix more than a restart can. To turn one on, {} and {}:",
         platform().add_runbook("NAME"),
         platform().apply()
     );
-    for entry in zeta_bft_runbooks::catalogue::ENTRIES {
+    for entry in ENTRIES {
         let state = if entry.is_on(&settings.runbooks) { "on" } else { "off" };
         say!("  {:<24} {state:<4} {}", entry.name, entry.description);
     }
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Issues the agents' client certificate for k3s if `exists` is false, and installs its RBAC manifest. A failure to

@@ -11,6 +11,7 @@ use super::FileFacts;
 use super::changes::Fingerprint;
 use super::containerd::Runtime;
 use super::discovery::Setup;
+use super::discovery::lint::Mistake;
 use super::fatal::{FATAL_MAX, Fatal, invocation};
 use super::log::RunLog;
 use super::pressure::Usage;
@@ -74,6 +75,8 @@ pub(crate) struct RootDetails {
     pub(crate) memory_and_pids: Vec<Usage>,
     /// The servers that a worker's load balancer knows.
     pub(crate) servers: Vec<SocketAddr>,
+    /// The mistakes in k3s's configuration files; `None` if unknown.
+    pub(crate) mistakes: Option<Vec<Mistake>>,
     /// One message for each item that could not be read.
     pub(crate) unseen: Vec<String>,
 }

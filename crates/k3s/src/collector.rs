@@ -20,6 +20,7 @@ mod fingerprint;
 mod journal;
 mod log_file;
 mod schedule;
+mod snapshots;
 mod unit_events;
 
 use crate::collected::{RootFacts, SeenRun, publish, publish_details};

@@ -16,7 +16,7 @@ pub enum State {
     /// No process listens on the socket.
     Absent,
     TimedOut,
-    /// containerd answers with this error: its CRI service is missing or still starting.
+    /// containerd answers with this error: its CRI service is missing or still starting, or its snapshots are lost.
     NotReady(String),
     /// The probe could not run, for this reason.
     Unknown(String),
@@ -77,7 +77,8 @@ pub struct Runtime {
 }
 
 /// bbolt's errors for a file whose header is damaged or cut off.
-const DAMAGED_HEADER: [&str; 4] = ["invalid database", "checksum error", "version mismatch", "file size too small"];
+pub(crate) const DAMAGED_HEADER: [&str; 4] =
+    ["invalid database", "checksum error", "version mismatch", "file size too small"];
 
 /// Where the scanner is in the report of a Go panic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -7,6 +7,7 @@
 pub(crate) mod eviction;
 mod flags;
 pub(crate) mod inputs;
+pub(crate) mod lint;
 mod servers;
 mod unit;
 

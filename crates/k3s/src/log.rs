@@ -16,7 +16,7 @@ use super::history::signature;
 use record::{Record, Severity};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -124,6 +124,8 @@ pub struct Tally {
     last_error: Option<Candidate>,
     version: Option<String>,
     compaction: Option<Seen>,
+    /// The keys of `config.yaml` that k3s does not know.
+    pub(crate) skipped_keys: BTreeSet<String>,
 }
 
 impl Tally {
@@ -132,10 +134,16 @@ impl Tally {
         let line = record::without_query(line[..line.floor_char_boundary(MAX_LINE)].trim_end());
         let Some(record) = Record::parse(line) else { return };
         if record.starts_run() {
-            *self = Self { version: record.version().map(str::to_owned), ..Self::default() };
+            // k3s reads its configuration before it logs its start.
+            let skipped_keys = std::mem::take(&mut self.skipped_keys);
+            *self = Self { version: record.version().map(str::to_owned), skipped_keys, ..Self::default() };
         } else if record.is_progress() {
             self.errors.clear();
             self.last_error = None;
+        }
+
+        if self.skipped_keys.len() < MAX_ERRORS {
+            self.skipped_keys.extend(record.skipped_key().map(str::to_owned));
         }
 
         self.lines += 1;

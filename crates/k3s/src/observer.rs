@@ -15,6 +15,7 @@ use super::changes::Fingerprint;
 use super::clock_sync::ClockStatus;
 use super::collected::{CollectedFile, RootDetails, RootFacts, SeenRun};
 use super::discovery::Setup;
+use super::discovery::lint::Mistake;
 use super::endpoint::Endpoint;
 use super::fatal::invocation;
 use super::files::{FileFacts, Files};
@@ -89,6 +90,8 @@ pub struct Observer {
     setup_run: Option<String>,
     /// The fingerprint of k3s's binary and configuration, as the collector reported it at the last sample.
     pub(crate) fingerprint: Option<Fingerprint>,
+    /// The mistakes in k3s's configuration files, from the same report.
+    pub(crate) mistakes: Option<Vec<Mistake>>,
 }
 
 impl Observer {
@@ -122,6 +125,7 @@ impl Observer {
             setup: None,
             setup_run: None,
             fingerprint: None,
+            mistakes: None,
             settings,
         })
     }
@@ -258,6 +262,7 @@ impl Observer {
         self.needs_others = fails || certificates.iter().any(|leaf| !leaf.is_ca && leaf.not_after <= unix + RENEWAL);
 
         self.fingerprint = details.fingerprint.take();
+        self.mistakes = details.mistakes.take();
         let logged_by = details.run.as_deref().and_then(invocation);
         details.log.last_error.take_if(|_| logged_by == self.killed);
         self.unseen = [files.unseen, details.unseen].concat();

@@ -14,6 +14,7 @@ use crate::changes::{Changes, record::Record};
 use crate::classify::{self, Finding, Judge, Unit};
 use crate::collected::CollectedFile;
 use crate::credential::Monitor;
+use crate::discovery::lint::Mistake;
 use crate::history::History;
 use crate::observation::Observation;
 use crate::options::K3sConfig;
@@ -215,6 +216,11 @@ impl Sampler {
         );
         board.set(Cause::Credential, self.credential.credential_warnings(self.observer.target().node.as_deref()));
         board.set(Cause::CheckFails, self.credential.probe_warnings(sample));
+
+        // A start counts as accepting the files, so the warning must not end unless k3s works.
+        let mistakes = self.observer.mistakes.as_ref().filter(|_| !sample.livez.fails() && !sample.kubelet.fails());
+        board.set(Cause::K3sConfig, mistakes.map(|all| all.iter().map(Mistake::warning).collect()));
+
         if let Some(write) = board.pending_write(sample.at) {
             tokio::task::spawn_blocking(|| write().inspect_err(|error| warn!(%error, "cannot publish the warnings")));
         }

@@ -2,7 +2,7 @@
 
 mod symptoms;
 
-use symptoms::{API, BAD_RELEASE, CONTAINERD, EXITS, NODE, STUCK_START};
+use symptoms::{API, BAD_RELEASE, CONTAINERD, EXITS, NETWORK, NODE, STUCK_START, WRONG_SETTING};
 
 /// The program that every entry's commands call.
 pub const SCRIPT: &str = "/usr/share/zeta-bft/k3s/runbook";
@@ -10,6 +10,10 @@ pub const SCRIPT: &str = "/usr/share/zeta-bft/k3s/runbook";
 pub(crate) const RESTART_WORKLOAD: &str = "restart-workload";
 pub(crate) const PRUNE_IMAGES: &str = "prune-images";
 pub(crate) const ROLL_BACK: &str = "roll-back-k3s";
+pub(crate) const ROLL_BACK_PREVIOUS: &str = "roll-back-k3s-previous";
+pub(crate) const ROLL_BACK_CONFIG: &str = "roll-back-config";
+/// It is on whenever [`ROLL_BACK_CONFIG`] is.
+pub(crate) const ROLL_BACK_ANY_CONFIG: &str = "roll-back-config-any";
 /// The (cause, key prefix) that matches a low-disk-space warning. The cause alone would also match memory warnings. A
 /// disk warning's key begins with its mount point, hence `/`.
 pub(crate) const DISK_WARNING: (&str, &str) = ("eviction_near", "/");
@@ -31,6 +35,10 @@ pub struct Entry {
     pub(crate) restart: bool,
     pub(crate) preventive: bool,
     pub(crate) needs_operator: bool,
+    /// An entry that makes the same repair without the operator. While that applies, this one is not offered.
+    pub(crate) yields_to: Option<&'static str>,
+    /// Whether it suits any node: it loses no data, needs no network, and reverts no edit of the configuration.
+    pub is_safe_anywhere: bool,
 }
 
 impl Entry {
@@ -46,6 +54,7 @@ impl Entry {
 
 /// A bad release can break any part of k3s.
 const ANY_PART: &[&[&str]] = &[BAD_RELEASE, EXITS, STUCK_START, API, CONTAINERD, NODE];
+const ANY_PART_OR_NETWORK: &[&[&str]] = &[BAD_RELEASE, EXITS, STUCK_START, API, CONTAINERD, NODE, NETWORK];
 
 /// Defaults for a runbook that repairs a failing k3s.
 const REPAIR: Entry = Entry {
@@ -59,6 +68,8 @@ const REPAIR: Entry = Entry {
     restart: true,
     preventive: false,
     needs_operator: false,
+    yields_to: None,
+    is_safe_anywhere: false,
 };
 /// Defaults for a runbook that restores an empty file. It needs no restart, because k3s retries by itself, and has no
 /// undo, because emptying the file again could only do harm.
@@ -69,6 +80,7 @@ const PREVENT: Entry = Entry { restart: false, preventive: true, ..REPAIR };
 pub const ENTRIES: &[Entry] = &[
     Entry {
         name: ROLL_BACK,
+        is_safe_anywhere: true,
         description: "Go back to the last healthy k3s binary, within one minor version.",
         symptoms: ANY_PART,
         remembers: true,
@@ -76,11 +88,39 @@ pub const ENTRIES: &[Entry] = &[
     },
     Entry {
         name: "roll-back-k3s-minor",
+        is_safe_anywhere: true,
         description: "Go back to the last healthy k3s binary, from another minor or an unknown version.",
         rules: &["binary-cannot-run"],
-        symptoms: ANY_PART,
+        symptoms: ANY_PART_OR_NETWORK,
         remembers: true,
         needs_operator: true,
+        ..REPAIR
+    },
+    Entry {
+        name: ROLL_BACK_PREVIOUS,
+        is_safe_anywhere: true,
+        description: "Go back to the k3s binary before this one, even if this one has been healthy.",
+        symptoms: ANY_PART_OR_NETWORK,
+        remembers: true,
+        needs_operator: true,
+        yields_to: Some(ROLL_BACK),
+        ..REPAIR
+    },
+    Entry {
+        name: ROLL_BACK_CONFIG,
+        description: "Go back to the last healthy configuration, if k3s refuses a harmless edit.",
+        rules: &["configuration-refused", "registries-invalid"],
+        symptoms: &[EXITS, &["kubelet-cannot-start"]],
+        remembers: true,
+        ..REPAIR
+    },
+    Entry {
+        name: ROLL_BACK_ANY_CONFIG,
+        description: "Go back to the last healthy configuration, whatever was edited.",
+        symptoms: &[BAD_RELEASE, EXITS, STUCK_START, API, CONTAINERD, NODE, NETWORK, WRONG_SETTING],
+        remembers: true,
+        needs_operator: true,
+        yields_to: Some(ROLL_BACK_CONFIG),
         ..REPAIR
     },
     Entry {
@@ -92,6 +132,7 @@ pub const ENTRIES: &[Entry] = &[
     },
     Entry {
         name: "restore-token",
+        is_safe_anywhere: true,
         description: "Restore an empty server token.",
         rules: &["token-malformed"],
         symptoms: &[EXITS],
@@ -99,12 +140,14 @@ pub const ENTRIES: &[Entry] = &[
     },
     Entry {
         name: "restore-node-password",
+        is_safe_anywhere: true,
         description: "Restore an empty node password.",
         rules: &["empty-node-password"],
         ..RESTORE
     },
     Entry {
         name: "reset-certificate-cache",
+        is_safe_anywhere: true,
         description: "Set a damaged dynamic-cert.json aside. k3s creates it again.",
         rules: &["certificate-cache-damaged"],
         symptoms: &[EXITS, STUCK_START, API],
@@ -112,18 +155,21 @@ pub const ENTRIES: &[Entry] = &[
     },
     Entry {
         name: "delete-flannel-link",
+        is_safe_anywhere: true,
         description: "Delete a stale flannel.1 link. k3s creates it again.",
         rules: &["flannel-link-stale"],
         ..REPAIR
     },
     Entry {
         name: "clear-cni-cache",
+        is_safe_anywhere: true,
         description: "Set aside empty CNI cache files, which leave pods stuck.",
         symptoms: &[NODE],
         ..PREVENT
     },
     Entry {
         name: "raise-inotify-limits",
+        is_safe_anywhere: true,
         description: "Double an inotify limit that is nearly used up, until the next reboot.",
         rules: &["inotify-limit", "inotify-instances"],
         symptoms: &[EXITS, CONTAINERD, NODE],

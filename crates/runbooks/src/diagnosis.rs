@@ -2,6 +2,7 @@
 //!
 //! * A catalogue entry applies only under a rule that it can fix. A rule that the operator wrote says nothing about the
 //!   catalogue, so there the precondition decides, unless the rule blames the disk, the network or the host.
+//! * An entry that needs approval is not offered while one applies that makes the same repair by itself.
 //! * Until the current run of k3s has failed, the ballot names no fault. It then authorises only preventive runbooks.
 
 use crate::catalogue::{ENTRIES, Entry};
@@ -26,9 +27,15 @@ impl Diagnosis {
             return;
         }
 
+        let entry_of = |index: usize| ENTRIES.iter().find(|entry| entry.is_source_of(&runbooks[index]));
         for (index, holds) in &mut ballot.checks {
-            let entry = ENTRIES.iter().find(|entry| entry.is_source_of(&runbooks[*index]));
-            *holds &= entry.is_none_or(|entry| self.supports(entry, verdict.reason));
+            *holds &= entry_of(*index).is_none_or(|entry| self.supports(entry, verdict.reason));
+        }
+
+        let holding = ballot.checks.iter().filter(|(_, holds)| **holds);
+        let applicable: Vec<_> = holding.filter_map(|(index, _)| Some(entry_of(*index)?.name)).collect();
+        for (index, holds) in &mut ballot.checks {
+            *holds &= entry_of(*index).and_then(|entry| entry.yields_to).is_none_or(|name| !applicable.contains(&name));
         }
 
         if !self.has_failed || self.run != verdict.incarnation {
@@ -60,11 +67,21 @@ mod tests {
         for (rule, entries) in [
             ("datastore-refuses", &[][..]),
             ("etcd-damaged", &[]),
-            ("port-taken", &[]),
-            ("token-malformed", &["restore-token"]),
+            ("port-taken", &["roll-back-config-any"]),
+            ("no-network", &["roll-back-k3s-minor", "roll-back-k3s-previous", "roll-back-config-any"]),
+            ("token-malformed", &["roll-back-config-any", "restore-token"]),
             ("flannel-link-stale", &["delete-flannel-link"]),
             ("disk-full", &["prune-images", "vacuum-journal"]),
-            ("configuration-refused", &["roll-back-k3s", "roll-back-k3s-minor"]),
+            (
+                "configuration-refused",
+                &[
+                    "roll-back-k3s",
+                    "roll-back-k3s-minor",
+                    "roll-back-k3s-previous",
+                    "roll-back-config",
+                    "roll-back-config-any",
+                ],
+            ),
         ] {
             assert_eq!(supported(Some(rule), Reason::ProbeFailed), entries, "{rule}");
         }

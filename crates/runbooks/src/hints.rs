@@ -1,6 +1,9 @@
 //! Tells the operator which built-in runbooks could fix a problem, and whether they are enabled.
 
-use crate::catalogue::{DISK_WARNING, ENTRIES, Entry, RESTART_WORKLOAD, ROLL_BACK, SCRIPT, split_workload};
+use crate::catalogue::{
+    DISK_WARNING, ENTRIES, Entry, RESTART_WORKLOAD, ROLL_BACK, ROLL_BACK_CONFIG, ROLL_BACK_PREVIOUS, SCRIPT,
+    split_workload,
+};
 use crate::settings::RunbookSettings;
 use zeta_bft_settings::platform::platform;
 
@@ -20,8 +23,11 @@ impl Entry {
 /// changed, suggests a rollback where that can help.
 pub fn hint_for_fault(rule: &str, binary_changed: bool, configured: &[RunbookSettings]) -> Option<String> {
     let mut fitting: Vec<_> = ENTRIES.iter().filter(|entry| entry.rules.contains(&rule)).collect();
-    if fitting.is_empty() && binary_changed {
-        fitting.extend(ENTRIES.iter().filter(|entry| entry.name == ROLL_BACK && entry.can_fix(rule)));
+
+    // A new release may refuse a configuration that has not changed.
+    if binary_changed && fitting.iter().all(|entry| entry.name == ROLL_BACK_CONFIG) {
+        let is_rollback = |entry: &&Entry| [ROLL_BACK, ROLL_BACK_PREVIOUS].contains(&entry.name);
+        fitting.extend(ENTRIES.iter().filter(is_rollback).find(|entry| entry.can_fix(rule)));
     }
     hint(fitting.into_iter(), configured)
 }

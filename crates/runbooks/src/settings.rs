@@ -2,7 +2,7 @@
 
 mod built_in;
 
-use crate::catalogue::{PRUNE_IMAGES, RESTART_WORKLOAD};
+use crate::catalogue::{PRUNE_IMAGES, RESTART_WORKLOAD, ROLL_BACK_ANY_CONFIG, ROLL_BACK_CONFIG};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -72,6 +72,7 @@ pub struct RunbookFragment {
     harmless_to_repeat: Written<bool>,
     workloads: Written<Vec<String>>,
     air_gapped: Written<bool>,
+    unedited_for: Written<Length>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -88,6 +89,8 @@ pub fn read(
     k3s: &[K3s<'_>],
 ) -> Result<Vec<RunbookSettings>, ConfigError> {
     let mut all = BTreeMap::new();
+    let names_any_config = tables.names(|tables| *tables).into_iter().any(|(name, _)| name == ROLL_BACK_ANY_CONFIG);
+
     for (name, header) in tables.names(|tables| *tables) {
         let table = tables.table(|tables| tables.get(name));
         let is_custom = table.get(|it| &it.run).is_some();
@@ -97,9 +100,14 @@ pub fn read(
         if let Some(at) = table.get(|it| &it.air_gapped).filter(|_| is_custom || name != PRUNE_IMAGES) {
             return at.refuse(format!("`air_gapped` belongs to the built-in [runbooks.{PRUNE_IMAGES}]"));
         }
+        if let Some(at) = table.get(|it| &it.unedited_for).filter(|_| is_custom || name != ROLL_BACK_CONFIG) {
+            return at.refuse(format!("`unedited_for` belongs to the built-in [runbooks.{ROLL_BACK_CONFIG}]"));
+        }
 
         let runbooks = if is_custom {
             vec![custom(name, &header, &table, subjects)?]
+        } else if name == ROLL_BACK_CONFIG && !names_any_config {
+            built_in::read(name, &header, &table, k3s)?.into_iter().flat_map(built_in::with_any_config).collect()
         } else {
             built_in::read(name, &header, &table, k3s)?
         };

@@ -41,6 +41,8 @@ closed_set!(
         NodeCondition = "node_condition",
         Workload = "workload",
         PodsUnreadable = "pods_unreadable",
+        K3sConfig = "k3s_config",
+        K3sConfigRolledBack = "k3s_config_rolled_back",
         Equivocation = "equivocation",
         NoVote = "no_vote",
         MassAccusation = "mass_accusation",
@@ -210,6 +212,7 @@ impl Case<'_> {
             // What the agents find on a node that still works.
             Cause::Credential => Rule::listed(Warning, minutes(1), Daily, Checked),
             Cause::CheckFails => Rule::listed(Warning, ERROR_GRACE, Daily, Checked),
+            Cause::K3sConfig => Rule::listed(Warning, minutes(1), Daily, Checked),
             Cause::NodeCondition => Rule::listed(Critical, Duration::ZERO, Daily, Checked),
             Cause::EvictionNear | Cause::Workload | Cause::PodsUnreadable => {
                 Rule::listed(Warning, Duration::ZERO, Daily, Checked)
@@ -256,6 +259,7 @@ impl Case<'_> {
                 Rule::of_core(Critical, APPROVE).after(seconds(10))
             }
             Cause::RunbookApproval => Rule::of_core(Critical, APPROVE),
+            Cause::K3sConfigRolledBack => Rule::listed(Warning, Duration::ZERO, Daily, Unlisted),
             Cause::RunbookFailed => Rule::of_core(
                 Critical,
                 Fixed(

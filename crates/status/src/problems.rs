@@ -95,6 +95,8 @@ closed_set!(
         Pressure = "pressure",
         /// Pods on the k3s node fail.
         Workload = "workload",
+        /// A configuration file of a running k3s has a mistake.
+        K3sConfig = "k3s_config",
         /// A probe cannot run, or a persona's `when` or `progress` command fails.
         CheckFails = "check_fails",
         Agent = "agent",
@@ -102,7 +104,7 @@ closed_set!(
         Unknown = "unknown",
         /// The subject is healthy now, but its repair is still in progress or is paused.
         Repair = "repair",
-        /// A runbook has put back an earlier k3s, which still runs in place of the installed one.
+        /// A runbook has put back an earlier k3s or configuration, which still replaces the installed one.
         RolledBack = "rolled_back",
         TooFewVotes = "too_few_votes",
         Budget = "budget",
@@ -131,10 +133,10 @@ impl Kind {
         matches!(self, Self::Failing | Self::NoGoodTick | Self::Blocked | Self::Stopped | Self::Unknown)
     }
 
-    /// Whether this kind is a [warning](crate::warnings) about a k3s node's resources or pods, as opposed to a
+    /// Whether this kind is a [warning](crate::warnings) about a k3s node's resources, pods or files, as opposed to a
     /// subject's fault.
     pub const fn is_node_warning(self) -> bool {
-        matches!(self, Self::Pressure | Self::Workload)
+        matches!(self, Self::Pressure | Self::Workload | Self::K3sConfig)
     }
 }
 

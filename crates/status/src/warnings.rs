@@ -50,6 +50,8 @@ closed_set!(
         Credential = "credential",
         /// The agents cannot run the subject's probe.
         CheckFails = "check_fails",
+        /// A configuration file of a running k3s no longer parses, or has a key that k3s ignores.
+        K3sConfig = "k3s_config",
     }
 );
 
@@ -60,6 +62,7 @@ impl Cause {
             Self::Workload | Self::PodsUnreadable => Kind::Workload,
             Self::Credential => Kind::Credential,
             Self::CheckFails => Kind::CheckFails,
+            Self::K3sConfig => Kind::K3sConfig,
         }
     }
 
@@ -72,6 +75,7 @@ impl Cause {
             Self::PodsUnreadable => "some pods are not watched",
             Self::Credential => "a credential fails",
             Self::CheckFails => "a probe cannot run",
+            Self::K3sConfig => "k3s's configuration has a mistake",
         }
     }
 }

@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 pub(crate) const MASK: &str = "[masked]";
 
 /// Patterns that match secrets. A pattern's first group, if it has one, is context and is kept.
-const SECRETS: [&str; 15] = [
+const SECRETS: [&str; 16] = [
     // A private key, complete or truncated.
     r"(-----BEGIN [A-Z ]*PRIVATE KEY-----).*",
     // A k3s token, `K10<CA hash>::<user>:<secret>`, or its tail without the hash.
@@ -36,6 +36,8 @@ const SECRETS: [&str; 15] = [
     r#"([?&]key=)[^\s"'&\[]+"#,
     // Text such as `api key: VALUE`. The value must have at least 20 characters, so that ordinary words are not masked.
     r"(?i)((?:token|passw(?:or)?d|secret|api[ _-]?key)(?: provided)?: )[a-z0-9][a-z0-9_+/=.-]{19,}",
+    // The text that Go's YAML parser quotes from a file. A password that starts with `*` is taken for an anchor.
+    r"(\bcannot (?:unmarshal|decode) |\byaml: (?:unknown anchor|invalid map key:) )(?:!\S* `[^`]*`?|'[^']*'|(?:map|yaml\.|\[\]).*)",
     // HTTP authorization headers.
     r#"(?i)(\bauthorization:?\s*\w+\s+|\bbearer\s+)[^\s"'`\\]{8,}"#,
     // A JSON web token, or a kubeadm bootstrap token.
@@ -92,6 +94,9 @@ mod tests {
             (r#"msg="password=\"s3cret two\" x""#.into(), r#"msg="password=\"[masked]\" x""#.into()),
             ("k3s server --agent-token s3cret --x".into(), "k3s server --agent-token [masked] --x".into()),
             ("Authorization: Basic czNjcmV0OnMzY3JldA==".into(), "Authorization: Basic [masked]".into()),
+            ("cannot unmarshal !!str `s3cret...` into x".into(), "cannot unmarshal [masked] into x".into()),
+            ("yaml: unknown anchor 's3cret' referenced".into(), "yaml: unknown anchor [masked] referenced".into()),
+            (r#"yaml: invalid map key: map[any]any{"s3cret":1}"#.into(), "yaml: invalid map key: [masked]".into()),
             ("Bearer s3crets3cret".into(), "Bearer [masked]".into()),
             ("got eyJhbGciOiJSUzI1NiJ9.eyJzM2NyZXQiOjF9.c2ln".into(), "got [masked]".into()),
             ("kubeadm abcdef.0123456789abcdef".into(), "kubeadm [masked]".into()),

@@ -9,6 +9,21 @@ property() { systemctl show --timestamp=us+utc --value --property "$1" -- "$unit
 # Unlike a stamp, this survives a rename.
 identity() { stat -c '%i %.9Y' -- "$1"; }
 
+# When the unit's main process last started, in microseconds of Unix time.
+start_time() {
+    local time
+    # systemd clears the time while ExecStartPre= runs.
+    for _ in {1..20}; do
+        time=$(property ExecMainStartTimestamp) || return 1
+        [[ -z $time && $(property ActiveState) == activating ]] || break
+        sleep 0.1
+    done
+    [[ -n $time ]] && date -d "$time" +%s%6N
+}
+
+# add_gc_root LINK FILE: keeps Nix from deleting the store path that holds FILE.
+add_gc_root() { NIX_REMOTE=daemon nix-store --add-root "$1" --realise "$(cut -d/ -f1-4 <<<"$2")" >/dev/null; }
+
 has_override() { [[ $(property DropInPaths) == *"/zz-zeta-bft-$1.conf"* ]]; }
 
 # Prints the unit's files as the operator wrote them.
@@ -37,9 +52,21 @@ remove_override() {
 }
 
 # announce_replacement NAME FILE: records that FILE.zeta-bft-new is about to replace FILE. The record counts only while
-# FILE is that very file and FILE.zeta-bft-aside exists, so nothing has to remove it.
+# FILE is that very file and FILE.zeta-bft-aside exists.
 announce_replacement() {
     install -d -m 755 "${replacements%/*}" "$replacements"
     printf '%s\n' "$2" "$(identity "$2.zeta-bft-new")" | write "$replacements/$1"
     chmod 644 "$replacements/$1"
+}
+
+# is_replacement FILE IDENTITY
+is_replacement() { [[ -f $1 && $(identity "$1") == "$2" ]] && exists "$1.zeta-bft-aside"; }
+
+# The warden cannot tell by itself that a replacement in a private directory has ended.
+forget_ended_replacements() {
+    local record lines
+    for record in "$replacements"/*; do
+        mapfile -t lines <"$record"
+        is_replacement "${lines[0]-}" "${lines[1]-}" || [[ ! -w $replacements ]] || rm -f "$record"
+    done
 }

@@ -4,6 +4,8 @@
 scratch=$state/containerd-probe
 metadata=io.containerd.metadata.v1.bolt/meta.db
 snapshots=io.containerd.snapshotter.v1.overlayfs/metadata.db
+# The snapshotter's errors for a layer that meta.db knows. The error for any other name quotes it after "snapshot".
+lost_layer='(snapshot|bucket) does not exist'
 
 # Containers outlive containerd, and can outlive their shims.
 has_containers() {
@@ -28,7 +30,7 @@ probe() {
     while kill -0 "$pid" 2>/dev/null && [[ ! -S $containerd_socket ]]; do sleep 0.05; done
     if [[ -S $containerd_socket ]] && read_databases >/dev/null 2>"$scratch/errors"; then
         echo sound
-    elif grep -qsE 'invalid database|checksum error|file size too small' "$scratch"/{output,errors} ||
+    elif grep -qsE "invalid database|checksum error|file size too small|$lost_layer" "$scratch"/{output,errors} ||
         { grep -qE '^(panic: |unexpected fault address)' "$scratch/output" && grep -q /bbolt "$scratch/output"; }; then
         echo damaged
     else
@@ -36,7 +38,29 @@ probe() {
     fi
 }
 
-read_databases() { ctr containers list -q && ctr images list -q && { [[ ! -f $snapshots ]] || ctr snapshots list; }; }
+read_databases() {
+    ctr containers list -q && ctr images list -q && { [[ ! -f $snapshots ]] || ctr snapshots list; } && has_layers
+}
+
+# An emptied snapshot database is valid, and containerd does not list what it lacks. So ask for the oldest layers in meta.db.
+has_layers() {
+    local layer answer error=''
+    while IFS=/ read -r _ _ layer; do
+        if answer=$(ctr snapshots info "$layer" 2>&1); then return; fi
+        [[ ! $answer =~ $lost_layer ]] || error=$answer
+    done < <(grep -aoE 'k8s\.io/[0-9]+/sha256:[0-9a-f]{64}' "$metadata" | sort -t/ -nuk2 | head -8)
+
+    [[ -z $error ]] || { echo "$error" >&2; return 1; }
+}
+
+# Whether the CRI service's latest start failed on records that conflict or are incomplete. The probe cannot show that,
+# because it runs without this service. A timeout or a full disk does not count.
+fails_to_recover() {
+    local last reasons='failed to (reserve|add|get metadata)'
+    is_regular containerd.log && [[ ! $metadata -nt containerd.log ]] || return 1
+    last=$(tail -c 256K containerd.log | grep -aE '^time="[^"]*" level=(fatal |info msg="Start event monitor")' | tail -1)
+    [[ $last =~ 'failed to recover state: '$reasons ]]
+}
 
 check() {
     local databases=("$metadata") before result
@@ -44,6 +68,7 @@ check() {
     enter "$data/agent/containerd" || does_not_apply "agent/containerd is missing or a symbolic link"
     [[ $(stat -c %m .) != "$PWD" ]] || does_not_apply "agent/containerd is a mount point"
     is_regular "$metadata" || does_not_apply "containerd has no database"
+    if fails_to_recover; then return; fi
     if [[ -S $containerd_socket ]] && read_databases &>/dev/null; then does_not_apply "containerd works"; fi
 
     # The probe is repeated only when a database has changed.

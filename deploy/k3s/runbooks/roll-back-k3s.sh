@@ -10,6 +10,9 @@ source "$entries/unpacked-release.sh"
 source "$entries/override.sh"
 
 healthy=$state/k3s
+# The binary that was healthy before that one, for roll-back-k3s-previous.
+previous=$state/k3s-previous
+previous_days=30
 # Earlier releases wrote the override here, with an ExecStartPre= that calls `expire`.
 old_drop_in=/run/systemd/system/$unit.d/zz-zeta-bft-roll-back.conf
 
@@ -29,23 +32,46 @@ find_program() {
 # Sets `started`, in microseconds.
 has_started_program() {
     local installed
-    started=$(property ExecMainStartTimestamp) && [[ -n $started ]] && started=$(date -d "$started" +%s%6N) || return 1
+    started=$(start_time) || return 1
     installed=$(stat -c %.6Z "$program" "$(readlink -f "$program")" | sort -n | tail -1)
     ((started > ${installed/./}))
 }
 
 is_remembered() { [[ -f $healthy.stamp && $(<"$healthy.stamp") == "$(stamp "$program")" ]]; }
 
+forget_previous() { rm -f "$previous"{.stamp,.minor,.gc-root,}; }
+
+keep_as_previous() {
+    if [[ ! -f $healthy.stamp || ! -f $healthy ]] || cmp -s "$program" "$healthy"; then return; fi
+
+    # After a return to the previous binary, the one in between is not worth keeping.
+    if cmp -s "$program" "$previous"; then
+        forget_previous
+        return
+    fi
+
+    forget_previous
+    [[ ! -L $healthy ]] || add_gc_root "$previous.gc-root" "$(readlink "$healthy")"
+    ln -PT "$healthy" "$previous"
+    write "$previous.minor" <"$healthy.minor"
+    write "$previous.stamp" <"$healthy.stamp"
+}
+
 remember() {
+    forget_ended_replacements
+    [[ ! -f $previous.stamp || -n $(find "$previous.stamp" -mtime "-$previous_days") ]] || forget_previous
+
     find_program || die "$unit does not start a k3s binary directly"
     local before
     before=$(stamp "$program")
     if is_remembered || ! has_started_program; then return; fi
+
+    keep_as_previous
     # If the copy fails, the older binary must not count as the last healthy one.
     rm -f "$healthy.stamp" "$healthy"
     minor_version "$program" | write "$healthy.minor"
     if is_in_store "$program"; then
-        NIX_REMOTE=daemon nix-store --add-root "$healthy.gc-root" --realise "$(cut -d/ -f1-4 <<<"$program")" >/dev/null
+        add_gc_root "$healthy.gc-root" "$program"
         ln -s "$program" "$healthy"
     else
         write "$healthy" <"$program"
@@ -121,8 +147,8 @@ run() {
 
 replace_program() {
     install -T -m 755 "$healthy" "$program.zeta-bft-new"
-    identity "$program.zeta-bft-new" | write "$healthy.identity"
-    checksum "$program.zeta-bft-new" | write "$healthy.installed"
+    identity "$program.zeta-bft-new" | write "$state/k3s.identity"
+    checksum "$program.zeta-bft-new" | write "$state/k3s.installed"
     announce_replacement roll-back "$program"
     sync "$program.zeta-bft-new"
     if [[ $(stamp "$program") != "$rejected" ]]; then
@@ -165,9 +191,9 @@ expire() { [[ -f $healthy.unit && $(unit_text | sha256sum) == "$(<"$healthy.unit
 
 # Whether the program is still the file that the step installed. The operator may have installed the same version since.
 is_our_copy() {
-    [[ -f $healthy.installed && $(checksum "$program") == "$(<"$healthy.installed")" ]] || return 1
+    [[ -f $state/k3s.installed && $(checksum "$program") == "$(<"$state/k3s.installed")" ]] || return 1
     # zeta-bft 0.2 recorded only the checksum.
-    [[ ! -f $healthy.identity || $(identity "$program") == "$(<"$healthy.identity")" ]]
+    [[ ! -f $state/k3s.identity || $(identity "$program") == "$(<"$state/k3s.identity")" ]]
 }
 
 undo() {

@@ -25,18 +25,28 @@ fn workloads(list: &str) -> String {
 fn each_catalogue_entry_matches_its_script_and_the_fault_table() {
     for entry in ENTRIES {
         let name = entry.name;
-        let is_minor = entry.name.ends_with("-minor");
+        let variant_of = ["-minor", "-previous", "-any"].iter().find_map(|suffix| name.strip_suffix(suffix));
         let table =
             if name == "restart-workload" { workloads("'shop/Deployment/web'") } else { format!("[runbooks.{name}]") };
         let settings = read(&table).remove(0);
         assert_eq!(settings.run[1..5], ["run", name, "k3s.service", "/srv/k3s"]);
-        assert_eq!(settings.runbook.chosen_by, if is_minor { ChosenBy::Operator } else { ChosenBy::Check });
+        assert_eq!(settings.runbook.chosen_by, if variant_of.is_some() { ChosenBy::Operator } else { ChosenBy::Check });
         let file =
-            format!("{}/../../deploy/k3s/runbooks/{}.sh", env!("CARGO_MANIFEST_DIR"), name.replace("-minor", ""));
+            format!("{}/../../deploy/k3s/runbooks/{}.sh", env!("CARGO_MANIFEST_DIR"), variant_of.unwrap_or(name));
         let script = std::fs::read_to_string(file).unwrap();
         assert_eq!(script.contains("\nundo()"), !settings.runbook.undo.is_empty(), "{name}");
         assert_eq!(script.contains("\nremember()"), !settings.remember.is_empty(), "{name}");
         assert!(entry.fixable_rules().all(|rule| Table::built_in().row(rule).is_some()), "{name}");
+    }
+}
+
+#[test]
+fn the_rollback_of_the_configuration_waits_ten_minutes_and_offers_other_edits_for_approval() {
+    for more in ["", "[runbooks.roll-back-config-any]"] {
+        let [automatic, any] = &read(&format!("[runbooks.roll-back-config]\n{more}"))[..] else { panic!("{more}") };
+        assert_eq!(automatic.check[5], "unedited_for=600");
+        assert_eq!([&any.check[2], &any.run[2], &any.runbook.undo[2]], ["roll-back-config-any"; 3]);
+        assert_eq!(any.runbook.chosen_by, ChosenBy::Operator);
     }
 }
 

@@ -1,9 +1,10 @@
 //! Probes the containerd that k3s starts. Only root may connect to its socket.
 //!
-//! The only request is the CRI's `Version`, on a connection that stays open. containerd's log is read only while
-//! that request fails.
+//! The probe is the CRI's `Version`, on a connection that stays open. containerd's log is read only while that request
+//! fails. After each start of k3s, the [`snapshots`] are checked too.
 
-use crate::containerd::{Failure, Runtime, Scanner, State};
+use super::snapshots;
+use crate::containerd::{Failure, Fault, Runtime, Scanner, State};
 use crate::worker::Worker;
 use std::error::Error as _;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -36,6 +37,9 @@ pub(super) struct ContainerdWatch {
     was_ready: bool,
     failing_since: Option<Timestamp>,
     host: Worker<Host, Option<Evidence>>,
+    data_dir: Worker<PathBuf, Vec<String>>,
+    /// The image layers to ask for: `None` until they are read, and empty once the check has passed.
+    layers: Option<Vec<String>>,
 }
 
 impl ContainerdWatch {
@@ -49,6 +53,8 @@ impl ContainerdWatch {
             was_ready: false,
             failing_since: None,
             host: Worker::new(host),
+            data_dir: Worker::new(data_dir.to_owned()),
+            layers: None,
         }
     }
 
@@ -57,6 +63,17 @@ impl ContainerdWatch {
         let probed = tokio::time::timeout(limit, Box::pin(self.probe())).await;
         let state = probed.unwrap_or(State::TimedOut);
         let now = clock::now();
+        if state == State::Ready
+            && let Some(line) = self.snapshot_damage(limit).await
+        {
+            return Some(Runtime {
+                state: State::NotReady(line.clone()),
+                was_ready: false,
+                failing_for: now.saturating_since(*self.failing_since.get_or_insert(now)),
+                failure: Some(Failure { fault: Fault::SnapshotsDamaged, line }),
+            });
+        }
+
         self.failing_since = (state.passes() == Some(false)).then(|| self.failing_since.unwrap_or(now));
         self.was_ready |= state == State::Ready;
         let failing_for = self.failing_since.map_or(Duration::ZERO, |since| now.saturating_since(since));
@@ -69,6 +86,20 @@ impl ContainerdWatch {
             }
         }
         Some(runtime)
+    }
+
+    async fn snapshot_damage(&mut self, limit: Duration) -> Option<String> {
+        if self.layers.is_none() {
+            self.layers = self.data_dir.work(limit, |data_dir| snapshots::oldest_layers(data_dir)).await;
+        }
+        let layers = self.layers.as_mut()?;
+
+        let asking = Box::pin(snapshots::damage(self.channel.as_ref()?, layers));
+        let Some(error) = tokio::time::timeout(limit, asking).await.ok()? else {
+            layers.clear();
+            return None;
+        };
+        Some(untrusted::line(&format!("the snapshotter's metadata.db has lost the image layers: {error}")))
     }
 
     async fn probe(&mut self) -> State {
@@ -159,7 +190,6 @@ impl Host {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::containerd::Fault;
 
     #[tokio::test]
     async fn a_failure_counts_only_if_it_was_logged_during_this_run() {

@@ -7,12 +7,14 @@ use super::log_file::LogFile;
 use crate::changes::Fingerprint;
 use crate::collected::{NODE_PASSWORD, RootDetails};
 use crate::discovery::eviction::{self, KubeletArguments, Threshold};
+use crate::discovery::lint::{self, Mistake};
 use crate::discovery::{Setup, discover, servers};
 use crate::history::FORGET;
 use crate::log::{RunLog, Tally};
 use crate::pressure::Usage;
 use crate::stamp::Stamp;
 use crate::worker::Worker;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -54,6 +56,7 @@ struct DiskFacts {
     disks: Option<Vec<Usage>>,
     memory_and_pids: Vec<Usage>,
     servers: Vec<SocketAddr>,
+    mistakes: Option<Vec<Mistake>>,
     unseen: Vec<String>,
 }
 
@@ -81,7 +84,12 @@ impl Disk {
         eviction::measure(thresholds.as_ref().map_err(String::clone)?)
     }
 
-    fn read(&mut self, run: Option<InvocationId>, present: Option<InvocationId>) -> DiskFacts {
+    fn read(
+        &mut self,
+        run: Option<InvocationId>,
+        present: Option<InvocationId>,
+        skipped_keys: &BTreeSet<String>,
+    ) -> DiskFacts {
         let mut facts = DiskFacts { fingerprint: Some(self.fingerprint(present)), ..DiskFacts::default() };
         if self.setup.as_ref().is_none_or(|(of, _)| *of != run) {
             self.setup = None;
@@ -98,6 +106,7 @@ impl Disk {
             }
         }
         facts.setup = self.setup.as_ref().map(|(_, setup)| setup.clone());
+        facts.mistakes = lint::mistakes(&self.root, &self.unit, skipped_keys);
 
         match self.disks() {
             Ok(disks) => facts.disks = Some(disks),
@@ -226,8 +235,18 @@ impl DetailsWatch {
         }
 
         let run = self.run;
-        let DiskFacts { setup, log, empty_password, fingerprint, disks, memory_and_pids, servers, mut unseen } =
-            self.disk.work(limit, move |disk| disk.read(run, present)).await.unwrap_or_default();
+        let skipped_keys = self.tally.skipped_keys.clone();
+        let DiskFacts {
+            setup,
+            log,
+            empty_password,
+            fingerprint,
+            disks,
+            memory_and_pids,
+            servers,
+            mistakes,
+            mut unseen,
+        } = self.disk.work(limit, move |disk| disk.read(run, present, &skipped_keys)).await.unwrap_or_default();
         unseen.extend(self.journal_error.iter().map(|why| format!("the error lines of {}: {why}", self.unit)));
 
         let mut log = log.unwrap_or_else(|| self.tally.summary(uptime()));
@@ -241,7 +260,19 @@ impl DetailsWatch {
         }
 
         let run = run.map(|run| run.to_string());
-        RootDetails { run, log, setup, empty_password, fingerprint, runtime, disks, memory_and_pids, servers, unseen }
+        RootDetails {
+            run,
+            log,
+            setup,
+            empty_password,
+            fingerprint,
+            runtime,
+            disks,
+            memory_and_pids,
+            servers,
+            mistakes,
+            unseen,
+        }
     }
 
     /// Whether to read the journal now. Reads are less frequent while the journal's files are unchanged, because

@@ -8,7 +8,7 @@ use yaml_rust2::scanner::ScanError;
 
 const DEFAULT_CONFIG: &str = "/etc/rancher/k3s/config.yaml";
 const SWITCHES: [&str; 5] = ["disable-agent", "disable-apiserver", "disable-kube-proxy", "docker", "with-node-id"];
-const OPTIONS: [&str; 12] = [
+const OPTIONS: [&str; 13] = [
     "apiserver-port",
     "bind-address",
     "config",
@@ -21,6 +21,7 @@ const OPTIONS: [&str; 12] = [
     "log",
     "node-ip",
     "node-name",
+    "private-registry",
 ];
 const SHORT: [(&str, &str); 4] = [("c", "config"), ("d", "data-dir"), ("i", "node-ip"), ("l", "log")];
 const VARIABLES: [(&str, &str); 4] = [
@@ -131,7 +132,7 @@ fn known(name: &str) -> Option<&'static str> {
 
 /// The keys of the first YAML document with their scalar or list values, in order. Uses parser events, because k3s
 /// accepts repeated keys and the library's loader does not.
-fn top_level(text: &str) -> Result<Vec<(String, Vec<String>)>, ScanError> {
+pub(super) fn top_level(text: &str) -> Result<Vec<(String, Vec<String>)>, ScanError> {
     let mut parser = Parser::new_from_str(text);
     let mut entries: Vec<(String, Vec<String>)> = Vec::new();
     let mut anchors = BTreeMap::new();

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 /// Templates for containerd's configuration, relative to k3s's data directory.
 const TEMPLATES: [&str; 2] = ["agent/etc/containerd/config.toml.tmpl", "agent/etc/containerd/config-v3.toml.tmpl"];
-const REGISTRIES: &str = "/etc/rancher/k3s/registries.yaml";
+pub(super) const REGISTRIES: &str = "/etc/rancher/k3s/registries.yaml";
 /// The directories searched when `ExecStart=` names a program without a path.
 const PATH: [&str; 2] = ["/usr/local/bin", "/usr/bin"];
 

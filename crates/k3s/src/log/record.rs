@@ -145,6 +145,16 @@ impl<'a> Record<'a> {
         self.version_word().filter(is_version)
     }
 
+    /// The key of `config.yaml` that k3s reports as unknown (`stripInvalidFlags` in its `pkg/configfilearg`).
+    pub(crate) fn skipped_key(&self) -> Option<&'a str> {
+        let rest = self.body.strip_prefix("Unknown flag -").filter(|_| self.format == Format::Logrus)?;
+        let (key, _) = rest.trim_start_matches('-').split_once(" found in config.yaml, skipping")?;
+
+        // Anything else may be a line in which a secret has become part of the key.
+        let is_name = key.len() <= 48 && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        is_name.then_some(key)
+    }
+
     /// Whether k3s reports that it has started.
     pub(crate) fn is_up(&self) -> bool {
         self.is_progress() && self.body.contains(" is up and running")

@@ -1,6 +1,6 @@
 //! Groups of rules from `faults.toml` that have several possible causes.
 //!
-//! Rules that blame the datastore, the network, a credential or the clock are in no group.
+//! Rules that blame the datastore, the network, a credential or the clock get no runbook that starts by itself.
 
 /// k3s exits, and no rule recognises why.
 pub(super) const EXITS: &[&str] = &["ended", "same-fatal-again", "ends-again-and-again", "crash-loop"];
@@ -37,6 +37,30 @@ pub(super) const CONTAINERD: &[&str] = &[
 /// The kubelet fails, or the node is not Ready.
 pub(super) const NODE: &[&str] =
     &["kubelet-cannot-start", "kubelet-fails", "kubelet-gone", "kubelet-refuses", "cni-not-ready", "node-not-ready"];
+
+/// The fault looks like the network's, but a release has caused it too (k3s issue 12639).
+pub(super) const NETWORK: &[&str] = &["no-network"];
+
+/// k3s may have been given a wrong address, name, path or secret.
+pub(super) const WRONG_SETTING: &[&str] = &[
+    "registries-invalid",
+    "token-malformed",
+    "token-or-password",
+    "bootstrap-differs",
+    "bootstrap-missing",
+    "certificate-refused",
+    "key-unreadable",
+    "secrets-undecryptable",
+    "database-refuses",
+    "database-unreachable",
+    "datastore-unavailable",
+    "etcd-membership",
+    "cluster-reset-left-on",
+    "servers-unreachable",
+    "port-taken",
+    "flannel-port-taken",
+    "file-access-denied",
+];
 
 /// The release is broken, or rejects a host or configuration that the last one accepted.
 pub(super) const BAD_RELEASE: &[&str] = &[

@@ -1,12 +1,14 @@
 //! Reads a `[runbooks.NAME]` table that has no `run` key. Such a table selects the built-in runbook called NAME.
 
 use super::{K3s, RunbookFragment, RunbookSettings, limit, verify};
-use crate::catalogue::{ENTRIES, Entry, RESTART_WORKLOAD, SCRIPT, split_workload};
+use crate::catalogue::{
+    ENTRIES, Entry, RESTART_WORKLOAD, ROLL_BACK_ANY_CONFIG, ROLL_BACK_CONFIG, SCRIPT, split_workload,
+};
 use std::time::Duration;
 use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook};
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_policy::never;
-use zeta_bft_settings::merged::{ConfigError, Merged};
+use zeta_bft_settings::merged::{ConfigError, Merged, duration};
 use zeta_bft_settings::platform::platform;
 use zeta_bft_settings::toml_source::{Place, remark_on};
 
@@ -32,7 +34,7 @@ pub(super) fn read(
         }
     };
     let k3s = subject(name, header, table, all_k3s)?;
-    let option = table.get(|it| &it.air_gapped).map(|at| format!("air_gapped={}", at.value));
+    let option = script_option(name, table)?;
     let command = |verb| -> Vec<String> {
         let words = [SCRIPT, verb, name, k3s.unit, &k3s.data_dir.to_string_lossy()].map(str::to_owned);
         words.into_iter().chain(option.clone()).collect()
@@ -75,6 +77,41 @@ pub(super) fn read(
         never::check_command(&settings.run, false).map_err(|error| header.complain(error.to_string()))?;
     }
     Ok(all)
+}
+
+/// The last argument of the entry's commands, if they take one.
+fn script_option(name: &str, table: &Merged<&RunbookFragment>) -> Result<Option<String>, ConfigError> {
+    if name != ROLL_BACK_CONFIG {
+        return Ok(table.get(|it| &it.air_gapped).map(|at| format!("air_gapped={}", at.value)));
+    }
+
+    let range = Duration::from_secs(1)..=Duration::from_hours(24);
+    let time = duration(table.get(|it| &it.unedited_for), Duration::from_mins(10), range)?;
+    Ok(Some(format!("unedited_for={}", time.as_secs())))
+}
+
+/// Takes the settings of `roll-back-config`, and adds the runbook that offers all other edits for approval.
+pub(super) fn with_any_config(automatic: RunbookSettings) -> [RunbookSettings; 2] {
+    let entry = ENTRIES.iter().find(|entry| entry.name == ROLL_BACK_ANY_CONFIG).expect("it is in the catalogue");
+    let renamed = |command: &[String]| {
+        command.iter().map(|word| if word == ROLL_BACK_CONFIG { entry.name } else { word }.to_owned()).collect()
+    };
+
+    let approved = RunbookSettings {
+        runbook: Runbook {
+            name: entry.name.to_owned(),
+            description: entry.description.to_owned(),
+            undo: renamed(&automatic.runbook.undo),
+            chosen_by: ChosenBy::Operator,
+            ..automatic.runbook.clone()
+        },
+        check: renamed(&automatic.check),
+        run: renamed(&automatic.run),
+        // Both restore the same copy.
+        remember: Vec::new(),
+        ..automatic.clone()
+    };
+    [automatic, approved]
 }
 
 /// Finds a key in `table` that only custom runbooks may set, and returns its location in the configuration file.

@@ -19,13 +19,14 @@ impl Cause {
             Kind::Failing | Kind::NoGoodTick | Kind::Blocked => Some(Self::StillDown),
             Kind::CheckFails => degrades.then_some(Self::CheckFails),
             Kind::Credential => degrades.then_some(Self::Credential),
+            Kind::K3sConfig => degrades.then_some(Self::K3sConfig),
             Kind::Disk => degrades.then_some(Self::DiskFull),
             Kind::TicksFail => degrades.then_some(Self::TicksFail),
             // These kinds have several causes, so the problem's source names one.
             Kind::Pressure | Kind::Workload => problem.cause.filter(|_| degrades),
             Kind::Post | Kind::Fleet => problem.cause,
-            // The repair worked. If k3s fails again when the rollback ends, that is a new fault.
-            Kind::RolledBack => None,
+            // Only the rollback of a configuration pages, because it takes back the operator's own edit.
+            Kind::RolledBack => problem.cause,
             // The operator's own doing.
             Kind::Hold | Kind::Stopped | Kind::Unapplied | Kind::OldVersion => None,
             // The protocol core pages if one of these gets in the way of a repair.

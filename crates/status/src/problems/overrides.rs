@@ -4,6 +4,8 @@
 //! problem ends with the override, whatever ended it.
 
 use super::{Kind, Node, Problem, Severity};
+use crate::causes::Cause;
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -11,6 +13,8 @@ use zeta_bft_host::files;
 use zeta_bft_host::paths::Manager;
 
 const DROP_IN_PREFIX: &str = "zz-zeta-bft-";
+/// The runbook that rolls back the configuration has this in the names of its drop-in and its records.
+const CONFIGURATION: &str = "roll-back-config";
 
 pub(super) fn problems(node: &Node) -> Vec<Problem> {
     if Manager::of(&node.paths) == Manager::Up {
@@ -26,13 +30,16 @@ pub(super) fn problems(node: &Node) -> Vec<Problem> {
         for found in drop_ins(Path::new("/run"), unit).into_iter().chain(replaced) {
             let text = format!("{name} is rolled back: {}", found.text);
             let problem = Problem::new(Kind::RolledBack, Severity::Warning, text, found.next_step);
-            problems.push(problem.about(name.as_str()));
+            let cause = found.is_configuration.then_some(Cause::K3sConfigRolledBack);
+            problems.push(Problem { cause, key: Some(found.file), ..problem.about(name.as_str()) });
         }
     }
     problems
 }
 
 struct Override {
+    file: String,
+    is_configuration: bool,
     text: String,
     next_step: String,
 }
@@ -49,10 +56,15 @@ fn drop_ins(run: &Path, unit: &str) -> Vec<Override> {
 
     let describe = |drop_in: PathBuf, sources: &Path| {
         let name = drop_in.file_name()?.to_str().filter(|name| name.starts_with(DROP_IN_PREFIX))?;
+        let is_configuration = name.contains(CONFIGURATION);
+        let wanted = if is_configuration { "a configuration" } else { "a k3s" };
+
         Some(Override {
+            file: drop_in.display().to_string(),
+            is_configuration,
             text: format!("{} overrides its unit until the unit changes or the node reboots", drop_in.display()),
             next_step: format!(
-                "Deploy a k3s that works before the next reboot. To end the rollback now, run \
+                "Deploy {wanted} that works before the next reboot. To end the rollback now, run \
                  `rm {} && systemctl daemon-reload && systemctl try-restart {unit}`.",
                 sources.join(name).display()
             ),
@@ -64,14 +76,23 @@ fn drop_ins(run: &Path, unit: &str) -> Vec<Override> {
 
 /// `record` holds a file's path, and on the next line the inode and modification time of its replacement.
 fn replaced_file(record: &Path) -> Option<Override> {
+    let is_configuration = record.file_name()?.to_str()?.starts_with(CONFIGURATION);
     let record = files::read_text(record, files::SMALL_FILE).ok()?;
     let (file, identity) = record.trim_end().split_once('\n')?;
     let rejected = format!("{file}.zeta-bft-aside");
 
-    let found = std::fs::symlink_metadata(file).ok()?;
-    let is_ours = identity == format!("{} {}.{:09}", found.ino(), found.mtime(), found.mtime_nsec());
+    let lasts = match std::fs::symlink_metadata(file) {
+        Ok(found) => {
+            let is_ours = identity == format!("{} {}.{:09}", found.ino(), found.mtime(), found.mtime_nsec());
+            is_ours && std::fs::symlink_metadata(&rejected).is_ok()
+        }
+        // The directory is private. The runbook removes its record when the replacement has ended.
+        Err(error) => error.kind() == ErrorKind::PermissionDenied,
+    };
 
-    (is_ours && std::fs::symlink_metadata(&rejected).is_ok()).then(|| Override {
+    lasts.then(|| Override {
+        file: file.to_owned(),
+        is_configuration,
         text: format!("{file} was replaced with its last healthy version"),
         next_step: format!("Install a version that works. To stay with this one, delete the rejected {rejected}."),
     })

@@ -1,12 +1,14 @@
 //! Tests the catalogue of k3s runbooks. One test runs each runbook's commands against a real fault, and the others let
 //! a committee choose among them.
 
+mod edits;
 mod overlap;
 
 use crate::kube::{Kube, recorded_pod, subject};
 use crate::lab::{Unavailable, run};
 use crate::node::{Config, PATIENCE};
 use crate::stage::Stage;
+use edits::a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_needs_approval;
 use overlap::k3s_runbooks_run_only_for_their_own_faults_and_repair_two_at_once;
 use zeta_bft_runbooks::catalogue::ENTRIES;
 
@@ -14,11 +16,12 @@ super::tests! {
     each_k3s_runbook_fixes_its_fault_and_leaves_a_healthy_node_alone,
     a_k3s_runbook_rolls_back_a_bad_patch_release_but_leaves_an_unknown_one_to_the_operator,
     k3s_runbooks_run_only_for_their_own_faults_and_repair_two_at_once,
+    a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_needs_approval,
 }
 
 fn each_k3s_runbook_fixes_its_fault_and_leaves_a_healthy_node_alone(stage: &'static Stage) -> Result<(), Unavailable> {
     let kube = Kube::alone(stage, "runbooks")?;
-    for directory in ["deploy", "tests/node/system/cases/k3s_runbooks"] {
+    for directory in ["deploy", "tests/node/system/kube", "tests/node/system/cases/k3s_runbooks"] {
         let source = format!("{}/{directory}", env!("CARGO_MANIFEST_DIR"));
         run(PATIENCE, &["cp", "-r", &source, &kube.file("/opt").to_string_lossy()]).expect_ok();
     }

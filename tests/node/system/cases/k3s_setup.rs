@@ -38,6 +38,11 @@ fn a_k3s_on_another_port_is_found_and_guarded_with_one_command(stage: &'static S
     assert!(!kube.sh("cat /run/zeta-bft/lookout/*").expect_ok().contains("hunter2"));
     assert!(kube.ask(&["zeta-bft", "guard", "k3s"]).contains("already guarded"));
 
+    kube.ask(&["zeta-bft", "guard", "k3s", "--safe-runbooks"]);
+    kube.await_until("the runbook collector runs", || kube.unit("zeta-bft-checks.service").runs());
+    let runbooks = kube.sh("zeta-bft runbooks --json").out;
+    assert!(runbooks.contains("restore-token") && !runbooks.contains("roll-back-config"), "{runbooks}");
+
     kube.sh("printf 'api = \"https://127.0.0.1:6443\"\\ngrace = \"1s\"\\nfailed_looks = 1\\n' >>/etc/zeta-bft/conf.d/k3s.toml &&
              systemctl restart zeta-bft-hand zeta-bft-warden 'zeta-bft-agent@*.service'")
         .expect_ok();

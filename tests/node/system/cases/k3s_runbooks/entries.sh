@@ -6,6 +6,8 @@ set -Eeuo pipefail
 trap 'echo "line $LINENO, called from ${BASH_LINENO[*]}: $BASH_COMMAND" >&2' ERR
 # shellcheck source=tests/node/system/cases/k3s_runbooks/support.sh
 source /opt/k3s_runbooks/support.sh
+# shellcheck source=tests/node/system/cases/k3s_runbooks/config.sh
+source /opt/k3s_runbooks/config.sh
 
 roll_back_k3s() {
     release bin/k3s v1.34.1
@@ -166,6 +168,31 @@ roll_back_with_embedded_etcd() {
     entry=roll-back-k3s left_alone "etcd from 3.6 to 3.5"
 }
 
+roll_back_k3s_previous() {
+    upgrade() { release bin/k3s "$1" && starts_as "$1" && runbook remember; }
+    define_unit "$data/bin/k3s" server
+    upgrade v1.32.5
+    left_alone "no earlier binary"
+    # Installing the same release twice does not displace the one before it.
+    upgrade v1.32.6
+    upgrade v1.32.6
+    entry=roll-back-k3s left_alone "is the last healthy"
+    repairs
+    starts_as v1.32.5
+    undo_twice
+    starts_as v1.32.6
+    runbook run
+    starts_as v1.32.5
+    runbook remember
+    left_alone "no earlier binary"
+
+    upgrade v1.33.1
+    left_alone "minor version differs"
+    touch -d -31days "/var/lib/zeta-bft-runbooks/$unit/k3s-previous.stamp"
+    runbook remember
+    left_alone "no earlier binary"
+}
+
 reset_containerd() {
     local database=agent/containerd/io.containerd.metadata.v1.bolt/meta.db
     start_containerd
@@ -199,6 +226,45 @@ reset_containerd() {
     runbook undo
     fails cmp -s "$database" damaged
     cmp "${database/containerd/containerd.zeta-bft-aside}" damaged
+
+    reset_lost_snapshots
+    reset_conflicting_records
+}
+
+reset_lost_snapshots() {
+    local size
+    start_containerd
+    image app pulled
+    for size in 0 64K; do
+        systemctl stop "$unit"
+        head -c "$size" /dev/zero >agent/containerd/io.containerd.snapshotter.v1.overlayfs/metadata.db
+        start_containerd
+        fails ctr containers create images.test/app:1 broken true
+        repairs
+
+        systemctl stop "$unit"
+        start_containerd
+        image app pulled
+        ctr containers create images.test/app:1 app true
+    done
+
+    # meta.db still has the names of deleted layers in its free pages.
+    ctr containers delete app
+    ctr images list -q | while read -r name; do ctr images remove --sync "$name"; done
+    left_alone "containerd works"
+}
+
+# Two sandboxes have one name, as in k3s's issue 5189.
+reset_conflicting_records() {
+    store_sandbox a
+    store_sandbox b
+    systemctl stop "$unit"
+    left_alone "is sound"
+
+    echo 'version = 2' >containerd.toml
+    exits_with 1 timeout 30 "${containerd[@]}" &>agent/containerd/containerd.log
+    grep -q 'failed to recover state: failed to reserve sandbox name' agent/containerd/containerd.log
+    repairs
 }
 
 restore_token() {

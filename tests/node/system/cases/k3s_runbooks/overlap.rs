@@ -96,7 +96,7 @@ fn two_empty_files_are_both_repaired(kube: &Kube) {
 }
 
 /// Installs the stand-in as `version`. It runs `line` before it starts the API server.
-fn install(kube: &Kube, version: &str, line: &str) {
+pub(super) fn install(kube: &Kube, version: &str, line: &str) {
     let script = include_str!("../../kube/k3s.sh").replace("v1.34.3", version);
     let script = script.replace("\nexec kube-apiserver", &format!("\n{line}\nexec kube-apiserver"));
     std::fs::write(kube.file("/root/k3s"), script).expect("the node's disk is writable");

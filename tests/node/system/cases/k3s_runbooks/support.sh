@@ -5,7 +5,7 @@ entry=$1 options=()
 script=/opt/deploy/k3s/runbook
 data=/srv/$entry unit=$entry.service
 socket=/run/k3s/containerd/containerd.sock
-mkdir -p "$data" /var/lib/zeta-bft-runbooks
+mkdir -p "$data" /var/lib/zeta-bft-{runbooks,replaced}
 mountpoint -q "$data" || mount -t tmpfs -o size=64m tmpfs "$data"
 mkdir -p "$data"/{agent/images,server/{tls,cred},data/current/bin}
 ln -sf /usr/bin/{containerd,ctr} /usr/local/bin/kubectl "$data/data/current/bin"
@@ -98,6 +98,35 @@ start_shim() {
     : >log
     systemd-run --quiet --collect --same-dir --unit shim -p Type=forking -p KillSignal=KILL -E "TTRPC_ADDRESS=$socket.ttrpc" \
         containerd-shim-runc-v2 -namespace k8s.io -id app -address "$socket" start
+}
+
+# field NUMBER VALUE: prints a Protocol Buffers field of 1 to 16,383 bytes.
+field() {
+    local LC_ALL=C header
+    header=($(($1 << 3 | 2)) "${#2}")
+    ((${#2} < 128)) || header=("${header[0]}" $((${#2} & 127 | 128)) $((${#2} >> 7)))
+    printf '%b%s' "$(printf '\\x%02x' "${header[@]}")" "$2"
+}
+
+# Stores a constructed record of the pod sandbox `pod` with the id $1. ctr cannot, so this calls containerd's API.
+store_sandbox() {
+    local LC_ALL=C metadata request
+    metadata=$(
+        field 1 github.com/containerd/cri/pkg/store/sandbox/Metadata
+        field 2 '{"Version":"v1","Metadata":{"ID":"'"$1"'","Name":"pod"}}'
+    )
+    request=$(field 1 "$(
+        field 1 "$1"
+        field 2 "$(field 1 io.cri-containerd.kind && field 2 sandbox)"
+        field 4 "$(field 1 io.containerd.runc.v2)"
+        field 5 "$(field 1 spec && field 2 '{}')"
+        field 10 "$(field 1 io.cri-containerd.sandbox.metadata && field 2 "$metadata")"
+    )")
+
+    printf '\0\0\0%b%s' "$(printf '\\x%02x' $((${#request} >> 8)) $((${#request} & 255)))" "$request" |
+        curl --silent --output /dev/null --http2-prior-knowledge --unix-socket "$socket" --data-binary @- \
+            --header 'Content-Type: application/grpc' --header 'containerd-namespace: k8s.io' \
+            http://localhost/containerd.services.containers.v1.Containers/Create
 }
 
 # Whether process $1 has exactly $2 inotify watches.

@@ -1,0 +1,69 @@
+//! Detects a zeroed or emptied database of containerd's overlayfs snapshotter.
+//!
+//! containerd then starts and answers, but cannot create a container. Its list of snapshots leaves out the lost ones. So
+//! this takes the names of image layers from `meta.db`, and asks for each.
+
+use crate::containerd::DAMAGED_HEADER;
+use regex::bytes::Regex;
+use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader, Read as _};
+use std::path::Path;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::metadata::MetadataValue;
+use tonic::transport::Channel;
+use tonic::{Request, Status};
+use tonic_prost::ProstCodec;
+use zeta_bft_host::files;
+
+const METADATA: &str = "agent/containerd/io.containerd.metadata.v1.bolt/meta.db";
+/// How much of `meta.db` is searched, in bytes.
+const MAX_SEARCH: u64 = 16 * 1024 * 1024;
+const MAX_LAYERS: usize = 8;
+/// The snapshotter's errors for a name that `meta.db` knows. The error for any other name quotes it after "snapshot".
+const LOST: [&str; 2] = ["snapshot does not exist", "bucket does not exist"];
+
+#[derive(prost::Message)]
+struct StatSnapshotRequest {
+    #[prost(string, tag = "1")]
+    snapshotter: String,
+    #[prost(string, tag = "2")]
+    key: String,
+}
+
+/// The names of the oldest layers. Some may have been deleted, because free pages are searched too.
+pub(super) fn oldest_layers(data_dir: &Path) -> Vec<String> {
+    let Ok(file) = files::open_plain(&data_dir.join(METADATA)) else { return Vec::new() };
+    let pattern = Regex::new(r"k8s\.io/([0-9]+)/(sha256:[0-9a-f]{64})").expect("a fixed, valid pattern");
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+
+    let mut by_number = BTreeMap::new();
+    for part in BufReader::new(file.take(MAX_SEARCH)).split(b'\n').map_while(Result::ok) {
+        for found in pattern.captures_iter(&part) {
+            by_number.insert(text(&found[1]).parse::<u64>().ok(), text(&found[2]));
+        }
+    }
+    by_number.into_values().take(MAX_LAYERS).collect()
+}
+
+/// containerd's error, if its snapshotter has lost some of these layers and has none of the others.
+pub(super) async fn damage(channel: &Channel, layers: &[String]) -> Option<String> {
+    let mut damage = None;
+    for layer in layers {
+        let status = stat(channel, layer).await.err()?;
+        if LOST.iter().chain(&DAMAGED_HEADER).any(|error| status.message().contains(error)) {
+            damage = Some(status.message().to_owned());
+        }
+    }
+    damage
+}
+
+async fn stat(channel: &Channel, key: &str) -> Result<(), Status> {
+    let mut request = Request::new(StatSnapshotRequest { snapshotter: "overlayfs".to_owned(), key: key.to_owned() });
+    request.metadata_mut().insert("containerd-namespace", MetadataValue::from_static("k8s.io"));
+    let path = PathAndQuery::from_static("/containerd.services.snapshots.v1.Snapshots/Stat");
+
+    let mut client = Grpc::new(channel.clone());
+    client.ready().await.map_err(|error| Status::from_error(error.into()))?;
+    client.unary(request, path, ProstCodec::<_, ()>::default()).await.map(drop)
+}

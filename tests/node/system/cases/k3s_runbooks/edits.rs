@@ -1,0 +1,60 @@
+//! Tests the warnings about k3s's configuration and its rollback, with a committee and the default budgets.
+
+use super::PAGE;
+use super::overlap::install;
+use crate::kube::{Kube, subject_with_budgets};
+use crate::lab::Unavailable;
+use crate::node::Config;
+use crate::stage::Stage;
+
+const RUNBOOK: &str = "[runbooks.roll-back-config]\nverify = '15s'\nunedited_for = '1s'\n";
+const PAGES: &str = "zeta-bft-page@*";
+
+pub(super) fn a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_needs_approval(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let config = Config::acting().with(&subject_with_budgets("")).with(PAGE).with(RUNBOOK);
+    let kube = Kube::with_setup(stage, &config, |kube| {
+        install(kube, "v1.34.3", include_str!("../../kube/refusals.sh"));
+        kube.ask(&["install", "-d", "-m", "700", "/etc/rancher/k3s"]);
+        edit(kube, r"printf 'token: hunter2\nnode-lable: a=b\n' >config.yaml");
+    })?;
+    await_status(&kube, "k3s ignores the unknown key `node-lable`");
+    kube.await_until("the configuration is kept", || {
+        kube.file("/var/lib/zeta-bft-runbooks/k3s.service/config/run").exists()
+    });
+
+    edit(&kube, "echo 'node-label: [a=b' >>config.yaml");
+    await_status(&kube, "config.yaml no longer parses");
+    assert_eq!(kube.intents("k3s"), 0);
+
+    kube.signal("k3s.service", "KILL");
+    kube.await_line(PAGES, "", "/etc/rancher/k3s/config.yaml.zeta-bft-aside");
+    kube.await_until("the rollback is kept", || kube.sh("zeta-bft history k3s").out.contains("was kept"));
+    await_status(&kube, "k3s is rolled back");
+
+    edit(&kube, "echo 'configs: {images.test: {auth: {password: [hunter2}}}' >registries.yaml");
+    kube.signal("k3s.service", "KILL");
+    kube.await_rule("registries-invalid", "ENVIRONMENT");
+    kube.await_line(PAGES, "", "zeta-bft runbooks run roll-back-config-any");
+    assert_eq!(kube.intents("k3s"), 1);
+
+    kube.ask(&["zeta-bft", "runbooks", "run", "roll-back-config-any", "--reason", "a typo"]);
+    kube.await_until("k3s is ready", || kube.unit("k3s.service").runs());
+
+    let readable =
+        "journalctl; zeta-bft history --json; runuser -u nobody -- grep -rs '' /run/zeta-bft /var/lib/zeta-bft*";
+    assert_eq!(kube.sh(&format!("({readable}) | grep -a hunter2")).out.trim(), "");
+    kube.verify();
+    Ok(())
+}
+
+#[track_caller]
+fn edit(kube: &Kube, command: &str) {
+    kube.sh(&format!("cd /etc/rancher/k3s && {command}")).expect_ok();
+}
+
+#[track_caller]
+fn await_status(kube: &Kube, words: &str) {
+    kube.await_until(words, || kube.sh("zeta-bft status --json").out.contains(words));
+}
