@@ -1,5 +1,6 @@
 //! `zeta-bft explain`
 
+mod last_ticks;
 mod past;
 
 use super::ask::{PATIENCE, Silence, ask_overview, block_on, inspect, json_line, plain, print};
@@ -9,6 +10,7 @@ use super::names;
 use super::quorum::{subject_json, subject_lines};
 use super::terminal::{Terminal, Tone};
 use crate::commands::error::Failure;
+use last_ticks::LastTicks;
 use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
@@ -39,6 +41,10 @@ pub struct Args {
 /// Runs `zeta-bft explain`. Fails with exit code 3 if the warden does not answer, or if the subject or episode is
 /// unknown.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
+    if last_ticks::is_guest_only(paths, &args.about) {
+        return explain_guest(paths, &args.about, args.json).map(|()| ExitCode::SUCCESS);
+    }
+
     let is_episode = args.about.parse::<EpisodeId>().is_ok();
     let about = if is_episode { args.about } else { names::subject(paths, &args.about, 3).map_err(|e| e.code(3))? };
     block_on(async {
@@ -124,6 +130,8 @@ async fn explain(
         if past_episode { format!("{} Now {present}", episode_summary(about, &subject.name, &named)) } else { present };
     let episode = if past_episode { about } else { &subject.episode };
     let diagnosis = zeta_bft_posts::view::diagnosis(paths, &subject.name, episode);
+    let shows_ticks = subject.kind == "persona" && !past_episode;
+    let last_ticks = if shows_ticks { LastTicks::read(paths, &subject.name) } else { LastTicks::default() };
 
     if !json {
         if let (Some(last), Some(named)) = (&mut subject.last_action, named.iter().rev().find_map(as_repair))
@@ -135,7 +143,9 @@ async fn explain(
         explanation.receipts = named;
         let terminal = Terminal::stdout();
         let diagnosis = diagnosis.as_ref().map(zeta_bft_posts::view::diagnosis_text).unwrap_or_default();
-        return print(&(render(&explanation, &subject, &report, &warnings, terminal) + &terminal.fit(&diagnosis)));
+        return print(
+            &(render(&explanation, &subject, &report, &warnings, &last_ticks, terminal) + &terminal.fit(&diagnosis)),
+        );
     }
 
     let mut json = serde_json::to_value(Json { explanation: &explanation, report: &report })?;
@@ -144,10 +154,26 @@ async fn explain(
     if subject.kind == "k3s" {
         json["warnings"] = warnings.iter().map(Problem::to_json).collect();
     }
+    if let Some(ticks) = &last_ticks.ticks {
+        json["last_ticks"] = serde_json::to_value(ticks)?;
+    }
     if let Some(diagnosis) = &diagnosis {
         json["diagnosis"] = zeta_bft_posts::view::diagnosis_json(diagnosis);
     }
     print(&json_line(&json)?)
+}
+
+/// Prints the last ticks of a persona that has no wrapper of its own.
+fn explain_guest(paths: &Paths, persona: &str, json: bool) -> Result<(), Failure> {
+    let summary = format!("{persona} runs only on other personas' CLIs. `zeta-bft posts` shows where it works now.");
+    let last_ticks = LastTicks::read(paths, persona);
+    if json {
+        return print(&json_line(&serde_json::json!({ "summary": summary, "last_ticks": last_ticks.ticks }))?);
+    }
+
+    let terminal = Terminal::stdout();
+    let ticks = section(last_ticks::TITLE, indented(last_ticks.lines(), terminal), terminal);
+    print(&(terminal.fit(&summary) + "\n" + &ticks))
 }
 
 /// Prints an explanation from the journal alone. `recorded` has at least one action.
@@ -206,6 +232,7 @@ fn render(
     subject: &SubjectView,
     report: &Report,
     warnings: &[Problem],
+    last_ticks: &LastTicks,
     terminal: Terminal,
 ) -> String {
     let health = if report.health == "ok" { "healthy" } else { report.health };
@@ -217,6 +244,7 @@ fn render(
         text += &terminal.field(label, &plain(&detail));
     }
     text += &section("Warnings", indented(warnings.iter().flat_map(warning_lines), terminal), terminal);
+    text += &section(last_ticks::TITLE, indented(last_ticks.lines(), terminal), terminal);
     let verdicts = subject.verdicts.iter().map(|said| verdict_line(subject, said)).chain(subject_lines(subject));
     text += &section("Agent reports", indented(verdicts, terminal), terminal);
     let checks = if subject.kind == "unit" { "Probes" } else { "k3s checks" };
@@ -326,6 +354,6 @@ k3s checks
 Timeline
   2026-11-23T15:00:00Z  certified\u{fffd}[2J
 ";
-        assert_eq!(render(&explanation, &subject, &report, &[], Terminal::PIPE), wanted);
+        assert_eq!(render(&explanation, &subject, &report, &[], &LastTicks::default(), Terminal::PIPE), wanted);
     }
 }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_config::loaded::{self, Daemon};
+use zeta_bft_core::protocol::policy::Action;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_harness::Harness;
 use zeta_bft_harness::relay::Relay;
@@ -69,8 +70,17 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let agent_uid = settings.policy.subject(&SubjectName::agent(&args.persona)).and_then(|agent| agent.uid);
     let posts = posts.map(std::sync::Arc::new);
     let ping = settings.policy.timing.ping;
-    let config =
-        WrapperConfig { persona: args.persona, paths: paths.clone(), settings: persona, users, agent_uid, posts, ping };
+    let has_custom_repair = has_custom_repair(&settings, &args.persona);
+    let config = WrapperConfig {
+        persona: args.persona,
+        paths: paths.clone(),
+        settings: persona,
+        users,
+        agent_uid,
+        posts,
+        ping,
+        has_custom_repair,
+    };
 
     if args.parent.is_some()
         && let Err(error) = leave_terminal()
@@ -89,6 +99,15 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 
 pub(super) fn members(settings: &Settings) -> Members<'_> {
     Members { paths: &settings.paths, policy: &settings.policy, personas: &settings.personas }
+}
+
+fn has_custom_repair(settings: &Settings, persona: &PersonaId) -> bool {
+    let subject = SubjectName::wrapper(persona);
+    let mut ladder = settings.policy.subject(&subject).into_iter().flat_map(|own| &own.ladder);
+
+    ladder
+        .any(|step| matches!(step.action, Action::Run { .. } | Action::RunAsPersona { .. } | Action::MoveAside { .. }))
+        || settings.runbooks.iter().any(|entry| entry.runbook.subject == subject)
 }
 
 fn explained(error: WrapperError) -> Failure {

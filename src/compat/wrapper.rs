@@ -58,6 +58,15 @@ pub async fn run(
     let WrapperConfig { persona, paths, settings, users } = config;
     let settings = settings.current();
     let ping = Timing::default().ping;
-    let config = wrapper::WrapperConfig { persona, paths, settings, users, agent_uid: None, posts: None, ping };
+    let config = wrapper::WrapperConfig {
+        persona,
+        paths,
+        settings,
+        users,
+        agent_uid: None,
+        posts: None,
+        ping,
+        has_custom_repair: false,
+    };
     wrapper::run(config, Default::default(), relay.0, shutdown).await
 }

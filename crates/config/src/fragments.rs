@@ -60,6 +60,7 @@ pub(super) struct PersonaFragment {
     pub tick_interval: Written<Length>,
     pub tick_limit: Written<Length>,
     pub working_dir: Written<String>,
+    pub keep_sessions: Written<bool>,
     pub unit: Written<String>,
     pub user: Written<String>,
     pub uid: Written<u32>,

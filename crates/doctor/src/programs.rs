@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
+use zeta_bft_harness::script_interpreter;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::ownership::{Kind, Node, Unread};
 use zeta_bft_host::paths::Manager;
@@ -132,7 +133,7 @@ impl Context<'_> {
             Ok(file) => file,
             Err(problem) => return self.report(id, &format!("`{program}`"), program, problem, section),
         };
-        if let Some(interpreter) = self.node.read(&file).ok().as_deref().and_then(interpreter)
+        if let Some(interpreter) = self.node.read(&file).ok().as_deref().and_then(script_interpreter)
             && let Err(problem) = self.find(interpreter)
         {
             let what = format!("`{}`, the interpreter of {},", untrusted::line(interpreter), file.display());
@@ -215,18 +216,6 @@ impl Context<'_> {
                 section.skipped("cli-missing", id.as_str(), format!("{what} not checked: {error}"))
             }
         }
-    }
-}
-
-/// The program that a script's `#!` line needs. For `env`, that is the program which `env` looks up.
-fn interpreter(script: &str) -> Option<&str> {
-    let mut words = script.strip_prefix("#!")?.split('\n').next()?.split([' ', '\t']).filter(|word| !word.is_empty());
-    match words.next()? {
-        // Skip an `env` line with an assignment or an option other than `-S`, which can change the program it finds.
-        env if env.ends_with("/env") => {
-            words.find(|word| *word != "-S").filter(|word| !word.starts_with('-') && !word.contains('='))
-        }
-        program => Some(program),
     }
 }
 

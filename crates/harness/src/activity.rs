@@ -2,11 +2,8 @@
 
 use super::adapter::Format;
 use super::events::text;
+use super::tool_use::ToolKind;
 use serde_json::Value;
-
-/// Tools that only organise the conversation. A call to one is no evidence that the model can run commands or read
-/// files.
-const PLANNING_TOOLS: &[&str] = &["TodoWrite", "TaskCreate", "TaskUpdate", "ToolSearch", "todo_write", "write_todos"];
 
 pub(super) enum Activity<'a> {
     /// A complete message from the model. It replaces any earlier message as the tick's answer.
@@ -15,15 +12,25 @@ pub(super) enum Activity<'a> {
     Piece(&'a str),
     /// A message that was too large to keep.
     Unread,
-    /// A tool call. `shows_access` is true if its result can show whether the model is able to run commands or read
-    /// files. It is false for a planning tool, for example.
     ToolCall {
-        shows_access: bool,
+        id: &'a str,
+        kind: ToolKind,
     },
-    ToolSucceeded,
-    /// A tool call failed. Holds the tool's output or error.
-    ToolFailed(&'a str),
-    ToolDenied(&'a str),
+    /// `output` is the tool's output or error.
+    ToolEnded {
+        id: &'a str,
+        end: ToolEnd,
+        output: &'a str,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ToolEnd {
+    Succeeded,
+    /// A command ran, and exited with a failure.
+    Exited,
+    Failed,
+    Denied,
 }
 
 impl<'a> Activity<'a> {
@@ -37,8 +44,8 @@ impl<'a> Activity<'a> {
         }
     }
 
-    fn call(tool: &Value) -> Self {
-        Self::ToolCall { shows_access: !PLANNING_TOOLS.contains(&text(tool)) }
+    fn call(id: &'a Value, tool: &Value) -> Self {
+        Self::ToolCall { id: text(id), kind: ToolKind::of(text(tool)) }
     }
 }
 
@@ -82,17 +89,16 @@ fn claude(event: &Value) -> Vec<Activity<'_>> {
         "assistant" => blocks
             .filter_map(|block| match text(&block["type"]) {
                 "text" => Some(Activity::Message(text(&block["text"]))),
-                "tool_use" => Some(Activity::call(&block["name"])),
+                "tool_use" => Some(Activity::call(&block["id"], &block["name"])),
                 _ => None,
             })
             .collect(),
         "user" => blocks
             .filter(|block| block["type"] == "tool_result")
-            .map(|block| match block["is_error"].as_bool() {
-                Some(true) => {
-                    Activity::ToolFailed(block["content"].as_str().unwrap_or(text(&block["content"][0]["text"])))
-                }
-                _ => Activity::ToolSucceeded,
+            .map(|block| Activity::ToolEnded {
+                id: text(&block["tool_use_id"]),
+                end: if block["is_error"] == true { ToolEnd::Failed } else { ToolEnd::Succeeded },
+                output: block["content"].as_str().unwrap_or(text(&block["content"][0]["text"])),
             })
             .collect(),
         _ => Vec::new(),
@@ -101,57 +107,71 @@ fn claude(event: &Value) -> Vec<Activity<'_>> {
 
 fn codex(event: &Value) -> Vec<Activity<'_>> {
     let item = &event["item"];
-    let failed = item["status"] == "failed" || item["exit_code"].as_i64().is_some_and(|code| code != 0);
-    let end = match text(&item["status"]) {
-        "declined" => Activity::ToolDenied(text(&item["command"])),
-        _ if failed => Activity::ToolFailed(text(&item["aggregated_output"])),
-        _ => Activity::ToolSucceeded,
+    let id = text(&item["id"]);
+    let end = match (text(&item["status"]), item["exit_code"].as_i64()) {
+        ("declined", _) => ToolEnd::Denied,
+        (_, Some(1..)) => ToolEnd::Exited,
+        ("failed", _) | (_, Some(..0)) => ToolEnd::Failed,
+        _ => ToolEnd::Succeeded,
     };
+    let output = text(&item[if end == ToolEnd::Denied { "command" } else { "aggregated_output" }]);
+
     match text(&item["type"]) {
         _ if event["type"] != "item.completed" => Vec::new(),
         "agent_message" => vec![Activity::Message(text(&item["text"]))],
         "error" | "reasoning" | "todo_list" => Vec::new(),
         // Codex gives no cause for a failed edit. The sandbox may have denied the edit, so the call is no evidence that
         // the model can access files.
-        "file_change" if failed => vec![Activity::ToolCall { shows_access: false }],
-        _ => vec![Activity::ToolCall { shows_access: true }, end],
+        "file_change" if end == ToolEnd::Failed => vec![Activity::ToolCall { id, kind: ToolKind::Inconclusive }],
+        _ => vec![Activity::call(&item["id"], &item["type"]), Activity::ToolEnded { id, end, output }],
     }
 }
 
 fn gemini(event: &Value) -> Option<Activity<'_>> {
     let error = &event["error"];
+    let output = error["message"].as_str().unwrap_or(text(&event["output"]));
+    let ended = |end| Activity::ToolEnded { id: text(&event["tool_id"]), end, output };
+
     Some(match text(&event["type"]) {
         "message" if event["role"] == "assistant" => Activity::Piece(text(&event["content"])),
-        "tool_use" => Activity::call(&event["tool_name"]),
-        "tool_result" if event["status"] != "error" => Activity::ToolSucceeded,
+        "tool_use" => Activity::call(&event["tool_id"], &event["tool_name"]),
+        "tool_result" if event["status"] != "error" => ended(ToolEnd::Succeeded),
         // Treat `tool_not_registered` as a denial, because in headless mode the CLI leaves out the tools that need
         // approval.
         "tool_result" if matches!(text(&error["type"]), "policy_violation" | "tool_not_registered") => {
-            Activity::ToolDenied(text(&error["message"]))
+            ended(ToolEnd::Denied)
         }
-        "tool_result" => Activity::ToolFailed(error["message"].as_str().unwrap_or(text(&event["output"]))),
+        "tool_result" => ended(ToolEnd::Failed),
         _ => return None,
     })
 }
 
 fn grok(event: &Value) -> Option<Activity<'_>> {
+    let output = text(&event["content"][0]["content"]["text"]);
+    let ended = |end| Activity::ToolEnded { id: text(&event["toolCallId"]), end, output };
+    let command_failed = event["rawOutput"]["exit_code"].as_i64().is_some_and(|code| code != 0);
+
     Some(match (text(&event["type"]), text(&event["status"])) {
         ("text", _) => Activity::Piece(text(&event["data"])),
-        ("tool_call", _) => Activity::call(&event["toolName"]),
-        ("tool_call_update", "completed") => Activity::ToolSucceeded,
-        ("tool_call_update", "failed") => Activity::ToolFailed(text(&event["content"][0]["content"]["text"])),
+        ("tool_call", _) => Activity::call(&event["toolCallId"], &event["toolName"]),
+        ("tool_call_update", "completed") if command_failed => ended(ToolEnd::Exited),
+        ("tool_call_update", "completed") => ended(ToolEnd::Succeeded),
+        ("tool_call_update", "failed") => ended(ToolEnd::Failed),
         _ => return None,
     })
 }
 
 fn agy(step: &Value) -> Vec<Activity<'_>> {
+    let tool = &step["tool_info"];
     let end = match (text(&step["step_type"]), text(&step["state"])) {
         ("agent_response", _) => return vec![Activity::Piece(text(&step["text_delta"]))],
-        ("tool", "DONE" | "ERROR") if step["state"] == "ERROR" || step["tool_info"]["error"].is_object() => {
-            Activity::ToolFailed(text(&step["tool_info"]["error"]["message"]))
-        }
-        ("tool", "DONE") => Activity::ToolSucceeded,
+        ("tool", "DONE") if !tool["error"].is_object() => ToolEnd::Succeeded,
+        ("tool", "DONE" | "ERROR") => ToolEnd::Failed,
         _ => return Vec::new(),
     };
-    vec![Activity::call(&step["tool_name"]), end]
+
+    // One event holds both the call and its result, so the tool's name is enough to match them.
+    let name = &step["tool_name"];
+    let output = tool["error"]["message"].as_str().unwrap_or(text(&tool["output"]));
+    vec![Activity::call(name, name), Activity::ToolEnded { id: text(name), end, output }]
 }

@@ -7,20 +7,28 @@ use super::events::{Event, result_fields};
 use super::json_stream::{Item, JsonStream};
 use super::outcome::{Ended, Outcome};
 use super::tail::Tail;
+use super::tool_use::ToolUse;
 use super::usage::Usage;
+use super::wordings::CANCELLED;
 use super::work::Work;
+use super::{locks, sessions};
 use serde_json::Value;
 use std::time::Duration;
+
+/// How many bytes are kept from the start of stdout.
+const HEAD: usize = 4096;
 
 /// The last bytes of stdout and stderr, and a summary of the JSON events seen on stdout. `Capture::default()` keeps the
 /// bytes but parses no events.
 #[derive(Debug, Default)]
 pub struct Capture {
     adapter: Option<&'static Adapter>,
+    stdout_head: Vec<u8>,
     stdout: Tail,
     stderr: Tail,
     json: JsonStream,
     saw_text: bool,
+    session_id: Option<String>,
     background_tasks: u32,
     /// Whether background tasks were still running at the CLI's last result event. When they finish, the CLI starts
     /// another turn.
@@ -46,6 +54,7 @@ impl Capture {
 
     /// Adds bytes of standard output. How the stream is split into calls makes no difference.
     pub fn push_stdout(&mut self, bytes: &[u8]) {
+        self.stdout_head.extend(bytes.iter().take(HEAD - self.stdout_head.len()));
         self.stdout.push(bytes);
         let Some(adapter) = self.adapter else { return };
         for byte in bytes {
@@ -83,6 +92,42 @@ impl Capture {
         self.work.tool_calls()
     }
 
+    pub fn tool_use(&self) -> ToolUse {
+        self.work.tool_use()
+    }
+
+    /// Like [`Self::answer`], but the start of stdout if the output is not structured.
+    pub fn shown_answer(&self) -> String {
+        match self.last_event {
+            Some(_) => self.answer().to_owned(),
+            None => String::from_utf8_lossy(&self.stdout_head).into_owned(),
+        }
+    }
+
+    /// The id of the session that the CLI ran. It is always a UUID.
+    pub fn session_id(&self) -> Option<&str> {
+        self.session_id.as_deref()
+    }
+
+    /// The lock files that the command or its tools complained about. The paths are untrusted, and may be relative.
+    pub fn locks(&self) -> Vec<String> {
+        let mut found = self.work.locks.clone();
+        locks::collect(&self.stderr.text(), &mut found);
+        match &self.last_event {
+            Some(Event::Failed(error)) => locks::collect(&error.text, &mut found),
+            Some(_) => {}
+            None => locks::collect(&self.stdout.text(), &mut found),
+        }
+        found
+    }
+
+    /// Whether the model gave its answer, and the CLI then reported only that something was cancelled. If the CLI also
+    /// exits 0, that error comes from its own shutdown.
+    pub(super) fn is_cancelled_after_answer(&self) -> bool {
+        let Some(Event::Failed(error)) = &self.last_event else { return false };
+        self.work.has_final_answer() && self.pending_error.is_none() && CANCELLED.is_match(&error.text)
+    }
+
     /// Whether the CLI has reported success and has no work left.
     pub fn is_finished(&self) -> bool {
         matches!(self.last_event, Some(Event::Succeeded)) && !self.result_left_tasks
@@ -99,12 +144,16 @@ impl Capture {
         // the model's answer and ignored. JSON with a session ID is always an event: the text was then only a start-up
         // notice.
         let session_keys = ["session_id", "sessionId", "thread_id", "conversation_id"];
-        let names_session = session_keys.iter().any(|key| result_fields(object)[key].is_string());
-        if self.saw_text && self.last_event.is_none() && !names_session {
+        let session = session_keys.iter().find_map(|key| result_fields(object)[key].as_str());
+        if self.saw_text && self.last_event.is_none() && session.is_none() {
             return;
         }
 
         let Some((format, event)) = adapter.format.zip(Event::parse(adapter, object)) else { return };
+        if self.session_id.is_none() {
+            self.session_id = session.filter(|id| sessions::is_id(id)).map(str::to_owned);
+        }
+
         match event {
             Event::QuotaReset(at) => self.quota_reset = at,
             Event::BackgroundTaskStarted => self.background_tasks = self.background_tasks.saturating_add(1),

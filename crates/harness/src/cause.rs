@@ -2,7 +2,7 @@
 
 use super::adapter::Adapter;
 use super::error_text::CliError;
-use super::wordings::{ACCOUNT, API, API_MARKER, CAPACITY, CRASH, GENERIC, HTTP_STATUS, RESOURCES};
+use super::wordings::{ACCOUNT, API, API_MARKER, CAPACITY, CRASH, GENERIC, HTTP_STATUS, REQUIRED_MCP, RESOURCES};
 use zeta_bft_core::protocol::evidence::Reason;
 
 /// The external cause of an error, such as a quota or an outage. `None` if the CLI itself may be at fault.
@@ -16,6 +16,10 @@ pub(super) fn of(adapter: &Adapter, error: &CliError) -> Option<Reason> {
 /// The cause that an error's HTTP status, type or known wording indicates.
 pub(super) fn named(adapter: &Adapter, error: &CliError) -> Option<Reason> {
     let text = error.text.as_str();
+    if REQUIRED_MCP.is_match(text) {
+        return exhausted_resource(error).or(Some(Reason::Setup));
+    }
+
     let wording = |allowed: fn(Reason) -> bool| {
         let mut rules = adapter.rules.iter().chain(API).chain(GENERIC).filter(|rule| allowed(rule.reason));
         rules.find(|rule| rule.pattern.is_match(text)).map(|rule| rule.reason)

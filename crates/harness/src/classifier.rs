@@ -90,7 +90,8 @@ impl<'a> Classifier<'a> {
     /// Classifies a tick. `now` is the tick's end; its time zone is used to parse quota reset times.
     pub fn classify(&self, capture: &Capture, ended: Ended, duration: Duration, now: &Zoned) -> Report {
         let tick = capture.outcome(ended, duration);
-        let succeeded = matches!(capture.last_event, Some(Event::Succeeded));
+        let succeeded = matches!(capture.last_event, Some(Event::Succeeded))
+            || (ended == Ended::Exited(0) && capture.is_cancelled_after_answer());
         let mut report = match (self.adapter, ended) {
             (_, Ended::NotStarted) => self.any_command(tick, now),
             (Some(adapter), _)
@@ -136,7 +137,11 @@ impl<'a> Classifier<'a> {
             return report;
         }
         let notice = match shortfall {
-            Shortfall::ToolsNotStarted(_) | Shortfall::Denied(_) => return report,
+            Shortfall::ToolsNotStarted(_) => {
+                let reading = cause::exhausted_resource(&line).map_or(report.reading, reading::environment);
+                return Report { reading, ..report };
+            }
+            Shortfall::Denied(_) => return report,
             Shortfall::ModelNotRun(notice) if !notice.is_empty() => Some(CliError::from_api(notice)),
             Shortfall::ModelNotRun(_) | Shortfall::NoOutput | Shortfall::Stopped(_) => None,
         };
@@ -174,6 +179,13 @@ impl<'a> Classifier<'a> {
         };
         if let Some(reason) = reason {
             return environment(adapter, reason, &error.unwrap_or_default(), now);
+        }
+
+        if tick.ended == Ended::TimedOut
+            && capture.work.model_events() == 0
+            && let Some(prompt) = error_text::login_prompt(adapter, tick)
+        {
+            return Report::new(reading::environment(Reason::Auth), Some(prompt));
         }
 
         // An `unmarked` error is just the CLI's last output, in which no line was labelled as an error. After exit 0 or

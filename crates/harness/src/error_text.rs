@@ -4,6 +4,7 @@ use super::adapter::{Adapter, Layout};
 use super::outcome::{Ended, Outcome};
 use super::pattern::Pattern;
 use super::tail::Tail;
+use super::wordings::{LOGIN_PROMPT, REQUIRED_MCP};
 use zeta_bft_core::protocol::evidence::Reason;
 
 /// Some CLIs print an error to stdout in place of an answer. Output with more lines than this is never taken for such
@@ -156,8 +157,19 @@ pub fn error_line(run: Outcome<'_>) -> Option<String> {
         .line()
 }
 
+/// The line with which the CLI asked for a login, if that is among the last things that it printed.
+pub(super) fn login_prompt(adapter: &Adapter, tick: Outcome<'_>) -> Option<String> {
+    if has_transcript(adapter, tick.stderr) {
+        return None;
+    }
+
+    let last_lines = [tick.stdout, tick.stderr].map(|stream| stream.lines().into_iter().rev().take(UNMARKED_LINES));
+    last_lines.into_iter().flatten().find(|line| !line.starts_with('{') && LOGIN_PROMPT.is_match(line))
+}
+
 fn significant_lines(text: &str) -> Vec<&str> {
-    text.split(['\n', '\r']).map(str::trim_end).filter(|line| !line.is_empty() && !NOISE.is_match(line)).collect()
+    let is_noise = |line: &str| NOISE.is_match(line) && !REQUIRED_MCP.is_match(line);
+    text.split(['\n', '\r']).map(str::trim_end).filter(|line| !line.is_empty() && !is_noise(line)).collect()
 }
 
 /// Extracts the final error: the lines from the last one that matches `is_start`, up to any usage text. If no line

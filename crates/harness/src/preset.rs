@@ -170,6 +170,17 @@ pub fn of_vendor(vendor: &str) -> Option<Harness> {
     Harness::ALL.iter().copied().find(|harness| harness.vendor() == vendor)
 }
 
+/// The environment variable that turns a CLI's self-update off. The other CLIs do not update themselves in headless runs.
+pub const fn update_switch(cli: Harness) -> Option<(&'static str, &'static str)> {
+    match cli {
+        Harness::Claude => Some(("DISABLE_AUTOUPDATER", "1")),
+        Harness::Grok => Some(("GROK_DISABLE_AUTOUPDATER", "1")),
+        Harness::Kiro => Some(("KIRO_NO_AUTO_UPDATE", "1")),
+        Harness::Agy => Some(("AGY_CLI_DISABLE_AUTO_UPDATE", "true")),
+        Harness::Codex | Harness::Gemini | Harness::Qwen => None,
+    }
+}
+
 pub fn default_prompt(cli: Harness) -> &'static str {
     cli.adapter().default_prompt
 }

@@ -24,6 +24,8 @@ pub struct PersonaSettings {
     pub blocked_retry_max: Duration,
     /// The working directory of a tick. Defaults to the wrapper's.
     pub working_dir: Option<PathBuf>,
+    /// Whether the CLI may store each tick's session, as it does by default.
+    pub keep_sessions: bool,
     /// Patterns that classify a failed tick's output. The first match wins.
     pub patterns: Vec<FaultPattern>,
     /// The files and directories of the CLI's installation; discovered from the program when empty.

@@ -27,6 +27,25 @@ pub(super) static CRASH: Pattern = Pattern::new(concat!(
     r"|^(error: )?(unknown|unexpected) (option|argument)|^bun is a fast javascript runtime",
 ));
 
+/// Matches an error that says nothing but that an operation was cancelled.
+pub(super) static CANCELLED: Pattern = Pattern::new(
+    r"^\[?(\w*( ?error): )?(context|((the|this) )?(operation|request|task)( was)?) (cancell?ed|aborted)\.?\]?$",
+);
+
+/// Matches the error of a CLI that gives up because of an MCP server. The rest of that error is about the server, even
+/// if it looks like a crash, a login error or a network fault.
+pub(super) static REQUIRED_MCP: Pattern = Pattern::new(concat!(
+    r"\brequired mcp servers?\b[ -~]*\b(failed|not|unavailable)\b",
+    r"|^error: (invalid mcp config|one or more mcp servers failed)",
+));
+
+/// Matches a line with which a CLI asks a person to log in, and waits.
+pub(super) static LOGIN_PROMPT: Pattern = Pattern::new(concat!(
+    r"\bwaiting for (auth(ori[sz]ation|entication)?|(you to )?(log|sign)[ -]?in)\b",
+    r"|\b(enter|paste|confirm) (the|this) (authori[sz]ation|one-time|device|following) code\b|\bpaste code here\b",
+    r"|\b(visit|open|navigate to|use) (the|this) [a-z ]*(url|link)\b[a-z ]*\b(authori[sz]e|authenticate|(log|sign) ?in)\b",
+));
+
 pub(super) static RESOURCES: &[Rule] = rules![
     OutOfMemory: r"\b(heap|process|runtime:|has run) out of memory\b|\bmemory allocation of \d+ bytes failed\b",
     OutOfMemory: r"\benomem\b|\bcannot allocate memory\b",

@@ -4,9 +4,11 @@
 //! could not start does not count. The regexes that recognise such calls are ASCII-only to save memory: most wrappers
 //! compile them, because even good ticks often contain a failed call.
 
-use super::activity::{Activity, Summary};
+use super::activity::{Activity, Summary, ToolEnd};
 use super::adapter::Format;
+use super::locks;
 use super::pattern::Pattern;
+use super::tool_use::{ToolCounter, ToolKind, ToolUse};
 
 /// The size limit, in bytes, for a model's answer that is assembled from streamed pieces.
 const MAX_ANSWER: usize = 4096;
@@ -19,6 +21,13 @@ static NOT_STARTED: Pattern = Pattern::new(concat!(
     r"((?:bwrap: |apply-seccomp: |error running landlock|sandbox failed to initialize|no suitable shell found",
     r"|thread '[ -~]*panicked at [ -~]*linux-sandbox/|landlocksandboxexecutablenotprovided",
     r"|spawn [!-~]*\b(?:ba|z)?sh e[a-z]+\b)[ -~]*)",
+));
+/// Matches a system error of the CLI itself in place of a command's output. From a file tool, such an error only means
+/// that the model chose a bad path.
+static SHELL_NOT_STARTED: Pattern = Pattern::new(concat!(
+    r"^\s*(?:(?:error:|<tool_use_error>)\s*)*((?:(?-i:E[A-Z]{3,12}): [a-z -]+, [a-z_]+(?: '|$)",
+    r"|(?:posix_)?spawnp? (?:[!-~]+ )?(?:(?-i:E[A-Z0-9]{3,})|failed)\b|fork/exec |execution error: ",
+    r"|failed to (?:spawn|start|create) [a-z ]*(?:shell|process|pty|terminal|command)\b)[ -~]*)",
 ));
 /// Matches an error message from a CLI's sandbox (bubblewrap or Landlock) anywhere in a text.
 static QUOTED_SANDBOX_ERROR: Pattern = Pattern::new(concat!(
@@ -60,6 +69,8 @@ pub(super) struct Work {
     model_events: u64,
     tools: Tools,
     result: LastResult,
+    /// The lock files that tools complained about.
+    pub locks: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -76,6 +87,7 @@ struct Tools {
     denied: u32,
     denial: String,
     last_was_denied: bool,
+    counter: ToolCounter,
 }
 
 #[derive(Debug, Default)]
@@ -107,16 +119,31 @@ impl Work {
                     self.model_events += 1;
                 }
                 Activity::Unread => self.model_events += 1,
-                Activity::ToolCall { shows_access } => {
+                Activity::ToolCall { id, kind } => {
+                    self.tools.counter.call(id, kind);
                     self.tools.calls = self.tools.calls.saturating_add(1);
-                    self.tools.inconclusive = self.tools.inconclusive.saturating_add(u32::from(!shows_access));
+                    self.tools.inconclusive =
+                        self.tools.inconclusive.saturating_add(u32::from(kind == ToolKind::Inconclusive));
                     self.answer_is_final = false;
                     self.model_events += 1;
                 }
-                Activity::ToolSucceeded => self.tools.end(),
-                Activity::ToolFailed(output) => self.tools.fail(output),
-                Activity::ToolDenied(message) => self.tools.deny(message),
+                Activity::ToolEnded { id, end, output } => self.record_tool_end(id, end, output),
             }
+        }
+    }
+
+    fn record_tool_end(&mut self, id: &str, end: ToolEnd, output: &str) {
+        let is_shell = self.tools.counter.end(id, end != ToolEnd::Succeeded) == Some(ToolKind::Shell);
+        // A pipeline can hide a command's failure, and Gemini CLI never reports one.
+        if is_shell || end != ToolEnd::Succeeded {
+            locks::collect(output, &mut self.locks);
+        }
+
+        match end {
+            ToolEnd::Succeeded => self.tools.end(),
+            ToolEnd::Failed if is_shell => self.tools.fail(output, &[&NOT_STARTED, &SHELL_NOT_STARTED]),
+            ToolEnd::Failed | ToolEnd::Exited => self.tools.fail(output, &[&NOT_STARTED]),
+            ToolEnd::Denied => self.tools.deny(output),
         }
     }
 
@@ -166,6 +193,15 @@ impl Work {
 
     pub fn tool_calls(&self) -> Option<u32> {
         self.streamed.then_some(self.tools.calls).max(self.tools.reported_calls)
+    }
+
+    pub(super) fn tool_use(&self) -> ToolUse {
+        self.tools.counter.counts
+    }
+
+    /// Whether the model's last act was a message.
+    pub(super) fn has_final_answer(&self) -> bool {
+        self.answer_is_final
     }
 
     /// Why the tick is judged to have done no work, for example because the model never ran. `None` if it did work.
@@ -218,13 +254,13 @@ impl Tools {
         self.last_was_denied = false;
     }
 
-    fn fail(&mut self, output: &str) {
+    fn fail(&mut self, output: &str, start_errors: &[&Pattern]) {
         let start = &output[..output.floor_char_boundary(MAX_TOOL_ERROR)];
         if DENIED.is_match(start) {
             return self.deny(start);
         }
         self.end();
-        if let Some(error) = NOT_STARTED.capture(start) {
+        if let Some(error) = start_errors.iter().find_map(|pattern| pattern.capture(start)) {
             self.not_started = self.not_started.saturating_add(1);
             error.clone_into(&mut self.start_error);
         }

@@ -19,7 +19,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_policy::types::Timestamp;
 
-const MODE: u32 = 0o644;
+const PUBLIC: u32 = 0o644;
+const PRIVATE: u32 = 0o600;
 
 /// Why a reader ignores a file.
 #[derive(Debug)]
@@ -67,12 +68,13 @@ pub struct PolledFile<T> {
     path: PathBuf,
     max_bytes: u64,
     owner: Option<u32>,
+    mode: u32,
     content: PhantomData<T>,
 }
 
 impl<T: Serialize + DeserializeOwned> PolledFile<T> {
     pub fn new(path: impl Into<PathBuf>, max_bytes: u64) -> Self {
-        Self { path: path.into(), max_bytes, owner: None, content: PhantomData }
+        Self { path: path.into(), max_bytes, owner: None, mode: PUBLIC, content: PhantomData }
     }
 
     /// Accepts the file only if `uid` owns it and no other user can write it.
@@ -81,12 +83,18 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
         Self { owner: Some(uid), ..self }
     }
 
+    /// Lets only the writer's user and root read the file.
+    #[must_use]
+    pub fn private(self) -> Self {
+        Self { mode: PRIVATE, ..self }
+    }
+
     /// Replaces the file atomically. It is not synced to disk, because it is useless after a reboot.
     pub fn write(&self, content: &T) -> io::Result<()> {
         let bytes = serde_json::to_vec(content)?;
         let temporary = self.path.with_added_extension("new");
 
-        let written = create_readable(&temporary, &bytes).and_then(|()| std::fs::rename(&temporary, &self.path));
+        let written = create(&temporary, &bytes, self.mode).and_then(|()| std::fs::rename(&temporary, &self.path));
         if written.is_err() {
             // Do not leave a partial file on a full disk.
             let _ = files::remove(&temporary);
@@ -132,10 +140,10 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
     }
 }
 
-fn create_readable(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = files::make_anew(path, MODE)?;
+fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    let mut file = files::make_anew(path, mode)?;
     // A unit that the operator wrote may have a strict umask, and the readers are other users.
-    file.set_permissions(Permissions::from_mode(MODE))?;
+    file.set_permissions(Permissions::from_mode(mode))?;
     file.write_all(bytes)
 }
 

@@ -152,8 +152,12 @@ impl Report {
         let found = if is_frozen { found.of_frozen_unit() } else { found };
         let for_stall = report.notes.stall.map(|_| Stall::NEXT_STEP.to_owned());
         report.next_step = advice::next_step(view, subject, found, &site).or(for_stall);
-        if let Some(remedy) = report.error_line.as_deref().and_then(zeta_bft_harness::login_remedy) {
-            report.next_step = progress::next_step(&site.runbooks, view, subject).or_else(|| Some(remedy.to_owned()));
+
+        let obstacle = report.notes.obstacle.filter(|_| found.reason == Some(Reason::Setup));
+        let for_obstacle = obstacle.map(|obstacle| advice::for_obstacle(obstacle, &subject.name, &site));
+        let for_login = report.error_line.as_deref().and_then(zeta_bft_harness::login_remedy).map(str::to_owned);
+        if let Some(remedy) = for_obstacle.or(for_login) {
+            report.next_step = progress::next_step(&site.runbooks, view, subject).or(Some(remedy));
         }
         // `add_agreed_finding` replaces the error line with what the agents observed. Skip that for an ordinary service
         // that crashes, because its own error line is more useful.

@@ -5,6 +5,7 @@ mod attention;
 use super::health::{Assessment, FirstTick, Health};
 use super::runbooks::progress;
 use super::site::{Site, unmask_command};
+use super::wrapper_notes::Obstacle;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_core::protocol::policy::Mode;
@@ -28,6 +29,17 @@ pub(crate) fn release_command(hold: &HoldView) -> String {
 pub(crate) fn for_silent_agent(persona: &str, site: &Site) -> String {
     let subject = format!("{persona}/agent");
     format!("If this lasts, see {}, then {}.", log(&subject, site), systemctl("restart", &subject, site))
+}
+
+/// The next step for a persona that `obstacle` blocks. It has no path, because the persona could choose that.
+pub fn for_obstacle(obstacle: Obstacle, persona: &str, site: &Site) -> String {
+    let as_user = site.user(persona).map(|user| format!(" as user {user}")).unwrap_or_default();
+    let fix = match obstacle {
+        Obstacle::StaleLock => format!("Check that no process is using that lock, then remove it{as_user}."),
+        Obstacle::Interpreter => "Reinstall that interpreter. A restart or a rollback does not restore it.".to_owned(),
+    };
+
+    format!("{fix} Ticks are retried; to get one right after the fix, {}.", systemctl("restart", persona, site))
 }
 
 fn log(subject: &str, site: &Site) -> String {

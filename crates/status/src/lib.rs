@@ -20,6 +20,7 @@ pub mod runbooks;
 pub mod site;
 pub mod staffing;
 pub mod step_names;
+pub mod tick_log;
 pub mod tracker;
 pub mod warnings;
 pub mod wording;

@@ -18,6 +18,7 @@ const MAX_BYTES: u64 = 4096;
 pub struct Notes {
     pub cli: Option<CliChange>,
     pub stall: Option<Stall>,
+    pub obstacle: Option<Obstacle>,
     /// Why ticks are being skipped.
     pub idle: Option<Idle>,
     /// The error message if the persona's `when` command, which checks for work, or its `progress` command, which
@@ -70,6 +71,14 @@ pub struct Stall {
 pub enum Idle {
     NoWork,
     DailyLimit,
+}
+
+/// A file on this node that blocked the last tick. The tick's error line names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Obstacle {
+    StaleLock,
+    Interpreter,
 }
 
 fn file(paths: &Paths, persona: &PersonaId) -> PolledFile<Notes> {

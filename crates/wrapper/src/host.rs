@@ -176,6 +176,7 @@ impl TickLoop {
         });
         if let Err(error) = prepared.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
             let finished = Finished::without_run(self.progress.begin(clock::now()), not_prepared(workspace, &error));
+            self.log_tick(&command.persona, &finished).await;
             if !command.own {
                 return Some(self.end_guest_tick(tick, finished));
             }
@@ -208,6 +209,7 @@ impl TickLoop {
         // This tick runs on behalf of another persona. Report it as running anyway, so that a repair of this wrapper
         // for a BROKEN fault waits for the tick to end.
         let finished = self.tick(&job, self.progress.begin(clock::now()), &under_repair).await?;
+        self.log_tick(&command.persona, &finished).await;
         Some(self.end_guest_tick(tick, finished))
     }
 

@@ -18,17 +18,21 @@ mod challenge;
 mod host;
 mod memory;
 mod metrics;
+mod obstacle;
 mod output;
 mod own_tick;
 mod probe;
 mod process;
 mod process_tree;
+mod program;
 mod pulse;
 mod question;
 mod repair;
 pub mod rollback;
 mod service;
+mod session;
 mod tick;
+mod tick_log;
 mod work;
 
 pub use metrics::WrapperMetrics;
@@ -74,6 +78,8 @@ pub struct WrapperConfig {
     pub posts: Option<Arc<PostsConfig>>,
     /// The agents' ping interval.
     pub ping: Duration,
+    /// Whether the persona has a runbook or a step that can fix more than a restart or a rollback does.
+    pub has_custom_repair: bool,
 }
 
 /// Why a wrapper failed to start or stopped unexpectedly.
@@ -144,6 +150,9 @@ pub async fn run(
         work,
         recent: RecentTicks::default(),
         notes: None,
+        obstacle: None,
+        stale_lock: None,
+        tick_log_fails: false,
         progress: progress.clone(),
         relay,
         stopped,
@@ -189,6 +198,11 @@ pub async fn run(
 /// The home directory of the user that this process runs as, or an empty path.
 fn own_home() -> PathBuf {
     Login::of(rustix::process::geteuid().as_raw()).map(|login| login.home).unwrap_or_default()
+}
+
+/// The home directory as a CLI sees it.
+fn cli_home() -> PathBuf {
+    std::env::var_os("HOME").map_or_else(own_home, PathBuf::from)
 }
 
 async fn until(mut stopped: watch::Receiver<bool>) {

@@ -32,6 +32,7 @@ impl TickLoop {
             let number = self.progress.begin(clock::now());
             self.identify_cli(&job, &runner).await?;
             let mut finished = self.tick(&job, number, under_repair).await?;
+            self.find_obstacle(&job, &runner, &mut finished).await;
             self.apply_trial(&mut finished);
             Tick::Ran(Box::new(finished))
         } else {
@@ -41,6 +42,7 @@ impl TickLoop {
         self.write_notes().await;
         if let Tick::Ran(finished) = &tick {
             let Finished { end, report, answer, .. } = &**finished;
+            self.log_tick(job.persona, finished).await;
             self.publish(end.clone(), report);
             let cost = report.usage.and_then(|usage| usage.cost_usd).unwrap_or(0.0);
             let plain_answer = (finished.tool_calls == Some(0)).then_some(answer.as_str());
@@ -66,14 +68,21 @@ impl TickLoop {
         Some(())
     }
 
-    fn apply_trial(&mut self, Finished { end, report, ended, .. }: &mut Finished) {
+    fn apply_trial(&mut self, Finished { end, report, ended, tools, obstacle, .. }: &mut Finished) {
         // If a configured pattern matches the error, the cause is outside the CLI, so do not blame a CLI update.
         let configured = configured_patterns(&self.config.settings.patterns);
         let is_explained = report.error_line.as_ref().is_some_and(|line| {
             configured.filter(|pattern| pattern.reason == end.reason).any(|pattern| pattern.regex.is_match(line))
         });
-        let evidence = if is_explained { Evidence::Unrelated } else { Evidence::of(report.reading, *ended) };
+        let is_unrelated = is_explained || obstacle.is_some();
+        let evidence = if is_unrelated { Evidence::Unrelated } else { Evidence::of(report.reading, *ended) };
+        let evidence = self.keeper.weigh_tools(evidence, *tools);
+
         if let (true, Evidence::Suspect(reason)) = (self.keeper.after_tick(evidence), evidence) {
+            let calls = if tools.all.all_failed() { "tool call" } else { "shell command" };
+            report
+                .error_line
+                .get_or_insert_with(|| format!("every {calls} failed, and none has worked since the update"));
             report.reading = reading::broken(reason);
             end.fault = report.reading.fault;
             end.reason = reason;
@@ -100,11 +109,18 @@ impl TickLoop {
             return Some(Tick::Skipped);
         };
         let report = Report::new(reading::broken(Reason::CliBroken), failed.error_line);
-        Some(Tick::Ran(Box::new(Finished::without_run(self.progress.begin(clock::now()), report))))
+        let mut finished = Finished::without_run(self.progress.begin(clock::now()), report);
+        self.find_obstacle(job, runner, &mut finished).await;
+        Some(Tick::Ran(Box::new(finished)))
     }
 
     pub async fn write_notes(&mut self) {
-        let notes = Notes { cli: self.keeper.note(), failing_ticks: self.recent.report(), ..self.work.notes() };
+        let notes = Notes {
+            cli: self.keeper.note(),
+            obstacle: self.obstacle,
+            failing_ticks: self.recent.report(),
+            ..self.work.notes()
+        };
         if self.notes.as_ref() == Some(&notes) {
             return;
         }

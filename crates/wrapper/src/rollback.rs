@@ -20,6 +20,7 @@ mod store;
 mod target;
 #[cfg(test)]
 mod tests;
+mod tools;
 mod tree;
 mod trial;
 mod worker;

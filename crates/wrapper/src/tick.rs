@@ -1,10 +1,11 @@
 //! The tick loop: run the persona's command, classify the result, publish it, wait.
 
 use super::backoff::TickWait;
+use super::obstacle::StaleLock;
 use super::process::{Limits, Run, Runner, describe_silent_failure};
 use super::service::Progress;
 use super::work::Work;
-use super::{WrapperConfig, probe, repair, until};
+use super::{WrapperConfig, probe, repair, session, until};
 use crate::rollback::Keeper;
 use jiff::tz::TimeZone;
 use std::ffi::OsString;
@@ -14,10 +15,10 @@ use tokio::sync::watch;
 use zeta_bft_core::protocol::evidence::{FaultClass, TickEnd};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::relay::Relay;
-use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Harness, Report, reading};
+use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Harness, Report, ToolUse, reading};
 use zeta_bft_net::grpc::server::SocketFile;
 use zeta_bft_status::recent_ticks::RecentTicks;
-use zeta_bft_status::wrapper_notes::Notes;
+use zeta_bft_status::wrapper_notes::{Notes, Obstacle};
 
 /// How long a CLI may take to exit after reporting success, capped at a tenth of the tick limit.
 const EXIT_GRACE: Duration = Duration::from_secs(15);
@@ -54,6 +55,12 @@ pub(super) struct Finished {
     pub answer: String,
     /// The number of tool calls; `None` if the output format omits them.
     pub tool_calls: Option<u32>,
+    pub tools: ToolUse,
+    /// `answer`, or the start of a plain command's output.
+    pub shown_answer: String,
+    /// The lock files that the tick complained about.
+    pub locks: Vec<String>,
+    pub obstacle: Option<Obstacle>,
 }
 
 impl Finished {
@@ -78,7 +85,17 @@ impl Finished {
             reason: report.reading.reason,
             resume_at: report.reading.resume_at,
         };
-        Self { end, ended: run.ended, report, answer, tool_calls }
+        Self {
+            end,
+            ended: run.ended,
+            report,
+            answer,
+            tool_calls,
+            tools: run.capture.tool_use(),
+            shown_answer: run.capture.shown_answer(),
+            locks: run.capture.locks(),
+            obstacle: None,
+        }
     }
 }
 
@@ -90,6 +107,10 @@ pub(super) struct TickLoop {
     pub recent: RecentTicks,
     /// The last content written to `notes.json`.
     pub notes: Option<Notes>,
+    /// What blocked the last tick of the wrapper's own persona.
+    pub obstacle: Option<Obstacle>,
+    pub stale_lock: Option<StaleLock>,
+    pub tick_log_fails: bool,
     pub progress: Progress,
     pub relay: Relay,
     pub stopped: watch::Receiver<bool>,
@@ -153,7 +174,7 @@ impl TickLoop {
         let classifier = Classifier::new(job.harness, job.argv, settings.vendor.as_str(), &settings.patterns);
         let total = job.limit;
         let limits = Limits { total, after_success: classifier.runs_cli().then(|| EXIT_GRACE.min(total / 10)) };
-        let mut run = runner.run(job.argv, limits, classifier.capture(), Some(job.relay)).await?;
+        let mut run = session::run_tick(settings, job, &runner, limits, &classifier).await?;
 
         let classify = |zone| classifier.classify(&run.capture, run.ended, run.duration, &wall_clock(zone));
         // Look up the local time zone only after an ENVIRONMENT fault, whose output may state when a quota resets. The

@@ -1,5 +1,7 @@
 //! Tests `zeta-bft wrap` as a real process, by querying its socket.
 
+mod sessions;
+
 use std::io::{Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -92,6 +94,8 @@ impl Node {
             .arg("--")
             .args(tick)
             .env("D", self.dir.path())
+            .env("CLAUDE_CONFIG_DIR", self.file("claude.d"))
+            .env("CLAUDE_CODE_TMPDIR", self.dir.path())
             .envs(self.zone.map(|zone| ("TZ", zone)))
             .env("NOTIFY_SOCKET", self.dir.path().join("nobody-listens"))
             .stdin(Stdio::piped())

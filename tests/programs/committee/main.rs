@@ -12,9 +12,11 @@ mod frozen;
 mod health;
 mod idle;
 mod kills;
+mod last_ticks;
 mod limits;
 mod logs;
 mod node;
+mod obstacles;
 mod operator;
 mod posts;
 #[path = "../../support/process.rs"]

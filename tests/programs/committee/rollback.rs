@@ -19,13 +19,18 @@ answer() {
   echo '{"type":"assistant","session_id":"s","message":{"content":[{"type":"text","text":"ok"}]}}'
   result '"is_error":false,"num_turns":1,"stop_reason":"end_turn","result":"ok"'
 }
+shell() {
+  echo '{"type":"assistant","session_id":"s","message":{"content":[{"type":"tool_use","id":"t","name":"Bash"}]}}'
+  echo '{"type":"user","message":{"content":[{"type":"tool_result","tool_use_id":"t","content":"?",'"$1}]}}"
+}
 if [ "$1" = --version ]; then echo "$version (Claude Code)"; exit; fi
 echo "$version" >>ticks
 if [ -L latest ] && [ -z "$DISABLE_AUTOUPDATER" ]; then ln -sf "$(readlink latest)" claude; fi
 if [ -e quota ]; then refuse '429 rate_limit_error'; fi
 if [ -e refuse ] || [ -e "retired-$version" ]; then refuse '400 invalid_request_error'; fi
 "#;
-const GOOD: &str = "answer";
+const GOOD: &str = r#"shell '"is_error":false'; answer"#;
+const SHELL_FAILS: &str = r#"shell '"is_error":true'; answer"#;
 const CRASHES: &str = "crash";
 const REFUSED: &str = "refuse '400 invalid beta flag'";
 const HOLLOW: &str = r#"result '"is_error":false,"num_turns":0,"result":""'"#;
@@ -104,6 +109,17 @@ fn four_different_bad_cli_releases_are_each_rolled_back_by_one_repair_step() {
     assert_eq!(node.history()[0]["action"], "run");
     await_output(&node, &["status"], "a rollback replaced 1.0.4 with 1.0.0");
     node.verify();
+}
+
+#[test]
+fn a_release_in_which_every_shell_call_fails_is_rolled_back() {
+    let node = start(|config| config);
+    publish(node.path(), "claude", "1.0.1", SHELL_FAILS);
+    await_rollback(&node, "1.0.1");
+    node.wait_healthy();
+
+    assert_eq!((installed(&node).as_str(), steps(&node)), ("1.0.0", vec![2]));
+    assert!(node.log().contains("every tool call failed, and none has worked since the update"));
 }
 
 #[test]

@@ -18,7 +18,8 @@ pub struct Choice {
 pub fn read_answer(capture: &Capture, question: &Question) -> Result<Choice, String> {
     if capture.last_event.is_some() {
         let text = capture.structured_answer.as_deref().unwrap_or(capture.answer());
-        return if capture.is_finished() { parse(text, question) } else { Err("the CLI did not finish".to_owned()) };
+        let is_finished = capture.is_finished() || capture.is_cancelled_after_answer();
+        return if is_finished { parse(text, question) } else { Err("the CLI did not finish".to_owned()) };
     }
     let lines = capture.stdout().lines();
     // Kiro starts its answer with `> `.

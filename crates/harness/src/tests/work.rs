@@ -45,11 +45,12 @@ fn tool_events(cli: Harness, step: Step) -> Vec<Value> {
             let content = json!([{"type": "content", "content": {"type": "text", "text": output}}]);
             let update =
                 json!({"type": "tool_call_update", "status": status("completed", "failed"), "content": content});
-            vec![json!({"type": "tool_call", "status": "pending"}), update]
+            vec![json!({"type": "tool_call", "status": "pending", "toolName": "run_terminal_command"}), update]
         }
         Agy => {
             let info = json!({"error": failed.then(|| json!({"message": output}))});
-            let step = |state| json!({"step_type": "tool", "state": state, "tool_info": info});
+            let step =
+                |state| json!({"step_type": "tool", "state": state, "tool_name": "run_command", "tool_info": info});
             ["ACTIVE", status("DONE", "ERROR")].map(|s| json!({"event": "step_update", "step_update": step(s)})).into()
         }
         _ => {
@@ -399,5 +400,88 @@ fn the_vendor_is_derived_from_the_model_name() {
         ("supernova", None),
     ] {
         assert_eq!(model_family(model), family, "{model}");
+    }
+}
+
+#[test]
+fn a_system_error_in_place_of_a_commands_output_means_that_the_shell_did_not_start() {
+    const NO_DIRECTORY: &str = "ENOTDIR: not a directory, mkdir '/tmp/tasks'";
+    check_every_cli(&[
+        (&[Fails(NO_DIRECTORY), Says("Sorry.")], Setup),
+        (&[Fails("Error: spawn EBADF"), Says("Sorry.")], Setup),
+        (&[Fails("fork/exec /bin/bash: exec format error"), Says("Sorry.")], Setup),
+        (&[Fails("ENOSPC: no space left on device, mkdir '/tmp/tasks'"), Says("Sorry.")], DiskFull),
+        (&[Fails("Exit code 1\nENOENT: no such file or directory, open 'a'"), Says("Done.")], TickOk),
+        (&[Fails(NO_DIRECTORY), Runs, Says("Done.")], TickOk),
+    ]);
+
+    let failing = |cli| run(cli, &[Fails(NO_DIRECTORY), Says("Done.")]);
+    check(&[
+        (Claude, Exited(0), &failing(Claude).replace("Bash", "Read"), "", TickOk),
+        (Codex, Exited(0), &failing(Codex).replace(r#""status""#, r#""exit_code":1,"status""#), "", TickOk),
+    ]);
+}
+
+#[test]
+fn failed_calls_and_the_locks_that_they_name_are_found_for_every_cli() {
+    for cli in STRUCTURED {
+        let locked = Fails("fatal: Unable to create '/a/.git/index.lock': File exists.");
+        let capture = capture(cli, &run(cli, &[Runs, locked, Denied, Says("Done.")]));
+        let calls = Calls { total: 3, failed: 2 };
+        assert_eq!(capture.tool_use(), ToolUse { all: calls, shell: calls }, "{cli:?}");
+        assert_eq!(capture.locks(), ["/a/.git/index.lock"], "{cli:?}");
+    }
+}
+
+#[test]
+fn results_of_parallel_calls_are_matched_by_id() {
+    let call = |id, name| json!({"type": "tool_use", "tool_id": id, "tool_name": name});
+    let result = |id, status| json!({"type": "tool_result", "tool_id": id, "status": status});
+    let events = [call("a", "run_shell_command"), call("b", "read_file"), result("a", "error"), result("b", "success")];
+
+    let tools = capture(Gemini, &lines(events)).tool_use();
+    assert!(tools.shell.all_failed() && tools.all.any_worked());
+}
+
+#[test]
+fn a_required_mcp_server_that_fails_is_a_setup_fault_whatever_its_own_error() {
+    for detail in ["connection closed", "HTTP 401", "Cannot find module 'db'"] {
+        let error = format!("Error: required MCP servers failed to initialize: db: MCP server failed: {detail}");
+        for cli in Harness::ALL.iter().copied() {
+            let report = read(cli, Exited(1), "", &error);
+            assert_eq!((report.reading.reason, report.error_line.as_ref()), (Setup, Some(&error)), "{cli:?}");
+        }
+        for cli in STRUCTURED {
+            check(&[(cli, Exited(1), &failure(cli, &error), "", Setup)]);
+        }
+    }
+}
+
+#[test]
+fn a_cancellation_after_the_final_answer_is_harmless_if_the_cli_exits_zero() {
+    for cli in STRUCTURED {
+        let unfinished = lines(tool_events(cli, Runs));
+        let finished = unfinished.clone() + &lines([message(cli, "Done.")]);
+        let is_good = |work: &str, error, code| {
+            read(cli, Exited(code), &(work.to_owned() + &failure(cli, error)), "").reading.fault.is_none()
+        };
+
+        assert!(is_good(&finished, "context canceled", 0), "{cli:?}");
+        assert!(is_good(&finished, "This operation was aborted", 0), "{cli:?}");
+        assert!(!is_good(&finished, "context canceled", 1), "{cli:?}");
+        assert!(!is_good(&finished, "status 429: context canceled", 0), "{cli:?}");
+        assert!(!is_good(&unfinished, "context canceled", 0), "{cli:?}");
+    }
+}
+
+#[test]
+fn a_cli_that_waits_for_a_login_is_not_logged_in() {
+    for prompt in ["Waiting for authorization to complete...", "2. Enter this one-time code\n  AB-CD\n"] {
+        for cli in Harness::ALL.iter().copied() {
+            check(&[(cli, TimedOut, prompt, "", Auth), (cli, TimedOut, "", prompt, Auth)]);
+        }
+        for cli in STRUCTURED {
+            check(&[(cli, TimedOut, &lines([message(cli, prompt)]), prompt, TickTimeout)]);
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Asks a persona's model which runbook to run, through the vendor's CLI or a command configured for the persona.
 
-use crate::WrapperConfig;
 use crate::process::{Limits, Run, Runner, describe_silent_failure};
+use crate::session::Session;
+use crate::{WrapperConfig, cli_home};
 use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use tokio::sync::watch;
 use zeta_bft_core::protocol::runbook::question::{ANSWER_LIMIT, Question};
 use zeta_bft_core::protocol::runbook::to_json;
 use zeta_bft_harness::question::{self, Choice};
-use zeta_bft_harness::{Classifier, Ended, Harness};
+use zeta_bft_harness::{Classifier, Ended, Harness, preset};
 use zeta_bft_host::files;
 
 /// How long the model may take to answer. This is less than the warden waits (`ANSWER_LIMIT`), so that the warden
@@ -46,7 +47,13 @@ pub(super) async fn ask(
     let runner = Runner { persona, working_dir, under_repair: &question.subject, env, stopped };
     let classifier = Classifier::new(*cli, argv, wrapper.settings.vendor.as_str(), &[]);
     let limits = Limits { total: LIMIT, after_success: cli.map(|_| EXIT_GRACE) };
+
+    let session = cli.map(Session::begin);
     let run = runner.run_beside_tick(argv, limits, classifier.capture()).await.ok_or("the wrapper is stopping")?;
+    if let Some(session) = session {
+        session.remove(run.capture.session_id(), working_dir).await;
+    }
+
     if run.ended == Ended::Exited(0) || (cli.is_some() && run.capture.is_finished()) {
         question::read_answer(&run.capture, question)
     } else {
@@ -104,7 +111,7 @@ impl Prepared {
         };
         let tick = settings.command.iter().position(is_cli).map_or(&[][..], |at| &settings.command[at..]);
 
-        let codex_home = env::var_os("CODEX_HOME").map_or_else(|| home().join(".codex"), PathBuf::from);
+        let codex_home = env::var_os("CODEX_HOME").map_or_else(|| cli_home().join(".codex"), PathBuf::from);
         let read_config = |name: &str| files::read_text(&codex_home.join(name), files::SMALL_FILE).unwrap_or_default();
         let command = question::command(cli, tick, question, read_config);
         if let Some((name, text)) = command.file {
@@ -115,9 +122,7 @@ impl Prepared {
         prepared.working_dir = Some(directory);
         // Disable the CLI's self-update, because an update during this run would bypass the wrapper's testing of new
         // versions.
-        prepared
-            .env
-            .extend(["DISABLE_AUTOUPDATER", "GROK_DISABLE_AUTOUPDATER"].map(|name| (name.to_owned(), "1".into())));
+        prepared.env.extend(preset::update_switch(cli).map(|(name, value)| (name.to_owned(), value.into())));
         if cli == Harness::Gemini {
             prepared.hide_gemini_memory()?;
         }
@@ -127,7 +132,7 @@ impl Prepared {
     /// Gives Gemini CLI a temporary home directory with only its login files, because it always loads the memory stored
     /// in its home.
     fn hide_gemini_memory(&mut self) -> io::Result<()> {
-        let real = env::var_os("GEMINI_CLI_HOME").map_or_else(home, PathBuf::from);
+        let real = env::var_os("GEMINI_CLI_HOME").map_or_else(cli_home, PathBuf::from);
         let empty = Scratch::new(&env::temp_dir())?;
         fs::create_dir(empty.0.join(".gemini"))?;
         for name in GEMINI_LOGIN.into_iter().filter(|name| real.join(name).exists()) {
@@ -137,10 +142,6 @@ impl Prepared {
         self.directories.push(empty);
         Ok(())
     }
-}
-
-fn home() -> PathBuf {
-    env::var_os("HOME").map_or_else(crate::own_home, PathBuf::from)
 }
 
 /// A private directory that is removed on drop.

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, oneshot};
 use zeta_bft_core::protocol::policy::Consent;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
-use zeta_bft_harness::{Harness, Probe, preset};
+use zeta_bft_harness::{Probe, ToolUse, preset};
 use zeta_bft_host::clock;
 use zeta_bft_status::wrapper_notes::CliChange;
 
@@ -23,17 +23,6 @@ use zeta_bft_status::wrapper_notes::CliChange;
 const SCAN_LIMIT: Duration = Duration::from_secs(30);
 
 type Variable = (&'static str, &'static str);
-
-/// The variable that turns a CLI's self-update off. Unlisted CLIs do not self-update in headless runs.
-const fn update_switch(harness: Harness) -> Option<Variable> {
-    match harness {
-        Harness::Claude => Some(("DISABLE_AUTOUPDATER", "1")),
-        Harness::Grok => Some(("GROK_DISABLE_AUTOUPDATER", "1")),
-        Harness::Kiro => Some(("KIRO_NO_AUTO_UPDATE", "1")),
-        Harness::Agy => Some(("AGY_CLI_DISABLE_AUTO_UPDATE", "true")),
-        _ => None,
-    }
-}
 
 /// Keeps the last-known-good copy of a persona's CLI up to date. `Keeper::default()` does nothing.
 #[derive(Debug, Default)]
@@ -57,7 +46,7 @@ impl Keeper {
         let needs_approval = step.consent == Consent::QuorumAndOperator;
         let own = &members.personas[persona];
         let harness = own.cli();
-        let switch = harness.or_else(|| preset::of_vendor(own.vendor.as_str())).and_then(update_switch);
+        let switch = harness.or_else(|| preset::of_vendor(own.vendor.as_str())).and_then(preset::update_switch);
         match Target::new(members, persona, &std::env::var_os("PATH").unwrap_or_default()) {
             Ok(target) if target.uid == rustix::process::geteuid().as_raw() => {
                 return Self { needs_approval, ..Self::of(target, switch) };
@@ -127,6 +116,15 @@ impl Keeper {
         if let Some(scan) = self.before.as_ref().filter(|_| self.wants_version()) {
             self.trial.record.remember(scan.installed.clone(), scan.saved.as_deref());
         }
+    }
+
+    /// Corrects a tick's `evidence` by how its tools fared. Call this before [`Self::after_tick`].
+    pub(crate) fn weigh_tools(&mut self, evidence: Evidence, tools: ToolUse) -> Evidence {
+        if self.before.is_some() { self.trial.weigh_tools(evidence, tools) } else { evidence }
+    }
+
+    pub(crate) fn is_on_trial(&self) -> bool {
+        self.trial.is_on_trial()
     }
 
     /// Records a tick's result. Once an updated CLI has had enough good ticks, starts saving it as the copy to roll

@@ -4,6 +4,7 @@
 use super::error::{AtPath as _, RollbackError};
 use super::release::{Release, UNREADABLE};
 use super::store::Store;
+use super::tools::Worked;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use zeta_bft_host::files;
@@ -25,6 +26,10 @@ pub(super) struct Record {
     /// The id of the CLI update that failed in the latest tick. A `rollback` step does nothing if another update has
     /// replaced that one, because the newer update may work.
     pub failing: Option<String>,
+    /// The tools that have worked with any release.
+    pub tools_worked: Worked,
+    /// The id of the last update in whose trial those tools failed.
+    pub tools_failed: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

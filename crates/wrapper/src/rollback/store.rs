@@ -101,7 +101,8 @@ pub(super) fn save(target: &Target, ticked: &[(PathBuf, String)]) -> Result<Opti
     tree::remove(&slot)?;
     let is_current =
         |old: &Manifest| old.fingerprint == ticked && old.cli == target.cli && old.search_path == target.search_path;
-    if previous.is_some_and(|old| is_current(&old) && store.verified(&old).is_ok()) {
+    let intact = previous.filter(is_current).and_then(|old| store.verified(&old).ok());
+    if intact.is_some_and(|trees| !can_shrink(target, &trees)) {
         return Ok(None);
     }
 
@@ -126,6 +127,12 @@ pub(super) fn save(target: &Target, ticked: &[(PathBuf, String)]) -> Result<Opti
     files::replace(&path, &serde_json::to_vec_pretty(&manifest).at(&path)?, 0o600).at(&path)?;
     tree::remove(&other_slot)?;
     Ok(Some(bytes))
+}
+
+/// Whether the copy holds a hard-linked file more than once, as copies from earlier releases of zeta-bft do.
+fn can_shrink(target: &Target, copy: &[Tree]) -> bool {
+    let Ok(installation) = Installation::scan(target) else { return false };
+    installation.parts.iter().zip(copy).any(|((_, installed), saved)| saved.shared_bytes < installed.shared_bytes)
 }
 
 fn copy(installation: &Installation, slot: &Path) -> Result<Vec<(PathBuf, String)>, RollbackError> {

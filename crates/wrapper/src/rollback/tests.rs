@@ -5,11 +5,11 @@ use super::installation::Installation;
 use super::target::{Cli, Target};
 use super::{Evidence, Keeper, Requester, record, store, tree};
 use std::fs;
-use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::PathBuf;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::{Ended, Probe, reading};
+use zeta_bft_harness::{Calls, Ended, Probe, ToolUse, reading};
 use zeta_bft_status::wrapper_notes::Stage;
 
 const PACKAGE: &str = "lib/node_modules/@v/cli";
@@ -201,6 +201,15 @@ impl<'a> Wrapper<'a> {
         blamed
     }
 
+    /// Simulates a tick that reports success after these tool calls.
+    async fn tick_with(&mut self, tools: ToolUse) -> bool {
+        self.begin().await;
+        let evidence = self.1.weigh_tools(Evidence::Good, tools);
+        let blamed = self.1.after_tick(evidence);
+        self.1.idle().await;
+        blamed
+    }
+
     fn roll_back(&self) -> String {
         super::restore(&self.0.target, Requester::Step).unwrap()
     }
@@ -349,6 +358,87 @@ async fn a_rollback_step_replaces_only_the_failed_version_and_an_operator_restor
         wrapper.tick(REFUSED).await;
     }
     assert_eq!(home.read("bin/cli"), "1.0");
+}
+
+const SHELL_WORKS: ToolUse = ToolUse { all: Calls { total: 1, failed: 0 }, shell: Calls { total: 1, failed: 0 } };
+const ONLY_READING_WORKS: ToolUse =
+    ToolUse { all: Calls { total: 2, failed: 1 }, shell: Calls { total: 1, failed: 1 } };
+
+/// Saves version 1.0 after a tick with these tool calls, installs 2.0, and restarts the wrapper.
+async fn updated_after(home: &Home, tools: ToolUse) -> Wrapper<'_> {
+    home.write("bin/cli", "1.0");
+    Wrapper::start(home).tick_with(tools).await;
+    home.write("bin/cli", "2.0");
+    Wrapper::start(home)
+}
+
+#[tokio::test]
+async fn an_update_whose_shell_fails_never_replaces_the_saved_copy() {
+    let home = Home::npm();
+    let mut wrapper = updated_after(&home, SHELL_WORKS).await;
+    assert!(wrapper.tick_with(ONLY_READING_WORKS).await);
+    for _ in 0..4 {
+        assert!(!wrapper.tick_with(ToolUse::default()).await);
+    }
+
+    assert!(wrapper.roll_back().ends_with("1.0 replaces 2.0"));
+    for tools in [SHELL_WORKS, ONLY_READING_WORKS, ONLY_READING_WORKS, ONLY_READING_WORKS] {
+        assert!(!wrapper.tick_with(tools).await);
+    }
+    assert_eq!(home.read("bin/cli"), "1.0");
+}
+
+#[tokio::test]
+async fn failing_tools_are_not_blamed_on_an_update_if_they_never_worked_or_have_worked_since() {
+    for tools in [ONLY_READING_WORKS, SHELL_WORKS] {
+        let home = Home::npm();
+        let mut wrapper = updated_after(&home, tools).await;
+        for tools in [tools, ONLY_READING_WORKS, ONLY_READING_WORKS] {
+            assert!(!wrapper.tick_with(tools).await);
+        }
+        assert!(wrapper.roll_back().ends_with("nothing was changed"));
+    }
+}
+
+#[tokio::test]
+async fn an_update_is_put_back_if_the_old_versions_tools_fail_too() {
+    let home = Home::npm();
+    let mut wrapper = updated_after(&home, SHELL_WORKS).await;
+    assert!(wrapper.tick_with(ONLY_READING_WORKS).await);
+    wrapper.roll_back();
+
+    for _ in 0..4 {
+        assert!(!wrapper.tick_with(ONLY_READING_WORKS).await);
+    }
+    assert_eq!(home.read("bin/cli"), "2.0");
+}
+
+#[test]
+fn a_hard_linked_file_is_stored_once_and_an_older_copy_shrinks() {
+    let home = Home::npm();
+    let inode = |dir: &str, name: &str| home.path(dir).join(name).metadata().unwrap().ino();
+    let is_linked = |dir: &str| inode(dir, "twin") == inode(dir, "dist/cli.js");
+    let split = |dir: &str| {
+        home.remove(&format!("{dir}/twin"));
+        home.write(&format!("{dir}/twin"), "good");
+    };
+    fs::hard_link(home.path(PACKAGE).join("dist/cli.js"), home.path(PACKAGE).join("twin")).unwrap();
+
+    home.save().unwrap();
+    assert!(is_linked("store/copy-0/0"));
+    split("store/copy-0/0");
+    home.save().unwrap();
+    assert!(is_linked("store/copy-1/0"));
+    assert_eq!(home.save().unwrap(), None);
+
+    home.write("bin/cli", "written in place");
+    restore(&home.target).unwrap();
+    assert!(is_linked(PACKAGE));
+
+    split("store/copy-1/0");
+    home.write("bin/cli", "written in place");
+    restore(&home.target).unwrap();
+    assert_eq!(home.read("bin/cli"), "good");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::error::{AtPath as _, RollbackError};
 use sha2::{Digest as _, Sha256};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
@@ -38,6 +38,7 @@ enum Entry {
         source: PathBuf,
         mode: u32,
         size: u64,
+        device: u64,
         inode: u64,
         /// The change time. The modification time is useless here, because installers set it to a fixed date.
         ctime: (i64, i64),
@@ -50,6 +51,10 @@ enum Entry {
 pub(super) struct Tree {
     entries: BTreeMap<PathBuf, Entry>,
     bytes: u64,
+    /// The device and inode of each file that has several names.
+    linked: BTreeSet<(u64, u64)>,
+    /// The bytes that hard links within the tree save. npm installs claude's binary under two names.
+    pub shared_bytes: u64,
     skips_credentials: bool,
 }
 
@@ -84,13 +89,25 @@ impl Tree {
                 Entry::Link(source.read_link().at(&source)?)
             } else if meta.is_file() {
                 let ctime = (meta.ctime(), meta.ctime_nsec());
-                Entry::File { source, mode: meta.mode() & 0o777, size: meta.len(), inode: meta.ino(), ctime }
+                Entry::File {
+                    source,
+                    mode: meta.mode() & 0o777,
+                    size: meta.len(),
+                    device: meta.dev(),
+                    inode: meta.ino(),
+                    ctime,
+                }
             } else {
                 continue;
             };
 
             self.entries.insert(name, entry);
-            self.bytes += meta.len().next_multiple_of(BLOCK);
+
+            if meta.is_file() && meta.nlink() > 1 && !self.linked.insert((meta.dev(), meta.ino())) {
+                self.shared_bytes += meta.len();
+            } else {
+                self.bytes += meta.len().next_multiple_of(BLOCK);
+            }
             check_size([&*self])?;
         }
         Ok(())
@@ -142,16 +159,24 @@ impl Tree {
         Ok(data_encoding::HEXLOWER.encode(&hash.finalize()))
     }
 
-    /// Writes a durable copy at `root`, which must not exist. Uses no hard links: an in-place update would change the
-    /// copy too.
-    pub fn copy_to(&self, root: &Path) -> Result<(), RollbackError> {
+    /// Writes a durable copy at `root`, which must not exist. Hard links within the tree stay hard links. None leads to
+    /// the original, because an in-place update would change the copy too.
+    pub(super) fn copy_to(&self, root: &Path) -> Result<(), RollbackError> {
+        let mut copies = BTreeMap::new();
         for (name, entry) in &self.entries {
             // The tree's root entry has an empty `name`, for which `root.join(name)` would add a trailing slash.
             let path: PathBuf = root.iter().chain(name).collect();
             match entry {
                 Entry::Directory => fs::DirBuilder::new().mode(0o755).create(&path).at(&path)?,
                 Entry::Link(to) => std::os::unix::fs::symlink(to, &path).at(&path)?,
-                Entry::File { source, mode, size, .. } => {
+                Entry::File { source, mode, size, device, inode, .. } => {
+                    if self.linked.contains(&(*device, *inode))
+                        && let Some(twin) = copies.insert((device, inode), path.clone())
+                        && fs::hard_link(twin, &path).is_ok()
+                    {
+                        continue;
+                    }
+
                     let mut from = files::open_plain(source).at(source)?.take(*size);
                     let mut to = File::create_new(&path).at(&path)?;
                     to.set_permissions(Permissions::from_mode(*mode)).at(&path)?;

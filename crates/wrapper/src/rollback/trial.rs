@@ -3,12 +3,14 @@
 //! * An updated CLI is on trial until it completes [`GOOD_TICKS`] good ticks with no suspect failure between them.
 //! * A suspect failure is one that a bad CLI release can cause. During a trial it counts as BROKEN and asks for a
 //!   rollback.
+//! * A tick that reports success is suspect too if its tools all failed, and have only ever worked with other releases.
 //! * If the restored version also has suspect failures before any good tick, the update was probably not the cause.
 //!   While that rollback is remembered, the same update is blamed again only if the updated CLI cannot even start.
 
 use super::record::Record;
+use super::tools::Worked;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
-use zeta_bft_harness::{Ended, Reading};
+use zeta_bft_harness::{Ended, Reading, ToolUse};
 use zeta_bft_status::wrapper_notes::{CliChange, Stage};
 
 pub(super) const GOOD_TICKS: u32 = 3;
@@ -47,12 +49,15 @@ pub(super) struct Trial {
     pub record: Record,
     good_ticks: u32,
     is_failing: bool,
+    /// The tools that have worked with the installed release.
+    tools_worked: Worked,
 }
 
 impl Trial {
     /// Records a scan of the installation. If the installation has changed, its count of good ticks starts again.
     pub fn observe(&mut self, installed: String, saved: Option<String>, record: Record) {
         if installed != self.installed {
+            self.tools_worked = Worked::default();
             self.good_ticks = 0;
             self.is_failing = false;
         }
@@ -81,6 +86,37 @@ impl Trial {
     /// Whether a CLI update that was rolled back should be installed again, because the old version fails too.
     pub fn wants_update_back(&self) -> bool {
         self.is_saved() && self.cleared().is_some()
+    }
+
+    /// Corrects the evidence of a tick that reported success by how its tools fared.
+    ///
+    /// Tools also fail for reasons outside the CLI, for example while k3s is down. After a rollback for failing tools,
+    /// the restored version therefore takes the same test.
+    pub(super) fn weigh_tools(&mut self, evidence: Evidence, tools: ToolUse) -> Evidence {
+        self.tools_worked.add(tools);
+        self.record.tools_worked.add(tools);
+        let unproven = self.record.tools_worked.without(self.tools_worked);
+        if evidence != Evidence::Good || unproven.is_empty() {
+            return evidence;
+        }
+
+        if self.is_on_trial() && unproven.fail_in(tools) {
+            self.record.tools_failed = Some(self.installed.clone());
+        }
+        let update = match &self.record.rollback {
+            _ if self.is_on_trial() => &self.installed,
+            Some(rollback) if self.is_saved() && !rollback.helped => &rollback.replaced,
+            _ => return evidence,
+        };
+
+        if self.record.tools_failed.as_ref() != Some(update) {
+            evidence
+        } else if unproven.fail_in(tools) {
+            Evidence::Suspect(Reason::TickFailed)
+        } else {
+            // A model that has given up on its tools does not show that they work.
+            Evidence::Unrelated
+        }
     }
 
     /// Counts a tick's result. Returns whether the tick failed because of the update.

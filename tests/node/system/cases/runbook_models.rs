@@ -91,6 +91,7 @@ fn a_runbook_runs_only_if_real_claude_and_codex_choose_it(stage: &'static Stage)
     assert!(!is_logged("zeta-lior", "tick failed"));
     assert_eq!(node.sh("journalctl -q -u zeta-vera -g 'asking the model' | wc -l").expect_ok(), "2");
     assert_eq!(node.ask(&["find", "/run/zeta-bft", "-name", "question-*"]), "");
+    assert_eq!(node.sh("find /var/lib/zeta /tmp -type d -name '*-question-*'").out.trim(), "");
     let ask = |user| node.exec_as(user, &["sh", "-c", ASK_OTTO]).out;
     assert!(ask("zeta-bft-otto").contains("grpc-status: 5"), "its own agent is told that there is no such question");
     assert!(ask("zeta-bft-vera").contains("grpc-status: 7"), "any other caller is denied");

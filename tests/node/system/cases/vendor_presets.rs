@@ -49,6 +49,8 @@ fn five_real_clis_report_api_failures_without_a_restart_and_a_damaged_one_is_rol
         assert!(created, "{name} has full permissions but did not run the model's shell command");
     }
     api_failures_block_without_a_restart(&node);
+    ticks_leave_no_sessions(&node);
+    only_root_and_the_personas_user_see_its_ticks(&node);
     a_damaged_cli_is_rolled_back(&node);
     Ok(())
 }
@@ -65,6 +67,32 @@ fn api_failures_block_without_a_restart(node: &Node) {
     await_all(node, "ok", "tick_ok");
     assert_eq!(invocations(), before);
     assert_eq!(PERSONAS.map(|persona| node.intents(persona.name)), [0; 5]);
+}
+
+/// Each persona has had at least six ticks. Only a running one may have a session.
+fn ticks_leave_no_sessions(node: &Node) {
+    for sessions in [
+        "otto/.claude/projects/*/*.jsonl",
+        "otto/.claude/session-env/*",
+        "lior/.gemini/tmp/*/chats/*",
+        "vera/.codex/sessions/*/*/*/*",
+        "alexa/.qwen/projects/*/chats/*",
+        "riven/.grok/sessions/*/*/",
+    ] {
+        let list = format!("ls -d /var/lib/zeta/{sessions}");
+        poll(&format!("at most one {sessions}"), || node.exec(&["sh", "-c", &list]).out.lines().count() <= 1);
+    }
+}
+
+fn only_root_and_the_personas_user_see_its_ticks(node: &Node) {
+    let explain = |user| node.exec_as(user, &["zeta-bft", "explain", "otto"]).out;
+    for user in ["root", "zeta-otto"] {
+        poll(&format!("{user} sees otto's ticks"), || explain(user).contains(" tokens, $"));
+    }
+    poll("vera is refused", || explain("zeta-vera").contains("Only root and the persona's user"));
+
+    let log = "/var/lib/zeta/otto/.local/state/zeta-bft-last-ticks/otto/otto.json";
+    assert_eq!(node.ask(&["stat", "--format=%U %a", log]).trim(), "zeta-otto 600");
 }
 
 fn a_damaged_cli_is_rolled_back(node: &Node) {

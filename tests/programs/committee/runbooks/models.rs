@@ -1,6 +1,7 @@
 //! Tests runbooks that models choose. Shell scripts stand in for the models.
 
 use super::*;
+use std::os::unix::fs::PermissionsExt as _;
 
 fn choose(runbook: &str, why: &str) -> String {
     format!("printf '%s\\n' '{}'", json!({ "runbook": runbook, "why": why }))
@@ -117,4 +118,25 @@ fn nothing_runs_if_both_choose_a_runbook_whose_precondition_is_false() {
         set_answer(&node, persona, &choose("unfit", "Try it."));
     }
     assert_has(&page_without_agreement(&node), &["otto: invalid answer", "vera: invalid answer"]);
+}
+
+#[test]
+fn a_question_turns_the_clis_self_update_off() {
+    let clis = [("otto", "kiro-cli", "KIRO_NO_AUTO_UPDATE=1"), ("vera", "agy", "AGY_CLI_DISABLE_AUTO_UPDATE=true")];
+    let folder = TestDir::new();
+    let mut config = config(&folder).with(ONE_STEP).with(&runbook(&folder, "clear-lock", "models", FIX));
+    for (persona, name, _) in clis {
+        let program = folder.file(name);
+        let script = "#!/bin/sh\ntest -n \"$ZETA_BFT_QUESTION\" || exec date\nenv | grep UPDATE >\"$0.env\"\n";
+        std::fs::write(&program, script).unwrap();
+        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
+        config = config.persona(persona, format!("command = ['{program}']\ntick_interval = '1s'\n"));
+    }
+
+    let node = folder.up(&config, &[]);
+    lock(&node);
+    for (_, name, switch) in clis {
+        let env = node.file(&format!("{name}.env"));
+        node.wait_until(PATIENCE * 2, switch, || std::fs::read_to_string(&env).is_ok_and(|env| env.contains(switch)));
+    }
 }

@@ -1,0 +1,206 @@
+//! How to keep each CLI from storing a session, and which files it leaves nevertheless.
+//!
+//! The paths were observed with the versions in docs/vendor-clis.md. agy's come from
+//! <https://github.com/tenequm/pond/issues/201> and <https://github.com/subinium/agf/pull/95>. kiro's are unknown.
+
+use super::adapter::option_words;
+use super::error_text::has_transcript;
+use super::pattern::Pattern;
+use super::{Capture, Harness};
+
+/// Arguments with which a command goes on with a session, names one for later, or stores it on purpose.
+const SESSION_ARGUMENTS: &[&str] = &[
+    "--continue",
+    "--conversation",
+    "--fork-session",
+    "--from-pr",
+    "--resume",
+    "--session-file",
+    "--session-id",
+    "--teleport",
+    "--chat-recording",
+    "fork",
+    "resume",
+];
+static USAGE_ERROR: Pattern =
+    Pattern::new(r"^(error: )?(unknown|unexpected|unrecognized|found|the) (option|argument|flag)|^error: --");
+
+/// A directory in which a CLI stores sessions.
+#[derive(Debug)]
+pub struct Storage {
+    /// The environment variables that move the directory, in order of precedence.
+    pub variables: &'static [&'static str],
+    /// The directory without those variables. A relative path is in the home directory.
+    pub default: &'static str,
+    /// The files of a session. `*` stands for any part of a name, `{id}` for the session's id, and `{short}` for the
+    /// id's first group.
+    pub sessions: &'static [&'static str],
+    /// What the CLI creates for each working directory. `{dir}` stands for that directory's name.
+    pub projects: &'static [&'static str],
+}
+
+pub const fn storage(cli: Harness) -> &'static [Storage] {
+    match cli {
+        Harness::Claude => &[
+            Storage {
+                variables: &["CLAUDE_CONFIG_DIR"],
+                default: ".claude",
+                sessions: &[
+                    "projects/*/{id}.jsonl",
+                    "projects/*/{id}",
+                    "session-env/{id}",
+                    "telemetry/1p_failed_events.{id}.*",
+                ],
+                projects: &["projects/*{dir}"],
+            },
+            Storage {
+                variables: &["CLAUDE_CODE_TMPDIR", "TMPDIR"],
+                default: "/tmp",
+                sessions: &["claude-*/*/{id}"],
+                projects: &["claude-*/*{dir}"],
+            },
+        ],
+        Harness::Codex => &[Storage {
+            variables: &["CODEX_HOME"],
+            default: ".codex",
+            sessions: &["sessions/*/*/*/rollout-*-{id}.jsonl"],
+            projects: &[],
+        }],
+        Harness::Gemini => &[Storage {
+            variables: &["GEMINI_CLI_HOME"],
+            default: ".",
+            sessions: &[".gemini/tmp/*/chats/session-*-{short}.jsonl", ".gemini/tmp/*/chats/session-*-{short}.json"],
+            projects: &[],
+        }],
+        Harness::Qwen => &[Storage {
+            variables: &["QWEN_RUNTIME_DIR", "QWEN_HOME"],
+            default: ".qwen",
+            sessions: &["projects/*/chats/{id}.jsonl"],
+            projects: &["projects/*{dir}"],
+        }],
+        Harness::Grok => &[Storage {
+            variables: &["GROK_HOME"],
+            default: ".grok",
+            sessions: &["sessions/*/{id}"],
+            projects: &["sessions/*{dir}"],
+        }],
+        Harness::Agy => &[Storage {
+            variables: &[],
+            default: ".gemini/antigravity-cli",
+            sessions: &["conversations/{id}.*", "brain/{id}"],
+            projects: &[],
+        }],
+        Harness::Kiro => &[],
+    }
+}
+
+/// Whether this command line of `cli` relies on stored sessions.
+pub fn are_used_by(cli: Harness, argv: &[String]) -> bool {
+    let short_flags: &[char] = match cli {
+        // codex resumes with a subcommand. Its `-c` sets an option.
+        Harness::Codex => &[],
+        Harness::Grok => &['c', 'r', 's'],
+        _ => &['c', 'r'],
+    };
+    let has_short_flag =
+        |word: &str| word.strip_prefix('-').is_some_and(|flags| !flags.starts_with('-') && flags.contains(short_flags));
+
+    option_words(argv).into_iter().any(|word| SESSION_ARGUMENTS.contains(&word) || has_short_flag(word))
+}
+
+/// The flags that stop `cli` from storing a session. If the output may not tell the session's id, they also set it to
+/// `id`, so that the session's files can be found.
+pub fn flags(cli: Harness, argv: &[String], id: &str) -> Vec<String> {
+    let words = option_words(argv);
+    let has = |names: &[&str]| names.iter().any(|name| words.contains(name));
+    let is_plain = !cli.adapter().selects_json(argv);
+
+    let (switch, sets_id) = match cli {
+        Harness::Claude if has(&["--print", "-p"]) => (Some("--no-session-persistence"), is_plain),
+        Harness::Codex if has(&["exec", "e"]) => (Some("--ephemeral"), false),
+        Harness::Qwen => (Some("--chat-recording=false"), false),
+        Harness::Gemini => (None, is_plain),
+        // grok prints the id only when it succeeds.
+        Harness::Grok => (None, true),
+        _ => (None, false),
+    };
+
+    let switch = switch.filter(|switch| !words.contains(switch)).map(str::to_owned);
+    switch.into_iter().chain(sets_id.then(|| format!("--session-id={id}"))).collect()
+}
+
+/// Inserts `flags` before a preset's prompt, or else at the end.
+pub fn with_flags(cli: Harness, argv: &[String], flags: &[String]) -> Vec<String> {
+    let prompt_flag = cli.adapter().prompt_flag;
+    let starts_prompt = |word: &String| word == "--" || (prompt_flag.ends_with('=') && word.starts_with(prompt_flag));
+    let (options, prompt) = argv.split_at(argv.iter().position(starts_prompt).unwrap_or(argv.len()));
+
+    [options, flags, prompt].concat()
+}
+
+/// Whether the CLI rejected one of `flags` before it did anything, as a release that lacks the flag does.
+pub fn rejects(cli: Harness, capture: &Capture, flags: &[String]) -> bool {
+    if capture.last_event.is_some() || has_transcript(cli.adapter(), capture.stderr()) {
+        return false;
+    }
+
+    let names: Vec<_> = flags.iter().filter_map(|flag| flag.trim_start_matches('-').split('=').next()).collect();
+    let rejects = |line: &String| names.iter().any(|name| line.contains(name)) && USAGE_ERROR.is_match(line);
+    capture.stderr().lines().iter().any(rejects)
+}
+
+/// Whether `id` is a UUID. Nothing else that a CLI prints may become part of a path.
+pub(super) fn is_id(id: &str) -> bool {
+    id.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && id.chars().all(|c| c == '-' || c.is_ascii_hexdigit())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> (Harness, Vec<String>) {
+        let argv: Vec<_> = line.split(' ').map(str::to_owned).collect();
+        (Harness::of_command(&argv).unwrap(), argv)
+    }
+
+    #[test]
+    fn a_command_that_resumes_or_names_a_session_is_recognised() {
+        for line in ["claude -pc go", "claude --resume=a", "codex exec resume --last", "gemini -r latest", "grok -s a"]
+        {
+            let (cli, argv) = parse(line);
+            assert!(are_used_by(cli, &argv), "{line}");
+        }
+    }
+
+    #[test]
+    fn the_flags_never_separate_an_option_from_its_value() {
+        for (line, expected) in [
+            ("claude -p go", "claude -p go --no-session-persistence --session-id=ID"),
+            ("codex exec -c a=b -- resume", "codex exec -c a=b --ephemeral -- resume"),
+            ("codex exec --ephemeral go", "codex exec --ephemeral go"),
+            ("qwen --prompt=go", "qwen --chat-recording=false --prompt=go"),
+            ("gemini -p go", "gemini -p go --session-id=ID"),
+            ("grok --single=go", "grok --session-id=ID --single=go"),
+        ] {
+            let (cli, argv) = parse(line);
+            assert!(!are_used_by(cli, &argv), "{line}");
+            assert_eq!(with_flags(cli, &argv, &flags(cli, &argv, "ID")).join(" "), expected);
+        }
+    }
+
+    #[test]
+    fn only_a_usage_error_rejects_a_flag() {
+        for (line, stderr, expected) in [
+            ("claude -p", "error: unknown option '--no-session-persistence'", true),
+            ("codex exec", "error: unexpected argument '--ephemeral' found", true),
+            ("qwen", "Unknown arguments: chat-recording, chatRecording", true),
+            ("codex exec", "error: unexpected argument '--typo' found\n  --ephemeral", false),
+            ("codex exec", "user\ngo\nexec\nerror: unknown flag: --ephemeral", false),
+        ] {
+            let (cli, argv) = parse(line);
+            let mut capture = Capture::default();
+            capture.push_stderr(stderr.as_bytes());
+            assert_eq!(rejects(cli, &capture, &flags(cli, &argv, "ID")), expected, "{stderr}");
+        }
+    }
+}
