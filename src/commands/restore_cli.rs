@@ -14,12 +14,15 @@ pub(super) struct Args {
     /// The persona whose CLI is restored.
     #[arg(value_parser = PersonaId::new)]
     persona: PersonaId,
+    /// Restore the CLI's damaged settings files instead of its installation.
+    #[arg(long = "settings")]
+    only_settings: bool,
     /// Run as a repair step.
     #[arg(long, hide = true)]
     step: bool,
 }
 
-pub(super) fn run(paths: &Paths, Args { persona, step }: &Args) -> Result<ExitCode, Failure> {
+pub(super) fn run(paths: &Paths, Args { persona, only_settings, step }: &Args) -> Result<ExitCode, Failure> {
     let settings = config::load(paths).map_err(super::misconfigured)?;
     if !settings.personas.contains_key(persona) {
         return Err(Failure::new(format!("persona `{persona}` is not configured")));
@@ -32,6 +35,21 @@ pub(super) fn run(paths: &Paths, Args { persona, step }: &Args) -> Result<ExitCo
         return Err(Failure::new(format!("only the user of {persona} (uid {uid}) may restore its CLI"))
             .hint(format!("run this command with `sudo -u '#{uid}'`")));
     }
-    say!("{}", rollback::restore(&target, if *step { Requester::Step } else { Requester::Operator })?);
+
+    let done = if *only_settings {
+        rollback::restore_settings(&target, Requester::Operator)?.ok_or_else(|| {
+            Failure::new(format!("the last tick of {persona} found no damaged settings that can be restored"))
+                .hint(format!("see `zeta-bft explain {persona}`"))
+        })?
+    } else if *step {
+        // Settings go first and alone, because an update may work once they are restored.
+        match rollback::restore_settings(&target, Requester::Step)? {
+            Some(done) => done,
+            None => rollback::restore(&target, Requester::Step)?,
+        }
+    } else {
+        rollback::restore(&target, Requester::Operator)?
+    };
+    say!("{done}");
     Ok(ExitCode::SUCCESS)
 }

@@ -56,6 +56,7 @@ pub(super) struct PersonaFragment {
     pub extra_args: Written<Vec<String>>,
     pub blocked_retry_max: Written<Length>,
     pub install_paths: Written<Vec<String>>,
+    pub settings_files: Written<Vec<String>>,
     pub probe: Written<Vec<String>>,
     pub tick_interval: Written<Length>,
     pub tick_limit: Written<Length>,

@@ -59,6 +59,7 @@ pub struct PersonaKeys<'a> {
     pub extra_args: &'a Written<Vec<String>>,
     pub blocked_retry_max: &'a Written<Length>,
     pub install_paths: &'a Written<Vec<String>>,
+    pub settings_files: &'a Written<Vec<String>>,
     pub probe: &'a Written<Vec<String>>,
     pub tick_interval: &'a Written<Length>,
     pub tick_limit: &'a Written<Length>,
@@ -114,7 +115,8 @@ pub fn persona(
         patterns: [configured_patterns(keys)?, default_patterns(vendor.as_str())].concat(),
         probe: keys.get(|p| p.probe).map_or(Ok(tick.default_probe), optional_command)?,
         blocked_retry_max: duration(keys.get(|p| p.blocked_retry_max), BLOCKED_RETRY_MAX, INTERVALS)?,
-        install_paths: keys.get(|p| p.install_paths).map_or(Ok(Vec::new()), install_paths)?,
+        install_paths: keys.get(|p| p.install_paths).map_or(Ok(Vec::new()), absolute_paths)?,
+        settings_files: keys.get(|p| p.settings_files).map_or(Ok(Vec::new()), absolute_paths)?,
         work: work::settings(keys, &tick.argv)?,
         tick_interval: duration(keys.get(|p| p.tick_interval), TICK_INTERVAL, INTERVALS)?,
         tick_limit: duration(keys.get(|p| p.tick_limit), TICK_LIMIT, TICK_LIMITS)?,
@@ -134,7 +136,7 @@ fn optional_command(at: At<'_, Vec<String>>) -> Result<Option<Vec<String>>, Conf
     (!at.value.is_empty()).then(|| at.command()).transpose()
 }
 
-fn install_paths(at: At<'_, Vec<String>>) -> Result<Vec<PathBuf>, ConfigError> {
+fn absolute_paths(at: At<'_, Vec<String>>) -> Result<Vec<PathBuf>, ConfigError> {
     let checked =
         at.value.iter().map(|path| check_normal(path.strip_suffix('/').unwrap_or(path)).map(|()| path.into()));
     checked.collect::<Result<_, _>>().or_else(|error| at.refuse(error.to_string()))

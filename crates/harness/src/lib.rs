@@ -30,6 +30,7 @@ mod resume;
 mod script;
 pub mod sessions;
 pub mod settings;
+pub mod settings_files;
 mod tail;
 mod tool_use;
 mod usage;

@@ -30,6 +30,8 @@ pub struct PersonaSettings {
     pub patterns: Vec<FaultPattern>,
     /// The files and directories of the CLI's installation; discovered from the program when empty.
     pub install_paths: Vec<PathBuf>,
+    /// Settings files that a rollback restores, in addition to the preset's.
+    pub settings_files: Vec<PathBuf>,
     pub work: WorkSettings,
     pub agent_metrics: SocketAddr,
     pub wrapper_metrics: SocketAddr,

@@ -19,7 +19,8 @@ use zeta_bft_settings::duration::span;
 use zeta_bft_status::advice;
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Assessment, Health};
-use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::problems::wrappers::of_settings;
+use zeta_bft_status::problems::{Kind, Problem, Severity, next_steps};
 use zeta_bft_status::runbooks::progress;
 use zeta_bft_status::site::Site;
 use zeta_bft_status::wording;
@@ -141,13 +142,18 @@ impl Report {
 
         let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == "persona" && subject.pid.is_some());
         report.notes = persona.as_ref().and_then(|persona| Notes::read(paths, persona)).unwrap_or_default();
-        if let Some((persona, cli)) =
-            persona.zip(report.notes.cli.as_ref().filter(|cli| cli.stage == Stage::FailsOnTrial))
-        {
+        if let Some(persona) = &persona {
             let configured = policy.as_ref().and_then(|policy| policy.subject(&policy.named(&subject.name).ok()?));
-            let restore = cli.next_step(&persona, configured.and_then(|own| own.uid).filter(|_| site.on_systemd));
-            site.bad_updates.extend(restore.map(|restore| (subject.name.clone(), restore)));
+            let uid = configured.and_then(|own| own.uid).filter(|_| site.on_systemd);
+            let bad_update = report.notes.cli.as_ref().filter(|cli| cli.stage == Stage::FailsOnTrial);
+            site.bad_updates
+                .extend(bad_update.and_then(|cli| Some((subject.name.clone(), cli.next_step(persona, uid)?))));
+
+            let settings: Vec<_> = report.notes.settings.iter().map(|note| of_settings(persona, note, uid)).collect();
+            site.bad_updates.extend(next_steps(&settings, Kind::BadUpdate));
+            site.damaged_settings = next_steps(&settings, Kind::SettingsDamaged);
         }
+
         report.repair = wording::repair_at(view, subject, &site);
         let found = if is_frozen { found.of_frozen_unit() } else { found };
         let for_stall = report.notes.stall.map(|_| Stall::NEXT_STEP.to_owned());
@@ -176,7 +182,10 @@ impl Report {
     fn add_listed(&mut self, found: Assessment, problems: &[Problem]) {
         let is_hidden_fault = |problem: &&Problem| {
             matches!(found.health, Health::Ok | Health::Unknown)
-                && matches!(problem.kind, Kind::TicksFail | Kind::Credential | Kind::CheckFails | Kind::Stalled)
+                && matches!(
+                    problem.kind,
+                    Kind::TicksFail | Kind::Credential | Kind::CheckFails | Kind::Stalled | Kind::SettingsDamaged
+                )
                 && problem.severity > Severity::Notice
         };
         let Some(problem) = problems.iter().find(is_hidden_fault) else {
@@ -229,7 +238,7 @@ impl Report {
         let exit = self.exit_code.map(|code| format!("status {code}"));
         let exit = exit.or_else(|| self.signal.map(|signal| format!("killed by signal {signal}")));
         let error = self.error_line.as_ref().map(|line| format!("\"{line}\""));
-        let Notes { cli, stall, idle, failed_check, same_answers, .. } = &self.notes;
+        let Notes { cli, settings, stall, idle, failed_check, same_answers, .. } = &self.notes;
         let hint = same_answers.map(|count| {
             format!("its last {count} ticks gave the same answer and called no tool. To detect a stall, set `progress`")
         });

@@ -76,6 +76,9 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
     if let Some(restore) = site.bad_updates.get(name).filter(|_| is_unattended && ticks_fail) {
         return Some(restore.clone());
     }
+    if let Some(step) = site.damaged_settings.get(name).filter(|_| found.reason == Some(Reason::Setup)) {
+        return Some(step.clone());
+    }
 
     Some(match (found.health, found.reason) {
         (Health::Ok, _) => return None,

@@ -35,6 +35,7 @@ closed_set!(
         CheckFails = "check_fails",
         TicksFail = "ticks_fail",
         Stalled = "stalled",
+        Settings = "settings",
         PostsUnstaffed = "posts_unstaffed",
         FewVendors = "few_vendors",
         EvictionNear = "eviction_near",
@@ -220,7 +221,7 @@ impl Case<'_> {
 
             // Personas and guard posts.
             Cause::TicksFail => Rule::listed(Critical, ERROR_GRACE, Hourly, Unlisted),
-            Cause::Stalled => Rule::listed(Warning, Duration::ZERO, Daily, Unlisted),
+            Cause::Stalled | Cause::Settings => Rule::listed(Warning, Duration::ZERO, Daily, Unlisted),
             Cause::PostsUnstaffed if self.is_error => {
                 Rule::listed(Critical, seconds(10), Hourly, Staffed).calm_for(minutes(1))
             }

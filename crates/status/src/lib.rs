@@ -17,6 +17,7 @@ pub mod receipts;
 pub mod recent_ticks;
 pub mod results;
 pub mod runbooks;
+pub mod settings_note;
 pub mod site;
 pub mod staffing;
 pub mod step_names;

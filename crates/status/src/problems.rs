@@ -31,11 +31,12 @@ mod overrides;
 mod pages;
 pub mod slowness;
 pub mod ticks;
-mod wrappers;
+pub mod wrappers;
 
 use crate::attention::Attention;
 use crate::causes::Cause;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::policy::Policy;
@@ -87,8 +88,10 @@ closed_set!(
         TicksFail = "ticks_fail",
         /// A configured credential fails, or a certificate expires soon.
         Credential = "credential",
-        /// The persona's ticks have failed since its CLI changed.
+        /// The persona's ticks have failed since its CLI or its settings changed.
         BadUpdate = "bad_update",
+        /// A settings file of the persona's CLI is damaged, and only the operator may restore it.
+        SettingsDamaged = "settings_damaged",
         Blocked = "blocked",
         Stalled = "stalled",
         /// The k3s node is short of disk space, memory or another resource, or soon will be.
@@ -120,6 +123,7 @@ closed_set!(
         Starting = "starting",
         /// A persona's CLI was recently updated and is still being evaluated, or was rolled back.
         CliChanged = "cli_changed",
+        SettingsRestored = "settings_restored",
         Idle = "idle",
         /// A problem that fits no other kind, such as an unknown kind from a warden of another version.
         #[serde(other)]
@@ -249,6 +253,12 @@ impl Problem {
 /// Puts the most important problem first.
 pub fn sort(problems: &mut [Problem]) {
     problems.sort_by_key(|problem| (std::cmp::Reverse(problem.severity), problem.kind));
+}
+
+/// The next steps of the problems of one kind, by subject.
+pub fn next_steps(problems: &[Problem], kind: Kind) -> BTreeMap<String, String> {
+    let of_kind = problems.iter().filter(|problem| problem.kind == kind);
+    of_kind.filter_map(|problem| problem.subject.clone().zip(problem.next_step.clone())).collect()
 }
 
 /// An RFC 3339 time as Unix milliseconds.

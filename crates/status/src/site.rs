@@ -18,6 +18,8 @@ pub struct Site {
     pub executor_down: Option<String>,
     /// Rollback instructions for each persona whose ticks have failed since its CLI changed.
     pub bad_updates: BTreeMap<String, String>,
+    /// The next step for each persona whose damaged settings wait for the operator.
+    pub damaged_settings: BTreeMap<String, String>,
     pub runbooks: Status,
     pub steps: StepNames,
     subjects: BTreeMap<String, Subject>,
@@ -49,6 +51,7 @@ impl Site {
             on_systemd,
             executor_down: executor_down(paths),
             bad_updates: BTreeMap::new(),
+            damaged_settings: BTreeMap::new(),
             runbooks,
             steps,
             subjects,

@@ -54,8 +54,8 @@ impl Tracker {
         let mut state = self.state();
         let executor = problems.iter().find(|problem| problem.kind == Kind::ExecutorDown);
         state.site.executor_down = executor.and_then(|problem| problem.next_step.clone());
-        let bad_updates = problems.iter().filter(|problem| problem.kind == Kind::BadUpdate);
-        state.site.bad_updates = bad_updates.filter_map(|bad| bad.subject.clone().zip(bad.next_step.clone())).collect();
+        state.site.bad_updates = super::problems::next_steps(&problems, Kind::BadUpdate);
+        state.site.damaged_settings = super::problems::next_steps(&problems, Kind::SettingsDamaged);
         state.surveyed = Some(problems);
     }
 

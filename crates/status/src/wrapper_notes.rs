@@ -3,6 +3,7 @@
 //! The notes are for display and never reach a vote. The persona's user can write the file, so its text is untrusted.
 
 use crate::recent_ticks::FailingTicks;
+use crate::settings_note::SettingsNote;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io;
@@ -17,6 +18,9 @@ const MAX_BYTES: u64 = 4096;
 #[serde(default)]
 pub struct Notes {
     pub cli: Option<CliChange>,
+    /// At most one note on damage, and one on a restore.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub settings: Vec<SettingsNote>,
     pub stall: Option<Stall>,
     pub obstacle: Option<Obstacle>,
     /// Why ticks are being skipped.
@@ -93,6 +97,8 @@ impl Notes {
         let versions = notes.cli.iter_mut().flat_map(|cli| [&mut cli.new_version, &mut cli.old_version]);
         let tick_error = notes.failing_ticks.iter_mut().flat_map(|ticks| &mut ticks.error);
         versions.chain(&mut notes.failed_check).chain(tick_error).for_each(|text| *text = untrusted::line(text));
+        notes.settings.truncate(2);
+        notes.settings.iter_mut().for_each(SettingsNote::sanitise);
         Some(notes)
     }
 
@@ -101,18 +107,19 @@ impl Notes {
     }
 }
 
+/// The command that restores a persona's CLI. `uid` is the persona's user, or `None` under `up`.
+pub(crate) fn restore_cli(persona: &PersonaId, uid: Option<u32>) -> String {
+    let user = |uid| uzers::get_user_by_uid(uid).map_or(format!("'#{uid}'"), |user| user.name().display().to_string());
+    let sudo = uid.map(|uid| format!("sudo -u {} ", user(uid))).unwrap_or_default();
+    format!("{sudo}zeta-bft restore-cli {persona}")
+}
+
 impl CliChange {
     /// The operator's next step, if any. `uid` is the persona's user, or `None` under `up`.
     pub fn next_step(&self, persona: &PersonaId, uid: Option<u32>) -> Option<String> {
         match self.stage {
             Stage::OnTrial { .. } | Stage::RolledBack { .. } => None,
-            Stage::FailsOnTrial => {
-                let user = |uid| {
-                    uzers::get_user_by_uid(uid).map_or(format!("'#{uid}'"), |user| user.name().display().to_string())
-                };
-                let sudo = uid.map(|uid| format!("sudo -u {} ", user(uid))).unwrap_or_default();
-                Some(format!("To roll the CLI back yourself, run `{sudo}zeta-bft restore-cli {persona}`."))
-            }
+            Stage::FailsOnTrial => Some(format!("To roll the CLI back yourself, run `{}`.", restore_cli(persona, uid))),
             Stage::OldFailsToo { .. } => {
                 Some("Fix what the CLI's error reports, or install a later release of it.".to_owned())
             }

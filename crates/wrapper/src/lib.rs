@@ -14,6 +14,7 @@
 //! * If a tick removes the wrapper's socket, the wrapper exits before the next tick so that it is restarted.
 
 mod backoff;
+mod blame;
 mod challenge;
 mod host;
 mod memory;

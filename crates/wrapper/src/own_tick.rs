@@ -2,28 +2,32 @@
 //! made progress. After a CLI update, the tick's result also helps to decide whether the new version works.
 
 use super::process::Runner;
-use super::rollback::Evidence;
+use super::rollback::TickResult;
 use super::tick::{Finished, Job, Tick, TickLoop};
 use super::{probe, repair, until};
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_core::protocol::markers::{Cli, CliReport as _};
-use zeta_bft_harness::{Probe, Report, configured_patterns, reading};
+use zeta_bft_harness::{Probe, Report, reading};
 use zeta_bft_host::clock;
 use zeta_bft_status::wrapper_notes::Notes;
 
 impl TickLoop {
     /// Runs the tick and publishes its result. `None` if the job is stopped first.
     pub async fn own_tick(&mut self, job: &Job<'_>, under_repair: &str) -> Option<Tick> {
+        self.review_settings(job).await;
+
         let mut env = job.env.to_vec();
         env.extend(self.keeper.update_hold().await);
-        let stall = self.work.stall_notice();
-        env.extend(stall.iter().map(|notice| ("ZETA_BFT_STALLED".to_owned(), notice.into())));
         let mut argv = job.argv.to_vec();
-        if let Some((prompt, notice)) =
-            argv.last_mut().zip(stall).filter(|_| self.config.settings.work.ends_with_prompt)
-        {
-            *prompt = format!("{prompt}\n\n{notice}");
+        let notices =
+            [("ZETA_BFT_STALLED", self.work.stall_notice()), ("ZETA_BFT_RESTORED", self.keeper.settings.notice())];
+        for (variable, notice) in notices {
+            let Some(notice) = notice else { continue };
+            if let Some(prompt) = argv.last_mut().filter(|_| self.config.settings.work.ends_with_prompt) {
+                *prompt = format!("{prompt}\n\n{notice}");
+            }
+            env.push((variable.to_owned(), notice.into()));
         }
+
         let job = Job { argv: &argv, env: &env, ..*job };
         let working_dir = self.config.settings.working_dir.clone();
         let runner = job.runner(working_dir.as_deref(), under_repair);
@@ -31,9 +35,16 @@ impl TickLoop {
         let tick = if self.work.begin(&runner).await? {
             let number = self.progress.begin(clock::now());
             self.identify_cli(&job, &runner).await?;
-            let mut finished = self.tick(&job, number, under_repair).await?;
+
+            // Read the settings again, because an edit during the checks above is not the persona's.
+            self.keeper.settings.before_tick().await;
+            let Some(mut finished) = self.tick(&job, number, under_repair).await else {
+                self.keeper.settings.after_tick(TickResult::Unrelated).await;
+                return None;
+            };
+
             self.find_obstacle(&job, &runner, &mut finished).await;
-            self.apply_trial(&mut finished);
+            self.apply_trial(&mut finished).await;
             Tick::Ran(Box::new(finished))
         } else {
             self.skip(&job, &runner).await?
@@ -68,25 +79,14 @@ impl TickLoop {
         Some(())
     }
 
-    fn apply_trial(&mut self, Finished { end, report, ended, tools, obstacle, .. }: &mut Finished) {
-        // If a configured pattern matches the error, the cause is outside the CLI, so do not blame a CLI update.
-        let configured = configured_patterns(&self.config.settings.patterns);
-        let is_explained = report.error_line.as_ref().is_some_and(|line| {
-            configured.filter(|pattern| pattern.reason == end.reason).any(|pattern| pattern.regex.is_match(line))
-        });
-        let is_unrelated = is_explained || obstacle.is_some();
-        let evidence = if is_unrelated { Evidence::Unrelated } else { Evidence::of(report.reading, *ended) };
-        let evidence = self.keeper.weigh_tools(evidence, *tools);
+    /// Learns of a restore of the settings, and undoes it if it did not help.
+    async fn review_settings(&mut self, job: &Job<'_>) {
+        let settings = &mut self.keeper.settings;
+        settings.before_tick().await;
 
-        if let (true, Evidence::Suspect(reason)) = (self.keeper.after_tick(evidence), evidence) {
-            let calls = if tools.all.all_failed() { "tool call" } else { "shell command" };
-            report
-                .error_line
-                .get_or_insert_with(|| format!("every {calls} failed, and none has worked since the update"));
-            report.reading = reading::broken(reason);
-            end.fault = report.reading.fault;
-            end.reason = reason;
-            end.set_cli(Cli::OnTrial);
+        let inspect = self.config.paths.inspect_socket();
+        if settings.wants_rejected_back() && repair::is_allowed(&inspect, job.persona.as_str()).await {
+            settings.put_rejected_back().await;
         }
     }
 
@@ -117,6 +117,7 @@ impl TickLoop {
     pub async fn write_notes(&mut self) {
         let notes = Notes {
             cli: self.keeper.note(),
+            settings: self.keeper.settings.notes(),
             obstacle: self.obstacle,
             failing_ticks: self.recent.report(),
             ..self.work.notes()
@@ -130,6 +131,12 @@ impl TickLoop {
         {
             tracing::info!(%persona, "CLI: {change}");
         }
+        for note in &notes.settings {
+            if self.notes.as_ref().is_none_or(|old| !old.settings.contains(note)) {
+                tracing::warn!(%persona, "settings: {note}");
+            }
+        }
+
         match tokio::task::spawn_blocking(move || notes.write(&paths, &persona).map(|()| notes)).await {
             Ok(Ok(notes)) => self.notes = Some(notes),
             Ok(Err(error)) => {

@@ -7,6 +7,7 @@
 //!   (hoisted) are restored inside the package.
 //! * A copy is valid once the manifest file lists it. A restore verifies the copy's checksum before it replaces
 //!   anything.
+//! * The CLI's [`settings`] have copies too, which the same step restores first.
 
 mod error;
 mod installation;
@@ -16,6 +17,7 @@ mod program;
 mod record;
 mod release;
 mod restore;
+mod settings;
 mod store;
 mod target;
 #[cfg(test)]
@@ -29,5 +31,7 @@ pub use error::RollbackError;
 pub use installation::check;
 pub use keeper::Keeper;
 pub use restore::{Requester, restore};
+pub use settings::restore_settings;
+pub(super) use settings::{Blame, TickResult};
 pub use target::{Members, Target};
 pub(super) use trial::Evidence;

@@ -22,6 +22,8 @@ use zeta_bft_status::wrapper_notes::{Notes, Obstacle};
 
 /// How long a CLI may take to exit after reporting success, capped at a tenth of the tick limit.
 const EXIT_GRACE: Duration = Duration::from_secs(15);
+/// How many lines at the end of stderr are searched for the name of a settings file.
+const STDERR_LINES: usize = 10;
 
 pub(super) struct Job<'a> {
     pub persona: &'a PersonaId,
@@ -56,6 +58,8 @@ pub(super) struct Finished {
     /// The number of tool calls; `None` if the output format omits them.
     pub tool_calls: Option<u32>,
     pub tools: ToolUse,
+    /// The last lines of stderr, if the tick failed.
+    pub stderr_end: String,
     /// `answer`, or the start of a plain command's output.
     pub shown_answer: String,
     /// The lock files that the tick complained about.
@@ -75,6 +79,7 @@ impl Finished {
     fn of(number: u64, run: &Run, report: Report) -> Self {
         let answer = run.capture.answer().to_owned();
         let tool_calls = run.capture.tool_calls();
+        let stderr = report.reading.fault.map(|_| run.capture.stderr().lines()).unwrap_or_default();
         let end = TickEnd {
             number,
             began_at: run.began_at,
@@ -91,6 +96,7 @@ impl Finished {
             report,
             answer,
             tool_calls,
+            stderr_end: stderr[stderr.len().saturating_sub(STDERR_LINES)..].join("\n"),
             tools: run.capture.tool_use(),
             shown_answer: run.capture.shown_answer(),
             locks: run.capture.locks(),
@@ -141,6 +147,8 @@ impl TickLoop {
             self.write_notes().await;
 
             let reading = match tick {
+                // Do not back off, so that the operator's fix of the settings takes effect soon.
+                _ if self.keeper.settings.needs_operator() => reading::GOOD,
                 Tick::Ran(finished) => finished.report.reading,
                 Tick::Skipped => reading::GOOD,
             };

@@ -104,7 +104,7 @@ impl PersonaSettings {
         convert! { self => harness::PersonaSettings {
             vendor, command, probe, tick_interval, tick_limit, working_dir, patterns, agent_metrics, wrapper_metrics;
             harness: None, blocked_retry_max: BLOCKED_RETRY_MAX, install_paths: Vec::new(), work: Default::default(),
-            overridden: Vec::new(), keep_sessions: true
+            settings_files: Vec::new(), overridden: Vec::new(), keep_sessions: true
         } }
     }
 }

@@ -26,6 +26,7 @@ mod progress;
 mod quorum;
 mod rollback;
 mod runbooks;
+mod settings;
 mod shutdown;
 mod snapshots;
 mod terminal;

@@ -389,6 +389,8 @@ impl Up {
         let log = dir.join("stderr");
         let stderr = File::options().create(true).append(true).open(&log).unwrap();
         let mut up = command(dir);
+        // A wrapper copies and restores the CLI settings in its home, which must not be the developer's.
+        up.env("HOME", dir).env_remove("CLAUDE_CONFIG_DIR").env_remove("CODEX_HOME");
         up.envs(log_filter.map(|filter| ("RUST_LOG", filter)));
         up.arg("up").args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
         let mut child = up.spawn().unwrap();

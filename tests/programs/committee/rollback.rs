@@ -11,7 +11,7 @@ const LADDER: &str =
 
 /// The start of the shell script that fakes each CLI release. It logs each tick. It fails with an API error if a file
 /// named `quota`, `refuse` or `retired-VERSION` exists. Like claude, it updates itself to `latest` unless
-/// `DISABLE_AUTOUPDATER` is set.
+/// `DISABLE_AUTOUPDATER` is set. It rejects a damaged `cli.json`, and runs the script `next` once.
 const PRELUDE: &str = r#"
 result() { echo '{"type":"result","subtype":"success","session_id":"s",'"$1}"; }
 refuse() { result '"is_error":true,"num_turns":1,"result":"API Error: '"$1"'"'; exit 1; }
@@ -25,19 +25,22 @@ shell() {
 }
 if [ "$1" = --version ]; then echo "$version (Claude Code)"; exit; fi
 echo "$version" >>ticks
+echo "$*" >>prompts
+if grep -qs damaged cli.json; then echo "Error: cannot load $PWD/cli.json" >&2; exit 1; fi
 if [ -L latest ] && [ -z "$DISABLE_AUTOUPDATER" ]; then ln -sf "$(readlink latest)" claude; fi
 if [ -e quota ]; then refuse '429 rate_limit_error'; fi
 if [ -e refuse ] || [ -e "retired-$version" ]; then refuse '400 invalid_request_error'; fi
+if [ -e next ]; then mv next last; sh last; fi
 "#;
-const GOOD: &str = r#"shell '"is_error":false'; answer"#;
+pub const GOOD: &str = r#"shell '"is_error":false'; answer"#;
 const SHELL_FAILS: &str = r#"shell '"is_error":true'; answer"#;
-const CRASHES: &str = "crash";
+pub const CRASHES: &str = "crash";
 const REFUSED: &str = "refuse '400 invalid beta flag'";
 const HOLLOW: &str = r#"result '"is_error":false,"num_turns":0,"result":""'"#;
 const HANGS: &str = "sleep 60";
 
 /// Writes a fake release as a file named after its version, as claude's native installer does, and points `link` at it.
-fn publish(dir: &Path, link: &str, version: &str, body: &str) {
+pub fn publish(dir: &Path, link: &str, version: &str, body: &str) {
     let file = dir.join(version);
     let staged = dir.join("link.new");
     let script = if body == CRASHES { "kill -SEGV $$".to_owned() } else { format!("version={version}{PRELUDE}{body}") };
@@ -48,14 +51,15 @@ fn publish(dir: &Path, link: &str, version: &str, body: &str) {
 }
 
 /// Starts a committee in which otto runs version 1.0.0 of the CLI and has saved a copy of that version.
-fn start(change: impl FnOnce(Config) -> Config) -> Node {
+pub fn start(change: impl FnOnce(Config) -> Config) -> Node {
     let folder = TestDir::new();
     publish(folder.path(), "claude", "1.0.0", GOOD);
     let options = format!(
         "harness = 'claude'\nprogram = '{}'\nworking_dir = '{}'\nladder = {LADDER}\n\
-         tick_interval = '1s'\ntick_limit = '3s'\nblocked_retry_max = '1s'\n",
+         tick_interval = '1s'\ntick_limit = '3s'\nblocked_retry_max = '1s'\nsettings_files = ['{}']\n",
         folder.file("claude"),
-        folder.path().display()
+        folder.path().display(),
+        folder.file("cli.json")
     );
     let config = change(Config::default().persona("otto", options).paging(&folder.file("pages")));
     let node = folder.up(&config, &[]);
@@ -63,7 +67,7 @@ fn start(change: impl FnOnce(Config) -> Config) -> Node {
     node
 }
 
-fn stdout(node: &Node, args: &[&str]) -> String {
+pub fn stdout(node: &Node, args: &[&str]) -> String {
     String::from_utf8(node.run(args).stdout).unwrap()
 }
 
@@ -71,16 +75,16 @@ fn await_output(node: &Node, args: &[&str], text: &str) {
     node.wait_until(PATIENCE, text, || stdout(node, args).contains(text));
 }
 
-fn await_explained(node: &Node, text: &str) {
+pub fn await_explained(node: &Node, text: &str) {
     await_output(node, &["explain", "otto"], text);
 }
 
-fn await_ticks(node: &Node, count: usize) {
+pub fn await_ticks(node: &Node, count: usize) {
     let before = lines_in(&node.file("ticks"));
     node.wait_until(PATIENCE, "more ticks", || lines_in(&node.file("ticks")) >= before + count);
 }
 
-fn installed(node: &Node) -> String {
+pub fn installed(node: &Node) -> String {
     fs::read_link(node.file("claude")).unwrap().file_name().unwrap().to_str().unwrap().to_owned()
 }
 
@@ -91,7 +95,7 @@ fn await_rollback(node: &Node, version: &str) {
     });
 }
 
-fn steps(node: &Node) -> Vec<u32> {
+pub fn steps(node: &Node) -> Vec<u32> {
     node.intents("otto").iter().map(|intent| intent.rung.0).collect()
 }
 

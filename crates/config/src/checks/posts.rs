@@ -49,7 +49,7 @@ fn check_without_member(inputs: &Inputs, name: &str, header: &Place) -> Result<(
     }
     let member_keys = written! {
         command, harness, model, program, extra_args, blocked_retry_max, install_paths, probe, working_dir, unit, user,
-        uid, patterns, ladder, agent_metrics, wrapper_metrics, keep_sessions
+        uid, patterns, ladder, agent_metrics, wrapper_metrics, keep_sessions, settings_files
     };
     let Some(key) = member_keys.into_iter().flatten().next() else { return Ok(()) };
     let message = format!("persona {name} has no `vendor`, so it has no member for `{key}` to configure");

@@ -90,9 +90,13 @@ impl Builder<'_> {
         let ladder = table.last_list(|p| p.ladder.as_ref());
         let ladder = ladder.map_or(Ok(Policy::persona_ladder()), |list| self.ladder(&list, header, None, Some(id)))?;
         let install_paths = table.get(|p| &p.install_paths);
-        if let Some(at) = install_paths.filter(|at| !at.value.is_empty() && !has_rollback(&ladder)) {
-            return at.refuse(format!("`install_paths` has no effect: the ladder of {id} has no `rollback` step"));
+        let settings_files = table.get(|p| &p.settings_files);
+        for (key, paths) in [("install_paths", install_paths), ("settings_files", settings_files)] {
+            if let Some(at) = paths.filter(|at| !at.value.is_empty() && !has_rollback(&ladder)) {
+                return at.refuse(format!("`{key}` has no effect: the ladder of {id} has no `rollback` step"));
+            }
         }
+
         Ok(SubjectPolicy {
             kind: SubjectKind::Wrapper(id.clone()),
             vendor: Some(vendor.clone()),

@@ -62,6 +62,8 @@ fn contradictory_and_malformed_keys_are_errors() {
         ("program = '~/bin/claude'", "must be an absolute path"),
         ("model = 'a'\nextra_args = ['--model=b']", "repeats `--model`"),
         ("blocked_retry_max = '0s'", "out of range"),
+        ("settings_files = ['~/cli.json']", "must be an absolute path"),
+        ("settings_files = ['/opt/cli.json']", "has no `rollback` step"),
         ("install_paths = ['cli']", "must be an absolute path"),
         ("install_paths = ['/opt/cli']", "has no `rollback` step"),
     ] {

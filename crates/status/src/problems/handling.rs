@@ -14,6 +14,7 @@ impl Cause {
             Kind::Journal => Some(Self::Journal),
             Kind::NoQuorum => Some(Self::NoQuorum),
             Kind::PagesUndelivered => Some(Self::PagesUndelivered),
+            Kind::SettingsDamaged | Kind::SettingsRestored => Some(Self::Settings),
             Kind::Stalled => Some(Self::Stalled),
             Kind::TooSlow => Some(Self::TooSlow),
             Kind::Failing | Kind::NoGoodTick | Kind::Blocked => Some(Self::StillDown),
@@ -45,7 +46,7 @@ impl Attention {
     pub const fn usual(kind: Kind, severity: Severity) -> Self {
         match (kind, severity) {
             (Kind::Hold | Kind::Stopped, _) => Self::IfUnintended,
-            (Kind::Starting | Kind::CliChanged | Kind::Idle, _) => Self::NotNeeded,
+            (Kind::Starting | Kind::CliChanged | Kind::SettingsRestored | Kind::Idle, _) => Self::NotNeeded,
             (Kind::OldVersion | Kind::Unapplied, _) => Self::Needed,
             (Kind::Freeze | Kind::TooSlow | Kind::Agent | Kind::TooFewVotes, _) => Self::IfItLasts,
             (Kind::Budget | Kind::BadUpdate, _) | (Kind::Post, Severity::Warning) => Self::IfItLasts,

@@ -2,7 +2,8 @@
 //! or failing ticks.
 
 use super::{Kind, Node, Problem, Severity, ticks};
-use crate::wrapper_notes::{CliChange, Idle, Notes, Stage, Stall};
+use crate::settings_note::{REJECTED_SLOTS, SettingsNote, SettingsStage};
+use crate::wrapper_notes::{CliChange, Idle, Notes, Stage, Stall, restore_cli};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Manager;
@@ -18,6 +19,7 @@ pub(super) fn problems(node: &Node) -> Vec<Problem> {
         let Some(notes) = Notes::read(&node.paths, name) else { continue };
         let uid = subject.uid.filter(|_| Manager::of(&node.paths) == Manager::Systemd);
         problems.extend(of_notes(name, &notes, uid).map(|problem| problem.about(name.as_str())));
+        problems.extend(notes.settings.iter().map(|note| of_settings(name, note, uid)));
         problems.extend(notes.failing_ticks.map(|failing| ticks::problem(node, name, &failing, &subject.unit)));
     }
     problems
@@ -42,6 +44,34 @@ fn of_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<
         Problem::new(Kind::Idle, Severity::Notice, format!("{name} is idle: {idle}"), next_step)
     });
     [notes.cli.as_ref().map(|change| of_cli(name, change, uid)), stall, check, idle].into_iter().flatten()
+}
+
+/// The problem that a note on a persona's settings describes. `uid` is the persona's user, or `None` under `up`.
+pub fn of_settings(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> Problem {
+    let command = format!("`{} --settings`", restore_cli(name, uid));
+    let approve = format!("Correct the settings file, or approve its restore with {command}.");
+    let problem = |kind, severity, key: &str, next_step: &str| Problem {
+        key: Some(key.to_owned()),
+        ..Problem::new(kind, severity, format!("{name}'s settings: {note}"), next_step).about(name.as_str())
+    };
+
+    match note.stage {
+        SettingsStage::AwaitsVotes => {
+            let next_step = format!("To restore the settings yourself, run {command}.");
+            problem(Kind::BadUpdate, Severity::Warning, "settings", &next_step)
+        }
+        SettingsStage::AwaitsApproval => problem(Kind::SettingsDamaged, Severity::Warning, "damaged", &approve),
+        SettingsStage::PutBack => problem(Kind::SettingsDamaged, Severity::Warning, "put_back", &approve),
+        SettingsStage::AwaitsEdit { .. } => {
+            problem(Kind::SettingsDamaged, Severity::Warning, "damaged", "Correct the settings file.")
+        }
+        SettingsStage::Restored { slot, .. } => {
+            // Each restore has a page of its own. The bound keeps a persona from sending any number of them.
+            let key = format!("restored_{}", slot % REJECTED_SLOTS);
+            let next_step = "If you want the rejected edit, correct it and apply it again.";
+            problem(Kind::SettingsRestored, Severity::Notice, &key, next_step)
+        }
+    }
 }
 
 fn of_cli(name: &PersonaId, change: &CliChange, uid: Option<u32>) -> Problem {

@@ -5,6 +5,7 @@
 
 use super::record::Record;
 use super::release::version_in;
+use super::settings::SettingsKeeper;
 use super::target::{Members, Target};
 use super::trial::{Evidence, Trial};
 use super::worker::{Scan, Worker};
@@ -27,6 +28,7 @@ type Variable = (&'static str, &'static str);
 /// Keeps the last-known-good copy of a persona's CLI up to date. `Keeper::default()` does nothing.
 #[derive(Debug, Default)]
 pub struct Keeper {
+    pub(crate) settings: SettingsKeeper,
     worker: Option<Arc<Mutex<Worker>>>,
     store: Option<PathBuf>,
     update_switch: Option<Variable>,
@@ -49,7 +51,8 @@ impl Keeper {
         let switch = harness.or_else(|| preset::of_vendor(own.vendor.as_str())).and_then(preset::update_switch);
         match Target::new(members, persona, &std::env::var_os("PATH").unwrap_or_default()) {
             Ok(target) if target.uid == rustix::process::geteuid().as_raw() => {
-                return Self { needs_approval, ..Self::of(target, switch) };
+                let settings = SettingsKeeper::new(&target, own, needs_approval);
+                return Self { settings, needs_approval, ..Self::of(target, switch) };
             }
             Ok(target) => {
                 tracing::warn!(%persona, uid = target.uid, "rollback is off: not running as the persona's user")

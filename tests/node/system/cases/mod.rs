@@ -30,6 +30,7 @@ mod released;
 mod restart_modes;
 mod runbook_models;
 mod runbooks;
+mod self_damage;
 mod steps;
 mod vendor_clis;
 mod vendor_presets;
@@ -67,6 +68,7 @@ fn cpu_heavy() -> impl Iterator<Item = Test> {
         fleet::TESTS,
         vendor_clis::TESTS,
         vendor_presets::TESTS,
+        self_damage::TESTS,
         runbook_models::TESTS,
         posts::TESTS,
         limits::TESTS,

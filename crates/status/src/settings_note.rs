@@ -1,0 +1,83 @@
+//! What a wrapper reports about damaged or restored settings files. The persona can write these notes, so their paths
+//! are quoted, and are never part of a next step.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use zeta_bft_untrusted as untrusted;
+
+/// The rejected files of this many restores are kept, each in a numbered directory.
+pub const REJECTED_SLOTS: u8 = 10;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingsNote {
+    /// The paths of the files, separated by commas.
+    pub files: String,
+    /// What is wrong with the first file.
+    pub damage: Damage,
+    pub stage: SettingsStage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Damage {
+    Syntax,
+    Hook,
+    McpServer,
+    Rejected,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SettingsStage {
+    AwaitsVotes,
+    AwaitsApproval,
+    AwaitsEdit { copy: String },
+    Restored { kept_in: String, slot: u8 },
+    PutBack,
+}
+
+impl SettingsNote {
+    pub(crate) fn sanitise(&mut self) {
+        self.files = untrusted::line(&self.files);
+        if let SettingsStage::AwaitsEdit { copy: path } | SettingsStage::Restored { kept_in: path, .. } =
+            &mut self.stage
+        {
+            *path = untrusted::line(path);
+        }
+    }
+}
+
+impl fmt::Display for SettingsNote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let files = untrusted::quoted(&self.files);
+        let damage = match self.damage {
+            Damage::Syntax => "a syntax error",
+            Damage::Hook => "a new hook whose script cannot start",
+            Damage::McpServer => "a new or changed MCP server that cannot start",
+            Damage::Rejected => "a change that the CLI rejects",
+        };
+
+        match &self.stage {
+            SettingsStage::AwaitsVotes => write!(f, "{files} has {damage}; a rollback restores it"),
+            SettingsStage::AwaitsApproval => {
+                write!(f, "{files} has {damage}; the edit may be deliberate, so a restore needs your approval")
+            }
+            SettingsStage::AwaitsEdit { copy } => write!(
+                f,
+                "{files} has {damage}; a restore would change a key, a deny rule or another user's file. The last good \
+                 version is {}",
+                untrusted::quoted(copy)
+            ),
+            SettingsStage::Restored { kept_in, .. } => {
+                write!(
+                    f,
+                    "{files} had {damage} and was restored; the rejected file is in {}",
+                    untrusted::quoted(kept_in)
+                )
+            }
+            SettingsStage::PutBack => {
+                write!(f, "{files} has {damage}; restoring it did not help, so the rejected file was put back")
+            }
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Takes settings back to their last good values, except for logins, keys and limits on the model.
+
+use super::document::Table;
+use super::keys::{self, MCP_TABLES};
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// A shorter value could appear in an error by chance.
+const MIN_QUOTED_VALUE: usize = 4;
+
+/// Returns `good` with the secrets and guards of `current`. `error` is the CLI's error.
+pub(super) fn revert(good: &Table, current: &Table, error: &str) -> Table {
+    let names: BTreeSet<_> = good.keys().chain(current.keys()).collect();
+    let entry = |key: &String| Some((key.clone(), revert_entry(key, good.get(key), current.get(key), error)?));
+    names.into_iter().filter_map(entry).collect()
+}
+
+fn revert_entry(key: &str, good: Option<&Value>, current: Option<&Value>, error: &str) -> Option<Value> {
+    if good == current || keys::is_secret(key) {
+        return current.cloned();
+    }
+    if let Some(value) = current.filter(|_| keys::is_guard(key)) {
+        let is_invalid_mode =
+            !keys::is_denial(key) && !value.is_object() && !value.is_array() && keys::mentions(error, key);
+        return if is_invalid_mode { good.cloned() } else { current.cloned() };
+    }
+    // The items of a list have no names to match them by, so a list with a protected item stays whole.
+    if current.is_some_and(|value| value.is_array() && is_protected(value)) {
+        return current.cloned();
+    }
+    if good.is_some_and(|value| !value.is_object()) {
+        return good.cloned();
+    }
+
+    let old = good.and_then(Value::as_object).cloned().unwrap_or_default();
+    let mut new = current.and_then(Value::as_object).cloned().unwrap_or_default();
+    if MCP_TABLES.contains(&key) || key == "model_providers" {
+        // A new server goes whole, because one with nothing but its key would be invalid.
+        new.retain(|name, _| old.contains_key(name));
+    }
+
+    let reverted = revert(&old, &new, error);
+    (good.is_some() || !reverted.is_empty()).then(|| reverted.into())
+}
+
+fn is_protected(value: &Value) -> bool {
+    let is_protected_name = |name: &str| keys::is_secret(name) || keys::is_denial(name);
+    match value {
+        Value::Object(table) => table.iter().any(|(key, value)| is_protected_name(key) || is_protected(value)),
+        Value::Array(items) => items.iter().any(is_protected),
+        Value::String(argument) => argument.split('=').next().is_some_and(is_protected_name),
+        _ => false,
+    }
+}
+
+/// Reverts the new or changed MCP servers that `error` names. Returns whether there were any.
+pub(super) fn revert_failed_servers(good: &Table, current: &mut Table, error: &str) -> bool {
+    let lines: Vec<_> = error.lines().filter(|line| line.contains("MCP")).collect();
+    let mut has_failed = false;
+
+    for key in MCP_TABLES {
+        let Some(Value::Object(servers)) = current.get_mut(key) else { continue };
+        servers.retain(|name, server| {
+            let old = good.get(key).and_then(|servers| servers.get(name));
+            if old == Some(server) || !lines.iter().any(|line| keys::mentions(line, name)) {
+                return true;
+            }
+
+            has_failed = true;
+            if let (Some(Value::Object(old)), Value::Object(new)) = (old, server) {
+                *new = revert(old, new, error);
+            }
+            old.is_some()
+        });
+
+        if has_failed && servers.is_empty() && !good.contains_key(key) {
+            current.remove(key);
+        }
+    }
+    has_failed
+}
+
+/// Whether `error` quotes a changed value, such as the name of a model that does not exist.
+pub(super) fn quotes_changed_value(good: Option<&Table>, current: &Table, error: &str) -> bool {
+    current.iter().filter(|(key, _)| !keys::is_guard(key) && !keys::is_secret(key)).any(|(key, value)| {
+        let old = good.and_then(|good| good.get(key));
+        match value {
+            _ if old == Some(value) => false,
+            Value::Object(table) => quotes_changed_value(old.and_then(Value::as_object), table, error),
+            Value::String(text) => text.len() >= MIN_QUOTED_VALUE && keys::mentions(error, text),
+            _ => false,
+        }
+    })
+}

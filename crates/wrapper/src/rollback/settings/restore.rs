@@ -1,0 +1,106 @@
+//! Installs the repaired settings files, and puts the rejected ones back if that did not help.
+
+use super::hooks::Script;
+use super::state::{self, DIRECTORY, Finding, PRIVATE, Remedy, Restore, Restored, State, Tracked, Version};
+use crate::rollback::error::{AtPath as _, RollbackError};
+use crate::rollback::restore::Requester;
+use crate::rollback::target::Target;
+use crate::rollback::tree;
+use std::fs;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use zeta_bft_host::files;
+use zeta_bft_status::settings_note::REJECTED_SLOTS;
+
+/// Restores the damaged files that `requester` may restore, and returns a line for the receipt. `None` if the last tick
+/// found no such file.
+pub fn restore_settings(target: &Target, requester: Requester) -> Result<Option<String>, RollbackError> {
+    let dir = target.store.join(DIRECTORY);
+    if !dir.is_dir() {
+        return Ok(None);
+    }
+    let allowed = if requester == Requester::Operator { Remedy::Approval } else { Remedy::Votes };
+
+    State::update(&dir, |state| {
+        if state.findings().all(|finding| finding.remedy > allowed) {
+            return Ok(None);
+        }
+
+        let damaged: Vec<_> = state.files.iter().filter_map(|(path, it)| Damaged::read(path, it, allowed)).collect();
+        if damaged.is_empty() {
+            return Ok(Some("the settings have changed again since the last tick; nothing was changed".into()));
+        }
+        restore_all(&dir, state, &damaged, requester).map(Some)
+    })
+}
+
+struct Damaged {
+    path: PathBuf,
+    content: Vec<u8>,
+    finding: Finding,
+}
+
+impl Damaged {
+    /// `None` unless the damage is still as the last tick found it. The operator may be fixing it right now.
+    fn read(path: &Path, tracked: &Tracked, allowed: Remedy) -> Option<Self> {
+        let finding = tracked.finding.clone().filter(|finding| finding.remedy <= allowed)?;
+        let content = state::read_settings(path)?;
+        let is_unchanged = state::checksum(&content) == tracked.seen && !finding.missing.iter().any(Script::can_start);
+        is_unchanged.then(|| Self { path: path.to_owned(), content, finding })
+    }
+}
+
+fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester) -> Result<String, RollbackError> {
+    let slot = state.restore.as_ref().map_or(1, |last| last.slot.wrapping_add(1) % REJECTED_SLOTS);
+    let kept_in = state::rejected_dir(dir, slot);
+    tree::remove(&kept_in)?;
+    fs::DirBuilder::new().mode(0o700).create(&kept_in).at(&kept_in)?;
+
+    let mut restore = Restore { slot, was_approved: by == Requester::Operator, ..Restore::default() };
+    for Damaged { path, content, finding } in damaged {
+        let repaired = Version::Repaired.read(dir, path)?;
+        let rejected = kept_in.join(state::stored_name(path));
+        files::replace(&rejected, content, PRIVATE).at(&rejected)?;
+        Version::Latest.write(dir, path, &repaired)?;
+        overwrite(path, &repaired)?;
+
+        let tracked = state.files.entry(path.clone()).or_default();
+        tracked.seen = state::checksum(&repaired);
+        tracked.finding = None;
+        tracked.was_put_back = false;
+
+        // A CLI that ignores a damaged file ignores its deny rules too, so such a file is never put back.
+        let replaceable = (finding.fails_ticks && !restore.was_approved).then(|| tracked.seen.clone());
+        restore.files.push(Restored { path: path.clone(), rejected, damage: finding.damage, replaceable });
+        state.restore = Some(restore.clone());
+    }
+
+    let paths: Vec<_> = damaged.iter().map(|file| format!("{:?}", file.path)).collect();
+    Ok(format!("restored the last-known-good copy of {}; the rejected file is in {kept_in:?}", paths.join(", ")))
+}
+
+/// Undoes the latest restore. A file that has changed since then stays, because it may have a new key or rule.
+pub(super) fn put_back(state: &mut State) -> Result<(), RollbackError> {
+    for Restored { path, rejected, replaceable, .. } in state.restore.iter_mut().flat_map(|last| &mut last.files) {
+        let Some(restored) = replaceable.take() else { continue };
+        if state::read_settings(path).is_none_or(|content| state::checksum(&content) != restored) {
+            continue;
+        }
+
+        let content = state::read_stored(rejected)?;
+        overwrite(path, &content)?;
+        tracing::warn!(?path, "restoring the settings did not help; put the rejected file back");
+
+        let tracked = state.files.entry(path.clone()).or_default();
+        tracked.seen = state::checksum(&content);
+        tracked.was_put_back = true;
+    }
+    Ok(())
+}
+
+/// Replaces a file atomically. It keeps its mode, and a symbolic link to it stays a link.
+fn overwrite(path: &Path, content: &[u8]) -> Result<(), RollbackError> {
+    let real = path.canonicalize().at(path)?;
+    let mode = real.metadata().at(&real)?.mode() & 0o777;
+    files::replace(&real, content, mode).at(&real)
+}

@@ -1,0 +1,163 @@
+//! The settings store on disk: `state.json`, the versions of each file, and the rejected files.
+
+use super::document::Format;
+use super::hooks::Script;
+use crate::rollback::error::{AtPath as _, RollbackError};
+use crate::rollback::store::Store;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use zeta_bft_host::files;
+use zeta_bft_status::settings_note::Damage;
+
+/// The store's name in the persona's rollback directory.
+pub(super) const DIRECTORY: &str = "settings";
+pub(super) const PRIVATE: u32 = 0o600;
+const STATE: &str = "state.json";
+const MAX_BYTES: u64 = 16 << 20;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct State {
+    pub files: BTreeMap<PathBuf, Tracked>,
+    pub restore: Option<Restore>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Tracked {
+    /// The checksum of the file when it was last read.
+    pub seen: String,
+    /// Whether the file has changed outside the persona's own ticks since its copy was saved.
+    pub was_edited_outside: bool,
+    pub was_put_back: bool,
+    /// The damage in the version `seen`.
+    pub finding: Option<Finding>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Finding {
+    pub damage: Damage,
+    pub remedy: Remedy,
+    /// Whether the damage explains a failed tick.
+    pub fails_ticks: bool,
+    pub missing: Vec<Script>,
+}
+
+/// What it takes to repair a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Remedy {
+    Votes,
+    Approval,
+    Edit,
+}
+
+/// The latest restore.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Restore {
+    /// The number of the directory with the rejected files.
+    pub slot: u8,
+    pub files: Vec<Restored>,
+    pub was_approved: bool,
+    /// When the wrapper learned of the restore, in Unix milliseconds.
+    pub noticed_ms: Option<u64>,
+    /// Failed ticks since then that have no other explanation.
+    pub failures: u32,
+    pub has_helped: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Restored {
+    pub path: PathBuf,
+    pub rejected: PathBuf,
+    pub damage: Damage,
+    /// The checksum of the restored file, while the rejected one may still be put back over it.
+    pub replaceable: Option<String>,
+}
+
+impl State {
+    /// Runs `change` under the store's lock. The state is saved even if `change` fails, since it may have changed files.
+    pub fn update<T>(
+        dir: &Path,
+        change: impl FnOnce(&mut Self) -> Result<T, RollbackError>,
+    ) -> Result<T, RollbackError> {
+        let _lock = Store::lock(dir)?;
+        let path = dir.join(STATE);
+        let bytes = files::read_regular(&path, files::SMALL_FILE).unwrap_or_default();
+        let before: Self = serde_json::from_slice(&bytes).unwrap_or_default();
+
+        let mut state = before.clone();
+        let result = change(&mut state);
+        if state != before {
+            files::replace(&path, &serde_json::to_vec_pretty(&state).at(&path)?, PRIVATE).at(&path)?;
+        }
+        result
+    }
+
+    pub fn findings(&self) -> impl Iterator<Item = &Finding> {
+        self.files.values().filter_map(|tracked| tracked.finding.as_ref())
+    }
+}
+
+/// A stored version of a settings file.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Version {
+    /// The last good tick began with it.
+    Good,
+    /// The latest that could be parsed.
+    Latest,
+    /// A restore would install it.
+    Repaired,
+}
+
+impl Version {
+    pub fn path(self, dir: &Path, file: &Path) -> PathBuf {
+        let version = match self {
+            Self::Good => "good",
+            Self::Latest => "latest",
+            Self::Repaired => "repaired",
+        };
+        dir.join(format!("{version}-{}", stored_name(file)))
+    }
+
+    pub fn read(self, dir: &Path, file: &Path) -> Result<Vec<u8>, RollbackError> {
+        read_stored(&self.path(dir, file))
+    }
+
+    pub fn write(self, dir: &Path, file: &Path, content: &[u8]) -> Result<(), RollbackError> {
+        if self.read(dir, file).is_ok_and(|stored| stored == content) {
+            return Ok(());
+        }
+
+        let path = self.path(dir, file);
+        files::replace(&path, content, PRIVATE).at(&path)
+    }
+}
+
+/// A file name that differs for settings files of the same name.
+pub(super) fn stored_name(file: &Path) -> String {
+    let id = checksum(file.as_os_str().as_encoded_bytes());
+    format!("{}-{}", &id[..6], file.file_name().unwrap_or_default().display())
+}
+
+pub(super) fn rejected_dir(dir: &Path, slot: u8) -> PathBuf {
+    dir.join(format!("rejected-{slot}"))
+}
+
+pub(super) fn read_stored(path: &Path) -> Result<Vec<u8>, RollbackError> {
+    files::read_regular(path, MAX_BYTES).at(path)
+}
+
+/// Reads a settings file. A missing one has no settings. `None` if it is unreadable, too large or not a regular file.
+pub(super) fn read_settings(path: &Path) -> Option<Vec<u8>> {
+    match files::read_regular(path, MAX_BYTES) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Some(Format::of(path).empty().to_vec()),
+        content => content.ok(),
+    }
+}
+
+pub(super) fn checksum(content: &[u8]) -> String {
+    data_encoding::HEXLOWER.encode(&Sha256::digest(content))
+}

@@ -1,0 +1,81 @@
+//! Tests the restore of a fake CLI's settings under `zeta-bft up`, with the default repair steps and budgets.
+
+use super::node::{Config, Node, PATIENCE};
+use super::rollback::{CRASHES, GOOD, await_explained, await_ticks, installed, publish, start, stdout, steps};
+use std::fs;
+
+/// The fake CLI rejects this file while it has the word "damaged".
+const FILE: &str = "cli.json";
+const DAMAGE: &str = "echo damaged >cli.json";
+const COMMAND: [&str; 3] = ["restore-cli", "otto", "--settings"];
+
+fn run_in_next_tick(node: &Node, script: &str) {
+    fs::write(node.file("next.new"), script).unwrap();
+    fs::rename(node.file("next.new"), node.file("next")).unwrap();
+}
+
+fn read(node: &Node, name: &str) -> String {
+    fs::read_to_string(node.file(name)).unwrap_or_default()
+}
+
+fn await_page(node: &Node, parts: &[&str]) {
+    let is_wanted = |page: &str| parts.iter().all(|part| page.contains(part));
+    node.wait_until(PATIENCE * 3, &format!("a page with {parts:?}"), || read(node, "pages").lines().any(is_wanted));
+}
+
+fn await_good_tick(node: &Node) {
+    node.wait_until(PATIENCE * 2, "a good tick", || node.quorum().subject("otto")["health"] == "ok");
+}
+
+#[test]
+fn with_guard_posts_damaged_settings_are_restored_and_a_good_update_stays() {
+    let posts = "[posts]\n[personas.otto.preferences]\nmodel_lines = ['anthropic', 'openai']\n";
+    let node = start(|config| config.with(posts));
+    publish(node.path(), "update", "1.1.0", GOOD);
+    run_in_next_tick(&node, &format!("{DAMAGE}; mv update claude"));
+
+    await_page(&node, &[FILE, "was restored", "rejected-1"]);
+    await_good_tick(&node);
+    assert!(read(&node, "prompts").contains("Do not repeat that edit"));
+    assert_eq!((installed(&node).as_str(), steps(&node)), ("1.1.0", vec![2]));
+}
+
+#[test]
+fn damaged_settings_and_a_bad_release_are_both_rolled_back_once_a_hold_ends() {
+    let node = start(|config| config);
+    node.ask(&["hold", "otto", "--reason", "test"]);
+    publish(node.path(), "update", "1.0.1", CRASHES);
+    run_in_next_tick(&node, &format!("{DAMAGE}; mv update claude"));
+    await_explained(&node, &COMMAND.join(" "));
+    assert_eq!(read(&node, FILE), "damaged\n");
+
+    node.ask(&["release", "otto", "--reason", "test"]);
+    await_page(&node, &[FILE, "was restored"]);
+    await_good_tick(&node);
+    assert_eq!((installed(&node).as_str(), steps(&node)), ("1.0.0", vec![2, 2]));
+}
+
+#[test]
+fn observe_mode_pages_with_the_file_and_the_command_that_restores_it() {
+    let node = start(Config::observing);
+    run_in_next_tick(&node, DAMAGE);
+    await_page(&node, &[FILE, &COMMAND.join(" ")]);
+    assert_eq!(read(&node, FILE), "damaged\n");
+
+    node.ask(&COMMAND);
+    node.wait_healthy();
+}
+
+#[test]
+fn a_restore_that_did_not_help_is_undone_and_only_the_operator_repeats_it() {
+    let node = start(|config| config);
+    run_in_next_tick(&node, &format!("{DAMAGE}; touch refuse"));
+    await_page(&node, &[FILE, "was put back", &COMMAND.join(" ")]);
+    await_ticks(&node, 4);
+    assert_eq!((read(&node, FILE).as_str(), steps(&node)), ("damaged\n", vec![2]));
+    assert!(!stdout(&node, &["status"]).contains("model name"));
+
+    fs::remove_file(node.file("refuse")).unwrap();
+    node.ask(&COMMAND);
+    await_good_tick(&node);
+}
