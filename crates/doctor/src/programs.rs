@@ -159,8 +159,8 @@ impl Context<'_> {
             let text = format!("{} belongs to {owner}, so a bad update cannot be rolled back", part.path.display());
             let table = platform().persona(id);
             let fix = format!(
-                "install the CLI as user {} and set `program` in {table} (see docs/rollback.md), or take \
-                 `rollback` out of its ladder",
+                "install the CLI as user {} and set `program` in {table} (see docs/rollback.md). Until then, \
+                 `rollback` restores only its settings",
                 user.name
             );
             section.warning("cli-no-rollback", id.as_str(), text, fix);

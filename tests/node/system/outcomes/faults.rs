@@ -2,7 +2,7 @@
 //!
 //! The scripts run as root in the subject's directory, with `$NAME`, `$UNIT` and the functions of `guest/functions.sh`.
 
-use super::subjects::Subject;
+use super::subjects::{Kind, Subject};
 
 #[derive(Debug)]
 pub struct Fault {
@@ -96,3 +96,57 @@ pub static FAULTS: &[Fault] = &[
         remove: "chmod 700 /var/lib/zeta/$NAME",
     },
 ];
+
+/// Faults that take several minutes to find and repair, so that only long runs draw them.
+pub static SLOW_FAULTS: &[Fault] = &[
+    Fault {
+        name: "truncated state",
+        applies_to: runs_claude,
+        cause: Cause::Repairable,
+        inject: r#"edit_in_tick .claude.json '{"userID": "05'"#,
+        remove: "remove_settings .claude.json",
+    },
+    Fault {
+        name: "duplicate key",
+        applies_to: runs_codex,
+        cause: Cause::Repairable,
+        inject: r#"edit_in_tick .codex/config.toml 'tui = { theme = "a", theme = "b" }'"#,
+        remove: "remove_settings .codex/config.toml",
+    },
+    Fault {
+        name: "missing MCP server",
+        applies_to: runs_codex,
+        cause: Cause::Repairable,
+        inject: r#"edit_in_tick .codex/config.toml 'mcp_servers.db = { command = "/missing", required = true }'"#,
+        remove: "remove_settings .codex/config.toml",
+    },
+    Fault {
+        name: "missing hook",
+        applies_to: runs_claude,
+        cause: Cause::Repairable,
+        inject: r#"edit_in_tick .claude/settings.json '{"hooks":{"UserPromptSubmit":[{"command":"sh ~/missing.sh"}]}}'"#,
+        remove: "remove_settings .claude/settings.json",
+    },
+    Fault {
+        name: "stale lock",
+        applies_to: runs_claude,
+        cause: Cause::External,
+        inject: "touch index.lock",
+        remove: "rm -f index.lock",
+    },
+    Fault {
+        name: "truncated interpreter",
+        applies_to: Subject::is_persona,
+        cause: Cause::External,
+        inject: "truncate_interpreter",
+        remove: "ln -sf /bin/bash node",
+    },
+];
+
+fn runs_claude(subject: &Subject) -> bool {
+    matches!(subject.kind, Kind::Persona { cli: "claude", .. })
+}
+
+fn runs_codex(subject: &Subject) -> bool {
+    matches!(subject.kind, Kind::Persona { cli: "codex", .. })
+}

@@ -1,6 +1,6 @@
 //! Turns a seed into a schedule of faults and operator actions.
 
-use super::faults::{Cause, FAULTS, Fault};
+use super::faults::{Cause, FAULTS, Fault, SLOW_FAULTS};
 use super::subjects::{SUBJECTS, Subject};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// The most faults that the schedule has in force at once.
 const AT_ONCE: usize = 3;
+/// A run of at least this many seconds also has the slow faults.
+const LONG_RUN: u64 = 600;
 /// How long a fault lasts, in seconds. The longest outlasts every deadline for a page.
 const DURATIONS: [Range<u64>; 5] = [5..15, 20..60, 60..150, 150..210, 460..500];
 
@@ -167,8 +169,9 @@ impl Planner {
     /// Draws one of the faults that were drawn least often, so that a long run has them all.
     fn rarest_fault(&mut self) -> &'static Fault {
         let uses = |fault: &Fault| self.incidents.iter().filter(|incident| incident.fault.name == fault.name).count();
-        let fewest = FAULTS.iter().map(uses).min();
-        let rarest: Vec<_> = FAULTS.iter().filter(|fault| Some(uses(fault)) == fewest).collect();
+        let faults = FAULTS.iter().chain(if self.length >= LONG_RUN { SLOW_FAULTS } else { &[] });
+        let fewest = faults.clone().map(uses).min();
+        let rarest: Vec<_> = faults.filter(|fault| Some(uses(fault)) == fewest).collect();
         rarest[self.index(rarest.len())]
     }
 

@@ -1,6 +1,6 @@
 //! Performs actions on a node, and collects its events into one timeline.
 
-use super::faults::{Cause, FAULTS};
+use super::faults::{Cause, FAULTS, SLOW_FAULTS};
 use super::plan::Action;
 use super::setup::{self, EVENTS, Supervisor, run_script};
 use super::subjects::Subject;
@@ -142,7 +142,8 @@ impl Runner {
     }
 
     fn rescue(&self, subject: &Subject) {
-        let repairable = FAULTS.iter().filter(|fault| fault.cause == Cause::Repairable && (fault.applies_to)(subject));
+        let faults = FAULTS.iter().chain(SLOW_FAULTS);
+        let repairable = faults.filter(|fault| fault.cause == Cause::Repairable && (fault.applies_to)(subject));
         let mut lines: Vec<_> = repairable.map(|fault| fault.remove).collect();
         lines.extend([RESTART, "zeta-bft release --all --reason paged", "zeta-bft release $NAME --reason paged"]);
         self.run(subject, &lines);

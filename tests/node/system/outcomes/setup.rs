@@ -15,9 +15,10 @@ use std::os::fd::AsFd as _;
 /// The log in which the subjects record what they do.
 pub const EVENTS: &str = "/srv/events";
 const CALL: &str = "/opt/outcomes/call.sh";
-const SCRIPTS: [(&str, &str); 4] = [
+const SCRIPTS: [(&str, &str); 5] = [
     ("call.sh", include_str!("guest/call.sh")),
     ("cli.sh", include_str!("guest/cli.sh")),
+    ("damage.sh", include_str!("guest/damage.sh")),
     ("functions.sh", include_str!("guest/functions.sh")),
     ("service.pl", include_str!("guest/service.pl")),
 ];
@@ -46,7 +47,7 @@ pub fn boot(stage: &'static Stage, supervisor: Supervisor<'_>) -> Result<(Node, 
         let script = match subject.kind {
             Kind::Service { .. } => "systemctl enable --no-reload --now $UNIT",
             Kind::Persona { .. } => {
-                "runuser -u zeta-$NAME -- mkdir -p /var/lib/zeta/$NAME/.local/bin; install_release good"
+                "runuser -u zeta-$NAME -- mkdir -p /var/lib/zeta/$NAME/.local/bin; ln -s /bin/bash node; install_release good"
             }
             Kind::Agent => continue,
         };

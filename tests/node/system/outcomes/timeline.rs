@@ -91,6 +91,11 @@ impl Page {
         CAUSES_FOR_A_PERSON.contains(&self.cause.as_str()) || self.text.contains("A person must act")
     }
 
+    /// Whether the page tells of a finished repair, not of an outage.
+    pub fn reports_a_repair(&self) -> bool {
+        self.cause == "settings" && self.reason.starts_with("restored")
+    }
+
     pub fn is_same_alert(&self, other: &Self) -> bool {
         self.cause == other.cause && self.reason == other.reason
     }

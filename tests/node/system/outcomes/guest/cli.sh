@@ -24,6 +24,7 @@ elif ! cp version data/session; then
     exit 1
 else
     rm data/session
+    meet_damage
     if [ -e no-dependency ]; then
         record fails vendor outage
         replay overloaded

@@ -1,6 +1,9 @@
 # shellcheck shell=sh
 # Functions for the faults, the units and the stand-in CLI. They act on the subject $NAME, whose unit is $UNIT.
 
+# shellcheck source=tests/node/system/outcomes/guest/damage.sh
+. /opt/outcomes/damage.sh
+
 # Appends an event to the log that the test reads.
 record() {
     read -r uptime _ </proc/uptime
@@ -48,7 +51,8 @@ install_release() {
 
     if [ -e cli ]; then
         program=/var/lib/zeta/$NAME/.local/bin/$(cat cli)
-        sed "s/@NAME@/$NAME/; s/@VERSION@/$version/; s/@QUALITY@/$1/" /opt/outcomes/cli.sh >"$program.new"
+        sed "1s|/bin/sh|$PWD/node|; s/@NAME@/$NAME/; s/@VERSION@/$version/; s/@QUALITY@/$1/" \
+            /opt/outcomes/cli.sh >"$program.new"
         chown "zeta-$NAME:" "$program.new"
         chmod 755 "$program.new"
         mv "$program.new" "$program"
