@@ -96,6 +96,7 @@ let
       extraArgs = nullable strings "With `harness`: further arguments.";
       blockedRetryMax = nullable duration "The longest back-off of a blocked persona. The default is 15m.";
       installPaths = nullable strings "The paths that `rollback` copies. By default they are discovered from the program.";
+      settingsFiles = nullable strings "Settings files that `rollback` restores, in addition to the preset's.";
       when = nullable strings "A command that runs before each tick. Exit status 1 skips the model.";
       progress = nullable toml.type "The `command` whose output shows progress, and `stalled_after`. See docs/progress.md.";
       limits = nullable toml.type "`ticks_per_day` and `cost_usd_per_day`.";

@@ -13,6 +13,7 @@ let
     extra_args = p.extraArgs;
     blocked_retry_max = p.blockedRetryMax;
     install_paths = p.installPaths;
+    settings_files = p.settingsFiles;
     tick_interval = "${toString p.tickIntervalSec}s";
     tick_limit = p.tickLimit;
     inherit (p) probe when progress limits;
