@@ -111,7 +111,7 @@ fn codex(event: &Value) -> Vec<Activity<'_>> {
     let end = match (text(&item["status"]), item["exit_code"].as_i64()) {
         ("declined", _) => ToolEnd::Denied,
         (_, Some(1..)) => ToolEnd::Exited,
-        ("failed", _) | (_, Some(..0)) => ToolEnd::Failed,
+        ("failed", _) | (_, Some(..=-1)) => ToolEnd::Failed,
         _ => ToolEnd::Succeeded,
     };
     let output = text(&item[if end == ToolEnd::Denied { "command" } else { "aggregated_output" }]);
