@@ -94,6 +94,7 @@ let
       permissions = nullable (types.enum [ "default" "edit" "full" ]) "With `harness`: what the CLI may do without asking.";
       program = nullable types.str "With `harness`: the CLI's path, or its name in PATH.";
       extraArgs = nullable strings "With `harness`: further arguments.";
+      keepSessions = nullable types.bool "Whether the CLI keeps a session log of every tick. Nothing bounds those logs.";
       blockedRetryMax = nullable duration "The longest back-off of a blocked persona. The default is 15m.";
       installPaths = nullable strings "The paths that `rollback` copies. By default they are discovered from the program.";
       settingsFiles = nullable strings "Settings files that `rollback` restores, in addition to the preset's.";

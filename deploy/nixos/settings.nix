@@ -11,6 +11,7 @@ let
   persona = name: p: without null {
     inherit (p) vendor command harness model prompt permissions program;
     extra_args = p.extraArgs;
+    keep_sessions = p.keepSessions;
     blocked_retry_max = p.blockedRetryMax;
     install_paths = p.installPaths;
     settings_files = p.settingsFiles;

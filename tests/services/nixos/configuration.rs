@@ -48,7 +48,7 @@ pub const EVERYTHING: &str = r#"{
     restartSec = 15;
     personas.alexa = {
       harness = "qwen"; model = "m1"; prompt = "go"; permissions = "full"; program = "/opt/qwen"; extraArgs = [ "--debug" ];
-      blockedRetryMax = "5m"; installPaths = [ "/opt/qwen" ]; settingsFiles = [ "/opt/qwen.json" ];
+      blockedRetryMax = "5m"; keepSessions = true; installPaths = [ "/opt/qwen" ]; settingsFiles = [ "/opt/qwen.json" ];
       when = [ "test" "-s" "queue" ]; progress.command = [ "git" "rev-parse" "HEAD" ]; limits.ticks_per_day = 500;
       ladder = [ { action = "rollback"; } { action = "run"; user = "persona"; argv = [ "/bin/true" ]; } ];
     };
