@@ -73,7 +73,7 @@ impl Finished {
         self.end.set_cli(Cli::OnTrial);
     }
 
-    fn reclassify(&mut self, reading: Reading) {
+    pub(super) fn reclassify(&mut self, reading: Reading) {
         self.report.reading = reading;
         self.end.fault = reading.fault;
         self.end.reason = reading.reason;

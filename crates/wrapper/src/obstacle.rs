@@ -44,9 +44,6 @@ impl TickLoop {
 }
 
 fn block(finished: &mut Finished, obstacle: Obstacle) {
-    let reading = reading::environment(Reason::Setup);
-    finished.report.reading = reading;
-    finished.end.fault = reading.fault;
-    finished.end.reason = reading.reason;
+    finished.reclassify(reading::environment(Reason::Setup));
     finished.obstacle = Some(obstacle);
 }
