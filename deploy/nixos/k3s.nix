@@ -46,6 +46,18 @@ in
     credential = { certificate = "/etc/zeta-bft/k3s/client.crt"; key = "/etc/zeta-bft/k3s/client.key"; };
   });
 
+  safeRunbooks = {
+    roll-back-k3s = { };
+    roll-back-k3s-minor = { };
+    roll-back-k3s-previous = { };
+    restore-token = { };
+    restore-node-password = { };
+    reset-certificate-cache = { };
+    delete-flannel-link = { };
+    clear-cni-cache = { };
+    raise-inotify-limits = { };
+  };
+
   mint = pkgs.writeShellScriptBin "zeta-bft-k3s-credential" ''
     export PATH=${lib.makeBinPath (with pkgs; [ bash coreutils diffutils getent gnugrep gnused openssl util-linux ])}
     exec ${cfg.package}/share/zeta-bft/k3s/mint-credential ${

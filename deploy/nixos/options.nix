@@ -58,6 +58,7 @@ let
       chosen_by = nullable (types.enum [ "check" "models" "operator" ]) "What decides that it runs, once `check` holds.";
       harmless_to_repeat = nullable types.bool "Whether it may run without the operator although it has no `undo`.";
       workloads = nullable strings "For `restart-workload`: the workloads, each as NAMESPACE/KIND/NAME.";
+      unedited_for = nullable types.str "For `roll-back-config`: how long no file must have been edited. The default is 10m.";
       air_gapped = nullable types.bool "For `prune-images`: whether the node cannot pull images again. By default this is guessed.";
     };
   };
@@ -204,6 +205,7 @@ in
     nodeName = derived types.str k3sFlags.defaultName "k3s's --node-name, or the host name" "The name of the Node object.";
     giveRights = derived types.bool (cfg.k3s.enable && cfg.k3s.role == "server") ''role == "server"''
       "Whether to install the RBAC manifest for the agents' credential. One server per cluster is enough.";
+    safeRunbooks = mkEnableOption "the built-in runbooks that are safe on any node, as `zeta-bft guard k3s --safe-runbooks` does";
     personaKubeconfig = mkEnableOption
       "a read-only kubeconfig for the personas, without Secrets or logs. Create it with `zeta-bft-k3s-credential --personas`";
     otherServers = mkOption {

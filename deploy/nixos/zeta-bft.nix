@@ -48,6 +48,7 @@ in
       zeta.bft.personas = mapAttrs (_: p: { vendor = mkDefault p.vendor; }) node.builtIn;
       zeta.bft.settings = posts.extend (import ./settings.nix { inherit lib node; } // fleet.settings);
       zeta.bft.subjects = mkIf cfg.k3s.enable { k3s = k3s.subject; };
+      zeta.bft.runbooks = mkIf (cfg.k3s.enable && cfg.k3s.safeRunbooks) k3s.safeRunbooks;
     }
     (mkIf (node.enabledNames != [ ]) {
       inherit (checks) assertions warnings;
@@ -96,6 +97,7 @@ in
         "d /run/zeta-bft/rung 0755 root root -"
         "d /var/lib/zeta-bft 0755 root root -"
         "d /var/lib/zeta-bft-config 0755 root root -"
+        "d /var/lib/zeta-bft-replaced 0755 root root -"
         "d /etc/zeta-bft 0755 root root -"
         "d /etc/zeta-bft/conf.d 0755 root root -"
         "d /etc/zeta-bft/keys 0700 root root -"

@@ -18,6 +18,7 @@ tests! {
     every_nix_option_reaches_the_parsed_settings,
     every_node_toml_key_has_a_nix_option,
     a_k3s_runbook_gets_its_script_and_its_programs,
+    one_option_turns_on_the_catalogues_safe_runbooks,
     check_config_accepts_the_generated_file,
     the_polkit_rule_is_the_one_that_zeta_bft_writes,
     an_invalid_committee_fails_an_assertion_with_the_reason,
@@ -280,7 +281,7 @@ fn every_node_toml_key_has_a_nix_option() {
         ("[subjects.x]\nzzz = 1", &["subjects", "tunnel"], &["uid"]),
         ("[personas.otto.budget]\nzzz = 1", &["personas", "otto", "budget"], &[]),
         ("[page]\ncommand = []\nzzz = 1", &["page"], &[]),
-        ("[runbooks.x]\nzzz = 1", &["runbooks", "clear-lock"], &["workloads", "air_gapped"]),
+        ("[runbooks.x]\nzzz = 1", &["runbooks", "clear-lock"], &["workloads", "air_gapped", "unedited_for"]),
         ("[metrics]\nzzz = 1", &["metrics"], &[]),
         ("[tcp.otto]\nzzz = 1", &["tcp", "otto"], &[]),
     ] {
@@ -304,6 +305,14 @@ fn a_k3s_runbook_gets_its_script_and_its_programs() {
     assert!(node.0.to_string().contains("L+ /usr/share/zeta-bft - - - - /nix/store/"));
     let path = node.service("zeta-bft-runbook@")["path"].to_string();
     assert!(path.contains("k3s") && path.contains("iproute2"), "{path}");
+}
+
+fn one_option_turns_on_the_catalogues_safe_runbooks() {
+    let node = node("{ zeta.bft = { active = true; k3s = { enable = true; safeRunbooks = true; }; }; }");
+
+    let safe = zeta_bft_runbooks::catalogue::ENTRIES.iter().filter(|entry| entry.is_safe_anywhere);
+    let tables: serde_json::Value = safe.map(|entry| (entry.name, serde_json::json!({}))).collect();
+    assert_eq!(node.0["settings"]["runbooks"], tables);
 }
 
 fn check_config_accepts_the_generated_file() {

@@ -14,6 +14,7 @@ super::tests! {
 const WORKER: &str = "k3s-agent.service";
 const UNIT: &str =
     "[Install]\nWantedBy=multi-user.target\n[Service]\nRestart=no\nTimeoutStopSec=2s\nExecStart=/opt/k3s agent\n";
+const SNAPSHOTS: &str = "/var/lib/rancher/k3s/agent/containerd/io.containerd.snapshotter.v1.overlayfs/metadata.db";
 const DATABASE: &str = "/var/lib/rancher/k3s/agent/containerd/io.containerd.metadata.v1.bolt/meta.db";
 const PAGER: &str = "[page]\ncommand_resolved = true\n\
     command = [\"/bin/sh\", \"-c\", \"echo $ZETA_BFT_PAGE_STATUS $ZETA_BFT_PAGE_CAUSE $* | systemd-cat -t paged\", \"page\"]\n";
@@ -151,6 +152,18 @@ fn a_hung_containerd_is_restarted_but_one_with_a_damaged_database_is_not(
     kube.await_replaced(WORKER, &old);
     kube.await_logged_rule("containerd-silent", "BROKEN");
     kube.await_until("the repair is recorded", || kube.k3s_repairs() == ["BROKEN restart ok"]);
+
+    // With a zeroed or an emptied snapshot database, containerd answers but cannot create a container.
+    std::fs::write(kube.file("/opt/support.sh"), include_str!("k3s_runbooks/support.sh"))?;
+    kube.await_until("an image is imported", || kube.sh("bash -ec '. /opt/support.sh images; image app pulled'").ok());
+    for (size, quoted) in [("64K", "layers: failed to open database"), ("0", "bucket does not exist")] {
+        kube.sh(&format!(
+            "systemctl stop {WORKER} && head -c {size} /dev/zero >{SNAPSHOTS} && systemctl start {WORKER}"
+        ))
+        .expect_ok();
+        kube.await_until(quoted, || kube.samples().iter().any(|look| look["seen"].to_string().contains(quoted)));
+        kube.await_rule("containerd-database-damaged", "ENVIRONMENT");
+    }
 
     // Damage containerd's database in two ways. A zeroed header makes containerd run without its CRI service, and
     // zeroed data pages make it panic.

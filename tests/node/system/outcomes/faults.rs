@@ -23,11 +23,17 @@ pub enum Cause {
 }
 
 pub static FAULTS: &[Fault] = &[
-    Fault { name: "crash", applies_to: |_| true, cause: Cause::Repairable, inject: "crash", remove: "" },
+    Fault {
+        name: "crash",
+        applies_to: |subject| !subject.is_k3s(),
+        cause: Cause::Repairable,
+        inject: "crash",
+        remove: "",
+    },
     Fault {
         name: "hang",
         // Without a probe, a hung service cannot be told from an idle one.
-        applies_to: |subject| !subject.is_service() || subject.has_probe(),
+        applies_to: |subject| !(subject.is_service() || subject.is_k3s()) || subject.has_probe(),
         cause: Cause::Repairable,
         inject: "hang",
         remove: "",
@@ -140,6 +146,34 @@ pub static SLOW_FAULTS: &[Fault] = &[
         cause: Cause::External,
         inject: "truncate_interpreter",
         remove: "ln -sf /bin/bash node",
+    },
+    Fault {
+        name: "bad config.yaml",
+        applies_to: Subject::is_k3s,
+        cause: Cause::Repairable,
+        inject: "edit_k3s config.yaml 'node-label: [edit='$$",
+        remove: "rm -f /etc/rancher/k3s/config.yaml",
+    },
+    Fault {
+        name: "bad registries.yaml",
+        applies_to: Subject::is_k3s,
+        cause: Cause::Repairable,
+        inject: "edit_k3s registries.yaml 'mirrors: [edit'$$",
+        remove: "rm -f /etc/rancher/k3s/registries.yaml",
+    },
+    Fault {
+        name: "bad edit of the token",
+        applies_to: Subject::is_k3s,
+        cause: Cause::Repairable,
+        inject: "edit_k3s config.yaml.d/token.yaml 'token: ['",
+        remove: "rm -f /etc/rancher/k3s/config.yaml.d/token.yaml",
+    },
+    Fault {
+        name: "mistyped flag",
+        applies_to: Subject::is_k3s,
+        cause: Cause::Repairable,
+        inject: "add_k3s_flag --node-lable=edit=$$",
+        remove: "rm -f /etc/systemd/system/$UNIT.d/flag.conf; systemctl daemon-reload",
     },
 ];
 

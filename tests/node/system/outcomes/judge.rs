@@ -193,6 +193,8 @@ impl Judge {
     fn detection_time(&self) -> Duration {
         let seconds = if self.subject.is_persona() {
             2 * 60 // two more ticks
+        } else if self.subject.is_k3s() {
+            120 + 3 * 5 // the grace and three samples
         } else if self.subject.has_probe() {
             60 + 3 * 10 // the grace and three probes
         } else {

@@ -1,6 +1,6 @@
 //! Builds the test node: `init`'s configuration plus guarded services, their runbooks and a webhook.
 //!
-//! No budget, ladder or timing is changed.
+//! No budget, ladder or timing is changed, except that the rollback of k3s's configuration does not wait ten minutes.
 
 use super::subjects::{Kind, Restart, SUBJECTS, Subject};
 use super::webhook::Webhook;
@@ -15,13 +15,32 @@ use std::os::fd::AsFd as _;
 /// The log in which the subjects record what they do.
 pub const EVENTS: &str = "/srv/events";
 const CALL: &str = "/opt/outcomes/call.sh";
-const SCRIPTS: [(&str, &str); 5] = [
+const SCRIPTS: [(&str, &str); 7] = [
     ("call.sh", include_str!("guest/call.sh")),
     ("cli.sh", include_str!("guest/cli.sh")),
     ("damage.sh", include_str!("guest/damage.sh")),
     ("functions.sh", include_str!("guest/functions.sh")),
+    ("k3s", include_str!("guest/k3s.sh")),
+    ("refusals.sh", include_str!("../kube/refusals.sh")),
     ("service.pl", include_str!("guest/service.pl")),
 ];
+
+const K3S_UNIT: &str = "[Install]
+WantedBy=multi-user.target
+[Service]
+ExecStart=/opt/outcomes/k3s agent
+Restart=always
+RestartSec=5s
+";
+/// The node shares the host's clock, which may be unsynchronised.
+const K3S_CONFIG: &str = "[subjects.k3s]
+kind = 'k3s'
+role = 'agent'
+kube_proxy = false
+ignored_faults = ['clock-unsynchronised', 'clock-unsynchronised-but-well']
+[runbooks.roll-back-config]
+unedited_for = '20s'
+";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Supervisor<'a> {
@@ -41,11 +60,11 @@ pub fn boot(stage: &'static Stage, supervisor: Supervisor<'_>) -> Result<(Node, 
     let node = Node::on(machine);
     let webhook = listen_in(&node)?;
     node.ask(&["chmod", "666", EVENTS]);
-    node.ask(&["chmod", "755", CALL]);
+    node.ask(&["chmod", "755", CALL, "/opt/outcomes/k3s"]);
 
     for subject in SUBJECTS {
         let script = match subject.kind {
-            Kind::Service { .. } => "systemctl enable --no-reload --now $UNIT",
+            Kind::Service { .. } | Kind::K3s => "systemctl enable --no-reload --now $UNIT",
             Kind::Persona { .. } => {
                 "runuser -u zeta-$NAME -- mkdir -p /var/lib/zeta/$NAME/.local/bin; ln -s /bin/bash node; install_release good"
             }
@@ -63,7 +82,7 @@ pub fn boot(stage: &'static Stage, supervisor: Supervisor<'_>) -> Result<(Node, 
         }
     }
 
-    for subject in SUBJECTS.iter().filter(|subject| subject.is_workload()) {
+    for subject in SUBJECTS.iter().filter(|subject| subject.is_workload() || subject.is_k3s()) {
         let event = format!("{} works", subject.name);
         node.await_until(&event, || fs::read_to_string(node.file(EVENTS)).is_ok_and(|log| log.contains(&event)));
     }
@@ -97,6 +116,7 @@ fn prepare(machine: &Machine<'_>, supervisor: Supervisor<'_>) -> Result<(), Unav
                     );
                 }
             }
+            Kind::K3s => prepare_k3s(machine, unit)?,
             Kind::Agent => {
                 let _ = writeln!(drop_in, "ExecStartPost=+{CALL} {name} record works");
             }
@@ -148,6 +168,15 @@ fn prepare_service(
         );
     }
     machine.prepare(&format!("/etc/zeta-bft/conf.d/50-{name}.toml"), &config)
+}
+
+fn prepare_k3s(machine: &Machine<'_>, unit: &str) -> Result<(), Unavailable> {
+    for file in ["token", "certificate", "data/job"] {
+        machine.prepare(&format!("/srv/k3s/{file}"), "valid\n")?;
+    }
+    machine.prepare("/etc/rancher/k3s/config.yaml.d/server.yaml", "server: https://127.0.0.1:6443\n")?;
+    machine.prepare(&format!("/etc/systemd/system/{unit}"), K3S_UNIT)?;
+    machine.prepare("/etc/zeta-bft/conf.d/50-k3s.toml", K3S_CONFIG)
 }
 
 /// Unpacks the recorded ticks that the stand-in CLI replays.

@@ -20,6 +20,8 @@ pub enum Kind {
         version: &'static str,
     },
     Agent,
+    /// A k3s worker that runs `guest/k3s.sh`. Its only faults are edits of its configuration.
+    K3s,
 }
 
 /// When systemd restarts a service.
@@ -59,6 +61,7 @@ pub static SUBJECTS: &[Subject] = &[
     Subject { name: "otto/agent", unit: "zeta-bft-agent@otto.service", kind: Kind::Agent },
     Subject { name: "lior/agent", unit: "zeta-bft-agent@lior.service", kind: Kind::Agent },
     Subject { name: "vera/agent", unit: "zeta-bft-agent@vera.service", kind: Kind::Agent },
+    Subject { name: "k3s", unit: "k3s-agent.service", kind: Kind::K3s },
 ];
 
 impl Subject {
@@ -70,9 +73,13 @@ impl Subject {
         matches!(self.kind, Kind::Persona { .. })
     }
 
-    /// Whether it is a service or a persona, rather than a part of zeta-bft.
+    pub fn is_k3s(&self) -> bool {
+        matches!(self.kind, Kind::K3s)
+    }
+
+    /// Whether it is a service or a persona, rather than k3s or a part of zeta-bft.
     pub fn is_workload(&self) -> bool {
-        !matches!(self.kind, Kind::Agent)
+        self.is_service() || self.is_persona()
     }
 
     pub fn has_probe(&self) -> bool {

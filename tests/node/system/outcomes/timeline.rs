@@ -93,7 +93,7 @@ impl Page {
 
     /// Whether the page tells of a finished repair, not of an outage.
     pub fn reports_a_repair(&self) -> bool {
-        self.cause == "settings" && self.reason.starts_with("restored")
+        (self.cause == "settings" && self.reason.starts_with("restored")) || self.cause == "k3s_config_rolled_back"
     }
 
     pub fn is_same_alert(&self, other: &Self) -> bool {

@@ -12,7 +12,7 @@ data=/var/lib/rancher/k3s
 manifests=$data/server/manifests
 
 before_reboot() {
-    run first_switch vm_test change_units guard_k3s renew_credential upgrade persona_runbook roll_back_k3s advice add_persona go_back
+    run first_switch vm_test change_units guard_k3s renew_credential upgrade persona_runbook roll_back_k3s mistyped_flag advice add_persona go_back
 }
 after_reboot() { run boot_earlier_generation go_forward catalogue; }
 
@@ -80,6 +80,7 @@ guard_k3s() {
         services.k3s = { enable = true; extraFlags = [ "--disable-kube-proxy" ]; };
         zeta.bft.k3s.enable = true;
         zeta.bft.runbooks.roll-back-k3s.verify = "2s";
+        zeta.bft.runbooks.roll-back-config = { verify = "2s"; unedited_for = "1s"; };
         zeta.bft.subjects.k3s.pod_namespaces = lib.mkDefault [ "default" ];
         # The node shares the host's clock, which may be unsynchronised.
         zeta.bft.subjects.k3s.ignored_faults = [ "clock-unsynchronised" "clock-unsynchronised-but-well" ];
@@ -166,6 +167,27 @@ roll_back_k3s() {
     configure release <<<'test.k3s.version = "v1.34.5"; services.k3s.extraFlags = [ "--new-flag" ];'
     switch
     [[ $(</run/k3s-started) == v1.34.5*--new-flag* ]]
+    await fails has_problem rolled_back
+    await has_health k3s ok
+}
+
+has_kept_config() { [[ $(</var/lib/zeta-bft-runbooks/k3s.service/config/run) == "$(invocations k3s)" ]]; }
+
+mistyped_flag() {
+    local good
+    await has_kept_config
+    good=$(</run/k3s-started)
+
+    configure flag <<<'services.k3s.extraFlags = [ "--node-lable=a=b" ];'
+    switch_with_failed_unit
+    await has_logged zeta-bft-warden k3s_config_rolled_back
+    await has_health k3s ok
+    [[ $(</run/k3s-started) == "$good" ]]
+    has_problem rolled_back
+
+    configure flag <<<'services.k3s.extraFlags = [ "--node-label=a=b" ];'
+    switch
+    [[ $(</run/k3s-started) == *--node-label=a=b* ]]
     await fails has_problem rolled_back
     await has_health k3s ok
 }

@@ -60,6 +60,18 @@ install_release() {
     record "gets-$1-release" "$version"
 }
 
+# edit_k3s FILE TEXT: a bad edit, which a crash then reveals.
+edit_k3s() {
+    echo "$2" >"/etc/rancher/k3s/$1"
+    crash
+}
+
+add_k3s_flag() {
+    printf '[Service]\nExecStart=\nExecStart=/opt/outcomes/k3s agent %s\n' "$1" >"/etc/systemd/system/$UNIT.d/flag.conf"
+    systemctl daemon-reload
+    crash
+}
+
 # The step of a runbook.
 restore_file() {
     record runbook restores "$1"
