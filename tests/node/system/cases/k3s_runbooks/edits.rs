@@ -17,11 +17,13 @@ pub(super) fn a_bad_edit_of_k3s_is_reported_early_and_rolled_back_unless_it_need
     let kube = Kube::with_setup(stage, &config, |kube| {
         install(kube, "v1.34.3", include_str!("../../kube/refusals.sh"));
         kube.ask(&["install", "-d", "-m", "700", "/etc/rancher/k3s"]);
-        edit(kube, r"printf 'token: hunter2\nnode-lable: a=b\n' >config.yaml");
     })?;
+
+    edit(&kube, r"printf 'token: hunter2\nnode-lable: a=b\n' >config.yaml");
+    kube.signal("k3s.service", "KILL");
     await_status(&kube, "k3s ignores the unknown key `node-lable`");
     kube.await_until("the configuration is kept", || {
-        kube.file("/var/lib/zeta-bft-runbooks/k3s.service/config/run").exists()
+        kube.sh("cd /var/lib/zeta-bft-runbooks/k3s.service/config && grep -rq node-lable files && test -e run").ok()
     });
 
     edit(&kube, "echo 'node-label: [a=b' >>config.yaml");
