@@ -66,7 +66,10 @@ require_tried_edit() {
     if [[ $(property InvocationID) == "$(<"$kept/run")" ]] || ! has_started_with_changes; then
         does_not_apply "k3s has not been started with the new configuration"
     fi
+
+    # On NixOS, a new release of k3s changes the unit too.
     edit=$(describe_edit)
+    if [[ -z $edit ]] && $is_unit_changed; then does_not_apply "no setting has changed"; fi
 }
 
 # `remember` runs once a minute while k3s is healthy. systemd's next message about the unit is that it stops or has exited.

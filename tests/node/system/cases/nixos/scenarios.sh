@@ -162,6 +162,7 @@ roll_back_k3s() {
     switch_with_failed_unit
     await grep ^v1.34.3 /run/k3s-started
     await runbook_was_kept k3s
+    fails has_logged zeta-bft-checks 'roll-back-config.* holds=true'
     await has_problem rolled_back
 
     configure release <<<'test.k3s.version = "v1.34.5"; services.k3s.extraFlags = [ "--new-flag" ];'
@@ -171,7 +172,7 @@ roll_back_k3s() {
     await has_health k3s ok
 }
 
-has_kept_config() { [[ $(</var/lib/zeta-bft-runbooks/k3s.service/config/run) == "$(invocations k3s)" ]]; }
+has_kept_config() { grep -x "$(invocations k3s)" /var/lib/zeta-bft-runbooks/k3s.service/config/run; }
 
 mistyped_flag() {
     local good
