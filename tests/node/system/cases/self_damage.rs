@@ -184,19 +184,16 @@ impl Persona<'_> {
         self.poll(&format!("a page with {parts:?}"), || pages() > before);
     }
 
-    /// Runs the operator's `fix`, and waits until the page about the blocked persona is resolved.
+    /// Runs the operator's `fix`, and waits until the first page about the blocked persona is resolved. If the fault
+    /// returns within the hour, its next page takes five minutes and may have another cause.
     fn recovers_after(self, fix: &str) {
-        let resolved = || {
-            let log = self.node.ask(&["journalctl", "-o", "cat", "--grep", "page"]);
-            log.lines()
-                .filter(|line| ["page resolved", "environment", self.name].iter().all(|part| line.contains(part)))
-                .count()
-        };
-
-        let before = resolved();
         self.sh(fix);
         self.await_work();
-        self.poll("a resolved page", || resolved() > before);
+
+        self.poll("a resolved page", || {
+            let log = self.node.ask(&["journalctl", "-o", "cat", "--grep", "page"]);
+            log.lines().any(|line| ["page resolved", "environment", self.name].iter().all(|part| line.contains(part)))
+        });
     }
 
     /// Waits until the model has run a command, and the persona is healthy.
