@@ -138,8 +138,9 @@ impl<'a> Classifier<'a> {
         }
         let notice = match shortfall {
             Shortfall::ToolsNotStarted(_) => {
-                let reading = cause::exhausted_resource(&line).map_or(report.reading, reading::environment);
-                return Report { reading, ..report };
+                // bubblewrap reports ENOSPC when it may create no namespace.
+                let lacking = cause::exhausted_resource(&line).filter(|_| !line.text.contains("namespace"));
+                return Report { reading: lacking.map_or(report.reading, reading::environment), ..report };
             }
             Shortfall::Denied(_) => return report,
             Shortfall::ModelNotRun(notice) if !notice.is_empty() => Some(CliError::from_api(notice)),

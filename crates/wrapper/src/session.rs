@@ -57,7 +57,12 @@ async fn cli_without_sessions(settings: &PersonaSettings, job: &Job<'_>) -> Opti
     // The program may be a shell script that adds arguments of its own.
     let program = Program::find(job.argv.first()?, settings.working_dir.as_deref()).await?;
     let mut commands = program.shell_commands().filter(|words| words.iter().any(|word| word == "$@"));
-    (!commands.any(|words| sessions::are_used_by(cli, &words))).then_some(cli)
+    let resumes = commands.any(|mut words| {
+        // Here `--` can belong to `set` or `env`, and so does not end the CLI's options.
+        words.retain(|word| word != "--");
+        sessions::are_used_by(cli, &words)
+    });
+    (!resumes).then_some(cli)
 }
 
 /// A version 4 UUID.

@@ -128,8 +128,10 @@ fn a_release_in_which_every_shell_call_fails_is_rolled_back() {
 
 #[test]
 fn with_guard_posts_a_bad_cli_self_update_is_rolled_back_and_updates_are_paused() {
-    let node =
-        start(|config| config.with("[posts]\n[personas.otto.preferences]\nmodel_lines = ['anthropic', 'openai']\n"));
+    // If the rollback is slow, otto fails over meanwhile. Let it return soon.
+    let posts = "[posts.failover]\nretry = '1s'\nretry_max = '2s'\nmin_stay = '1s'\n\
+                 [personas.otto.preferences]\nmodel_lines = ['anthropic', 'openai']\n";
+    let node = start(|config| config.with(posts));
     publish(node.path(), "latest", "1.0.1", REFUSED);
     await_rollback(&node, "1.0.1");
     await_ticks(&node, 3);

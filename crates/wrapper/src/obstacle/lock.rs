@@ -13,8 +13,11 @@ use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::{Harness, preset};
 use zeta_bft_host::{clock, files};
 
-/// How old a lock must be when the tick begins, unless `tick_interval` is shorter.
+/// How old a lock of git or claude must be when the tick begins, unless `tick_interval` is shorter.
 const MIN_AGE: Duration = Duration::from_secs(60);
+/// How old any other lock must be. It may guard a long job that leaves no other trace.
+const MIN_AGE_OF_OTHERS: Duration = Duration::from_hours(1);
+const CLAUDE_LOCK: &str = ".oauth_refresh.lock";
 const MAX_PID_FILE: u64 = 256;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -31,7 +34,7 @@ impl fmt::Display for StaleLock {
 }
 
 /// The stale lock that blocks this tick. `known` remembers a lock that an otherwise good tick ran into. That lock blocks
-/// until it is gone, or else a persona that commits only now and then would never cause a page.
+/// until it is gone, or else a persona that commits only now and then would cause a new page each time.
 pub(super) async fn find_stale(
     settings: &PersonaSettings,
     finished: &Finished,
@@ -66,7 +69,7 @@ fn suspects(settings: &PersonaSettings, finished: &Finished) -> Vec<PathBuf> {
     if is_about_login && settings.cli().or_else(|| preset::of_vendor(settings.vendor.as_str())) == Some(Harness::Claude)
     {
         let dir = env::var_os("CLAUDE_CONFIG_DIR").map_or_else(|| crate::cli_home().join(".claude"), PathBuf::from);
-        return vec![dir.join(".oauth_refresh.lock")];
+        return vec![dir.join(CLAUDE_LOCK)];
     }
     if finished.end.fault == Some(FaultClass::Environment) && finished.end.reason != Reason::Setup {
         return Vec::new();
@@ -87,6 +90,9 @@ fn check(path: &Path, working_dir: &Path, min_age: Duration) -> Option<StaleLock
         || path.starts_with(working_dir)
         || path.starts_with(crate::cli_home());
 
+    let is_brief = path.ends_with("index.lock") || path.ends_with(CLAUDE_LOCK) || path.iter().any(|dir| dir == ".git");
+    let min_age = if is_brief { min_age } else { min_age.max(MIN_AGE_OF_OTHERS) };
+
     // A lock that is dated in the future is from before the clock was set back.
     let modified = metadata.modified().ok()?;
     let is_old = clock::unix().abs_diff(modified.duration_since(UNIX_EPOCH).ok()?) >= min_age;
@@ -96,7 +102,8 @@ fn check(path: &Path, working_dir: &Path, min_age: Duration) -> Option<StaleLock
 
 /// Whether the lock names a running process, or a process of this user may hold it.
 fn is_held(lock: &Path) -> bool {
-    let pid = files::read_text(lock, MAX_PID_FILE).ok().and_then(|text| text.trim().parse::<u32>().ok());
+    let pid_file = if lock.is_dir() { &lock.join("pid") } else { lock };
+    let pid = files::read_text(pid_file, MAX_PID_FILE).ok().and_then(|text| text.trim().parse::<u32>().ok());
     if pid.is_some_and(|pid| Path::new("/proc").join(pid.to_string()).exists()) {
         return true;
     }
@@ -126,8 +133,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("job.lock");
         let now = UNIX_EPOCH + clock::unix();
-        let hour = Duration::from_hours(1);
-        let is_stale = || check(&path, dir.path(), hour / 2).is_some();
+        let day = Duration::from_hours(24);
+        let is_stale = || check(&path, dir.path(), MIN_AGE).is_some();
         let create = |content: &str, modified| {
             fs::write(&path, content).unwrap();
             fs::File::open(&path).unwrap().set_modified(modified).unwrap();
@@ -136,11 +143,11 @@ mod tests {
 
         let own_pid = std::process::id().to_string();
         for (content, modified, expected) in [
-            ("", now, false),
-            (own_pid.as_str(), now - hour, false),
-            ("999999999\n", now - hour, true),
-            ("", now + hour, true),
-            ("", now - hour, true),
+            ("", now - MIN_AGE * 2, false),
+            (own_pid.as_str(), now - day, false),
+            ("999999999\n", now - day, true),
+            ("", now + day, true),
+            ("", now - day, true),
         ] {
             create(content, modified);
             assert_eq!(is_stale(), expected, "{content:?} {modified:?}");
@@ -148,5 +155,10 @@ mod tests {
 
         let _holder = fs::File::open(&path).unwrap();
         assert!(!is_stale());
+
+        fs::remove_file(&path).unwrap();
+        fs::create_dir(&path).unwrap();
+        fs::write(path.join("pid"), own_pid).unwrap();
+        assert!(is_held(&path));
     }
 }
