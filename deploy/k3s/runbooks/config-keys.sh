@@ -15,7 +15,7 @@ flag_families+='|private|protect|resolv|rootless|secrets|selinux|server|service|
 flag_families+='|token|vpn|with|write|[a-z]'
 sensitive_words='audit|auth|cert|cidr|encrypt|passw|secret|tls|token'
 
-yaml_lines() { content "$1" | tr -d '\r' | tr '\0' '?' | sed -E -e '1s/^\xef\xbb\xbf//' -e '/^\s*(#|$)/d' -e '/^---\s*$/d' -e "\$a\\"; }
+yaml_lines() { content "$1" | tr '\r\0' '\n?' | sed -E -e '1s/^\xef\xbb\xbf//' -e '/^\s*(#|$)/d' -e '/^---\s*$/d' -e "\$a\\"; }
 
 # print_key KEY VALUE TEXT
 print_key() {

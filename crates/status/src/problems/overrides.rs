@@ -90,11 +90,20 @@ fn replaced_file(record: &Path) -> Option<Override> {
         Err(error) => error.kind() == ErrorKind::PermissionDenied,
     };
 
+    let next_step = if is_configuration {
+        format!(
+            "k3s failed with your edit, which is now in {rejected}; its log says why. Apply a corrected edit and \
+             restart k3s, or delete that file to drop the edit."
+        )
+    } else {
+        format!("Install a version that works. To stay with this one, delete the rejected {rejected}.")
+    };
+
     lasts.then(|| Override {
         file: file.to_owned(),
         is_configuration,
         text: format!("{file} was replaced with its last healthy version"),
-        next_step: format!("Install a version that works. To stay with this one, delete the rejected {rejected}."),
+        next_step,
     })
 }
 
