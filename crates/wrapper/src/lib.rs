@@ -32,6 +32,7 @@ mod repair;
 pub mod rollback;
 mod service;
 mod session;
+mod stale_lock;
 mod tick;
 mod tick_log;
 mod work;

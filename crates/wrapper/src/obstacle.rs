@@ -6,8 +6,6 @@
 mod interpreter;
 mod lock;
 
-pub(super) use lock::StaleLock;
-
 use crate::process::Runner;
 use crate::tick::{Finished, Job, TickLoop};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};

@@ -5,10 +5,10 @@
 
 use crate::process::{Limits, Run, Runner};
 use crate::program::Program;
-use crate::tick::Job;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, fs, io};
+use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::{Classifier, Ended, Harness, sessions};
 use zeta_bft_host::clock;
@@ -16,26 +16,27 @@ use zeta_bft_host::clock;
 /// File times come from a coarse clock, so a new file can seem slightly older than the run that created it.
 const CLOCK_SLACK: Duration = Duration::from_millis(50);
 
-/// Runs a tick's command, and leaves no session behind unless one is wanted. `None` if the job is stopped first.
+/// Runs a tick's command, and leaves no session of `cli` behind. `None` if the tick is stopped first.
 pub(super) async fn run_tick(
-    settings: &PersonaSettings,
-    job: &Job<'_>,
+    cli: Option<Harness>,
+    command: &[String],
+    relay: &Relay,
     runner: &Runner<'_>,
     limits: Limits,
     classifier: &Classifier<'_>,
 ) -> Option<Run> {
-    let Some((cli, new_id)) = cli_without_sessions(settings, job).await.zip(random_id()) else {
-        return runner.run(job.argv, limits, classifier.capture(), Some(job.relay)).await;
+    let Some((cli, new_id)) = cli.zip(random_id()) else {
+        return runner.run(command, limits, classifier.capture(), Some(relay)).await;
     };
 
     let session = Session::begin(cli);
-    let flags = sessions::flags(cli, job.argv, &new_id);
-    let argv = sessions::with_flags(cli, job.argv, &flags);
-    let mut run = runner.run(&argv, limits, classifier.capture(), Some(job.relay)).await?;
+    let flags = sessions::flags(cli, command, &new_id);
+    let argv = sessions::with_flags(cli, command, &flags);
+    let mut run = runner.run(&argv, limits, classifier.capture(), Some(relay)).await?;
 
     if matches!(run.ended, Ended::Exited(1..)) && sessions::rejects(cli, &run.capture, &flags) {
-        tracing::info!(persona = %job.persona, ?flags, "this release of the CLI lacks a flag; running it without");
-        run = runner.run(job.argv, limits, classifier.capture(), Some(job.relay)).await?;
+        tracing::info!(persona = %runner.persona, ?flags, "this release of the CLI lacks a flag; running it without");
+        run = runner.run(command, limits, classifier.capture(), Some(relay)).await?;
     } else if cli == Harness::Codex {
         // codex has stored nothing, and a search through its old sessions can be slow.
         return Some(run);
@@ -46,16 +47,20 @@ pub(super) async fn run_tick(
     Some(run)
 }
 
-/// The CLI that the job runs directly, unless its sessions may be needed again.
-async fn cli_without_sessions(settings: &PersonaSettings, job: &Job<'_>) -> Option<Harness> {
-    let preset = job.harness.filter(|_| settings.work.ends_with_prompt);
-    let cli = preset.or_else(|| Harness::of_command(job.argv))?;
-    if settings.keep_sessions || sessions::are_used_by(cli, job.argv) {
+/// The CLI that `command` runs directly, unless its sessions may be needed again.
+pub(super) async fn cli_without_sessions(
+    settings: &PersonaSettings,
+    harness: Option<Harness>,
+    command: &[String],
+) -> Option<Harness> {
+    let preset = harness.filter(|_| settings.work.ends_with_prompt);
+    let cli = preset.or_else(|| Harness::of_command(command))?;
+    if settings.keep_sessions || sessions::are_used_by(cli, command) {
         return None;
     }
 
     // The program may be a shell script that adds arguments of its own.
-    let program = Program::find(job.argv.first()?, settings.working_dir.as_deref()).await?;
+    let program = Program::find(command.first()?, settings.working_dir.as_deref()).await?;
     let mut commands = program.shell_commands().filter(|words| words.iter().any(|word| word == "$@"));
     let resumes = commands.any(|mut words| {
         // Here `--` can belong to `set` or `env`, and so does not end the CLI's options.

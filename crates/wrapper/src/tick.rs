@@ -1,9 +1,9 @@
 //! The tick loop: run the persona's command, classify the result, publish it, wait.
 
 use super::backoff::TickWait;
-use super::obstacle::StaleLock;
 use super::process::{Limits, Run, Runner, describe_silent_failure};
 use super::service::Progress;
+use super::stale_lock::StaleLock;
 use super::work::Work;
 use super::{WrapperConfig, probe, repair, session, until};
 use crate::rollback::Keeper;
@@ -182,7 +182,8 @@ impl TickLoop {
         let classifier = Classifier::new(job.harness, job.argv, settings.vendor.as_str(), &settings.patterns);
         let total = job.limit;
         let limits = Limits { total, after_success: classifier.runs_cli().then(|| EXIT_GRACE.min(total / 10)) };
-        let mut run = session::run_tick(settings, job, &runner, limits, &classifier).await?;
+        let cli = session::cli_without_sessions(settings, job.harness, job.argv).await;
+        let mut run = session::run_tick(cli, job.argv, job.relay, &runner, limits, &classifier).await?;
 
         let classify = |zone| classifier.classify(&run.capture, run.ended, run.duration, &wall_clock(zone));
         // Look up the local time zone only after an ENVIRONMENT fault, whose output may state when a quota resets. The
