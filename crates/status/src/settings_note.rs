@@ -31,8 +31,15 @@ pub enum Damage {
 pub enum SettingsStage {
     AwaitsVotes,
     AwaitsApproval,
-    AwaitsEdit { copy: String },
-    Restored { kept_in: String, slot: u8 },
+    /// Like `AwaitsApproval`, but a restore cannot keep a new rule, because the file does not parse.
+    HasMistypedRule,
+    AwaitsEdit {
+        copy: String,
+    },
+    Restored {
+        kept_in: String,
+        slot: u8,
+    },
     PutBack,
 }
 
@@ -75,6 +82,10 @@ impl fmt::Display for SettingsNote {
                     untrusted::quoted(kept_in)
                 )
             }
+            SettingsStage::HasMistypedRule => write!(
+                f,
+                "{files} has {damage} and seems to have a new rule; until it is fixed, none of its rules may apply"
+            ),
             SettingsStage::PutBack => {
                 write!(f, "{files} has {damage}; restoring it did not help, so the rejected file was put back")
             }

@@ -61,6 +61,10 @@ pub fn of_settings(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> P
             problem(Kind::BadUpdate, Severity::Warning, "settings", &next_step)
         }
         SettingsStage::AwaitsApproval => problem(Kind::SettingsDamaged, Severity::Warning, "damaged", &approve),
+        SettingsStage::HasMistypedRule => {
+            let next_step = format!("Correct the settings file. To go back WITHOUT the new rule, run {command}.");
+            problem(Kind::SettingsDamaged, Severity::Warning, "damaged", &next_step)
+        }
         SettingsStage::PutBack => problem(Kind::SettingsDamaged, Severity::Warning, "put_back", &approve),
         SettingsStage::AwaitsEdit { .. } => {
             problem(Kind::SettingsDamaged, Severity::Warning, "damaged", "Correct the settings file.")
@@ -68,7 +72,7 @@ pub fn of_settings(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> P
         SettingsStage::Restored { slot, .. } => {
             // Each restore has a page of its own. The bound keeps a persona from sending any number of them.
             let key = format!("restored_{}", slot % REJECTED_SLOTS);
-            let next_step = "If you want the rejected edit, correct it and apply it again.";
+            let next_step = "Check the rejected file for any change that you want to keep.";
             problem(Kind::SettingsRestored, Severity::Notice, &key, next_step)
         }
     }

@@ -18,6 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(420);
 const CONFIG: &str = r#"
 mode = "act"
 page.command = ["/bin/sh", "-c", "echo \"$*\" | systemd-cat -t paged", "page"]
+page.command_resolved = true
 [personas]
 otto = { permissions = "full", prompt = "work", tick_interval = "3s", blocked_retry_max = "3s" }
 vera = { permissions = "full", model = "gpt-5", tick_interval = "3s", blocked_retry_max = "3s" }
@@ -176,7 +177,8 @@ impl Persona<'_> {
     fn is_paged_after(self, parts: &[&str], action: impl FnOnce()) {
         let pages = || {
             let log = self.node.ask(&["journalctl", "-t", "paged", "-o", "cat"]);
-            log.lines().filter(|page| parts.iter().all(|part| page.contains(part))).count()
+            let open = log.lines().filter(|page| !page.to_lowercase().contains("resolved"));
+            open.filter(|page| parts.iter().all(|part| page.contains(part))).count()
         };
 
         let before = pages();
@@ -184,8 +186,7 @@ impl Persona<'_> {
         self.poll(&format!("a page with {parts:?}"), || pages() > before);
     }
 
-    /// Runs the operator's `fix`, and waits until the first page about the blocked persona is resolved. If the fault
-    /// returns within the hour, its next page takes five minutes and may have another cause.
+    /// Runs the operator's `fix`, and waits until the first page about the blocked persona is resolved.
     fn recovers_after(self, fix: &str) {
         self.sh(fix);
         self.await_work();

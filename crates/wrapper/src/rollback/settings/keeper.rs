@@ -124,6 +124,7 @@ impl SettingsKeeper {
 
         let stage = match remedy {
             Remedy::Votes => SettingsStage::AwaitsVotes,
+            Remedy::Approval if self.state.findings().any(|it| it.may_drop_denial) => SettingsStage::HasMistypedRule,
             Remedy::Approval if first.was_put_back => SettingsStage::PutBack,
             Remedy::Approval => SettingsStage::AwaitsApproval,
             Remedy::Edit => {

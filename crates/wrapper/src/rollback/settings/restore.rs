@@ -76,7 +76,12 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
     }
 
     let paths: Vec<_> = damaged.iter().map(|file| format!("{:?}", file.path)).collect();
-    Ok(format!("restored the last-known-good copy of {}; the rejected file is in {kept_in:?}", paths.join(", ")))
+    let has_rule = damaged.iter().any(|file| file.finding.may_drop_denial);
+    let warning = if has_rule { ". It seems to have a new rule, which the restored file lacks" } else { "" };
+    Ok(format!(
+        "restored the last-known-good copy of {}; the rejected file is in {kept_in:?}{warning}",
+        paths.join(", ")
+    ))
 }
 
 /// Undoes the latest restore. A file that has changed since then stays, because it may have a new key or rule.

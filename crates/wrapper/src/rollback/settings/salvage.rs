@@ -11,11 +11,11 @@ struct Pair<'a> {
     value: &'a str,
 }
 
-/// Whether `damaged` seems to have a deny rule or a hook that `repaired` lacks.
+/// Whether `damaged` seems to have a deny rule, a hook or a permission setting that `repaired` lacks.
 pub(super) fn has_new_denial(repaired: &str, damaged: &str) -> bool {
     let has_hooks = damaged.contains("hooks");
     new_pairs(repaired, damaged).iter().any(|Pair { key, value }| {
-        keys::is_denial(key) || keys::is_denial(value) || (has_hooks && ["command", "matcher", "prompt"].contains(key))
+        keys::is_guard(key) || keys::is_denial(value) || (has_hooks && ["command", "matcher", "prompt"].contains(key))
     })
 }
 

@@ -43,6 +43,7 @@ pub(super) struct Finding {
     pub remedy: Remedy,
     /// Whether the damage explains a failed tick.
     pub fails_ticks: bool,
+    pub may_drop_denial: bool,
     pub missing: Vec<Script>,
 }
 

@@ -226,5 +226,9 @@ async fn a_mistyped_deny_rule_needs_approval_even_if_it_appeared_during_a_tick()
     home.edit_in_tick(r#"{"permissions": {"deny": ["Read" "Bash"]}}"#).await;
     home.reject().await;
 
-    assert_eq!(home.stage().await, SettingsStage::AwaitsApproval);
+    assert_eq!(home.stage().await, SettingsStage::HasMistypedRule);
+
+    let home = Home::with(TOML, "sandbox_mode = 'workspace-write'").await;
+    home.edit_in_tick("sandbox_mode = 'workspace-write'\nsandbox_mode = 'read-only'").await;
+    assert_eq!(home.reject().await, Some(Blame::NeedsOperator));
 }

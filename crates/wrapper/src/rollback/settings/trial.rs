@@ -158,6 +158,7 @@ impl Trial {
             damage: diagnosis.damage,
             remedy: remedy(baseline.file, tracked, &diagnosis),
             fails_ticks: diagnosis.is_named || (diagnosis.damage == Damage::Hook && *result == TickResult::NoWork),
+            may_drop_denial: diagnosis.may_drop_denial,
             missing: diagnosis.missing,
         }))
     }
