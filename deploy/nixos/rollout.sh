@@ -45,17 +45,23 @@ until_true() {
     done
 }
 
-# Whether no repair step is running. An executor that is restarted during a step would not finish that repair.
-no_rung_runs() {
-    [ -z "$(systemctl list-units --plain --no-legend --state=activating,active 'zeta-bft-*rung@*.service' 'zeta-bft-runbook@*.service')" ]
-}
-
 # Prints the JSON of `zeta-bft status` or `zeta-bft quorum`. Fails if the warden does not answer.
 ask() {
     local code=0
     timeout 5 zeta-bft "$1" --json 2>/dev/null || code=$?
     # 0 is healthy, 1 degraded and 2 lost.
     [ "$code" -le 2 ]
+}
+
+# Whether no repair step is running. Restarting the executor or the warden would interrupt the step, or lose its result.
+no_rung_runs() {
+    local units view
+    units=$(systemctl list-units --plain --no-legend --state=activating,active 'zeta-bft-*rung@*.service' 'zeta-bft-runbook@*.service')
+    [ -z "$units" ] || return 1
+
+    # After the step's own unit has ended, the executor may still have to start the subject.
+    view=$(ask quorum) || return 0
+    jq -e 'all(.subjects[]; .state != "acting")' <<<"$view" >/dev/null
 }
 
 no_repair_runs() {
@@ -190,7 +196,7 @@ renew() {
         persona=${unit#*@}
         wanted+=("${persona%.service}")
     fi
-    if [ "$kind" = hand ] && ! no_rung_runs; then
+    if [[ $kind == hand || $kind == warden ]] && ! no_rung_runs; then
         printf 'a repair step is running; waiting up to %s s for it\n' "$RUNG_PATIENCE"
         until_true "$RUNG_PATIENCE" no_rung_runs || true
     fi
