@@ -95,6 +95,21 @@ is_no_worse() {
     ' <<<"$status") && [ -z "$worse" ]
 }
 
+# is_free_of PERSONA KINDS: whether the persona has no problem whose kind matches this regular expression.
+is_free_of() {
+    local status
+    status=$(ask status) || return 0
+    jq -e --arg name "$1" --arg kinds "^($2)$" \
+        'any(.problems[]; .subject == $name and (.kind | test($kinds))) | not' <<<"$status" >/dev/null
+}
+
+# Ends the rollout if a restarted persona's first ticks fail, because the same change may break the others.
+check_first_ticks() {
+    sleep "$PAUSE"
+    until_true "$PATIENCE" is_free_of "$1" 'starting|failing|no_good_tick' || is_free_of "$1" 'failing|no_good_tick' ||
+        fail "$1 has failed since its restart, so the remaining wrappers were not restarted. See: zeta-bft status"
+}
+
 # Sets `heard` to the configured personas whose agents report to the warden, one per line.
 # An agent with another policy counts, because that is normal during a rollout. So does a quarantined one: it has no vote to lose.
 listen() {
@@ -270,15 +285,22 @@ wrappers=("${old[@]}")
 # The next wrapper is whichever is between two ticks. That holds only for a moment, so the wait for health comes first.
 end=$((SECONDS + TICK_PATIENCE))
 settled=no
+remaining=${#wrappers[@]}
 while [ "${#wrappers[@]}" -gt 0 ]; do
     record_health
     ticking=()
     for what in "${wrappers[@]}"; do
         IFS=, read -r kind unit generation name <<<"$what"
-        [ "$settled" = yes ] || until_true "$PATIENCE" is_no_worse || true
-        settled=yes
+        if [ "$settled" = no ]; then
+            until_true "$PATIENCE" is_no_worse || true
+            troubled=$(ask status | jq -r '.problems[] | select(.severity != "notice").subject // empty') || troubled=
+            settled=yes
+        fi
+
         if between_ticks "$kind" "$unit" "$name" && renew "$kind" "$unit" "$generation" "$name"; then
             settled=no
+            remaining=$((remaining - 1))
+            if [[ $kind == wrap && $remaining -gt 0 ]] && ! grep -qxF -- "$name" <<<"$troubled"; then check_first_ticks "$name"; fi
         else
             ticking+=("$what")
         fi
