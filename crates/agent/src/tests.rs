@@ -5,7 +5,7 @@ mod flood;
 mod inspect;
 mod tcp;
 
-use super::{Agent, AgentError, run};
+use super::{Agent, AgentError, Exit, run};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -127,7 +127,7 @@ impl Node {
 
 struct Running {
     stop: oneshot::Sender<()>,
-    task: tokio::task::JoinHandle<Result<crate::Exit, AgentError>>,
+    task: tokio::task::JoinHandle<Result<Exit, AgentError>>,
 }
 
 impl Running {
@@ -432,7 +432,7 @@ async fn a_refused_agent_exits_if_a_newer_roster_was_signed() {
     std::fs::create_dir_all(signed.parent().unwrap()).unwrap();
     config::roster::write(&signed, &Envelope::seal(&next, &key("operator"), &Proto)).unwrap();
     let ended = node.start("otto").task.await.unwrap();
-    assert!(matches!(ended, Err(AgentError::Ended(_))), "{ended:?}");
+    assert!(matches!(ended, Ok(Exit::Outdated)), "{ended:?}");
     warden.stop().await;
 }
 

@@ -176,6 +176,9 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Sectio
                         let close = permissions::advice(path, ONLY_OURS, &["chmod 600"]);
                         format!("{close}; if it may have been read, replace it with `zeta-bft rotate-key`")
                     }
+                    _ if roster.is_some() && listed.is_none() => {
+                        format!("run `zeta-bft apply`, which adds {holder} to the roster with a new key")
+                    }
                     _ => "restore it from a backup, or replace it with `zeta-bft rotate-key`".to_owned(),
                 };
                 section.error("key-bad", &file, error.to_string(), fix);

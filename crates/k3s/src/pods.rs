@@ -1,6 +1,7 @@
 //! Watches this node's pods, and reports the failing ones by the workload that owns them.
 //!
-//! * The result is reported as warnings. It is not part of a [`crate::Sample`], so it cannot cause a vote or a repair.
+//! * The result is reported as warnings. It is not part of a [`crate::Sample`], so it cannot cause a repair of k3s.
+//!   Only a preventive runbook can act on it.
 //! * Each namespace is listed once and then watched, so a quiet node costs the API server almost nothing.
 //! * Unscheduled pods belong to no node. Only k3s servers watch them, so that one such pod does not make every worker
 //!   page.

@@ -49,7 +49,13 @@ impl Action {
         match self {
             Self::Run { argv, .. } => Some(argv.clone()),
             Self::RunAsPersona { program, args, .. } => Some([std::slice::from_ref(program), args].concat()),
-            _ => None,
+            Self::Restart
+            | Self::ResetFailed
+            | Self::Rollback { .. }
+            | Self::Stop
+            | Self::MoveAside { .. }
+            | Self::CopyAside { .. }
+            | Self::Page => None,
         }
     }
 

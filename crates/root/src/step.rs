@@ -146,7 +146,12 @@ pub async fn carry_out(
         }
         Action::MoveAside { path } => aside::put_aside(grounds, path, Aside::Move),
         Action::CopyAside { path } => aside::put_aside(grounds, path, Aside::Copy),
-        _ => Err(RungError::Unknown(instance.to_owned())),
+        Action::Restart
+        | Action::ResetFailed
+        | Action::Stop
+        | Action::Page
+        | Action::Rollback { .. }
+        | Action::RunAsPersona { .. } => Err(RungError::Unknown(instance.to_owned())),
     }
 }
 

@@ -188,6 +188,10 @@ fn production_code_does_not_import_the_compatibility_modules() {
             assert!(is_own, "{} uses the released path crate::{path}", source.name);
         }
     }
+
+    for source in sources("crates").iter().filter(|source| !source.name.contains("/compat")) {
+        assert!(!source.code.contains("compat::"), "{} uses a compatibility module", source.name);
+    }
 }
 
 #[test]

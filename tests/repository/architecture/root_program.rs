@@ -1,4 +1,4 @@
-//! Limits the dependencies of `zeta-bft-root`, the program that acts as root.
+//! Limits the dependencies of `zeta-bft-root`, the program that carries out repairs as root.
 
 use crate::sources;
 use crate::supply_chain::cargo;

@@ -79,8 +79,8 @@ guard_k3s() {
     configure k3s <<'END'
         services.k3s = { enable = true; extraFlags = [ "--disable-kube-proxy" ]; };
         zeta.bft.k3s.enable = true;
-        zeta.bft.runbooks.roll-back-k3s.verify = "2s";
-        zeta.bft.runbooks.roll-back-config = { verify = "2s"; unedited_for = "1s"; };
+        zeta.bft.runbooks.roll-back-k3s.verify = "10s";
+        zeta.bft.runbooks.roll-back-config = { verify = "10s"; unedited_for = "1s"; };
         zeta.bft.subjects.k3s.pod_namespaces = lib.mkDefault [ "default" ];
         # The node shares the host's clock, which may be unsynchronised.
         zeta.bft.subjects.k3s.ignored_faults = [ "clock-unsynchronised" "clock-unsynchronised-but-well" ];
