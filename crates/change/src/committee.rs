@@ -100,7 +100,8 @@ impl Committee<'_> {
         // not count as missing, because they reconnect once the warden loads that roster.
         let half_applied = !draft.changes_roster() && view.roster_epoch != draft.roster.epoch();
         for member in draft.roster.members() {
-            let (name, agent) = (&member.persona, Daemon::Agent(member.persona.clone()));
+            let name = &member.persona;
+            let agent = Daemon::Agent(member.persona.clone());
             let Some(seen) = persona(&view, name).filter(|seen| !seen.live || seen.quarantined) else { continue };
             if matches!(request, Request::RotateKey(KeyOwner::Persona(rotated)) if rotated == name) {
                 continue;
@@ -130,11 +131,14 @@ impl Committee<'_> {
 
     /// Waits for running repairs to end. If the warden's key changes, also waits until every repair has an outcome.
     pub(super) fn await_repairs(&self, draft: &Draft) -> Result<(), Failure> {
-        let (next, acts) = (&draft.roster, draft.settings.policy.mode == Mode::Act);
+        let next = &draft.roster;
+        let acts = draft.settings.policy.mode == Mode::Act;
+
         // On a slow node, a warden that does not answer may still be running a repair. A change to observe mode is
         // urgent, so it does not wait for such a warden.
         let may_be_late = || acts && slowness::is_reported(self.paths.run());
         let Some(first) = view(self.paths).or_else(|| may_be_late().then(QuorumView::default)) else { return Ok(()) };
+
         let files = [self.paths.roster_of(first.roster_epoch), self.paths.roster()];
         let running = files.iter().find_map(|file| zeta_bft_config::roster::load(file, &Proto).ok());
         let has_new_key = running.is_some_and(|running| running.statement().warden != next.statement().warden);
@@ -148,6 +152,7 @@ impl Committee<'_> {
             Ok(())
         };
         check_journal(&first.subjects)?;
+
         let is_open = |state: &str| {
             match state {
                 "acting" => true,
@@ -159,6 +164,7 @@ impl Committee<'_> {
                 _ => false,
             }
         };
+
         let mut announced = false;
         let ended = wait_until(self.options.wait, || {
             let subjects = match view(self.paths) {
@@ -166,6 +172,7 @@ impl Committee<'_> {
                 view => view.unwrap_or_default().subjects,
             };
             check_journal(&subjects)?;
+
             let subject = subjects.into_iter().find(|subject| is_open(&subject.state)).map(|subject| subject.name);
             let repair = subject.map(|name| format!("the repair of {name}"));
             let repair = repair.or_else(|| self.services.runs_repair_step().then(|| "a repair step".to_owned()));
@@ -178,6 +185,7 @@ impl Committee<'_> {
             announced &= repair.is_some();
             Ok(repair.is_none())
         })?;
+
         if ended || (self.options.force && !has_new_key) {
             return Ok(());
         }

@@ -72,7 +72,8 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(draft: &Draft, committee: &Committee<'_>, request: &Request) -> Result<Self, Failure> {
-        let (mut plan, services) = (Self::default(), committee.services);
+        let mut plan = Self::default();
+        let services = committee.services;
         if services.manager == Manager::Absent {
             plan.notes.push("the committee is not running; it will use these settings when it starts".into());
             return Ok(plan);
@@ -154,7 +155,8 @@ impl Plan {
         committee: &Committee<'_>,
         request: &Request,
     ) -> Result<Vec<Step>, Failure> {
-        let (mut steps, all) = (Vec::new(), matches!(request, Request::Apply { restart_all: true }));
+        let mut steps = Vec::new();
+        let all = matches!(request, Request::Apply { restart_all: true });
         for daemon in daemons {
             let unit = committee.services.unit(&daemon);
             let is_new =
@@ -199,18 +201,22 @@ impl Plan {
             self.steps.extend(new.map(|unit| Step::Add { unit, start: true }));
             return Ok(());
         }
+
         // Start no units on NixOS, which manages them itself, or on a node that `init` has not started yet.
         let target = UnitStatus::read("zeta-bft.target")?;
         if is_nixos(&settings.paths) || !(target.is_enabled() || target.is_started()) {
             return Ok(());
         }
-        let (known, enabled) = (services.known_units()?, outside::enabled_units());
+
+        let known = services.known_units()?;
+        let enabled = outside::enabled_units();
         let found = activation::plan(&settings.policy, settings.fleet.is_some(), &enabled, &known, UnitStatus::read)?;
         let (created, missing): (Vec<_>, Vec<_>) =
             found.missing.into_iter().partition(|unit| draft.accounts.creates_unit(unit));
         self.notes.extend(
             missing.iter().map(|unit| format!("unit {unit} does not exist; install it, then run `zeta-bft apply`")),
         );
+
         for unit in found.enable.into_iter().chain(created).filter(|unit| unit != "zeta-bft.target") {
             let persona =
                 settings.personas.keys().find(|name| services.unit(&Daemon::Wrapper((*name).clone())) == unit);
@@ -223,6 +229,7 @@ impl Plan {
                 self.steps.push(Step::Add { unit, start: target.is_started() });
             }
         }
+
         Ok(())
     }
 }
@@ -248,15 +255,18 @@ fn removed(draft: &Draft, committee: &Committee<'_>) -> Result<Vec<Daemon>, Fail
     let former = former.flat_map(|name| [Daemon::Agent(name.clone()), Daemon::Wrapper(name)]);
     let posts = (layout::count(&draft.settings.policy) + 1..=layout::MAX_POSTS).map(Daemon::Post);
     let candidates = posts.chain(former);
+
     if services.manager == Manager::Up {
         let known = services.up_units()?;
         let candidates = candidates.chain(draft.settings.fleet.is_none().then_some(Daemon::Fleet));
         return Ok(candidates.filter(|daemon| known.iter().any(|unit| unit.name == services.unit(daemon))).collect());
     }
+
     let mut removed = Vec::new();
     for daemon in candidates.filter(|_| !is_nixos(committee.paths)) {
         let unit = services.unit(&daemon);
         let status = UnitStatus::read(&unit)?;
+
         let is_ours = match &daemon {
             Daemon::Wrapper(name) => activation::is_our_wrapper(&unit, name.as_str(), &status),
             _ => true,
@@ -266,6 +276,7 @@ fn removed(draft: &Draft, committee: &Committee<'_>) -> Result<Vec<Daemon>, Fail
             removed.push(daemon);
         }
     }
+
     Ok(removed)
 }
 

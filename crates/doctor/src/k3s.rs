@@ -161,6 +161,7 @@ impl Check<'_> {
         let path = &observer.ca;
         let place = observer.ca.display().to_string();
         let Some(pinned) = self.text(path, CA) else { return };
+
         if ends_of(pinned.as_bytes()).is_empty() {
             let text = "contains no certificate, so agents cannot verify the API server";
             return self.section.error(
@@ -170,6 +171,7 @@ impl Check<'_> {
                 format!("run {} to copy k3s's current CA", platform().mint_program()),
             );
         }
+
         // Compare the pinned CA with k3s's own CA file, unless they are the same file or k3s's file cannot be read.
         if own != path
             && let Ok(theirs) = self.facts.node.read(own)

@@ -78,6 +78,7 @@ pub(super) fn report(role: &Role, unit: &str, scraped: &(SocketAddr, Result<(), 
                 platform().setting("`warden` in [metrics] (under systemd: in zeta-bft-warden.socket)", "metrics.warden")
             }
         };
+
         let text = format!("metrics address {address} is {TAKEN}, so this daemon cannot be scraped");
         let fix = format!("find the process with `ss -ltnp 'sport = :{}'`, or change {setting}", address.port());
         section.error("scrape-port-taken", &who, text, fix);

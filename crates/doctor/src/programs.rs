@@ -195,6 +195,7 @@ impl Context<'_> {
         let user = self.user.as_ref().map_or(String::new(), |(user, _)| format!(" for user {}", user.name));
         let install = platform().install_cli(id.as_str(), &user);
         let fix = format!("{install}, or correct `program` or `command` in {}", platform().persona(id));
+
         match problem {
             Problem::Missing => {
                 let place = match program.contains('/') {

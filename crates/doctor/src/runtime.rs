@@ -51,6 +51,7 @@ pub async fn ask(settings: &Settings) -> Vec<Daemon> {
         wanted.push((Role::Agent(persona.clone()), of.agent_metrics));
         wanted.push((Role::Wrapper(persona.clone()), of.wrapper_metrics));
     }
+
     let mut daemons = Vec::new();
     for (role, configured) in wanted {
         let (unit, folder, socket) = match &role {
@@ -58,20 +59,24 @@ pub async fn ask(settings: &Settings) -> Vec<Daemon> {
             Role::Wrapper(id) => (unit(SubjectName::wrapper(id)), format!("wrap-{id}"), paths.wrapper_socket(id)),
             _ => ("zeta-bft-warden.service".to_owned(), "warden".to_owned(), paths.warden_socket()),
         };
+
         let peer = peer(&socket).await;
         let announced = announced(&paths.metrics_address(&folder), configured).filter(|_| peer.is_ok());
         let address = announced.unwrap_or(configured);
+
         let listens = match &role {
             Role::Agent(persona) => settings.tcp.get(persona).map(|tcp| tcp.listen),
             _ => None,
         };
         let port = listens.map(|address| Port::of(address, peer.as_ref().ok().copied()));
+
         let connected = peer.map(drop);
         let scrape = match &connected {
             Ok(()) => metrics::scrape(&role, address, announced.is_some()).await,
             Err(Unread::Absent) => metrics::is_free(&role, address, paths),
             Err(_) => Ok(()),
         };
+
         let folder = paths.run().join(folder);
         daemons.push(Daemon { role, unit, folder, socket, connected, scrape: (address, scrape), port });
     }
@@ -128,6 +133,7 @@ pub(super) fn check_with(
         separate_mounts(node, daemons, &mut section);
     }
     daemons.iter().for_each(|daemon| metrics::report(&daemon.role, &daemon.unit, &daemon.scrape, &mut section));
+
     if daemons.iter().all(|daemon| daemon.connected == Err(Unread::Absent)) {
         let text = "no daemon is running, so nothing is watched or repaired";
         match paths.dir() {
@@ -139,6 +145,7 @@ pub(super) fn check_with(
         }
         return section;
     }
+
     for daemon in daemons {
         answers(daemon, paths, start, &mut section);
         if let Some(port) = &daemon.port {
@@ -159,6 +166,7 @@ pub(super) fn check_with(
             "check `journalctl -u zeta-bft-warden`, then run `systemctl restart zeta-bft-warden`",
         ),
     }
+
     section.summed_up(format!(
         "{} daemons respond, all agents are connected to the warden, all metrics ports respond",
         daemons.len()
@@ -177,15 +185,19 @@ fn directories(
         (daemon.folder.clone(), cast.account(&daemon.role, accounts), fix)
     });
     let of_root = permissions::advice(paths.run(), ONLY_OURS, &["chown root", "chmod go-w"]);
+
     for (path, owner, fix) in [(paths.run().to_owned(), accounts.user_of(0), of_root)].into_iter().chain(of_daemons) {
         let place = path.display().to_string();
         // Ignore a missing runtime directory, which is normal for a stopped daemon.
         let Some(look) = section.if_present("run-folder", &place, node.look(&path)) else { continue };
+
         if let Some(owner) = owner.filter(|owner| owner.uid != look.uid) {
-            let (is, should) = (accounts.name_of(look.uid), &owner.name);
+            let is = accounts.name_of(look.uid);
+            let should = &owner.name;
             let text = format!("owned by {is} instead of {should}; the owner can replace the daemon's socket");
             section.error("run-owner", &place, text, fix.clone());
         }
+
         if look.mode & 0o022 != 0 {
             let text = format!("mode {:04o} lets other users replace the daemon's socket", look.mode);
             section.error("run-mode", &place, text, fix);
@@ -204,7 +216,8 @@ fn separate_mounts(node: &Node, daemons: &[Daemon], section: &mut Section) {
         if node.look(&daemon.folder).is_err() {
             continue;
         }
-        let (unit, name) = (&daemon.unit, daemon.folder.file_name().unwrap_or_default().to_string_lossy());
+        let unit = &daemon.unit;
+        let name = daemon.folder.file_name().unwrap_or_default().to_string_lossy();
         section.warning(
             "run-shared",
             &daemon.folder.display().to_string(),
@@ -240,7 +253,8 @@ fn on_systemd(paths: &Paths, fix: String) -> String {
 
 fn sessions(view: &QuorumView, paths: &Paths, section: &mut Section) {
     for persona in &view.personas {
-        let (name, who) = (&persona.persona, format!("{}'s agent", persona.persona));
+        let name = &persona.persona;
+        let who = format!("{}'s agent", persona.persona);
         // The check of the roster reports an absent voter, which has no unit to look at.
         if is_absent_voter(view, name) {
             continue;
@@ -339,7 +353,8 @@ mod tests {
         let blames_slowness = |connected| {
             let mut daemons = daemons();
             daemons[0].connected = connected;
-            let (cast, accounts) = (Cast { names: [].into() }, Accounts::parse("", ""));
+            let cast = Cast { names: [].into() };
+            let accounts = Accounts::parse("", "");
             let section = check(&tree().node(), &paths, &daemons, &Err("no answer".into()), (&cast, &accounts));
             format!("{:?}", section.findings).contains("too slow")
         };
@@ -350,7 +365,8 @@ mod tests {
     #[test]
     fn a_published_metrics_address_must_be_loopback_or_the_configured_one() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, configured) = (dir.path().join("metrics"), SocketAddr::from(([192, 0, 2, 1], 9464)));
+        let file = dir.path().join("metrics");
+        let configured = SocketAddr::from(([192, 0, 2, 1], 9464));
         let said = |text: &str| {
             std::fs::write(&file, text).unwrap();
             announced(&file, configured).unwrap_or(configured)
@@ -367,7 +383,8 @@ mod tests {
     fn a_link_or_fifo_in_place_of_the_address_file_does_not_block() {
         let dir = tempfile::tempdir().unwrap();
         let configured = SocketAddr::from(([127, 0, 0, 1], 9464));
-        let (link, pipe) = (dir.path().join("link"), dir.path().join("pipe"));
+        let link = dir.path().join("link");
+        let pipe = dir.path().join("pipe");
         std::os::unix::fs::symlink("/dev/zero", &link).unwrap();
         let mode = rustix::fs::Mode::from_raw_mode(0o600);
         rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, mode, 0).unwrap();

@@ -131,11 +131,13 @@ impl<'a> Classifier<'a> {
             let error = checks_stderr.then(|| error_despite_answer(adapter, tick)).flatten();
             return error.and_then(|error| blocked(adapter, &error, now)).unwrap_or(Report::GOOD);
         };
+
         let report = describe(adapter, &shortfall);
         let line = CliError::new(report.error_line.as_deref().unwrap_or_default());
         if let Some(report) = self.operator_patterns(capture.last_event.as_ref(), Some(&line), tick, now) {
             return report;
         }
+
         let notice = match shortfall {
             Shortfall::ToolsNotStarted(_) => {
                 // bubblewrap reports ENOSPC when it may create no namespace.
@@ -146,6 +148,7 @@ impl<'a> Classifier<'a> {
             Shortfall::ModelNotRun(notice) if !notice.is_empty() => Some(CliError::from_api(notice)),
             Shortfall::ModelNotRun(_) | Shortfall::NoOutput | Shortfall::Stopped(_) => None,
         };
+
         let rejected = capture.quota_reset.map(|_| CliError::new("usage limit reached"));
         let errors = rejected.into_iter().chain(notice).chain(other_errors(adapter, capture, tick, true));
         let reports = errors.filter_map(|error| blocked(adapter, &error, now));

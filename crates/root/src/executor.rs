@@ -231,14 +231,17 @@ async fn serve(executor: &Executor, stream: UnixStream, warden: u32, outdated: &
         }
     };
     info!(subject = %request.subject, rung = request.step.encode(), run = %request.run, class = %request.class, "action requested");
+
     if executor.is_outdated(&request).await {
         outdated.notify_one();
         return request::tell(&mut stream, Err(BackendError::Untouched(ExecutorError::Outdated.to_string()))).await;
     }
+
     let outcome = executor.perform(&request, request::begin(&mut stream)).await;
     if let Err(error) = &outcome {
         warn!(subject = %request.subject, %error, "action not completed");
     }
+
     let result = if outcome.is_ok() { "done" } else { "not completed" };
     let replied = request::tell(&mut stream, outcome).await;
     let step = match request.step {

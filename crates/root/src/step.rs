@@ -169,11 +169,13 @@ async fn run(command: Command, limit: Duration) -> Result<String, RungError> {
     let not_run = |source| RungError::NotRun { program: program.clone(), source };
     let (reader, writer) = io::pipe().map_err(not_run)?;
     let second = writer.try_clone().map_err(not_run)?;
+
     let mut command = tokio::process::Command::from(command);
     command.stdin(Stdio::null()).stdout(writer).stderr(second).process_group(0).kill_on_drop(true);
     let mut child = command.spawn().map_err(not_run)?;
     // Close this process's copies of the pipe's write end, or the reader would never see end of file.
     drop(command);
+
     let output = Output::collect(reader).map_err(not_run)?;
     let ended = tokio::time::timeout(limit, child.wait()).await;
     if ended.is_err()
@@ -183,6 +185,7 @@ async fn run(command: Command, limit: Duration) -> Result<String, RungError> {
         // Also kill the command directly, because it may have left its process group.
         let _ = child.kill().await;
     }
+
     let output = output.finish().await;
     match ended {
         Ok(Ok(status)) if status.success() => Ok(output),
@@ -206,7 +209,8 @@ pub fn check_argv(node: &Node, argv: &[String]) -> Result<(), RungError> {
 /// Checks that only root can change or replace `program`.
 fn check_program(node: &Node, program: &Path) -> Result<(), RungError> {
     let refused = |step: &Path, why, fix| {
-        let (program, step) = (program.to_owned(), step.to_owned());
+        let program = program.to_owned();
+        let step = step.to_owned();
         Err(RungError::NotRoots { program, step, why, fix })
     };
     let steps = match node.steps(program) {

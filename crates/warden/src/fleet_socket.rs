@@ -65,7 +65,8 @@ struct FleetSocket {
 }
 
 pub(super) fn listen(fleet: &FleetGate, paths: &Paths, mailbox: Mailbox) -> Result<Server, ServeError> {
-    let (user, hold_file) = (fleet.user, fleet.hold_file.clone());
+    let user = fleet.user;
+    let hold_file = fleet.hold_file.clone();
     let own = (Manager::of(paths) == Manager::Up).then(|| rustix::process::geteuid().as_raw());
     let reporter = own.or_else(|| uzers::get_user_by_name(user).map(|account| account.uid()));
     if reporter.is_none() {
@@ -119,7 +120,8 @@ impl FleetSocket {
         let applied = in_force(&hold);
         self.mailbox.request(|reply| WardenInput::FleetHoldSet { hold: applied, reply }).await?;
         if hold != *saved {
-            let (file, bytes) = (self.hold_file.clone(), hold.encode_to_vec());
+            let file = self.hold_file.clone();
+            let bytes = hold.encode_to_vec();
             let written = tokio::task::spawn_blocking(move || files::replace(&file, &bytes, 0o600)).await;
             match written.unwrap_or_else(|error| Err(error.into())) {
                 Ok(()) => {

@@ -305,7 +305,9 @@ fn listen<B: Backend>(
     let operator = runbooks::add_to(operator, mailbox, runbooks::Callers::Operator(obeyed));
     let agents = runbooks::add_to(agents.routes(), mailbox, runbooks::Callers::agents(policy));
     let inspect = page_socket::add_to(InspectSocket::of_committee(committee, mailbox.clone()).routes(), pager, None);
-    let (users, pages) = (|| unit_users(policy), page_socket::NAME);
+
+    let users = || unit_users(policy);
+    let pages = page_socket::NAME;
     Ok([
         serve(
             &paths.warden_socket(),

@@ -80,6 +80,7 @@ impl Finished {
         let answer = run.capture.answer().to_owned();
         let tool_calls = run.capture.tool_calls();
         let stderr = report.reading.fault.map(|_| run.capture.stderr().lines()).unwrap_or_default();
+
         let end = TickEnd {
             number,
             began_at: run.began_at,

@@ -78,6 +78,7 @@ impl<'a> Row<'a> {
 
 pub(super) fn print(node: &Node<'_>, json: bool) -> Result<(), Failure> {
     let configured = zeta_bft_config::load(node.paths).map(|settings| settings.runbooks).unwrap_or_default();
+
     let mut rows = Vec::new();
     for it in &node.status.runbooks {
         let as_root = configured.iter().any(|own| own.runbook.name == it.runbook.name && own.check_as_root);
@@ -87,12 +88,14 @@ pub(super) fn print(node: &Node<'_>, json: bool) -> Result<(), Failure> {
         }
         rows.push(Row::new(&it.runbook, (state, why), Some(it)));
     }
+
     for own in &configured {
         if rows.iter().all(|row| row.name != own.runbook.name) {
             let why = "the warden does not have it yet. Run `zeta-bft apply`".to_owned();
             rows.push(Row::new(&own.runbook, (State::NotLoaded, why), None));
         }
     }
+
     ask::print(&match &rows[..] {
         _ if json => json_line(&serde_json::json!({ "runbooks": rows }))?,
         [] => format!(

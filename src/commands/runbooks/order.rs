@@ -75,6 +75,7 @@ async fn dry_run(paths: &Paths, own: &RunbookSettings, request: OrderRequest) ->
     let terminal = Terminal::stdout();
     let field = |label, text: &str| print(&terminal.field(label, &plain(text)));
     print(&terminal.fit(&format!("{name} ({subject}): {description}\n")))?;
+
     let mut holds = Ok(true);
     if !request.undo {
         field("Check", &to_json(&own.check))?;
@@ -86,10 +87,12 @@ async fn dry_run(paths: &Paths, own: &RunbookSettings, request: OrderRequest) ->
         }
         field("Run", &to_json(&own.run))?;
     }
+
     field("Undo", &if undo.is_empty() { "none".to_owned() } else { to_json(undo) })?;
     if own.restart {
         field("Then", &format!("{subject} is restarted"))?;
     }
+
     send(paths, request).await?;
     match holds {
         Ok(true) => print("dry run: the order would be accepted; nothing was changed\n"),

@@ -42,6 +42,7 @@ async fn add_details(paths: Paths, policy: Option<Arc<Policy>>, view: Arc<Quorum
             let down_since = since::subject_down(&paths, policy.as_deref(), subject);
             let (report, down_since) = tokio::join!(Report::collect(&paths, &view, subject, PATIENCE), down_since);
             let problem = problem.since(down_since).since(report.since_ms);
+
             let text = match report.changes {
                 Some(changes) => format!("{}. {changes}", problem.text.trim_end_matches('.')),
                 None => problem.text,

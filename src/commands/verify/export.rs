@@ -155,6 +155,7 @@ fn differing_field(
     let certificate = intent.map_or(receipt, |intent| intent).certificate();
     let voters =
         certificate.map(CheckedCertificate::votes).unwrap_or_default().iter().map(|vote| vote.persona.as_str());
+
     let facts = [
         (entry.seq == receipt.seq, "seq"),
         (entry.kind == receipt.kind.as_str(), "kind"),

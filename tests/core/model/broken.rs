@@ -52,6 +52,7 @@ impl Broken {
                 if vote.set_epoch == episode.set_epoch {
                     return Some(envelope.clone());
                 }
+
                 vote.set_epoch = episode.set_epoch;
                 Some(node.reseal(vote))
             }
@@ -61,6 +62,7 @@ impl Broken {
                 if vote.nonce == episode.nonce || vote.incarnation != episode.incarnation {
                     return Some(envelope.clone());
                 }
+
                 vote.episode = episode.id;
                 vote.round = episode.round;
                 vote.nonce = episode.nonce;

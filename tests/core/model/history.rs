@@ -110,6 +110,7 @@ impl History {
                 let Ok(beat) = Codec::<Heartbeat>::decode(&CODEC, &envelope.payload) else { return };
                 let session = beat.header.incarnation;
                 let seq = beat.header.seq;
+
                 for subject in scope.subjects() {
                     let word = beat.attestations.iter().find(|word| word.subject == *subject);
                     let fault = word.and_then(|word| word.repairable_fault());

@@ -115,12 +115,14 @@ impl Node {
                 WardenEffect::Reread { attempt, subject } => self.rereads.push((attempt, subject)),
                 WardenEffect::Act(permit) => {
                     self.fact("act");
+
                     let subject = permit.subject().clone();
                     let damaged = self.is_damaged();
                     let durable = self.disk.synced().seq;
                     let unit = self.units[&subject].state;
                     let truth = Truth { durable, damaged, looked, unit: &unit };
                     self.history.act(scope, &permit, truth);
+
                     let pending = PendingAction { attempt: permit.attempt(), subject, run: permit.incarnation() };
                     self.pending_actions.push(pending);
                 }

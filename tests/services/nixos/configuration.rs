@@ -184,7 +184,8 @@ fn the_module_defaults_match_the_shipped_node_toml() {
     assert_eq!(commands, ["gemini -p", "claude --print", "codex exec"]);
     let presets = r#"{ zeta.bft = { active = true; node = "node";
       personas = { otto.harness = "claude"; lior.harness = "gemini"; vera.harness = "codex"; }; }; }"#;
-    let (shipped, ours) = (settings(&shipped), settings(&node(presets).node_toml()));
+    let shipped = settings(&shipped);
+    let ours = settings(&node(presets).node_toml());
     assert_eq!(format!("{:?}", ours.policy), format!("{:?}", shipped.policy));
     assert_eq!((&ours.cluster, &ours.node), (&shipped.cluster, &shipped.node));
     assert_eq!((ours.f, ours.q, ours.warden_metrics), (shipped.f, shipped.q, shipped.warden_metrics));
@@ -268,6 +269,7 @@ fn every_node_toml_key_has_a_nix_option() {
     };
     let of_subjects = written(&["subjects", "k3s"]);
     let of_preset = written(&["personas", "alexa"]);
+
     // Each row checks one config table. It gives TOML with an unknown key (so that the error lists the valid keys), the
     // table's path, and the keys to exempt. `uid` and the ports are exempt because the module sets them through `user`
     // and `[metrics]`. Users, units, the fleet and guard posts have their own tests.
@@ -362,6 +364,7 @@ fn an_invalid_committee_fails_an_assertion_with_the_reason() {
         let failed = node.failed();
         assert!(failed.iter().any(|message| message.contains(says)), "{configuration}: {failed:?}");
     }
+
     for (configuration, says) in [
         (r#"systemd.services.zeta-otto.after = [ "k3s.service" ];"#, "zeta-otto depends on k3s"),
         (r#"systemd.services."zeta-bft-agent@".wants = [ "k3s.service" ];"#, "zeta-bft-agent@ depends on k3s"),

@@ -49,7 +49,8 @@ fn assert_init_names(host_name: &str, expected: Option<&str>) {
 }
 
 fn the_module_derives_the_same_node_name_as_init() {
-    let (long, long_lower) = ("N".repeat(63), "n".repeat(63));
+    let long = "N".repeat(63);
+    let long_lower = "n".repeat(63);
     for (host_name, expected) in [
         ("Zeta-1", "zeta-1"),
         ("node-1", "node-1"),
@@ -122,6 +123,7 @@ fn a_persona_without_a_cli_gets_a_warning() {
 fn each_way_for_a_persona_to_become_root_gets_a_warning() {
     let k3s = |flags: &str| format!(r#"services.k3s = {{ enable = true; extraFlags = "{flags}"; }};"#);
     let sudo = |rule: &str| format!("security.sudo.extraRules = [ {{ {rule} }} ];");
+
     for (configuration, way) in [
         (r#"users.users.zeta.extraGroups = [ "wheel" ];"#, Some("the group wheel")),
         (r#"users.groups.docker.members = [ "zeta" ];"#, Some("the group docker")),

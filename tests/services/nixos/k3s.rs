@@ -198,16 +198,20 @@ fn probes_follow_the_flags_of_services_k3s() {
         ),
         (r#"role = "agent"; extraFlags = "--lb-server-port=7444";"#, json!({ "api": "https://127.0.0.1:7444" })),
     ];
+
     for (flags, expected) in cases {
         let node = running(flags, "");
-        let (subject, defaults) = (&node.0["settings"]["subjects"]["k3s"], json!({ "node_name": "nixos" }));
+        let subject = &node.0["settings"]["subjects"]["k3s"];
+        let defaults = json!({ "node_name": "nixos" });
         for key in ["api", "data_dir", "node_name", "kubelet", "kube_proxy"] {
             assert_eq!(&subject[key], expected.get(key).unwrap_or(&defaults[key]), "{key} with {flags}");
         }
         configured(&node);
     }
+
     let overridden = running(r#"extraFlags = "--disable-kube-proxy";"#, "subjects.k3s.kube_proxy = true;");
     assert!(configured(&overridden).0.kube_proxy);
+
     let named = running(r#"extraFlags = "--with-node-id";"#, r#"k3s.nodeName = "nixos-1a";"#);
     assert_eq!(configured(&named).0.node.as_deref(), Some("nixos-1a"));
 }

@@ -22,13 +22,16 @@ fn guard_posts_get_units_a_user_and_a_valid_configuration() {
               }}; }}"#
         ))
     };
-    let (node, changed) = (with("large"), with("larger"));
+    let node = with("large");
+    let changed = with("larger");
     assert_eq!(node.failed(), [""; 0]);
+
     let policy = settings(&node.node_toml()).policy;
     let guarded: Vec<_> = policy.subjects.values().filter_map(|s| s.unit.strip_suffix(".service")).collect();
     let posts: Vec<_> = node.services().into_iter().filter(|name| name.starts_with("zeta-guard-post-")).collect();
     assert!(posts.len() == 4 && posts.iter().all(|post| guarded.contains(post)), "{posts:?} {guarded:?}");
     assert_eq!(node.0["settings"]["posts"]["rotation"]["interval"], "12h");
+
     let rollout = node.service("zeta-bft-rollout")["serviceConfig"]["ExecStart"].as_str().unwrap();
     for (kind, service) in [("post", "zeta-guard-post-4"), ("wrap", "zeta-lior")] {
         let generation = node.generation(service);

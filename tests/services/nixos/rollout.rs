@@ -450,6 +450,7 @@ fn a_hostile_metrics_file_is_neither_read_nor_waited_for() {
     std::fs::create_dir_all(&folder).unwrap();
     let metrics = folder.join("metrics");
     node.write("secret", "this-is-a-key");
+
     for hostile in ["symlink", "fifo"] {
         match hostile {
             "symlink" => std::os::unix::fs::symlink(node.path().join("secret"), &metrics).unwrap(),
@@ -459,12 +460,14 @@ fn a_hostile_metrics_file_is_neither_read_nor_waited_for() {
                 assert!(made.success());
             }
         }
+
         let output = node.roll_out();
         assert!(output.status.success(), "{hostile}: {output:?}");
         let asked = std::fs::read_to_string(node.path().join("curl-log")).unwrap();
         assert!(!format!("{asked}{output:?}").contains("this-is-a-key"), "{hostile}: {asked}");
         node.make_old(WRAPPERS[0]);
     }
+
     assert_eq!(node.restarted().len(), 7, "both times it was rolled out to the end");
     let asked = std::fs::read_to_string(node.path().join("curl-log")).unwrap();
     for line in asked.lines() {
@@ -474,6 +477,7 @@ fn a_hostile_metrics_file_is_neither_read_nor_waited_for() {
         }
         assert!(!line.contains("--location"), "{line}");
     }
+
     let script = std::fs::read_to_string(root().join("deploy/nixos/rollout.sh")).unwrap();
     assert!(!script.contains("/run/"), "the script has no business below /run");
 }

@@ -95,11 +95,13 @@ fn every_unit_of_the_package_is_there_with_the_same_settings() {
             _ => panic!("deploy/systemd/{file}: the module knows no such kind"),
         };
         files += 1;
+
         let ours = &node.0[folder][name];
         assert!(ours.is_object(), "{file} is missing in the module");
         let theirs = read(&file);
         compare_settings(&file, theirs.get(section), &table(&ours[config]), &table(&ours["unitConfig"]));
         compare_unit(&file, &theirs["Unit"], ours);
+
         let program = node.0["program"].as_str().unwrap();
         if let Some([start]) = theirs.get("Service").map(|service| &service["ExecStart"][..]) {
             let here = |command: &str| {
@@ -116,6 +118,7 @@ fn every_unit_of_the_package_is_there_with_the_same_settings() {
             let kept = |key: &str| theirs["Service"].contains_key(key) == ours[config].get(key).is_some();
             assert!(kept("ExecPaths") && kept("ReadOnlyPaths") && kept("NoExecPaths"), "{file}");
         }
+
         let wanted = theirs.get("Install").and_then(|install| install.get("WantedBy"));
         if !name.ends_with('@')
             && let Some(wanted) = wanted
@@ -123,6 +126,7 @@ fn every_unit_of_the_package_is_there_with_the_same_settings() {
             assert_eq!(&values(&ours["wantedBy"]), wanted, "{file}");
         }
     }
+
     assert!(files >= 10, "{files} units below deploy/systemd");
 }
 
@@ -152,6 +156,7 @@ fn compare_unit(file: &str, theirs: &BTreeMap<String, Vec<String>>, ours: &Value
         ("PartOf", "partOf"),
         ("Conflicts", "conflicts"),
     ];
+
     for (key, option) in listed {
         // Skip slices, which have no dependencies. Also skip the target's `Wants=`: on NixOS it includes the agents,
         // whereas Debian enables each agent separately.
@@ -164,6 +169,7 @@ fn compare_unit(file: &str, theirs: &BTreeMap<String, Vec<String>>, ours: &Value
         let theirs = theirs.get(key).map(|values| words(values)).unwrap_or_default();
         assert_eq!(values(&ours[option]), theirs, "{file}: {key}=");
     }
+
     assert_eq!(values(&ours["description"]), theirs["Description"], "{file}");
     let other = |key: &&String| {
         !["Description", "Documentation"].contains(&key.as_str()) && !listed.iter().any(|(listed, _)| listed == key)
@@ -180,16 +186,19 @@ fn users_and_directories_match_the_package() {
         let lines = text.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty());
         lines.map(|line| line.split_whitespace().map(str::to_owned).collect()).collect()
     };
+
     let users = node.0["users"].as_object().unwrap();
     let groups: BTreeSet<_> = strings(&node.0["groups"]).into_iter().collect();
     let (theirs, alone): (Vec<_>, Vec<_>) =
         lines("sysusers.d/zeta-bft.conf").into_iter().partition(|line| line[0] == "u");
     let names: BTreeSet<_> = theirs.iter().map(|line| line[1].as_str()).collect();
     assert_eq!(users.keys().map(String::as_str).collect::<BTreeSet<_>>(), names);
+
     // A `u` line in sysusers.d declares a user and its own group. All other lines must be `g` lines, which declare
     // shared groups such as the agents'.
     assert!(alone.iter().all(|line| line[0] == "g"), "{alone:?}");
     assert_eq!(groups, names.into_iter().chain(alone.iter().map(|line| line[1].as_str())).collect());
+
     for line in &theirs {
         let user = &users[&line[1]];
         assert_eq!((&user["isSystemUser"], &user["group"]), (&true.into(), &line[1].as_str().into()));
@@ -198,6 +207,7 @@ fn users_and_directories_match_the_package() {
         let home = &line[line.len() - 2];
         assert_eq!(user["home"], if persona { home.as_str() } else { "/var/empty" }, "{line:?}");
     }
+
     let folder = |words: &[String]| words[..5].join(" ");
     let rules = strings(&node.0["tmpfiles"]);
     let ours: BTreeSet<_> =
@@ -273,6 +283,7 @@ fn the_setup_unit_runs_once_before_the_daemons() {
     assert!(start.ends_with("/bin/zeta-bft init --no-start --cluster home --node n1"), "{start}");
     let sockets = setup["serviceConfig"]["ExecStartPost"].as_str().unwrap();
     assert!(sockets.ends_with(" start zeta-bft-hand.socket zeta-bft-warden.socket"), "{sockets}");
+
     let before = strings(&setup["before"]);
     for unit in [
         "zeta-bft-hand.service",
@@ -283,6 +294,7 @@ fn the_setup_unit_runs_once_before_the_daemons() {
     ] {
         assert!(before.contains(&unit), "{before:?}");
     }
+
     // Every service that these units pull in must also wait for the setup unit, which creates the roster. Without a
     // roster systemd skips the service, and does not try again during that boot.
     for unit in &before {
@@ -308,6 +320,7 @@ fn a_step_can_write_only_its_own_subjects_directories() {
     );
     let template = &node.service("zeta-bft-rung@")["serviceConfig"];
     assert_eq!((&template["ReadWritePaths"], &template["ProtectHome"]), (&"".into(), &"yes".into()));
+
     let drop_ins: BTreeMap<_, _> = node
         .services()
         .into_iter()
@@ -326,6 +339,7 @@ fn a_step_can_write_only_its_own_subjects_directories() {
         ("zeta-bft-rung@vera-0", serde_json::json!({ "ReadWritePaths": "-/home/vera", "ProtectHome": "no" })),
     ];
     assert_eq!(drop_ins, expected.into());
+
     let known = settings(&node.node_toml());
     let of_root: BTreeSet<_> =
         rung::of_root(&known.policy).map(|(subject, number, _)| rung::unit(subject, number)).collect();

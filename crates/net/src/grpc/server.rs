@@ -175,7 +175,10 @@ async fn accept(
     phases: watch::Receiver<Phase>,
 ) {
     let mut stopped = std::pin::pin!(reached(phases.clone(), Phase::Draining));
-    let (mut failed, mut crowded, mut refused) = (Sparing::default(), Sparing::default(), Sparing::default());
+    let mut failed = Sparing::default();
+    let mut crowded = Sparing::default();
+    let mut refused = Sparing::default();
+
     loop {
         let next = tokio::select! {
             () = &mut stopped => return,
@@ -191,6 +194,7 @@ async fn accept(
                 continue;
             }
         };
+
         let peer = match Peer::of(&stream) {
             Ok(peer) => peer,
             Err(error) => {
@@ -200,6 +204,7 @@ async fn accept(
                 continue;
             }
         };
+
         let refusals = neighbours.knows(peer.uid).then(|| refusals.clone());
         let Some(place) = leaves_files(&stream).then(|| neighbours.admit(peer.uid)).flatten() else {
             if let Some(refusals) = refusals {
@@ -211,6 +216,7 @@ async fn accept(
             }
             continue;
         };
+
         let client = Client { place: Arc::new(place), peer: Some(peer), refusals };
         if accepted.send(Ok(Accepted::new(stream, client, reached(phases.clone(), Phase::Cut)))).await.is_err() {
             return;

@@ -116,11 +116,13 @@ async fn every_socket_serves_health_and_reflection() {
     let path = dir.path().join("wrap.sock");
     let server = serve(&path, 0o600, [], &[SERVICE_NAME], echo(), KEEP_ALIVE).unwrap();
     let channel = connect(&path).await.unwrap().channel;
+
     for service in ["", SERVICE_NAME] {
         let request = HealthCheckRequest { service: service.into() };
         let status = HealthClient::new(channel.clone()).check(request).await.unwrap().into_inner().status();
         assert_eq!(status, ServingStatus::Serving, "{service:?}");
     }
+
     use tonic_reflection::pb::v1::{
         ServerReflectionRequest, server_reflection_client::ServerReflectionClient,
         server_reflection_request::MessageRequest, server_reflection_response::MessageResponse,
@@ -134,12 +136,14 @@ async fn every_socket_serves_health_and_reflection() {
         .await
         .unwrap()
         .into_inner();
+
     let answer = answers.message().await.unwrap().unwrap().message_response;
     let Some(MessageResponse::ListServicesResponse(list)) = answer else { panic!("{answer:?}") };
     let mut names: Vec<_> = list.service.into_iter().map(|service| service.name).collect();
     names.sort();
     names.retain(|name| !name.starts_with("grpc.reflection"));
     assert_eq!(names, ["grpc.health.v1.Health", SERVICE_NAME]);
+
     server.stop().await;
 }
 

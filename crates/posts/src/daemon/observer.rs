@@ -122,21 +122,25 @@ impl<B: Backend> Observer<B> {
         if clock::now().saturating_since(self.frozen_read_at) >= FREEZE_POLL {
             self.read_frozen().await;
         }
+
         if max_age.is_zero() || (clock::now().saturating_since(self.asked_at) >= max_age && !self.is_report_current()) {
             if self.query.start(&self.config.paths) {
                 self.announcements.mark_unchanged();
                 self.is_outdated = false;
             }
             let view = self.query.answer(ANSWER_WAIT).await;
+
             // A warden with a damaged journal may not know all holds. Ignore its view, so that the holds seen earlier
             // stay in force.
             let view =
                 view.filter(|(view, _)| !view.subjects.iter().any(|subject| is_held_by(subject, HeldBy::Journal)));
+
             // A wrapper paused with `systemctl freeze` looks hung. So, besides the periodic check above, ask systemd
             // about this while any wrapper is failing, and just before a tick starts (`max_age` is zero).
             if max_age.is_zero() || !self.failing_since.is_empty() {
                 self.read_frozen().await;
             }
+
             // Keep the previous report while the warden may still answer.
             if !self.query.is_pending() {
                 self.report = view.map(|(view, seen_at)| {
@@ -149,6 +153,7 @@ impl<B: Backend> Observer<B> {
                 self.unanswered_since = None;
             }
         }
+
         let PostConfig { number, paths, posts, .. } = &*self.config;
         let others = status::live_posts(paths, posts.plan.count).into_iter().map(|(post, _)| post);
         let mut facts = Facts {
@@ -157,6 +162,7 @@ impl<B: Backend> Observer<B> {
             committee: self.report.as_ref().map(|(_, committee)| committee.clone()),
             ..Facts::default()
         };
+
         let units = self.units.borrow_and_update();
         for persona in &posts.plan.personas {
             let name = &persona.name;
@@ -170,10 +176,12 @@ impl<B: Backend> Observer<B> {
             };
             facts.paused.extend(pause.map(|pause| (name.clone(), pause)));
             facts.running.extend((reading == Some(UnitReading::Running)).then(|| name.clone()));
+
             let uptime = units.get(name).and_then(|unit| unit.active_since).map(|at| clock::now().saturating_since(at));
             facts.started.extend(uptime.map(|uptime| (name.clone(), facts.now.saturating_sub(millis(uptime)))));
             facts.released.extend(holds::released_at(paths, name).map(|at| (name.clone(), at)));
         }
+
         facts
     }
 
@@ -187,7 +195,8 @@ impl<B: Backend> Observer<B> {
         }
         let mut queries = Vec::new();
         for member in &posts.catalogue.members {
-            let (backend, name) = (Arc::clone(&self.backend), member.name.clone());
+            let backend = Arc::clone(&self.backend);
+            let name = member.name.clone();
             queries.push(async move {
                 let unit = backend.read(&SubjectName::new(&name).ok()?).await.ok()?;
                 Some((name, unit.frozen))
@@ -204,13 +213,16 @@ impl<B: Backend> Observer<B> {
             holds.map(|hold| (hold.subject.as_deref().unwrap_or(ALL).into(), hold.until.as_deref().and_then(unix_ms)));
         let quarantined = view.personas.iter().filter(|agent| agent.quarantined).map(|agent| agent.persona.clone());
         let orders = Orders { seen_at, holds: holds.collect(), quarantined: quarantined.collect() };
+
         let mut committee = Committee { orders, ..Committee::default() };
         for subject in &view.subjects {
             let name = &subject.name;
             if is_held_by(subject, HeldBy::Ladder) {
-                let (episode, vendor) = (subject.episode.clone(), subject.vendor.clone());
+                let episode = subject.episode.clone();
+                let vendor = subject.vendor.clone();
                 committee.spent.push(SpentLadder { subject: name.clone(), episode, vendor });
             }
+
             if self.config.posts.plan.persona(name).is_none() {
                 continue;
             }
@@ -220,6 +232,7 @@ impl<B: Backend> Observer<B> {
                 let repair = format!("{} {} {} {}", subject.episode, subject.round, subject.rung, subject.incarnation);
                 committee.repairs.insert(name.clone(), repair);
             }
+
             let found = assess(view, subject);
             if self.is_broken(name, &found) || awaits_tick {
                 committee.broken.insert(name.clone());
@@ -227,6 +240,7 @@ impl<B: Backend> Observer<B> {
                 committee.up.insert(name.clone());
             }
         }
+
         committee
     }
 

@@ -134,6 +134,7 @@ impl Execution<'_> {
     async fn take_step(&mut self) -> Result<ActReport, BackendError> {
         let action = self.action;
         let hangs = self.request.class == FaultClass::Hang || self.is_stuck_starting().await?;
+
         match action {
             Action::Restart => self.restart(hangs, false).await?,
             Action::ResetFailed => self.restart(hangs, true).await?,

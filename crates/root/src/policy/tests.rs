@@ -14,7 +14,8 @@ use zeta_bft_policy::types::{Digest, Incarnation};
 
 /// A fake policy compiler. Its policy has one step, which prints the text of `node.toml`.
 fn compile(paths: &Paths) -> io::Result<Compiled> {
-    let (inputs, text) = (fingerprint(paths), fs::read_to_string(paths.node_toml())?);
+    let inputs = fingerprint(paths);
+    let text = fs::read_to_string(paths.node_toml())?;
     let action = Action::Run { argv: vec!["/bin/echo".into(), text.clone()], limit: Duration::from_secs(60) };
     let subject = Subject {
         name: SubjectName::new("tunnel").unwrap(),
@@ -62,8 +63,10 @@ fn node() -> (tempfile::TempDir, Paths) {
 }
 
 fn request(text: &str) -> ActionRequest {
-    let (subject, policy) = (SubjectName::new("tunnel").unwrap(), Digest::of(text.as_bytes()));
-    let (run, class) = (Incarnation::default(), FaultClass::Crash);
+    let subject = SubjectName::new("tunnel").unwrap();
+    let policy = Digest::of(text.as_bytes());
+    let run = Incarnation::default();
+    let class = FaultClass::Crash;
     ActionRequest { subject, step: StepId::Ladder(0), run, class, policy, ordered_at: clock::now() }
 }
 

@@ -101,6 +101,7 @@ pub fn systemd_facing() -> impl Iterator<Item = Test> {
         isolation::TESTS,
         steps::TESTS,
     ];
+
     // Skip load tests, slow tests, and tests that mostly exercise zeta-bft's own logic.
     let skipped = [
         "a_stop_that_races_a_repair_leaves_the_unit_stopped",
@@ -126,6 +127,7 @@ pub fn systemd_facing() -> impl Iterator<Item = Test> {
         "a_unit_that_starts_instantly_is_recorded_as_repaired",
         "a_machine_boots_debian_with_systemd_and_no_route_out",
     ];
+
     areas.into_iter().flatten().copied().filter(move |(name, _)| !skipped.contains(name)).chain(others.map(named))
 }
 

@@ -160,9 +160,11 @@ impl<C: StatementCodec> Warden<C> {
         let is_observed = |subject: &&Subject| {
             self.policy.mode == Mode::Observe && !matches!(subject.policy.kind, SubjectKind::Agent(_))
         };
+
         self.subjects.values().filter(is_observed).filter_map(|subject| {
             let name = &subject.name;
             let reading = self.reading(subject)?;
+
             let is_certified = |class| {
                 matches!(&subject.state, State::Certified(certified) if certified.class == class)
                     || self.is_already_recorded(subject, class)
@@ -171,6 +173,7 @@ impl<C: StatementCodec> Warden<C> {
                 FaultClass::Crash => matches!(reading, UnitReading::Crashed(_)),
                 _ => Self::may_be_unwell(subject, Some(reading)) && self.quorum_reports_down(subject, class),
             };
+
             let fault = match VOTABLE.into_iter().find(|class| is_certified(*class) && lasts(*class))? {
                 FaultClass::Crash => "has crashed",
                 FaultClass::Hang => "is hung",

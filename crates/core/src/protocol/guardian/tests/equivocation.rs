@@ -216,6 +216,7 @@ fn every_statement_digest_is_listed_despite_constant_reconnects() {
     let mut alone = Alone::healthy();
     let mut next = alone.speaking.remove("otto").unwrap();
     alone.speaking.remove("vera");
+
     for seq in 100..100 + StatementWindow::CAPACITY as u64 {
         alone.peer("vera", heartbeat_of("vera", seq, 0, Vec::new()));
         alone.peer("otto", heartbeat_of("otto", next, 0, Vec::new()));
@@ -223,6 +224,7 @@ fn every_statement_digest_is_listed_despite_constant_reconnects() {
     }
     alone.run(5_000);
     alone.out.clear();
+
     for _ in 0..10 {
         let fresh = next;
         for _ in 0..3 {
@@ -233,6 +235,7 @@ fn every_statement_digest_is_listed_despite_constant_reconnects() {
         alone.run(250);
         assert!(alone.named("otto").contains(&fresh), "new heads go first");
     }
+
     let of_otto = alone.named("otto");
     let of_vera = alone.named("vera");
     assert!((next - 200..next).all(|seq| of_otto.contains(&seq)), "{of_otto:?}");
