@@ -135,8 +135,8 @@ pub(crate) fn hand_over(files: &Files) -> Files {
     handed.retain(|path, text| {
         let fits = count < MAX_HANDED_COPIES && bytes + text.len() <= MAX_FILE_BYTES;
         if is_copy(path) && fits {
-            count = count + 1;
-            bytes = bytes + text.len();
+            count += 1;
+            bytes += text.len();
         }
         fits || !is_copy(path)
     });

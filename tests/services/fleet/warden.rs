@@ -90,7 +90,7 @@ impl FleetGateService for Warden {
         let mut state = self.0.lock().unwrap();
         if state.wants_slot && report.grant.is_some_and(|grant| at_ns < grant.until_ns) {
             state.wants_slot = false;
-            state.restarts = state.restarts + 1;
+            state.restarts += 1;
         }
         state.blocker = report.blocker.unwrap_or_default();
         state.alerts.extend(report.alerts);

@@ -233,8 +233,8 @@ impl World {
             // The restart is aborted.
             (K3s::Acting, 0) => node.before,
             (K3s::Acting, _) => {
-                node.last_restart = node.last_restart + 1;
-                self.restarts = self.restarts + 1;
+                node.last_restart += 1;
+                self.restarts += 1;
                 K3s::Starting
             }
             (K3s::Starting, 0) => K3s::BrokenAgain,
@@ -265,7 +265,7 @@ impl World {
         node.episode += 1;
         if node.k3s == K3s::Acting {
             node.k3s = K3s::Starting;
-            node.last_restart = node.last_restart + 1;
+            node.last_restart += 1;
         }
     }
 

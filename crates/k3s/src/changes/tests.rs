@@ -59,8 +59,8 @@ impl Node {
     }
 
     fn boot(&mut self) {
-        self.boot = self.boot + 1;
-        self.run = self.run + 1;
+        self.boot += 1;
+        self.run += 1;
         self.restart_agent();
     }
 

@@ -258,7 +258,7 @@ impl Node {
             Move::PowerCut => {
                 self.records.truncate(self.synced);
                 self.requests.clear();
-                self.truth.boots = self.truth.boots + 1;
+                self.truth.boots += 1;
                 self.truth.is_stopped = false;
                 let names: Vec<_> = self.setup.policy.subjects.keys().cloned().collect();
                 self.units = names.into_iter().map(|name| (name.clone(), self.started(&name))).collect();

@@ -116,7 +116,7 @@ impl Node {
 
     fn next_header(&mut self, index: usize) -> Header {
         let header = &mut self.agents[index].header;
-        header.seq = header.seq + 1;
+        header.seq += 1;
         header.observed_at = self.now;
         header.clone()
     }
