@@ -74,8 +74,7 @@ fn notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<No
         return Err(format!(
             "no page destination is configured; add {}",
             platform().setting("a [page] table to node.toml", "page")
-        )
-        .into());
+        ));
     }
 
     let file = paths.page(&args.number);
