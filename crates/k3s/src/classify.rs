@@ -184,6 +184,10 @@ pub fn log_line(finding: &Finding) -> Option<&str> {
 pub fn record(finding: &Finding, history: &mut History, sample: &Sample, unit: &UnitState) {
     history.count_restarts(unit, sample.at);
     history.record(sample, finding.noted(), finding.exit_line.as_deref());
+
+    if finding.ended && finding.reason == Reason::Setup {
+        history.note_refusal(sample);
+    }
 }
 
 /// Formats the finding as one line: the rule, the fault class and the observations. If the finding is not acted on, the
@@ -358,6 +362,9 @@ impl Judge {
             self.table.rows().iter().filter(asked).filter_map(|row| {
                 let (mut why, quote) = row.when.matches(facts)?;
                 if let Some(detected) = self.table.detected(row) {
+                    if detected == Detected::CrashLoop && facts.is_well() && history.has_refused_to_start() {
+                        return None;
+                    }
                     why.insert(0, detected.holds(sample, history, ended, exit, self.grace)?);
                 }
                 let repairs_on_error_line =

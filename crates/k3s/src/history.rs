@@ -135,6 +135,8 @@ pub struct History {
     /// For each port, the last invocation of k3s in which the port responded.
     answered: BTreeMap<Port, Incarnation>,
     crashes: crashes::Crashes,
+    /// When k3s first refused to start because of its set-up, unless it has been healthy since.
+    refused_since: Option<Timestamp>,
 }
 
 impl History {
@@ -223,6 +225,18 @@ impl History {
             }
     }
 
+    /// Notes that the sampled run exited because of its set-up. If it was never healthy, a later healthy run shows that
+    /// the set-up was corrected, and the failed starts then no longer count as crashes.
+    pub(crate) fn note_refusal(&mut self, sample: &Sample) {
+        if self.well_in != sample.run {
+            self.refused_since.get_or_insert(sample.at);
+        }
+    }
+
+    pub(crate) const fn has_refused_to_start(&self) -> bool {
+        self.refused_since.is_some()
+    }
+
     /// Counts a crash that no sample saw, but that raised systemd's restart counter.
     pub(crate) fn count_restarts(&mut self, unit: &UnitState, at: Timestamp) {
         self.crashes.note_counter(unit.incarnation, unit.restarts, at);
@@ -279,6 +293,9 @@ impl History {
         if noted.well {
             self.ended_runs = 0;
             self.well_in = sample.run;
+            if let Some(since) = self.refused_since.take() {
+                self.crashes.forget_since(since);
+            }
             if sample.age.is_some_and(|age| age >= FORGET) {
                 self.fatal = None;
                 self.causes.retain(|cause, _| matches!(cause, Cause::Ends { .. }));

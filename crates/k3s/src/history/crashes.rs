@@ -47,6 +47,10 @@ impl Crashes {
         self.counter = Some((run, restarts));
     }
 
+    pub(super) fn forget_since(&mut self, time: Timestamp) {
+        self.list.retain(|crash| crash.at < time);
+    }
+
     /// The crashes within [`FORGET`] before `now`, oldest first.
     pub(super) fn recent(&self, now: Timestamp) -> impl DoubleEndedIterator<Item = &Crash> {
         self.list.iter().filter(move |crash| now.saturating_since(crash.at) < FORGET)

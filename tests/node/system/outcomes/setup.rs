@@ -1,6 +1,6 @@
 //! Builds the test node: `init`'s configuration plus guarded services, their runbooks and a webhook.
 //!
-//! No budget, ladder or timing is changed, except that the rollback of k3s's configuration does not wait ten minutes.
+//! No budget, ladder or timing is changed, except that the rollback of k3s's configuration has shorter waits.
 
 use super::subjects::{Kind, Restart, SUBJECTS, Subject};
 use super::webhook::Webhook;
@@ -40,6 +40,7 @@ kube_proxy = false
 ignored_faults = ['clock-unsynchronised', 'clock-unsynchronised-but-well']
 [runbooks.roll-back-config]
 unedited_for = '20s'
+verify = '30s'
 ";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
