@@ -10,7 +10,21 @@ pub use zeta_bft_setup::{SetupError, is_initialised};
 
 released! {
     certificates = zeta_bft_setup::certificates::{Ca, CertifyError, Written, check_agents};
-    outside = zeta_bft_setup::outside::{ENABLED, POLKIT_RULES, RuleFile, SYSTEMD, stale, units, write_rule};
+}
+
+pub mod outside {
+    pub use zeta_bft_setup::outside::{ENABLED, POLKIT_RULES, RuleFile, SYSTEMD, write_rule};
+
+    use zeta_bft_core::compat::policy::{Policy, current_policy};
+    use zeta_bft_setup::outside;
+
+    pub fn units(policy: &Policy) -> Vec<String> {
+        outside::units(&current_policy(policy))
+    }
+
+    pub fn stale<'a>(enabled: impl IntoIterator<Item = &'a str>, policy: &Policy) -> Vec<String> {
+        outside::stale(enabled, &current_policy(policy))
+    }
 }
 
 pub mod succession {
