@@ -101,14 +101,24 @@ fn adopt(node: &Node, args: &[&str]) -> Done {
     done
 }
 
-/// Waits until each CLI is called again, and checks that the call is identical to that of the original shell loop.
+/// Removes the flags with which a wrapper turns session logs off. Returns the rest, and the number of those flags.
+pub(super) fn without_session_flags(calls: &str) -> (String, usize) {
+    let flag = regex::Regex::new(" --(no-session-persistence|ephemeral|session-id=[0-9a-f-]{36})").unwrap();
+    (flag.replace_all(calls, "").into_owned(), flag.find_iter(calls).count())
+}
+
+/// Waits until each CLI is called again, and checks that the call is that of the original shell loop. A wrapper adds only
+/// the flags for session logs, and none to lior's script.
 #[track_caller]
 fn await_calls(node: &Node) {
     node.sh("rm -f /home/zeta/*.log").expect_ok();
-    for (cli, call) in CALLS {
+    for ((cli, call), (unit, flags)) in CALLS.into_iter().zip([(OTTO, 2), (LIOR, 0), (VERA, 1)]) {
         let logged = || node.exec(&["head", "-n1", &format!("/home/zeta/{cli}.log")]).out;
         node.await_until(cli, || !logged().is_empty());
-        assert_eq!(logged().trim_end(), call);
+
+        let added = if runs_wrapper(node, unit) { flags } else { 0 };
+        let expected = call.replace(" 2:", &format!(" {}:", 2 + added));
+        assert_eq!(without_session_flags(logged().trim_end()), (expected, added));
     }
 }
 

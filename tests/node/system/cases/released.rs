@@ -26,7 +26,8 @@ fn units_adopted_by_the_previous_release_still_run_and_can_be_restored(
     let both_tick = |main_process: &[&str]| {
         node.sh("rm -f /home/zeta/*.log").expect_ok();
         let calls = "zeta key= --print tick\nzeta key=constructed -p tick\n";
-        node.await_until("both CLIs are called", || node.sh("cat /home/zeta/*.log").out == calls);
+        let logged = || super::adopt::without_session_flags(&node.sh("cat /home/zeta/*.log").out).0;
+        node.await_until("both CLIs are called", || logged() == calls);
         let names = ["zeta-otto", "zeta-lior"].map(|unit| format!("/proc/{}/comm", node.unit(unit).pid()));
         assert_eq!(node.ask(&["cat", &names[0], &names[1]]).lines().collect::<Vec<_>>(), main_process);
     };
