@@ -170,7 +170,7 @@ fn remedy(file: &SettingsFile, tracked: &Tracked, diagnosis: &Diagnosis) -> Reme
     }
 
     let may_be_deliberate = !file.is_state && (tracked.was_edited_outside || diagnosis.may_drop_denial);
-    // A link may lead into a repository, which is somebody's work.
+    // A symbolic link may point into a repository, whose files must not change without approval.
     if may_be_deliberate || tracked.was_put_back || file.path.is_symlink() { Remedy::Approval } else { Remedy::Votes }
 }
 

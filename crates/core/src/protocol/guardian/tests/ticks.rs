@@ -179,8 +179,8 @@ fn a_repair_that_starts_no_new_process_is_judged_by_the_first_tick_after_it() {
     alone.step(GuardianInput::FromWarden(receipt_for_broken(ReceiptKind::Outcome, repaired_at)));
     assert_eq!(alone.says("otto"), (UNKNOWN, Some(FaultClass::Unknown), Reason::Grace));
     let otto = episode("otto", 2, 0, StateName::Healthy);
-    let anew = EpisodeId::new(WardenInstance(2), 1);
-    alone.publish(EpisodeStatement { id: anew, ..otto.clone() });
+    let after_restart = EpisodeId::new(WardenInstance(2), 1);
+    alone.publish(EpisodeStatement { id: after_restart, ..otto.clone() });
     assert_eq!(alone.says("otto"), (UNKNOWN, Some(FaultClass::Unknown), Reason::Grace), "also after a warden restart");
     let mut later = tick(4, Some(FaultClass::Broken), Reason::TickFailed);
     later.began_at = repaired_at + Duration::from_nanos(1);
