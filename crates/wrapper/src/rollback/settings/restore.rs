@@ -9,6 +9,7 @@ use crate::rollback::tree;
 use std::fs;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use zeta_bft_core::protocol::markers::ROLLBACK_OUTPUT;
 use zeta_bft_host::files;
 use zeta_bft_status::settings_note::REJECTED_SLOTS;
 
@@ -78,10 +79,7 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
     let paths: Vec<_> = damaged.iter().map(|file| format!("{:?}", file.path)).collect();
     let has_rule = damaged.iter().any(|file| file.finding.may_drop_denial);
     let warning = if has_rule { ". It seems to have a new rule, which the restored file lacks" } else { "" };
-    Ok(format!(
-        "restored the last-known-good copy of {}; the rejected file is in {kept_in:?}{warning}",
-        paths.join(", ")
-    ))
+    Ok(format!("{ROLLBACK_OUTPUT} of {}; the rejected file is in {kept_in:?}{warning}", paths.join(", ")))
 }
 
 /// Undoes the latest restore. A file that has changed since then stays, because it may have a new key or rule.
