@@ -31,7 +31,7 @@ pub enum Damage {
 pub enum SettingsStage {
     AwaitsVotes,
     AwaitsApproval,
-    /// Like `AwaitsApproval`, but a restore cannot keep a new rule, because the file does not parse.
+    /// The file does not parse, so a restore would lose its new rule. Only an edit can repair it.
     HasMistypedRule,
     AwaitsEdit {
         copy: String,
@@ -84,7 +84,8 @@ impl fmt::Display for SettingsNote {
             }
             SettingsStage::HasMistypedRule => write!(
                 f,
-                "{files} has {damage} and seems to have a new rule; until it is fixed, none of its rules may apply"
+                "{files} has {damage} and seems to have a new rule, which a restore would lose; until the file is \
+                 corrected, the CLI may ignore all of its rules"
             ),
             SettingsStage::PutBack => {
                 write!(f, "{files} has {damage}; restoring it did not help, so the rejected file was put back")

@@ -61,12 +61,8 @@ pub fn of_settings(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> P
             problem(Kind::BadUpdate, Severity::Warning, "settings", &next_step)
         }
         SettingsStage::AwaitsApproval => problem(Kind::SettingsDamaged, Severity::Warning, "damaged", &approve),
-        SettingsStage::HasMistypedRule => {
-            let next_step = format!("Correct the settings file. To go back WITHOUT the new rule, run {command}.");
-            problem(Kind::SettingsDamaged, Severity::Warning, "damaged", &next_step)
-        }
         SettingsStage::PutBack => problem(Kind::SettingsDamaged, Severity::Warning, "put_back", &approve),
-        SettingsStage::AwaitsEdit { .. } => {
+        SettingsStage::AwaitsEdit { .. } | SettingsStage::HasMistypedRule => {
             problem(Kind::SettingsDamaged, Severity::Warning, "damaged", "Correct the settings file.")
         }
         SettingsStage::Restored { slot, .. } => {

@@ -124,9 +124,9 @@ impl SettingsKeeper {
 
         let stage = match remedy {
             Remedy::Votes => SettingsStage::AwaitsVotes,
-            Remedy::Approval if self.state.findings().any(|it| it.may_drop_denial) => SettingsStage::HasMistypedRule,
             Remedy::Approval if first.was_put_back => SettingsStage::PutBack,
             Remedy::Approval => SettingsStage::AwaitsApproval,
+            Remedy::Edit if first.finding.as_ref()?.may_drop_denial => SettingsStage::HasMistypedRule,
             Remedy::Edit => {
                 SettingsStage::AwaitsEdit { copy: list([&Version::Good.path(&self.trial.as_ref()?.dir, path)]) }
             }

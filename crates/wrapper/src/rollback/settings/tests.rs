@@ -221,12 +221,15 @@ async fn a_key_in_a_file_that_does_not_parse_is_never_rolled_back() {
 }
 
 #[tokio::test]
-async fn a_mistyped_deny_rule_needs_approval_even_if_it_appeared_during_a_tick() {
+async fn no_restore_drops_a_mistyped_deny_rule() {
     let home = Home::with(JSON, r#"{"permissions": {"deny": ["Read"]}}"#).await;
     home.edit_in_tick(r#"{"permissions": {"deny": ["Read" "Bash"]}}"#).await;
     home.reject().await;
 
     assert_eq!(home.stage().await, SettingsStage::HasMistypedRule);
+    for requester in [Step, Operator] {
+        assert!(home.restore(requester).contains("Bash"));
+    }
 
     let home = Home::with(TOML, "sandbox_mode = 'workspace-write'").await;
     home.edit_in_tick("sandbox_mode = 'workspace-write'\nsandbox_mode = 'read-only'").await;

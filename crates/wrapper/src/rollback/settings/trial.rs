@@ -165,11 +165,12 @@ impl Trial {
 }
 
 fn remedy(file: &SettingsFile, tracked: &Tracked, diagnosis: &Diagnosis) -> Remedy {
-    if diagnosis.repaired.is_none() || !is_replaceable(&file.path) {
+    let drops_rule = !file.is_state && diagnosis.may_drop_denial;
+    if drops_rule || diagnosis.repaired.is_none() || !is_replaceable(&file.path) {
         return Remedy::Edit;
     }
 
-    let may_be_deliberate = !file.is_state && (tracked.was_edited_outside || diagnosis.may_drop_denial);
+    let may_be_deliberate = !file.is_state && tracked.was_edited_outside;
     // A symbolic link may point into a repository, whose files must not change without approval.
     if may_be_deliberate || tracked.was_put_back || file.path.is_symlink() { Remedy::Approval } else { Remedy::Votes }
 }
