@@ -4,6 +4,7 @@
 use super::{Label, Report, findings, is_k3s_finding};
 use crate::client;
 use std::time::Duration;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::pods;
 use zeta_bft_net::v1::QuorumView;
@@ -18,6 +19,9 @@ use zeta_bft_status::problems::{Kind, Problem, Severity};
 use zeta_bft_untrusted as untrusted;
 
 const SEPARATOR: &str = " | ";
+/// How long after it was raised a first page may wait for [`await_finding`].
+const FINDING_WAIT: Duration = Duration::from_secs(15);
+const FINDING_POLL: Duration = Duration::from_millis(500);
 
 /// A page's first field, which says what is broken.
 pub fn headline(text: &str) -> &str {
@@ -25,9 +29,9 @@ pub fn headline(text: &str) -> &str {
 }
 
 /// Adds the node's name and the details to a page, on one line. `started_ms` is the time of the first page on this
-/// problem, and `reason` is that of its topic. Takes at most twice `limit`.
+/// problem, and `reason` is that of its topic. Each source gets `limit` to answer.
 pub async fn complete(paths: &Paths, page: Page, reason: Option<&str>, started_ms: u64, limit: Duration) -> Page {
-    let Overview { view, problems, .. } = client::within(limit, client::overview(paths)).await.unwrap_or_default();
+    let (Overview { view, problems, .. }, report) = await_finding(paths, &page, started_ms, limit).await;
     let settings = zeta_bft_config::load(paths).ok();
     let runbooks = settings.as_ref().map(|settings| &settings.runbooks[..]).unwrap_or_default();
     let subject = view.subjects.iter().find(|subject| subject.name == page.subject);
@@ -44,9 +48,10 @@ pub async fn complete(paths: &Paths, page: Page, reason: Option<&str>, started_m
 
     // A page from the problem list is complete already, and a test page has no cause.
     if let Some(next_step) = next_step.filter(|source| *source != NextStep::OfProblem) {
-        let mut report = match subject {
-            Some(subject) => Report::collect(paths, &view, subject, limit).await,
-            None => Report::default(),
+        let mut report = match (report, subject) {
+            (Some(report), _) => report,
+            (None, Some(subject)) => Report::collect(paths, &view, subject, limit).await,
+            (None, None) => Report::default(),
         };
         report.since_ms = report.since_ms.into_iter().chain([started_ms]).min();
         report.fit_to_cause(next_step, &page.subject);
@@ -66,6 +71,34 @@ pub async fn complete(paths: &Paths, page: Page, reason: Option<&str>, started_m
     let node = Some(view.node).filter(|node| !node.is_empty()).or_else(|| Some(settings?.node.to_string()));
     let text = node.map(|node| format!("{node}: ")).unwrap_or_default() + &fields.join(SEPARATOR);
     Page { text, ..page }
+}
+
+/// Reads the node's state. For a page that a k3s rule has raised, also returns the report with that rule's finding.
+///
+/// The agents have no finding while k3s restarts. A page that was completed just then would name no cause, and the next
+/// one is an hour away, so this waits briefly for the finding to return.
+async fn await_finding(paths: &Paths, page: &Page, started_ms: u64, limit: Duration) -> (Overview, Option<Report>) {
+    let is_from_rule = matches!(Cause::from_word(&page.cause), Some(Cause::Environment | Cause::WantsHuman));
+    let age = Duration::from_millis(clock::unix_ms().saturating_sub(started_ms));
+    let deadline = clock::now() + FINDING_WAIT.saturating_sub(age);
+
+    loop {
+        let overview = client::within(limit, client::overview(paths)).await.unwrap_or_default();
+        let subject = overview.view.subjects.iter().find(|subject| subject.name == page.subject);
+        let Some(k3s) = subject.filter(|subject| is_from_rule && subject.kind == "k3s") else {
+            return (overview, None);
+        };
+
+        let report = Report::collect(paths, &overview.view, k3s, limit).await;
+        let rule = findings::agreed(&overview.view, &report.looks, |one, other| one.says == other.says);
+        let is_blocked = Cause::from_word(&page.cause) == Some(Cause::Environment);
+        let names_cause =
+            report.finding.is_some() && rule.is_some_and(|rule| !is_blocked || rule.fault_class.is_some());
+        if names_cause || clock::now() >= deadline {
+            return (overview, Some(report));
+        }
+        tokio::time::sleep(FINDING_POLL).await;
+    }
 }
 
 /// Whether a listed problem belongs in a page with another cause. A full disk can cause any fault, and a warning can be
