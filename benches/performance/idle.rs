@@ -53,7 +53,7 @@ pub fn beside_serf(table: &mut Table) -> Result<(), Unavailable> {
 }
 
 /// Measures two committees simultaneously, so that other load on the machine affects both alike.
-fn side_by_side(committees: [&Committee; 2]) -> [Usage; 2] {
+pub fn side_by_side(committees: [&Committee; 2]) -> [Usage; 2] {
     std::thread::sleep(SETTLE);
     let [first, second] = committees.map(Committee::daemons);
     usage([&first, &second], WINDOW)

@@ -46,6 +46,7 @@ pub fn signal(pid: u32, signal: Signal) {
 
 /// A committee of personas named `p0`, `p1` and so on, from up to seven vendors. Each persona ticks once an hour.
 pub struct Committee {
+    binary: String,
     up: Process,
     dir: tempfile::TempDir,
 }
@@ -57,6 +58,10 @@ impl Committee {
     }
 
     pub fn in_mode(mode: &str, members: usize, tables: &str) -> Result<Self, Unavailable> {
+        Self::of_build(&binary(), mode, members, tables)
+    }
+
+    pub fn of_build(binary: &str, mode: &str, members: usize, tables: &str) -> Result<Self, Unavailable> {
         let mut config = format!("cluster = 'bench'\nnode = 'bench'\nmode = '{mode}'\nf = 1\nq = 2\n");
         for (n, vendor) in (0..members).zip(VENDORS.iter().cycle()) {
             let _ = writeln!(config, "[personas.p{n}]\nvendor = '{vendor}'\ncommand = ['date']\ntick_interval = '1h'");
@@ -65,15 +70,15 @@ impl Committee {
         let dir = tempfile::tempdir()?;
         let file = dir.path().join("given.toml");
         fs::write(&file, config + tables)?;
-        let mut up = Command::new(binary());
+        let mut up = Command::new(binary);
         let up = Process::spawn(up.arg("--dir").arg(dir.path()).args(["up", "--drill", "--config"]).arg(file))?;
-        let committee = Self { up, dir };
+        let committee = Self { binary: binary.to_owned(), up, dir };
         committee.await_healthy();
         Ok(committee)
     }
 
     pub fn run(&self, args: &[&str]) -> (Option<i32>, String) {
-        let output = Command::new(binary()).arg("--dir").arg(self.dir.path()).args(args).output().expect("it runs");
+        let output = Command::new(&self.binary).arg("--dir").arg(self.dir.path()).args(args).output().expect("it runs");
         (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
     }
 

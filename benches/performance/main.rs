@@ -10,6 +10,7 @@
 //! |---|---|---|
 //! | `systemd` | time from a kill or hang to the new process, by stage | root on Debian |
 //! | `idle` | CPU and memory of 3 and 7 members under `up`, compared with serf | serf |
+//! | `previous` | idle cost and repair times, compared with the build that `ZETA_BFT_PREVIOUS` names | root on Debian |
 //! | `fault` | CPU while a wrapper stays dead in observe mode | |
 //! | `scale` | repair time and memory of 3 and 7 members, and that 16 healthy members cause no repair | |
 //! | `extras` | the added idle cost of guard posts and the fleet layer | etcd |
@@ -32,6 +33,7 @@ mod local;
 #[path = "../../tests/node/system/node.rs"]
 #[allow(dead_code, reason = "shared with the system tests")]
 mod node;
+mod previous;
 mod scale;
 #[path = "../../tests/node/system/stage.rs"]
 #[allow(dead_code, reason = "shared with the system tests")]
@@ -45,9 +47,10 @@ use table::Table;
 
 type Part = fn(&mut Table) -> Result<(), Unavailable>;
 
-const PARTS: [(&str, Part); 7] = [
+const PARTS: [(&str, Part); 8] = [
     ("systemd", |table| on_nodes(table, systemd::measure)),
     ("idle", idle::beside_serf),
+    ("previous", previous::measure),
     ("fault", idle::lasting_fault),
     ("scale", scale::measure),
     ("extras", idle::extras),

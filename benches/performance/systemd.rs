@@ -27,11 +27,7 @@ const DRIVER: &str = "/usr/local/bin/zeta-bft-bench";
 
 pub fn measure(stage: &'static Stage, table: &mut Table) -> Result<(), Unavailable> {
     let node = set_up(stage)?;
-    let [kills, stops] =
-        [("ZETA_BFT_KILLS", 50), ("ZETA_BFT_STOPS", 25)].map(|(name, n)| crate::trials(name, n).to_string());
-    let done = node.machine.exec_within(Duration::from_secs(3600), &[DRIVER, "drive", &kills, &stops]);
-    let trials: Vec<Trial> =
-        done.expect_ok().lines().map(|line| serde_json::from_str(line).expect("a trial")).collect();
+    let trials = drive(&node, crate::trials("ZETA_BFT_KILLS", 50), crate::trials("ZETA_BFT_STOPS", 25));
     node.verify();
     print_stages(&node, &trials);
 
@@ -46,7 +42,14 @@ pub fn measure(stage: &'static Stage, table: &mut Table) -> Result<(), Unavailab
     Ok(())
 }
 
-fn set_up(stage: &'static Stage) -> Result<Node, Unavailable> {
+/// Kills each contestant `kills` times, and stops each `stops` times.
+pub fn drive(node: &Node, kills: usize, stops: usize) -> Vec<Trial> {
+    let command = [DRIVER, "drive", &kills.to_string(), &stops.to_string()];
+    let done = node.machine.exec_within(Duration::from_secs(3600), &command);
+    done.expect_ok().lines().map(|line| serde_json::from_str(line).expect("a trial")).collect()
+}
+
+pub fn set_up(stage: &'static Stage) -> Result<Node, Unavailable> {
     let service = |restart: &str| {
         format!("[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/bin/sleep infinity\n{restart}\n")
     };

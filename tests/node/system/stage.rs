@@ -38,6 +38,8 @@ pub struct Stage {
     #[allow(dead_code, reason = "the benchmarks share this file")]
     pub release: Release,
     pub debian: Layer,
+    /// The program that the package is built from.
+    pub binary: String,
     package: OnceLock<Result<PathBuf, Unavailable>>,
     installed: OnceLock<Result<Layer, Unavailable>>,
     names: Mutex<u32>,
@@ -57,6 +59,7 @@ impl Stage {
                 lab,
                 release,
                 debian,
+                binary: binary(),
                 package: OnceLock::new(),
                 installed: OnceLock::new(),
                 names: Mutex::new(0),
@@ -91,7 +94,7 @@ impl Stage {
 
     fn build(&self) -> Result<PathBuf, Unavailable> {
         let build = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/debian/build");
-        let binary = &binary();
+        let binary = &self.binary;
         let done = run(Duration::from_secs(120), &[build, "--fast", "--binary", binary, "--output", &self.lab.place()]);
         if !done.ok() {
             return Err(Unavailable::Broken(done.to_string()));
