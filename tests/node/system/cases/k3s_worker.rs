@@ -163,6 +163,7 @@ fn a_hung_containerd_is_restarted_but_one_with_a_damaged_database_is_not(
         .expect_ok();
         kube.await_until(quoted, || kube.samples().iter().any(|look| look["seen"].to_string().contains(quoted)));
         kube.await_rule("containerd-database-damaged", "ENVIRONMENT");
+        await_notice(&kube, "firing environment", "meta.db");
     }
 
     // Damage containerd's database in two ways. A zeroed header makes containerd run without its CRI service, and
@@ -178,7 +179,6 @@ fn a_hung_containerd_is_restarted_but_one_with_a_damaged_database_is_not(
             kube.samples().iter().filter(|look| look["seen"].to_string().contains(quoted)).count() == 3
         });
         kube.await_rule("containerd-database-damaged", "ENVIRONMENT");
-        await_notice(&kube, "firing environment", "meta.db");
     }
     let starts = kube.starts(WORKER);
     kube.holds_for(WATCH, "the failed worker is not restarted", || kube.starts(WORKER) == starts);
