@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::Role;
 use zeta_bft_k3s::classify;
-use zeta_bft_k3s::diagnose::{State, diagnose};
+use zeta_bft_k3s::diagnose::{Scene, State, diagnose};
 use zeta_bft_k3s::log::input;
 use zeta_bft_k3s::options::K3sConfig;
 use zeta_bft_report as report;
@@ -35,18 +35,18 @@ pub(super) struct Args {
 enum Program {
     /// Run the built-in k3s rules on a log, as if the unit had stayed in STATE beyond its grace period.
     ///
-    /// Example: journalctl -u k3s | zeta-bft diagnose k3s --role server --state starting
+    /// Example: journalctl -u k3s | zeta-bft diagnose k3s
     ///
     /// The log may be bare lines, journalctl's short formats or its JSON, oldest line first. It may also be k3s's containerd.log.
     ///
     /// Exit code: 0 with a diagnosis, 1 if the log cannot be read.
     K3s {
-        /// What k3s runs as on the node.
+        /// What k3s runs as on the node. Default: inferred from the log.
         #[arg(long)]
-        role: RoleArg,
-        /// The state of the unit.
+        role: Option<RoleArg>,
+        /// The state of the unit. Default: inferred from the log.
         #[arg(long)]
-        state: State,
+        state: Option<State>,
         /// The log is this node's: ask its agents what changed since k3s was last stable.
         #[arg(long)]
         local: bool,
@@ -71,22 +71,20 @@ struct Diagnosis<'a> {
     /// log line.
     cause: String,
     line: Option<String>,
-    /// The facts that a log cannot show and the diagnosis assumes, such as probe results. They depend on `--state`.
+    /// The inferred options, and the facts that a log cannot show, such as probe results.
     assumed: String,
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let Program::K3s { role, state, local, json } = args.program;
-    if state == State::CutOff && matches!(role, RoleArg::Server) {
+    if state == Some(State::CutOff) && matches!(role, Some(RoleArg::Server)) {
         return Err(
             Failure::new("only an agent can be in the state cut-off").hint("use `--state unready` for a server")
         );
     }
     let stdin = std::io::stdin();
     if stdin.is_terminal() {
-        return Err(
-            Failure::new("no log on standard input").hint("run `journalctl -u k3s | zeta-bft diagnose k3s ...`")
-        );
+        return Err(Failure::new("no log on standard input").hint("run `journalctl -u k3s | zeta-bft diagnose k3s`"));
     }
 
     let log = input::read(stdin.lock())?;
@@ -96,10 +94,13 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         );
     }
 
-    let role = match role {
+    let role = role.map(|role| match role {
         RoleArg::Server => Role::Server,
         RoleArg::Agent => Role::Agent,
-    };
+    });
+    let scene = Scene::infer(role, state, &log);
+    let Scene { role, state, .. } = scene;
+
     let finding = diagnose(&K3sConfig::new(role), state, &log.runs);
     let line = classify::log_line(&finding).map(|line| line.replace(untrusted::is_invisible, ""));
     let exit = log.last_exit.filter(|_| matches!(state, State::CrashLoop | State::Failed));
@@ -122,11 +123,11 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         None
     };
     let cause = match recorded.or(log.changes) {
-        Some(changes) => format!("{changes} {cause}"),
+        Some(changes) => format!("{} {cause}", changes.in_view_of(&finding)),
         None => cause,
     };
 
-    let assumed = format!("{}; disks and clock are fine", state.assumption(role));
+    let assumed = scene.assumed();
     let found =
         Diagnosis { rule: &finding.row, action: finding.act.as_str(), page: finding.page, cause, line, assumed };
     if json {

@@ -12,6 +12,7 @@ pub mod record;
 
 pub use fingerprint::Fingerprint;
 
+use crate::classify::Finding;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
@@ -77,6 +78,17 @@ impl Changes {
             way_back: steps.join(" "),
             has_new_binary: new_binary,
         })
+    }
+
+    /// Withdraws the advice to go back if the datastore is damaged, because no rollback repairs that.
+    #[must_use]
+    pub fn in_view_of(self, finding: &Finding) -> Self {
+        if finding.act != crate::table::Act::CopyAside {
+            return self;
+        }
+
+        let way_back = "None: no other version or configuration repairs a damaged datastore.".to_owned();
+        Self { way_back, has_new_binary: false, ..self }
     }
 
     pub(crate) fn since(self, when: &str) -> Self {

@@ -1,7 +1,11 @@
 //! Runs the production rules on a saved log, for `zeta-bft diagnose k3s`.
 //!
-//! A log contains no probe results, so the caller names the [`State`] that k3s was in, and each state implies fixed
-//! results. Disks, clock and certificates are assumed to be fine.
+//! A log contains no probe results, so each [`State`] that k3s may have been in implies fixed results.
+//! Disks, clock and certificates are assumed to be fine.
+
+mod scene;
+
+pub use scene::Scene;
 
 use super::classify::{self, Finding, Judge, Unit};
 use super::containerd::{self, Runtime};
@@ -20,6 +24,8 @@ use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 pub enum State {
     /// It has been activating for a long time.
     Starting,
+    /// It is active, passes its health checks, and its node is Ready.
+    Running,
     /// It is active, but a server fails /readyz or a worker's node is not Ready.
     Unready,
     /// It is an active worker whose node's Ready condition is Unknown, while a server answers from its host.
@@ -35,6 +41,7 @@ impl State {
     pub const fn assumption(self, role: Role) -> &'static str {
         match (self, role) {
             (Self::Starting, _) => "k3s has been starting for an hour, with no API server or kubelet yet",
+            (Self::Running, _) => "k3s passes its health checks, and the node is Ready",
             (Self::Unready, Role::Server) => {
                 "/readyz fails a check other than the datastore's, and the node is not Ready"
             }
@@ -53,7 +60,7 @@ pub fn diagnose(config: &K3sConfig, state: State, runs: &[Run]) -> Finding {
     let has_ended = |run: &&Run| run.exited || run.log.last_error.is_some();
 
     let replayed: Vec<&Run> = match state {
-        State::Starting | State::Unready | State::CutOff => vec![last],
+        State::Starting | State::Running | State::Unready | State::CutOff => vec![last],
         // Look for the crash in the last two invocations, because a saved log of a crash loop usually ends before the
         // newest invocation has crashed.
         State::CrashLoop => {
@@ -133,6 +140,7 @@ impl Replay<'_> {
                 let not_ready = status(503, "apiserver not ready");
                 (ok, not_ready.clone(), not_ready, Probe::Refused)
             }
+            State::Running => (ok.clone(), ok.clone(), ok.clone(), ok),
             State::Unready | State::CutOff => (ok.clone(), ok.clone(), status(500, "[-]informer-sync failed"), ok),
             State::CrashLoop | State::Failed => (Probe::Refused, Probe::Refused, Probe::Refused, Probe::Refused),
         };
@@ -145,14 +153,15 @@ impl Replay<'_> {
         Sample {
             at: self.now,
             run: None,
-            age: matches!(state, State::Starting | State::Unready | State::CutOff)
+            age: matches!(state, State::Starting | State::Running | State::Unready | State::CutOff)
                 .then(|| self.config.grace + Duration::from_secs(3600)),
             ping: api(ping),
             livez: api(livez),
             readyz: api(readyz),
             kubelet,
             kube_proxy: Probe::Off,
-            node_ready: matches!(state, State::Unready | State::CutOff).then_some(false),
+            node_ready: matches!(state, State::Running | State::Unready | State::CutOff)
+                .then_some(state == State::Running),
             certificates: Vec::new(),
             empty_files: Vec::new(),
             keys_seen: true,
@@ -184,7 +193,7 @@ fn unit(state: State, incarnation: Incarnation, now: Timestamp, exit: LastExit) 
     let wait = Duration::from_secs(5);
     let (activity, last_exit) = match state {
         State::Starting => (Activity::Activating, LastExit::None),
-        State::Unready | State::CutOff => (Activity::Active, LastExit::None),
+        State::Running | State::Unready | State::CutOff => (Activity::Active, LastExit::None),
         State::CrashLoop => (Activity::AutoRestart { due: now + wait, wait }, exit),
         State::Failed => (Activity::Failed, exit),
     };

@@ -9,6 +9,7 @@
 mod changes;
 pub mod input;
 pub(crate) mod journal;
+pub(crate) mod lifecycle;
 pub(crate) mod record;
 
 use super::fatal::{AFTERWORDS, ends_in_order, publishable};

@@ -3,6 +3,7 @@
 
 use super::changes::LogChanges;
 use super::journal::Entry;
+use super::lifecycle::Lifecycle;
 use super::record::Record;
 use super::{RunLog, Tally};
 use crate::changes::Changes;
@@ -81,6 +82,7 @@ pub struct Runs {
     /// The `ExecStartPre` command, as traced by `sh -x`, that made the last start of k3s fail.
     pub failed_command: Option<String>,
     pub changes: Option<Changes>,
+    pub(crate) lifecycle: Lifecycle,
 }
 
 #[derive(Default)]
@@ -104,6 +106,7 @@ struct Reader {
     /// The boot id of the last JSON entry.
     boot: Option<String>,
     changes: LogChanges,
+    lifecycle: Lifecycle,
     /// Scans the input in case it is containerd's log. `None` until a line looks like the start of such a log.
     containerd: Option<Scanner>,
     /// Whether any line is known to come from k3s. If so, the input is not treated as containerd's log, because k3s's
@@ -152,6 +155,7 @@ pub fn read(mut input: impl BufRead) -> Result<Runs, InputError> {
         last_exit: reader.last_exit,
         failed_command: reader.failed_command,
         changes: reader.changes.changes(),
+        lifecycle: reader.lifecycle,
     })
 }
 
@@ -255,6 +259,7 @@ impl Reader {
     fn message(&mut self, line: &str, identifier: Option<&str>, pid: Option<u32>) {
         if identifier == Some("systemd") || MANAGER.is_match(line) {
             self.changes.systemd_line(line);
+            self.lifecycle.systemd_line(line);
             if ["Control process exited", "control process exited"].iter().any(|words| line.contains(words)) {
                 self.failed_command = self.traced.take();
                 self.last_exit.get_or_insert_with(|| untrusted::line(line));
@@ -286,6 +291,7 @@ impl Reader {
             self.containerd.get_or_insert_default().push(line);
         }
         self.changes.k3s_line(&record, self.now);
+        self.lifecycle.k3s_line(line, &record);
         self.recognised |= record.structured || record.severity == super::Severity::Fatal;
 
         if record.starts_run() {

@@ -1,0 +1,104 @@
+//! Chooses the role and state for a diagnosis: the user's, or else those that the log shows.
+
+use super::{State, diagnose};
+use crate::Role;
+use crate::log::ErrorLine;
+use crate::log::input::{Run, Runs};
+use crate::log::lifecycle::Phase;
+use crate::options::K3sConfig;
+use clap::ValueEnum as _;
+use std::time::Duration;
+
+/// A run that has outlived the previous one by this long is no longer taken for part of a crash loop.
+const SETTLED: Duration = Duration::from_secs(300);
+
+/// The role and state that a diagnosis assumes.
+#[derive(Clone, Copy, Debug)]
+pub struct Scene {
+    pub role: Role,
+    pub state: State,
+    /// Why the role was chosen. `None` if the user named it.
+    role_basis: Option<&'static str>,
+    /// Why the state was chosen. `None` if the user named it.
+    state_basis: Option<&'static str>,
+    ends_with_stop: bool,
+}
+
+impl Scene {
+    /// Infers from `log` whichever of `role` and `state` is missing.
+    pub fn infer(role: Option<Role>, state: Option<State>, log: &Runs) -> Self {
+        let (role, role_basis) = match (role, log.lifecycle.role()) {
+            (Some(role), _) => (role, None),
+            _ if state == Some(State::CutOff) => (Role::Agent, Some("only a worker can be cut off")),
+            (None, Some(role)) => (role, Some("the log shows it")),
+            (None, None) => (Role::Server, Some("a guess: the log does not show the role")),
+        };
+        if let Some(state) = state {
+            return Self { role, state, role_basis, state_basis: None, ends_with_stop: false };
+        }
+
+        let (state, basis) = exited_state(log).unwrap_or_else(|| live_state(role, log));
+        Self { role, state, role_basis, state_basis: Some(basis), ends_with_stop: log.lifecycle.is_stopped }
+    }
+
+    /// Describes each inferred option with its reason, and then the assumed probe results.
+    pub fn assumed(&self) -> String {
+        let role = match self.role {
+            Role::Server => "server",
+            Role::Agent => "agent",
+        };
+        let state = self.state.to_possible_value().expect("no state is hidden from the command line");
+
+        let mut parts = Vec::new();
+        parts.extend(self.role_basis.map(|basis| format!("--role {role} ({basis})")));
+        parts.extend(self.state_basis.map(|basis| format!("--state {} ({basis})", state.get_name())));
+        if self.ends_with_stop {
+            parts.push("the requested stop at the end of the log is not the fault".to_owned());
+        }
+        parts.push(format!("{}; disks and clock are fine", self.state.assumption(self.role)));
+        parts.join("; ")
+    }
+}
+
+/// The state and its reason, if the log shows that k3s has exited or keeps exiting.
+fn exited_state(log: &Runs) -> Option<(State, &'static str)> {
+    let lifecycle = log.lifecycle;
+    let has_crashed = |run: &&Run| run.ended_ago < SETTLED && (run.exited || run.fatal.is_some());
+    let crashes = log.runs.iter().filter(has_crashed).count();
+    let ends_fatally = log.runs.last().is_some_and(|run| run.fatal.is_some()) && !lifecycle.is_stopped;
+    let restarts = (State::CrashLoop, "k3s exited and was restarted");
+
+    match lifecycle.phase {
+        Some(Phase::StartLimitReached) => Some((State::Failed, "systemd gave up restarting k3s")),
+        Some(Phase::RestartScheduled) => Some(restarts),
+        Some(Phase::Exited) if lifecycle.was_restarted || crashes > 1 => Some(restarts),
+        Some(Phase::Exited) => Some((State::Failed, "k3s exited, and the log shows no restart")),
+        _ if ends_fatally => {
+            Some((State::CrashLoop, "the log ends with a fatal error, and k3s's unit normally restarts"))
+        }
+        Some(Phase::Starting) if crashes > 0 && !lifecycle.is_stopped => Some(restarts),
+        _ => None,
+    }
+}
+
+/// The state and its reason, if the log shows no exit.
+fn live_state(role: Role, log: &Runs) -> (State, &'static str) {
+    let config = K3sConfig::new(role);
+    let is_explained = |state| diagnose(&config, state, &log.runs).says != diagnose(&config, state, &[]).says;
+    let repeats_error = log.runs.last().is_some_and(|run| run.log.errors.iter().any(ErrorLine::is_repeating));
+
+    match log.lifecycle.phase {
+        Some(Phase::Up) if repeats_error || is_explained(State::Unready) => {
+            (State::Unready, "k3s finished starting, and logs errors")
+        }
+        Some(Phase::Up) => (State::Running, "k3s finished starting, and logs no known or repeated error"),
+        Some(_) => (State::Starting, "k3s has not logged that it is up and running"),
+        // `Starting` is the fallback because it never asks for a restart.
+        None => [State::Unready, State::Starting, State::CrashLoop]
+            .into_iter()
+            .find(|state| is_explained(*state))
+            .map_or((State::Starting, "a guess: the log shows no start or exit"), |state| {
+                (state, "a guess from the errors: the log shows no start or exit")
+            }),
+    }
+}
