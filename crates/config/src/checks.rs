@@ -19,6 +19,8 @@ use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::roster::check_counts;
 use zeta_bft_core::protocol::types::{ClusterId, NameError, NodeId, PersonaId, SubjectName};
 use zeta_bft_core::wire::{MAX_ATTESTATIONS, MAX_GUARDIANS};
+use zeta_bft_diagnosis::settings::DiagnosisSettings;
+use zeta_bft_harness::question::runs_without_tools;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::users::Users;
@@ -60,6 +62,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         None => Policy::NODE_PER_DAY,
     };
     let page = page(inputs)?;
+    let diagnosis = diagnosis(inputs, &personas)?;
 
     let k3s = each_k3s(inputs, &subjects)?;
     let pod_namespaces = k3s::pod_namespaces(inputs, k3s.keys())?;
@@ -93,6 +96,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         probes,
         runbooks,
         page,
+        diagnosis,
         status_page,
         posts,
         fleet: None,
@@ -133,6 +137,20 @@ fn page(inputs: &Inputs) -> Result<PageSettings, ConfigError> {
     let table = inputs.table(|file| Some(file.page.as_ref()?.get_ref()));
     let severities = inputs.get(|file| &file.page_severities).is_some_and(|at| *at.value);
     zeta_bft_paging::settings::from_table(&table, &header.place, severities)
+}
+
+fn diagnosis(
+    inputs: &Inputs,
+    personas: &BTreeMap<PersonaId, PersonaSettings>,
+) -> Result<Option<DiagnosisSettings>, ConfigError> {
+    if !inputs.any(|file| file.diagnosis.is_some()) {
+        return Ok(None);
+    }
+
+    let table = inputs.table(|file| file.diagnosis.as_ref());
+    let members: Vec<_> = personas.keys().cloned().collect();
+    let keeps_tools = |name: &PersonaId| personas[name].cli().is_some_and(|cli| !runs_without_tools(cli));
+    zeta_bft_diagnosis::settings::from_table(&table, &members, keeps_tools).map(Some)
 }
 
 fn loopback(port: u16) -> SocketAddr {

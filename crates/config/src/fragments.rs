@@ -5,6 +5,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use toml::Spanned;
+use zeta_bft_diagnosis::settings::DiagnosisFragment;
 use zeta_bft_fleet::settings::FleetFragment;
 use zeta_bft_harness::Permissions;
 use zeta_bft_harness::checks::{LimitsFragment, PatternFragment, ProgressFragment};
@@ -36,6 +37,7 @@ pub(super) struct Fragment {
     pub tcp: BTreeMap<Spanned<String>, TcpFragment>,
     pub policy: PolicyFragment,
     pub page: Written<PageFragment>,
+    pub diagnosis: Option<DiagnosisFragment>,
     pub metrics: MetricsFragment,
     pub fleet: Written<FleetFragment>,
     pub posts: Option<PostsFragment>,

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use zeta_bft_core::protocol::policy::{DefaultLimits, Policy, Timing};
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId, SubjectName};
+use zeta_bft_diagnosis::settings::DiagnosisSettings;
 use zeta_bft_fleet::settings::FleetSettings;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::Paths;
@@ -44,6 +45,8 @@ pub struct Settings {
     /// The runbooks, in the order in which they are tried.
     pub runbooks: Vec<RunbookSettings>,
     pub page: PageSettings,
+    /// `None` if the configuration has no `[diagnosis]` table.
+    pub diagnosis: Option<DiagnosisSettings>,
     pub status_page: StatusPageSettings,
     /// The fleet layer's settings. `None` if the configuration has no `[fleet]` table.
     pub fleet: Option<FleetSettings>,

@@ -97,6 +97,11 @@ pub fn command(cli: Harness, tick: &[String], question: &Question, read_config: 
     CliCommand { argv, file }
 }
 
+/// Whether a question can turn off the tools of this CLI.
+pub fn runs_without_tools(cli: Harness) -> bool {
+    !matches!(cli, Harness::Kiro | Harness::Agy)
+}
+
 fn prompt(question: &Question) -> String {
     // Escape `@` and `$`, because the CLIs expand `@path` to a file's content and `$name` to a skill. A log line in the
     // evidence must not trigger either.

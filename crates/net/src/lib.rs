@@ -17,6 +17,12 @@ pub mod v1 {
     include!(concat!(env!("OUT_DIR"), "/zeta.bft.v1.rs"));
 }
 
+/// Generated from `proto/zeta/bft/diagnosis/v1`.
+#[allow(missing_docs, clippy::all, clippy::pedantic)]
+pub mod diagnosis_v1 {
+    include!(concat!(env!("OUT_DIR"), "/zeta.bft.diagnosis.v1.rs"));
+}
+
 /// Generated from `proto/zeta/bft/runbook/v1`.
 #[allow(missing_docs, clippy::all, clippy::pedantic)]
 pub mod runbook_v1 {

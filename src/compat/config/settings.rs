@@ -74,7 +74,8 @@ impl Settings {
             personas: released.personas.into_iter().map(|(id, persona)| (id, persona.current())).collect(),
             page: PageSettings { command: released.page, ..PageSettings::default() },
             probes: BTreeMap::new(), runbooks: Vec::new(), pod_namespaces: BTreeMap::new(),
-            status_page: Default::default(), default_limits: Default::default(), fleet: None, posts: None
+            status_page: Default::default(), default_limits: Default::default(), fleet: None, posts: None,
+            diagnosis: None
         } }
     }
 }

@@ -1,0 +1,81 @@
+//! The `[diagnosis]` table.
+
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_settings::duration::Length;
+use zeta_bft_settings::merged::{ConfigError, Merged, count, duration};
+use zeta_bft_settings::toml_source::Written;
+
+const PER_DAY: u32 = 10;
+const MAX_PER_DAY: u32 = 1000;
+const TIME_LIMIT: Duration = Duration::from_mins(2);
+const TIME_LIMITS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_mins(15);
+
+/// `[diagnosis]`
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DiagnosisFragment {
+    personas: Written<Vec<String>>,
+    per_day: Written<u32>,
+    time_limit: Written<Length>,
+}
+
+#[derive(Clone, Debug)]
+pub struct DiagnosisSettings {
+    /// The personas that may be asked, in order of preference.
+    pub personas: Vec<PersonaId>,
+    pub skipped: BTreeMap<PersonaId, Skipped>,
+    /// Questions per UTC day. One question goes to up to two models.
+    pub per_day: u32,
+    /// How long one model may take.
+    pub time_limit: Duration,
+}
+
+/// Why a persona is never asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Skipped {
+    KeepsTools,
+    NotNamed,
+}
+
+/// Reads the table. `members` are the personas that have a wrapper, and `keeps_tools` tells whose CLI cannot run
+/// without tools.
+pub fn from_table(
+    table: &Merged<&DiagnosisFragment>,
+    members: &[PersonaId],
+    keeps_tools: impl Fn(&PersonaId) -> bool,
+) -> Result<DiagnosisSettings, ConfigError> {
+    let (personas, why_skipped) = match named(table, members)? {
+        Some(named) => (named, Skipped::NotNamed),
+        None => (members.iter().filter(|member| !keeps_tools(member)).cloned().collect(), Skipped::KeepsTools),
+    };
+    let skipped = members.iter().filter(|member| !personas.contains(member));
+
+    Ok(DiagnosisSettings {
+        skipped: skipped.map(|member| (member.clone(), why_skipped)).collect(),
+        personas,
+        per_day: count("per_day", table.get(|keys| &keys.per_day), PER_DAY, MAX_PER_DAY)?,
+        time_limit: duration(table.get(|keys| &keys.time_limit), TIME_LIMIT, TIME_LIMITS)?,
+    })
+}
+
+fn named(table: &Merged<&DiagnosisFragment>, members: &[PersonaId]) -> Result<Option<Vec<PersonaId>>, ConfigError> {
+    let Some(list) = table.get(|keys| &keys.personas) else { return Ok(None) };
+    if list.value.is_empty() {
+        return list.refuse("`personas` is empty: name at least one, or remove [diagnosis] to ask no model");
+    }
+
+    let known: Vec<_> = members.iter().map(PersonaId::as_str).collect();
+    let mut personas = Vec::<PersonaId>::new();
+    for name in list.value {
+        list.place.check_known("committee member", name, &known)?;
+        if personas.iter().any(|earlier| earlier.as_str() == name) {
+            return list.refuse(format!("`personas` names {name} twice"));
+        }
+        personas.extend(members.iter().find(|member| member.as_str() == name).cloned());
+    }
+    Ok(Some(personas))
+}
