@@ -11,6 +11,7 @@ pub mod attention;
 pub mod causes;
 pub mod health;
 pub mod history_fields;
+pub mod opinion;
 pub mod overview;
 pub mod problems;
 pub mod receipts;

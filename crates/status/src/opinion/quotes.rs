@@ -1,0 +1,88 @@
+//! Finds a model's quotes in the evidence.
+//!
+//! The model reads the evidence as JSON, and log lines have escapes of their own, so an honest quote may have a level of
+//! escaping more or less. The comparison therefore ignores backslashes and the kind and amount of white space.
+
+/// A quote needs this many letters outside [`FILLER`]. Digits do not count, because any log has a time to quote.
+const MIN_LETTERS: usize = 6;
+/// Words that a model can expect in any document without reading it.
+const FILLER: [&str; 12] =
+    ["time", "level", "msg", "info", "warn", "warning", "err", "error", "fatal", "failed", "masked", "the"];
+/// Starts the document's own headings.
+const HEADING_MARK: char = '#';
+/// The escapes that the prompt and Go's JSON logs use for printable characters.
+const ESCAPES: [(&str, &str); 5] =
+    [(r"\u0040", "@"), (r"\u0024", "$"), (r"\u003c", "<"), (r"\u003e", ">"), (r"\u0026", "&")];
+
+/// The evidence in the form in which it is compared.
+pub(super) struct Document {
+    text: String,
+    /// The offset in `text` of each original line.
+    starts: Vec<usize>,
+}
+
+pub(super) struct Found {
+    /// Counted from 1.
+    pub(super) line: usize,
+    /// Whether the quote shows that the model has read the evidence.
+    pub(super) is_substantial: bool,
+}
+
+impl Document {
+    pub(super) fn new(evidence: &str) -> Self {
+        let mut text = String::new();
+        let mut starts = Vec::new();
+        for line in evidence.lines().map(normalise) {
+            starts.push(text.len());
+            if !line.is_empty() {
+                text.push_str(&line);
+                text.push(' ');
+            }
+        }
+        Self { text, starts }
+    }
+
+    /// Finds the first occurrence of `quote`, preferably outside the headings.
+    pub(super) fn find(&self, quote: &str) -> Option<Found> {
+        let quote = normalise(quote);
+        let first = self.text.find(&quote)?;
+        let trivial = Found { line: self.line_at(first), is_substantial: false };
+        if letters(&quote) < MIN_LETTERS {
+            return Some(trivial);
+        }
+
+        let mut offsets = self.text.match_indices(&quote).map(|(offset, _)| offset);
+        let in_content = offsets.find(|offset| !self.is_heading(*offset) || !self.is_heading(offset + quote.len()));
+        Some(in_content.map_or(trivial, |offset| Found { line: self.line_at(offset), is_substantial: true }))
+    }
+
+    fn line_at(&self, offset: usize) -> usize {
+        self.starts.partition_point(|start| *start <= offset)
+    }
+
+    fn is_heading(&self, offset: usize) -> bool {
+        self.starts[..self.line_at(offset)].last().is_some_and(|start| self.text[*start..].starts_with(HEADING_MARK))
+    }
+}
+
+/// Whether one quote contains the other.
+pub(super) fn overlap(one: &str, other: &str) -> bool {
+    let one = normalise(one);
+    let other = normalise(other);
+    one.contains(&other) || other.contains(&one)
+}
+
+pub(super) fn unescape(text: &str) -> String {
+    ESCAPES.iter().fold(text.to_owned(), |text, (escape, character)| text.replace(escape, character))
+}
+
+fn normalise(text: &str) -> String {
+    let bare = unescape(text).replace(r"\n", " ").replace(r"\t", " ").replace('\\', "");
+    bare.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn letters(quote: &str) -> usize {
+    let words = quote.split(|character: char| !character.is_alphabetic());
+    let telling = words.filter(|word| !FILLER.iter().any(|filler| filler.eq_ignore_ascii_case(word)));
+    telling.map(|word| word.chars().count()).sum()
+}
