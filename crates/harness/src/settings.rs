@@ -72,6 +72,12 @@ pub struct Limits {
     pub cost_usd: Option<f64>,
 }
 
+impl Limits {
+    pub fn is_set(self) -> bool {
+        self.ticks.is_some() || self.cost_usd.is_some()
+    }
+}
+
 /// The default probe: `--version` for a known vendor CLI. Other programs get none, because that argument could do
 /// anything.
 pub fn default_probe(command: &[String]) -> Option<Vec<String>> {

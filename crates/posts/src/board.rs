@@ -2,7 +2,7 @@
 //! and why.
 
 use crate::plan::{RefusedPlacement, Tier};
-use crate::state::{Cause, Diagnosis};
+use crate::state::{Cause, DailyUsage, Diagnosis};
 use serde::{Deserialize, Serialize};
 use zeta_bft_status::recent_ticks::FailingTicks;
 use zeta_bft_status::staffing::Summary;
@@ -28,6 +28,9 @@ pub struct Board {
     /// Personas whose ticks often fail.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing_ticks: Vec<FailingRow>,
+    /// Today's ticks and questions, if there is a daily limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usage: Option<DailyUsage>,
     pub warning: Option<String>,
 }
 

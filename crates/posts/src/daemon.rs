@@ -180,7 +180,9 @@ impl<B: Backend> Post<B> {
         let number = self.config.number;
         let instance = unique_id()?;
         let clock = self.shared.clone();
+        let asked = crate::questions::read(&self.config.paths, &self.config.posts.plan);
         let start = move |scheduler: Scheduler<'_>, state: &mut State| {
+            state.usage.count_questions(state.usage.day, &asked);
             scheduler.start(state, number, &instance, clock.start_deadline())
         };
         let (state, claim) = self.shared.update(facts, start).await?;

@@ -28,6 +28,7 @@ pub mod memory;
 pub mod pace;
 pub mod plan;
 pub mod problems;
+pub mod questions;
 mod scheduler;
 pub mod settings;
 pub mod state;

@@ -23,6 +23,12 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Whether any persona or vendor has a daily limit.
+    pub fn has_limits(&self) -> bool {
+        let of_personas = self.personas.iter().map(|persona| persona.limits);
+        of_personas.chain(self.line_limits.values().copied()).any(Limits::is_set)
+    }
+
     pub fn persona(&self, name: &str) -> Option<&PersonaPlan> {
         self.personas.iter().find(|persona| persona.name == name)
     }

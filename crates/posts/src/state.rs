@@ -1,10 +1,12 @@
 //! The scheduler state that all guard posts share, as stored in `state.json`. Times are Unix milliseconds unless noted.
 
 use super::facts::Orders;
-use super::plan::{Limits, PersonaPlan, Placement, millis};
+use super::plan::{Limits, PersonaPlan, Placement, Plan, millis};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_status::recent_ticks::RecentTicks;
+
+pub(crate) const DAY_MS: u64 = 24 * 3600 * 1000;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct State {
@@ -184,6 +186,58 @@ pub struct DailyUsage {
     pub lines: BTreeMap<String, Used>,
     /// The part of `lines` (usage per vendor) that came from ticks run in another persona's wrapper.
     pub guests: BTreeMap<String, Used>,
+    /// The questions to each member's model. They are not included in the other fields.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub questions: BTreeMap<String, Used>,
+}
+
+impl DailyUsage {
+    /// Takes over the members' counts for `day`. A count never falls, even if its wrapper has lost it.
+    pub fn count_questions(&mut self, day: u64, counts: &BTreeMap<String, DayCount>) {
+        for (member, count) in counts.iter().filter(|(_, count)| count.day == day) {
+            let known = self.questions.entry(member.clone()).or_default();
+            known.ticks = known.ticks.max(count.used.ticks);
+            known.cost_micros = known.cost_micros.max(count.used.cost_micros);
+        }
+    }
+
+    /// Whether the member's persona or its vendor has reached a daily limit.
+    pub fn bars_questions(&self, plan: &Plan, member: &str) -> bool {
+        let Some(persona) = plan.persona(member) else { return false };
+        let line = persona.vendor.as_ref().and_then(|vendor| plan.line_limits.get_key_value(vendor));
+        self.of_persona(member).exhausts(persona.limits, 1)
+            || line.is_some_and(|(line, limits)| self.of_line(plan, line).exhausts(*limits, 1))
+    }
+
+    /// A persona's ticks and questions.
+    pub(crate) fn of_persona(&self, name: &str) -> Used {
+        self.personas.get(name).into_iter().chain(self.questions.get(name)).copied().fold(Used::default(), Used::plus)
+    }
+
+    /// A vendor's ticks and questions.
+    pub(crate) fn of_line(&self, plan: &Plan, line: &str) -> Used {
+        let members = plan.personas.iter().filter(|persona| persona.vendor.as_deref() == Some(line));
+        let questions = members.filter_map(|member| self.questions.get(&member.name));
+        questions.chain(self.lines.get(line)).copied().fold(Used::default(), Used::plus)
+    }
+}
+
+/// A count that starts again each day.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct DayCount {
+    /// Days since 1970, in UTC.
+    pub day: u64,
+    pub used: Used,
+}
+
+impl DayCount {
+    pub fn on(self, day: u64) -> Used {
+        if self.day == day { self.used } else { Used::default() }
+    }
+
+    pub fn add(&mut self, day: u64, more: Used) {
+        *self = Self { day, used: self.on(day).plus(more) };
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -194,6 +248,14 @@ pub struct Used {
 }
 
 impl Used {
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            ticks: self.ticks.saturating_add(other.ticks),
+            cost_micros: self.cost_micros.saturating_add(other.cost_micros),
+        }
+    }
+
     /// Whether the tick count or the cost has reached 1/`parts` of its daily limit.
     pub fn exhausts(self, limits: Limits, parts: u32) -> bool {
         limits.ticks.is_some_and(|limit| self.ticks >= limit / parts)

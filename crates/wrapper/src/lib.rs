@@ -9,10 +9,11 @@
 //! * The warden's challenges are answered at once on a stream kept open for them ([`challenge`]).
 //! * If guard posts (the failover schedulers in docs/posts.md) are configured, they decide when and for which persona a
 //!   tick runs ([`host`]).
-//! * The persona's agent can ask the model to choose a runbook, even while a tick runs ([`question`]).
+//! * The persona's agent can ask the model for a runbook or a diagnosis, even while a tick runs ([`question`]).
 //! * The wrapper exits 0 only after SIGTERM, SIGINT or its parent's exit.
 //! * If a tick removes the wrapper's socket, the wrapper exits before the next tick so that it is restarted.
 
+mod allowance;
 mod backoff;
 mod blame;
 mod challenge;
@@ -38,6 +39,7 @@ mod tick_log;
 mod work;
 
 pub use metrics::WrapperMetrics;
+pub use question::Model;
 
 use rollback::Keeper;
 use service::Progress;
@@ -117,7 +119,13 @@ pub async fn run(
     let socket = config.paths.wrapper_socket(&config.persona);
     let service =
         WrapperServiceServer::new(progress.clone()).max_decoding_message_size(zeta_bft_net::grpc::MAX_MESSAGE);
-    let questions = QuestionServiceServer::new(question::Questions::new(config.clone(), stopped.clone()));
+    let allowance = allowance::Allowance::open(&config);
+    let questions = QuestionServiceServer::new(question::Questions::new(question::Asker {
+        wrapper: config.clone(),
+        allowance: Arc::clone(&allowance),
+        metrics: progress.metrics.clone(),
+        stopped: stopped.clone(),
+    }));
     let mut routes = tonic::service::Routes::new(service).add_service(questions);
     let mut services = vec![SERVICE_NAME, question_service_server::SERVICE_NAME];
     let hosting = config.posts.clone().map(|posts| {
@@ -145,7 +153,7 @@ pub async fn run(
     .await?;
 
     let answering = tokio::spawn(challenge::answer(config.paths.warden_socket()));
-    let work = work::Work::open(config.settings.work.clone(), &config.paths, &config.persona);
+    let work = work::Work::open(config.settings.work.clone(), &config.paths, &config.persona, allowance);
     let tick_loop = tick::TickLoop {
         config: config.clone(),
         keeper,

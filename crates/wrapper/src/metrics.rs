@@ -45,9 +45,9 @@ impl WrapperMetrics {
         let help =
             "Unix time at which the vendor says ticks can resume; 0 if the persona is not blocked or no time is known";
         let resume_at = register(&mut r, "zeta_bft_tick_resume_timestamp_seconds", help, Gauge::default());
-        let help = "Tokens used by ticks, if the CLI reports them";
+        let help = "Tokens used by ticks and questions, if the CLI reports them";
         let tokens = Closed::of(&mut r, "zeta_bft_tick_tokens", help, "kind", &TOKEN_KINDS);
-        let help = "Cost of ticks in US dollars, if the CLI reports it";
+        let help = "Cost of ticks and questions in US dollars, if the CLI reports it";
         let cost = register(&mut r, "zeta_bft_tick_cost_usd", help, Counter::<f64, AtomicU64>::default());
         Self { exposition: expose(r), ticks, duration, running, last_good, resume_at, tokens, cost }
     }

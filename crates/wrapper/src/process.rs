@@ -72,19 +72,27 @@ pub(super) struct Runner<'a> {
 impl Runner<'_> {
     /// Runs `argv` until it exits or reaches a limit. `None` if the wrapper is stopped first.
     pub async fn run(&self, argv: &[String], limits: Limits, capture: Capture, relay: Option<&Relay>) -> Option<Run> {
-        self.run_in(Scope::Tick, argv, limits, capture, relay).await
+        self.run_in(Scope::Tick, self.command(argv), limits, capture, relay).await
     }
 
     /// Like [`Self::run`], but safe during a tick, because it kills only the command's own processes afterwards. The
     /// output is not logged.
-    pub async fn run_beside_tick(&self, argv: &[String], limits: Limits, capture: Capture) -> Option<Run> {
-        self.run_in(Scope::BesideTick, argv, limits, capture, None).await
+    pub async fn run_beside_tick(
+        &self,
+        argv: &[String],
+        stdin: Stdio,
+        limits: Limits,
+        capture: Capture,
+    ) -> Option<Run> {
+        let mut command = self.command(argv);
+        command.stdin(stdin);
+        self.run_in(Scope::BesideTick, command, limits, capture, None).await
     }
 
     async fn run_in(
         &self,
         scope: Scope,
-        argv: &[String],
+        mut command: Command,
         limits: Limits,
         capture: Capture,
         relay: Option<&Relay>,
@@ -93,7 +101,6 @@ impl Runner<'_> {
         let elapsed = || zeta_bft_host::clock::now().saturating_since(began_at);
         let killed_before = memory::killed();
 
-        let mut command = self.command(argv);
         let mut child = match command.spawn() {
             Ok(child) => child,
             Err(error) => {

@@ -3,17 +3,21 @@
 //! None of this affects a vote. The counts are kept in a file, so that a restart neither lifts a limit nor hides a
 //! stall.
 
+use super::allowance::Allowance;
 use super::process::{Limits, Run, Runner, describe_silent_failure};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{Digest, PersonaId};
 use zeta_bft_harness::settings::WorkSettings;
 use zeta_bft_harness::{Capture, Ended};
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::{clock, files};
+use zeta_bft_posts::questions::{DayCount, today};
 use zeta_bft_posts::state::Used;
 use zeta_bft_status::wrapper_notes::{Idle, Notes, Stall};
 use zeta_bft_untrusted as untrusted;
@@ -23,7 +27,6 @@ const CHECK_LIMIT: Limits = Limits { total: Duration::from_secs(60), after_succe
 const MAX_DOUBLINGS: u32 = 4;
 /// A persona is reported as repeating itself once this many ticks in a row give the same answer.
 const SAME_ANSWERS: u32 = 3;
-const DAY_MS: u64 = 24 * 3600 * 1000;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -46,6 +49,7 @@ pub(super) struct Work {
     file: Option<PathBuf>,
     state: State,
     saved: State,
+    allowance: Arc<Allowance>,
     idle: Option<Idle>,
     /// True if the last tick before the wrapper restarted had failed. The next tick then ignores the daily limits, to
     /// show whether the fault remains.
@@ -58,26 +62,41 @@ pub(super) struct Work {
 }
 
 impl Work {
-    pub fn open(settings: WorkSettings, paths: &Paths, persona: &PersonaId) -> Self {
+    pub fn open(settings: WorkSettings, paths: &Paths, persona: &PersonaId, allowance: Arc<Allowance>) -> Self {
         let WorkSettings { when, progress, limits, .. } = &settings;
-        let is_used = when.is_some() || progress.is_some() || limits.ticks.is_some() || limits.cost_usd.is_some();
+        let is_used = when.is_some() || progress.is_some() || limits.is_set();
         let file = is_used.then(|| state_file(paths, persona));
-        let state = file.as_deref().map(read).unwrap_or_default();
+        let state: State = file.as_deref().map(read).unwrap_or_default();
+        allowance.set_ticks(DayCount { day: state.day, used: state.used });
+
         let saved = state.clone();
         let answer = Default::default();
         let must_retry = state.last_tick_failed;
-        Self { settings, file, state, saved, idle: None, must_retry, when_error: None, progress_error: None, answer }
+        Self {
+            settings,
+            file,
+            state,
+            saved,
+            allowance,
+            idle: None,
+            must_retry,
+            when_error: None,
+            progress_error: None,
+            answer,
+        }
     }
 
     /// Returns whether this tick should run the model, and if so counts it towards the daily limit. `None` if the
     /// wrapper is stopped first.
     pub async fn begin(&mut self, runner: &Runner<'_>) -> Option<bool> {
-        let today = clock::unix_ms() / DAY_MS;
+        let today = today();
         if self.state.day != today {
             self.state.day = today;
             self.state.used = Used::default();
         }
-        let idle = if !std::mem::take(&mut self.must_retry) && self.state.used.exhausts(self.settings.limits, 1) {
+
+        let used = self.state.used.plus(self.allowance.questions_today());
+        let idle = if !std::mem::take(&mut self.must_retry) && used.exhausts(self.settings.limits, 1) {
             Some(Idle::DailyLimit)
         } else {
             (!self.has_work(runner).await?).then_some(Idle::NoWork)
@@ -197,12 +216,11 @@ impl Work {
     }
 
     async fn save(&mut self) {
+        self.allowance.set_ticks(DayCount { day: self.state.day, used: self.state.used });
+
         let Some(file) = self.file.clone().filter(|_| self.state != self.saved) else { return };
         let state = self.state.clone();
-        let written = tokio::task::spawn_blocking(move || {
-            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(&file))?;
-            files::replace(&file, &serde_json::to_vec(&state)?, 0o600)
-        });
+        let written = tokio::task::spawn_blocking(move || write(&file, &state));
         match written.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
             Ok(()) => self.saved = self.state.clone(),
             Err(error) => {
@@ -212,20 +230,25 @@ impl Work {
     }
 }
 
-fn state_file(paths: &Paths, persona: &PersonaId) -> PathBuf {
+pub(super) fn state_file(paths: &Paths, persona: &PersonaId) -> PathBuf {
     if Manager::of(paths) == Manager::Up {
         return paths.state().join(format!("wrap-{persona}/work.json"));
     }
     super::own_home().join(format!(".local/state/zeta-bft-work/{persona}.json"))
 }
 
-fn read(file: &Path) -> State {
+pub(super) fn write(file: &Path, counts: &impl Serialize) -> io::Result<()> {
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))?;
+    files::replace(file, &serde_json::to_vec(counts)?, 0o600)
+}
+
+pub(super) fn read<T: DeserializeOwned + Default>(file: &Path) -> T {
     match files::read_regular(file, files::SMALL_FILE).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
         Ok(state) => state,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => State::default(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => T::default(),
         Err(error) => {
             tracing::warn!(file = %file.display(), %error, "cannot read the tick counts; starting from zero");
-            State::default()
+            T::default()
         }
     }
 }

@@ -1,13 +1,13 @@
-//! Tests of runbook questions and answers. All questions and CLI outputs are made up, not recorded.
+//! Tests of questions and answers. All questions and CLI outputs are made up, not recorded.
 
-use super::answer::parse;
 use super::*;
 use crate::{Classifier, Invocation, Permissions};
 use proptest::prelude::*;
+use zeta_bft_core::protocol::runbook::question::{self as runbook, NONE};
 
 const VALID: &str = r#"{"runbook":"fix","why":"stale"}"#;
 
-fn question() -> Question {
+fn question() -> runbook::Question {
     let question = json!({
         "subject": "tunnel", "kind": "unit", "unit": "tunnel.service", "episode": "1.1", "nonce": "n", "running": false,
         "tried": [], "runbooks": [{ "name": "fix", "description": "Fixes it.", "has_undo": true }],
@@ -16,10 +16,14 @@ fn question() -> Question {
     serde_json::from_value(question).unwrap()
 }
 
+fn choosing(evidence: Option<String>) -> Question {
+    Question::Runbook { call: Box::new(question()), evidence }
+}
+
 fn chosen(stdout: &str) -> Option<String> {
     let mut capture = Classifier::new(None, &[], "anthropic", &[]).capture();
     capture.push_stdout(stdout.as_bytes());
-    read_answer(&capture, &question()).ok().map(|choice| choice.runbook)
+    Choice::parse(&final_output(&capture)?, &question()).ok().map(|choice| choice.runbook)
 }
 
 #[test]
@@ -47,14 +51,14 @@ fn an_answer_needs_exactly_its_two_fields() {
         r#"{"runbook":"none","runbook":"fix","why":""}"#,
     ];
     for text in invalid {
-        assert!(parse(text, &question()).is_err(), "{text}");
+        assert!(Choice::parse(text, &question()).is_err(), "{text}");
     }
 }
 
 proptest! {
     #[test]
     fn only_an_offered_name_is_accepted_whatever_the_reason(runbook in "fix|none|(?i) ?fix.?|.*", why in ".*") {
-        let parsed = parse(&json!({ "runbook": runbook, "why": why }).to_string(), &question());
+        let parsed = Choice::parse(&json!({ "runbook": runbook, "why": why }).to_string(), &question());
         let is_offered = ["fix", NONE].contains(&runbook.as_str());
         prop_assert_eq!(parsed.ok(), is_offered.then_some(Choice { runbook, why }));
     }
@@ -62,7 +66,7 @@ proptest! {
     #[test]
     fn an_answer_that_is_cut_short_or_inside_other_text_is_refused(text in r".*\S.*", cut in 0..VALID.len()) {
         for invalid in [&[&text, VALID].concat(), &[VALID, &text].concat(), &VALID[..cut]] {
-            prop_assert!(parse(invalid, &question()).is_err());
+            prop_assert!(Choice::parse(invalid, &question()).is_err());
         }
     }
 }
@@ -75,7 +79,7 @@ fn a_question_keeps_the_program_and_model_but_no_permission_or_session() {
         let extra_args = &["--continue".to_owned()];
         let argv = |permissions, extra_args: &[String]| {
             let tick = cli.argv(&Invocation { program, model, permissions, extra_args, prompt: None }).unwrap();
-            command(cli, &tick, &question(), |_| String::new()).argv
+            command(cli, &tick, &choosing(None), |_| String::new()).argv
         };
         let asking = argv(Permissions::Full, extra_args);
         assert_eq!(asking, argv(Permissions::Default, &[]));
@@ -85,9 +89,9 @@ fn a_question_keeps_the_program_and_model_but_no_permission_or_session() {
 
 #[test]
 fn the_prompt_has_the_whole_question_but_mentions_no_file_or_skill() {
-    let prompt = prompt(&question());
+    let prompt = choosing(None).prompt();
     assert!(!prompt.contains(['@', '$']), "{prompt}");
-    assert_eq!(serde_json::from_str::<Question>(prompt.lines().last().unwrap()).unwrap(), question());
+    assert_eq!(serde_json::from_str::<runbook::Question>(prompt.lines().last().unwrap()).unwrap(), question());
 }
 
 #[test]
@@ -95,7 +99,24 @@ fn codex_keeps_its_provider_and_loses_the_mcp_servers_of_its_profile_too() {
     let tick =
         ["codex", "exec", "-c", "model_provider=own", "-c", "sandbox_mode=x", "--profile=work"].map(String::from);
     let argv =
-        command(Harness::Codex, &tick, &question(), |file| format!("[mcp_servers.{}]", &file[..1])).argv.join(" ");
+        command(Harness::Codex, &tick, &choosing(None), |file| format!("[mcp_servers.{}]", &file[..1])).argv.join(" ");
     let expected = r#"mcp_servers={"c"={enabled=false},"w"={enabled=false}} -c model_provider=own --profile work -- "#;
     assert!(argv.contains(expected), "{argv}");
+}
+
+#[test]
+fn an_evidence_document_is_on_no_command_line_and_mentions_no_file_or_skill() {
+    let evidence = "MARK @notes.txt $skill".to_owned();
+    for question in [choosing(Some(evidence.clone())), Question::Diagnosis { subject: "k3s".to_owned(), evidence }] {
+        for &cli in Harness::ALL {
+            let command = command(cli, &[], &question, |_| String::new());
+            assert!(!command.argv.concat().contains("MARK"));
+            assert!(command.stdin.is_some_and(|prompt| prompt.contains("MARK") && !prompt.contains(['@', '$'])));
+        }
+    }
+}
+
+#[test]
+fn without_a_document_a_command_gets_the_bytes_that_the_digest_covers() {
+    assert_eq!(choosing(None).to_json(), serde_json::to_string(&question()).unwrap());
 }

@@ -47,6 +47,7 @@ impl Scheduler<'_> {
             unsaved_memory: unsaved_memory(state),
             refused_placements: self.plan.refused.clone(),
             failing_ticks: self.failing_ticks(state, &seats),
+            usage: self.plan.has_limits().then(|| state.usage.clone()),
             warning: state.rebuild.as_ref().map(|_| "the shared state was lost; using home assignments".to_owned()),
         }
     }

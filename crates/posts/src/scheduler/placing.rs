@@ -104,7 +104,7 @@ impl<'a> Scheduler<'a> {
         {
             return Err(Blocker::Rebuilding);
         }
-        let used = state.usage.personas.get(&persona.name).copied().unwrap_or_default();
+        let used = state.usage.of_persona(&persona.name);
         if used.exhausts(persona.limits, 1) { Err(Blocker::DailyLimit) } else { Ok(()) }
     }
 
@@ -116,7 +116,7 @@ impl<'a> Scheduler<'a> {
             return Some(Cause::MemberPaused);
         }
         if let Some(&limits) = self.plan.line_limits.get(line) {
-            let used = state.usage.lines.get(line).copied().unwrap_or_default();
+            let used = state.usage.of_line(self.plan, line);
             let by_guests = state.usage.guests.get(line).copied().unwrap_or_default();
             if used.exhausts(limits, 1) || (*member != persona.name && by_guests.exhausts(limits, GUEST_PARTS)) {
                 return Some(Cause::DailyLimit);

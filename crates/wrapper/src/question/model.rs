@@ -1,163 +1,161 @@
-//! Asks a persona's model which runbook to run, through the vendor's CLI or a command configured for the persona.
+//! Puts one question to a model, through a vendor's CLI or a custom command.
 
-use crate::process::{Limits, Run, Runner, describe_silent_failure};
+use super::prepared::Prepared;
+use crate::WrapperConfig;
+use crate::process::{Limits, Run, Runner};
 use crate::session::Session;
-use crate::{WrapperConfig, cli_home};
-use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::time::Duration;
-use std::{env, fs, io};
 use tokio::sync::watch;
-use zeta_bft_core::protocol::runbook::question::{ANSWER_LIMIT, Question};
-use zeta_bft_core::protocol::runbook::to_json;
-use zeta_bft_harness::question::{self, Choice};
-use zeta_bft_harness::{Classifier, Ended, Harness, preset};
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::question::{self, Question};
+use zeta_bft_harness::{Classifier, Ended, Harness, Usage};
 use zeta_bft_host::files;
+use zeta_bft_status::opinion::{MAX_ANSWER, Opinion, Reply};
+use zeta_bft_untrusted as untrusted;
 
-/// How long the model may take to answer. This is less than the warden waits (`ANSWER_LIMIT`), so that the warden
-/// learns of a timeout before it gives up, and can mention it when it pages the operator.
-const LIMIT: Duration = ANSWER_LIMIT.saturating_sub(Duration::from_secs(20));
 /// How long a CLI may take to exit after its answer.
 const EXIT_GRACE: Duration = Duration::from_secs(3);
-/// The files in the home directory that Gemini CLI needs to log in.
-const GEMINI_LOGIN: [&str; 6] = [
-    ".env",
-    ".gemini/.env",
-    ".gemini/settings.json",
-    ".gemini/oauth_creds.json",
-    ".gemini/google_accounts.json",
-    ".gemini/gemini-credentials.json",
-];
+/// An error line that has this many bytes in a row in common with the evidence is taken to quote it.
+const QUOTE_LENGTH: usize = 32;
 
-/// Asks the persona's model the question and returns its choice. Both the choice and the error message contain
-/// untrusted text.
-pub(super) async fn ask(
-    wrapper: &WrapperConfig,
-    question: &Question,
-    stopped: &watch::Receiver<bool>,
-) -> Result<Choice, String> {
-    let config = wrapper.clone();
-    let asked = question.clone();
-    let prepared = tokio::task::spawn_blocking(move || Prepared::new(&config, &asked)).await;
-    let prepared = prepared.unwrap_or_else(|error| Err(error.into()));
-    let Prepared { cli, argv, working_dir, env, .. } =
-        &prepared.map_err(|error| format!("cannot ask the model: {error}"))?;
-    let persona = &wrapper.persona;
-    let working_dir = working_dir.as_deref();
-    let runner = Runner { persona, working_dir, under_repair: &question.subject, env, stopped };
-    let classifier = Classifier::new(*cli, argv, wrapper.settings.vendor.as_str(), &[]);
-    let limits = Limits { total: LIMIT, after_success: cli.map(|_| EXIT_GRACE) };
-
-    let session = cli.map(Session::begin);
-    let run = runner.run_beside_tick(argv, limits, classifier.capture()).await.ok_or("the wrapper is stopping")?;
-    if let Some(session) = session {
-        session.remove(run.capture.session_id(), working_dir).await;
-    }
-
-    if run.ended == Ended::Exited(0) || (cli.is_some() && run.capture.is_finished()) {
-        question::read_answer(&run.capture, question)
-    } else {
-        Err(describe_failure(run, classifier))
-    }
+/// A way to reach one model.
+#[derive(Clone, Debug)]
+pub struct Model {
+    name: PersonaId,
+    vendor: String,
+    pub(super) cli: Option<Harness>,
+    /// A custom command, or the command line of `cli` from which the program and the choice of model are taken.
+    pub(super) command: Vec<String>,
+    pub(super) working_dir: Option<PathBuf>,
+    /// The parent of each question's private directory.
+    pub(super) scratch: PathBuf,
 }
 
-fn describe_failure(run: Run, classifier: Classifier<'_>) -> String {
-    if run.ended == Ended::TimedOut {
-        return format!("no answer within {} s", LIMIT.as_secs());
+pub(super) struct Attempt {
+    /// The model's unchecked answer, or why there is none. Both are untrusted.
+    pub(super) answer: Result<String, String>,
+    pub(super) usage: Option<Usage>,
+}
+
+impl Model {
+    /// A model that this process's user asks without a committee. `command` is a vendor's CLI or a custom command.
+    pub fn local(command: Vec<String>) -> Self {
+        let cli = Harness::of_command(&command);
+        let name =
+            PersonaId::new(cli.map_or("command", Harness::name)).expect("a preset's name is a valid persona name");
+        let vendor = cli.map_or("custom", Harness::vendor).to_owned();
+        Self { name, vendor, cli, command, working_dir: None, scratch: std::env::temp_dir() }
     }
-    // Pass a dummy date. The classifier needs it only for a quota's reset time, which is not used here.
-    let report = classifier.classify(&run.capture, run.ended, run.duration, &jiff::Zoned::default());
-    let error = run.spawn_error.or(report.error_line).unwrap_or_else(|| describe_silent_failure(run.ended, LIMIT));
-    format!("the command failed: {error}")
-}
 
-/// The command that asks the model, with the temporary directories that hold its input files.
-struct Prepared {
-    cli: Option<Harness>,
-    argv: Vec<String>,
-    working_dir: Option<PathBuf>,
-    env: Vec<(String, std::ffi::OsString)>,
-    directories: Vec<Scratch>,
-}
-
-impl Prepared {
-    fn new(wrapper: &WrapperConfig, question: &Question) -> io::Result<Self> {
+    pub(super) fn of_persona(wrapper: &WrapperConfig) -> Result<Self, String> {
         let WrapperConfig { persona, paths, settings, .. } = wrapper;
-        let scratch = Scratch::new(&paths.wrapper_socket(persona).with_file_name(""))?;
-        let directory = scratch.0.clone();
-        let file = scratch.0.join("question.json");
-        fs::write(&file, to_json(question))?;
+        let cli = settings.cli();
 
-        let mut prepared = Self {
-            cli: settings.cli(),
-            argv: settings.command.clone(),
+        // Refuse a script that `zeta-bft adopt` generated, because it would ignore the question and run a second tick.
+        let is_adopted = |word: &String| Path::new(word).starts_with(paths.config().join("adopted"));
+        if cli.is_none() && settings.command.iter().any(is_adopted) {
+            return Err(format!("cannot ask the model: {persona} runs an adopted script; set its `harness`"));
+        }
+
+        // Drop any launcher or script before the vendor's CLI, because it would run the CLI with the tick's prompt and
+        // permissions instead of the question's.
+        let is_program = |word: &str| {
+            settings.work.ends_with_prompt
+                || cli.is_none_or(|cli| Path::new(word).ends_with(cli.program()) && !word.contains([' ', '=']))
+        };
+        Ok(Self {
+            name: persona.clone(),
+            vendor: settings.vendor.to_string(),
+            cli,
+            command: settings.command.iter().skip_while(|word| !is_program(word)).cloned().collect(),
             working_dir: settings.working_dir.clone(),
-            env: vec![("ZETA_BFT_QUESTION".to_owned(), file.into())],
-            directories: vec![scratch],
-        };
-        let Some(cli) = prepared.cli else {
-            // Refuse a script that `zeta-bft adopt` generated, because it would ignore the question and run a second
-            // tick.
-            if settings.command.iter().any(|word| Path::new(word).starts_with(paths.config().join("adopted"))) {
-                return Err(io::Error::other(format!("{persona} runs an adopted script; set its `harness`")));
-            }
-            return Ok(prepared);
-        };
-
-        // Find where the vendor's CLI starts in the tick's command line. Any launcher or script before it is dropped,
-        // because it would run the CLI with the tick's prompt and permissions instead of the question's.
-        let is_cli = |word: &String| {
-            settings.work.ends_with_prompt || (Path::new(word).ends_with(cli.program()) && !word.contains([' ', '=']))
-        };
-        let tick = settings.command.iter().position(is_cli).map_or(&[][..], |at| &settings.command[at..]);
-
-        let codex_home = env::var_os("CODEX_HOME").map_or_else(|| cli_home().join(".codex"), PathBuf::from);
-        let read_config = |name: &str| files::read_text(&codex_home.join(name), files::SMALL_FILE).unwrap_or_default();
-        let command = question::command(cli, tick, question, read_config);
-        if let Some((name, text)) = command.file {
-            fs::write(directory.join(name), text)?;
-        }
-
-        prepared.argv = command.argv;
-        prepared.working_dir = Some(directory);
-        // Disable the CLI's self-update, because an update during this run would bypass the wrapper's testing of new
-        // versions.
-        prepared.env.extend(preset::update_switch(cli).map(|(name, value)| (name.to_owned(), value.into())));
-        if cli == Harness::Gemini {
-            prepared.hide_gemini_memory()?;
-        }
-        Ok(prepared)
+            scratch: paths.wrapper_socket(persona).with_file_name(""),
+        })
     }
 
-    /// Gives Gemini CLI a temporary home directory with only its login files, because it always loads the memory stored
-    /// in its home.
-    fn hide_gemini_memory(&mut self) -> io::Result<()> {
-        let real = env::var_os("GEMINI_CLI_HOME").map_or_else(cli_home, PathBuf::from);
-        let empty = Scratch::new(&env::temp_dir())?;
-        fs::create_dir(empty.0.join(".gemini"))?;
-        for name in GEMINI_LOGIN.into_iter().filter(|name| real.join(name).exists()) {
-            symlink(real.join(name), empty.0.join(name))?;
+    /// Asks which cause `evidence` shows, and checks the answer. Dropping the future kills the model's processes.
+    pub async fn diagnose(&self, subject: &str, evidence: &str, limit: Duration) -> Opinion {
+        let question = Question::Diagnosis { subject: subject.to_owned(), evidence: evidence.to_owned() };
+        let (_running, stopped) = watch::channel(false);
+
+        let reply = match self.ask(&question, limit, &stopped).await.answer {
+            Ok(answer) => Reply::check(&answer, evidence),
+            Err(why) => Reply::Failed { why: untrusted::line(&why) },
+        };
+        Opinion { persona: self.name.to_string(), vendor: self.vendor.clone(), reply }
+    }
+
+    pub(super) async fn ask(&self, question: &Question, limit: Duration, stopped: &watch::Receiver<bool>) -> Attempt {
+        let (prepared, run) = match self.run(question, limit, stopped).await {
+            Ok(ran) => ran,
+            Err(why) => return Attempt { answer: Err(why), usage: None },
+        };
+
+        // Pass a dummy date. The classifier needs it only for a quota's reset time, which is not used here.
+        let report =
+            self.classifier(&prepared).classify(&run.capture, run.ended, run.duration, &jiff::Zoned::default());
+        let has_succeeded = run.ended == Ended::Exited(0) || (self.cli.is_some() && run.capture.is_finished());
+        let answer = has_succeeded.then(|| written_answer(&prepared).or_else(|| question::final_output(&run.capture)));
+
+        // Users who may not read the evidence see why a model gave no answer.
+        let is_public = |line: &String| question.evidence().is_none_or(|evidence| !quotes(line, evidence));
+        let error = run.spawn_error.or(report.error_line.filter(is_public));
+        Attempt {
+            answer: answer.flatten().ok_or_else(|| describe_failure(run.ended, error, limit)),
+            usage: report.usage,
         }
-        self.env.push(("GEMINI_CLI_HOME".to_owned(), empty.0.clone().into()));
-        self.directories.push(empty);
-        Ok(())
+    }
+
+    async fn run(
+        &self,
+        question: &Question,
+        limit: Duration,
+        stopped: &watch::Receiver<bool>,
+    ) -> Result<(Prepared, Run), String> {
+        let model = self.clone();
+        let asked = question.clone();
+        let prepared = tokio::task::spawn_blocking(move || Prepared::new(&model, &asked)).await;
+        let prepared = prepared.unwrap_or_else(|error| Err(error.into()));
+        let mut prepared = prepared.map_err(|error| format!("cannot write the question's temporary files: {error}"))?;
+
+        let stdin = prepared.stdin.take().map_or_else(Stdio::null, Stdio::from);
+        let working_dir = prepared.working_dir.as_deref();
+        let runner =
+            Runner { persona: &self.name, working_dir, under_repair: question.subject(), env: &prepared.env, stopped };
+        let limits = Limits { total: limit, after_success: self.cli.map(|_| EXIT_GRACE) };
+        let capture = self.classifier(&prepared).capture();
+
+        let session = self.cli.map(Session::begin);
+        let run = runner.run_beside_tick(&prepared.argv, stdin, limits, capture).await;
+        if let Some(session) = session {
+            session.remove(run.as_ref().and_then(|run| run.capture.session_id()), working_dir).await;
+        }
+        Ok((prepared, run.ok_or("the wrapper is stopping")?))
+    }
+
+    fn classifier(&self, prepared: &Prepared) -> Classifier<'static> {
+        Classifier::new(self.cli, &prepared.argv, &self.vendor, &[])
     }
 }
 
-/// A private directory that is removed on drop.
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn new(parent: &Path) -> io::Result<Self> {
-        let number = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
-        let path = std::path::absolute(parent)?.join(format!("question-{number:x}"));
-        fs::DirBuilder::new().mode(0o700).create(&path)?;
-        Ok(Self(path))
-    }
+/// The answer that a custom command wrote to `ZETA_BFT_DIAGNOSIS`.
+fn written_answer(prepared: &Prepared) -> Option<String> {
+    let text = files::read_text(prepared.answer_file.as_ref()?, MAX_ANSWER as u64).ok()?;
+    Some(question::unfenced(&text).to_owned()).filter(|answer| !answer.is_empty())
 }
 
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
+fn quotes(line: &str, evidence: &str) -> bool {
+    (0..line.len()).filter_map(|start| line.get(start..start + QUOTE_LENGTH)).any(|part| evidence.contains(part))
+}
+
+fn describe_failure(ended: Ended, error: Option<String>, limit: Duration) -> String {
+    let how = match ended {
+        Ended::TimedOut => return format!("no answer within {} s", limit.as_secs()),
+        Ended::Exited(0) | Ended::NotStarted => "it did not finish its answer".to_owned(),
+        Ended::Exited(status) => format!("exit status {status}"),
+        Ended::Signalled(_) | Ended::OutOfMemory { .. } => crate::process::describe_silent_failure(ended, limit),
+    };
+    format!("the command failed: {}", error.unwrap_or(how))
 }

@@ -1,0 +1,71 @@
+//! The agent's side of a question: it polls its own persona's wrapper until the model has answered.
+
+use crate::node::POLL;
+use std::path::Path;
+use std::time::Duration;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+use zeta_bft_diagnosis::request::Request;
+use zeta_bft_host::clock;
+use zeta_bft_net::grpc::client::connect;
+use zeta_bft_net::runbook_v1::diagnose_response::Outcome;
+use zeta_bft_net::runbook_v1::question_service_client::QuestionServiceClient;
+use zeta_bft_net::runbook_v1::{Answer, AskRequest, DiagnoseRequest};
+use zeta_bft_status::opinion::Reply;
+use zeta_bft_untrusted as untrusted;
+
+/// If the wrapper is unreachable for this long, the agent reports that the model gave no answer.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// How long after a model's time limit its wrapper may take to report the result.
+const REPORT_GRACE: Duration = Duration::from_secs(10);
+const MAX_RESPONSE: usize = 64 * 1024;
+
+/// Asks the model behind the socket `wrapper` which cause `evidence` shows, and checks its answer.
+pub async fn diagnose(wrapper: &Path, request: &Request, evidence: &str) -> Reply {
+    let outcome = poll(|| async {
+        let question = DiagnoseRequest { request: request.id, evidence: evidence.to_owned() };
+        Ok(client(wrapper).await?.diagnose(question).await?.into_inner().outcome)
+    });
+
+    match tokio::time::timeout(request.time_limit + REPORT_GRACE, outcome).await {
+        Ok(Ok(Outcome::Answer(answer))) => Reply::check(&answer, evidence),
+        Ok(Ok(Outcome::OverLimit(_))) => Reply::OverLimit,
+        Ok(Ok(Outcome::Failure(why)) | Err(why)) => Reply::Failed { why: untrusted::line(&why) },
+        Err(_) => {
+            Reply::Failed { why: format!("no result from the wrapper within {} s", request.time_limit.as_secs()) }
+        }
+    }
+}
+
+/// Asks the model the warden's question with this `digest`. `evidence` is empty if there is no evidence document.
+pub(crate) async fn choose_runbook(wrapper: &Path, digest: &str, evidence: &str) -> Answer {
+    let answer = poll(|| async {
+        let evidence = (!evidence.is_empty()).then(|| evidence.to_owned());
+        let question = AskRequest { question: digest.to_owned(), evidence };
+        Ok(client(wrapper).await?.ask(question).await?.into_inner().answer)
+    });
+    answer.await.unwrap_or_else(|why| Answer { runbook: None, why })
+}
+
+async fn poll<T, F: Future<Output = Result<Option<T>, Status>>>(call: impl Fn() -> F) -> Result<T, String> {
+    let mut heard_at = clock::now();
+    loop {
+        match call().await {
+            Ok(Some(answer)) => return Ok(answer),
+            Ok(None) => heard_at = clock::now(),
+            Err(status) if status.code() == Code::Unimplemented => {
+                return Err("the wrapper runs an older zeta-bft; restart it".to_owned());
+            }
+            Err(status) if clock::now() >= heard_at + PATIENCE => {
+                return Err(format!("cannot ask the wrapper: {:?} {}", status.code(), status.message()));
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(POLL / 2).await;
+    }
+}
+
+async fn client(wrapper: &Path) -> Result<QuestionServiceClient<Channel>, Status> {
+    let channel = connect(wrapper).await.map_err(|error| Status::unavailable(error.to_string()))?.channel;
+    Ok(QuestionServiceClient::new(channel).max_decoding_message_size(MAX_RESPONSE))
+}
