@@ -249,6 +249,15 @@ in
       };
     })
     "How pages are delivered. Without it they are only logged and counted.";
+  diagnosis = nullable
+    (types.submodule {
+      options = {
+        personas = nullable strings "The personas that may be asked, in order of preference. Default: all whose tools can be turned off.";
+        perDay = nullable types.int "Questions per UTC day. Default: 10.";
+        timeLimit = nullable duration "How long one model may take. Default: 2m.";
+      };
+    })
+    "Set to `{ }` to ask two other vendors' models about each fault that pages. This sends masked logs to those vendors.";
   metrics = {
     warden = option types.str "127.0.0.1:9464" "The warden's metrics address.";
     agents = option types.str "127.0.0.1:9465" "The first agent's metrics address.";

@@ -52,4 +52,11 @@ in
     heartbeat_interval = cfg.page.heartbeatInterval;
   });
 }
+// optionalAttrs (cfg.diagnosis != null) {
+  diagnosis = without null {
+    inherit (cfg.diagnosis) personas;
+    per_day = cfg.diagnosis.perDay;
+    time_limit = cfg.diagnosis.timeLimit;
+  };
+}
 // optionalAttrs (cfg.tcp != { }) { tcp = mapAttrs (_: without null) cfg.tcp; }

@@ -1,5 +1,6 @@
 //! `zeta-bft check-config`
 
+mod diagnosis;
 mod steps;
 
 use self::steps::Problem;
@@ -81,6 +82,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         return Ok(ExitCode::FAILURE);
     }
     print(&summary(&settings))?;
+    settings.diagnosis.as_ref().map_or(Ok(()), |table| print(&diagnosis::overview(&settings, table)))?;
     settings.posts.as_ref().map_or(Ok(()), |posts| print(&zeta_bft_posts::view::overview(posts)))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -1,7 +1,9 @@
 //! `zeta-bft explain`
 
+mod diagnoses;
 mod last_ticks;
 mod past;
+mod question;
 
 use super::ask::{PATIENCE, Silence, ask_overview, block_on, inspect, json_line, plain, print};
 use super::history::action::step_names;
@@ -10,6 +12,7 @@ use super::names;
 use super::quorum::{subject_json, subject_lines};
 use super::terminal::{Terminal, Tone};
 use crate::commands::error::Failure;
+use diagnoses::Diagnoses;
 use last_ticks::LastTicks;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,6 +22,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{ExplainRequest, Explanation, HistoryEntry, LookView, QuorumRequest, SubjectView, VerdictView};
 use zeta_bft_report::Report;
 use zeta_bft_settings::duration::span;
+use zeta_bft_status::health;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Kind, Problem};
 use zeta_bft_status::results::{Followed, Results};
@@ -33,6 +37,11 @@ pub struct Args {
     /// A subject (`lior`), its unit (`zeta-lior.service`) or an episode number (`3.17`).
     #[arg(value_name = "SUBJECT|EPISODE")]
     about: String,
+    /// Ask two other vendors' models for a diagnosis now, and print their answers.
+    ///
+    /// Needs `[diagnosis]` and, on a node, root. Exit code: 0 a model gave a valid answer, 1 none did.
+    #[arg(long)]
+    ask: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -41,6 +50,10 @@ pub struct Args {
 /// Runs `zeta-bft explain`. Fails with exit code 3 if the warden does not answer, or if the subject or episode is
 /// unknown.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
+    if args.ask {
+        let subject = names::subject(paths, &args.about, 3).map_err(|error| error.code(3))?;
+        return question::run(paths, &subject, args.json);
+    }
     if last_ticks::is_guest_only(paths, &args.about) {
         return explain_guest(paths, &args.about, args.json).map(|()| ExitCode::SUCCESS);
     }
@@ -129,7 +142,8 @@ async fn explain(
     explanation.summary =
         if past_episode { format!("{} Now {present}", episode_summary(about, &subject.name, &named)) } else { present };
     let episode = if past_episode { about } else { &subject.episode };
-    let diagnosis = zeta_bft_posts::view::diagnosis(paths, &subject.name, episode);
+    let found = (!past_episode).then(|| health::assess(&view, &subject));
+    let diagnoses = Diagnoses::read(paths, &subject.name, episode, found);
     let shows_ticks = subject.kind == "persona" && !past_episode;
     let last_ticks = if shows_ticks { LastTicks::read(paths, &subject.name) } else { LastTicks::default() };
 
@@ -142,10 +156,8 @@ async fn explain(
         }
         explanation.receipts = named;
         let terminal = Terminal::stdout();
-        let diagnosis = diagnosis.as_ref().map(zeta_bft_posts::view::diagnosis_text).unwrap_or_default();
-        return print(
-            &(render(&explanation, &subject, &report, &warnings, &last_ticks, terminal) + &terminal.fit(&diagnosis)),
-        );
+        let diagnoses = diagnoses.text(terminal);
+        return print(&render(&explanation, &subject, &report, &warnings, &diagnoses, &last_ticks, terminal));
     }
 
     let mut json = serde_json::to_value(Json { explanation: &explanation, report: &report })?;
@@ -157,9 +169,7 @@ async fn explain(
     if let Some(ticks) = &last_ticks.ticks {
         json["last_ticks"] = serde_json::to_value(ticks)?;
     }
-    if let Some(diagnosis) = &diagnosis {
-        json["diagnosis"] = zeta_bft_posts::view::diagnosis_json(diagnosis);
-    }
+    diagnoses.add_to(&mut json);
     print(&json_line(&json)?)
 }
 
@@ -232,6 +242,7 @@ fn render(
     subject: &SubjectView,
     report: &Report,
     warnings: &[Problem],
+    diagnoses: &str,
     last_ticks: &LastTicks,
     terminal: Terminal,
 ) -> String {
@@ -244,6 +255,7 @@ fn render(
         text += &terminal.field(label, &plain(&detail));
     }
     text += &section("Warnings", indented(warnings.iter().flat_map(warning_lines), terminal), terminal);
+    text += diagnoses;
     text += &section(last_ticks::TITLE, indented(last_ticks.lines(), terminal), terminal);
     let verdicts = subject.verdicts.iter().map(|said| verdict_line(subject, said)).chain(subject_lines(subject));
     text += &section("Agent reports", indented(verdicts, terminal), terminal);
@@ -354,6 +366,6 @@ k3s checks
 Timeline
   2026-11-23T15:00:00Z  certified\u{fffd}[2J
 ";
-        assert_eq!(render(&explanation, &subject, &report, &[], &LastTicks::default(), Terminal::PIPE), wanted);
+        assert_eq!(render(&explanation, &subject, &report, &[], "", &LastTicks::default(), Terminal::PIPE), wanted);
     }
 }

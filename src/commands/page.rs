@@ -87,15 +87,8 @@ fn notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<No
     let Page { cause, subject, text } = Page::read(&file).map_err(unreadable)?;
     let now_ms = clock::unix_ms();
     let topic = Topic { cause, subject: Some(subject), reason: None };
-    let notice = |destination| Notice {
-        id: now_ms,
-        destination,
-        topic: topic.clone(),
-        text: text.clone(),
-        started_ms: now_ms,
-        ended_ms: None,
-        is_warning: false,
-    };
+    let notice =
+        |destination| Notice { topic: topic.clone(), ..Notice::once(destination, &topic.cause, &text, now_ms) };
     Ok(settings.destinations().into_iter().map(notice).collect())
 }
 
@@ -103,6 +96,9 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered>
     notice.text = match notice.ended_ms {
         _ if notice.destination == Destination::Heartbeat => String::new(),
         Some(_) => format!("{}: resolved: {}", node.node, page_text::headline(&notice.text)),
+        None if notice.is_update && !notice.destination.replaces_text() => {
+            format!("{}: update: {}", node.node, page_text::headline(&notice.text))
+        }
         None => {
             let reason = notice.topic.reason.as_deref();
             page_text::complete(&node.paths, notice.page(), reason, notice.started_ms, super::ask::PATIENCE).await.text

@@ -49,7 +49,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
     }
 
     let mut subjects = subjects::from_inputs(inputs, paths, users, &personas)?;
-    let posts = posts::from_inputs(inputs, users, &node, &mut personas, &mut subjects)?;
+    let mut posts = posts::from_inputs(inputs, users, &node, &mut personas, &mut subjects)?;
     if let Some(users) = users.filter(|_| !shared_allowed) {
         users::each_its_own(inputs, &subjects, users)?;
     }
@@ -63,6 +63,9 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
     };
     let page = page(inputs)?;
     let diagnosis = diagnosis(inputs, &personas)?;
+    if let Some(posts) = &mut posts {
+        posts.plan.ticks_diagnose = diagnosis.is_none();
+    }
 
     let k3s = each_k3s(inputs, &subjects)?;
     let pod_namespaces = k3s::pod_namespaces(inputs, k3s.keys())?;

@@ -19,6 +19,7 @@ pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
         fleet,
         page,
         runbooks,
+        diagnosis,
         ..
     } = node;
 
@@ -50,6 +51,7 @@ pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
         metrics,
         fleet,
         runbooks,
+        diagnosis,
         routes: page.routes(),
         courier,
         sources,

@@ -9,5 +9,12 @@
 //! The `coordinator` runs these steps inside the warden. It never sees the evidence, and has no way to cause a vote or
 //! a repair.
 
+pub mod coordinator;
+pub mod fingerprint;
+mod inquiry;
+mod ledger;
 pub mod request;
+mod selection;
 pub mod settings;
+pub mod store;
+pub mod summary;

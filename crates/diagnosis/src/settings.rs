@@ -11,6 +11,7 @@ use zeta_bft_settings::toml_source::Written;
 
 const PER_DAY: u32 = 10;
 const MAX_PER_DAY: u32 = 1000;
+const MIN_PER_SUBJECT: u32 = 3;
 const TIME_LIMIT: Duration = Duration::from_mins(2);
 const TIME_LIMITS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_mins(15);
 
@@ -32,6 +33,13 @@ pub struct DiagnosisSettings {
     pub per_day: u32,
     /// How long one model may take.
     pub time_limit: Duration,
+}
+
+impl DiagnosisSettings {
+    /// The share of a day's questions that one subject, or all workloads together, may cause.
+    pub fn per_subject(&self) -> u32 {
+        self.per_day.div_ceil(2).max(MIN_PER_SUBJECT).min(self.per_day)
+    }
 }
 
 /// Why a persona is never asked.

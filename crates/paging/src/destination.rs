@@ -25,6 +25,11 @@ pub enum Destination {
 }
 
 impl Destination {
+    /// Whether it may replace an incident's text with that of a later notice. An update must then repeat the whole page.
+    pub fn replaces_text(self) -> bool {
+        matches!(self, Self::Alertmanager(_) | Self::PagerDuty | Self::Webhook)
+    }
+
     /// The destination's key in `[page]`.
     pub const fn key(self) -> &'static str {
         match self {

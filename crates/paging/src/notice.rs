@@ -15,6 +15,8 @@ use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_untrusted as untrusted;
 
+/// Separates the fields of a page's text.
+pub const SEPARATOR: &str = " | ";
 /// The `cause` value of a page sent by `zeta-bft test-page`.
 pub(crate) const TEST: &str = "test";
 /// A failed page delivery leaves its error in a file for the warden. This many files are kept, which must stay below
@@ -55,6 +57,12 @@ pub struct Notice {
     /// Whether the page's severity is `warning` instead of `critical`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_warning: bool,
+    /// The models' answers, as further fields of the text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diagnosis: Option<String>,
+    /// Whether this notice only adds the diagnosis to an earlier page.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_update: bool,
 }
 
 impl Notice {
@@ -62,7 +70,17 @@ impl Notice {
     pub fn once(destination: Destination, cause: &str, text: &str, now_ms: u64) -> Self {
         let topic = Topic::of_node(cause);
         let text = text.to_owned();
-        Self { id: now_ms, destination, topic, text, started_ms: now_ms, ended_ms: None, is_warning: false }
+        Self {
+            id: now_ms,
+            destination,
+            topic,
+            text,
+            started_ms: now_ms,
+            ended_ms: None,
+            is_warning: false,
+            diagnosis: None,
+            is_update: false,
+        }
     }
 
     pub fn severity(&self) -> &'static str {
@@ -71,6 +89,14 @@ impl Notice {
 
     pub fn status(&self) -> &'static str {
         if self.ended_ms.is_some() { "resolved" } else { "firing" }
+    }
+
+    /// The text, followed by the diagnosis.
+    pub(crate) fn full_text(&self) -> String {
+        match &self.diagnosis {
+            Some(diagnosis) => format!("{}{SEPARATOR}{diagnosis}", self.text),
+            None => self.text.clone(),
+        }
     }
 
     pub fn page(&self) -> Page {

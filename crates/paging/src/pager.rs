@@ -22,7 +22,7 @@ mod test_page;
 #[cfg(test)]
 mod tests;
 
-pub use link::{Settings, WardenLink};
+pub use link::{PageChange, Settings, WardenLink};
 
 use crate::courier::Routes;
 use crate::destination::Destination;
@@ -67,6 +67,7 @@ enum Event {
     Problems(Box<Overview>),
     /// The agents' current warnings, by subject.
     Warnings(BTreeMap<String, Reports>),
+    Diagnosis(BTreeSet<Topic>, Option<String>),
     Test(oneshot::Sender<Result<Vec<PageResult>, String>>),
     Attempted(Notice, Result<(), Undelivered>),
     Heartbeat(heartbeat::Outcome),
@@ -111,6 +112,11 @@ impl Pager {
     /// Takes the agents' current warnings, by subject.
     pub fn set_warnings(&self, reports: BTreeMap<String, Reports>) {
         self.send(Event::Warnings(reports));
+    }
+
+    /// Attaches the models' answers to the open pages about one fault, and sends one update if they are new.
+    pub fn set_diagnosis(&self, topics: BTreeSet<Topic>, text: Option<String>) {
+        self.send(Event::Diagnosis(topics, text));
     }
 
     /// Sends a test page to every destination.
@@ -226,6 +232,11 @@ impl<W: WardenLink> Task<W> {
                 }
             }
             Event::Warnings(reports) => self.listed.set_reports(reports),
+            Event::Diagnosis(topics, text) => {
+                if let Some(update) = self.alerts.set_diagnosis(&topics, text.as_deref()) {
+                    self.queue.push_update(clock::unix_ms(), &update, &self.routes.all);
+                }
+            }
             Event::Test(answer) => match self.reload().await {
                 Ok(()) => drop(tokio::spawn(test_page::send(
                     self.pager.clone(),
@@ -258,6 +269,7 @@ impl<W: WardenLink> Task<W> {
                 self.alerts.restore(clock::now(), spool.alerts);
                 self.queue.restore(spool.queue);
                 self.queue.keep_only(&self.routes.all);
+                self.announce_open_pages();
             }
         }
     }
@@ -282,6 +294,12 @@ impl<W: WardenLink> Task<W> {
 
         let message = self.alerts.raise(clock::now(), wall_ms, topic, &text, is_warning);
         self.queue.push(wall_ms, &message, &receivers(&message, &self.routes.all));
+        self.warden.pages_changed(PageChange::Raised(message.topic));
+    }
+
+    fn announce_open_pages(&self) {
+        let open = self.alerts.open_pages().map(|(topic, _)| topic.clone()).collect();
+        self.warden.pages_changed(PageChange::StillOpen(open));
     }
 
     fn alertmanagers(&self) -> Vec<Destination> {
@@ -366,6 +384,7 @@ impl<W: WardenLink> Task<W> {
 
         info!(cause = topic.cause, subject = topic.subject_or_node(), "page resolved");
         self.listed.forget(topic);
+        self.announce_open_pages();
         self.queue.push(clock::unix_ms(), &message, &receivers(&message, &self.routes.resolving));
         true
     }

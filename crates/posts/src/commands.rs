@@ -3,7 +3,7 @@
 pub mod hold;
 pub mod memory;
 
-use crate::{status, view};
+use crate::{diagnoses, status, view};
 use std::process::ExitCode;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_cli::output::{json_line, print};
@@ -11,10 +11,12 @@ use zeta_bft_cli::terminal::Terminal;
 use zeta_bft_host::paths::Paths;
 
 pub fn show(paths: &Paths, count: u32, json: bool) -> Result<ExitCode, Failure> {
-    let board = status::board(paths, count).ok_or_else(|| {
+    let mut board = status::board(paths, count).ok_or_else(|| {
         let hint = "start them with `zeta-bft up`, or see `systemctl status 'zeta-guard-post-*'`";
         Failure::new("no guard post is running").hint(hint).code(3)
     })?;
+    diagnoses::complete(paths, &mut board);
+
     print(&if json { json_line(&board)? } else { view::board(&board, Terminal::stdout()) })?;
     Ok(ExitCode::from(u8::from(board.summary.is_understaffed())))
 }

@@ -21,6 +21,7 @@ pub mod catalogue;
 pub mod command_line;
 pub mod commands;
 pub mod daemon;
+pub mod diagnoses;
 pub mod facts;
 pub mod holds;
 pub mod layout;

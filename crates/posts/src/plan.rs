@@ -20,6 +20,8 @@ pub struct Plan {
     pub rotation: Option<Rotation>,
     pub failover: Failover,
     pub refused: Vec<RefusedPlacement>,
+    /// Whether ticks diagnose incidents. With `[diagnosis]`, its questions do.
+    pub ticks_diagnose: bool,
 }
 
 impl Plan {

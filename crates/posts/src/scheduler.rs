@@ -75,7 +75,8 @@ impl<'a> Scheduler<'a> {
             start_by,
             trial: step == Step::Trial,
             repair: repair.filter(|_| placement.own).cloned(),
-            incident: incident_for(state, persona, &placement.model_line).filter(|_| step != Step::Trial),
+            incident: incident_for(state, persona, &placement.model_line)
+                .filter(|_| self.plan.ticks_diagnose && step != Step::Trial),
         };
 
         results::charge(state, &claim, |used| used.ticks = used.ticks.saturating_add(1));

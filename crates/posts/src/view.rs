@@ -1,13 +1,10 @@
-//! Formats the guard posts' state for the commands `posts`, `explain` and `check-config`.
+//! Formats the guard posts' state for the commands `posts` and `check-config`.
 
-use crate::board::{Board, PostRow, time};
+use crate::board::{Board, PostRow};
 use crate::plan::Tier;
 use crate::settings::PostsConfig;
-use crate::state::Diagnosis;
-use crate::{layout, status};
 use zeta_bft_cli::output::plain;
 use zeta_bft_cli::terminal::Terminal;
-use zeta_bft_host::paths::Paths;
 
 pub(crate) fn board(board: &Board, terminal: Terminal) -> String {
     let header = ["POST", "PERSONA", "MODEL LINE", "TIER", "HARNESS", "STATE", "WHY"].map(str::to_owned);
@@ -63,27 +60,6 @@ fn cells(row: &PostRow) -> [String; 7] {
         row.why.clone(),
     ]
     .map(|cell| plain(&cell))
-}
-/// The diagnosis that a persona wrote for this episode of `subject`, if any. Shown by `zeta-bft explain`.
-pub fn diagnosis(paths: &Paths, subject: &str, episode: &str) -> Option<Diagnosis> {
-    let incidents = status::board(paths, layout::MAX_POSTS)?.incidents;
-    incidents.into_iter().find(|incident| incident.subject == subject && incident.episode == episode)?.diagnosis
-}
-
-pub fn diagnosis_text(diagnosis: &Diagnosis) -> String {
-    let Diagnosis { persona, model_line, at_ms, lines, .. } = diagnosis;
-    let title = format!("Diagnosis by {persona} on {model_line}, {} (model output, not verified)", time(*at_ms));
-    format!("\n{}\n", plain(&title)) + &lines.iter().map(|line| format!("  > {}\n", plain(line))).collect::<String>()
-}
-
-pub fn diagnosis_json(diagnosis: &Diagnosis) -> serde_json::Value {
-    serde_json::json!({
-        "model_output": true,
-        "persona": diagnosis.persona,
-        "model_line": diagnosis.model_line,
-        "at": time(diagnosis.at_ms),
-        "text": diagnosis.lines.join("\n"),
-    })
 }
 
 /// Describes which vendors, models and CLIs each persona may use, for `check-config`.

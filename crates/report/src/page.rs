@@ -8,6 +8,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::pods;
 use zeta_bft_net::v1::QuorumView;
+use zeta_bft_paging::notice::SEPARATOR;
 use zeta_bft_paging::page::Page;
 use zeta_bft_runbooks::hints;
 use zeta_bft_runbooks::settings::RunbookSettings;
@@ -18,7 +19,6 @@ use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 use zeta_bft_untrusted as untrusted;
 
-const SEPARATOR: &str = " | ";
 /// How long after it was raised a first page may wait for [`await_finding`].
 const FINDING_WAIT: Duration = Duration::from_secs(15);
 const FINDING_POLL: Duration = Duration::from_millis(500);

@@ -71,7 +71,7 @@ impl Committee {
         self.without_status(facts).subjects.into_iter().find(|shown| shown.name == subject.as_str())
     }
 
-    fn overview(&self, facts: &Facts<'_>, tracker: &Tracker, subject: Option<&SubjectName>) -> Overview {
+    pub(super) fn overview(&self, facts: &Facts<'_>, tracker: &Tracker, subject: Option<&SubjectName>) -> Overview {
         let mut overview =
             tracker.overview(self.without_status(facts), &facts.view, self.background(facts.now), clock::unix_ms());
         overview.results.newest_runbook_receipt =

@@ -17,6 +17,7 @@
 
 pub mod agents_socket;
 pub mod compat;
+mod diagnosis;
 mod drill;
 mod engine;
 mod fleet_socket;
@@ -59,6 +60,7 @@ use zeta_bft_core::protocol::signing::{KeyError, SigningKey};
 use zeta_bft_core::protocol::types::{BootId, PersonaId, PublicKey};
 use zeta_bft_core::protocol::warden::{Recovered, Warden, WardenConfig, WardenEffect, WardenInput, WardenOptions};
 use zeta_bft_core::wire::Proto;
+use zeta_bft_diagnosis::coordinator;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::service_manager::notify;
@@ -137,9 +139,12 @@ pub async fn run<B: Backend>(
         isolation: *isolation,
         disk_trouble: open.disk.is_some(),
     };
+    let mut monitors = JoinSet::new();
+    let coordinator = diagnosis::start(&settings, committee.clone(), mailbox.clone(), pager.clone(), &mut monitors);
+
     let _fleet_socket = fleet.as_ref().map(|fleet| fleet_socket::listen(fleet, paths, mailbox.clone())).transpose()?;
     let agents = AgentsSocket::new(Arc::clone(&backend), Arc::clone(policy), mailbox.clone(), metrics.clone());
-    let [agents, operator, inspect] = listen(&settings, agents, committee.clone(), &mailbox, &pager)?;
+    let [agents, operator, inspect] = listen(&settings, agents, committee.clone(), &mailbox, &pager, &coordinator)?;
 
     // Write to the journal only after all sockets are open, so that a failure to open one leaves the journal's roster
     // unchanged.
@@ -150,9 +155,9 @@ pub async fn run<B: Backend>(
     let returns = mpsc::unbounded_channel();
     let journal = open.journal.map(|journal| start_journal(journal, paths, returns.0.clone())).transpose()?;
 
-    let mut monitors = start_monitors(&settings, &roster, &mailbox, &pager, &metrics);
+    start_monitors(&settings, &roster, &mailbox, &pager, &metrics, &mut monitors);
     let tracker = mailbox.tracker.clone();
-    let link = paging::Link { mailbox, metrics: metrics.clone() };
+    let link = paging::Link { mailbox, metrics: metrics.clone(), coordinator };
     let paging = pager::run(paging::settings(&settings), pager.clone(), link, page_events, ended(stop.subscribe()));
     let paging = tokio::spawn(paging);
 
@@ -241,13 +246,12 @@ fn start_monitors(
     mailbox: &Mailbox,
     pager: &Pager,
     metrics: &WardenMetrics,
-) -> JoinSet<()> {
+    monitors: &mut JoinSet<()>,
+) {
     let tracker = &mailbox.tracker;
-    let mut monitors = JoinSet::new();
     monitors.spawn(survey::run(Arc::clone(settings), pager.clone(), tracker.clone(), metrics.clone()));
     monitors.spawn(warnings::watch(Arc::clone(settings), Arc::clone(roster), pager.clone(), tracker.clone()));
     monitors.spawn(runbooks::publish(Arc::clone(settings), mailbox.clone()));
-    monitors
 }
 
 fn recent_receipts(recovered: &Recovered) -> Receipts {
@@ -293,6 +297,7 @@ fn listen<B: Backend>(
     committee: Committee,
     mailbox: &Mailbox,
     pager: &Pager,
+    coordinator: &mpsc::UnboundedSender<coordinator::Input>,
 ) -> Result<[Server; 3], ServeError> {
     // Under `zeta-bft up`, one user runs everything, so the sockets are private to that user. On an installed node each
     // persona has its own user, so any user may connect and each call checks its caller.
@@ -303,7 +308,9 @@ fn listen<B: Backend>(
     let operator = OperatorSocket::obeying(obeyed, Arc::clone(policy), mailbox.clone()).routes();
     let operator = page_socket::add_to(operator, pager, Some(obeyed));
     let operator = runbooks::add_to(operator, mailbox, runbooks::Callers::Operator(obeyed));
+    let operator = diagnosis::add_to(operator, coordinator, runbooks::Callers::Operator(obeyed));
     let agents = runbooks::add_to(agents.routes(), mailbox, runbooks::Callers::agents(policy));
+    let agents = diagnosis::add_to(agents, coordinator, runbooks::Callers::agents(policy));
     let inspect = page_socket::add_to(InspectSocket::of_committee(committee, mailbox.clone()).routes(), pager, None);
 
     let users = || unit_users(policy);
@@ -313,7 +320,7 @@ fn listen<B: Backend>(
             &paths.warden_socket(),
             mode,
             users(),
-            &[AgentsSocket::<B>::NAME, runbooks::NAME],
+            &[AgentsSocket::<B>::NAME, runbooks::NAME, diagnosis::NAME],
             agents,
             QUIET_KEEP_ALIVE,
         )?,
@@ -321,7 +328,7 @@ fn listen<B: Backend>(
             &paths.operator_socket(),
             0o600,
             [],
-            &[OperatorSocket::NAME, pages, runbooks::NAME],
+            &[OperatorSocket::NAME, pages, runbooks::NAME, diagnosis::NAME],
             operator,
             KEEP_ALIVE,
         )?,

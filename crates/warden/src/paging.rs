@@ -4,19 +4,22 @@ use crate::mailbox::Mailbox;
 use crate::metrics::WardenMetrics;
 use crate::settings::Settings;
 use std::collections::BTreeSet;
+use tokio::sync::mpsc;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::causes::CauseState;
 use zeta_bft_core::protocol::warden::{Page, PageCause, WardenInput};
+use zeta_bft_diagnosis::coordinator::Input;
 use zeta_bft_paging::notice::Topic;
-use zeta_bft_paging::pager::{self, WardenLink};
+use zeta_bft_paging::pager::{self, PageChange, WardenLink};
 use zeta_bft_status::causes::Cause;
 
 #[derive(Clone)]
 pub(crate) struct Link {
     pub mailbox: Mailbox,
     pub metrics: WardenMetrics,
+    pub coordinator: mpsc::UnboundedSender<Input>,
 }
 
 impl WardenLink for Link {
@@ -45,6 +48,11 @@ impl WardenLink for Link {
 
         let cause = Cause::from_word(&topic.cause).unwrap_or(Cause::Other).as_str();
         self.mailbox.note_page(Page { cause, subject: subject_of(topic), text: text.to_owned() });
+    }
+
+    fn pages_changed(&self, change: PageChange) {
+        // The channel is closed without `[diagnosis]`.
+        let _ = self.coordinator.send(Input::Page(change));
     }
 
     fn set_undelivered(&self, count: u32) {

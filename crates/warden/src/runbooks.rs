@@ -39,7 +39,7 @@ impl Callers {
         Self::Agents(Mutex::new(agents.map(|agent| (agent.uid, Admission::for_statements())).collect()))
     }
 
-    fn admit_ballot(&self, uid: u32) -> bool {
+    pub(super) fn admit_agent(&self, uid: u32) -> bool {
         let Self::Agents(limits) = self else { return false };
         let mut limits = limits.lock().unwrap_or_else(PoisonError::into_inner);
         let own = limits.iter_mut().find(|(agent, _)| agent.is_none_or(|agent| agent == uid));
@@ -60,7 +60,7 @@ pub(super) fn add_to(routes: Routes, mailbox: &Mailbox, callers: Callers) -> Rou
 impl RunbookService for RunbookSocket {
     async fn vote(&self, request: Request<v1::VoteRequest>) -> Result<Response<v1::VoteResponse>, Status> {
         let peer = peer(&request)?;
-        if !self.callers.admit_ballot(peer.uid) {
+        if !self.callers.admit_agent(peer.uid) {
             return Err(Status::permission_denied(format!("uid {} is not an agent, or votes too often", peer.uid)));
         }
         let report = serde_json::from_str(&request.get_ref().report);

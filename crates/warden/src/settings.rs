@@ -7,6 +7,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::policy::{DefaultLimits, Policy};
 use zeta_bft_core::protocol::runbook::Runbook;
 use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_diagnosis::settings::DiagnosisSettings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_paging::courier::{Courier, Routes};
 use zeta_bft_status::problems::{Node, Problem};
@@ -22,6 +23,7 @@ pub struct Settings {
     pub metrics: SocketAddr,
     pub fleet: Option<FleetGate>,
     pub runbooks: Vec<Runbook>,
+    pub diagnosis: Option<DiagnosisSettings>,
     /// The page destinations at startup.
     pub routes: Routes,
     pub courier: Courier,

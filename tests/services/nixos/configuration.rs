@@ -41,6 +41,7 @@ pub const EVERYTHING: &str = r#"{
       check = [ "/bin/test" "-e" "/a" ]; run = [ "/bin/mv" "/a" "/b" ]; undo = [ "/bin/mv" "/b" "/a" ];
       check_as_root = true; restart = true; harmless_to_repeat = false; limit = "10s"; verify = "1m";
     };
+    diagnosis = { personas = [ "otto" "alexa" ]; perDay = 20; timeLimit = "3m"; };
     cluster = "home";
     f = 1;
     q = 3;

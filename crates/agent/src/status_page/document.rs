@@ -8,11 +8,12 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd};
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_diagnosis::store;
 use zeta_bft_host::clock;
 use zeta_bft_k3s::changes::Changes;
 use zeta_bft_net::v1::{HistoryEntry, SubjectView};
-use zeta_bft_posts::layout;
 use zeta_bft_posts::status::{self, Summary};
+use zeta_bft_posts::{diagnoses, layout};
 use zeta_bft_status::health::{self, Assessment, FirstTick, Health};
 use zeta_bft_status::overview::settings_notes;
 use zeta_bft_status::problems::{Kind, Problem};
@@ -68,6 +69,8 @@ pub(super) fn build(facts: Facts) -> Value {
         "fleet": facts.fleet.as_ref().map(fleet),
     });
     mask(&mut document);
+    // These are masked already, and a second pass would shorten their lines.
+    document["diagnoses"] = diagnosis_list(facts).into();
     document
 }
 
@@ -89,6 +92,22 @@ fn problem(facts: &Facts, problem: &Problem) -> Value {
 fn changes(by_subject: &BTreeMap<String, Changes>, problem: &Problem) -> Option<Value> {
     let is_about_health = matches!(problem.kind, Kind::Failing | Kind::Blocked | Kind::Stopped | Kind::Unknown);
     by_subject.get(problem.subject.as_ref()?).filter(|_| is_about_health).map(|changes| json!(changes))
+}
+
+/// The models' diagnoses of the current faults. Any local user can read the page, so it has no quotes of the evidence.
+fn diagnosis_list(facts: &Facts) -> Vec<Value> {
+    let mut list = Vec::new();
+    for summary in store::read_public(&facts.paths).iter().filter(|summary| summary.is_current(clock::unix_ms())) {
+        list.push(json!({ "title": summary.title(), "lines": summary.lines() }));
+    }
+
+    let board = status::board(&facts.paths, layout::count(&facts.policy));
+    for incident in board.iter().flat_map(|board| &board.incidents).filter(|incident| incident.open) {
+        let Some(found) = &incident.diagnosis else { continue };
+        let title = format!("{}: {}", incident.subject, diagnoses::title(found));
+        list.push(json!({ "title": title, "lines": found.lines }));
+    }
+    list
 }
 
 fn ticks_of<'a>(facts: &'a Facts, subject: &SubjectView) -> Option<&'a Ticks> {

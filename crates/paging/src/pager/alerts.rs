@@ -7,6 +7,7 @@
 
 use crate::notice::Topic;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::causes::CauseState;
@@ -30,6 +31,8 @@ pub(crate) struct Message {
     pub(super) ended_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_warning: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) diagnosis: Option<String>,
 }
 
 #[derive(Debug)]
@@ -100,6 +103,7 @@ impl Alerts {
     ) -> Message {
         // An open alert stays critical, because Alertmanager would take another severity for another alert.
         let is_warning = is_warning && self.open(&topic).is_none_or(|open| open.message.is_warning);
+        let diagnosis = self.open(&topic).and_then(|open| open.message.diagnosis.clone());
 
         let earlier = self.all.iter().position(|alert| alert.message.topic == topic).map(|at| self.all.remove(at));
         let (started_ms, calm) = match earlier {
@@ -110,10 +114,25 @@ impl Alerts {
         if self.all.len() >= MAX_ALERTS {
             self.all.remove(0);
         }
-        let message =
-            Message { topic, text: text.chars().take(MAX_TEXT).collect(), started_ms, ended_ms: None, is_warning };
+        let text = text.chars().take(MAX_TEXT).collect();
+        let message = Message { topic, text, started_ms, ended_ms: None, is_warning, diagnosis };
         self.all.push(Alert::new(now, message.clone(), calm));
         message
+    }
+
+    /// Sets the diagnosis of the open alerts on `topics`, which are all about one fault. Returns the update to send: the
+    /// newest of these alerts, unless one of them had this diagnosis already.
+    pub(super) fn set_diagnosis(&mut self, topics: &BTreeSet<Topic>, diagnosis: Option<&str>) -> Option<Message> {
+        let open = self.all.iter_mut().filter(|alert| alert.resolved_at.is_none());
+        let mut is_news = diagnosis.is_some();
+        let mut newest = None;
+
+        for message in open.map(|alert| &mut alert.message).filter(|message| topics.contains(&message.topic)) {
+            is_news &= message.diagnosis.as_deref() != diagnosis;
+            message.diagnosis = diagnosis.map(str::to_owned);
+            newest = Some(message);
+        }
+        newest.filter(|_| is_news).cloned()
     }
 
     /// Records whether the problem behind `topic`'s open alert has ended. Once it has been over for the alert's quiet

@@ -17,6 +17,13 @@ pub struct Settings {
     pub may_need_approval: BTreeSet<String>,
 }
 
+pub enum PageChange {
+    /// A page, or a repeat of one, has been queued.
+    Raised(Topic),
+    /// All pages but these are resolved.
+    StillOpen(BTreeSet<Topic>),
+}
+
 /// The pager's only access to the warden. Nothing here can start or stop a repair.
 pub trait WardenLink: Clone + Send + Sync + 'static {
     /// Asks the protocol core whether each topic's cause still holds. Returns `None` if the warden is stopping.
@@ -30,6 +37,9 @@ pub trait WardenLink: Clone + Send + Sync + 'static {
 
     /// Adds a page that the pager has raised to the metrics and to its subject's timeline.
     fn paged(&self, topic: &Topic, text: &str);
+
+    /// Tells the diagnosis which faults have paged. It must not wait.
+    fn pages_changed(&self, change: PageChange);
 
     fn set_undelivered(&self, count: u32);
 }

@@ -69,6 +69,8 @@ impl Queue {
         self.last_id = wall_ms.max(self.last_id.saturating_add(1));
         for destination in destinations {
             let new = self.delivery(wall_ms, message, *destination);
+            // An update must not hold up a later notice. A repeated page has the diagnosis too.
+            self.drop_waiting_update(&new.notice);
             // Notices on one topic go out in order, and one that the destination rejected may wait hours for its retry.
             // Retry it now, so that it does not hold up the new notice.
             for old in self.all.iter_mut().filter(|old| old.rejections > 0 && old.shares_lane(&new.notice)) {
@@ -78,6 +80,7 @@ impl Queue {
             match last.filter(|old| !old.sending && old.notice.ended_ms.is_none() && new.notice.ended_ms.is_none()) {
                 Some(old) => {
                     old.notice.text = new.notice.text;
+                    old.notice.diagnosis = new.notice.diagnosis;
                     old.due = new.due;
                     old.is_refresh = false;
                     old.notice.is_warning = new.notice.is_warning;
@@ -90,6 +93,21 @@ impl Queue {
         }
     }
 
+    /// Queues an update behind its page, which it leaves as it is.
+    pub(super) fn push_update(&mut self, wall_ms: u64, message: &Message, destinations: &[Destination]) {
+        self.last_id = wall_ms.max(self.last_id.saturating_add(1));
+        for destination in destinations {
+            let mut new = self.delivery(wall_ms, message, *destination);
+            new.notice.is_update = true;
+            self.drop_waiting_update(&new.notice);
+            self.add(new);
+        }
+    }
+
+    fn drop_waiting_update(&mut self, successor: &Notice) {
+        self.all.retain(|old| old.sending || !old.notice.is_update || !old.shares_lane(successor));
+    }
+
     pub(super) fn push_refresh(&mut self, wall_ms: u64, message: &Message, destination: Destination) {
         self.last_id = wall_ms.max(self.last_id.saturating_add(1));
         let new = Delivery { is_refresh: true, ..self.delivery(wall_ms, message, destination) };
@@ -99,8 +117,19 @@ impl Queue {
     }
 
     fn delivery(&self, wall_ms: u64, message: &Message, destination: Destination) -> Delivery {
-        let Message { topic, text, started_ms, ended_ms, is_warning } = message.clone();
-        let notice = Notice { id: self.last_id, destination, topic, text, started_ms, ended_ms, is_warning };
+        let Message { topic, text, started_ms, ended_ms, is_warning, diagnosis } = message.clone();
+        let diagnosis = diagnosis.filter(|_| ended_ms.is_none());
+        let notice = Notice {
+            id: self.last_id,
+            destination,
+            topic,
+            text,
+            started_ms,
+            ended_ms,
+            is_warning,
+            diagnosis,
+            is_update: false,
+        };
         Delivery {
             notice,
             queued_ms: wall_ms,
@@ -113,7 +142,7 @@ impl Queue {
         }
     }
 
-    /// Adds a delivery. A full queue drops periodic resends first, then resolved notices, then pages.
+    /// Adds a delivery. A full queue drops periodic resends first, then updates, then resolved notices, then pages.
     fn add(&mut self, new: Delivery) {
         let destination = new.notice.destination;
         self.all.push(new);
@@ -122,7 +151,9 @@ impl Queue {
         }
         let waiting =
             self.all.iter().enumerate().filter(|(_, old)| old.notice.destination == destination && !old.sending);
-        if let Some((at, _)) = waiting.min_by_key(|(_, old)| (!old.is_refresh, old.notice.ended_ms.is_none())) {
+        if let Some((at, _)) =
+            waiting.min_by_key(|(_, old)| (!old.is_refresh, !old.notice.is_update, old.notice.ended_ms.is_none()))
+        {
             log_dropped(&self.all.remove(at), "the queue is full");
         }
     }
@@ -151,9 +182,10 @@ impl Queue {
         self.ready().map(|at| self.due(at)).min()
     }
 
-    /// Returns a due notice and marks it as being sent. First attempts come before retries.
+    /// Returns a due notice and marks it as being sent. Updates come last, and first attempts before retries.
     pub(super) fn take_due(&mut self, now: Timestamp) -> Option<Notice> {
-        let at = self.ready().filter(|at| self.due(*at) <= now).min_by_key(|at| self.all[*at].failures)?;
+        let rank = |at: &usize| (self.all[*at].notice.is_update, self.all[*at].failures);
+        let at = self.ready().filter(|at| self.due(*at) <= now).min_by_key(rank)?;
         self.all[at].sending = true;
         Some(self.all[at].notice.clone())
     }
@@ -171,7 +203,7 @@ impl Queue {
             *until = (*until).max(now + pause);
         }
 
-        let has_successor = self.all[at + 1..].iter().any(|later| later.shares_lane(notice));
+        let has_successor = self.all[at + 1..].iter().any(|later| later.shares_lane(notice) && !later.notice.is_update);
         let delivery = &mut self.all[at];
         delivery.rejections = if retry == Retry::Rejected { delivery.rejections + 1 } else { 0 };
         match result.map_err(|failure| failure.why) {
@@ -188,6 +220,7 @@ impl Queue {
                 warn!(cause, subject, error, %destination, "cannot repeat an alert to Alertmanager");
                 self.all.remove(at);
             }
+            Err(_) if notice.is_update && has_successor => drop(self.all.remove(at)),
             Err(error) if wall_ms.saturating_sub(delivery.queued_ms) >= GIVE_UP_MS => {
                 log_dropped(&self.all.remove(at), &format!("it has failed for 7 days: {error}"));
             }

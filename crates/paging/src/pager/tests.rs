@@ -23,7 +23,14 @@ fn blocked(reason: Reason) -> Topic {
 }
 
 fn page(cause: &str) -> Message {
-    Message { topic: Topic::of_node(cause), text: cause.into(), started_ms: 0, ended_ms: None, is_warning: false }
+    Message {
+        topic: Topic::of_node(cause),
+        text: cause.into(),
+        started_ms: 0,
+        ended_ms: None,
+        is_warning: false,
+        diagnosis: None,
+    }
 }
 
 fn resolved(cause: &str) -> Message {

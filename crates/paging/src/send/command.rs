@@ -3,12 +3,15 @@
 use super::secret::SecretFile;
 use crate::destination::Destination;
 use crate::notice::{self, Notice};
-use crate::page::CommandSettings;
+use crate::page::{CommandSettings, Page};
 use zeta_bft_host::paths::Paths;
 
 pub(super) async fn run(settings: &CommandSettings, paths: &Paths, notice: &Notice) -> Result<(), String> {
-    let mut command = notice.page().command(settings).ok_or("the page command is empty")?;
+    let page = Page { text: notice.full_text(), ..notice.page() };
+    let mut command = page.command(settings).ok_or("the page command is empty")?;
     command.env("ZETA_BFT_PAGE_STATUS", notice.status());
+    command.env("ZETA_BFT_PAGE_UPDATE", if notice.is_update { "1" } else { "" });
+    command.env("ZETA_BFT_PAGE_DIAGNOSIS", notice.diagnosis.as_deref().unwrap_or_default());
     command.env("ZETA_BFT_PAGE_SEVERITY", notice.severity());
     command.env("ZETA_BFT_PAGE_REASON", notice.topic.reason.as_deref().unwrap_or_default());
     command.env("ZETA_BFT_PAGE_STARTED_AT", notice::time(notice.started_ms));

@@ -5,7 +5,7 @@
 
 use super::client::{Body, Request};
 use crate::destination::Destination;
-use crate::notice::{Notice, TEST, time};
+use crate::notice::{Notice, SEPARATOR, TEST, time};
 use crate::url::Url;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -30,6 +30,8 @@ const DISCORD_SUPPRESS_EMBEDS: u32 = 1 << 2;
 /// Telegram's limit on a message's length. The markup and escapes that we add do not count towards it.
 const TELEGRAM_TEXT: usize = 4096;
 const PAGERDUTY_SUMMARY: usize = 1024;
+/// An update keeps at least this much of its text, which names the node and the subject.
+const MIN_UPDATE_TEXT: usize = 128;
 
 /// The node that sends the page.
 #[derive(Clone, Copy)]
@@ -63,11 +65,12 @@ pub(super) fn request(
 
             let (priority, tag) = match notice.ended_ms {
                 Some(_) => ("default", "white_check_mark"),
+                None if notice.is_update => ("default", "speech_balloon"),
                 None if notice.is_warning => ("default", "warning"),
                 None => ("high", "rotating_light"),
             };
             headers.extend([("title", title(origin, notice)), ("priority", priority.into()), ("tags", tag.into())]);
-            Body::Text(cut(&notice.text, NTFY_TEXT))
+            Body::Text(fit(notice, NTFY_TEXT, str::to_owned))
         }
         Destination::Slack => Body::Json(slack(notice)),
         Destination::Discord => {
@@ -124,7 +127,7 @@ fn alertmanager(origin: Origin<'_>, notice: &Notice) -> Value {
         "labels": labels,
         "annotations": {
             "summary": title(origin, notice),
-            "description": notice.text,
+            "description": notice.full_text(),
         },
         "startsAt": time(notice.started_ms),
         "endsAt": time(notice.ended_ms.unwrap_or(expires)),
@@ -132,7 +135,7 @@ fn alertmanager(origin: Origin<'_>, notice: &Notice) -> Value {
 }
 
 fn webhook(origin: Origin<'_>, notice: &Notice) -> Value {
-    json!({
+    let mut body = json!({
         "version": 1,
         "id": format!("{}/{}/{}", origin.cluster, origin.node, notice.id),
         "status": notice.status(),
@@ -142,29 +145,35 @@ fn webhook(origin: Origin<'_>, notice: &Notice) -> Value {
         "cause": notice.topic.cause,
         "subject": notice.topic.subject_or_node(),
         "reason": notice.topic.reason,
-        "text": notice.text,
+        "text": notice.full_text(),
         "started_at": time(notice.started_ms),
         "ended_at": notice.ended_ms.map(time),
-    })
+    });
+
+    if let Some(diagnosis) = &notice.diagnosis {
+        body["diagnosis"] = json!(diagnosis);
+        body["update"] = json!(notice.is_update);
+    }
+    body
 }
 
 /// Builds a Slack message. Escaping disables mentions and links, which Slack writes in angle brackets.
 fn slack(notice: &Notice) -> Value {
-    let text = escape(&cut(&without_broadcasts(&notice.text), SLACK_TEXT));
+    let text = escape(&fit(notice, SLACK_TEXT, without_broadcasts));
     json!({ "text": text, "mrkdwn": false, "unfurl_links": false, "unfurl_media": false })
 }
 
 /// Builds a Discord message as a code block, so that Markdown is not rendered. Backticks are replaced, because they
 /// could end the block.
 fn discord(notice: &Notice) -> Value {
-    let text = cut(&without_broadcasts(&notice.text).replace('`', "'"), DISCORD_TEXT);
+    let text = fit(notice, DISCORD_TEXT, |text| without_broadcasts(text).replace('`', "'"));
     json!({ "content": format!("```\n{text}\n```"), "allowed_mentions": { "parse": [] }, "flags": DISCORD_SUPPRESS_EMBEDS })
 }
 
 /// Builds a Telegram message inside `<pre>`. Otherwise Telegram would turn `@name` into a mention and `/login` into a
 /// command.
 fn telegram(notice: &Notice, url: &Url) -> Option<Value> {
-    let text = format!("<pre>{}</pre>", escape(&cut(&notice.text, TELEGRAM_TEXT)));
+    let text = format!("<pre>{}</pre>", escape(&fit(notice, TELEGRAM_TEXT, str::to_owned)));
     let mut body = json!({ "text": text, "parse_mode": "HTML", "link_preview_options": { "is_disabled": true } });
     for (key, value) in query(url).filter_map(|pair| pair.split_once('=')) {
         if ["chat_id", "message_thread_id"].contains(&key) && !value.is_empty() {
@@ -195,12 +204,30 @@ fn pagerduty(origin: Origin<'_>, notice: &Notice, routing_key: &str) -> Value {
             "class": topic.cause,
             "custom_details": { "text": notice.text, "reason": topic.reason },
         });
+        if let Some(diagnosis) = &notice.diagnosis {
+            event["payload"]["custom_details"]["diagnosis"] = json!(diagnosis);
+        }
     }
     event
 }
 
 fn title(origin: Origin<'_>, notice: &Notice) -> String {
     format!("{}: {} ({})", origin.node, notice.topic.cause, notice.topic.subject_or_node())
+}
+
+/// The text and the diagnosis in at most `max` bytes, after `disarm` has made them safe for the service. If they do not
+/// both fit, an update shortens the text, and a repeated page leaves out the diagnosis.
+fn fit(notice: &Notice, max: usize, disarm: fn(&str) -> String) -> String {
+    let whole = disarm(&notice.full_text());
+    let text = disarm(&notice.text);
+    match &notice.diagnosis {
+        _ if whole.len() <= max => whole,
+        Some(diagnosis) if notice.is_update => {
+            let diagnosis = cut(&format!("{SEPARATOR}{}", disarm(diagnosis)), max - MIN_UPDATE_TEXT);
+            cut(&text, max - diagnosis.len()) + &diagnosis
+        }
+        _ => cut(&text, max),
+    }
 }
 
 /// Truncates `text` to `max` bytes, ending with an ellipsis if it was cut.

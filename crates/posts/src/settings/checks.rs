@@ -58,6 +58,7 @@ pub fn check(
         rotation: rotation(&inputs.table(|file| file.posts?.rotation.as_ref()))?,
         failover: failover(&inputs.table(|file| Some(&file.posts?.failover)))?,
         refused: Vec::new(),
+        ticks_diagnose: true,
     };
     let mut config = PostsConfig { plan, catalogue, profiles: BTreeMap::new(), presets, uid, notes: Vec::new() };
     let mut names: Vec<_> = inputs.names(|file| &file.personas).into_iter().collect();

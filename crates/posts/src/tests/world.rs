@@ -49,6 +49,7 @@ pub fn plan(catalogue: &Catalogue, wanted: &[(&str, Preferences)]) -> Plan {
     };
     let personas = names.into_iter().map(persona).collect();
     Plan {
+        ticks_diagnose: true,
         count: 3,
         personas,
         line_limits: BTreeMap::new(),

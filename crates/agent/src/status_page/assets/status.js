@@ -9,6 +9,7 @@
  *   next_step: ?string, changes: ?{what: string, way_back: string}}} Problem
  * @typedef {{at: string, subject: string, action: string, fault_class: string, outcome: string, episode: string,
  *   voters: string[], runbook: ?{text: string, details: string[], is_action: boolean}}} Repair
+ * @typedef {{title: string, lines: string[]}} Diagnosis
  * @typedef {{post: number, state: string, staffed: boolean, persona: ?string, model_line: ?string, why: string}} Post
  * @typedef {{node: string, health: string, k3s: ?{health: string}, stale: boolean, mode: ?string, note: ?string}} FleetNode
  * @typedef {{by: string, reason: string}} Switch
@@ -18,7 +19,7 @@
  *   mode: string, vendors: number, vendors_live: number, threshold: number, margin: number, notes: string[],
  *   starting: boolean, problems: Problem[], personas: number, personas_ok: number, personas_down: number,
  *   agents: {name: string, vendor: string, votes: boolean}[], subjects: Subject[], repairs: ?Repair[],
- *   posts: ?{summary: string, rows: Post[]}, fleet: ?Fleet}} Status
+ *   posts: ?{summary: string, rows: Post[]}, fleet: ?Fleet, diagnoses?: Diagnosis[]}} Status
  * @typedef {Node | string | null | undefined | false} Child
  */
 
@@ -131,6 +132,12 @@ function drawProblems({ problems }) {
   showSection("problems", problems.length);
 }
 
+/** A model's words stay plain text, and are never set as a command to copy. @param {Status} status */
+function drawDiagnoses({ diagnoses = [] }) {
+  fill("diagnoses", ...diagnoses.map((d) => el("article.notice", el("h3", d.title), ...d.lines.map((line) => el("p", line)))));
+  showSection("diagnoses", diagnoses.length);
+}
+
 /** @param {Status} status */
 function drawSubjects({ subjects, agents, notes }) {
   const heads = agents.map((a) => el("span", a.name, a.votes ? el("small.vendor", a.vendor) : el("small", state("down", "no vote"))));
@@ -230,7 +237,7 @@ function draw(status) {
   fill("figures", ...figures.map(([name, value]) => el("div", el("dt", name), el("dd", value))));
   fill("node", `on ${status.node}`);
   fill("footer", `zeta-bft ${status.version} · read-only · times are in your time zone`);
-  for (const part of [drawProblems, drawSubjects, drawPosts, drawFleet, drawLanes, drawEvents]) part(status);
+  for (const part of [drawProblems, drawDiagnoses, drawSubjects, drawPosts, drawFleet, drawLanes, drawEvents]) part(status);
   byId("data").hidden = false;
 }
 

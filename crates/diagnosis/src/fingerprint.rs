@@ -1,0 +1,27 @@
+//! Tells distinct faults apart by their error line.
+
+use zeta_bft_core::protocol::types::Digest;
+
+const DATE_WORDS: &str = "Mon Tue Wed Thu Fri Sat Sun Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec";
+
+/// A digest of an error line without the words that vary from run to run: dates, and all that contain a digit.
+pub fn of(error: &str) -> u64 {
+    let varies = |word: &str| word.contains(char::is_numeric) || DATE_WORDS.split(' ').any(|date| date == word);
+    let words = error.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_');
+    let stable: Vec<_> = words.filter(|word| !word.is_empty() && !varies(word)).collect();
+
+    let digest = Digest::of(stable.join(" ").as_bytes());
+    u64::from_be_bytes(std::array::from_fn(|index| digest.0[index]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::of;
+
+    #[test]
+    fn times_and_ids_do_not_make_a_new_fault_but_other_words_do() {
+        let first = of("Jan 31 23:59:01 app[17]: web-5d9c-xkqzt cannot open /var/lib/k3s/token");
+        assert_eq!(first, of("Feb  1 00:00:12 app[204]: web-77fb-bcdfg cannot open /var/lib/k3s/token"));
+        assert_ne!(first, of("Jan 31 23:59:01 app[17]: web-5d9c-xkqzt cannot open /var/lib/k3s/config"));
+    }
+}

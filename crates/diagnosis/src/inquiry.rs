@@ -1,0 +1,107 @@
+//! An inquiry is one question about one fault, from the page to the answers.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use zeta_bft_paging::notice::Topic;
+use zeta_bft_status::opinion::{Opinion, Reply};
+use zeta_bft_untrusted as untrusted;
+
+/// A subject, or one workload of a k3s subject.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Target {
+    pub subject: String,
+    pub workload: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Stage {
+    /// No persona has been chosen yet.
+    Waiting,
+    /// The agents fetch the evidence, which shows whether the fault is new.
+    Collecting,
+    Asking,
+    Done,
+    /// The node has asked this many questions today.
+    NodeLimit(u32),
+    /// The subject, or its workloads together, have caused this many questions today.
+    SubjectLimit(u32),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Member {
+    pub persona: String,
+    pub vendor: String,
+}
+
+/// What an agent tells the warden about a request.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Progress {
+    /// The agent has the evidence. Equal fingerprints mean the same fault.
+    Collected {
+        fingerprint: u64,
+    },
+    Replied(Reply),
+}
+
+/// All times are Unix milliseconds, because an inquiry outlives a reboot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Inquiry {
+    pub id: u64,
+    pub target: Target,
+    /// The subject's episode at its latest page.
+    pub episode: String,
+    pub by_operator: bool,
+    /// The unresolved pages about this fault.
+    pub pages: BTreeSet<Topic>,
+    /// When the fault last paged, or its last page was resolved.
+    pub seen_ms: u64,
+    pub stage: Stage,
+    pub stage_since_ms: u64,
+    pub asked_ms: Option<u64>,
+    pub fingerprint: Option<u64>,
+    /// The chosen personas that have not replied yet.
+    pub pending: Vec<Member>,
+    pub opinions: Vec<Opinion>,
+}
+
+impl Inquiry {
+    /// Whether agents are working on it.
+    pub(crate) fn is_running(&self) -> bool {
+        matches!(self.stage, Stage::Collecting | Stage::Asking)
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        !self.is_running() && self.stage != Stage::Waiting
+    }
+
+    pub(crate) fn enter(&mut self, stage: Stage, now_ms: u64) {
+        self.stage = stage;
+        self.stage_since_ms = now_ms;
+    }
+
+    /// Whether a model was run, so that the same fault must not be asked about again.
+    pub(crate) fn was_asked(&self) -> bool {
+        self.asked_ms.is_some() && self.opinions.iter().any(|opinion| opinion.reply != Reply::OverLimit)
+    }
+
+    pub(crate) fn record(&mut self, Member { persona, vendor }: Member, reply: Reply) {
+        self.pending.retain(|member| member.persona != persona);
+        self.opinions.push(Opinion { persona, vendor, reply: sanitised(reply) });
+        self.opinions.sort_by(|one, other| one.persona.cmp(&other.persona));
+    }
+}
+
+/// An honest agent has done this already.
+fn sanitised(mut reply: Reply) -> Reply {
+    let texts = match &mut reply {
+        Reply::Diagnosed(found) => found.evidence.iter_mut().chain([&mut found.cause, &mut found.next_step]).collect(),
+        Reply::Dropped { why } | Reply::Failed { why } => vec![why],
+        Reply::Unknown | Reply::OverLimit => Vec::new(),
+    };
+    for text in texts {
+        *text = untrusted::line(text);
+    }
+    reply
+}

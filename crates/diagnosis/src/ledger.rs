@@ -1,0 +1,284 @@
+//! The recent inquiries, and the limits on new ones. Pure: the time and the node's state are arguments.
+//!
+//! * Every page about a fault opens an inquiry, unless one about that target is under way.
+//! * If the evidence has the fingerprint of an earlier inquiry, the page joins that one, and no model is asked.
+//! * Otherwise the question counts towards the day's limits. The operator's own question counts, but is never refused.
+//! * A fault is forgotten a day after its last page was resolved.
+
+#[cfg(test)]
+mod tests;
+
+use crate::inquiry::{Inquiry, Member, Progress, Stage, Target};
+use crate::request::Request;
+use crate::selection::{self, Fitness, VENDORS};
+use crate::settings::DiagnosisSettings;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use zeta_bft_paging::notice::Topic;
+use zeta_bft_status::opinion::Reply;
+use zeta_bft_status::overview::Overview;
+
+pub(crate) const DAY_MS: u64 = 24 * 3600 * 1000;
+/// How long an inquiry waits for personas whose health is not known yet.
+const SETTLE_LIMIT: Duration = Duration::from_secs(20);
+const COLLECT_LIMIT: Duration = Duration::from_secs(90);
+/// How much longer than its model an agent may take.
+const REPORT_LIMIT: Duration = Duration::from_secs(60);
+const MAX_INQUIRIES: usize = 64;
+/// Each running inquiry starts two CLIs, on a node that is already in trouble.
+const MAX_RUNNING: usize = 2;
+
+/// The inputs of one step.
+#[derive(Clone, Copy)]
+pub(crate) struct Context<'a> {
+    pub settings: &'a DiagnosisSettings,
+    pub node: &'a Overview,
+    pub now_ms: u64,
+}
+
+/// Why the operator's question is not asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("the warden does not guard this subject")]
+    UnknownSubject,
+    #[error("no persona of another vendor is healthy, free of a hold and allowed by [diagnosis]")]
+    NoPersona,
+}
+
+/// The questions of one UTC day.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Usage {
+    day: u64,
+    total: u32,
+    by_subject: BTreeMap<String, u32>,
+    by_workloads: u32,
+}
+
+impl Usage {
+    /// Counts a question if the limits allow it, and returns the inquiry's next stage.
+    fn admit(&mut self, inquiry: &Inquiry, Context { settings, now_ms, .. }: Context<'_>) -> Stage {
+        let day = now_ms / DAY_MS;
+        if day != self.day {
+            *self = Self { day, ..Self::default() };
+        }
+
+        if !inquiry.by_operator {
+            let own = match inquiry.target.workload {
+                Some(_) => &mut self.by_workloads,
+                None => self.by_subject.entry(inquiry.target.subject.clone()).or_default(),
+            };
+            if self.total >= settings.per_day {
+                return Stage::NodeLimit(settings.per_day);
+            }
+            if *own >= settings.per_subject() {
+                return Stage::SubjectLimit(settings.per_subject());
+            }
+            *own += 1;
+        }
+
+        self.total = self.total.saturating_add(1);
+        Stage::Asking
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ledger {
+    last_id: u64,
+    usage: Usage,
+    /// Oldest first.
+    inquiries: Vec<Inquiry>,
+}
+
+impl Ledger {
+    pub(crate) fn inquiries(&self) -> &[Inquiry] {
+        &self.inquiries
+    }
+
+    pub(crate) fn requests(&self, time_limit: Duration) -> Vec<Request> {
+        let request = |inquiry: &Inquiry| Request {
+            id: inquiry.id,
+            subject: inquiry.target.subject.clone(),
+            workload: inquiry.target.workload.clone(),
+            asked: inquiry.pending.iter().map(|member| member.persona.clone()).collect(),
+            may_ask: inquiry.stage == Stage::Asking,
+            time_limit,
+        };
+        self.inquiries.iter().filter(|inquiry| inquiry.is_running()).map(request).collect()
+    }
+
+    pub(crate) fn paged(&mut self, page: Topic, context: Context<'_>) {
+        let Some(target) = selection::target_of(&page, context.node) else { return };
+        let mut unfinished = self.inquiries.iter_mut().filter(|it| !it.is_finished() && !it.by_operator);
+        if let Some(inquiry) = unfinished.find(|inquiry| inquiry.target == target) {
+            inquiry.pages.insert(page);
+            return;
+        }
+
+        let Some(mut inquiry) = self.new_inquiry(target, context) else { return };
+        inquiry.pages.insert(page);
+        self.inquiries.push(inquiry);
+    }
+
+    /// Forgets the pages for which `is_open` returns false.
+    pub(crate) fn keep_pages(&mut self, is_open: impl Fn(&Topic) -> bool, now_ms: u64) {
+        for inquiry in self.inquiries.iter_mut().filter(|inquiry| !inquiry.pages.iter().all(&is_open)) {
+            inquiry.pages.retain(&is_open);
+            inquiry.seen_ms = now_ms;
+        }
+    }
+
+    /// Opens the operator's own inquiry, and returns its id.
+    pub(crate) fn start(&mut self, subject: String, context: Context<'_>) -> Result<u64, Refusal> {
+        let target = Target { subject, workload: None };
+        let mut under_way = self.inquiries.iter().filter(|it| it.by_operator && !it.is_finished());
+        if let Some(inquiry) = under_way.find(|inquiry| inquiry.target == target) {
+            return Ok(inquiry.id);
+        }
+
+        let mut inquiry = self.new_inquiry(target, context).ok_or(Refusal::UnknownSubject)?;
+        inquiry.by_operator = true;
+        if selection::choose(&inquiry, &context.settings.personas, context.node).is_empty() {
+            return Err(Refusal::NoPersona);
+        }
+
+        self.inquiries.retain(|earlier| !earlier.by_operator || earlier.target != inquiry.target);
+        self.inquiries.push(inquiry);
+        Ok(self.last_id)
+    }
+
+    fn new_inquiry(&mut self, target: Target, Context { node, now_ms, .. }: Context<'_>) -> Option<Inquiry> {
+        // Wrappers remember ids, so an id must not come back even if the ledger is lost.
+        self.last_id = now_ms.max(self.last_id.saturating_add(1));
+        Some(Inquiry {
+            id: self.last_id,
+            episode: selection::subject(node, &target.subject)?.episode.clone(),
+            target,
+            by_operator: false,
+            pages: BTreeSet::new(),
+            seen_ms: now_ms,
+            stage: Stage::Waiting,
+            stage_since_ms: now_ms,
+            asked_ms: None,
+            fingerprint: None,
+            pending: Vec::new(),
+            opinions: Vec::new(),
+        })
+    }
+
+    /// Takes an agent's report. It is ignored unless the inquiry waits for that persona.
+    pub(crate) fn report(&mut self, id: u64, persona: &str, progress: Progress, context: Context<'_>) {
+        let Some(index) = self.inquiries.iter().position(|inquiry| inquiry.id == id) else { return };
+        let inquiry = &mut self.inquiries[index];
+        let Some(member) = inquiry.pending.iter().find(|member| member.persona == persona).cloned() else { return };
+
+        match (inquiry.stage, progress) {
+            (Stage::Collecting, Progress::Collected { fingerprint }) => self.identify(index, fingerprint, context),
+            (Stage::Asking, Progress::Replied(Reply::OverLimit)) => replace(inquiry, member, context),
+            (Stage::Asking, Progress::Replied(reply))
+            | (Stage::Collecting, Progress::Replied(reply @ Reply::Failed { .. })) => inquiry.record(member, reply),
+            _ => {}
+        }
+    }
+
+    /// Decides whether an inquiry's fault is known, or else whether the models may be asked.
+    fn identify(&mut self, index: usize, fingerprint: u64, context: Context<'_>) {
+        let mut inquiry = self.inquiries.remove(index);
+        inquiry.fingerprint = Some(fingerprint);
+
+        if !inquiry.by_operator {
+            // A target has one fault at a time, so all its open pages are now about this one.
+            for earlier in self.inquiries.iter_mut().filter(|earlier| earlier.target == inquiry.target) {
+                inquiry.pages.append(&mut earlier.pages);
+            }
+
+            let is_same = |it: &Inquiry| it.target == inquiry.target && it.fingerprint == inquiry.fingerprint;
+            if let Some(known) = self.inquiries.iter().position(|it| is_same(it) && it.was_asked() && !it.by_operator) {
+                let known = self.inquiries.remove(known);
+                let Inquiry { pages, episode, seen_ms, .. } = inquiry;
+                return self.inquiries.push(Inquiry { pages, episode, seen_ms, ..known });
+            }
+        }
+
+        let stage = self.usage.admit(&inquiry, context);
+        inquiry.enter(stage, context.now_ms);
+        inquiry.asked_ms = (stage == Stage::Asking).then_some(context.now_ms);
+        self.inquiries.push(inquiry);
+    }
+
+    /// Finishes, forgets and starts the inquiries that are due.
+    pub(crate) fn advance(&mut self, context: Context<'_>) {
+        for inquiry in self.inquiries.iter_mut().filter(|inquiry| inquiry.is_running()) {
+            finish_if_due(inquiry, context);
+        }
+        self.forget(context.now_ms);
+
+        for index in 0..self.inquiries.len() {
+            if self.has_turn(&self.inquiries[index]) {
+                assign(&mut self.inquiries[index], context);
+            }
+        }
+    }
+
+    /// A wrapper keeps one question per subject, so the workloads of a k3s take turns.
+    fn has_turn(&self, inquiry: &Inquiry) -> bool {
+        let running: Vec<_> = self.inquiries.iter().filter(|other| other.is_running()).collect();
+        inquiry.stage == Stage::Waiting
+            && running.len() < MAX_RUNNING
+            && running.iter().all(|other| other.target.subject != inquiry.target.subject)
+    }
+
+    fn forget(&mut self, now_ms: u64) {
+        self.inquiries.retain(|inquiry| {
+            let is_recent = now_ms.abs_diff(inquiry.seen_ms) < DAY_MS;
+            !inquiry.pages.is_empty() || (is_recent && (inquiry.by_operator || inquiry.asked_ms.is_some()))
+        });
+
+        while self.inquiries.len() > MAX_INQUIRIES {
+            let value = |it: &Inquiry| (it.is_running(), it.by_operator || it.was_asked(), it.seen_ms);
+            let least = self.inquiries.iter().min_by_key(|inquiry| value(inquiry)).map(|inquiry| inquiry.id);
+            self.inquiries.retain(|inquiry| Some(inquiry.id) != least);
+        }
+    }
+}
+
+/// The time in the current stage. A clock that was set back counts too, so that no inquiry gets stuck.
+fn elapsed(inquiry: &Inquiry, now_ms: u64) -> Duration {
+    Duration::from_millis(now_ms.abs_diff(inquiry.stage_since_ms))
+}
+
+fn assign(inquiry: &mut Inquiry, Context { settings, node, now_ms }: Context<'_>) {
+    let chosen = selection::choose(inquiry, &settings.personas, node);
+    let is_complete = chosen.iter().filter(|(fitness, _)| *fitness != Fitness::Untried).count() == VENDORS;
+    let may_improve = !is_complete && selection::is_settling(&settings.personas, node);
+    let should_wait = chosen.is_empty() || (may_improve && elapsed(inquiry, now_ms) < SETTLE_LIMIT);
+    if should_wait && !inquiry.by_operator {
+        return;
+    }
+
+    inquiry.pending = chosen.into_iter().map(|(_, member)| member).collect();
+    inquiry.enter(Stage::Collecting, now_ms);
+}
+
+/// Asks another persona instead of one that has reached its own daily limit.
+fn replace(inquiry: &mut Inquiry, member: Member, Context { settings, node, now_ms }: Context<'_>) {
+    inquiry.record(member, Reply::OverLimit);
+
+    let others = selection::choose(inquiry, &settings.personas, node);
+    inquiry.pending.extend(others.into_iter().map(|(_, member)| member));
+    inquiry.enter(Stage::Asking, now_ms);
+}
+
+fn finish_if_due(inquiry: &mut Inquiry, Context { settings, now_ms, .. }: Context<'_>) {
+    let limit = if inquiry.stage == Stage::Asking { settings.time_limit + REPORT_LIMIT } else { COLLECT_LIMIT };
+    if elapsed(inquiry, now_ms) >= limit {
+        for member in inquiry.pending.clone() {
+            let why = format!("its agent did not report within {} s", limit.as_secs());
+            inquiry.record(member, Reply::Failed { why });
+        }
+    }
+
+    if inquiry.pending.is_empty() {
+        inquiry.enter(Stage::Done, now_ms);
+    }
+}

@@ -1,0 +1,103 @@
+//! Decides which pages lead to a question, and which personas get it. Pure.
+
+use crate::inquiry::{Inquiry, Member, Target};
+use std::collections::BTreeSet;
+use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::wire::v1::SubjectView;
+use zeta_bft_paging::notice::Topic;
+use zeta_bft_status::causes::Cause;
+use zeta_bft_status::health::{self, FirstTick, Health};
+use zeta_bft_status::opinion::Reply;
+use zeta_bft_status::overview::Overview;
+use zeta_bft_status::problems::{Kind, Severity};
+use zeta_bft_status::wording::is_fleet_hold;
+
+/// How many vendors are asked.
+pub(crate) const VENDORS: usize = 2;
+
+/// How likely a persona's model is to answer, best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fitness {
+    Healthy,
+    /// It is healthy, but has a warning, such as ticks that often fail.
+    Troubled,
+    /// Its wrapper answers, but has not finished a tick. A reserve of the guard posts can stay so.
+    Untried,
+}
+
+pub(crate) fn subject<'a>(node: &'a Overview, name: &str) -> Option<&'a SubjectView> {
+    node.view.subjects.iter().find(|subject| subject.name == name)
+}
+
+/// The failing subject or workload that a page is about. `None` if the page needs no diagnosis.
+pub(crate) fn target_of(page: &Topic, node: &Overview) -> Option<Target> {
+    let cause = Cause::from_word(&page.cause)?;
+    if cause == Cause::Workload {
+        let problem = node.problems.iter().find(|it| it.kind == Kind::Workload && it.key == page.reason)?;
+        return Some(Target { subject: problem.subject.clone()?, workload: page.reason.clone() });
+    }
+
+    let subject = subject(node, page.subject.as_ref()?)?;
+    let found = health::assess(&node.view, subject);
+    let reasons = [page.reason.as_deref().and_then(Reason::from_word), found.reason];
+    if reasons.iter().flatten().any(|reason| matches!(reason, Reason::Quota | Reason::Auth)) {
+        return None;
+    }
+
+    let is_failing = match cause {
+        // These prove a fault, even if the subject is up between two crashes.
+        Cause::Failing | Cause::StillDown | Cause::CrashLoop | Cause::WantsHuman | Cause::Environment => true,
+        Cause::LadderPage | Cause::LadderSpent | Cause::BudgetSpent | Cause::ApprovalWanted | Cause::TicksFail => true,
+        Cause::CopiedAside | Cause::LeftStopped => true,
+        // These are about the means of watching the subject.
+        Cause::Credential | Cause::CheckFails | Cause::Equivocation => false,
+        _ => matches!(found.health, Health::Failing | Health::Blocked),
+    };
+    is_failing.then(|| Target { subject: subject.name.clone(), workload: None })
+}
+
+/// The personas that `inquiry` still needs, each of another vendor. There may be too few.
+pub(crate) fn choose(inquiry: &Inquiry, allowed: &[PersonaId], node: &Overview) -> Vec<(Fitness, Member)> {
+    let replied = inquiry.opinions.iter().filter(|opinion| opinion.reply != Reply::OverLimit);
+    let mut vendors: BTreeSet<_> = replied.map(|opinion| opinion.vendor.clone()).collect();
+    vendors.extend(inquiry.pending.iter().map(|member| member.vendor.clone()));
+    let wanted = VENDORS.saturating_sub(vendors.len());
+    vendors.extend(subject(node, &inquiry.target.subject).and_then(|failing| failing.vendor.clone()));
+
+    let unasked = allowed.iter().filter(|name| inquiry.opinions.iter().all(|it| it.persona != name.as_str()));
+    let free = unasked.filter(|name| !is_held(name.as_str(), inquiry, node));
+    let mut candidates: Vec<_> = free.filter_map(|name| candidate(name.as_str(), node)).collect();
+
+    candidates.sort_by_key(|(fitness, _)| *fitness);
+    candidates.retain(|(_, member)| vendors.insert(member.vendor.clone()));
+    candidates.truncate(wanted);
+    candidates
+}
+
+/// Whether a better choice may be possible in a moment, because the warden or a persona has only just started.
+pub(crate) fn is_settling(allowed: &[PersonaId], node: &Overview) -> bool {
+    let mut personas = allowed.iter().filter_map(|name| subject(node, name.as_str()));
+    node.is_starting() || personas.any(|persona| health::assess(&node.view, persona).health == Health::Unknown)
+}
+
+/// A hold on the whole node does not stop the operator's own question.
+fn is_held(persona: &str, inquiry: &Inquiry, node: &Overview) -> bool {
+    let mut holds = node.view.holds.iter().filter(|hold| !is_fleet_hold(hold));
+    holds.any(|hold| hold.subject.as_ref().map_or(!inquiry.by_operator, |held| held == persona))
+}
+
+fn candidate(persona: &str, node: &Overview) -> Option<(Fitness, Member)> {
+    let agent = node.view.personas.iter().find(|agent| agent.persona == persona && health::can_vote(agent))?;
+    let found = health::assess(&node.view, subject(node, persona)?);
+    let has_warning =
+        node.problems.iter().any(|it| it.subject.as_deref() == Some(persona) && it.severity > Severity::Notice);
+
+    let fitness = match (found.health, found.first_tick) {
+        (Health::Ok, _) if has_warning => Fitness::Troubled,
+        (Health::Ok, _) => Fitness::Healthy,
+        (_, Some(FirstTick::Running)) => Fitness::Untried,
+        _ => return None,
+    };
+    Some((fitness, Member { persona: agent.persona.clone(), vendor: agent.vendor.clone() }))
+}

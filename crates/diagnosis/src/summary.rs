@@ -1,0 +1,199 @@
+//! An inquiry as the operator sees it: in `explain`, on the status page and in a page.
+
+use crate::inquiry::{Inquiry, Stage};
+use crate::ledger::{DAY_MS, Ledger, Refusal};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use zeta_bft_paging::notice::{SEPARATOR, time};
+use zeta_bft_status::opinion::{self, Diagnosis, Opinion, Reply};
+use zeta_bft_untrusted as untrusted;
+
+/// The most bytes of one quoted text in a page. Two whole answers then fit into Discord's 2,000 characters.
+const MAX_PAGE_FIELD: usize = 320;
+/// How long the answer to the operator's own question counts as current.
+const OPERATOR_CURRENT_MS: u64 = 3600 * 1000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    Waiting,
+    Asking,
+    Done,
+    NotAsked,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    pub id: u64,
+    pub subject: String,
+    pub workload: Option<String>,
+    pub episode: String,
+    by_operator: bool,
+    /// Whether a page about this fault is unresolved.
+    page_open: bool,
+    pub state: State,
+    /// Why there are no answers, or none yet.
+    pub note: Option<String>,
+    pub asked_ms: Option<u64>,
+    /// When the fault last paged or was resolved, or the operator asked, in Unix milliseconds.
+    seen_ms: u64,
+    pub opinions: Vec<Opinion>,
+}
+
+/// The inquiries that are worth showing, oldest first: the latest about each target, and those that explain an open page.
+pub(crate) fn of_ledger(ledger: &Ledger) -> Vec<Summary> {
+    let all = ledger.inquiries();
+    let is_shown = |(index, inquiry): &(usize, &Inquiry)| {
+        let is_latest = all[index + 1..].iter().all(|later| later.target != inquiry.target || later.by_operator);
+        is_latest || inquiry.by_operator || (inquiry.was_asked() && !inquiry.pages.is_empty())
+    };
+    all.iter().enumerate().filter(is_shown).map(|(_, inquiry)| Summary::new(inquiry)).collect()
+}
+
+impl Summary {
+    pub(crate) fn new(inquiry: &Inquiry) -> Self {
+        let (state, note) = state_of(inquiry);
+        // No model may see another's answer before it has given its own.
+        let opinions = if inquiry.stage == Stage::Done { &inquiry.opinions[..] } else { &[] };
+
+        Self {
+            id: inquiry.id,
+            subject: inquiry.target.subject.clone(),
+            workload: inquiry.target.workload.clone(),
+            episode: inquiry.episode.clone(),
+            by_operator: inquiry.by_operator,
+            page_open: !inquiry.pages.is_empty(),
+            state,
+            note,
+            asked_ms: inquiry.asked_ms,
+            seen_ms: inquiry.seen_ms,
+            opinions: opinions.to_vec(),
+        }
+    }
+
+    #[must_use]
+    pub(crate) fn without_quotes(mut self) -> Self {
+        diagnoses(&mut self.opinions).for_each(|found| found.evidence.clear());
+        self
+    }
+
+    pub fn has_answer(&self) -> bool {
+        self.opinions.iter().any(|opinion| opinion.reply.is_valid())
+    }
+
+    fn asked_at(&self) -> Option<String> {
+        self.asked_ms.map(|ms| time(ms / 1000 * 1000))
+    }
+
+    /// Whether it is about the subject's present state.
+    pub fn is_current(&self, now_ms: u64) -> bool {
+        self.page_open || (self.by_operator && now_ms.abs_diff(self.seen_ms) < OPERATOR_CURRENT_MS)
+    }
+
+    pub(crate) fn has_expired(&self, now_ms: u64) -> bool {
+        !self.page_open && now_ms.abs_diff(self.seen_ms) >= DAY_MS
+    }
+
+    pub fn title(&self) -> String {
+        let target = self.workload.as_ref().unwrap_or(&self.subject);
+        let earlier = if self.page_open || self.by_operator { "" } else { "an earlier fault of " };
+        let by = if self.by_operator { " by the operator" } else { "" };
+        let asked = self.asked_at().map(|at| format!(", asked{by} at {at}")).unwrap_or_default();
+        format!("Diagnosis of {earlier}{target}{asked}")
+    }
+
+    /// The lines under the title.
+    pub fn lines(&self) -> Vec<String> {
+        if let Some(note) = &self.note {
+            return vec![note.clone()];
+        }
+
+        let mut lines = opinion::render_with_quotes(&self.opinions);
+        if self.opinions.iter().filter_map(|it| it.reply.diagnosis()).any(|found| found.evidence.is_empty()) {
+            lines.push(format!("For the quotes, run `zeta-bft explain {}` as root", self.subject));
+        }
+        lines
+    }
+
+    /// The answers as fields of a page, without their quotes. `None` if there is no valid answer.
+    pub(crate) fn page_text(&self) -> Option<String> {
+        let asked_at = self.asked_at().filter(|_| self.has_answer())?;
+
+        let mut opinions = self.opinions.clone();
+        opinions.retain(|opinion| opinion.reply != Reply::OverLimit);
+        for found in diagnoses(&mut opinions) {
+            shorten(&mut found.cause);
+            shorten(&mut found.next_step);
+        }
+
+        let mut fields = opinion::render(&opinions);
+        fields.push(format!("Asked at {asked_at}; for the quotes, run `zeta-bft explain {}`", self.subject));
+        Some(fields.join(SEPARATOR))
+    }
+
+    /// An entry of `diagnoses` in `explain --json`.
+    pub fn to_json(&self) -> Value {
+        let replies =
+            |valid| Value::from_iter(self.opinions.iter().filter(|it| it.reply.is_valid() == valid).map(opinion_json));
+        json!({
+            "model_output": true,
+            "workload": self.workload,
+            "by_operator": self.by_operator,
+            "page_open": self.page_open,
+            "state": self.state,
+            "note": self.note,
+            "asked_at": self.asked_at(),
+            "same_evidence": opinion::same_evidence(&self.opinions),
+            "answers": replies(true),
+            "no_answer": replies(false),
+        })
+    }
+}
+
+fn diagnoses(opinions: &mut [Opinion]) -> impl Iterator<Item = &mut Diagnosis> {
+    opinions.iter_mut().filter_map(|opinion| match &mut opinion.reply {
+        Reply::Diagnosed(found) => Some(found),
+        _ => None,
+    })
+}
+
+/// Shortens a model's text until it fits into a page once it is quoted.
+fn shorten(text: &mut String) {
+    while untrusted::quoted(text).len() > MAX_PAGE_FIELD {
+        text.truncate(text.floor_char_boundary(text.len() * 9 / 10));
+        text.push('…');
+    }
+}
+
+fn state_of(inquiry: &Inquiry) -> (State, Option<String>) {
+    let subject = &inquiry.target.subject;
+    let pending = Vec::from_iter(inquiry.pending.iter().map(|member| member.persona.as_str())).join(" and ");
+    let over_limit =
+        |limit: String| format!("Not asked: {limit}. To ask anyway, run `zeta-bft explain {subject} --ask`.");
+
+    let (state, note) = match inquiry.stage {
+        Stage::Waiting => (State::Waiting, "Waiting until a healthy persona of another vendor is free.".to_owned()),
+        Stage::Collecting => (State::Waiting, "Collecting the evidence.".to_owned()),
+        Stage::Asking => (State::Asking, format!("Waiting for {pending} to answer.")),
+        Stage::Done if inquiry.opinions.is_empty() => (State::NotAsked, format!("Not asked: {}.", Refusal::NoPersona)),
+        Stage::Done => return (State::Done, None),
+        Stage::NodeLimit(limit) => {
+            (State::NotAsked, over_limit(format!("the daily limit is reached (per_day = {limit})")))
+        }
+        Stage::SubjectLimit(limit) => {
+            let about = if inquiry.target.workload.is_some() { "workloads" } else { subject };
+            (State::NotAsked, over_limit(format!("the daily limit of {limit} questions about {about} is reached")))
+        }
+    };
+    (state, Some(note))
+}
+
+fn opinion_json(opinion: &Opinion) -> Value {
+    let mut json = json!(opinion);
+    match opinion.reply {
+        Reply::Unknown => json["cause"] = json!("unknown"),
+        Reply::OverLimit => json["why"] = json!("its daily limit is reached"),
+        Reply::Diagnosed(_) | Reply::Dropped { .. } | Reply::Failed { .. } => {}
+    }
+    json
+}

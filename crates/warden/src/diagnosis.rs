@@ -1,0 +1,87 @@
+//! `DiagnosisService`, and the start of the task behind it. Nothing here gives the protocol core an input.
+
+use super::inspect_socket::Committee;
+use super::mailbox::{Mailbox, Stopping};
+use super::runbooks::Callers;
+use super::settings::Settings;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+use zeta_bft_diagnosis::coordinator::{Coordinator, Input};
+use zeta_bft_net::diagnosis_v1 as v1;
+use zeta_bft_net::diagnosis_v1::diagnosis_service_server::{DiagnosisService, DiagnosisServiceServer};
+use zeta_bft_net::grpc::server::peer;
+use zeta_bft_paging::pager::Pager;
+
+pub(super) use zeta_bft_net::diagnosis_v1::diagnosis_service_server::SERVICE_NAME as NAME;
+
+const MAX_REPORT: usize = 16 * 1024;
+
+/// Starts the coordinator if there is a `[diagnosis]` table. Otherwise the returned channel is closed.
+pub(super) fn start(
+    node: &Settings,
+    committee: Committee,
+    mailbox: Mailbox,
+    pager: Pager,
+    tasks: &mut JoinSet<()>,
+) -> mpsc::UnboundedSender<Input> {
+    let (sender, inputs) = mpsc::unbounded_channel();
+    let Some(settings) = node.diagnosis.clone() else {
+        zeta_bft_diagnosis::store::withdraw(&node.paths);
+        return sender;
+    };
+
+    let overview = move || {
+        let committee = committee.clone();
+        let mailbox = mailbox.clone();
+        let tracker = mailbox.tracker.clone();
+        async move { mailbox.look(move |facts| committee.overview(facts, &tracker, None)).await.ok() }
+    };
+    tasks.spawn(Coordinator { paths: node.paths.clone(), settings, pager, inputs }.run(overview));
+    sender
+}
+
+struct DiagnosisSocket {
+    callers: Callers,
+    coordinator: mpsc::UnboundedSender<Input>,
+}
+
+pub(super) fn add_to(routes: Routes, coordinator: &mpsc::UnboundedSender<Input>, callers: Callers) -> Routes {
+    let service = DiagnosisServiceServer::new(DiagnosisSocket { callers, coordinator: coordinator.clone() });
+    routes.add_service(service.max_decoding_message_size(MAX_REPORT))
+}
+
+impl DiagnosisSocket {
+    fn send(&self, input: Input) -> Result<(), Status> {
+        self.coordinator.send(input).map_err(|_| Status::unimplemented("the warden runs without [diagnosis]"))
+    }
+}
+
+#[tonic::async_trait]
+impl DiagnosisService for DiagnosisSocket {
+    async fn report(&self, request: Request<v1::ReportRequest>) -> Result<Response<v1::ReportResponse>, Status> {
+        let peer = peer(&request)?;
+        if !self.callers.admit_agent(peer.uid) {
+            return Err(Status::permission_denied(format!("uid {} is not an agent, or reports too often", peer.uid)));
+        }
+
+        let v1::ReportRequest { id, progress } = request.into_inner();
+        let progress = serde_json::from_str(&progress).map_err(|_| Status::invalid_argument("malformed report"))?;
+        self.send(Input::Report { pid: peer.pid, id, progress })?;
+        Ok(Response::new(v1::ReportResponse {}))
+    }
+
+    async fn start(&self, request: Request<v1::StartRequest>) -> Result<Response<v1::StartResponse>, Status> {
+        let Callers::Operator(obeyed) = &self.callers else {
+            return Err(Status::permission_denied("a question needs the operator socket"));
+        };
+        obeyed.check(peer(&request)?)?;
+
+        let (reply, replied) = oneshot::channel();
+        self.send(Input::Start { subject: request.into_inner().subject, reply })?;
+        let started = replied.await.map_err(|_| Stopping)?;
+        let id = started.map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;
+        Ok(Response::new(v1::StartResponse { id }))
+    }
+}

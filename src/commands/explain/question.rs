@@ -1,0 +1,81 @@
+//! `zeta-bft explain SUBJECT --ask`
+
+use super::diagnoses::block;
+use crate::commands::ask::{ORDER_PATIENCE, Silence, answer, block_on, json_line, print, within};
+use crate::commands::error::Failure;
+use std::process::ExitCode;
+use std::time::Duration;
+use tonic::Code;
+use zeta_bft_cli::terminal::Terminal;
+use zeta_bft_diagnosis::store;
+use zeta_bft_diagnosis::summary::{State, Summary};
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_net::diagnosis_v1::StartRequest;
+use zeta_bft_net::diagnosis_v1::diagnosis_service_client::DiagnosisServiceClient;
+use zeta_bft_net::grpc::client::connect_quietly;
+use zeta_bft_settings::platform::platform;
+
+const POLL: Duration = Duration::from_millis(250);
+/// How long to wait beyond the models' time limit, for the evidence and for earlier questions.
+const EXTRA_WAIT: Duration = Duration::from_mins(5);
+
+pub(super) fn run(paths: &Paths, subject: &str, json: bool) -> Result<ExitCode, Failure> {
+    let settings = zeta_bft_config::load(paths).map_err(|error| Failure::new(error).code(3))?;
+    let Some(diagnosis) = settings.diagnosis else {
+        let hint = format!("{}; see docs/diagnosis.md", platform().add_table("diagnosis", paths.node_toml()));
+        return Err(Failure::new("diagnosis is off by default, because it sends logs to the vendors").hint(hint));
+    };
+
+    let id = block_on(async { within(ORDER_PATIENCE, start(paths, subject)).await.map_err(failure) })?;
+    let summary = wait(paths, id, diagnosis.time_limit + EXTRA_WAIT, !json).ok_or_else(|| {
+        let hint = format!("check `zeta-bft status`; late answers appear in `zeta-bft explain {subject}`");
+        Failure::new("the warden has not published the answers").hint(hint).code(3)
+    })?;
+
+    if json {
+        print(&json_line(&serde_json::json!({ "diagnoses": [summary.to_json()] }))?)?;
+    } else {
+        print(&block(&summary.title(), &summary.lines(), Terminal::stdout()))?;
+    }
+    Ok(if summary.has_answer() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+async fn start(paths: &Paths, subject: &str) -> Result<u64, Silence> {
+    let mut client = DiagnosisServiceClient::new(connect_quietly(&paths.operator_socket()).await?.channel);
+    Ok(answer(client.start(StartRequest { subject: subject.to_owned() }).await)?.id)
+}
+
+fn failure(silence: Silence) -> Failure {
+    match &silence {
+        Silence::Refused(status) if status.code() == Code::Unimplemented => {
+            Failure::new("the running warden has not loaded [diagnosis]").hint("run `zeta-bft apply`")
+        }
+        Silence::Refused(status) if status.code() == Code::FailedPrecondition => {
+            Failure::new(silence).hint("see `zeta-bft status` and `zeta-bft check-config`")
+        }
+        _ => silence.into_failure(),
+    }
+}
+
+/// Waits until the question `id` is finished. Gives up after `limit`, or soon if the warden no longer lists it.
+fn wait(paths: &Paths, id: u64, limit: Duration, shows_progress: bool) -> Option<Summary> {
+    let deadline = clock::now() + limit;
+    let mut listed_at = clock::now();
+    let mut shown = None;
+
+    while clock::now() < deadline.min(listed_at + ORDER_PATIENCE) {
+        std::thread::sleep(POLL);
+        let Some(summary) = store::read(paths).into_iter().find(|summary| summary.id == id) else { continue };
+        if matches!(summary.state, State::Done | State::NotAsked) {
+            return Some(summary);
+        }
+
+        listed_at = clock::now();
+        if shows_progress && shown != summary.note {
+            shown = summary.note;
+            complain!("{}", shown.as_deref().unwrap_or_default());
+        }
+    }
+    None
+}
