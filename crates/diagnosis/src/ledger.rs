@@ -3,7 +3,7 @@
 //! * Every page about a fault opens an inquiry, unless one about that target is under way.
 //! * If the evidence has the fingerprint of an earlier inquiry, the page joins that one, and no model is asked.
 //! * Otherwise the question counts towards the day's limits. The operator's own question counts, but is never refused.
-//! * A fault is forgotten a day after its last page was resolved.
+//! * A fault is forgotten a day after its last page was resolved, or after an hour if it got no valid answer.
 
 #[cfg(test)]
 mod tests;
@@ -19,7 +19,8 @@ use zeta_bft_paging::notice::Topic;
 use zeta_bft_status::opinion::Reply;
 use zeta_bft_status::overview::Overview;
 
-pub(crate) const DAY_MS: u64 = 24 * 3600 * 1000;
+const HOUR_MS: u64 = 3600 * 1000;
+pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
 /// How long an inquiry waits for personas whose health is not known yet.
 const SETTLE_LIMIT: Duration = Duration::from_secs(20);
 const COLLECT_LIMIT: Duration = Duration::from_secs(90);
@@ -220,7 +221,7 @@ impl Ledger {
         }
     }
 
-    /// A wrapper keeps one question per subject, so the workloads of a k3s take turns.
+    /// The workloads of a k3s take turns, so that they cannot hold up every other subject.
     fn has_turn(&self, inquiry: &Inquiry) -> bool {
         let running: Vec<_> = self.inquiries.iter().filter(|other| other.is_running()).collect();
         inquiry.stage == Stage::Waiting
@@ -230,7 +231,8 @@ impl Ledger {
 
     fn forget(&mut self, now_ms: u64) {
         self.inquiries.retain(|inquiry| {
-            let is_recent = now_ms.abs_diff(inquiry.seen_ms) < DAY_MS;
+            let has_answer = inquiry.opinions.iter().any(|opinion| opinion.reply.is_valid());
+            let is_recent = now_ms.abs_diff(inquiry.seen_ms) < if has_answer { DAY_MS } else { HOUR_MS };
             !inquiry.pages.is_empty() || (is_recent && (inquiry.by_operator || inquiry.asked_ms.is_some()))
         });
 

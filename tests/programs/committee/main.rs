@@ -5,6 +5,7 @@
 mod advice;
 mod budgets;
 mod changes;
+mod diagnosis;
 mod doctor;
 mod drill;
 mod edits;

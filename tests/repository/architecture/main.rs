@@ -138,6 +138,7 @@ fn the_warden_opens_no_connection_and_starts_no_process() {
     let warden = all_sources(&[
         "crates/warden/src",
         "crates/status/src",
+        "crates/diagnosis/src",
         "crates/paging/src/pager",
         "crates/paging/src/pager.rs",
         "crates/paging/src/courier.rs",

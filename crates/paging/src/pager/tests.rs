@@ -265,3 +265,42 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_fault_with_several_pages_gets_one_update_and_none_once_it_is_resolved() {
+    let mut alerts = Alerts::new(HOUR);
+    let [first, second] = ["failing", "crash_loop"].map(Topic::of_node);
+    let both = [first.clone(), second.clone()].into();
+    alerts.raise(at(0), 0, first.clone(), "t", false);
+    alerts.raise(at(1), 1, second.clone(), "t", false);
+
+    assert_eq!(alerts.set_diagnosis(&both, Some("d")).unwrap().topic, second);
+    assert_eq!(alerts.set_diagnosis(&both, Some("d")), None);
+    assert_eq!(alerts.raise(at(2), 2, first.clone(), "t", false).diagnosis.unwrap(), "d");
+    assert_eq!(alerts.upkeep(at(400)).iter().filter(|refresh| refresh.diagnosis.is_some()).count(), 2);
+
+    alerts.end(at(401), 401, &first);
+    alerts.end(at(401), 401, &second);
+    assert_eq!(alerts.set_diagnosis(&both, Some("late")), None);
+    assert_eq!(alerts.raise(at(402), 402, first, "t", false).diagnosis, None);
+}
+
+#[test]
+fn an_update_waits_for_its_page_and_gives_way_to_the_resolved_notice() {
+    let mut queue = Queue::default();
+    queue.push(0, &page("a"), &[Webhook]);
+    queue.push_update(0, &Message { diagnosis: Some("d".into()), ..page("a") }, &[Webhook]);
+
+    let first = queue.take_due(at(0)).unwrap();
+    assert_eq!((first.is_update, &first.diagnosis), (false, &None));
+    queue.finish(at(0), 0, &first, Err(Undelivered { why: "404".into(), retry: Retry::Rejected }));
+    assert_eq!(queue.take_due(at(1)), None);
+    assert_eq!(queue.take_due(at(10)).unwrap(), first);
+    queue.finish(at(10), 0, &first, Ok(()));
+
+    let update = queue.take_due(at(10)).unwrap();
+    assert!(update.is_update && update.id != first.id);
+    queue.finish(at(10), 0, &update, Err("503".into()));
+    queue.push(0, &resolved("a"), &[Webhook]);
+    assert_eq!(queue.take_due(at(10)).unwrap().status(), "resolved");
+}

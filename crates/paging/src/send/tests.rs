@@ -117,3 +117,20 @@ proptest! {
         prop_assert!(discord.len() <= 2000 && discord.matches('`').count() == 6 && !discord.contains("@here"));
     }
 }
+
+#[test]
+fn an_update_keeps_the_whole_diagnosis_and_the_incidents_identity() {
+    let diagnosis = "d".repeat(1800);
+    for destination in [Ntfy, Slack, Discord, Telegram, PagerDuty, Destination::Webhook, Destination::Alertmanager(0)] {
+        let page = Notice::once(destination, "failing", &"t".repeat(5000), 5);
+        let repeat = Notice { id: 6, diagnosis: Some(diagnosis.clone()), ..page.clone() };
+        let update = body(&Notice { is_update: true, ..repeat.clone() });
+
+        assert!(update.to_string().contains(&diagnosis), "{destination}");
+        for pointer in ["/dedup_key", "/payload/summary", "/0/labels", "/0/startsAt", "/version", "/started_at"] {
+            assert_eq!(update.pointer(pointer), body(&page).pointer(pointer), "{destination}");
+        }
+        assert!(update["content"].as_str().is_none_or(|discord| discord.len() <= 2000));
+        assert_eq!(body(&repeat).to_string().contains(&diagnosis), destination.replaces_text());
+    }
+}
