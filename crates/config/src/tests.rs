@@ -1,6 +1,7 @@
 //! Shared fixtures for the configuration tests.
 
 mod complaints;
+mod diagnosis;
 mod files;
 mod k3s;
 mod never;

@@ -205,6 +205,7 @@ fn every_nix_option_reaches_the_parsed_settings() {
     assert_eq!((settings.f, settings.q, settings.policy.mode), (1, 3, Mode::Act));
     assert_eq!(settings.cluster.to_string(), "home");
     assert!(node.node_toml().contains("page_severities"));
+    assert!(node.node_toml().contains("time_limit"));
     assert_eq!(settings.warden_metrics.port(), 9999);
     assert_eq!(strings(&node.0["sockets"]["zeta-bft-warden"]["listenStreams"]), ["127.0.0.1:9999"]);
     let of = |name: &str| &settings.personas[&PersonaId::new(name).unwrap()];
