@@ -1,5 +1,9 @@
 //! `zeta-bft diagnose`: explains a failure from a log on standard input.
 
+mod cases;
+mod models;
+mod score;
+
 use super::ask::{PATIENCE, block_on, print};
 use crate::commands::error::Failure;
 use std::io::IsTerminal as _;
@@ -54,6 +58,7 @@ enum Program {
         #[arg(long)]
         json: bool,
     },
+    Score(score::Args),
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -76,7 +81,10 @@ struct Diagnosis<'a> {
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let Program::K3s { role, state, local, json } = args.program;
+    let (role, state, local, json) = match args.program {
+        Program::K3s { role, state, local, json } => (role, state, local, json),
+        Program::Score(ref args) => return score::run(args),
+    };
     if state == Some(State::CutOff) && matches!(role, Some(RoleArg::Server)) {
         return Err(
             Failure::new("only an agent can be in the state cut-off").hint("use `--state unready` for a server")

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::wire::Proto;
+use zeta_bft_host::files::is_installed;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, files};
 use zeta_bft_journal::JournalError;
@@ -136,14 +137,6 @@ fn commands_of(node_toml: &str) -> String {
         options.retain(|name, _| matches!(name, "command" | "harness" | "tick_interval"));
     }
     format!("# Written by `zeta-bft up --vendor-clis`, for one run.\n{kept}")
-}
-
-/// Whether a program is found on the `PATH`, as a tick would find it.
-fn is_installed(program: &str) -> bool {
-    let executable = |path: PathBuf| {
-        std::fs::metadata(path).is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
-    };
-    std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|dir| executable(dir.join(program))))
 }
 
 fn fits_sockets(paths: &Paths, settings: &Settings) -> Result<(), UpError> {

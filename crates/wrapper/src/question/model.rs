@@ -75,6 +75,10 @@ impl Model {
         })
     }
 
+    pub fn name(&self) -> &PersonaId {
+        &self.name
+    }
+
     /// Asks which cause `evidence` shows, and checks the answer. Dropping the future kills the model's processes.
     pub async fn diagnose(&self, subject: &str, evidence: &str, limit: Duration) -> Opinion {
         let question = Question::Diagnosis { subject: subject.to_owned(), evidence: evidence.to_owned() };

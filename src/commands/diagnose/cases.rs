@@ -1,0 +1,156 @@
+//! Saved evidence with known causes, on which a model is scored. A case is the two files `NAME.txt` and `NAME.toml`.
+
+use regex::{Regex, RegexBuilder};
+use serde::Deserialize;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use zeta_bft_host::files;
+use zeta_bft_settings::toml_source::{self, Source};
+use zeta_bft_status::opinion::{MAX_EVIDENCE, Reply};
+
+const EVIDENCE: &str = "txt";
+const LABEL: &str = "toml";
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CaseError {
+    #[error("cannot read {}", .0.display())]
+    Unreadable(PathBuf, #[source] io::Error),
+    #[error("{} has no cases", .0.display())]
+    NoCases(PathBuf),
+    #[error("{0}")]
+    Syntax(String),
+    #[error("{}: {why}", file.display())]
+    Invalid { file: PathBuf, why: String },
+}
+
+#[derive(Debug)]
+pub(super) struct Case {
+    pub(super) name: String,
+    pub(super) evidence: String,
+    /// The true cause, for the reader of the results.
+    pub(super) cause: String,
+    must_match: Vec<Regex>,
+    must_not_match: Vec<Regex>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Label {
+    cause: String,
+    must_match: Vec<String>,
+    #[serde(default)]
+    must_not_match: Vec<String>,
+    #[serde(rename = "origin")]
+    _origin: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Grade {
+    Correct,
+    Wrong,
+    Unknown,
+    Dropped,
+    Failed,
+}
+
+impl Grade {
+    pub(super) const ALL: [Self; 5] = [Self::Correct, Self::Wrong, Self::Unknown, Self::Dropped, Self::Failed];
+
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Correct => "correct",
+            Self::Wrong => "wrong",
+            Self::Unknown => "unknown",
+            Self::Dropped => "dropped",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+/// Reads all cases in `directory`, ordered by name. Half a case is an error, because skipping it would change the score.
+pub(super) fn read(directory: &Path) -> Result<Vec<Case>, CaseError> {
+    let unreadable = |error| CaseError::Unreadable(directory.to_owned(), error);
+    let mut labels = BTreeSet::new();
+    for entry in directory.read_dir().map_err(unreadable)? {
+        let entry = entry.map_err(unreadable)?;
+        let path = entry.path();
+        let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
+        if !is_hidden && path.extension().is_some_and(|extension| extension == EVIDENCE || extension == LABEL) {
+            labels.insert(path.with_extension(LABEL));
+        }
+    }
+
+    if labels.is_empty() {
+        return Err(CaseError::NoCases(directory.to_owned()));
+    }
+    labels.iter().map(|label| Case::read(label)).collect()
+}
+
+impl Case {
+    fn read(file: &Path) -> Result<Self, CaseError> {
+        let source = Source { name: file.display().to_string(), text: read_text(file)? };
+        let label: Label = toml::from_str(&source.text)
+            .map_err(|error| CaseError::Syntax(toml_source::one_line(&toml_source::from_toml(&source, &error))))?;
+        if label.must_match.is_empty() {
+            return Err(invalid(file, "`must_match` is empty, so every answer would be correct"));
+        }
+
+        let compile =
+            |patterns: &[String]| patterns.iter().map(|text| pattern(file, text)).collect::<Result<Vec<_>, _>>();
+        Ok(Self {
+            name: file.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
+            evidence: read_text(&file.with_extension(EVIDENCE))?,
+            cause: label.cause,
+            must_match: compile(&label.must_match)?,
+            must_not_match: compile(&label.must_not_match)?,
+        })
+    }
+
+    /// Judges only the answer's cause, so that quoting the right line is not enough.
+    pub(super) fn grade(&self, reply: &Reply) -> Grade {
+        match reply {
+            Reply::Diagnosed(diagnosis) => {
+                let matches = |pattern: &Regex| pattern.is_match(&diagnosis.cause);
+                let is_correct = self.must_match.iter().all(matches) && !self.must_not_match.iter().any(matches);
+                if is_correct { Grade::Correct } else { Grade::Wrong }
+            }
+            Reply::Unknown => Grade::Unknown,
+            Reply::Dropped { .. } => Grade::Dropped,
+            Reply::Failed { .. } | Reply::OverLimit => Grade::Failed,
+        }
+    }
+}
+
+fn pattern(file: &Path, text: &str) -> Result<Regex, CaseError> {
+    // In a TOML string with double quotes, `\b` is a backspace.
+    if text.contains(char::is_control) {
+        return Err(invalid(file, &format!("the pattern {text:?} has a control character; put it in single quotes")));
+    }
+
+    match RegexBuilder::new(text).case_insensitive(true).build() {
+        Ok(regex) if regex.is_match("") => {
+            Err(invalid(file, &format!("the pattern {text:?} matches even an empty answer")))
+        }
+        Ok(regex) => Ok(regex),
+        Err(error) => Err(invalid(file, &error.to_string())),
+    }
+}
+
+fn read_text(file: &Path) -> Result<String, CaseError> {
+    let text =
+        files::read_text(file, MAX_EVIDENCE as u64).map_err(|error| CaseError::Unreadable(file.to_owned(), error))?;
+    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+
+    if text.contains('\0') {
+        return Err(invalid(file, "it has NUL bytes; save it as UTF-8 text"));
+    }
+    if text.trim().is_empty() {
+        return Err(invalid(file, "it is empty"));
+    }
+    Ok(text)
+}
+
+fn invalid(file: &Path, why: &str) -> CaseError {
+    CaseError::Invalid { file: file.to_owned(), why: why.to_owned() }
+}
