@@ -141,6 +141,8 @@ pub(crate) fn look(data: &[u8]) {
         let mut sample = Sample {
             conditions: None,
             cut_off: None,
+            lost_link: None,
+            etcd: None,
             levels: None,
             runtime: None,
             at,

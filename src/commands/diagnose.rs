@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::Role;
 use zeta_bft_k3s::classify;
+use zeta_bft_k3s::datastore;
 use zeta_bft_k3s::diagnose::{Scene, State, diagnose};
 use zeta_bft_k3s::log::input;
 use zeta_bft_k3s::options::K3sConfig;
@@ -109,11 +110,21 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let scene = Scene::infer(role, state, &log);
     let Scene { role, state, .. } = scene;
 
-    let finding = diagnose(&K3sConfig::new(role), state, &log.runs);
+    let mut finding = diagnose(&K3sConfig::new(role), state, &log.runs);
+    if local {
+        datastore::advise_from_local_files(&mut finding);
+    }
+
+    let mut minor_lines = log.runs.iter().filter_map(|run| run.log.minor.as_ref());
+    let is_minor = minor_lines.any(|minor| classify::log_line(&finding) == Some(&minor.line));
+    if is_minor {
+        finding.says.push_str(" The only failure in the log may be unrelated.");
+    }
+
     let line = classify::log_line(&finding).map(|line| line.replace(untrusted::is_invisible, ""));
     let exit = log.last_exit.filter(|_| matches!(state, State::CrashLoop | State::Failed));
     let cause = match (&line, exit) {
-        (Some(line), Some(exit)) if exit.contains("code=killed") => {
+        (Some(line), Some(exit)) if is_minor || exit.contains("code=killed") => {
             format!("{} systemd reports: {exit}. Log: {line}", finding.says)
         }
         (Some(line), _) => format!("{} Log: {line}", finding.says),

@@ -21,7 +21,7 @@ pub fn advice(path: &Path, condition: &str, commands: &[&str]) -> String {
 }
 
 /// Quotes `path` for a shell, if it needs that.
-fn shell_word(path: &Path) -> String {
+pub fn shell_word(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+@:".contains(c));
     if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }

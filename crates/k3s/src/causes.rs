@@ -40,7 +40,7 @@ const SYMPTOMS: [&str; 21] = [
 ];
 
 /// Phrases that mark a logged error as blocking: k3s either exits or retries forever.
-const BLOCKED_BY: [&str; 10] = [
+const BLOCKED_BY: [&str; 11] = [
     "Shutdown request received",
     " exited: ",
     "Waiting to retrieve agent configuration",
@@ -51,6 +51,7 @@ const BLOCKED_BY: [&str; 10] = [
     "Remotedialer proxy error",
     "Failed to start ContainerManager",
     "Unable to register node",
+    "failed calling webhook",
 ];
 
 /// Phrases that mark a fatal log line as the effect of an earlier error, so the cause must be sought in other lines.

@@ -13,6 +13,7 @@ pub mod record;
 pub use fingerprint::Fingerprint;
 
 use crate::classify::Finding;
+use crate::datastore::is_damage;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
@@ -83,7 +84,7 @@ impl Changes {
     /// Withdraws the advice to go back if the datastore is damaged, because no rollback repairs that.
     #[must_use]
     pub fn in_view_of(self, finding: &Finding) -> Self {
-        if finding.act != crate::table::Act::CopyAside {
+        if !is_damage(&finding.row) {
             return self;
         }
 

@@ -411,9 +411,10 @@ impl Judge {
         };
         let detected = self.table.detected(row);
         let crash_line = history.last_crash_line(sample.at).filter(|_| detected == Some(Detected::CrashLoop));
-        let is_failing = !facts.is_well() || sample.is_degraded();
+        let is_failing = !facts.is_well() || sample.is_degraded() || sample.lost_link.is_some();
         let dominant = errors.iter().find(|error| error.is_current());
         let dominant = dominant.or_else(|| errors.first().filter(|_| facts.unit == UnitWord::Activating));
+        let dominant = dominant.or_else(|| sample.run_log()?.minor.as_ref());
         let dominant = dominant.filter(|_| is_failing && row.class.is_some_and(|class| class != FaultClass::Operator));
         let quoted_line = quote.map(Quote::line).or(detected.and_then(|detected| detected.log_line(sample)));
 

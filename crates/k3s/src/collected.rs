@@ -10,9 +10,11 @@
 use super::FileFacts;
 use super::changes::Fingerprint;
 use super::containerd::Runtime;
+use super::datastore::Survey;
 use super::discovery::Setup;
 use super::discovery::lint::Mistake;
 use super::fatal::{FATAL_MAX, Fatal, invocation};
+use super::flannel::Created;
 use super::log::RunLog;
 use super::pressure::Usage;
 use serde::{Deserialize, Serialize};
@@ -77,6 +79,8 @@ pub(crate) struct RootDetails {
     pub(crate) servers: Vec<SocketAddr>,
     /// The mistakes in k3s's configuration files; `None` if unknown.
     pub(crate) mistakes: Option<Vec<Mistake>>,
+    pub(crate) flannel: Option<Created>,
+    pub(crate) etcd: Option<Survey>,
     /// One message for each item that could not be read.
     pub(crate) unseen: Vec<String>,
 }

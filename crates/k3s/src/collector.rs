@@ -16,6 +16,7 @@
 
 mod containerd;
 mod details;
+mod etcd;
 mod fingerprint;
 mod journal;
 mod log_file;
@@ -28,6 +29,7 @@ use crate::fatal::invocation;
 use crate::worker::Worker;
 use crate::{FileFacts, Files, K3sSettings};
 use details::DetailsWatch;
+use etcd::EtcdWatch;
 use journal::Journal;
 use schedule::Schedule;
 use std::io;
@@ -99,6 +101,7 @@ struct Watch {
     files: Worker<FileCheck, FileFacts>,
     journal: Journal,
     details: DetailsWatch,
+    etcd: EtcdWatch,
     /// The time limit for one check of k3s's files, and for one query of the systemd journal.
     limit: Duration,
     schedule: Schedule,
@@ -131,8 +134,20 @@ impl Watch {
         let seen = Seen::default();
         let complaints = Sparing::default();
         let data_dir = watched.settings.agent_folder.parent().map(PathBuf::from).unwrap_or_default();
+        let etcd = EtcdWatch::new(data_dir.clone());
         let details = DetailsWatch::new("/".into(), &watched.unit, data_dir);
-        Self { watched, boot, files: Worker::new(files), journal, details, limit: LIMIT, schedule, seen, complaints }
+        Self {
+            watched,
+            boot,
+            files: Worker::new(files),
+            journal,
+            details,
+            etcd,
+            limit: LIMIT,
+            schedule,
+            seen,
+            complaints,
+        }
     }
 
     async fn run(mut self) {
@@ -169,7 +184,15 @@ impl Watch {
             return;
         }
         let journal = self.seen.facts.journal.then_some(&mut self.journal);
-        let details = self.details.collect(present, journal, self.limit).await;
+        let mut details = self.details.collect(present, journal, self.limit).await;
+        details.etcd = if present.is_some() {
+            self.etcd.while_running()
+        } else {
+            let fatal = self.seen.facts.fatal.as_ref().map(|fatal| fatal.line.as_str());
+            let options = details.setup.as_ref().map(|setup| setup.etcd.clone()).unwrap_or_default();
+            self.etcd.after_exit(fatal.or(details.log.last_error.as_deref()), options).await
+        };
+
         let Watched { subject, place, .. } = &self.watched;
         let details = publish_details(place, clock::now(), details);
         if let Err(error) = publish(place, subject, self.boot, self.seen.at, &self.seen.facts()).and(details)

@@ -29,7 +29,7 @@ macro_rules! look {
             let Look { $($field,)* } = look.clone();
             Sample {
                 $($field,)* log: None, api_query: None, mismatches: Vec::new(), empty_password: false,
-                conditions: None, levels: None, runtime: None, cut_off: None,
+                conditions: None, levels: None, runtime: None, cut_off: None, lost_link: None, etcd: None,
             }
         }
 

@@ -28,6 +28,8 @@ impl Detected {
                 | Self::ContainerdSilent
                 | Self::ContainerdNotAnswering
                 | Self::CutOff
+                | Self::LinkLost
+                | Self::LinkRestorable
         )
     }
 
@@ -48,6 +50,7 @@ impl Detected {
         grace: Duration,
     ) -> Option<String> {
         let failing = sample.runtime.as_ref().filter(|runtime| runtime.state.passes() == Some(false));
+        let lost_link = sample.lost_link.as_ref().filter(|link| link.lasted >= grace);
 
         match self {
             Self::CrashLoop => {
@@ -88,6 +91,10 @@ impl Detected {
                     None => "the API server answers, and has the node's Ready condition as Unknown".to_owned(),
                 })
             }
+            Self::LinkLost => lost_link.map(ToString::to_string),
+            Self::LinkRestorable => lost_link
+                .filter(|link| link.obstacle.is_none() && sample.failed_query().is_none())
+                .map(ToString::to_string),
             Self::ExecFailed => (exit == LastExit::Code(203)).then(|| "systemd reports status 203/EXEC".to_owned()),
             Self::EmptyPassword => sample.empty_password.then(|| format!("{NODE_PASSWORD} is empty")),
         }

@@ -10,6 +10,7 @@ pub use scene::Scene;
 use super::classify::{self, Finding, Judge, Unit};
 use super::containerd::{self, Runtime};
 use super::fatal::Fatal;
+use super::flannel::LostLink;
 use super::history::{CRASH_LOOP, FORGET, History};
 use super::log::input::Run;
 use super::options::K3sConfig;
@@ -110,6 +111,11 @@ impl Replay<'_> {
         }
         sample.run = Some(incarnation);
         sample.log = Some((incarnation.invocation, log));
+        sample.lost_link = run.has_lost_link.then(|| LostLink {
+            name: "flannel's link".to_owned(),
+            lasted: self.config.grace,
+            obstacle: None,
+        });
         sample.runtime = run.containerd.clone().map(|failure| Runtime {
             state: containerd::State::Absent,
             was_ready: false,
@@ -185,6 +191,8 @@ impl Replay<'_> {
             levels: None,
             runtime: None,
             cut_off: (state == State::CutOff).then_some(CutOff { server: None, lasted: self.config.grace }),
+            lost_link: None,
+            etcd: None,
         }
     }
 }

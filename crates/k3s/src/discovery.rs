@@ -13,6 +13,7 @@ mod unit;
 
 pub use servers::{servers, servers_read_by};
 
+use super::datastore::EtcdOptions;
 use super::options::K3sConfig;
 use super::{K3sSettings, Role};
 use eviction::KubeletArguments;
@@ -65,6 +66,10 @@ pub struct Setup {
     /// Whether k3s starts its own containerd. False if it runs no kubelet or uses another container runtime.
     #[serde(skip)]
     pub(crate) starts_containerd: bool,
+    #[serde(skip)]
+    pub(crate) flannel_interface: Option<String>,
+    #[serde(skip)]
+    pub(crate) etcd: EtcdOptions,
 }
 
 /// A file system root: `/`, except in tests.
@@ -145,6 +150,12 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
         log_file: path("log"),
         kubelet_arguments: KubeletArguments::of(flags.all("kubelet-arg")),
         starts_containerd: has_kubelet && !flags.is_set("docker") && flags.last("container-runtime-endpoint").is_none(),
+        flannel_interface: flags.last("flannel-iface").map(str::to_owned),
+        etcd: EtcdOptions {
+            joins: flags.last("server").is_some(),
+            snapshot_dir: path("etcd-snapshot-dir"),
+            uses_s3: flags.is_set("etcd-s3"),
+        },
     })
 }
 

@@ -13,9 +13,10 @@
 //! follows. That error line also counts as fatal ([`ENDS_IN_ORDER`]). If one process logs it twice, it is treated as a
 //! quotation and ignored.
 
+use crate::panic;
 use serde_json::Value;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead};
 use std::str::FromStr;
 use zeta_bft_core::protocol::types::InvocationId;
@@ -39,6 +40,8 @@ const ENDS_IN_ORDER: &str = r#"level=error msg="Shutdown request received: "#;
 /// microseconds after it. The limit allows for the shutdown itself: components get 5 s to stop, and then etcd transfers
 /// leadership.
 const MAX_SHUTDOWN_MICROS: u64 = 60_000_000;
+/// How many entries before a panic are searched for its log record. Deferred functions can log in between.
+const MAX_PANIC_DELAY: usize = 16;
 /// Maximum size of a journald entry, in bytes. Longer entries are skipped.
 const ENTRY_MAX: usize = 64 * 1024;
 /// Maximum bytes to read from systemd's journal, starting with the newest entries.
@@ -84,6 +87,8 @@ pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationI
     // k3s may log an error and then shut down in an orderly way instead of crashing. Once such a line is found, this
     // holds the pid that logged it and the line.
     let mut in_order: Option<(u32, Fatal)> = None;
+    // The lines that follow the current entry, oldest first.
+    let mut stack = VecDeque::new();
 
     let mut journal = journal.take(READ_MAX);
     let mut bytes = Vec::new();
@@ -123,12 +128,41 @@ pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationI
                 _ => {}
             }
         } else if !went_on && is_fatal(line) {
-            return Ok(Some(Fatal { line: publishable(line), run }));
+            let announced = announcement(&mut journal, line, process)?;
+            let line = announced.unwrap_or_else(|| panic::located(line, stack.make_contiguous()));
+            return Ok(Some(Fatal { line: publishable(&line), run }));
+        }
+
+        if panic::may_be_frame(line) {
+            stack.truncate(panic::STACK_LINES - 1);
+            stack.push_front(line.to_owned());
         }
         *records += usize::from(is_record(line));
     }
 
     Ok(in_order.map(|(_, said)| said))
+}
+
+/// Reads on in `journal` for the record with which `process` announced the panic in `line`.
+fn announcement(journal: &mut impl BufRead, line: &str, process: u32) -> io::Result<Option<String>> {
+    if !panic::is_panic(line) {
+        return Ok(None);
+    }
+
+    let mut bytes = Vec::new();
+    for _ in 0..MAX_PANIC_DELAY {
+        if next_line(journal, &mut bytes)?.is_none() {
+            break;
+        }
+        let entry =
+            serde_json::from_slice::<Entry>(&bytes).ok().filter(|entry| number(&entry.process) == Some(process));
+        if let Some(record) =
+            entry.and_then(|entry| panic::announcement(line, plain(&text(&entry.message)?).lines().next()?))
+        {
+            return Ok(Some(record));
+        }
+    }
+    Ok(None)
 }
 
 /// Parses an invocation id: 32 hexadecimal digits.
@@ -197,7 +231,6 @@ pub fn is_fatal(line: &str) -> bool {
         line.starts_with('{') && [r#""level":"fatal""#, r#""level":"panic""#].iter().any(|level| head.contains(level))
     };
 
-    let go = || line.starts_with("panic: ") || line.starts_with("fatal error: ");
     // cobra, the command-line library of Kubernetes, prints this prefix when a command fails.
     let cobra = || line.starts_with("Error: ");
 
@@ -209,7 +242,12 @@ pub fn is_fatal(line: &str) -> bool {
         is_klog(line, b"E") && line.split_once("] ").is_some_and(ends_command)
     };
 
-    (logrus() && !reports_child_exit(line)) || command() || is_klog(line, b"F") || zap() || go() || cobra()
+    (logrus() && !reports_child_exit(line))
+        || command()
+        || is_klog(line, b"F")
+        || zap()
+        || panic::is_panic(line)
+        || cobra()
 }
 
 /// Whether this is the "child died" line that a rootless k3s's parent process logs. It has the fatal level but names no

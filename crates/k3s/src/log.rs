@@ -10,10 +10,13 @@ mod changes;
 pub mod input;
 pub(crate) mod journal;
 pub(crate) mod lifecycle;
+mod minor;
 pub(crate) mod record;
 
 use super::fatal::{AFTERWORDS, ends_in_order, publishable};
 use super::history::signature;
+use super::panic;
+use minor::MinorLines;
 use record::{Record, Severity};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -81,6 +84,8 @@ pub struct RunLog {
     /// The first failed compaction that kine (k3s's SQL datastore layer) logged since its last successful one. It is
     /// kept because kine may not log the failure again.
     pub compaction: Option<ErrorLine>,
+    /// A failure that a healthy k3s may also log. It is set only if no error is current, and no rule reads it.
+    pub minor: Option<ErrorLine>,
 }
 
 #[derive(Clone, Debug)]
@@ -117,7 +122,10 @@ impl Candidate {
 pub struct Tally {
     errors: BTreeMap<String, Seen>,
     lines: u64,
+    minor: MinorLines,
     fatal: Option<Candidate>,
+    /// The first lines after `fatal`.
+    stack: Vec<String>,
     shutdown: Option<Candidate>,
     /// The number of log lines that look like a shutdown request. k3s logs a real request only once. So if there are
     /// several, they are assumed to be quotations, and none is reported as the cause of the exit.
@@ -140,6 +148,7 @@ impl Tally {
             *self = Self { version: record.version().map(str::to_owned), skipped_keys, ..Self::default() };
         } else if record.is_progress() {
             self.errors.clear();
+            self.minor = MinorLines::default();
             self.last_error = None;
         }
 
@@ -168,10 +177,20 @@ impl Tally {
             }
         }
 
+        if self.stack.len() < panic::STACK_LINES && self.fatal.as_ref().is_some_and(|fatal| fatal.pid == pid) {
+            self.stack.push(line.to_owned());
+        }
+
+        let announced = self.fatal.as_ref().and_then(|earlier| panic::announcement(line, &earlier.line));
+        let line = announced.as_deref().unwrap_or(line);
         let candidate = || Some(Candidate { line: line.to_owned(), at, pid, records_after: 0, last_record: at });
         match record.severity {
-            Severity::Routine => return,
-            Severity::Fatal => (self.fatal, self.last_error) = (candidate(), candidate()),
+            Severity::Routine => return self.minor.push(line, &record, at),
+            Severity::Fatal => {
+                self.fatal = candidate();
+                self.last_error = candidate();
+                self.stack.clear();
+            }
             Severity::Error if ends_in_order(line) => {
                 self.shutdowns = self.shutdowns.saturating_add(1);
                 self.shutdown = candidate();
@@ -216,7 +235,7 @@ impl Tally {
     pub fn fatal(&self) -> Option<String> {
         let fatal = self.fatal.as_ref().filter(|fatal| fatal.is_last(AFTERWORDS, EXIT_DELAY));
         let shutdown = self.shutdown.as_ref().filter(|line| self.shutdowns == 1 && line.is_last(usize::MAX, SHUTDOWN));
-        fatal.or(shutdown).map(|found| publishable(&found.line))
+        fatal.or(shutdown).map(|found| publishable(&panic::located(&found.line, &self.stack)))
     }
 
     /// Summarises the errors, with their ages measured at `now`.
@@ -232,8 +251,10 @@ impl Tally {
             age: now.saturating_sub(seen.at),
         };
         let last = self.last_error.as_ref().filter(|last| last.is_last(EXIT_RECORDS, EXIT_DELAY));
+        let errors: Vec<_> = errors.into_iter().map(shown).collect();
         RunLog {
-            errors: errors.into_iter().map(shown).collect(),
+            minor: if errors.iter().any(ErrorLine::is_current) { None } else { self.minor.best(now) },
+            errors,
             version: self.version.clone(),
             compaction: self.compaction.as_ref().map(shown),
             last_error: self.fatal().or_else(|| last.map(|last| publishable(&last.line))),

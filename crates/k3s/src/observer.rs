@@ -19,6 +19,7 @@ use super::discovery::lint::Mistake;
 use super::endpoint::Endpoint;
 use super::fatal::invocation;
 use super::files::{FileFacts, Files};
+use super::flannel::LinkWatch;
 use super::listener::Listeners;
 use super::node::{self, Condition};
 use super::options::K3sConfig;
@@ -76,6 +77,7 @@ pub struct Observer {
     /// failed.
     needs_servers: bool,
     cut_off_since: Option<Timestamp>,
+    flannel: LinkWatch,
     trends: Trends,
     unseen: Vec<String>,
     behind: bool,
@@ -117,6 +119,7 @@ impl Observer {
             needs_others: false,
             needs_servers: false,
             cut_off_since: None,
+            flannel: LinkWatch::default(),
             trends: Trends::default(),
             unseen: Vec::new(),
             behind: false,
@@ -272,6 +275,10 @@ impl Observer {
 
         let at = clock::now();
         let run = after.filter(|_| same).map(|after| after.run);
+        let created = details.flannel.filter(|_| logged_by == run.map(|run| run.invocation));
+        let mistakes = self.mistakes.as_deref().unwrap_or_default();
+        let lost_link = created.and_then(|created| self.flannel.probe(at, &created, mistakes));
+
         let sample = Sample {
             at,
             run,
@@ -298,6 +305,8 @@ impl Observer {
             levels: details.disks.map(|disks| self.trends.add(at, [disks, details.memory_and_pids].concat())),
             runtime: details.runtime.filter(|_| logged_by == run.map(|run| run.invocation)),
             cut_off: None,
+            lost_link,
+            etcd: details.etcd,
         };
         Sample { cut_off: self.cut_off(&sample, server.and_then(Result::ok)), ..sample }
     }

@@ -1,7 +1,9 @@
 //! The probe results and host facts that an agent collects about k3s at one moment.
 
 use crate::containerd::{Failure, Fault, Runtime};
+use crate::datastore::Survey;
 use crate::fatal::Fatal;
+use crate::flannel::LostLink;
 use crate::log::RunLog;
 use crate::node::Condition;
 use crate::pressure::Level;
@@ -153,6 +155,9 @@ pub struct Sample {
     /// this invocation of k3s.
     pub runtime: Option<Runtime>,
     pub cut_off: Option<CutOff>,
+    pub lost_link: Option<LostLink>,
+    /// What etcd's files show, after k3s has exited because they are damaged.
+    pub etcd: Option<Survey>,
 }
 
 impl Sample {

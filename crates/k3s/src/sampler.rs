@@ -14,6 +14,7 @@ use crate::changes::{Changes, record::Record};
 use crate::classify::{self, Finding, Judge, Unit};
 use crate::collected::CollectedFile;
 use crate::credential::Monitor;
+use crate::datastore::Adviser;
 use crate::discovery::lint::Mistake;
 use crate::history::History;
 use crate::observation::Observation;
@@ -64,6 +65,7 @@ pub struct Sampler {
     judge: Judge,
     history: History,
     blame: Blame,
+    adviser: Adviser,
     credential: Monitor,
     record: Option<Record>,
     /// Tells the pod watcher where and how to connect.
@@ -105,6 +107,7 @@ impl Sampler {
             judge: Judge::new(config),
             history: History::default(),
             blame: Blame::default(),
+            adviser: Adviser::new(config),
             credential: Monitor::new(config),
             record,
             target: watch::Sender::new(None),
@@ -270,6 +273,7 @@ impl Sampler {
         if is_readiness_unknown {
             shown.class = Some(FaultClass::Unknown);
         }
+        self.adviser.complete(&mut shown, sample, &state);
         self.note_change(&shown);
         let changes = self.changes(sample, &shown);
         agent.show(
@@ -294,7 +298,7 @@ impl Sampler {
                 tokio::task::spawn_blocking(save);
             }
         }
-        record.changes()
+        record.changes().map(|changes| changes.in_view_of(finding))
     }
 
     /// Logs the finding if it differs from the last one in its rule, its fault class or whether it may be acted on.

@@ -173,4 +173,8 @@ pub(crate) enum Detected {
     ContainerdNotAnswering,
     /// A k3s worker has been cut off from its servers for the whole grace period.
     CutOff,
+    /// A link that flannel created in this run has been missing for the whole grace period.
+    LinkLost,
+    /// Like `LinkLost`, and nothing is known that would keep k3s from starting again.
+    LinkRestorable,
 }

@@ -4,6 +4,7 @@
 
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_k3s::changes::Changes;
+use zeta_bft_k3s::datastore;
 use zeta_bft_k3s::observation::Observation;
 use zeta_bft_net::v1::{LookView, QuorumView};
 use zeta_bft_status::agreement;
@@ -12,6 +13,20 @@ use zeta_bft_untrusted as untrusted;
 
 /// The k3s rule for a certificate that is not yet valid. It shares its reason with faults that a change can cause.
 const CLOCK_BEHIND: &str = "clock-behind";
+
+/// Maximum sentences of advice that are shown.
+const MAX_SENTENCES: usize = 8;
+
+/// Makes the advice of an agreed finding safe to show. Each sentence has its own length limit, so that a command with a
+/// long path stays whole.
+pub(super) fn advice(look: &LookView) -> String {
+    look.says.split_inclusive(". ").take(MAX_SENTENCES).map(untrusted::line).collect::<Vec<_>>().join(" ")
+}
+
+/// Whether a quorum reports a damaged datastore. It still does after k3s was stopped for that.
+pub(super) fn is_datastore_damaged(view: &QuorumView, looks: &[LookView]) -> bool {
+    agreed(view, looks, |one, other| one.row == other.row).is_some_and(|look| datastore::is_damage(&look.row))
+}
 
 /// One of the reports that are `alike` and come from a quorum. It is the one whose evidence most vendors share.
 pub(super) fn agreed<'a>(

@@ -169,7 +169,7 @@ impl Report {
         // `add_agreed_finding` replaces the error line with what the agents observed. Skip that for an ordinary service
         // that crashes, because its own error line is more useful.
         let crashes = subject.kind == "unit" && !matches!(found.reason, Some(Reason::ProbeFailed | Reason::WantsHuman));
-        if is_k3s_finding(found) && !crashes {
+        if is_k3s_finding(found) && !crashes || findings::is_datastore_damaged(view, &report.looks) {
             report.add_agreed_finding(view);
         }
 
@@ -230,7 +230,7 @@ impl Report {
         if !look.seen.is_empty() {
             self.error_line = Some(zeta_bft_untrusted::line(&look.seen));
         }
-        self.finding = Some(zeta_bft_untrusted::line(&look.says));
+        self.finding = Some(findings::advice(look));
         let steps: Vec<_> = self.finding.clone().into_iter().chain(self.next_step.take()).collect();
         self.next_step = Some(steps.join(" "));
     }

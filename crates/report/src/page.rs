@@ -78,7 +78,8 @@ pub async fn complete(paths: &Paths, page: Page, reason: Option<&str>, started_m
 /// The agents have no finding while k3s restarts. A page that was completed just then would name no cause, and the next
 /// one is an hour away, so this waits briefly for the finding to return.
 async fn await_finding(paths: &Paths, page: &Page, started_ms: u64, limit: Duration) -> (Overview, Option<Report>) {
-    let is_from_rule = matches!(Cause::from_word(&page.cause), Some(Cause::Environment | Cause::WantsHuman));
+    let is_from_rule =
+        matches!(Cause::from_word(&page.cause), Some(Cause::Environment | Cause::WantsHuman | Cause::CopiedAside));
     let age = Duration::from_millis(clock::unix_ms().saturating_sub(started_ms));
     let deadline = clock::now() + FINDING_WAIT.saturating_sub(age);
 

@@ -247,7 +247,7 @@ impl Case<'_> {
             Cause::Aborted => {
                 Rule::of_core(Critical, Fixed("See why in `zeta-bft history SUBJECT`, and repair it yourself."))
             }
-            Cause::CopiedAside => Rule::of_core(Critical, Fixed("Restore the datastore, and only then start SUBJECT.")),
+            Cause::CopiedAside => Rule::of_core(Critical, Fixed("Recover the datastore, and only then start SUBJECT.")),
             Cause::NoQuorum | Cause::Unheard | Cause::CpuTimeUnknown | Cause::KeptFromAnswering => {
                 Rule::of_core(Critical, InText)
             }

@@ -216,3 +216,38 @@ fn the_log_of_containerd_is_not_taken_for_that_of_k3s() {
         assert!(found["rule"] == rule && found["line"].to_string().contains(quoted), "{name}: {found}");
     }
 }
+
+/// The log lines are constructed.
+#[test]
+fn the_role_and_state_are_inferred_and_reported_unless_they_are_given() {
+    let systemd = |text| format!("Jan 02 03:04:07 n systemd[1]: {text}\n");
+    let starting = journal("hello", None);
+    let up = journal("INFO[0001] k3s is up and running", None);
+    let crashed = journal("panic: no", Some("code=exited, status=2"));
+    let lost_link = "I0102 1 vxlan_network.go:1] vxlan device missing, attempting to recreate...\n";
+    let link_back = "I0102 1 vxlan_network.go:1] VXLAN device flannel.1 recreated successfully\n";
+
+    for (log, role, state, action) in [
+        (starting.replace("k3s v1", "k3s agent v1"), "agent", "starting", "none"),
+        (crashed.clone(), "server", "failed", "restart"),
+        (crashed.clone() + &starting, "server", "crash-loop", "none"),
+        (crashed.clone() + &systemd("k3s.service: Scheduled restart job."), "server", "crash-loop", "none"),
+        (crashed.repeat(2) + &systemd("k3s.service: Start request repeated too quickly."), "server", "failed", "none"),
+        (crashed.clone() + &up, "server", "running", "none"),
+        (up.clone() + &"ERRO[0002] no\n".repeat(3), "server", "unready", "restart"),
+        (up.clone() + lost_link, "server", "running", "restart"),
+        (up.clone() + lost_link + link_back, "server", "running", "none"),
+        ("ERRO[0002] no\n".to_owned(), "server (a guess", "starting (a guess", "none"),
+    ] {
+        let found: Value = serde_json::from_slice(&run("--json", log.as_bytes()).stdout).unwrap();
+        let assumed = found["assumed"].as_str().unwrap();
+        assert!(
+            assumed.contains(&format!("--role {role}")) && assumed.contains(&format!("--state {state}")),
+            "{log}{found}"
+        );
+        assert_eq!(found["action"], action, "{log}{found}");
+    }
+
+    let given = diagnose("agent", "failed", &up);
+    assert_eq!(given["assumed"], "k3s exited, and systemd does not restart it; disks and clock are fine");
+}

@@ -27,6 +27,7 @@ pub(super) fn is_superseded(rule: &Row, quote: Quote<'_>, facts: &Facts<'_>) -> 
 pub(super) fn dated(line: &str, is_of_earlier_run: bool, facts: &Facts<'_>) -> String {
     let newer = facts.errors().iter().find(|error| error.is_recent()).map(|error| quoted(&error.line));
     let aged = of_running(line, facts).filter(|error| !error.is_recent());
+    let minor = facts.sample.run_log().and_then(|log| log.minor.as_ref());
 
     let parts = match aged {
         // This line comes first: in a crash loop it is the cause, and the new run's errors are those of any start.
@@ -34,6 +35,7 @@ pub(super) fn dated(line: &str, is_of_earlier_run: bool, facts: &Facts<'_>) -> S
             [Some(format!("an earlier run's {}", quoted(line))), newer.map(|newer| format!("this run's {newer}"))]
         }
         Some(error) => [newer, Some(format!("{} min ago, {}", error.age.as_secs() / 60, quoted(line)))],
+        None if minor.is_some_and(|minor| minor.line == line) => return format!("possibly unrelated {}", quoted(line)),
         None => return quoted(line),
     };
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")

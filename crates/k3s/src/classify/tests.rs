@@ -6,6 +6,7 @@ mod bounds;
 mod causes;
 mod chance;
 mod logs;
+mod network;
 mod recency;
 mod rows;
 mod runtime;

@@ -9,6 +9,7 @@ use crate::collected::{NODE_PASSWORD, RootDetails};
 use crate::discovery::eviction::{self, KubeletArguments, Threshold};
 use crate::discovery::lint::{self, Mistake};
 use crate::discovery::{Setup, discover, servers};
+use crate::flannel::Created;
 use crate::history::FORGET;
 use crate::log::{RunLog, Tally};
 use crate::pressure::Usage;
@@ -40,6 +41,8 @@ struct Disk {
     /// k3s's configuration, cached per invocation because k3s reads it only at startup.
     setup: Option<(Option<InvocationId>, Setup)>,
     log_file: Option<LogFile>,
+    /// flannel's links, cached like `setup`.
+    flannel: Option<Created>,
     password_was_empty: bool,
     fingerprint: Fingerprint,
     /// The kubelet's eviction thresholds, and when they were read.
@@ -57,6 +60,7 @@ struct DiskFacts {
     memory_and_pids: Vec<Usage>,
     servers: Vec<SocketAddr>,
     mistakes: Option<Vec<Mistake>>,
+    flannel: Option<Created>,
     unseen: Vec<String>,
 }
 
@@ -93,6 +97,7 @@ impl Disk {
         let mut facts = DiskFacts { fingerprint: Some(self.fingerprint(present)), ..DiskFacts::default() };
         if self.setup.as_ref().is_none_or(|(of, _)| *of != run) {
             self.setup = None;
+            self.flannel = None;
             self.log_file.iter_mut().for_each(LogFile::begin_run);
             match discover(&self.root, &self.unit) {
                 Ok(mut setup) => {
@@ -107,6 +112,12 @@ impl Disk {
         }
         facts.setup = self.setup.as_ref().map(|(_, setup)| setup.clone());
         facts.mistakes = lint::mistakes(&self.root, &self.unit, skipped_keys);
+
+        if self.flannel.is_none() {
+            let parent = facts.setup.as_ref().and_then(|setup| setup.flannel_interface.as_deref());
+            self.flannel = Created::read(&self.root, &self.unit, &self.data_dir, parent);
+        }
+        facts.flannel.clone_from(&self.flannel);
 
         match self.disks() {
             Ok(disks) => facts.disks = Some(disks),
@@ -179,6 +190,7 @@ impl DetailsWatch {
             data_dir,
             setup: None,
             log_file: None,
+            flannel: None,
             password_was_empty: false,
             fingerprint: Fingerprint::default(),
             thresholds: None,
@@ -245,6 +257,7 @@ impl DetailsWatch {
             memory_and_pids,
             servers,
             mistakes,
+            flannel,
             mut unseen,
         } = self.disk.work(limit, move |disk| disk.read(run, present, &skipped_keys)).await.unwrap_or_default();
         unseen.extend(self.journal_error.iter().map(|why| format!("the error lines of {}: {why}", self.unit)));
@@ -271,6 +284,8 @@ impl DetailsWatch {
             memory_and_pids,
             servers,
             mistakes,
+            flannel,
+            etcd: None,
             unseen,
         }
     }

@@ -6,6 +6,7 @@ use crate::log::ErrorLine;
 use crate::log::input::{Run, Runs};
 use crate::log::lifecycle::Phase;
 use crate::options::K3sConfig;
+use crate::table::Table;
 use clap::ValueEnum as _;
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ pub struct Scene {
     /// Why the state was chosen. `None` if the user named it.
     state_basis: Option<&'static str>,
     ends_with_stop: bool,
+    has_lost_link: bool,
 }
 
 impl Scene {
@@ -33,12 +35,20 @@ impl Scene {
             (None, Some(role)) => (role, Some("the log shows it")),
             (None, None) => (Role::Server, Some("a guess: the log does not show the role")),
         };
+        let has_lost_link = log.runs.last().is_some_and(|run| run.has_lost_link);
         if let Some(state) = state {
-            return Self { role, state, role_basis, state_basis: None, ends_with_stop: false };
+            return Self { role, state, role_basis, state_basis: None, ends_with_stop: false, has_lost_link };
         }
 
         let (state, basis) = exited_state(log).unwrap_or_else(|| live_state(role, log));
-        Self { role, state, role_basis, state_basis: Some(basis), ends_with_stop: log.lifecycle.is_stopped }
+        Self {
+            role,
+            state,
+            role_basis,
+            state_basis: Some(basis),
+            ends_with_stop: log.lifecycle.is_stopped,
+            has_lost_link,
+        }
     }
 
     /// Describes each inferred option with its reason, and then the assumed probe results.
@@ -54,6 +64,9 @@ impl Scene {
         parts.extend(self.state_basis.map(|basis| format!("--state {} ({basis})", state.get_name())));
         if self.ends_with_stop {
             parts.push("the requested stop at the end of the log is not the fault".to_owned());
+        }
+        if self.has_lost_link {
+            parts.push("flannel's link is still missing, and its parent interface is back".to_owned());
         }
         parts.push(format!("{}; disks and clock are fine", self.state.assumption(self.role)));
         parts.join("; ")
@@ -83,22 +96,31 @@ fn exited_state(log: &Runs) -> Option<(State, &'static str)> {
 
 /// The state and its reason, if the log shows no exit.
 fn live_state(role: Role, log: &Runs) -> (State, &'static str) {
+    const GUESS: &str = "a guess: the log shows no start or exit";
+
     let config = K3sConfig::new(role);
     let is_explained = |state| diagnose(&config, state, &log.runs).says != diagnose(&config, state, &[]).says;
     let repeats_error = log.runs.last().is_some_and(|run| run.log.errors.iter().any(ErrorLine::is_repeating));
 
+    let table = Table::built_in();
+    let ends_with_known_error =
+        || table.row(&diagnose(&config, State::CrashLoop, &log.runs).row).is_some_and(|rule| rule.when.fatal.is_some());
+
     match log.lifecycle.phase {
+        Some(Phase::Up) | None if is_explained(State::Running) => {
+            (State::Running, "the fault in the log does not fail a health check")
+        }
         Some(Phase::Up) if repeats_error || is_explained(State::Unready) => {
             (State::Unready, "k3s finished starting, and logs errors")
         }
         Some(Phase::Up) => (State::Running, "k3s finished starting, and logs no known or repeated error"),
         Some(_) => (State::Starting, "k3s has not logged that it is up and running"),
-        // `Starting` is the fallback because it never asks for a restart.
-        None => [State::Unready, State::Starting, State::CrashLoop]
-            .into_iter()
-            .find(|state| is_explained(*state))
-            .map_or((State::Starting, "a guess: the log shows no start or exit"), |state| {
-                (state, "a guess from the errors: the log shows no start or exit")
-            }),
+        None if is_explained(State::Starting) => (State::Starting, GUESS),
+        None if is_explained(State::Unready) => (State::Unready, GUESS),
+        None if ends_with_known_error() => {
+            (State::CrashLoop, "a guess: the log ends with an error that makes k3s exit")
+        }
+        // This state never asks for a restart.
+        None => (State::Starting, GUESS),
     }
 }

@@ -7,13 +7,16 @@ use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::scanner::ScanError;
 
 const DEFAULT_CONFIG: &str = "/etc/rancher/k3s/config.yaml";
-const SWITCHES: [&str; 5] = ["disable-agent", "disable-apiserver", "disable-kube-proxy", "docker", "with-node-id"];
-const OPTIONS: [&str; 13] = [
+const SWITCHES: [&str; 6] =
+    ["disable-agent", "disable-apiserver", "disable-kube-proxy", "docker", "etcd-s3", "with-node-id"];
+const OPTIONS: [&str; 16] = [
     "apiserver-port",
     "bind-address",
     "config",
     "container-runtime-endpoint",
     "data-dir",
+    "etcd-snapshot-dir",
+    "flannel-iface",
     "https-listen-port",
     "kube-proxy-arg",
     "kubelet-arg",
@@ -22,13 +25,15 @@ const OPTIONS: [&str; 13] = [
     "node-ip",
     "node-name",
     "private-registry",
+    "server",
 ];
-const SHORT: [(&str, &str); 4] = [("c", "config"), ("d", "data-dir"), ("i", "node-ip"), ("l", "log")];
-const VARIABLES: [(&str, &str); 4] = [
+const SHORT: [(&str, &str); 5] = [("c", "config"), ("d", "data-dir"), ("i", "node-ip"), ("l", "log"), ("s", "server")];
+const VARIABLES: [(&str, &str); 5] = [
     ("K3S_APISERVER_PORT", "apiserver-port"),
     ("K3S_DATA_DIR", "data-dir"),
     ("K3S_LB_SERVER_PORT", "lb-server-port"),
     ("K3S_NODE_NAME", "node-name"),
+    ("K3S_URL", "server"),
 ];
 
 /// The values of each flag, lowest priority first.

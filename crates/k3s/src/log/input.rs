@@ -9,6 +9,7 @@ use super::{RunLog, Tally};
 use crate::changes::Changes;
 use crate::containerd::{Failure, Scanner};
 use crate::fatal::next_line;
+use crate::flannel;
 use crate::schedule::DAY;
 use regex::Regex;
 use std::collections::VecDeque;
@@ -68,6 +69,8 @@ pub struct Run {
     pub ended_ago: Duration,
     /// The failure of containerd's last start, if the input is containerd's own log.
     pub containerd: Option<Failure>,
+    /// Whether flannel last reported that its link is gone.
+    pub(crate) has_lost_link: bool,
 }
 
 /// The last invocations of k3s in a saved log.
@@ -112,6 +115,7 @@ struct Reader {
     /// Whether any line is known to come from k3s. If so, the input is not treated as containerd's log, because k3s's
     /// etcd can log the same errors as containerd.
     has_k3s_lines: bool,
+    has_lost_link: bool,
 }
 
 pub fn read(mut input: impl BufRead) -> Result<Runs, InputError> {
@@ -299,19 +303,24 @@ impl Reader {
             self.finish_run(false, false);
         }
 
+        self.has_lost_link = flannel::reports_loss(record.body).unwrap_or(self.has_lost_link);
+
         // The first line added to `tally` begins a new invocation of k3s. Do not begin one with routine, unstructured
         // output, which may come from the unit's helper commands or leftover container shims.
-        if !self.tally.is_empty() || record.structured || record.severity > super::Severity::Routine {
+        let reports_failure = record.severity > super::Severity::Routine || record.minor.is_some();
+        if !self.tally.is_empty() || record.structured || reports_failure {
             self.tally.push(line, self.now, pid);
         }
     }
 
     fn finish_run(&mut self, exited: bool, killed: bool) {
         let tally = std::mem::take(&mut self.tally);
+        let has_lost_link = std::mem::take(&mut self.has_lost_link);
         if tally.is_empty() && !exited {
             return;
         }
-        let mut run = Run { log: tally.summary(self.now), fatal: tally.fatal(), exited, ..Run::default() };
+        let mut run =
+            Run { log: tally.summary(self.now), fatal: tally.fatal(), exited, has_lost_link, ..Run::default() };
         // The last line of a killed process does not explain its exit.
         if killed {
             run.fatal = None;

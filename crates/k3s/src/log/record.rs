@@ -1,6 +1,6 @@
 //! Recognises one log line of k3s: logrus (k3s, kine), klog (Kubernetes), zap and capnslog (etcd), and Go's panics.
 
-use crate::fatal::{is_fatal, is_klog, reports_child_exit};
+use crate::fatal::{ends_in_order, is_fatal, is_klog, reports_child_exit};
 use regex::{Regex, RegexBuilder};
 use std::sync::LazyLock;
 
@@ -16,23 +16,34 @@ static FAILURE: LazyLock<Regex> = LazyLock::new(|| {
     ))
 });
 
-/// Matches log lines to ignore, because a healthy k3s logs them constantly: those about pods, their clients and
-/// optional host features.
-static NOISE: LazyLock<Regex> = LazyLock::new(|| {
+/// Matches log lines that are never shown: those about single pods, and those of the unit's helper commands.
+static DROPPED: LazyLock<Regex> = LazyLock::new(|| {
     pattern(concat!(
-        r"\bpod(UID|Name)?=|\b(pod_workers|prober|kuberuntime_\w+|remote_image|available_controller|nestedpendingoperations)\.go:|",
-        r"PullImage|failed calling webhook|TLS handshake error|metrics\.k8s\.io|nm-cloud-setup|^modprobe: |load kernel module|",
+        r"\bpod(UID|Name)?=|\b(pod_workers|prober|kuberuntime_\w+|remote_image|nestedpendingoperations)\.go:|",
+        // An event can repeat a pod's error, and settings such as `--fail-swap-on` report nothing.
+        r#""Event occurred"|\bEvent\(v1\.|\bFLAG: |\bnodeConfig=|"#,
+        r"PullImage|nm-cloud-setup|^modprobe: |load kernel module|",
         // Also drop these container runtime errors, because they can quote a container's command with the values of
         // Secrets filled in.
-        r"(StartContainer|CreateContainer in sandbox|ExecSync cmd) from runtime service|",
+        r"(StartContainer|CreateContainer in sandbox|ExecSync cmd) from runtime service"
+    ))
+});
+
+/// Matches errors that a healthy k3s logs constantly if a client or an add-on is broken.
+static NOISE: LazyLock<Regex> = LazyLock::new(|| {
+    pattern(concat!(
+        r"\bavailable_controller\.go:|failed calling webhook|TLS handshake error|metrics\.k8s\.io|",
         r"createTransport failed [ -~]*operation was canceled"
     ))
 });
 
-/// Matches exit messages without a log level: containerd's exit, a rejected flag, and Go's report of a signal.
+/// Text that marks an error as one of k3s's own work on its Node, whichever add-on it names.
+const ABOUT_NODE: [&str; 3] = [" node ", " node:", " role label"];
+
+/// Matches exit messages without a log level: containerd's exit, a rejected flag, a chain of errors, and Go's report of a signal.
 static EXIT: LazyLock<Regex> = LazyLock::new(|| {
     pattern(
-        r"^(containerd: (exit status|signal:) |Incorrect Usage[:.] |Error starting load balancer: |SIG(SEGV|ILL|BUS|ABRT): )",
+        r"^(containerd: (exit status|signal:) |Incorrect Usage[:.] |Error starting load balancer: |(?-i:failed to [a-z ]+: failed to )|SIG(SEGV|ILL|BUS|ABRT): )",
     )
 });
 
@@ -75,11 +86,19 @@ pub(crate) enum Severity {
     Fatal,
 }
 
+/// Why a line that reports a failure still counts as routine. Later variants are more likely to matter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Minor {
+    Noise,
+    /// A component logged it at info level.
+    Info,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
     Logrus,
     /// The log format of a Kubernetes or etcd component: klog, zap or capnslog. Info lines in these formats are
-    /// ignored, because they often mention harmless failures.
+    /// at most [`Minor`], because they often mention harmless failures.
     Component,
     Plain,
 }
@@ -87,6 +106,7 @@ enum Format {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Record<'a> {
     pub(crate) severity: Severity,
+    pub(crate) minor: Option<Minor>,
     /// Whether the line has the header of a logging library.
     pub(crate) structured: bool,
     /// The line without the logging library's header.
@@ -102,11 +122,12 @@ impl<'a> Record<'a> {
         }
 
         let (format, level, body) = header(line).unwrap_or((Format::Plain, b'I', line));
+        let is_component_info = format == Format::Component && matches!(level, b'I' | b'N');
         let severity = match level {
             _ if is_fatal(line) => Severity::Fatal,
             _ if reports_child_exit(line) => Severity::Failure,
             b'D' | b'T' => Severity::Routine,
-            b'I' | b'N' if format == Format::Component => Severity::Routine,
+            _ if is_component_info && !FAILURE.is_match(without_fields(line, body)) => Severity::Routine,
             b'E' if STARTING.iter().any(|phrase| body.contains(phrase)) => Severity::Waiting,
             b'E' | b'F' | b'P' | b'C' => Severity::Error,
             _ if format == Format::Plain && EXIT.is_match(line) => Severity::Error,
@@ -121,9 +142,16 @@ impl<'a> Record<'a> {
             _ => Severity::Routine,
         };
 
-        let is_noise = !matches!(severity, Severity::Routine | Severity::Fatal) && NOISE.is_match(line);
-        let severity = if is_noise { Severity::Routine } else { severity };
-        Some(Self { severity, structured: format != Format::Plain, body, format })
+        let is_about_node = || ABOUT_NODE.iter().any(|text| body.contains(text));
+        let (severity, minor) = match severity {
+            Severity::Routine | Severity::Fatal => (severity, None),
+            _ if ends_in_order(line) => (severity, None),
+            _ if DROPPED.is_match(line) => (Severity::Routine, None),
+            _ if NOISE.is_match(line) && !is_about_node() => (Severity::Routine, Some(Minor::Noise)),
+            _ if is_component_info => (Severity::Routine, Some(Minor::Info)),
+            _ => (severity, None),
+        };
+        Some(Self { severity, minor, structured: format != Format::Plain, body, format })
     }
 
     /// Whether this is the `Starting k3s VERSION` line, which marks a new invocation of k3s.
@@ -182,6 +210,11 @@ pub(crate) fn without_query(line: &str) -> &str {
     let Some(start) = line.find(START) else { return line };
     let times = line[start..].find("): ").filter(|length| *length < 160);
     &line[..start + times.map_or(START.len(), |length| length + 1)]
+}
+
+/// Cuts the fields off the `body` of a JSON line, because etcd has field names such as `initial-corrupt-check`.
+fn without_fields<'a>(line: &str, body: &'a str) -> &'a str {
+    if line.starts_with('{') { body.split('"').next().unwrap_or(body) } else { body }
 }
 
 fn is_stack_or_usage(line: &str) -> bool {

@@ -39,7 +39,9 @@ fn routine_lines_and_continuations_are_not_errors() {
         "Failed to get unit file state for nm-cloud-setup.service: No such file or directory",
         "k8s.io/apimachinery/pkg/util/runtime.Error(0x1)",
     ]);
-    assert_eq!(log.summary(Duration::ZERO), RunLog::default());
+    let mut summary = log.summary(Duration::ZERO);
+    assert!(summary.minor.take().unwrap().line.ends_with("failed to renew lease"));
+    assert_eq!(summary, RunLog::default());
 }
 
 #[test]

@@ -361,6 +361,8 @@ async fn an_edit_of_the_k3s_configuration_applies_only_after_k3s_restarts() {
             log_file: None,
             kubelet_arguments: Default::default(),
             starts_containerd: true,
+            flannel_interface: None,
+            etcd: Default::default(),
         };
         let run = Some(InvocationId([number; 16]).to_string());
         let details = RootDetails { run, setup: Some(setup), ..RootDetails::default() };

@@ -16,7 +16,7 @@ super::tests! {
     a_k3s_with_a_dead_datastore_or_a_failing_dependency_is_left_alone,
     a_foreign_process_on_the_k3s_port_pages_without_a_repair,
     k3s_is_repaired_under_load_but_not_while_other_servers_fail_too,
-    a_k3s_worker_is_judged_only_by_its_kubelet,
+    a_k3s_worker_is_judged_by_its_kubelet_and_its_flannel_link,
     an_edit_and_a_power_cut_are_named_first_when_k3s_fails_after_a_reboot,
 }
 
@@ -160,16 +160,18 @@ fn a_corrupt_k3s_datastore_is_copied_once_and_k3s_is_left_stopped(stage: &'stati
     kube.await_state("k3s", "operator");
     kube.damage_datastore();
     kube.await_until("etcd ended", || kube.unit("etcd.service").get("ActiveState") == "failed");
+    let snapshot = format!("{DATASTORE}/snapshots/etcd-snapshot-node-1-1767225600");
+    kube.sh(&format!("install -D /root/db.whole {snapshot}")).expect_ok();
     let sums = || kube.ask(&["sh", "-c", &format!("cd {DATASTORE}; find . -type f | sort | xargs sha256sum")]);
     let damaged = sums();
 
-    // Make k3s fail with the message that it logs for a corrupt embedded etcd.
-    let words = "Failed to reconcile with temporary etcd: walpb: crc mismatch";
+    // Make k3s fail with the recorded output of an etcd whose database is truncated. Only its stack shows the cause.
+    std::fs::write(kube.file("/root/etcd.log"), include_str!("../../../fixtures/k3s/etcd/db-truncated.log"))?;
     let say =
         |level: &str, words: &str| format!("echo \"time=\\\"$(date -Is)\\\" level={level} msg=\\\"{words}\\\"\" >&2");
     // Make the fake k3s log a line and sync the journal before it fails. If a process exits at once, journald may not
     // attribute its output to the unit.
-    kube.replace_by(&[&say("info", "Starting k3s"), "journalctl --sync", &say("fatal", words), "exit 1"].join("\n"));
+    kube.replace_by(&[&say("info", "Starting k3s"), "journalctl --sync", "exec sed '$q2' /root/etcd.log"].join("\n"));
 
     kube.ask(&["systemctl", "start", "--no-block", K3S]);
     kube.await_page("copied_aside");
@@ -178,6 +180,11 @@ fn a_corrupt_k3s_datastore_is_copied_once_and_k3s_is_left_stopped(stage: &'stati
 
     let starts = kube.starts(K3S);
     assert_no_more_repairs(&kube, starts, &["CRASH copy-aside ok"]);
+    kube.await_until("the sole server is told how to restore its snapshot", || {
+        let report = kube.sh("zeta-bft explain k3s --json").out;
+        let report: serde_json::Value = serde_json::from_str(&report).unwrap_or_default();
+        report["next_step"].to_string().contains(&format!("--cluster-reset-restore-path={snapshot}`"))
+    });
     assert_eq!(sums(), damaged);
     let copy = "cd /var/lib/rancher/k3s/server/db.aside-*; find . -type f | sort | xargs sha256sum; cd ..; stat -c %a:%U db.aside-*";
     assert_eq!(kube.ask(&["sh", "-c", copy]), format!("{damaged}\n700:root"));
@@ -320,15 +327,27 @@ fn k3s_is_repaired_under_load_but_not_while_other_servers_fail_too(stage: &'stat
 /// starts the kubelet stand-in.
 const AGENT: &str = "[Install]\nWantedBy=multi-user.target\n[Service]\nKillMode=process\nRestart=no\n\
     ExecStartPre=/bin/sh -c 'mkdir -p /run/starts; echo 1 >>/run/starts/%n; systemctl start --no-block kubelet.socket'\n\
-    ExecStart=/bin/sleep infinity\n";
+    ExecStartPre=/bin/sh /usr/local/bin/flannel\nExecStart=/bin/sleep infinity\n";
 
-fn a_k3s_worker_is_judged_only_by_its_kubelet(stage: &'static Stage) -> Result<(), Unavailable> {
+/// Creates the interface of the default route. It leads nowhere.
+const PARENT: &str = "ip link add lan up type bridge && ip route add default dev lan";
+
+/// Writes the files and creates the link as k3s's flannel does.
+const FLANNEL: &str = r#"mkdir -p /var/lib/rancher/k3s/agent/etc/flannel /run/flannel
+echo '{"Backend": {"Type": "vxlan"}}' >/var/lib/rancher/k3s/agent/etc/flannel/net-conf.json
+ip link show flannel.1 || ip link add flannel.1 type vxlan id 1 dev lan dstport 8472
+echo FLANNEL_MTU=1450 >/run/flannel/subnet.env
+"#;
+
+fn a_k3s_worker_is_judged_by_its_kubelet_and_its_flannel_link(stage: &'static Stage) -> Result<(), Unavailable> {
     let unit = "k3s-agent.service";
     let machine = stage.with_committee()?;
     prepare_kubelet(&machine)?;
     machine.prepare(&format!("/etc/systemd/system/{unit}"), AGENT)?;
+    machine.prepare("/usr/local/bin/flannel", FLANNEL)?;
     let node = Node::set_up(machine, &Config::acting().with(&subject("role = \"agent\"\n")))?;
 
+    node.sh(PARENT).expect_ok();
     node.ask(&["systemctl", "enable", "--now", unit]);
     node.await_healthy();
     // A worker has no API server, and kube-proxy is turned off. Neither counts as a fault.
@@ -342,13 +361,18 @@ fn a_k3s_worker_is_judged_only_by_its_kubelet(stage: &'static Stage) -> Result<(
     node.await_until("the repair is judged", || node.k3s_repairs() == ["BROKEN restart ok"]);
 
     node.signal(unit, "KILL");
-    node.await_replaced(unit, &new);
+    let third = node.await_replaced(unit, &new);
     node.await_healthy();
 
-    assert_eq!(
-        (node.starts(unit), node.k3s_repairs()),
-        (3, vec!["BROKEN restart ok".into(), "CRASH restart ok".into()])
-    );
+    // The kernel deletes flannel.1 with its parent. The kubelet stays healthy.
+    node.sh(&format!("ip link delete lan && {PARENT}")).expect_ok();
+    node.await_replaced(unit, &third);
+    node.await_logged_rule("flannel-link-lost", "BROKEN");
+    node.await_healthy();
+
+    let done = ["BROKEN restart ok", "CRASH restart ok", "BROKEN restart ok"];
+    node.await_until("the repair is judged", || node.k3s_repairs() == done);
+    assert_eq!(node.starts(unit), 4);
     assert!(node.pages().is_empty(), "{:?}", node.pages());
     node.verify();
     Ok(())

@@ -58,6 +58,8 @@ pub(crate) fn well() -> Sample {
         levels: None,
         runtime: None,
         cut_off: None,
+        lost_link: None,
+        etcd: None,
     }
 }
 

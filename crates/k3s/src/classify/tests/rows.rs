@@ -327,6 +327,7 @@ fn every_built_in_rule_is_valid_and_covered_by_a_test() {
         "containerd-cri-missing",
         "containerd-silent",
         "containerd-not-answering",
+        "flannel-link-blocked",
     ];
 
     for (row, _) in &rows {

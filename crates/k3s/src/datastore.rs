@@ -1,0 +1,119 @@
+//! Advises on a damaged datastore.
+//!
+//! Restoring a snapshot removes every other etcd member and loses all later changes. It is therefore advised only if
+//! this server is known to be the only member.
+
+mod survey;
+
+pub use survey::Survey;
+pub(crate) use survey::{EtcdOptions, Membership};
+
+use crate::Sample;
+use crate::classify::Finding;
+use crate::options::K3sConfig;
+use crate::table::Table;
+use crate::when::quoted;
+use std::path::Path;
+use zeta_bft_core::protocol::evidence::{Activity, FaultClass, UnitState};
+use zeta_bft_status::rfc3339_s;
+
+pub(crate) const ETCD_DAMAGED: &str = "etcd-damaged";
+const DAMAGE_RULES: [&str; 2] = ["sqlite-damaged", ETCD_DAMAGED];
+
+const REJOIN: &str = "etcd's data files are damaged, and the cluster has had other servers. Stop k3s and copy server/db. \
+    If `kubectl get nodes` works on another server, they have quorum: set `server` and rejoin this one, which loses no \
+    data. If not, bring them back first. Follow docs/recovery.md.";
+
+/// Whether the rule with this name reports a damaged datastore.
+pub fn is_damage(rule: &str) -> bool {
+    DAMAGE_RULES.contains(&rule)
+}
+
+/// The rule for a damaged datastore that matches a line with which k3s exited.
+pub(crate) fn damage_rule(line: &str) -> Option<&'static str> {
+    let table = Table::built_in();
+    let matches =
+        |name: &&str| table.row(name).and_then(|rule| rule.when.fatal.as_ref()).is_some_and(|it| it.is_match(line));
+    DAMAGE_RULES.into_iter().find(matches)
+}
+
+/// Fits the advice for a damaged etcd to the files of this host's `k3s.service`, if they can be read.
+pub fn advise_from_local_files(finding: &mut Finding) {
+    if finding.row == ETCD_DAMAGED
+        && let Ok(setup) = crate::discovery::discover(Path::new("/"), "k3s.service")
+    {
+        let survey = Survey::new(&setup.data_dir, &setup.etcd, Membership::read(&setup.data_dir));
+        advise(finding, &survey);
+    }
+}
+
+fn advise(finding: &mut Finding, survey: &Survey) {
+    const SOLE: &str = "etcd's data files are damaged, and they name no other server. Stop k3s and copy server/db.";
+
+    finding.says = match survey {
+        Survey::Unknown => return,
+        Survey::Shared => REJOIN.to_owned(),
+        Survey::Sole { snapshot: None, directory } => format!(
+            "{SOLE} No snapshot was found in {directory}. Look for one in your backups or in S3, and follow docs/recovery.md."
+        ),
+        Survey::Sole { snapshot: Some(snapshot), .. } => format!(
+            "{SOLE} Restoring the newest local snapshot loses every change to the cluster since {}. \
+             To restore it, run `{}`. Add the unit's other options, and afterwards start k3s; see docs/recovery.md.",
+            rfc3339_s(snapshot.taken),
+            snapshot.restore_command
+        ),
+    };
+}
+
+/// Gives an agent's findings the advice for a damaged datastore, also after k3s was stopped because of it.
+#[derive(Debug)]
+pub(crate) struct Adviser {
+    /// Whether `node.toml` lists other servers.
+    has_others: bool,
+    /// The rule and evidence of the last damage, until k3s gets past it.
+    damage: Option<(String, String)>,
+}
+
+impl Adviser {
+    pub(crate) fn new(config: &K3sConfig) -> Self {
+        Self { has_others: !config.observer().others.is_empty(), damage: None }
+    }
+
+    /// Changes only the rule's name and the text of `finding`, never the response.
+    pub(crate) fn complete(&mut self, finding: &mut Finding, sample: &Sample, unit: &UnitState) {
+        let is_stopped = unit.activity == Activity::Deactivating
+            || finding.class == Some(FaultClass::Operator) && sample.age.is_none() && !finding.page;
+
+        if is_damage(&finding.row) {
+            self.damage = Some((finding.row.clone(), finding.detail.clone()));
+        } else if is_stopped {
+            self.recall(finding, sample);
+        } else if sample.livez.answers() || finding.class.is_none() || finding.page {
+            self.damage = None;
+        }
+
+        let survey = if self.has_others { Some(&Survey::Shared) } else { sample.etcd.as_ref() };
+        if let Some(survey) = survey.filter(|_| finding.row == ETCD_DAMAGED) {
+            advise(finding, survey);
+        }
+    }
+
+    fn recall(&self, finding: &mut Finding, sample: &Sample) {
+        // An agent that started after the stop has only the fatal line.
+        let logged = || {
+            let fatal =
+                sample.fatal.as_ref().filter(|fatal| sample.log.as_ref().is_some_and(|(run, _)| *run == fatal.run))?;
+            Some((damage_rule(&fatal.line)?.to_owned(), quoted(&fatal.line)))
+        };
+        let Some((name, detail)) = self.damage.clone().or_else(logged) else { return };
+
+        if let Some(rule) = Table::built_in().row(&name) {
+            finding.says.clone_from(&rule.says);
+            finding.row = name;
+            finding.detail = detail;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
