@@ -92,6 +92,8 @@ let
       harness = nullable types.str "The CLI's preset, such as `claude`. Replaces the default command and adds `rollback` to the default ladder.";
       model = nullable types.str "With `harness`: the model.";
       prompt = nullable types.str "With `harness`: the prompt of every tick.";
+      brief = nullable types.bool "With `harness`: adds the node's status and faults to the prompt, and makes a report on them the default prompt.";
+      quietInterval = nullable duration "With `harness`: how often the model runs while nothing changes. By default it runs on every tick.";
       permissions = nullable (types.enum [ "default" "edit" "full" ]) "With `harness`: what the CLI may do without asking.";
       program = nullable types.str "With `harness`: the CLI's path, or its name in PATH.";
       extraArgs = nullable strings "With `harness`: further arguments.";

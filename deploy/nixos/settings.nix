@@ -9,7 +9,8 @@ let
   rungs = map (without null);
 
   persona = name: p: without null {
-    inherit (p) vendor command harness model prompt permissions program;
+    inherit (p) vendor command harness model prompt brief permissions program;
+    quiet_interval = p.quietInterval;
     extra_args = p.extraArgs;
     keep_sessions = p.keepSessions;
     blocked_retry_max = p.blockedRetryMax;

@@ -19,6 +19,7 @@ use zeta_bft_setup::{self as setup, SetupError, activation};
 use zeta_bft_status::problems::{Kind, Severity};
 use zeta_bft_status::{tracker, wording};
 
+const DAY: Duration = Duration::from_hours(24);
 const START_POLL: Duration = Duration::from_millis(200);
 
 /// Create this node's configuration, keys and roster, then start the committee.
@@ -100,6 +101,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         }
     }
 
+    describe_model_runs(&made.settings, &again);
+
     say!("\nnext:");
     say!("  move {} off this node: this key can change who votes", paths.operator_key().display());
     if paths.ca_key().exists() {
@@ -121,6 +124,22 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     zeta_bft_setup::guard::hint(&made.settings).inspect(|hint| say!("  {hint}"));
 
     Ok(if certified.is_ok() { done } else { ExitCode::FAILURE })
+}
+
+/// Says how often the personas with a `quiet_interval` run their models, and where their answers are.
+fn describe_model_runs(settings: &Settings, program: &str) {
+    let mut names = Vec::new();
+    let mut runs = 0;
+    for (name, persona) in &settings.personas {
+        let Some(interval) = persona.work.reporting.quiet_interval else { continue };
+        names.push(name.as_str());
+        runs += DAY.as_millis().div_ceil(interval.max(persona.tick_interval).as_millis());
+    }
+
+    if let Some(first) = names.first() {
+        say!("\nmodel runs on a healthy node: {runs} a day in total for {} (`quiet_interval`)", names.join(", "));
+        say!("`{program} explain {first}` shows what {first} reports");
+    }
 }
 
 /// Waits up to `START_LIMIT` for the agents to report to the warden, then prints the node's status. Does nothing if the

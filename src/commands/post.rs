@@ -1,7 +1,7 @@
 //! `zeta-bft post`
 
 use super::daemon;
-use super::wrap::{LAST_LINES, log_through};
+use super::wrap::{BRIEF_SOURCES, LAST_LINES, log_through};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -10,8 +10,7 @@ use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_posts::daemon::{self as post, Evidence, PostConfig};
-use zeta_bft_report::Report;
+use zeta_bft_posts::daemon::{self as post, PostConfig};
 
 /// Run one guard post. `zeta-guard-post-N.service` and `zeta-bft up` start this command.
 #[derive(Debug, clap::Args)]
@@ -35,15 +34,9 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let (relay, written) = Relay::start()?;
     log_through(relay.clone());
 
-    let evidence: Evidence = |paths, view, subject, limit| {
-        Box::pin(async move {
-            let report = Report::collect(&paths, &view, &subject, limit).await;
-            report.lines().into_iter().map(|(label, text)| format!("{label}: {text}")).collect()
-        })
-    };
     let output = if super::brief_log::is_selected() { Relay::discard() } else { relay.clone() };
-    let policy = |paths: &Paths| Some(zeta_bft_config::load(paths).ok()?.policy);
-    let config = PostConfig { number, paths: paths.clone(), posts: Arc::new(posts), evidence, policy, relay: output };
+    let config =
+        PostConfig { number, paths: paths.clone(), posts: Arc::new(posts), sources: BRIEF_SOURCES, relay: output };
 
     daemon::block_on(args.parent, |shutdown| async move {
         let policy = settings.policy;

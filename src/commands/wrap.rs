@@ -10,14 +10,26 @@ use zeta_bft_core::protocol::policy::Action;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_harness::Harness;
 use zeta_bft_harness::relay::Relay;
-use zeta_bft_harness::settings::default_probe;
+use zeta_bft_harness::settings::{Reporting, default_probe};
 use zeta_bft_host::paths::Paths;
+use zeta_bft_posts::daemon::node_brief::Sources;
+use zeta_bft_report::Report;
 use zeta_bft_up::parent::leave_terminal;
 use zeta_bft_wrapper::rollback::{Keeper, Members};
 use zeta_bft_wrapper::{self as wrapper, WrapperConfig, WrapperError};
 
 /// How long to wait at exit for the remaining output to be written.
 pub(super) const LAST_LINES: Duration = Duration::from_millis(500);
+
+pub(super) const BRIEF_SOURCES: Sources = Sources {
+    evidence: |paths, view, subject, limit| {
+        Box::pin(async move {
+            let report = Report::collect(&paths, &view, &subject, limit).await;
+            report.lines().into_iter().map(|(label, text)| format!("{label}: {text}")).collect()
+        })
+    },
+    policy: |paths| Some(zeta_bft_config::load(paths).ok()?.policy),
+};
 
 /// Run a persona's command once per tick, with a time limit.
 ///
@@ -65,6 +77,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         persona.harness = Harness::of_command(&args.command).or(persona.harness);
         persona.command = args.command;
         persona.work.ends_with_prompt = false;
+        persona.work.reporting = Reporting::default();
     }
     let users = zeta_bft_net::grpc::limits::unit_users(&settings.policy);
     let agent_uid = settings.policy.subject(&SubjectName::agent(&args.persona)).and_then(|agent| agent.uid);
@@ -80,6 +93,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         posts,
         ping,
         has_custom_repair,
+        brief_sources: Some(BRIEF_SOURCES),
     };
 
     if args.parent.is_some()

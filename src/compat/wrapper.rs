@@ -67,6 +67,7 @@ pub async fn run(
         posts: None,
         ping,
         has_custom_repair: false,
+        brief_sources: None,
     };
     wrapper::run(config, Default::default(), relay.0, shutdown).await
 }

@@ -18,7 +18,7 @@ use zeta_bft_core::protocol::roster::{Roster, check_counts};
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::wire::Proto;
-use zeta_bft_harness::{Harness, preset};
+use zeta_bft_harness::{Harness, brief, preset};
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::keys;
@@ -275,6 +275,10 @@ fn add(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Result<Vec<
     }
 
     if keys.iter().all(|(key, _)| *key != "command") {
+        keys.push(("prompt", brief::REPORT_PROMPT.into()));
+        keys.push(("brief", true.into()));
+        keys.push(("quiet_interval", brief::QUIET_INTERVAL.into()));
+
         let step = |action: &str| Value::Table([("action".to_owned(), action.into())].into_iter().collect());
         keys.push(("ladder", Vec::from(["restart", "reset-failed", "rollback", "page"].map(step)).into()));
     }

@@ -53,6 +53,8 @@ pub(super) struct PersonaFragment {
     pub harness: Written<String>,
     pub model: Written<String>,
     pub prompt: Written<String>,
+    pub brief: Written<bool>,
+    pub quiet_interval: Written<Length>,
     pub permissions: Written<Permissions>,
     pub program: Written<String>,
     pub extra_args: Written<Vec<String>>,

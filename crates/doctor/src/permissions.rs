@@ -3,6 +3,7 @@
 use super::finding::{Group, Section};
 use crate::clis;
 use zeta_bft_config::Settings;
+use zeta_bft_harness::brief::REPORT_PROMPT;
 use zeta_bft_settings::platform::platform;
 
 /// Adds a note for each persona whose CLI runs read-only, and a warning if personas share a model family. `None` if
@@ -23,6 +24,9 @@ pub(super) fn check(settings: &Settings) -> Option<Section> {
              votes and ladder steps still work"
         );
         let change = match persona.harness {
+            Some(_) if persona.command.last().is_some_and(|last| last.ends_with(REPORT_PROMPT)) => {
+                "write a `prompt` for that work and set".to_owned()
+            }
             Some(_) => "set".to_owned(),
             None => format!("replace `command` with harness = \"{cli}\" and"),
         };

@@ -1,8 +1,10 @@
 //! Checks the keys of `[personas.NAME]` that say what a persona runs and how its output is read.
 
+mod reporting;
 mod tick_command;
 mod work;
 
+pub use reporting::reporting;
 pub use tick_command::{text, word};
 pub use work::{LimitsFragment, ProgressFragment, limits, refuse_without_member};
 
@@ -47,13 +49,15 @@ pub const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(10)..=Dura
 pub const TICK_LIMITS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_hours(7 * 24);
 
 /// The keys that this module validates, from the `[personas.NAME]` table of one configuration file.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct PersonaKeys<'a> {
     pub vendor: &'a Written<String>,
     pub command: &'a Written<Vec<String>>,
     pub harness: &'a Written<String>,
     pub model: &'a Written<String>,
     pub prompt: &'a Written<String>,
+    pub brief: &'a Written<bool>,
+    pub quiet_interval: &'a Written<Length>,
     pub permissions: &'a Written<Permissions>,
     pub program: &'a Written<String>,
     pub extra_args: &'a Written<Vec<String>>,
@@ -113,11 +117,11 @@ pub fn persona(
             at => at.map(|at| PathBuf::from(at.value)),
         },
         patterns: [configured_patterns(keys)?, default_patterns(vendor.as_str())].concat(),
-        probe: keys.get(|p| p.probe).map_or(Ok(tick.default_probe), optional_command)?,
+        probe: keys.get(|p| p.probe).map_or(Ok(tick.default_probe.clone()), optional_command)?,
         blocked_retry_max: duration(keys.get(|p| p.blocked_retry_max), BLOCKED_RETRY_MAX, INTERVALS)?,
         install_paths: keys.get(|p| p.install_paths).map_or(Ok(Vec::new()), absolute_paths)?,
         settings_files: keys.get(|p| p.settings_files).map_or(Ok(Vec::new()), absolute_paths)?,
-        work: work::settings(keys, &tick.argv)?,
+        work: work::settings(keys, &tick)?,
         tick_interval: duration(keys.get(|p| p.tick_interval), TICK_INTERVAL, INTERVALS)?,
         tick_limit: duration(keys.get(|p| p.tick_limit), TICK_LIMIT, TICK_LIMITS)?,
         vendor,

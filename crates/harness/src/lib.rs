@@ -8,6 +8,7 @@
 
 mod activity;
 mod adapter;
+pub mod brief;
 mod capture;
 mod cause;
 pub mod checks;

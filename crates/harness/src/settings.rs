@@ -56,6 +56,16 @@ pub struct WorkSettings {
     /// Whether the command's last argument is known to end with the prompt. True if the command was built from a
     /// `harness` preset.
     pub ends_with_prompt: bool,
+    pub reporting: Reporting,
+}
+
+/// A persona's `brief` and `quiet_interval`. Both are off for a `command`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Reporting {
+    /// Whether the prompt ends with the node's brief.
+    pub brief: bool,
+    /// Time between two runs of the model while its ticks succeed and nothing changes.
+    pub quiet_interval: Option<Duration>,
 }
 
 /// The validated settings of `[personas.NAME.progress]`.

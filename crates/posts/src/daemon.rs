@@ -6,12 +6,11 @@
 mod brief;
 mod call;
 mod frozen;
+pub mod node_brief;
 mod observer;
 mod settle;
 mod shared;
 mod warden;
-
-pub use brief::Evidence;
 
 use crate::board::{Board, PostRow};
 use crate::facts::Facts;
@@ -30,7 +29,6 @@ use tokio::task::JoinSet;
 use zeta_bft_backend::Backend;
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_backend::watchdog::Watchdog;
-use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_host::clock;
@@ -52,10 +50,7 @@ pub struct PostConfig {
     pub number: u32,
     pub paths: Paths,
     pub posts: Arc<PostsConfig>,
-    pub evidence: Evidence,
-    /// Loads the current policy, so that the brief (the status report in a tick's prompt) can name the next repair
-    /// step.
-    pub policy: fn(&Paths) -> Option<Arc<Policy>>,
+    pub sources: node_brief::Sources,
     pub relay: Relay,
 }
 

@@ -1,11 +1,42 @@
 //! A wrapper's report that a tick was skipped, or that the next tick should wait longer. The report is sent as gRPC
-//! metadata on the `Collect` response.
+//! metadata on the `Collect` response. A post's [`Need`] for a tick is metadata on the `Run` request.
 
+use crate::state::{Claim, State};
 use tonic::metadata::MetadataMap;
 
 const SKIPPED: &str = "zeta-bft-skipped";
 const SLOW_DOWN: &str = "zeta-bft-slow-down";
 const MAX_SLOW_DOWN: u32 = 64;
+const NEEDS_RESULT: &str = "zeta-bft-needs-result";
+
+/// Whether a persona's `quiet_interval` may skip a tick.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    Routine,
+    /// The posts wait for the result: a diagnosis, or proof that a vendor or a repaired wrapper works.
+    Result,
+}
+
+impl Need {
+    pub(crate) fn of(claim: &Claim, state: &State) -> Self {
+        let is_proven = state.personas.get(&claim.persona).is_some_and(|entry| {
+            entry.last_ok == Some(true)
+                && (claim.repair.is_none() || claim.repair == entry.tested_repair)
+                && !entry.cooldowns.iter().any(|cooldown| cooldown.covers(&claim.placement))
+        });
+        if is_proven && !claim.trial && claim.incident.is_none() { Self::Routine } else { Self::Result }
+    }
+
+    pub(crate) fn write(self, metadata: &mut MetadataMap) {
+        if self == Self::Result {
+            metadata.insert(NEEDS_RESULT, 1_u32.into());
+        }
+    }
+
+    pub fn read(metadata: &MetadataMap) -> Self {
+        if metadata.contains_key(NEEDS_RESULT) { Self::Result } else { Self::Routine }
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {

@@ -8,6 +8,7 @@ use crate::plan::Plan;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
+use zeta_bft_harness::settings::Reporting;
 use zeta_bft_harness::{Harness, Permissions};
 
 #[derive(Clone, Debug)]
@@ -29,6 +30,7 @@ pub struct PostsConfig {
 #[derive(Clone, Debug)]
 pub struct Profile {
     pub prompt: Option<String>,
+    pub reporting: Reporting,
     pub permissions: Permissions,
     pub tick_limit: Duration,
     pub rules: Option<String>,

@@ -240,6 +240,9 @@ impl Report {
         let exit = exit.or_else(|| self.signal.map(|signal| format!("killed by signal {signal}")));
         let error = self.error_line.as_ref().map(|line| format!("\"{line}\""));
         let Notes { cli, settings, stall, idle, failed_check, same_answers, .. } = &self.notes;
+        let quiet = self.notes.quiet_interval.map(|interval| {
+            format!("while nothing changes, the model runs every {} (`quiet_interval`)", span(interval))
+        });
         let hint = same_answers.map(|count| {
             format!("its last {count} ticks gave the same answer and called no tool. To detect a stall, set `progress`")
         });
@@ -254,7 +257,7 @@ impl Report {
             (Label::Cli, cli.as_ref().map(ToString::to_string)),
             (Label::Settings, settings.first().map(ToString::to_string)),
             (Label::Stalled, stall.map(|stall| stall.to_string())),
-            (Label::Idle, idle.map(|idle| idle.to_string())),
+            (Label::Idle, idle.map(|idle| idle.to_string()).or(quiet)),
             (Label::Check, failed_check.clone()),
             (Label::Hint, hint),
             (Label::Tried, self.tried.clone()),

@@ -11,7 +11,7 @@ const MIN_FAILURES: usize = 5;
 /// An outage is a series of failed ticks. One or two are not reported, however long they were.
 const MIN_OUTAGES: usize = 3;
 /// This many successful or skipped ticks in a row clear the record.
-const RECOVERY: usize = 5;
+pub const RECOVERY: usize = 5;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -7,6 +7,7 @@ use crate::settings_note::SettingsNote;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io;
+use std::time::Duration;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
@@ -25,6 +26,9 @@ pub struct Notes {
     pub obstacle: Option<Obstacle>,
     /// Why ticks are being skipped.
     pub idle: Option<Idle>,
+    /// The persona's `quiet_interval`, while it skips ticks. That is normal, so it is not on the problem list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quiet_interval: Option<Duration>,
     /// The error message if the persona's `when` command, which checks for work, or its `progress` command, which
     /// detects stalls, has failed.
     pub failed_check: Option<String>,

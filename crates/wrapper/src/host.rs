@@ -29,7 +29,7 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::grpc::server::SocketFile;
 use zeta_bft_net::v1::{HostedResult, RunRequest, TickName};
 use zeta_bft_posts::memory::workspace::{Workspace, read_text};
-use zeta_bft_posts::pace::Pace;
+use zeta_bft_posts::pace::{Need, Pace};
 use zeta_bft_posts::settings::PostsConfig;
 
 /// How often an idle wrapper checks that its socket still exists.
@@ -60,6 +60,7 @@ pub(super) struct Accepted {
     request: RunRequest,
     instance: String,
     command: TickCommand,
+    need: Need,
     /// Forwards the tick's output to the guard post. It closes when the post disconnects.
     output: Relay,
 }
@@ -199,6 +200,9 @@ impl TickLoop {
             harness: command.harness,
             limit: command.limit,
             env: &env,
+            reporting: command.reporting,
+            need: tick.need,
+            posts_brief: Some(&tick.request.brief),
             relay: &tick.output,
             stopped: cancelled,
         };
@@ -206,9 +210,17 @@ impl TickLoop {
             return self.own_tick(&job, &under_repair).await;
         }
 
+        let overview = self.overview(&job).await;
+        if !self.quiet.is_due(&job, overview.as_ref()) {
+            return Some(Tick::Skipped);
+        }
+        let argv = self.with_brief(&job, overview.as_ref()).await;
+        let job = Job { argv: &argv, ..job };
+
         // This tick runs on behalf of another persona. Report it as running anyway, so that a repair of this wrapper
         // for a BROKEN fault waits for the tick to end.
         let finished = self.tick(&job, self.progress.begin(clock::now()), &under_repair).await?;
+        self.quiet.record(&job, overview.as_ref(), finished.end.fault.is_none());
         self.log_tick(&command.persona, &finished).await;
         Some(self.end_guest_tick(tick, finished))
     }

@@ -6,6 +6,7 @@
 //! * After a failure with no known cause, a [`probe`] checks whether the CLI still starts.
 //! * For ticks of its own persona, the wrapper also checks that the model did some work and is making progress, and
 //!   whether an updated CLI still works ([`own_tick`]).
+//! * A prompt can include the node's [`brief`], and the model can be skipped while nothing changes ([`quiet`]).
 //! * The warden's challenges are answered at once on a stream kept open for them ([`challenge`]).
 //! * If guard posts (the failover schedulers in docs/posts.md) are configured, they decide when and for which persona a
 //!   tick runs ([`host`]).
@@ -16,6 +17,7 @@
 mod allowance;
 mod backoff;
 mod blame;
+mod brief;
 mod challenge;
 mod host;
 mod memory;
@@ -29,6 +31,7 @@ mod process_tree;
 mod program;
 mod pulse;
 mod question;
+mod quiet;
 mod repair;
 pub mod rollback;
 mod service;
@@ -60,6 +63,7 @@ use zeta_bft_net::http::{self, Health, HttpError};
 use zeta_bft_net::runbook_v1::question_service_server::{self, QuestionServiceServer};
 use zeta_bft_net::v1::host_service_server::{self, HostServiceServer};
 use zeta_bft_net::v1::wrapper_service_server::{SERVICE_NAME, WrapperServiceServer};
+use zeta_bft_posts::daemon::node_brief::Sources;
 use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_status::recent_ticks::RecentTicks;
 
@@ -84,6 +88,8 @@ pub struct WrapperConfig {
     pub ping: Duration,
     /// Whether the persona has a runbook or a step that can fix more than a restart or a rollback does.
     pub has_custom_repair: bool,
+    /// Without these, a brief has only the node's status and its list of problems.
+    pub brief_sources: Option<Sources>,
 }
 
 /// Why a wrapper failed to start or stopped unexpectedly.
@@ -159,6 +165,7 @@ pub async fn run(
         keeper,
         work,
         recent: RecentTicks::default(),
+        quiet: quiet::Quiet::default(),
         notes: None,
         obstacle: None,
         stale_lock: None,

@@ -32,9 +32,19 @@ impl TickLoop {
         let working_dir = self.config.settings.working_dir.clone();
         let runner = job.runner(working_dir.as_deref(), under_repair);
 
+        let overview = self.overview(&job).await;
+        if self.is_quiet(&job, &runner, overview.as_ref()).await? {
+            self.work.rest(&runner).await?;
+            self.write_notes().await;
+            return Some(Tick::Skipped);
+        }
+
         let tick = if self.work.begin(&runner).await? {
             let number = self.progress.begin(clock::now());
+            let argv = self.with_brief(&job, overview.as_ref()).await;
+            let job = Job { argv: &argv, ..job };
             self.identify_cli(&job, &runner).await?;
+            self.remember_cli(&job).await;
 
             // Read the settings again, because an edit during the checks above is not the persona's.
             self.keeper.settings.before_tick().await;
@@ -53,10 +63,12 @@ impl TickLoop {
         self.write_notes().await;
         if let Tick::Ran(finished) = &tick {
             let Finished { end, report, answer, .. } = &**finished;
+            self.quiet.record(&job, overview.as_ref(), end.fault.is_none());
             self.log_tick(job.persona, finished).await;
             self.publish(end.clone(), report);
             let cost = report.usage.and_then(|usage| usage.cost_usd).unwrap_or(0.0);
-            let plain_answer = (finished.tool_calls == Some(0)).then_some(answer.as_str());
+            // A report on the brief needs no tool, and rightly stays the same on a healthy node.
+            let plain_answer = (finished.tool_calls == Some(0) && !job.reporting.brief).then_some(answer.as_str());
             self.work.end(&runner, end.fault.is_none(), cost, plain_answer).await;
             self.write_notes().await;
         }

@@ -12,18 +12,24 @@ pub(super) const LIMIT: Duration = Duration::from_secs(60);
 pub(super) struct Probed {
     pub result: Probe,
     pub output: String,
+    duration: Duration,
     /// The probe's error line. Set only if the probe failed.
     pub error_line: Option<String>,
 }
 
 /// Runs the probe for at most `limit` or [`LIMIT`], whichever is shorter. `None` if the wrapper is stopped first.
 pub(super) async fn run(runner: &Runner<'_>, argv: &[String], limit: Duration) -> Option<Probed> {
+    let probed = run_unlogged(runner, argv, limit).await?;
+    let error = probed.error_line.as_deref().map(zeta_bft_untrusted::line);
+    let millis = u64::try_from(probed.duration.as_millis()).unwrap_or(u64::MAX);
+    tracing::info!(persona = %runner.persona, probe = probed.result.as_str(), millis, error, "ran the version probe");
+    Some(probed)
+}
+
+pub(super) async fn run_unlogged(runner: &Runner<'_>, argv: &[String], limit: Duration) -> Option<Probed> {
     let limits = Limits { total: limit.min(LIMIT), after_success: None };
     let run = runner.run(argv, limits, Capture::default(), None).await?;
     let result = Probe::read(run.outcome());
-    let line = run.error_line().filter(|_| result == Probe::Fails);
-    let error = line.as_deref().map(zeta_bft_untrusted::line);
-    let millis = u64::try_from(run.duration.as_millis()).unwrap_or(u64::MAX);
-    tracing::info!(persona = %runner.persona, probe = result.as_str(), millis, error = error, "ran the version probe");
-    Some(Probed { result, output: run.capture.stdout().lines().join("\n"), error_line: line })
+    let error_line = run.error_line().filter(|_| result == Probe::Fails);
+    Some(Probed { result, output: run.capture.stdout().lines().join("\n"), duration: run.duration, error_line })
 }

@@ -30,6 +30,8 @@ mod worker;
 pub use error::RollbackError;
 pub use installation::check;
 pub use keeper::Keeper;
+pub(super) use keeper::Setup;
+pub(super) use release::version_in;
 pub use restore::{Requester, restore};
 pub use settings::restore_settings;
 pub(super) use settings::{Blame, TickResult};

@@ -2,6 +2,7 @@
 
 use super::backoff::TickWait;
 use super::process::{Limits, Run, Runner, describe_silent_failure};
+use super::quiet::Quiet;
 use super::service::Progress;
 use super::stale_lock::StaleLock;
 use super::work::Work;
@@ -15,8 +16,10 @@ use tokio::sync::watch;
 use zeta_bft_core::protocol::evidence::{FaultClass, TickEnd};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::relay::Relay;
+use zeta_bft_harness::settings::Reporting;
 use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Harness, Report, ToolUse, reading};
 use zeta_bft_net::grpc::server::SocketFile;
+use zeta_bft_posts::pace::Need;
 use zeta_bft_status::recent_ticks::RecentTicks;
 use zeta_bft_status::wrapper_notes::{Notes, Obstacle};
 
@@ -33,6 +36,10 @@ pub(super) struct Job<'a> {
     pub limit: Duration,
     pub env: &'a [(String, OsString)],
     pub relay: &'a Relay,
+    pub reporting: Reporting,
+    pub need: Need,
+    /// The brief from the guard post that requested the tick.
+    pub posts_brief: Option<&'a str>,
     /// The tick is stopped when this value becomes true.
     pub stopped: &'a watch::Receiver<bool>,
 }
@@ -44,7 +51,7 @@ impl<'a> Job<'a> {
 }
 
 pub(super) enum Tick {
-    /// The model was not run, because there was no work or a daily limit was reached.
+    /// The model was not run, because there was no work, nothing had changed or a daily limit was reached.
     Skipped,
     Ran(Box<Finished>),
 }
@@ -110,6 +117,7 @@ pub(super) struct TickLoop {
     pub config: WrapperConfig,
     pub keeper: Keeper,
     pub work: Work,
+    pub quiet: Quiet,
     /// Stays empty with guard posts, which keep their own record.
     pub recent: RecentTicks,
     /// The last content written to `notes.json`.
@@ -138,6 +146,9 @@ impl TickLoop {
             harness: settings.harness,
             limit: settings.tick_limit,
             env: &[],
+            reporting: settings.work.reporting,
+            need: Need::Routine,
+            posts_brief: None,
             relay: &relay,
             stopped: &stopped,
         };

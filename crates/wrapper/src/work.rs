@@ -51,6 +51,8 @@ pub(super) struct Work {
     saved: State,
     allowance: Arc<Allowance>,
     idle: Option<Idle>,
+    /// Whether `quiet_interval` skipped the last tick.
+    is_quiet: bool,
     /// True if the last tick before the wrapper restarted had failed. The next tick then ignores the daily limits, to
     /// show whether the fault remains.
     must_retry: bool,
@@ -79,6 +81,7 @@ impl Work {
             saved,
             allowance,
             idle: None,
+            is_quiet: false,
             must_retry,
             when_error: None,
             progress_error: None,
@@ -89,6 +92,7 @@ impl Work {
     /// Returns whether this tick should run the model, and if so counts it towards the daily limit. `None` if the
     /// wrapper is stopped first.
     pub async fn begin(&mut self, runner: &Runner<'_>) -> Option<bool> {
+        self.is_quiet = false;
         let today = today();
         if self.state.day != today {
             self.state.day = today;
@@ -112,6 +116,17 @@ impl Work {
         self.state.used.ticks = self.state.used.ticks.saturating_add(idle.is_none().into());
         self.save().await;
         Some(idle.is_none())
+    }
+
+    /// Records a tick that `quiet_interval` skips. A stall, or a failure of the `progress` command, can end meanwhile.
+    pub async fn rest(&mut self, runner: &Runner<'_>) -> Option<()> {
+        self.is_quiet = true;
+        self.idle = None;
+        if self.stall().is_some() || self.progress_error.is_some() {
+            self.measure_progress(runner, 0).await?;
+            self.save().await;
+        }
+        Some(())
     }
 
     /// Runs the persona's `when` command to decide whether a tick has work to do. Exit status 1 means no; anything
@@ -191,7 +206,8 @@ impl Work {
     /// The factor by which to lengthen the wait before the next tick. It is 1 unless the persona is stalled, meaning
     /// that its ticks succeed but make no progress.
     pub fn slow_down(&self) -> u32 {
-        let doublings = self.ticks_stalled().filter(|_| !self.state.last_tick_failed && self.idle.is_none());
+        let doublings =
+            self.ticks_stalled().filter(|_| !self.state.last_tick_failed && self.idle.is_none() && !self.is_quiet);
         1 << doublings.map_or(0, |ticks| ticks.saturating_add(1).min(MAX_DOUBLINGS))
     }
 
@@ -209,6 +225,7 @@ impl Work {
         Notes {
             stall: self.stall(),
             idle: self.idle,
+            quiet_interval: self.settings.reporting.quiet_interval.filter(|_| self.is_quiet),
             failed_check: self.when_error.clone().or_else(|| self.progress_error.clone()),
             same_answers: repeats,
             ..Notes::default()

@@ -47,6 +47,7 @@ fn commands_that_edit_node_toml_keep_its_comments_line_ends_and_byte_order_mark(
         files.ok(&["member", "add", "riven", "--vendor", "xai-grok", "--harness", "grok"]);
         let added = files.read("node.toml");
         assert!(added.starts_with(&acting) && added.contains("harness = \"grok\""), "{added}");
+        assert!(["prompt = ", "brief = true", "quiet_interval"].iter().all(|key| added[acting.len()..].contains(key)));
         assert_eq!(added.contains('\r'), added.matches('\n').count() == added.matches("\r\n").count());
 
         files.ok(&["member", "remove", "otto"]);

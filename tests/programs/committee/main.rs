@@ -25,6 +25,7 @@ mod process;
 mod progress;
 #[path = "../../support/quorum.rs"]
 mod quorum;
+mod reports;
 mod rollback;
 mod runbooks;
 mod settings;

@@ -35,7 +35,7 @@ if [ -e next ]; then mv next last; sh last; fi
 pub const GOOD: &str = r#"shell '"is_error":false'; answer"#;
 const SHELL_FAILS: &str = r#"shell '"is_error":true'; answer"#;
 pub const CRASHES: &str = "crash";
-const REFUSED: &str = "refuse '400 invalid beta flag'";
+pub const REFUSED: &str = "refuse '400 invalid beta flag'";
 const HOLLOW: &str = r#"result '"is_error":false,"num_turns":0,"result":""'"#;
 const HANGS: &str = "sleep 60";
 
@@ -52,11 +52,16 @@ pub fn publish(dir: &Path, link: &str, version: &str, body: &str) {
 
 /// Starts a committee in which otto runs version 1.0.0 of the CLI and has saved a copy of that version.
 pub fn start(change: impl FnOnce(Config) -> Config) -> Node {
+    start_with("", change)
+}
+
+/// Like [`start`], with further keys for otto.
+pub fn start_with(keys: &str, change: impl FnOnce(Config) -> Config) -> Node {
     let folder = TestDir::new();
     publish(folder.path(), "claude", "1.0.0", GOOD);
     let options = format!(
         "harness = 'claude'\nprogram = '{}'\nworking_dir = '{}'\nladder = {LADDER}\n\
-         tick_interval = '1s'\ntick_limit = '3s'\nblocked_retry_max = '1s'\nsettings_files = ['{}']\n",
+         tick_interval = '1s'\ntick_limit = '3s'\nblocked_retry_max = '1s'\nsettings_files = ['{}']\n{keys}",
         folder.file("claude"),
         folder.path().display(),
         folder.file("cli.json")

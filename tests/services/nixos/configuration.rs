@@ -50,6 +50,7 @@ pub const EVERYTHING: &str = r#"{
     restartSec = 15;
     personas.alexa = {
       harness = "qwen"; model = "m1"; prompt = "go"; permissions = "full"; program = "/opt/qwen"; extraArgs = [ "--debug" ];
+      brief = true; quietInterval = "2h";
       blockedRetryMax = "5m"; keepSessions = true; installPaths = [ "/opt/qwen" ]; settingsFiles = [ "/opt/qwen.json" ];
       when = [ "test" "-s" "queue" ]; progress.command = [ "git" "rev-parse" "HEAD" ]; limits.ticks_per_day = 500;
       ladder = [ { action = "rollback"; } { action = "run"; user = "persona"; argv = [ "/bin/true" ]; } ];
@@ -184,7 +185,8 @@ fn the_module_defaults_match_the_shipped_node_toml() {
     let commands: Vec<_> = plain.personas.values().map(|persona| persona.command[..2].join(" ")).collect();
     assert_eq!(commands, ["gemini -p", "claude --print", "codex exec"]);
     let presets = r#"{ zeta.bft = { active = true; node = "node";
-      personas = { otto.harness = "claude"; lior.harness = "gemini"; vera.harness = "codex"; }; }; }"#;
+      personas = builtins.mapAttrs (_: harness: { inherit harness; brief = true; quietInterval = "4h"; })
+        { otto = "claude"; lior = "gemini"; vera = "codex"; }; }; }"#;
     let shipped = settings(&shipped);
     let ours = settings(&node(presets).node_toml());
     assert_eq!(format!("{:?}", ours.policy), format!("{:?}", shipped.policy));
@@ -205,6 +207,7 @@ fn every_nix_option_reaches_the_parsed_settings() {
     assert_eq!((settings.f, settings.q, settings.policy.mode), (1, 3, Mode::Act));
     assert_eq!(settings.cluster.to_string(), "home");
     assert!(node.node_toml().contains("page_severities"));
+    assert!(node.node_toml().contains("quiet_interval"));
     assert!(node.node_toml().contains("time_limit"));
     assert_eq!(settings.warden_metrics.port(), 9999);
     assert_eq!(strings(&node.0["sockets"]["zeta-bft-warden"]["listenStreams"]), ["127.0.0.1:9999"]);

@@ -54,7 +54,8 @@ pub(super) fn harness_keys(persona: &PersonaFragment) -> PersonaKeys<'_> {
     }
     borrow! {
         vendor, command, harness, model, prompt, permissions, program, extra_args, blocked_retry_max, install_paths,
-        probe, tick_interval, tick_limit, working_dir, patterns, limits, when, progress, keep_sessions, settings_files
+        probe, tick_interval, tick_limit, working_dir, patterns, limits, when, progress, keep_sessions, settings_files,
+        brief, quiet_interval
     }
 }
 

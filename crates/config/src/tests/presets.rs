@@ -71,3 +71,32 @@ fn contradictory_and_malformed_keys_are_errors() {
         assert!(error.starts_with("2.toml:") && error.contains(expected), "{keys}: {error}");
     }
 }
+
+#[test]
+fn a_later_file_with_another_job_or_pace_overrides_the_brief_and_the_quiet_interval() {
+    let first = "harness = 'claude'\nprompt = 'report'\ntick_interval = '60s'\nbrief = true\nquiet_interval = '4h'";
+    for (later, has_brief, is_quiet) in [
+        ("model = 'm'", true, true),
+        ("harness = 'agy'", true, true),
+        ("brief = false", false, true),
+        ("quiet_interval = '0s'", true, false),
+        ("tick_interval = '5s'", true, false),
+        ("tick_interval = '5s'\nquiet_interval = '1h'", true, true),
+        ("when = ['true']", true, false),
+        ("prompt = 'work'", false, false),
+        ("command = ['claude', '-p', 'work']", false, false),
+    ] {
+        let reporting = otto(&[first, later]).unwrap().work.reporting;
+        assert_eq!((reporting.brief, reporting.quiet_interval.is_some()), (has_brief, is_quiet), "{later}");
+    }
+
+    assert!(otto(&["command = ['date']\nbrief = true"]).unwrap_err().contains("cannot be combined"));
+    assert!(otto(&[first, "quiet_interval = '25h'"]).is_err());
+}
+
+#[test]
+fn only_a_brief_changes_the_default_prompt() {
+    let prompt = |table| otto(&[table]).unwrap().command.pop().unwrap();
+    assert_eq!(prompt("harness = 'claude'"), "<<autonomous-loop>>");
+    assert_eq!(prompt("harness = 'claude'\nbrief = true"), zeta_bft_harness::brief::REPORT_PROMPT);
+}

@@ -5,6 +5,8 @@ use crate::{Settings, default_node_toml, default_up_toml, parse, parse_files};
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::{Mode, Policy, Timing};
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId, SubjectName};
+use zeta_bft_harness::brief::{QUIET_INTERVAL, REPORT_PROMPT};
+use zeta_bft_harness::settings::Reporting;
 use zeta_bft_host::paths::Paths;
 
 #[test]
@@ -29,6 +31,12 @@ fn the_configurations_written_by_up_and_init_are_valid() {
     let ports: Vec<_> =
         settings.personas.values().map(|p| (p.agent_metrics.port(), p.wrapper_metrics.port())).collect();
     assert_eq!(ports, [(9465, 9475), (9466, 9476), (9467, 9477)]);
+
+    let quiet_interval = zeta_bft_settings::duration::parse(QUIET_INTERVAL).ok();
+    for persona in settings.personas.values() {
+        assert!(persona.command.last().unwrap().ends_with(REPORT_PROMPT), "`member add` writes the same prompt");
+        assert_eq!(persona.work.reporting, Reporting { brief: true, quiet_interval });
+    }
 }
 
 #[test]

@@ -3,8 +3,9 @@
 //! When `command` and `harness` are in different files, the later one replaces the other. When both are in the same
 //! file, `command` is run and `harness` only selects how its output is read.
 
-use super::PersonaKeys;
-use crate::settings::default_probe;
+use super::{PersonaKeys, reporting};
+use crate::brief::REPORT_PROMPT;
+use crate::settings::{Reporting, default_probe};
 use crate::{Harness, Invocation};
 use zeta_bft_settings::merged::{At, ConfigError, Merged};
 use zeta_bft_settings::toml_source::{Place, remark_on};
@@ -16,6 +17,7 @@ pub(super) struct TickCommand {
     pub argv: Vec<String>,
     pub default_probe: Option<Vec<String>>,
     pub harness: Option<Harness>,
+    pub reporting: Reporting,
     /// One message for each key that a later file overrides.
     pub overridden: Vec<String>,
 }
@@ -39,7 +41,9 @@ pub(super) fn resolve(keys: &Merged<PersonaKeys<'_>>, name: &str, header: &Place
         .filter(|at| !preset.as_ref().is_some_and(|(_, place)| is_overridden("command", &at.place, "harness", place)));
 
     if let Some(explicit) = explicit {
-        for (key, place) in places!(model, prompt, permissions, program, extra_args).into_iter().flatten() {
+        for (key, place) in
+            places!(model, prompt, brief, quiet_interval, permissions, program, extra_args).into_iter().flatten()
+        {
             if !is_overridden(key, &place, "command", &explicit.place) {
                 let message = format!("`{key}` cannot be combined with `command`, which is run exactly as written");
                 return place.refuse_with(message, "remove this key, or replace `command` with `harness`");
@@ -48,18 +52,28 @@ pub(super) fn resolve(keys: &Merged<PersonaKeys<'_>>, name: &str, header: &Place
         let preset = preset.filter(|(_, place)| !is_overridden("harness", place, "command", &explicit.place));
         let argv = explicit.command()?;
         let harness = preset.map(|(harness, _)| harness);
-        return Ok(TickCommand { default_probe: default_probe(&argv), argv, harness, overridden });
+        return Ok(TickCommand {
+            default_probe: default_probe(&argv),
+            argv,
+            harness,
+            reporting: Reporting::default(),
+            overridden,
+        });
     }
 
     let Some((harness, place)) = preset else {
         return header.refuse(format!("persona {name} has no `command` or `harness`"));
     };
+    let (reporting, notes) = reporting(keys)?;
+    overridden.extend(notes);
+
+    let prompt = keys.get(|p| p.prompt).map(|at| text("prompt", &at)).transpose()?;
     let permissions = keys.get(|p| p.permissions);
     let model = keys.get(|p| p.model).map(|at| word("model", &at)).transpose()?;
     let invocation = Invocation {
         program: keys.get(|p| p.program).map(|at| program(&at)).transpose()?,
         model,
-        prompt: keys.get(|p| p.prompt).map(|at| text("prompt", &at)).transpose()?,
+        prompt: prompt.or(reporting.brief.then_some(REPORT_PROMPT)),
         permissions: permissions.as_ref().map(|at| *at.value).unwrap_or_default(),
         extra_args: &[],
     };
@@ -72,7 +86,7 @@ pub(super) fn resolve(keys: &Merged<PersonaKeys<'_>>, name: &str, header: &Place
         check_extra_args(&extra, harness, &argv)?;
         argv = build(&Invocation { extra_args: extra.value, ..invocation })?;
     }
-    Ok(TickCommand { argv, default_probe, harness: Some(harness), overridden })
+    Ok(TickCommand { argv, default_probe, harness: Some(harness), reporting, overridden })
 }
 
 fn harness(at: &At<'_, String>) -> Result<Harness, ConfigError> {

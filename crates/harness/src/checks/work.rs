@@ -1,5 +1,6 @@
 //! Validates a persona's `when`, `[progress]` and `[limits]`.
 
+use super::tick_command::TickCommand;
 use super::{PersonaKeys, optional_command};
 use crate::settings::{Limits, ProgressSettings, WorkSettings};
 use serde::Deserialize;
@@ -24,13 +25,14 @@ pub struct LimitsFragment {
     cost_usd_per_day: Written<f64>,
 }
 
-/// Validates a persona's `when`, `[progress]` and `[limits]`. `argv` is the persona's resolved command.
-pub(super) fn settings(keys: &Merged<PersonaKeys<'_>>, argv: &[String]) -> Result<WorkSettings, ConfigError> {
+/// Validates a persona's `when`, `[progress]` and `[limits]`.
+pub(super) fn settings(keys: &Merged<PersonaKeys<'_>>, tick: &TickCommand) -> Result<WorkSettings, ConfigError> {
     Ok(WorkSettings {
         limits: limits(keys, |p| p.limits.as_ref())?,
         when: keys.get(|p| p.when).map_or(Ok(None), optional_command)?,
         progress: progress(keys)?,
-        ends_with_prompt: keys.get(|p| p.command).is_none_or(|at| at.value != argv),
+        ends_with_prompt: keys.get(|p| p.command).is_none_or(|at| *at.value != tick.argv),
+        reporting: tick.reporting,
     })
 }
 

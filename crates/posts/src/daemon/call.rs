@@ -4,6 +4,7 @@ use super::{PostConfig, brief};
 use crate::layout;
 use crate::memory::hand_over;
 use crate::memory::history::History;
+use crate::pace::Need;
 use crate::plan::Tier;
 use crate::state::{Claim, State};
 use std::sync::Arc;
@@ -37,6 +38,7 @@ pub(super) enum CallEnd {
 pub(super) struct Call {
     config: Arc<PostConfig>,
     claim: Claim,
+    need: Need,
     view: Option<Arc<QuorumView>>,
     keep: Vec<String>,
     memory_notes: Vec<String>,
@@ -55,7 +57,7 @@ impl Call {
         let keep = stranded.map(|other| other.instance.clone()).collect();
         let memory_notes =
             state.personas.get(&claim.persona).map(|entry| entry.memory_notes.clone()).unwrap_or_default();
-        Self { config, claim, view, keep, memory_notes }
+        Self { config, need: Need::of(&claim, state), claim, view, keep, memory_notes }
     }
 
     pub async fn run(self) -> CallEnd {
@@ -64,8 +66,11 @@ impl Call {
             Err(error) => return CallEnd::NotStarted(error.to_string()),
         };
 
+        let mut request = tonic::Request::new(tokio_stream::once(request));
+        self.need.write(request.metadata_mut());
+
         let Claim { persona, instance, post, placement, .. } = &self.claim;
-        let mut lines = match client.run(tokio_stream::once(request)).await {
+        let mut lines = match client.run(request).await {
             Ok(response) => response.into_inner(),
             Err(status) => {
                 return match status.code() {

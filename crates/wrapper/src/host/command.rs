@@ -5,6 +5,7 @@ use crate::WrapperConfig;
 use std::ffi::OsString;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::settings::Reporting;
 use zeta_bft_harness::{Harness, Invocation, Permissions, preset};
 use zeta_bft_net::v1::TickName;
 use zeta_bft_posts::memory::workspace::Workspace;
@@ -20,6 +21,7 @@ pub(super) struct TickCommand {
     pub probe: Option<Vec<String>>,
     pub harness: Option<Harness>,
     pub limit: Duration,
+    pub reporting: Reporting,
     pub env: Vec<(String, OsString)>,
     /// Text with the persona's name, rules and memory directory. It goes at the end of the prompt and at the top of the
     /// brief (a file that the model reads first).
@@ -57,6 +59,7 @@ impl TickCommand {
             ("GIT_COMMITTER_EMAIL", Some(profile.git_email.clone().into())),
         ];
         let token = profile.token_for(line).map(|allowed| (allowed.env.as_str(), token.map(Into::into)));
+        let reporting = if placement.own { settings.work.reporting } else { profile.reporting };
         let mut command = Self {
             persona: PersonaId::new(&tick.persona).ok()?,
             own: placement.own,
@@ -64,6 +67,8 @@ impl TickCommand {
             probe: settings.probe.clone(),
             harness: settings.harness,
             limit: profile.tick_limit.min(settings.tick_limit),
+            // A `command` has no prompt that could take the brief.
+            reporting: Reporting { brief: false, ..reporting },
             env: variables.into_iter().chain(token).filter_map(|(key, value)| Some((key.to_owned(), value?))).collect(),
             introduction: introduction(&tick.persona, profile, workspace),
         };
@@ -86,8 +91,9 @@ impl TickCommand {
             harness,
             &Invocation { permissions, extra_args: &extra_args, ..Invocation::default() },
         );
+        let pointer = if reporting.brief { "A copy of your brief" } else { "First read your brief" };
         let prompt = format!(
-            "{}\n\nFirst read your brief: {}\n{}",
+            "{}\n\n{pointer}: {}\n{}",
             profile.prompt.as_deref().filter(|prompt| *prompt != preset::default_prompt(harness,)).unwrap_or(default),
             workspace.brief().display(),
             command.introduction
@@ -104,6 +110,7 @@ impl TickCommand {
         let without_permissions = Invocation { permissions: Permissions::Default, ..invocation };
         command.argv = harness.argv(&invocation).or_else(|_| harness.argv(&without_permissions)).ok()?;
         command.harness = Some(harness);
+        command.reporting = reporting;
         if !is_members_harness {
             command.probe = Some(harness.probe(None));
         }

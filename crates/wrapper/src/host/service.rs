@@ -19,7 +19,7 @@ use zeta_bft_net::v1::{
 };
 use zeta_bft_posts::layout;
 use zeta_bft_posts::memory::Change;
-use zeta_bft_posts::pace::Pace;
+use zeta_bft_posts::pace::{Need, Pace};
 
 #[derive(Debug)]
 pub(crate) struct HostService {
@@ -45,7 +45,7 @@ impl HostService {
         if is_post { Ok(()) } else { Err(Status::permission_denied("only a guard post may call this service")) }
     }
 
-    fn accept(&self, request: RunRequest, output: Relay) -> Result<(), &'static str> {
+    fn accept(&self, request: RunRequest, need: Need, output: Relay) -> Result<(), &'static str> {
         let tick = request.tick.clone().ok_or("the request names no tick")?;
         let workspace = self.host.workspace(&tick.instance).ok_or("the instance id is invalid")?;
         let command = TickCommand::build(&self.host.config, &self.wrapper, &tick, request.token.as_deref(), &workspace)
@@ -60,7 +60,7 @@ impl HostService {
         if latest.as_ref().is_some_and(|latest| latest.running || latest.tick.instance == tick.instance) {
             return Err("this member is running another tick");
         }
-        let accepted = Accepted { request, instance: tick.instance.clone(), command, output };
+        let accepted = Accepted { request, instance: tick.instance.clone(), command, need, output };
         self.accepted.try_send(accepted).map_err(|_| "the wrapper is stopping")?;
         *latest = Some(Latest { tick, running: true, result: None, pace: Pace::default() });
         Ok(())
@@ -74,9 +74,10 @@ impl host_service_server::HostService for HostService {
     async fn run(&self, request: Request<Streaming<RunRequest>>) -> Result<Response<Self::RunStream>, Status> {
         let caller = server::peer(&request)?;
         self.check_caller(caller).await?;
+        let need = Need::read(request.metadata());
         let request = request.into_inner().message().await?.unwrap_or_default();
         let (output, lines) = Relay::stream();
-        self.accept(request, output).map_err(Status::failed_precondition)?;
+        self.accept(request, need, output).map_err(Status::failed_precondition)?;
         Ok(Response::new(Box::pin(lines.map(|(sink, text)| Ok(OutputLine { stderr: sink == Sink::Stderr, text })))))
     }
 

@@ -5,7 +5,7 @@
 
 use super::record::Record;
 use super::release::version_in;
-use super::settings::SettingsKeeper;
+use super::settings::{Fingerprint, SettingsKeeper};
 use super::target::{Members, Target};
 use super::trial::{Evidence, Trial};
 use super::worker::{Scan, Worker};
@@ -24,6 +24,13 @@ use zeta_bft_status::wrapper_notes::CliChange;
 const SCAN_LIMIT: Duration = Duration::from_secs(30);
 
 type Variable = (&'static str, &'static str);
+
+/// Identifies an installation of the CLI together with its settings.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Setup {
+    installed: String,
+    settings: Option<Vec<Fingerprint>>,
+}
 
 /// Keeps the last-known-good copy of a persona's CLI up to date. `Keeper::default()` does nothing.
 #[derive(Debug, Default)]
@@ -139,6 +146,18 @@ impl Keeper {
         let save = evidence == Evidence::Good && !self.trial.is_on_trial();
         drop(self.spawn(move |worker| worker.finish(scan, record, save)));
         blames_update
+    }
+
+    /// The installation as last scanned, and the current settings.
+    pub(crate) async fn setup(&mut self) -> Setup {
+        Setup { installed: self.trial.installed.clone(), settings: self.settings.fingerprints().await }
+    }
+
+    /// Retries or verifies the copy between ticks. Call this only if the last tick succeeded with the scanned installation.
+    pub(crate) fn maintain_copy(&mut self) {
+        let Some(scan) = self.before.take().filter(|_| !self.trial.is_on_trial()) else { return };
+        let record = self.trial.record.clone();
+        drop(self.spawn(move |worker| worker.finish(scan, record, true)));
     }
 
     pub(crate) fn note(&self) -> Option<CliChange> {

@@ -31,7 +31,7 @@ pub(super) fn version_at(root: &Path, executable: &Path) -> Option<String> {
 }
 
 /// The first word of `text` that looks like a version number, such as `2.1.330` in `2.1.330 (Claude Code)`.
-pub(super) fn version_in(text: &str) -> Option<String> {
+pub(crate) fn version_in(text: &str) -> Option<String> {
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || ".+-".contains(c)));
     let mut numbers = words.map(|word| word.trim_start_matches(|c: char| !c.is_ascii_digit()).trim_end_matches('.'));
     let is_version = |word: &&str| {

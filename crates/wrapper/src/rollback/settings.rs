@@ -21,4 +21,4 @@ mod trial;
 
 pub(crate) use keeper::SettingsKeeper;
 pub use restore::restore_settings;
-pub(crate) use trial::{Blame, TickResult};
+pub(crate) use trial::{Blame, Fingerprint, TickResult};

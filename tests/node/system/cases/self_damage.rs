@@ -2,6 +2,7 @@
 //!
 //! The CLIs belong to root. The configuration is `init`'s, in act mode and with full permissions and shorter ticks.
 //! By default each persona damages its settings in two ways, once. `ZETA_BFT_ALL_DAMAGE=1` runs every case twice.
+//! The last phase takes the permissions away again, and tests `init`'s prompt and the brief.
 
 use crate::lab::{Unavailable, await_true};
 use crate::node::Node;
@@ -24,6 +25,15 @@ otto = { permissions = "full", prompt = "work", tick_interval = "3s", blocked_re
 vera = { permissions = "full", model = "gpt-5", tick_interval = "3s", blocked_retry_max = "3s" }
 lior = { command = ["echo", "ok"] }
 "#;
+/// `init`'s personas, with more frequent checks.
+const REPORTING: &str = r#"
+mode = "act"
+[personas]
+otto = { tick_interval = "1s", quiet_interval = "4h" }
+vera = { tick_interval = "1s", quiet_interval = "4h", model = "gpt-5" }
+lior = { command = ["echo", "ok"] }
+"#;
+const REPORT_TIMEOUT: Duration = Duration::from_secs(180);
 /// The model's one command. The node has no git, so this prints git's error itself.
 const WORK: &str = r#"
 if [ -e .git/index.lock ]; then echo "fatal: Unable to create '$PWD/.git/index.lock': File exists." >&2; exit 128; fi
@@ -58,6 +68,35 @@ fn a_persona_that_damages_itself_is_restored_or_paged_with_the_cause(stage: &'st
         assert_eq!((&entry["rung"], entry["voters"].as_array().map(Vec::len)), (&2.into(), Some(2)), "{entry}");
     }
     node.verify();
+
+    the_default_personas_report_on_the_brief([otto, vera])
+}
+
+/// The mock's answer lists what the model was sent. A hold's reason stands for outside text that names a file.
+fn the_default_personas_report_on_the_brief(personas: [Persona<'_>; 2]) -> Result<(), Unavailable> {
+    let node = personas[0].node;
+    mock::serve(node, "ok");
+    for persona in personas {
+        persona.sh("echo MARK-file >notes.txt");
+    }
+    node.ask(&["zeta-bft", "hold", "lior", "--reason", "MARK-hold see @notes.txt first"]);
+
+    fs::write(node.file("/etc/zeta-bft/conf.d/50-ticks.toml"), REPORTING)?;
+    node.ask(&["systemctl", "restart", "zeta-otto", "zeta-vera"]);
+
+    for Persona { name, .. } in personas {
+        let mut explained = String::new();
+        let is_quiet = await_true(REPORT_TIMEOUT, || {
+            std::thread::sleep(Duration::from_millis(300));
+            explained = node.exec(&["zeta-bft", "explain", name]).out;
+            explained.contains("`quiet_interval`")
+        });
+        assert!(is_quiet, "{explained}");
+
+        let report = explained.lines().rfind(|line| line.contains("saw [")).unwrap_or_default();
+        let was_sent = ["Report on this node", "Status: ", "MARK-hold", "MARK-file"].map(|text| report.contains(text));
+        assert_eq!(was_sent, [true, true, true, false], "{explained}");
+    }
     Ok(())
 }
 

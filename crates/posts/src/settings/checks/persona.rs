@@ -9,6 +9,7 @@ use crate::settings::fragments::{Inputs, TokenFragment};
 use crate::settings::{PostsConfig, Profile, Token};
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::types::{NodeId, PersonaId};
+use zeta_bft_harness::brief::REPORT_PROMPT;
 use zeta_bft_harness::checks::{self, INTERVALS, TICK_INTERVAL, TICK_LIMIT, TICK_LIMITS};
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::{BLOCKED_RETRY_MAX, Harness, preset};
@@ -91,10 +92,16 @@ pub(super) fn add(
     if let Some(at) = identity.get(|p| &p.rules).filter(|at| at.value.len() > MAX_RULES) {
         return at.refuse(format!("`rules` has {} bytes; the limit is {MAX_RULES}", at.value.len()));
     }
+    let reporting = match member {
+        Some(member) => member.work.reporting,
+        None => checks::reporting(&keys.table(|p| Some(p.tick)))?.0,
+    };
     let profile = Profile {
+        reporting,
         permissions: permissions.or(line.as_ref().map(|line| line.permissions)).unwrap_or_default(),
         prompt: text("prompt", keys.get(|p| p.tick.prompt).filter(|_| has_prompt))?
             .or(line.map(|line| line.prompt))
+            .or(reporting.brief.then(|| REPORT_PROMPT.to_owned()))
             .or(default_prompt),
         tick_limit: duration(keys.get(|p| p.tick.tick_limit), TICK_LIMIT, TICK_LIMITS)?,
         rules: text("rules", identity.get(|p| &p.rules))?,

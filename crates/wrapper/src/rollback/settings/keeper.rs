@@ -3,7 +3,7 @@
 use super::hooks::Directories;
 use super::restore;
 use super::state::{self, DIRECTORY, Remedy, Restore, State, Version};
-use super::trial::{Blame, Period, Snapshot, TickResult, Trial};
+use super::trial::{Blame, Fingerprint, Period, Snapshot, TickResult, Trial};
 use crate::rollback::error::RollbackError;
 use crate::rollback::target::Target;
 use crate::rollback::tree;
@@ -67,6 +67,10 @@ impl SettingsKeeper {
     /// Reads the files with which the next tick begins, and learns of any restore.
     pub async fn before_tick(&mut self) {
         self.before = self.update(|trial, state| trial.observe(state, Period::BetweenTicks)).await;
+    }
+
+    pub(in crate::rollback) async fn fingerprints(&mut self) -> Option<Vec<Fingerprint>> {
+        self.update(|trial, _| Ok(trial.files.iter().map(|file| trial.fingerprint(file)).collect())).await
     }
 
     /// Records a tick's result. Returns how damaged settings change that result, if they do.

@@ -57,6 +57,15 @@ pub(super) struct Snapshot {
     blame: Option<Blame>,
 }
 
+/// Changes whenever a settings file needs a tick to test it.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Fingerprint {
+    /// `None` for a state file, which the CLI rewrites in every run.
+    checksum: Option<String>,
+    /// This also reveals that a hook's script is gone.
+    is_damaged: bool,
+}
+
 #[derive(Debug)]
 pub(super) struct Trial {
     pub dir: PathBuf,
@@ -132,6 +141,13 @@ impl Trial {
             restore.has_helped = true;
         }
         Ok(Blame::of(state))
+    }
+
+    pub fn fingerprint(&self, file: &SettingsFile) -> Fingerprint {
+        let content = state::read_settings(&file.path);
+        let diagnosis = content.as_ref().and_then(|content| self.baseline(file)?.diagnose(content, ""));
+        let checksum = content.filter(|_| !file.is_state).map(|content| state::checksum(&content));
+        Fingerprint { checksum, is_damaged: diagnosis.is_some() }
     }
 
     fn baseline<'a>(&'a self, file: &'a SettingsFile) -> Option<Baseline<'a>> {

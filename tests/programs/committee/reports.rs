@@ -1,0 +1,90 @@
+//! Tests `brief` and `quiet_interval` under `zeta-bft up`, with a fake CLI.
+
+use super::node::{Config, Node, PATIENCE, TestDir, lines_in};
+use super::process::kill;
+use super::rollback::{GOOD, REFUSED, await_explained, installed, publish, start_with};
+use rustix::process::Signal;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+const KEYS: &str = "brief = true\nquiet_interval = '4h'\n";
+
+fn await_quiet(node: &Node) {
+    await_explained(node, "while nothing changes, the model runs every 4 h");
+}
+
+fn await_text(node: &Node, file: &str, text: &str) -> String {
+    let read = || fs::read_to_string(node.file(file)).unwrap_or_default();
+    node.wait_until(PATIENCE, text, || read().contains(text));
+    read()
+}
+
+#[test]
+fn a_quiet_persona_reports_a_new_fault_with_or_without_posts() {
+    for tables in ["", "[posts]\n"] {
+        let node = start_with(KEYS, |config| config.observing().with(tables));
+        await_quiet(&node);
+
+        node.ask(&["hold", "vera", "--reason", "see @notes.txt"]);
+        kill(node.pid("lior"), Signal::KILL);
+        let prompts = await_text(&node, "prompts", "### lior");
+        for text in ["Report on this node", "## Node test", r"see \u0040notes.txt"] {
+            assert!(prompts.contains(text), "{text}: {prompts}");
+        }
+        await_quiet(&node);
+    }
+}
+
+#[test]
+fn a_quiet_persona_tests_a_new_release_at_once_and_a_bad_one_is_rolled_back() {
+    let node = start_with(KEYS, |config| config);
+    await_quiet(&node);
+
+    publish(node.path(), "claude", "1.1.0", GOOD);
+    node.wait_until(PATIENCE, "the trial ends", || node.log().matches("saved a last-known-good copy").count() == 2);
+    await_quiet(&node);
+
+    publish(node.path(), "claude", "1.2.0", REFUSED);
+    await_explained(&node, "a rollback replaced 1.2.0 with 1.1.0");
+    await_quiet(&node);
+    assert_eq!((installed(&node).as_str(), node.intents("otto").len()), ("1.1.0", 1));
+}
+
+#[test]
+fn a_quiet_persona_tests_edited_settings_at_once() {
+    let node = start_with(KEYS, Config::observing);
+    await_quiet(&node);
+
+    fs::write(node.file("cli.json"), "damaged").unwrap();
+    await_explained(&node, "cannot load");
+}
+
+#[test]
+fn the_version_probe_notices_a_broken_cli_that_has_no_rollback() {
+    let folder = TestDir::new();
+    publish(folder.path(), "library", "1.0.0", GOOD);
+    let launcher = folder.file("claude");
+    fs::write(&launcher, "#!/bin/sh\necho >>starts\nexec ./library \"$@\"\n").unwrap();
+    fs::set_permissions(&launcher, fs::Permissions::from_mode(0o755)).unwrap();
+
+    let dir = folder.path().display();
+    let otto =
+        format!("harness = 'claude'\nprogram = '{launcher}'\nworking_dir = '{dir}'\ntick_interval = '100ms'\n{KEYS}");
+    let node = folder.up(&Config::default().observing().persona("otto", otto), &[]);
+    node.wait_until(PATIENCE, "many probes", || lines_in(&node.file("starts")) >= lines_in(&node.file("ticks")) + 10);
+
+    fs::remove_file(node.file("library")).unwrap();
+    node.wait_until(PATIENCE, "otto fails", || node.quorum().subject("otto")["health"] == "failing");
+}
+
+#[test]
+fn a_guest_gets_the_brief_and_is_quiet_too() {
+    let tables = format!(
+        "[posts]\ncount = 4\n[personas.kenji]\ntick_interval = '100ms'\npreferences.model_lines = ['anthropic']\n{KEYS}"
+    );
+    let node = start_with(KEYS, |config| config.with(&tables));
+    let guest_ticks = || await_text(&node, "prompts", "the persona kenji").matches("the persona kenji").count();
+
+    // Its first tick, and at most six for the changing problems of a starting node.
+    node.holds_for(std::time::Duration::from_secs(3), "few ticks", || guest_ticks() <= 7);
+}
