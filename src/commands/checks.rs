@@ -3,14 +3,16 @@
 use super::daemon;
 use crate::commands::error::Failure;
 use sd_notify::NotifyState;
+use std::convert::Infallible;
 use std::process::ExitCode;
+use std::sync::Arc;
 use zeta_bft_config::Settings;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::service_manager::{feed_watchdog, notify};
-use zeta_bft_runbooks::collector;
+use zeta_bft_runbooks::collector::{self, LogReader};
 use zeta_bft_runbooks::node::Node;
 
-/// Run the runbook checks that need root, for the agents. Run by `zeta-bft-checks.service`.
+/// Run the runbook checks that need root, and collect evidence, for the agents. Run by `zeta-bft-checks.service`.
 #[derive(Debug, clap::Args)]
 pub struct Args {}
 
@@ -20,19 +22,40 @@ pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
         return Err(Failure::new("the runbook collector cannot run with --dir or under `zeta-bft up`")
             .hint("there the agents run every check themselves"));
     }
-    let Settings { paths, policy, runbooks, .. } = zeta_bft_config::load(paths).map_err(super::misconfigured)?;
+    let settings = Arc::new(zeta_bft_config::load(paths).map_err(super::misconfigured)?);
     notify(&[NotifyState::Ready]);
-    if !runbooks.iter().any(collector::serves) {
+
+    let has_checks = settings.runbooks.iter().any(collector::serves);
+    let has_diagnosis = settings.diagnosis.is_some();
+    if !has_checks && !has_diagnosis {
         tracing::info!("no runbook needs the collector; exiting");
         return Ok(ExitCode::from(collector::NOTHING_TO_DO));
     }
+
     daemon::block_on(None, |shutdown| async move {
         tokio::select! {
             () = shutdown => notify(&[NotifyState::Stopping]),
-            never = collector::run(Node { paths, policy, runbooks }) => match never {},
+            never = run_checks(Arc::clone(&settings)), if has_checks => match never {},
+            never = zeta_bft_evidence::service::serve(settings), if has_diagnosis => match never {},
             never = feed_watchdog() => match never {},
         }
         Ok(())
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+async fn run_checks(settings: Arc<Settings>) -> Infallible {
+    let node = Node {
+        paths: settings.paths.clone(),
+        policy: Arc::clone(&settings.policy),
+        runbooks: settings.runbooks.clone(),
+    };
+
+    // With `[diagnosis]`, the log reaches the models in the evidence document instead.
+    let reads_logs = settings.diagnosis.is_none();
+    let reader: Arc<LogReader> = Arc::new(move |subject| {
+        let settings = Arc::clone(&settings);
+        Box::pin(async move { zeta_bft_evidence::recent_log(&settings, subject.as_str()).await })
+    });
+    collector::run(node, reads_logs.then_some(reader)).await
 }

@@ -1,6 +1,7 @@
 //! `zeta-bft explain`
 
 mod diagnoses;
+mod evidence;
 mod last_ticks;
 mod past;
 mod question;
@@ -42,6 +43,14 @@ pub struct Args {
     /// Needs `[diagnosis]` and, on a node, root. Exit code: 0 a model gave a valid answer, 1 none did.
     #[arg(long)]
     ask: bool,
+    /// Print the masked evidence that a diagnosis would send to the models. Nothing is sent.
+    ///
+    /// Works without `[diagnosis]`. On a node it needs root.
+    #[arg(long, conflicts_with_all = ["ask", "json"])]
+    evidence: bool,
+    /// With --evidence: print the evidence about this workload of k3s.
+    #[arg(long, requires = "evidence", value_name = "NAMESPACE/KIND/NAME", value_parser = evidence::workload)]
+    workload: Option<String>,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -50,6 +59,9 @@ pub struct Args {
 /// Runs `zeta-bft explain`. Fails with exit code 3 if the warden does not answer, or if the subject or episode is
 /// unknown.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
+    if args.evidence {
+        return evidence::run(paths, &args.about, args.workload.as_deref());
+    }
     if args.ask {
         let subject = names::subject(paths, &args.about, 3).map_err(|error| error.code(3))?;
         return question::run(paths, &subject, args.json);

@@ -211,6 +211,7 @@ fn voter(
         sender: agent.sender.clone(),
         results: observers.probe_results.clone(),
         ticks: observers.tick_log.clone(),
+        evidence_settings: settings.diagnosis.is_some().then(|| Arc::new(settings.clone())),
     };
     Voter { node, persona: agent.me.clone(), vendor: vendor.clone(), key, boards: observers.boards.clone(), observer }
 }

@@ -3,9 +3,12 @@
 use super::mailbox::{EventSender, Message};
 use super::probes::ProbeResults;
 use super::status_page::TickLog;
+use std::sync::Arc;
+use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Attestation;
 use zeta_bft_core::protocol::runbook::question::{Note, NoteKind};
 use zeta_bft_core::protocol::types::SubjectName;
+use zeta_bft_evidence::service::fetch_for_runbook;
 use zeta_bft_k3s::observation::Observation;
 use zeta_bft_runbooks::diagnosis::Diagnosis;
 use zeta_bft_runbooks::voter::Observer;
@@ -14,6 +17,8 @@ pub(super) struct Observations {
     pub(super) sender: EventSender,
     pub(super) results: ProbeResults,
     pub(super) ticks: TickLog,
+    /// `None` without `[diagnosis]`.
+    pub(super) evidence_settings: Option<Arc<Settings>>,
 }
 
 impl Observer for Observations {
@@ -24,6 +29,20 @@ impl Observer for Observations {
 
     fn diagnosis(&self, subject: &SubjectName) -> Option<Diagnosis> {
         self.results.diagnoses().get(subject).cloned()
+    }
+
+    fn document(&self, subject: SubjectName, digest: String) -> impl Future<Output = String> + Send + 'static {
+        let settings = self.evidence_settings.clone();
+        async move {
+            let Some(settings) = settings else { return String::new() };
+            match fetch_for_runbook(&settings, subject.as_str(), digest).await {
+                Ok(evidence) => evidence.text,
+                Err(error) => {
+                    tracing::warn!(%subject, error, "asking the model without the evidence document");
+                    String::new()
+                }
+            }
+        }
     }
 
     fn notes(&self, subject: &SubjectName) -> Vec<Note> {

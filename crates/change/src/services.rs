@@ -64,7 +64,8 @@ impl Services {
             }
             _ => Manager::Absent,
         };
-        let needs_runbook_collector = settings.runbooks.iter().any(runbook_collector::serves);
+        let needs_runbook_collector =
+            settings.diagnosis.is_some() || settings.runbooks.iter().any(runbook_collector::serves);
         Ok(Self { manager, paths: paths.clone(), policy: Arc::clone(&settings.policy), needs_runbook_collector })
     }
 

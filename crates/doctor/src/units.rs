@@ -75,7 +75,7 @@ pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
         ("zeta-bft-warden.socket".to_owned(), Part::WardenSocket),
         ("zeta-bft.target".to_owned(), Part::Target),
     ]);
-    if settings.runbooks.iter().any(zeta_bft_runbooks::collector::serves) {
+    if settings.diagnosis.is_some() || settings.runbooks.iter().any(zeta_bft_runbooks::collector::serves) {
         units.insert(zeta_bft_runbooks::collector::UNIT.to_owned(), Part::Lookout);
     }
 
@@ -254,7 +254,9 @@ impl<'a> Unit<'a> {
         }
         let fix = format!("check `journalctl -u {0}`, then run `systemctl start {0}`", self.unit);
         if self.unit == zeta_bft_runbooks::collector::UNIT {
-            let text = format!("the runbook collector is {state}, so runbooks with check_as_root cannot start");
+            let text = format!(
+                "the runbook collector is {state}, so runbooks with check_as_root cannot start and models get no evidence"
+            );
             self.warning("lookout-away", text, fix);
         } else {
             let text =

@@ -30,6 +30,7 @@ pub mod fatal;
 mod files;
 mod flannel;
 pub mod history;
+pub mod inspect;
 mod listener;
 pub mod log;
 pub mod node;

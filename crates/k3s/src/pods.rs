@@ -16,7 +16,8 @@ mod warnings;
 
 pub use warnings::reports_crash_loop;
 
-pub(crate) use client::Target;
+pub(crate) use client::{Target, describe_failing};
+pub(crate) use status::describe::PodDescription;
 
 use crate::Role;
 use futures_util::future::join_all;

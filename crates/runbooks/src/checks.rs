@@ -6,16 +6,17 @@
 
 use crate::command::{self, Error, Exit};
 use crate::settings::{CHECK_LIMIT, RunbookSettings};
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use zeta_bft_core::protocol::runbook::ballot::Call;
-use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_host::backoff::doubled;
 use zeta_bft_host::clock;
 use zeta_bft_host::polled::Dated;
@@ -34,6 +35,9 @@ const PRIVATE_DIRECTORIES: [&str; 2] = ["/tmp", "/var/tmp"];
 
 /// Limits the checks that run at once, so that they stay within the unit's `TasksMax=`.
 static SLOTS: Semaphore = Semaphore::const_new(4);
+
+/// Reads a masked excerpt of a subject's log. Every local user can read the result.
+pub type LogReader = dyn Fn(SubjectName) -> BoxFuture<'static, Result<Vec<String>, String>> + Send + Sync;
 
 /// The kind of process that runs a runbook's precondition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,11 +101,11 @@ pub(crate) struct Checker {
 }
 
 impl Checker {
-    /// Starts the checks in the background. If `log_unit` is set, each round of checks also reads that unit's log.
-    pub(crate) fn start(all: &[RunbookSettings], call: &Call, runner: Runner, log_unit: Option<String>) -> Self {
+    /// Starts the checks in the background. With a `reader`, each round of checks also reads the subject's log.
+    pub(crate) fn start(all: &[RunbookSettings], call: &Call, runner: Runner, reader: Option<Arc<LogReader>>) -> Self {
         let own = wanted(all, call).filter(|(_, it)| runner.runs(it)).map(|(index, it)| (index, it.clone())).collect();
         let (sender, rounds) = watch::channel(None);
-        let _task = JoinSet::from_iter([repeat(own, call.clone(), runner, log_unit, sender)]);
+        let _task = JoinSet::from_iter([repeat(own, call.clone(), runner, reader, sender)]);
         Self { call: call.clone(), started_at: clock::now(), rounds, _task }
     }
 
@@ -119,13 +123,13 @@ async fn repeat(
     runbooks: Vec<(usize, RunbookSettings)>,
     call: Call,
     runner: Runner,
-    log_unit: Option<String>,
+    reader: Option<Arc<LogReader>>,
     rounds: watch::Sender<Option<Round>>,
 ) {
     let mut logged = BTreeMap::new();
     for number in 0..u32::MAX {
         let running: Vec<_> = runbooks.iter().map(|(_, runbook)| check(runbook, runner)).collect();
-        let (results, log) = tokio::join!(join_all(running), crate::unit_log::last_lines(log_unit.as_deref()));
+        let (results, log) = tokio::join!(join_all(running), read_log(reader.as_deref(), &call.subject));
 
         let mut checks = BTreeMap::new();
         for ((index, settings), result) in runbooks.iter().zip(results) {
@@ -149,6 +153,14 @@ async fn repeat(
         let interval = doubled(FIRST_INTERVAL, number / ROUNDS_PER_INTERVAL, LONGEST_INTERVAL);
         tokio::time::sleep(if call.open { interval } else { PREVENTIVE_INTERVAL }).await;
     }
+}
+
+async fn read_log(reader: Option<&LogReader>, subject: &SubjectName) -> Vec<String> {
+    let Some(reader) = reader else { return Vec::new() };
+    reader(subject.clone()).await.unwrap_or_else(|error| {
+        tracing::warn!(%subject, error = untrusted::line(&error), "cannot read the unit's log for the models");
+        Vec::new()
+    })
 }
 
 /// Runs a precondition. Returns its exit, with status 0 or 1, or why the result is unknown.

@@ -5,12 +5,15 @@
 //! runbook to restore later. The warden can influence only when commands run. The commands themselves come from root's
 //! configuration.
 
+pub use crate::checks::LogReader;
+
 use crate::checks::{self, Checker, Round, Runner};
 use crate::command;
 use crate::node::{Node, POLL};
 use crate::settings::RunbookSettings;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use zeta_bft_core::protocol::runbook::ChosenBy;
@@ -44,7 +47,7 @@ pub(crate) fn read(paths: &Paths, call: &Call) -> Option<Round> {
     file(paths).read().ok()?.into_iter().find(|round| round.counts_for(call, clock::now()))
 }
 
-pub async fn run(node: Node) -> Infallible {
+pub async fn run(node: Node, log_reader: Option<Arc<LogReader>>) -> Infallible {
     let mut checkers = Vec::<Checker>::new();
     let mut published = Vec::new();
     let mut errors = Sparing::default();
@@ -60,7 +63,8 @@ pub async fn run(node: Node) -> Infallible {
         checkers.retain(|checker| calls.iter().any(|call| checker.is_for(call)));
         for call in calls {
             if !checkers.iter().any(|checker| checker.is_for(call)) {
-                checkers.push(Checker::start(&node.runbooks, call, Runner::Collector, log_unit(&node, call)));
+                let reader = log_reader.clone().filter(|_| asks_models(&node, call));
+                checkers.push(Checker::start(&node.runbooks, call, Runner::Collector, reader));
             }
         }
 
@@ -86,12 +90,9 @@ pub async fn run(node: Node) -> Infallible {
     }
 }
 
-/// The unit whose log the models get as evidence for choosing a runbook. `None` unless the warden is asking for ballots
-/// now (`call.open`) and the subject has a runbook that models choose.
-fn log_unit(node: &Node, call: &Call) -> Option<String> {
-    let asks =
-        call.open && checks::wanted(&node.runbooks, call).any(|(_, it)| it.runbook.chosen_by == ChosenBy::Models);
-    node.policy.subject(&call.subject).filter(|_| asks).map(|subject| subject.unit.clone())
+/// Whether the warden is asking for ballots now, about a subject that has a runbook which models choose.
+fn asks_models(node: &Node, call: &Call) -> bool {
+    call.open && checks::wanted(&node.runbooks, call).any(|(_, it)| it.runbook.chosen_by == ChosenBy::Models)
 }
 
 /// When each runbook's `remember` command is next due, by runbook index. That command saves a healthy state for the

@@ -10,5 +10,4 @@ pub mod diagnosis;
 pub mod hints;
 pub mod node;
 pub mod settings;
-mod unit_log;
 pub mod voter;

@@ -49,6 +49,9 @@ pub trait Observer: Send + Sync {
     fn diagnosis(&self, subject: &SubjectName) -> Option<Diagnosis>;
     /// Evidence to show to the models that choose a runbook, the most important first.
     fn notes(&self, subject: &SubjectName) -> Vec<Note>;
+    /// The evidence document for the question with this digest. Only the agent's own model gets it. Empty without
+    /// `[diagnosis]`.
+    fn document(&self, subject: SubjectName, digest: String) -> impl Future<Output = String> + Send + 'static;
 }
 
 pub struct Voter<O> {
@@ -125,7 +128,10 @@ impl<O: Observer> Voter<O> {
         case.consultation = question.map(|question| {
             let digest = question.digest();
             let current = case.consultation.take().filter(|consultation| consultation.digest == digest);
-            current.unwrap_or_else(|| Consultation::start(self.node.paths.wrapper_socket(&self.persona), digest))
+            current.unwrap_or_else(|| {
+                let document = self.observer.document(call.subject.clone(), digest.clone());
+                Consultation::start(self.node.paths.wrapper_socket(&self.persona), digest, document)
+            })
         });
 
         let Round { checks: results, log, .. } = self.round(call, case)?;

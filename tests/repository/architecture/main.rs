@@ -161,7 +161,7 @@ fn the_warden_does_not_depend_on_k3s_harness_or_posts() {
 
 #[test]
 fn only_the_agent_and_the_operators_tools_depend_on_the_whole_configuration() {
-    let allowed = ["adopt", "agent", "change", "doctor", "report", "setup", "up"];
+    let allowed = ["adopt", "agent", "change", "doctor", "evidence", "report", "setup", "up"];
     for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/crates")).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         assert!(

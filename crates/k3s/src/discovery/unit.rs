@@ -76,6 +76,11 @@ impl Service {
         find(command).or_else(|| find(self.expand(&script?)))
     }
 
+    /// The words of `ExecStart=`.
+    pub(super) fn command(&self) -> Vec<String> {
+        self.expand(&self.exec_start)
+    }
+
     /// The k3s program in `ExecStart=`. If the command does not name k3s, returns its first word, such as a wrapper
     /// script.
     pub(super) fn program(&self) -> Option<String> {

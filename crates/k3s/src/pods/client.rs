@@ -2,6 +2,7 @@
 
 use super::namespace::{Namespace, Pods};
 use super::splitter::Splitter;
+use super::status::describe::PodDescription;
 use super::status::{Metadata, Object, Times};
 use super::{ALL_NAMESPACES, ReadError};
 use crate::sample::CONNECTION_RESET;
@@ -93,6 +94,20 @@ async fn list(namespace: &Namespace, target: &Target) -> Result<String, ReadErro
     }
     namespace.replace(pods, times.now);
     Ok(list.metadata.resource_version)
+}
+
+/// Lists a namespace's pods on this node and its unscheduled pods once, and describes those that fail.
+pub(crate) async fn describe_failing(target: &Target, name: &str) -> Result<Vec<PodDescription>, ReadError> {
+    let mut pods = Vec::new();
+    for namespace in [Namespace::new(name.to_owned()), Namespace::unscheduled(name.to_owned())] {
+        let response = get(target, &namespace, "resourceVersion=0").await?.ok_or_else(invalid)?;
+        let on_pod = |json: &[u8]| {
+            pods.extend(parse::<Object>(json)?.describe(times()));
+            Ok(())
+        };
+        response.read(LIST_LIMIT, &mut Splitter::of_list(), on_pod).await?;
+    }
+    Ok(pods)
 }
 
 /// Applies the events after `version` until the server ends the watch. Returns whether the watch can be resumed.

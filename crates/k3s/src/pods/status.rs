@@ -4,6 +4,8 @@
 //! quote the container's log. The kubelet's other messages are kept only where they cannot hold a Secret's value
 //! ([`Waiting::safe_message`]). All times are Unix time in seconds.
 
+pub(super) mod describe;
+
 use super::{FailingPod, Fault, Workload};
 use crate::settings::is_node_name;
 use serde::{Deserialize, Deserializer};

@@ -17,11 +17,15 @@ pub(super) struct Consultation {
 }
 
 impl Consultation {
-    pub(super) fn start(wrapper: PathBuf, digest: String) -> Self {
+    pub(super) fn start(
+        wrapper: PathBuf,
+        digest: String,
+        evidence: impl Future<Output = String> + Send + 'static,
+    ) -> Self {
         let (sender, answer) = watch::channel(None);
         let question = digest.clone();
         let task = async move {
-            let answer = ask_wrapper::choose_runbook(&wrapper, &question, "").await;
+            let answer = ask_wrapper::choose_runbook(&wrapper, &question, &evidence.await).await;
             sender.send_replace(Some(sanitise(question, answer)));
         };
         Self { digest, answer, _task: JoinSet::from_iter([task]) }

@@ -20,6 +20,10 @@ impl Observer for Crashed {
         None
     }
 
+    fn document(&self, _: SubjectName, _: String) -> impl Future<Output = String> + Send + 'static {
+        std::future::ready(String::new())
+    }
+
     fn notes(&self, _: &SubjectName) -> Vec<Note> {
         Vec::new()
     }

@@ -1,0 +1,238 @@
+//! Decides which sources a subject has, and reads them.
+
+use crate::document::{Document, Lines, Section, or_reason};
+use crate::limit::blocking;
+use crate::log::{Log, input, journal};
+use crate::secrets::Secrets;
+use crate::sources::committee::{self, Findings};
+use crate::sources::configuration::{Configuration, read_tokens};
+use crate::sources::k3s::Cluster;
+use crate::sources::{changes, disks, host, network, ports, unit};
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::policy::{SubjectKind, SubjectPolicy};
+use zeta_bft_core::protocol::runbook::question::Note;
+use zeta_bft_host::paths::Manager;
+use zeta_bft_k3s::options::K3sConfig;
+
+/// A fault's first error can precede its detection by this long.
+const DETECTION_MS: u64 = 3 * 60 * 1000;
+const RECENT_ENTRIES: usize = 200;
+/// How many of the newest errors are searched for port numbers.
+const ERRORS_WITH_PORTS: usize = 10;
+const NO_JOURNAL: &str = "`zeta-bft up` does not use the system journal";
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Evidence {
+    pub text: String,
+    /// A masked line that tells this fault from others of the same subject. It is as private as `text`.
+    pub main_error: Option<String>,
+}
+
+/// Collects the document about a subject, or about one of its workloads (`NAMESPACE/KIND/NAME`). Under systemd this needs
+/// root. It fails only if the subject is unknown.
+pub async fn collect(settings: &Settings, subject: &str, workload: Option<&str>) -> Result<Evidence, String> {
+    Ok(Box::pin(Subject::find(settings, subject, workload)?.evidence()).await)
+}
+
+/// Builds a document from a saved log alone. It reads nothing from this machine.
+pub fn from_log(log: &[u8]) -> String {
+    let secrets = Secrets::default();
+    let mut document = Document::new("a saved log", &secrets);
+    add_log(&mut document, Section::Log, Ok(Log::new(&input::parse(log), None)), None);
+    document.into_text()
+}
+
+/// A short, masked excerpt of the end of a subject's log, for a runbook question without `[diagnosis]`.
+pub async fn recent_log(settings: &Settings, subject: &str) -> Result<Vec<String>, String> {
+    let subject = Subject::find(settings, subject, None)?;
+    let (entries, configuration) = tokio::join!(journal::last(subject.policy, RECENT_ENTRIES), subject.configuration());
+    Ok(Log::new(&entries?, None).excerpt(&configuration.secrets, Note::MAX_PER_AGENT * 2 / 3, None))
+}
+
+struct Subject<'a> {
+    settings: &'a Settings,
+    name: &'a str,
+    workload: Option<&'a str>,
+    policy: &'a SubjectPolicy,
+    k3s: Option<&'a K3sConfig>,
+    namespaces: &'a [String],
+    on_systemd: bool,
+}
+
+impl<'a> Subject<'a> {
+    fn find(settings: &'a Settings, name: &'a str, workload: Option<&'a str>) -> Result<Self, String> {
+        let found = settings.policy.subjects.iter().find(|(known, _)| known.as_str() == name);
+        let (key, policy) = found.ok_or_else(|| format!("the configuration has no subject `{name}`"))?;
+        Ok(Self {
+            settings,
+            name,
+            workload,
+            policy,
+            k3s: settings.k3s.get(key),
+            namespaces: settings.pod_namespaces.get(key).map_or(&[], Vec::as_slice),
+            on_systemd: Manager::of(&settings.paths) == Manager::Systemd,
+        })
+    }
+
+    async fn evidence(&self) -> Evidence {
+        let (findings, configuration, host_sections) = tokio::join!(
+            Findings::read(&self.settings.paths, self.name, self.workload),
+            self.configuration(),
+            self.host_sections()
+        );
+        let known = findings.as_ref().ok();
+        let from_ms = known.and_then(|known| known.since_ms).map(|since| since.saturating_sub(DETECTION_MS));
+
+        let (log, kernel, cluster, process_sections) = tokio::join!(
+            self.log(&configuration, from_ms),
+            self.kernel_log(from_ms),
+            self.cluster(&configuration),
+            self.process_sections()
+        );
+        let later_sections = self.sections_from_errors(log.as_ref().ok(), &configuration, known).await;
+        let main_error = self.main_error(log.as_ref().ok(), known).map(|line| configuration.secrets.mask(line));
+
+        let mut document = Document::new(&self.title(), &configuration.secrets);
+        for (section, lines) in host_sections.into_iter().chain(process_sections).chain(later_sections) {
+            document.add(section, lines);
+        }
+        if self.has_configuration() {
+            document.add(Section::Configuration, Ok(configuration.lines));
+        }
+        if let Some(cluster) = cluster {
+            let facts = known.iter().flat_map(|known| &known.report.node_facts).map(|fact| format!("agents: {fact}"));
+            document.add(Section::Node, Ok(or_reason(cluster.node).into_iter().chain(facts).collect()));
+            document.add(Section::Pods, cluster.pods);
+            document.add(Section::Datastore, cluster.datastore);
+            add_log(&mut document, Section::Containerd, cluster.containerd, self.workload_name());
+        }
+        document.add(Section::Status, findings.map(|findings| findings.status()));
+        add_log(&mut document, Section::Kernel, kernel, Some("Killed process"));
+
+        // The log comes last, because it gets all the space that is left.
+        add_log(&mut document, Section::Log, log, self.workload_name());
+        Evidence { text: document.into_text(), main_error: main_error.as_deref().map(zeta_bft_untrusted::line) }
+    }
+
+    fn title(&self) -> String {
+        let workload = self.workload.map(|key| format!("workload {key} of ")).unwrap_or_default();
+        let kind = self.policy.kind.as_str();
+        format!("{workload}{} ({kind}, {}) on node {}", self.name, self.policy.unit, self.settings.node)
+    }
+
+    fn workload_name(&self) -> Option<&str> {
+        Some(self.workload?.rsplit_once('/')?.1)
+    }
+
+    fn has_configuration(&self) -> bool {
+        self.on_systemd && matches!(self.policy.kind, SubjectKind::K3s | SubjectKind::Unit)
+    }
+
+    async fn configuration(&self) -> Configuration {
+        if !self.has_configuration() {
+            return Configuration::default();
+        }
+
+        let unit = self.policy.unit.clone();
+        let data = self.k3s.map(|k3s| k3s.data().to_owned());
+        let read = blocking(&self.policy.unit, move || Ok(Configuration::read(root(), &unit, data.as_deref()))).await;
+        let mut configuration =
+            read.unwrap_or_else(|why| Configuration { lines: or_reason(Err(why)), ..Configuration::default() });
+
+        // The data directory may be on another disk, which must not take the configuration with it if it hangs.
+        if let Some(files) = self.k3s.map(|k3s| configuration.token_files(root(), k3s.data())) {
+            for token in blocking("tokens", move || Ok(read_tokens(&files))).await.unwrap_or_default() {
+                configuration.secrets.learn("token", &token);
+            }
+        }
+        configuration
+    }
+
+    async fn host_sections(&self) -> [(Section, Lines); 4] {
+        let (disks, memory, time, network) = tokio::join!(
+            disks::read(),
+            blocking("memory", || host::memory(root())),
+            host::time(self.on_systemd),
+            blocking("network", || network::read(root()))
+        );
+        [(Section::Disks, disks), (Section::Memory, memory), (Section::Clock, Ok(time)), (Section::Network, network)]
+    }
+
+    async fn process_sections(&self) -> Vec<(Section, Lines)> {
+        let mut sections = Vec::new();
+        if let SubjectKind::Wrapper(persona) = &self.policy.kind {
+            let errors = committee::cli_errors(self.settings.paths.clone(), persona.clone(), self.policy.uid).await;
+            sections.push((Section::CliErrors, errors));
+        }
+        if self.on_systemd {
+            let is_persona = matches!(self.policy.kind, SubjectKind::Wrapper(_));
+            sections.push((Section::Unit, unit::read(&self.policy.unit, is_persona).await));
+        }
+        sections
+    }
+
+    /// The sections that depend on the files, ports and version that the log names.
+    async fn sections_from_errors(
+        &self,
+        log: Option<&Log>,
+        configuration: &Configuration,
+        findings: Option<&Findings>,
+    ) -> [(Section, Lines); 3] {
+        let inputs = configuration.files.clone();
+        let named = log.map(|log| changes::named_paths(log, &configuration.secrets)).unwrap_or_default();
+        let errors = log.into_iter().flat_map(Log::errors).take(ERRORS_WITH_PORTS).collect::<Vec<_>>().join(" ");
+        let files_of_subject = format!("files of {}", self.name);
+
+        let (files, ports, versions) = tokio::join!(
+            blocking(&files_of_subject, move || Ok(changes::read(root(), inputs, &named))),
+            blocking("ports", move || ports::read(root(), &errors)),
+            blocking("versions", || host::versions(root()))
+        );
+
+        let changes = findings.into_iter().flat_map(Findings::changes).chain(or_reason(files)).collect();
+        let k3s_version = log.and_then(Log::k3s_version).map(|version| format!("k3s {version}"));
+        let versions = k3s_version.into_iter().chain(or_reason(versions)).collect();
+        [(Section::Changes, Ok(changes)), (Section::Ports, ports), (Section::Versions, Ok(versions))]
+    }
+
+    async fn log(&self, configuration: &Configuration, from_ms: Option<u64>) -> Result<Log, String> {
+        if !self.on_systemd {
+            return Err(NO_JOURNAL.to_owned());
+        }
+
+        let journal = journal::of_fault(self.policy, from_ms);
+        let Some(path) = self.k3s.and(configuration.value("log")).map(PathBuf::from) else {
+            return Ok(Log::new(&journal.await?, from_ms));
+        };
+
+        let (journal, file) = tokio::join!(journal, blocking("k3s's log file", move || input::tail(&path)));
+        let file = file.unwrap_or_else(|why| format!("k3s's log file cannot be read: {why}").into_bytes());
+        let mut entries = journal.unwrap_or_default();
+        entries.extend(input::parse(&file));
+        Ok(Log::new(&entries, from_ms))
+    }
+
+    async fn kernel_log(&self, from_ms: Option<u64>) -> Result<Log, String> {
+        if self.on_systemd { Ok(Log::new(&journal::kernel().await?, from_ms)) } else { Err(NO_JOURNAL.to_owned()) }
+    }
+
+    async fn cluster(&self, configuration: &Configuration) -> Option<Cluster> {
+        Some(Cluster::read(self.k3s?, &self.policy.unit, configuration, self.namespaces, self.workload).await)
+    }
+
+    fn main_error<'b>(&'b self, log: Option<&'b Log>, findings: Option<&'b Findings>) -> Option<&'b str> {
+        let report = findings.map(|findings| &findings.report);
+        let rule = self.k3s.and(report).and_then(|report| report.looks.first()).map(|look| look.row.as_str());
+        self.workload.or_else(|| log?.exit_error()).or(rule).or_else(|| report?.error_line.as_deref())
+    }
+}
+
+fn root() -> &'static Path {
+    Path::new("/")
+}
+
+fn add_log(document: &mut Document<'_>, section: Section, log: Result<Log, String>, focus: Option<&str>) {
+    document.add_excerpt(section, |secrets, budget| Ok(log?.excerpt(secrets, budget, focus)));
+}

@@ -1,0 +1,18 @@
+//! Builds the evidence document: one bounded, masked, plain text about a subject or workload, for models and bug reports.
+//!
+//! * Each source has a time limit. A source that cannot be read says so, and the others are still shown.
+//! * Sources return whole lines. `document` masks each line, and only then shortens it.
+//! * A persona's journal holds answers and tool output, so only systemd's entries are read from it.
+//! * The document is never written to a file or a log. [`service`] gives it to agents and root.
+
+mod collect;
+mod document;
+mod limit;
+mod log;
+mod program;
+mod secrets;
+pub mod service;
+mod sources;
+
+pub use collect::{Evidence, collect, from_log, recent_log};
+pub use service::fetch;

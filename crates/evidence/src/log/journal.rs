@@ -1,0 +1,57 @@
+//! Queries the system journal.
+
+use super::input::Entry;
+use crate::program;
+use zeta_bft_core::protocol::policy::{SubjectKind, SubjectPolicy};
+
+const END_ENTRIES: usize = 3000;
+const START_ENTRIES: usize = 1500;
+const KERNEL_ENTRIES: usize = 400;
+/// `SD_MESSAGE_SPAWN_FAILED`, which systemd logs from the forked process, as the unit's user.
+const SPAWN_FAILED: &str = "MESSAGE_ID=641257651c1b4ec9a8624d7a40a9e1e7";
+
+/// The end of a subject's log and, if that does not reach back so far, the entries that follow `from_ms`.
+pub(crate) async fn of_fault(subject: &SubjectPolicy, from_ms: Option<u64>) -> Result<Vec<Entry>, String> {
+    let end = last(subject, END_ENTRIES).await?;
+    let oldest_ms = end.first().and_then(|entry| entry.unix_ms);
+    let Some(from_ms) = from_ms.filter(|from| Some(*from) < oldest_ms) else { return Ok(end) };
+
+    let mut arguments = matches(subject);
+    arguments.push(format!("--since=@{}", from_ms / 1000));
+    let start = query(arguments, START_ENTRIES).await.unwrap_or_default();
+    Ok(start.into_iter().filter(|entry| entry.unix_ms < oldest_ms).chain(end).collect())
+}
+
+pub(crate) async fn last(subject: &SubjectPolicy, count: usize) -> Result<Vec<Entry>, String> {
+    newest(matches(subject), count).await
+}
+
+/// The kernel's warnings and errors, which include OOM kills. The collector's sandbox hides `/dev/kmsg`.
+pub(crate) async fn kernel() -> Result<Vec<Entry>, String> {
+    let arguments = ["_TRANSPORT=kernel", "--priority=warning", "--since=-24h"];
+    newest(arguments.map(str::to_owned).into(), KERNEL_ENTRIES).await
+}
+
+fn matches(subject: &SubjectPolicy) -> Vec<String> {
+    let unit = &subject.unit;
+    if !matches!(subject.kind, SubjectKind::Wrapper(_)) {
+        return vec![format!("--unit={unit}")];
+    }
+
+    // A wrapper relays the model's answers and tool output, so take only what systemd itself says.
+    ["_PID=1", &format!("UNIT={unit}"), "+", SPAWN_FAILED, &format!("_SYSTEMD_UNIT={unit}")].map(str::to_owned).into()
+}
+
+async fn newest(mut arguments: Vec<String>, count: usize) -> Result<Vec<Entry>, String> {
+    arguments.push("--reverse".to_owned());
+    let mut entries = query(arguments, count).await?;
+    entries.reverse();
+    Ok(entries)
+}
+
+async fn query(mut arguments: Vec<String>, count: usize) -> Result<Vec<Entry>, String> {
+    arguments
+        .extend(["--quiet", "--all", "--output=json", "--output-fields=MESSAGE,_PID,EXIT_STATUS"].map(str::to_owned));
+    let lines = program::output("journalctl", &arguments, count).await?;
+    Ok(lines.iter().filter_map(|line| Entry::of_json(line)).collect())
+}

@@ -1,0 +1,97 @@
+//! Masks a line of evidence. This is stricter than the masking of pages, because whole logs leave the node.
+
+use regex::Regex;
+use std::cmp::Reverse;
+use std::sync::LazyLock;
+use zeta_bft_untrusted as untrusted;
+
+pub(crate) const MASK: &str = "[masked]";
+/// A shorter known value would also match ordinary words and numbers.
+const MIN_LENGTH: usize = 6;
+
+/// Each pattern's one or two groups are kept, and the rest of its match is masked.
+const PATTERNS: [&str; 9] = [
+    // kine logs the arguments of a statement, which can be a Kubernetes Secret.
+    r"(Slow SQL(?: \([^)]*\))*).*",
+    r#"(msg="(?:TX )?(?:QUERY|EXEC) ).*"#,
+    // The runtime and the kubelet quote a container's command, environment and probe output, with Secrets filled in.
+    r#"(\bexec: \\*").*?(: (?:no such file|permission denied|executable file not found)|$)"#,
+    r"(\bcmd=|\bexecCommand=|\boutput=|\bwith command |&Container\{|\bsetenv|\bsubPath ).*",
+    // systemd quotes a line that it cannot parse.
+    r"(?i)(invalid (?:environment (?:assignment|variable)|syntax, ignoring)).*",
+    // A line of a YAML or INI file.
+    r#"(?i)^([\s>-]*[\w.-]*(?:token|passw(?:or)?d|secret|key|key-data|auth)(?:: | = ))\S+$"#,
+    r#"(?i)((?:passw(?:or)?d|secret|token|_key) = |\b(?:set-)?cookie: ).+"#,
+    r#"(?i)((?:_key|_pass|_pwd|credentials?|signature|\bsig)=|"(?:auth|private_?key)\\?": ?\\?"|hooks\.slack\.com/|/api/webhooks/)[^\s"&\\]+"#,
+    // PEM in base64, as in a kubeconfig.
+    r"()LS0tLS1CRUdJTi[A-Za-z0-9+/=]+",
+];
+
+static COMPILED: LazyLock<[Regex; PATTERNS.len()]> = LazyLock::new(|| PATTERNS.map(pattern));
+static SECRET_NAME: LazyLock<Regex> =
+    LazyLock::new(|| pattern(r"(?i)token|pass|pwd|secret|key|credential|auth($|[^o])|dsn|cookie|salt|webhook"));
+static URL_PASSWORD: LazyLock<Regex> = LazyLock::new(|| pattern(r"://[^:/@]*:(.+)@"));
+static FILE_NAME: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?i)(file|path|dir|directory)$"));
+
+pub(crate) fn pattern(text: &str) -> Regex {
+    Regex::new(text).expect("a fixed, valid pattern")
+}
+
+/// The secret values of a subject's configuration, longest first. A log can quote them in a form that no pattern knows.
+#[derive(Default)]
+pub(crate) struct Secrets(Vec<String>);
+
+impl Secrets {
+    /// Remembers the secret in a setting, if it has one.
+    pub(crate) fn learn(&mut self, name: &str, value: &str) {
+        if let Some(found) = URL_PASSWORD.captures(value) {
+            self.add(&found[1]);
+        }
+
+        if SECRET_NAME.is_match(name) && !FILE_NAME.is_match(name) {
+            self.add(value);
+            // A k3s token ends in `:PASSWORD`.
+            self.add(value.rsplit(':').next().unwrap_or_default());
+        } else if let Some((name, value)) = value.split_once('=').filter(|(name, _)| SECRET_NAME.is_match(name))
+            && !FILE_NAME.is_match(name)
+        {
+            self.add(value);
+        }
+    }
+
+    fn add(&mut self, value: &str) {
+        self.0.extend(value.lines().map(str::trim).filter(|line| line.len() >= MIN_LENGTH).map(str::to_owned));
+        self.0.sort_by_key(|secret| Reverse(secret.len()));
+    }
+
+    /// `text` as one printable line without secrets.
+    pub(crate) fn mask(&self, text: &str) -> String {
+        let mut line = printable(text);
+        for secret in &self.0 {
+            line = mask_shortened(line.replace(secret, PLACEHOLDER), secret);
+        }
+
+        line = untrusted::mask::mask(&line).into_owned();
+        for pattern in COMPILED.iter() {
+            line = pattern.replace_all(&line, format!("${{1}}{MASK}${{2}}")).into_owned();
+        }
+        line.replace(PLACEHOLDER, MASK)
+    }
+}
+
+/// Stands for a known value while the patterns run. They would stop at the bracket of [`MASK`].
+const PLACEHOLDER: &str = "\u{1a}";
+
+pub(crate) fn printable(text: &str) -> String {
+    untrusted::plain(text).replace(untrusted::is_invisible, "").replace(['\n', '\r', '\u{2028}', '\u{2029}'], " ")
+}
+
+/// Masks the start of `secret` where an agent has already shortened the line in the middle of it.
+fn mask_shortened(line: String, secret: &str) -> String {
+    let Some((before, after)) = line.rsplit_once('…') else { return line };
+    let mut starts = (MIN_LENGTH..secret.len()).rev().filter_map(|length| secret.get(..length));
+    match starts.find_map(|start| before.strip_suffix(start)) {
+        Some(kept) => format!("{kept}{PLACEHOLDER}…{after}"),
+        None => line,
+    }
+}

@@ -1,0 +1,52 @@
+//! When the subject's files and the system's packages last changed.
+
+use super::files;
+use crate::log::{Log, input};
+use crate::secrets::{Secrets, pattern};
+use std::cmp::Reverse;
+use std::path::{Path, PathBuf};
+
+const MAX_FILES: usize = 6;
+const MAX_NAMED: usize = 4;
+const MAX_PACKAGES: usize = 4;
+const ERRORS_SEARCHED: usize = 20;
+/// Private directories, and those that look different inside the collector's sandbox.
+const SKIPPED: [&str; 7] = ["/home", "/root", "/proc", "/dev", "/var/lib/zeta", "/var/lib/zeta-bft", "/etc/zeta-bft"];
+
+/// The paths that the newest errors name.
+pub(crate) fn named_paths(log: &Log, secrets: &Secrets) -> Vec<PathBuf> {
+    let path = pattern(r#"[\s"'=(](/(?:etc|var|run|opt|srv|usr|mnt|data|tmp)(?:/\.?[\w@+-]+(?:\.[\w@+-]+)*)+)"#);
+    let mut paths = Vec::new();
+    for error in log.errors().take(ERRORS_SEARCHED) {
+        for found in path.captures_iter(&secrets.mask(error)) {
+            let named = PathBuf::from(&found[1]);
+            if !paths.contains(&named) && !SKIPPED.iter().any(|skipped| named.starts_with(skipped)) {
+                paths.push(named);
+            }
+        }
+    }
+    paths.truncate(MAX_NAMED);
+    paths
+}
+
+/// Describes the most recently changed `inputs`, the `named` paths and the last changes of packages.
+pub(crate) fn read(root: &Path, mut inputs: Vec<PathBuf>, named: &[PathBuf]) -> Vec<String> {
+    inputs.retain(|path| path.symlink_metadata().is_ok() && !named.contains(path));
+    inputs.sort_by_cached_key(|path| (Reverse(files::changed_at(path)), path.clone()));
+    inputs.dedup();
+
+    let mut lines: Vec<_> = inputs.iter().take(MAX_FILES).map(|path| files::describe(path)).collect();
+    for path in named {
+        let parent = path.parent().filter(|_| !path.exists()).map(|parent| format!(" in {}", files::describe(parent)));
+        lines.push(format!("named in an error: {}{}", files::describe(path), parent.unwrap_or_default()));
+    }
+
+    let system = root.join("nix/var/nix/profiles/system");
+    lines.extend(system.exists().then(|| format!("NixOS generation: {}", files::describe(&system))));
+
+    let dpkg = input::tail(&root.join("var/log/dpkg.log")).unwrap_or_default();
+    let is_change = |line: &&str| matches!(line.split(' ').nth(2), Some("install" | "upgrade" | "remove"));
+    let dpkg = String::from_utf8_lossy(&dpkg);
+    lines.extend(dpkg.lines().rev().filter(is_change).take(MAX_PACKAGES).map(|line| format!("dpkg: {line}")));
+    lines
+}

@@ -1,0 +1,73 @@
+//! What the warden, the agents and a wrapper know. zeta-bft's advice is left out, so that a model does not just repeat it.
+
+use crate::document::Lines;
+use crate::limit::{self, SOURCE_LIMIT};
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_report::{Label, Report, client};
+use zeta_bft_status::problems::Problem;
+use zeta_bft_status::rfc3339_s;
+use zeta_bft_status::tick_log::TickLog;
+
+pub(crate) struct Findings {
+    pub(crate) report: Report,
+    /// The subject's problems, with those of the workload first.
+    own: Vec<Problem>,
+    others: Vec<Problem>,
+    /// When the subject's or the workload's fault was noticed.
+    pub(crate) since_ms: Option<u64>,
+}
+
+impl Findings {
+    pub(crate) async fn read(paths: &Paths, name: &str, workload: Option<&str>) -> Result<Self, String> {
+        let overview = limit::within(async { Ok(client::overview(paths).await) }).await;
+        let overview = overview.ok().flatten().ok_or("the warden does not answer")?;
+        let subject = overview.view.subjects.iter().find(|subject| subject.name == name);
+        let subject = subject.ok_or("the running warden does not know this subject")?;
+        let report = Report::collect(paths, &overview.view, subject, SOURCE_LIMIT).await;
+
+        let (mut own, others): (Vec<_>, Vec<_>) =
+            overview.problems.into_iter().partition(|problem| problem.subject.as_deref() == Some(name));
+        own.sort_by_key(|problem| !workload.is_some_and(|key| problem.text.contains(key)));
+        let since_ms = report.since_ms.or_else(|| own.first()?.since_ms);
+        Ok(Self { report, own, others, since_ms })
+    }
+
+    pub(crate) fn status(&self) -> Vec<String> {
+        let mut lines = vec![self.report.headline.clone()];
+        lines.extend(self.labelled(&[Label::Since, Label::Error, Label::Exit, Label::Ticks, Label::Stalled]));
+
+        for warning in self.own.iter().filter(|problem| problem.kind.is_node_warning()) {
+            lines.push(format!("Warning: {} {}", warning.text, warning.error.as_deref().unwrap_or_default()));
+        }
+        let failing = self.others.iter().filter(|problem| problem.kind.is_health());
+        lines.extend(failing.filter_map(|problem| Some(format!("Also not healthy: {}", problem.subject.as_ref()?))));
+        lines
+    }
+
+    pub(crate) fn changes(&self) -> Vec<String> {
+        self.labelled(&[Label::Changed, Label::Cli, Label::Settings, Label::Tried])
+    }
+
+    fn labelled(&self, labels: &[Label]) -> Vec<String> {
+        let wanted = self.report.lines().into_iter().filter(|(label, _)| labels.contains(label));
+        wanted.map(|(label, text)| format!("{}: {text}", label.as_str())).collect()
+    }
+}
+
+/// The result and error line of a persona's last ticks, newest first. The answers in the same file are not used.
+pub(crate) async fn cli_errors(paths: Paths, persona: PersonaId, uid: Option<u32>) -> Lines {
+    limit::blocking(&format!("ticks of {persona}"), move || {
+        let log = TickLog::locate(&paths, &persona, uid, &persona).ok_or("the persona has no home directory")?;
+        let mut ticks = log.read();
+        ticks.sort_by_key(|tick| std::cmp::Reverse(tick.ended_ms));
+
+        let lines = ticks.into_iter().map(|tick| {
+            let ended = rfc3339_s(tick.ended_ms / 1000);
+            let error = tick.error_line.map(|line| format!(": {line}")).unwrap_or_default();
+            format!("{ended} tick ended after {} ms ({}){error}", tick.duration_ms, tick.reason)
+        });
+        Ok(lines.collect())
+    })
+    .await
+}

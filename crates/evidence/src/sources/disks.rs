@@ -1,0 +1,102 @@
+//! Free space, free inodes and read-only mounts.
+//!
+//! The mounts are those of process 1, because everything is read-only inside the collector's sandbox.
+
+use super::files::{self, size};
+use crate::document::Lines;
+use crate::limit;
+use futures_util::future::join_all;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+/// Each mount is measured on its own thread.
+const MAX_MOUNTS: usize = 32;
+/// File systems that hold no data, or are always full. Measuring `autofs` would mount it.
+const SKIPPED_TYPES: [&str; 6] = ["autofs", "nsfs", "squashfs", "ramfs", "rpc_pipefs", "iso9660"];
+const SKIPPED_PATHS: [&str; 8] = [
+    "/proc/",
+    "/sys/",
+    "/dev/",
+    "/run/credentials/",
+    "/run/user/",
+    "/run/host/",
+    "/run/k3s/containerd/",
+    "/nix/store/",
+];
+/// The rank of a mount that cannot be measured, and the least rank of a read-only one. Others rank by percent used.
+const UNREADABLE: u64 = 101;
+const READ_ONLY: u64 = 95;
+
+#[derive(Debug)]
+pub(super) struct Mount {
+    pub(super) path: String,
+    kind: String,
+    pub(super) is_read_only: bool,
+}
+
+pub(crate) async fn read() -> Lines {
+    let table = || files::read("/proc/1/mountinfo").or_else(|_| files::read("/proc/self/mountinfo"));
+    let mounts = mounts(&limit::blocking("mounts", table).await?);
+
+    let mut measured = join_all(mounts.iter().take(MAX_MOUNTS).map(measure)).await;
+    measured.sort_by_key(|(rank, _)| Reverse(*rank));
+    let rest = mounts.iter().skip(MAX_MOUNTS).map(|mount| format!("{} was not measured", mount.path));
+    Ok(measured.into_iter().map(|(_, line)| line).chain(rest).collect())
+}
+
+/// Parses `proc_pid_mountinfo(5)`. A writable file system is listed once, under its shortest path.
+pub(super) fn mounts(table: &str) -> Vec<Mount> {
+    let mut mounts: Vec<_> = table.lines().rev().filter_map(parse).filter(|(_, mount)| is_relevant(mount)).collect();
+    mounts.sort_by_key(|(_, mount)| mount.path.len());
+
+    let mut paths = BTreeSet::new();
+    let mut devices = BTreeSet::new();
+    mounts
+        .retain(|(device, mount)| paths.insert(mount.path.clone()) && (mount.is_read_only || devices.insert(*device)));
+    mounts.into_iter().map(|(_, mount)| mount).collect()
+}
+
+fn parse(line: &str) -> Option<(&str, Mount)> {
+    let (of_mount, of_file_system) = line.split_once(" - ")?;
+    let [_, _, device, _, path, options, ..] = of_mount.split(' ').collect::<Vec<_>>()[..] else { return None };
+    let [kind, _, shared_options, ..] = of_file_system.split(' ').collect::<Vec<_>>()[..] else { return None };
+
+    let is_read_only =
+        options.split(',').chain(shared_options.split(',')).any(|it| matches!(it, "ro" | "emergency_ro"));
+    Some((device, Mount { path: path.replace("\\040", " "), kind: kind.to_owned(), is_read_only }))
+}
+
+fn is_relevant(mount: &Mount) -> bool {
+    let directory = format!("{}/", mount.path);
+    let is_of_container = match mount.kind.as_str() {
+        "tmpfs" => directory.contains("/kubelet/pods/"),
+        "overlay" => directory.ends_with("/rootfs/") || directory.ends_with("/merged/"),
+        _ => false,
+    };
+    let is_skipped = SKIPPED_PATHS.iter().any(|start| directory.starts_with(start)) && mount.path != "/dev/shm";
+    !is_of_container && !is_skipped && !SKIPPED_TYPES.contains(&mount.kind.as_str())
+}
+
+async fn measure(mount: &Mount) -> (u64, String) {
+    let path = mount.path.clone();
+    let usage = limit::blocking(&mount.path, move || {
+        let usage = rustix::fs::statvfs(format!("/proc/1/root{path}")).or_else(|_| rustix::fs::statvfs(&path));
+        usage.map_err(|error| error.to_string())
+    });
+
+    let name = format!("{} ({}{})", mount.path, mount.kind, if mount.is_read_only { ", read-only" } else { "" });
+    let usage = match usage.await {
+        Ok(usage) => usage,
+        Err(why) => return (UNREADABLE, format!("{name} cannot be measured: {why}")),
+    };
+
+    let space = percent(usage.f_blocks.saturating_sub(usage.f_bfree), usage.f_bavail);
+    let inodes = percent(usage.f_files.saturating_sub(usage.f_ffree), usage.f_ffree);
+    let free = size(usage.f_bavail.saturating_mul(usage.f_frsize));
+    let rank = space.max(inodes).max(if mount.is_read_only { READ_ONLY } else { 0 });
+    (rank, format!("{name}: {space}% of space used, {free} free, {inodes}% of inodes used"))
+}
+
+fn percent(used: u64, free: u64) -> u64 {
+    used.saturating_mul(100).checked_div(used.saturating_add(free)).unwrap_or(0)
+}

@@ -1,0 +1,63 @@
+//! Reads and describes files for the other sources.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use zeta_bft_host::clock;
+use zeta_bft_settings::duration::span;
+use zeta_bft_status::rfc3339_s;
+
+/// Large enough for the socket and mount tables of a busy node.
+const MAX_FILE: u64 = 16 * 1024 * 1024;
+
+pub(super) fn read(path: impl AsRef<Path>) -> Result<String, String> {
+    let path = path.as_ref();
+    let bytes = zeta_bft_host::files::read_regular(path, MAX_FILE);
+    let bytes = bytes.map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
+}
+
+/// The entries of a directory, sorted. Empty if it cannot be read.
+pub(super) fn list(directory: impl AsRef<Path>) -> Vec<PathBuf> {
+    let mut paths: Vec<_> = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path()).collect();
+    paths.sort();
+    paths
+}
+
+pub(super) fn name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// When the file's content, owner or mode last changed, in Unix seconds. Unlike the modification time, it is also set by
+/// package managers and in the Nix store.
+pub(super) fn changed_at(path: &Path) -> Option<u64> {
+    u64::try_from(path.metadata().ok()?.ctime()).ok()
+}
+
+/// A file's metadata, without any of its content.
+pub(super) fn describe(path: &Path) -> String {
+    let target = path.read_link().map(|target| format!(" -> {}", target.display())).unwrap_or_default();
+    let facts = match path.metadata() {
+        Ok(file) => {
+            let kind = if file.is_dir() { "directory".to_owned() } else { size(file.len()) };
+            let changed = moment(u64::try_from(file.ctime()).unwrap_or(0));
+            format!("{kind}, mode {:o}, uid {}, changed {changed}", file.mode() & 0o7777, file.uid())
+        }
+        Err(error) => error.to_string(),
+    };
+    format!("{}{target} ({facts})", path.display())
+}
+
+pub(super) fn moment(unix_seconds: u64) -> String {
+    match clock::unix().as_secs().checked_sub(unix_seconds) {
+        Some(age) => format!("{} ago", span(Duration::from_secs(age))),
+        None => format!("at {}, in the future", rfc3339_s(unix_seconds)),
+    }
+}
+
+/// A size in the largest unit that leaves two digits.
+pub(super) fn size(bytes: u64) -> String {
+    let unit = [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(shift, _)| bytes >> shift >= 10);
+    let (shift, name) = unit.unwrap_or((0, "bytes"));
+    format!("{} {name}", bytes >> shift)
+}

@@ -1,0 +1,86 @@
+//! Links, addresses, routes and name servers. They are read from `/proc` and `/sys`, because `ip` may not be installed.
+
+use super::files;
+use crate::document::Lines;
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::path::Path;
+
+/// The names of links that exist once per pod.
+const POD_LINKS: [&str; 3] = ["veth", "cali", "lxc"];
+
+pub(crate) fn read(root: &Path) -> Lines {
+    let optional = |path: &str| files::read(root.join(path)).unwrap_or_default();
+    let mut routes: Vec<_> = files::read(root.join("proc/net/route"))?.lines().filter_map(ipv4_route).collect();
+    routes.extend(optional("proc/net/ipv6_route").lines().filter_map(ipv6_route));
+    routes.sort_by_key(|(prefix, _)| *prefix);
+    let (default, specific) = routes.split_at(routes.partition_point(|(prefix, _)| *prefix == 0));
+
+    let mut addresses = ipv4_addresses(&optional("proc/net/fib_trie"));
+    let inet6 = optional("proc/net/if_inet6");
+    let inet6 = inet6.lines().filter_map(|line| ipv6(line.split(' ').next()?));
+    addresses.extend(inet6.filter(|address| !address.is_unicast_link_local()).map(|address| address.to_string()));
+
+    let resolver = optional("etc/resolv.conf");
+    let servers = resolver.lines().filter_map(|line| line.strip_prefix("nameserver")?.split_whitespace().next());
+    let links = files::list(root.join("sys/class/net"));
+
+    let mut lines = vec![
+        format!("host name: {}", optional("proc/sys/kernel/hostname")),
+        listed("links", links.iter().filter_map(|path| link(path))),
+        listed("addresses", addresses),
+        listed("default routes", default.iter().map(|(_, route)| route.clone())),
+        listed("name servers", servers.map(str::to_owned)),
+        format!("net.ipv4.ip_forward={}", optional("proc/sys/net/ipv4/ip_forward")),
+    ];
+    lines.extend(specific.iter().map(|(_, route)| format!("route {route}")));
+    Ok(lines)
+}
+
+fn listed(label: &str, items: impl IntoIterator<Item = String>) -> String {
+    let items: Vec<_> = items.into_iter().collect();
+    format!("{label}: {}", if items.is_empty() { "none".to_owned() } else { items.join(", ") })
+}
+
+fn link(path: &Path) -> Option<String> {
+    let name = Some(files::name(path)).filter(|name| !POD_LINKS.iter().any(|start| name.starts_with(start)))?;
+    // A virtual link that is up reports `unknown`.
+    let state = files::read(path.join("operstate")).ok()?.replace("unknown", "up");
+    Some(format!("{name} ({state}, mtu {})", files::read(path.join("mtu")).ok()?))
+}
+
+/// In `fib_trie`, each address of this host is followed by a line that says so.
+fn ipv4_addresses(trie: &str) -> BTreeSet<String> {
+    let leaves = trie.split("|-- ").filter(|leaf| leaf.contains("/32 host LOCAL"));
+    leaves.filter_map(|leaf| leaf.lines().next()).map(str::to_owned).collect()
+}
+
+/// The prefix length and the description of a route.
+fn ipv4_route(line: &str) -> Option<(u32, String)> {
+    let [link, target, gateway, _, _, _, _, mask, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let prefix = ipv4(mask)?.to_bits().count_ones();
+    let via = ipv4(gateway).filter(|it| !it.is_unspecified()).map(|it| format!(" via {it}")).unwrap_or_default();
+    let device = if link == "*" { "blackhole or unreachable".to_owned() } else { format!("dev {link}") };
+    Some((prefix, format!("{}/{prefix}{via} {device}", ipv4(target)?)))
+}
+
+fn ipv6_route(line: &str) -> Option<(u32, String)> {
+    let [target, prefix, _, _, gateway, .., link] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let target = ipv6(target).filter(|it| link != "lo" && !it.is_multicast() && !it.is_unicast_link_local())?;
+    let prefix = u32::from_str_radix(prefix, 16).ok()?;
+    let via = ipv6(gateway).filter(|it| !it.is_unspecified()).map(|it| format!(" via {it}")).unwrap_or_default();
+    Some((prefix, format!("{target}/{prefix}{via} dev {link}")))
+}
+
+/// Parses four bytes that the kernel printed as a number in host byte order.
+pub(super) fn ipv4(hex: &str) -> Option<Ipv4Addr> {
+    Some(u32::from_str_radix(hex, 16).ok()?.to_ne_bytes().into())
+}
+
+fn ipv6(hex: &str) -> Option<Ipv6Addr> {
+    u128::from_str_radix(hex, 16).ok().map(Ipv6Addr::from_bits)
+}

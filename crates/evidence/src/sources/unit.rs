@@ -1,0 +1,28 @@
+//! A unit's state, limits and sandbox, as systemd reports them.
+
+use crate::document::Lines;
+use crate::program;
+
+const STATE: &str = "LoadState,ActiveState,SubState,Result,NRestarts,ExecMainStatus,NeedDaemonReload";
+const USAGE: &str = "MemoryCurrent,MemoryHigh,MemoryMax,TasksCurrent,TasksMax,CPUQuotaPerSecUSec";
+const LIMITS: &str = "LimitNOFILESoft,LimitFSIZE,LimitAS,TimeoutStartUSec,RuntimeMaxUSec,WatchdogUSec";
+const START: &str = "Type,Restart,User,UID,WorkingDirectory,Requires,BindsTo";
+const SANDBOX: &str = "ProtectSystem,ProtectHome,PrivateTmp,PrivateNetwork,ReadOnlyPaths,ReadWritePaths,\
+                       InaccessiblePaths,IPAddressDeny,RestrictAddressFamilies,MemoryDenyWriteExecute";
+/// The values of a property that is not in use.
+const UNSET: [&str; 5] = ["", "no", "infinity", "[not set]", "~"];
+const MAX_LINES: usize = 100;
+
+pub(crate) async fn read(unit: &str, is_persona: bool) -> Lines {
+    let groups: &[&str] = if is_persona { &[STATE, USAGE, LIMITS] } else { &[STATE, USAGE, LIMITS, START, SANDBOX] };
+    let arguments = ["show", "--property", &groups.join(","), "--", unit].map(str::to_owned);
+    let properties = program::output("systemctl", &arguments, MAX_LINES).await?;
+
+    let find = |name: &str| {
+        let is_set =
+            |line: &&str| line.split_once('=').is_some_and(|(key, value)| key == name && !UNSET.contains(&value));
+        properties.iter().map(String::as_str).find(is_set)
+    };
+    let lines = groups.iter().map(|group| group.split(',').filter_map(find).collect::<Vec<_>>().join(", "));
+    Ok(lines.filter(|line| !line.is_empty()).collect())
+}

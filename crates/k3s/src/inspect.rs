@@ -1,0 +1,73 @@
+//! Single requests to the API server and etcd, for the evidence document. The caller masks the lines.
+
+use crate::endpoint::{Endpoint, Get, Response};
+use crate::pods::{self, PodDescription, Target};
+use crate::tls::{Identity, Pins};
+use crate::{K3sSettings, node, when};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+const LIMIT: Duration = Duration::from_secs(10);
+const MAX_BODY: usize = 4 * 1024 * 1024;
+
+pub struct Api {
+    address: SocketAddr,
+    node: Option<String>,
+    identity: Arc<Identity>,
+}
+
+impl Api {
+    /// Reads the CA and the credential, which may block.
+    pub fn new(settings: &K3sSettings) -> Result<Self, String> {
+        Ok(Self { address: settings.address, node: settings.node.clone(), identity: Pins::new(settings).refresh()? })
+    }
+
+    /// The status of `/readyz`, and its failed checks.
+    pub async fn readiness(&self) -> Result<Vec<String>, String> {
+        let response = get(self.address, Some(&self.identity), "/readyz?verbose").await?;
+        let body = String::from_utf8_lossy(&response.body);
+        let failed = body.lines().filter(|line| line.starts_with("[-]")).map(str::to_owned);
+        Ok([format!("/readyz at {} returns HTTP {}", self.address, response.code)].into_iter().chain(failed).collect())
+    }
+
+    /// The Node's conditions and versions. Its annotations are left out, because they hold k3s's arguments.
+    pub async fn node(&self) -> Result<Vec<String>, String> {
+        let name = self.node.as_ref().ok_or("its name is unknown")?;
+        let body = body_of(get(self.address, Some(&self.identity), &format!("/api/v1/nodes/{name}")).await?)?;
+        let conditions = node::conditions(&body).ok_or("the response is not a Node")?;
+
+        let mut lines = Vec::new();
+        for condition in conditions {
+            let status = condition.status.map_or("Unknown", |holds| if holds { "True" } else { "False" });
+            lines.push(format!("{}={status} {}", condition.kind, condition.message));
+        }
+
+        let object: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        for key in ["kubeletVersion", "containerRuntimeVersion"] {
+            lines.extend(object["status"]["nodeInfo"][key].as_str().map(|version| format!("{key}: {version}")));
+        }
+        Ok(lines)
+    }
+
+    /// The pods of `namespace` that are failing or not ready, on this node or on none.
+    pub async fn failing_pods(&self, namespace: &str) -> Result<Vec<PodDescription>, String> {
+        let target =
+            Target { address: self.address, node: self.node.clone(), identity: Ok(Arc::clone(&self.identity)) };
+        pods::describe_failing(&target, namespace).await.map_err(|error| error.to_string())
+    }
+}
+
+/// Fetches Prometheus metrics over plain HTTP.
+pub async fn metrics(address: SocketAddr) -> Result<String, String> {
+    Ok(String::from_utf8_lossy(&body_of(get(address, None, "/metrics").await?)?).into_owned())
+}
+
+async fn get(address: SocketAddr, identity: Option<&Arc<Identity>>, path: &str) -> Result<Response, String> {
+    let request = Get { path, keep: MAX_BODY, limit: LIMIT };
+    Endpoint::new(address, None, LIMIT).get(identity, request).await.map_err(|probe| when::shown(&probe))
+}
+
+fn body_of(response: Response) -> Result<Vec<u8>, String> {
+    if response.code == 200 { Ok(response.body) } else { Err(format!("HTTP {}", response.code)) }
+}

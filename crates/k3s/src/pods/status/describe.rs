@@ -1,0 +1,44 @@
+//! Describes a failing pod for the evidence document, from the same fields that decide whether it fails.
+
+use super::{Container, Object, Pod, Times, name, word};
+use zeta_bft_status::rfc3339_s;
+
+pub struct PodDescription {
+    /// `NAMESPACE/KIND/NAME`.
+    pub workload: String,
+    pub lines: Vec<String>,
+}
+
+impl Object {
+    /// `None` if the pod is ready and not failing.
+    pub(in crate::pods) fn describe(&self, times: Times) -> Option<PodDescription> {
+        let pod = Pod::new(self, None, times);
+        let failing = pod.failing(times.now);
+        let is_unready = self.containers().any(|(container, is_init)| !is_init && !container.ready);
+        if failing.is_none() && !is_unready {
+            return None;
+        }
+
+        let workload = pod.workload.to_string();
+        let detail = failing.map_or("not ready", |failing| &failing.detail);
+        let phase = word(&self.status.phase);
+        let mut lines = vec![format!("pod {} of {workload}, {phase}: {detail}", name(&self.metadata.name))];
+        lines.extend(failing.and_then(|failing| failing.message.as_ref()).map(|message| format!("  {message}")));
+
+        let troubled = self.containers().filter(|(container, _)| !container.ready || container.restart_count > 0);
+        lines.extend(troubled.map(|(container, _)| describe_container(container)));
+        Some(PodDescription { workload, lines })
+    }
+}
+
+fn describe_container(container: &Container) -> String {
+    let mut facts = vec![format!("{} restarts", container.restart_count)];
+    facts.extend(container.state.waiting.as_ref().map(|waiting| format!("waiting ({})", word(&waiting.reason))));
+    facts.extend(container.last_exit().map(|exit| {
+        let seconds = exit.finished_at.0.saturating_sub(exit.started_at.0);
+        let after = if exit.started_at.0 == 0 { String::new() } else { format!(" after {seconds} s") };
+        let at = rfc3339_s(exit.finished_at.0);
+        format!("last exit status {} ({}) at {at}{after}", exit.exit_code, word(&exit.reason))
+    }));
+    format!("  container {}: {}", name(&container.name), facts.join(", "))
+}

@@ -1,0 +1,42 @@
+//! `zeta-bft explain SUBJECT --evidence`
+
+use crate::commands::ask::{block_on, print};
+use crate::commands::error::Failure;
+use crate::commands::names::Names;
+use std::process::ExitCode;
+use zeta_bft_core::protocol::types::EpisodeId;
+use zeta_bft_host::paths::{Manager, Paths};
+
+/// The exit code of `explain` for a name that it does not know.
+const UNKNOWN_NAME: u8 = 3;
+
+pub(super) fn workload(text: &str) -> Result<String, &'static str> {
+    let parts: Vec<_> = text.split('/').collect();
+    if matches!(parts[..], [_, _, _]) && !parts.contains(&"") {
+        return Ok(text.to_owned());
+    }
+    Err("expected a name such as kube-system/Deployment/coredns")
+}
+
+pub(super) fn run(paths: &Paths, about: &str, workload: Option<&str>) -> Result<ExitCode, Failure> {
+    if about.parse::<EpisodeId>().is_ok() {
+        let failure = Failure::new("evidence describes the present, and is not kept for an episode");
+        return Err(failure.hint("name the subject instead").code(UNKNOWN_NAME));
+    }
+
+    let settings = zeta_bft_config::load(paths).map_err(crate::commands::misconfigured)?;
+    let subject = Names::subjects(Some(&settings)).resolve(about, UNKNOWN_NAME)?;
+    if workload.is_some() && !settings.pod_namespaces.keys().any(|name| name.as_str() == subject) {
+        let failure = Failure::new(format!("{subject} has no watched workloads"));
+        return Err(failure.hint("--workload needs a k3s subject with `pod_namespaces`").code(UNKNOWN_NAME));
+    }
+    if Manager::of(paths) == Manager::Systemd && !rustix::process::geteuid().is_root() {
+        return Err(Failure::new("only root may read the evidence, because it holds logs and configuration")
+            .hint("run this command with sudo"));
+    }
+
+    let collecting = zeta_bft_evidence::collect(&settings, &subject, workload);
+    let evidence = block_on(async { collecting.await.map_err(Failure::new) })?;
+    print(&evidence.text)?;
+    Ok(ExitCode::SUCCESS)
+}
