@@ -12,6 +12,7 @@
 mod configuration;
 mod connections;
 mod delay;
+mod diagnosis;
 mod event_loop;
 mod inspect;
 mod k3s;
@@ -143,6 +144,9 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
     let observers = Observers::start(&settings, &gossip, guardian.idle_round(), &mut tasks)?;
     if let Some(key) = ballot_key {
         tasks.spawn(voter(&settings, &gossip, &observers, &me.vendor, key).run());
+    }
+    if settings.diagnosis.as_ref().is_some_and(|table| table.personas.contains(&persona)) {
+        tasks.spawn(diagnosis::serve(Arc::new(settings.clone()), persona.clone()));
     }
     tasks.spawn(units::watch(backend, units, sender));
     let end_when_outdated = follow_warden(&gossip, &mut tasks);

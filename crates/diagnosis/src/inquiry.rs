@@ -38,9 +38,9 @@ pub(crate) struct Member {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Progress {
-    /// The agent has the evidence. Equal fingerprints mean the same fault.
+    /// The agent has the evidence. Equal fingerprints mean the same fault. There is none without an error line.
     Collected {
-        fingerprint: u64,
+        fingerprint: Option<u64>,
     },
     Replied(Reply),
 }

@@ -8,6 +8,7 @@
 #[cfg(test)]
 mod tests;
 
+use crate::fingerprint;
 use crate::inquiry::{Inquiry, Member, Progress, Stage, Target};
 use crate::request::Request;
 use crate::selection::{self, Fitness, VENDORS};
@@ -183,9 +184,10 @@ impl Ledger {
     }
 
     /// Decides whether an inquiry's fault is known, or else whether the models may be asked.
-    fn identify(&mut self, index: usize, fingerprint: u64, context: Context<'_>) {
+    fn identify(&mut self, index: usize, fingerprint: Option<u64>, context: Context<'_>) {
         let mut inquiry = self.inquiries.remove(index);
-        inquiry.fingerprint = Some(fingerprint);
+        inquiry.fingerprint =
+            Some(fingerprint.unwrap_or_else(|| self.assumed_fingerprint(&inquiry.target, context.node)));
 
         if !inquiry.by_operator {
             // A target has one fault at a time, so all its open pages are now about this one.
@@ -205,6 +207,14 @@ impl Ledger {
         inquiry.enter(stage, context.now_ms);
         inquiry.asked_ms = (stage == Stage::Asking).then_some(context.now_ms);
         self.inquiries.push(inquiry);
+    }
+
+    /// An error line can be missing for a moment, as after a restart, so the fault of an open page is taken to last.
+    /// Otherwise only the fault's class tells it from others.
+    fn assumed_fingerprint(&self, target: &Target, node: &Overview) -> u64 {
+        let mut open = self.inquiries.iter().filter(|it| it.target == *target && !it.pages.is_empty());
+        let class = selection::subject(node, &target.subject).and_then(|subject| subject.fault_class.as_deref());
+        open.find_map(|inquiry| inquiry.fingerprint).unwrap_or_else(|| fingerprint::of(class.unwrap_or_default()))
     }
 
     /// Finishes, forgets and starts the inquiries that are due.

@@ -4,7 +4,7 @@ use super::{complaint, parse, paths, with};
 
 /// The personas that may be asked, in a committee that also has a persona whose CLI keeps its tools.
 fn asked(table: &str) -> Option<String> {
-    let text = with(&format!("[personas.alexa]\nvendor = 'amazon'\nharness = 'kiro'\n{table}"));
+    let text = with(&format!("[personas.alexa]\nvendor = 'amazon-nova'\nharness = 'kiro'\n{table}"));
     let diagnosis = parse(&text, "node.toml", &paths()).unwrap().diagnosis?;
     Some(Vec::from_iter(diagnosis.personas.iter().map(ToString::to_string)).join(" "))
 }

@@ -86,7 +86,7 @@ impl World {
 
     /// Plays the agents' part. Returns whether the models were asked.
     fn serve(&mut self, fingerprint: u64, reply: &Reply) -> bool {
-        self.report(&self.asked()[0], Progress::Collected { fingerprint });
+        self.report(&self.asked()[0], Progress::Collected { fingerprint: Some(fingerprint) });
         let asked = self.asked();
         for persona in &asked {
             self.report(persona, Progress::Replied(reply.clone()));
@@ -189,6 +189,10 @@ fn a_fault_is_asked_about_once_however_it_pages() {
         assert!(!world.asks_about("k3s", 1));
     }
 
+    world.page("failing", "k3s");
+    world.report("a1", Progress::Collected { fingerprint: None });
+    assert!(world.asked().is_empty());
+
     world.resolve();
     assert!(world.shown().title().contains("an earlier fault"));
     assert!(world.asks_about("k3s", 2));
@@ -232,7 +236,7 @@ fn one_subject_cannot_use_up_the_day_and_the_operator_is_never_refused() {
 fn a_persona_at_its_own_limit_is_replaced() {
     let mut world = World::new();
     world.page("failing", "k3s");
-    world.report("a1", Progress::Collected { fingerprint: 1 });
+    world.report("a1", Progress::Collected { fingerprint: Some(1) });
     world.report("b1", Progress::Replied(Reply::OverLimit));
     assert_eq!(world.asked(), ["a1", "c1"]);
 }
@@ -241,7 +245,7 @@ fn a_persona_at_its_own_limit_is_replaced() {
 fn an_answer_is_hidden_until_the_other_agent_has_reported_or_timed_out() {
     let mut world = World::new();
     world.page("failing", "k3s");
-    world.report("a1", Progress::Collected { fingerprint: 1 });
+    world.report("a1", Progress::Collected { fingerprint: Some(1) });
     for (persona, text) in [("d1", "unasked"), ("a1", "first"), ("a1", "second")] {
         world.report(persona, Progress::Replied(answer(text)));
     }

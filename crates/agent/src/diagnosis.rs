@@ -1,0 +1,101 @@
+//! Serves the warden's requests for a diagnosis: fetches the evidence, asks this persona's model, and reports the answer.
+//!
+//! Each report is repeated until the request shows that the warden has it, so a restart of the warden loses none.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use zeta_bft_config::Settings;
+use zeta_bft_core::protocol::runbook::to_json;
+use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_diagnosis::coordinator::Progress;
+use zeta_bft_diagnosis::fingerprint;
+use zeta_bft_diagnosis::request::{self, Request};
+use zeta_bft_net::diagnosis_v1::ReportRequest;
+use zeta_bft_net::diagnosis_v1::diagnosis_service_client::DiagnosisServiceClient;
+use zeta_bft_net::grpc::client::connect_quietly;
+use zeta_bft_runbooks::ask_wrapper;
+use zeta_bft_status::opinion::Reply;
+
+const IDLE_POLL: Duration = Duration::from_secs(2);
+const BUSY_POLL: Duration = Duration::from_millis(250);
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The work on one request. Dropping it ends the work.
+struct Running {
+    may_ask: watch::Sender<bool>,
+    _task: JoinSet<()>,
+}
+
+pub(super) async fn serve(settings: Arc<Settings>, persona: PersonaId) {
+    let mut running = BTreeMap::new();
+    loop {
+        let paths = settings.paths.clone();
+        let mut requests = tokio::task::spawn_blocking(move || request::read(&paths)).await.unwrap_or_default();
+        requests.retain(|request| request.asked.iter().any(|name| name == persona.as_str()));
+        running.retain(|id, _| requests.iter().any(|request| request.id == *id));
+
+        for request in requests {
+            let may_ask = request.may_ask;
+            let job = Job { settings: Arc::clone(&settings), persona: persona.clone(), request };
+            running.entry(job.request.id).or_insert_with(|| job.start()).may_ask.send_replace(may_ask);
+        }
+        tokio::time::sleep(if running.is_empty() { IDLE_POLL } else { BUSY_POLL }).await;
+    }
+}
+
+struct Job {
+    settings: Arc<Settings>,
+    persona: PersonaId,
+    request: Request,
+}
+
+impl Job {
+    fn start(self) -> Running {
+        let (may_ask, permission) = watch::channel(false);
+        let task = async move {
+            if let Some(reply) = self.reply(permission).await {
+                self.keep_reporting(Progress::Replied(reply)).await;
+            }
+        };
+        Running { may_ask, _task: JoinSet::from_iter([task]) }
+    }
+
+    /// `None` if the request was withdrawn.
+    async fn reply(&self, mut may_ask: watch::Receiver<bool>) -> Option<Reply> {
+        let evidence = match zeta_bft_evidence::fetch(&self.settings, &self.request).await {
+            Ok(evidence) => evidence,
+            Err(why) => return Some(Reply::Failed { why: format!("not asked, because there is no evidence: {why}") }),
+        };
+
+        let fingerprint = evidence.main_error.as_deref().map(fingerprint::of);
+        let is_allowed = tokio::select! {
+            allowed = may_ask.wait_for(|may_ask| *may_ask) => allowed.is_ok(),
+            () = self.keep_reporting(Progress::Collected { fingerprint }) => false,
+        };
+        if !is_allowed {
+            return None;
+        }
+
+        let wrapper = self.settings.paths.wrapper_socket(&self.persona);
+        Some(ask_wrapper::diagnose(&wrapper, &self.request, &evidence.text).await)
+    }
+
+    async fn keep_reporting(&self, progress: Progress) {
+        loop {
+            if let Err(error) = self.report(&progress).await {
+                tracing::debug!(error, "cannot report on a diagnosis; will retry");
+            }
+            tokio::time::sleep(REPORT_INTERVAL).await;
+        }
+    }
+
+    async fn report(&self, progress: &Progress) -> Result<(), String> {
+        let warden = connect_quietly(&self.settings.paths.warden_socket()).await.map_err(|error| error.to_string())?;
+        let report = ReportRequest { id: self.request.id, progress: to_json(progress) };
+        let sent = DiagnosisServiceClient::new(warden.channel).report(report).await;
+        sent.map(drop).map_err(|status| status.message().to_owned())
+    }
+}
