@@ -10,6 +10,7 @@
 mod certificates;
 mod config;
 mod deed;
+mod diagnosis;
 mod journal;
 mod k3s;
 mod lines;
@@ -27,10 +28,12 @@ pub type Body = fn(&[u8]);
 
 /// Every fuzz target's name and body. The name is also that of its corpus directory and its binary.
 pub const TARGETS: &[(&str, Body)] = &[
+    ("answer", diagnosis::answer),
     ("certificate", certificates::certificate),
     ("config", config::config),
     ("deed", deed::deed),
     ("envelope", statements::envelope),
+    ("excerpt", diagnosis::excerpt),
     ("journal", journal::journal),
     ("k3s_http", k3s::http),
     ("k3s_journal", k3s::journal),

@@ -4,13 +4,13 @@
 //! there as `found-…`.
 
 use super::config::SEPARATOR;
-use super::framed;
 use super::journal::{OTHER_SALT, empty, script};
 use super::lookout::{BOOT, NOW};
 use super::world::{
     RUN, episode, heartbeat, intent, key, outcome, proof, request, roster_statement, sealed_roster, session,
     session_key, vote,
 };
+use super::{diagnosis, framed};
 use prost::Message as _;
 use std::path::Path;
 use std::time::Duration;
@@ -41,6 +41,8 @@ pub fn all(root: &Path) -> Vec<Seed> {
     seeds.extend(vendors(root));
     seeds.extend(k3s(root));
     seeds.extend(lines());
+    seeds.extend(diagnosis::answers().map(|(name, bytes)| seed("answer", name, &bytes)));
+    seeds.push(seed("excerpt", "panic", diagnosis::LOG.as_bytes()));
     seeds
 }
 

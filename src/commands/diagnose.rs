@@ -1,12 +1,14 @@
 //! `zeta-bft diagnose`: explains a failure from a log on standard input.
 
 mod cases;
+mod log_tail;
 mod models;
 mod score;
 
 use super::ask::{PATIENCE, block_on, print};
 use crate::commands::error::Failure;
-use std::io::IsTerminal as _;
+use log_tail::LogTail;
+use std::io::{BufReader, IsTerminal as _};
 use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::Role;
@@ -16,6 +18,7 @@ use zeta_bft_k3s::diagnose::{Scene, State, diagnose};
 use zeta_bft_k3s::log::input;
 use zeta_bft_k3s::options::K3sConfig;
 use zeta_bft_report as report;
+use zeta_bft_status::opinion::{self, Opinion};
 use zeta_bft_untrusted as untrusted;
 
 /// The diagnosis text for a k3s that never ran, because `command`, one of its unit's `ExecStartPre=` commands, failed.
@@ -44,22 +47,34 @@ enum Program {
     ///
     /// The log may be bare lines, journalctl's short formats or its JSON, oldest line first. It may also be k3s's containerd.log.
     ///
-    /// Exit code: 0 with a diagnosis, 1 if the log cannot be read.
-    K3s {
-        /// What k3s runs as on the node. Default: inferred from the log.
-        #[arg(long)]
-        role: Option<RoleArg>,
-        /// The state of the unit. Default: inferred from the log.
-        #[arg(long)]
-        state: Option<State>,
-        /// The log is this node's: ask its agents what changed since k3s was last stable.
-        #[arg(long)]
-        local: bool,
-        /// Print one JSON object with `rule`, `action`, `page`, `cause`, `line` and `assumed`.
-        #[arg(long)]
-        json: bool,
-    },
+    /// Exit code: 0 with a diagnosis, 1 if the log cannot be read or --ask gets no valid answer.
+    K3s(K3sArgs),
     Score(score::Args),
+}
+
+#[derive(Debug, clap::Args)]
+#[command(mut_group("models", |group| group.requires("ask")))]
+struct K3sArgs {
+    /// What k3s runs as on the node. Default: inferred from the log.
+    #[arg(long)]
+    role: Option<RoleArg>,
+    /// The state of the unit. Default: inferred from the log.
+    #[arg(long)]
+    state: Option<State>,
+    /// The log is this node's: ask its agents what changed since k3s was last stable.
+    #[arg(long)]
+    local: bool,
+    /// Print one JSON object with `rule`, `action`, `page`, `cause`, `line` and `assumed`. --ask adds `model_output`.
+    #[arg(long)]
+    json: bool,
+    /// Only print the masked excerpt of the log that --ask would send.
+    #[arg(long, conflicts_with_all = ["ask", "json", "models"])]
+    evidence: bool,
+    /// Also ask two of the vendors' CLIs on PATH, with their tools off. This sends them a masked excerpt of the log.
+    #[arg(long)]
+    ask: bool,
+    #[command(flatten)]
+    models: models::Selection,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -69,8 +84,8 @@ enum RoleArg {
 }
 
 #[derive(Debug, serde::Serialize)]
-struct Diagnosis<'a> {
-    rule: &'a str,
+struct Diagnosis {
+    rule: String,
     action: &'static str,
     page: bool,
     /// The cause as shown to the operator: any recent changes to k3s, then the matching rule's explanation, then the
@@ -79,14 +94,25 @@ struct Diagnosis<'a> {
     line: Option<String>,
     /// The inferred options, and the facts that a log cannot show, such as probe results.
     assumed: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    model_output: Option<ModelOutput>,
+}
+
+#[derive(Debug, serde::Serialize)]
+struct ModelOutput {
+    same_evidence: bool,
+    answers: Vec<Opinion>,
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let (role, state, local, json) = match args.program {
-        Program::K3s { role, state, local, json } => (role, state, local, json),
-        Program::Score(ref args) => return score::run(args),
-    };
-    if state == Some(State::CutOff) && matches!(role, Some(RoleArg::Server)) {
+    match &args.program {
+        Program::K3s(args) => k3s(paths, args),
+        Program::Score(args) => score::run(args),
+    }
+}
+
+fn k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
+    if args.state == Some(State::CutOff) && matches!(args.role, Some(RoleArg::Server)) {
         return Err(
             Failure::new("only an agent can be in the state cut-off").hint("use `--state unready` for a server")
         );
@@ -96,13 +122,41 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         return Err(Failure::new("no log on standard input").hint("run `journalctl -u k3s | zeta-bft diagnose k3s`"));
     }
 
-    let log = input::read(stdin.lock())?;
+    let mut tail = LogTail::new(stdin.lock());
+    let log = input::read(BufReader::new(&mut tail))?;
     if !log.recognised {
         complain!(
             "warning: the input has no line in a k3s log format. Run journalctl as root, and use `-u k3s-agent` on a worker."
         );
     }
 
+    let evidence = || zeta_bft_evidence::from_log(&tail.into_lines());
+    if args.evidence {
+        return print(&evidence()).map(|_| ExitCode::SUCCESS);
+    }
+
+    let found = apply_rules(paths, args, log)?;
+    if !args.json {
+        let Diagnosis { rule, action, page, cause, assumed, .. } = &found;
+        print(&format!("rule:   {rule}\naction: {action}\npage:   {page}\ncause:  {cause}\nassumed: {assumed}\n"))?;
+    }
+
+    let asked = args.ask.then(|| args.models.ask("k3s", &evidence())).transpose();
+    let answers = asked.as_ref().ok().cloned().flatten();
+    if args.json {
+        let model_output =
+            answers.map(|answers| ModelOutput { same_evidence: opinion::same_evidence(&answers), answers });
+        print(&(serde_json::to_string(&Diagnosis { model_output, ..found })? + "\n"))?;
+    } else if let Some(answers) = answers {
+        print(&format!("\n{}\n", opinion::render_with_quotes(&answers).join("\n  ")))?;
+    }
+
+    let is_answered = asked?.is_none_or(|answers| answers.iter().any(|answer| answer.reply.is_valid()));
+    Ok(if is_answered { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn apply_rules(paths: &Paths, args: &K3sArgs, log: input::Runs) -> Result<Diagnosis, Failure> {
+    let K3sArgs { role, state, local, .. } = *args;
     let role = role.map(|role| match role {
         RoleArg::Server => Role::Server,
         RoleArg::Agent => Role::Agent,
@@ -146,14 +200,13 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         None => cause,
     };
 
-    let assumed = scene.assumed();
-    let found =
-        Diagnosis { rule: &finding.row, action: finding.act.as_str(), page: finding.page, cause, line, assumed };
-    if json {
-        return print(&(serde_json::to_string(&found)? + "\n")).map(|_| ExitCode::SUCCESS);
-    }
-
-    let Diagnosis { rule, action, page, cause, assumed, .. } = found;
-    print(&format!("rule:   {rule}\naction: {action}\npage:   {page}\ncause:  {cause}\nassumed: {assumed}\n"))?;
-    Ok(ExitCode::SUCCESS)
+    Ok(Diagnosis {
+        rule: finding.row,
+        action: finding.act.as_str(),
+        page: finding.page,
+        cause,
+        line,
+        assumed: scene.assumed(),
+        model_output: None,
+    })
 }

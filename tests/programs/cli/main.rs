@@ -3,6 +3,7 @@
 mod bad_input;
 mod diagnose;
 mod doctor;
+mod models;
 #[path = "../../support/process.rs"]
 mod process;
 mod root_program;

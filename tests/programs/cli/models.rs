@@ -1,0 +1,153 @@
+//! Tests `diagnose k3s --ask` and `diagnose score`. Shell scripts stand in for the models, and the log is constructed.
+
+use serde_json::{Value, json};
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Command, Output};
+
+const LOG: &str =
+    "time=\"2026-01-02T03:04:05Z\" level=fatal msg=\"the widget store is sealed, password=hunter2hunter2\"\n";
+const LABEL: &str = "cause = 'The store is sealed.'\nmust_match = ['SEALED|locked', 'store']\n";
+
+/// A directory that serves as `PATH`, home and working directory.
+struct Home(tempfile::TempDir);
+
+impl Home {
+    fn new() -> Self {
+        let home = Self(tempfile::tempdir().unwrap());
+        home.write("log", LOG);
+        fs::create_dir(home.file("tmp")).unwrap();
+        home
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.file(name), text).unwrap();
+    }
+
+    /// Installs a program that saves its arguments and input, and then runs `script`.
+    fn install(&self, name: &str, script: &str) {
+        let path = std::env::var("PATH").unwrap();
+        self.write("script", &format!("#!/bin/sh\nPATH='{path}'\necho \"$@\" >$0.args\ncat >$0.input\n{script}\n"));
+        // If this process wrote the program, another test's fork could hold it open, and it would not start.
+        assert!(Command::new("install").args([self.file("script"), self.file(name)]).status().unwrap().success());
+    }
+
+    fn run(&self, arguments: &str, code: i32) -> Output {
+        let home = self.0.path();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_zeta-bft"));
+        command.arg("diagnose").args(arguments.split(' ')).current_dir(home);
+        command.env_clear().env("PATH", home).env("HOME", home).env("TMPDIR", self.file("tmp"));
+
+        let output = command.stdin(fs::File::open(self.file("log")).unwrap()).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        assert_eq!(self.file("tmp").read_dir().unwrap().count(), 0, "temporary files remain");
+        output
+    }
+
+    fn json(&self, arguments: &str, code: i32) -> Value {
+        serde_json::from_slice(&self.run(arguments, code).stdout).unwrap()
+    }
+
+    fn error(&self, arguments: &str) -> String {
+        String::from_utf8(self.run(arguments, 1).stderr).unwrap()
+    }
+}
+
+fn answer(cause: &str, quote: &str) -> String {
+    format!("echo '{}'", json!({ "cause": cause, "evidence": [quote], "next_step": "Unseal it." }))
+}
+
+#[test]
+fn two_clis_from_the_path_get_the_masked_log_and_a_failing_one_is_replaced() {
+    let home = Home::new();
+    home.install("gemini", "exit 41");
+    for cli in ["claude", "codex", "qwen"] {
+        home.install(cli, &answer("A sealed store.", "widget store is sealed"));
+    }
+
+    let mut asked = home.json("k3s --ask --json", 0);
+    let models = asked.as_object_mut().unwrap().remove("model_output").unwrap();
+    assert_eq!(asked, home.json("k3s --json", 0), "the rules' diagnosis is unchanged");
+    let results: Vec<_> = models["answers"].as_array().unwrap().iter().map(|answer| &answer["result"]).collect();
+    assert_eq!(results, ["diagnosed", "failed", "diagnosed"]);
+    assert_eq!(models["same_evidence"], true);
+    assert!(!home.file("qwen.args").exists());
+
+    let read = |name| fs::read_to_string(home.file(name)).unwrap();
+    assert!(read("claude.input").contains("widget") && !read("claude.input").contains("hunter2"));
+    assert!(!read("claude.args").contains("widget"));
+}
+
+#[test]
+fn a_cli_that_keeps_its_tools_is_asked_only_by_name() {
+    let home = Home::new();
+    home.install("kiro-cli", &answer("unknown", ""));
+    assert!(home.error("k3s --ask").contains("no model to ask"));
+
+    let text = String::from_utf8(home.run("k3s --ask --cli kiro", 0).stdout).unwrap();
+    assert!(text.starts_with("rule:") && text.contains("Model output") && text.contains("says: \"unknown\""), "{text}");
+}
+
+#[test]
+fn the_rules_diagnosis_is_printed_whatever_the_model_does() {
+    let home = Home::new();
+    let scripts = [
+        (answer("MARK", "no space left on device"), "2m", "not in the evidence"),
+        ("echo '{\"cause\": MARK'".to_owned(), "2m", "invalid JSON"),
+        ("sleep 600".to_owned(), "1s", "no answer within 1 s"),
+        ("{ printf MARK; cat log; } >&2; exit 3".to_owned(), "2m", "exit status 3"),
+    ];
+    for (script, limit, why) in scripts {
+        home.install("own", &script);
+        let text = String::from_utf8(home.run(&format!("k3s --ask --time-limit {limit} -- own"), 1).stdout).unwrap();
+        assert!(text.starts_with("rule:") && text.contains(why) && !text.contains("MARK"), "{text}");
+    }
+}
+
+#[test]
+fn a_custom_command_gets_the_printed_evidence_and_may_write_its_answer_to_a_file() {
+    let home = Home::new();
+    let save = r#"cp "$ZETA_BFT_QUESTION" "$ZETA_BFT_QUESTION_KIND""#;
+    home.install("own", &format!("{save}; {} >\"$ZETA_BFT_DIAGNOSIS\"", answer("Sealed.", "widget store")));
+    assert_eq!(home.json("k3s --ask --json -- ./own", 0)["model_output"]["answers"][0]["cause"], "Sealed.");
+
+    let question: Value = serde_json::from_slice(&fs::read(home.file("diagnosis")).unwrap()).unwrap();
+    assert_eq!(question["evidence"], String::from_utf8(home.run("k3s --evidence", 0).stdout).unwrap());
+}
+
+#[test]
+fn a_score_counts_only_a_matching_cause_with_a_real_quote() {
+    let home = Home::new();
+    let excluding = format!("{LABEL}must_not_match = ['sealed']");
+    let cases = [(LOG, LABEL), (LOG, &LABEL.replace("store", "widget")), (LOG, &excluding), ("another log", LABEL)];
+    for (number, (evidence, label)) in cases.into_iter().enumerate() {
+        home.write(&format!("hint.{number}.txt"), evidence);
+        home.write(&format!("hint.{number}.toml"), &format!("\u{feff}{}", label.replace('\n', "\r\n")));
+    }
+    home.install("claude", &answer("A sealed store.", "widget store"));
+
+    let score = home.json("score . --cli claude --json", 0);
+    assert_eq!(["total", "correct", "wrong", "dropped"].map(|key| score[key].clone()), [4, 1, 2, 1]);
+    let prompt = fs::read_to_string(home.file("claude.input")).unwrap();
+    assert!(!prompt.contains("hint") && !prompt.contains("sealed"), "the model sees neither name nor label");
+}
+
+#[test]
+fn a_faulty_case_is_reported_before_any_model_is_asked() {
+    let home = Home::new();
+    home.install("own", "");
+    assert!(home.error("score . -- own").contains("has no cases"));
+    home.write("a.txt", LOG);
+    assert!(home.error("score . -- own").contains("cannot read ./a.toml"));
+
+    for line in ["must_match = []", "must_match = ['a|']", "must_match = ['(']", r#"must_match = ["\bx"]"#, "match = 1"]
+    {
+        home.write("a.toml", &format!("cause = 'x'\n{line}"));
+        assert!(home.error("score . -- own").contains("a.toml"), "{line}");
+    }
+    assert!(!home.file("own.args").exists());
+}
