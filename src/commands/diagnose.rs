@@ -196,7 +196,7 @@ fn apply_rules(paths: &Paths, args: &K3sArgs, log: input::Runs) -> Result<Diagno
         None
     };
     let cause = match recorded.or(log.changes) {
-        Some(changes) => format!("{} {cause}", changes.in_view_of(&finding)),
+        Some(changes) => format!("{} {cause}", datastore::withdraw_rollback(changes, &finding)),
         None => cause,
     };
 

@@ -12,8 +12,6 @@ pub mod record;
 
 pub use fingerprint::Fingerprint;
 
-use crate::classify::Finding;
-use crate::datastore::is_damage;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
@@ -79,17 +77,6 @@ impl Changes {
             way_back: steps.join(" "),
             has_new_binary: new_binary,
         })
-    }
-
-    /// Withdraws the advice to go back if the datastore is damaged, because no rollback repairs that.
-    #[must_use]
-    pub fn in_view_of(self, finding: &Finding) -> Self {
-        if !is_damage(&finding.row) {
-            return self;
-        }
-
-        let way_back = "None: no other version or configuration repairs a damaged datastore.".to_owned();
-        Self { way_back, has_new_binary: false, ..self }
     }
 
     pub(crate) fn since(self, when: &str) -> Self {

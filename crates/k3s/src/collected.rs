@@ -10,9 +10,9 @@
 use super::FileFacts;
 use super::changes::Fingerprint;
 use super::containerd::Runtime;
-use super::datastore::Survey;
 use super::discovery::Setup;
 use super::discovery::lint::Mistake;
+use super::etcd_files::Survey;
 use super::fatal::{FATAL_MAX, Fatal, invocation};
 use super::flannel::Created;
 use super::log::RunLog;

@@ -3,13 +3,10 @@
 //! Restoring a snapshot removes every other etcd member and loses all later changes. It is therefore advised only if
 //! this server is known to be the only member.
 
-mod survey;
-
-pub use survey::Survey;
-pub(crate) use survey::{EtcdOptions, Membership};
-
 use crate::Sample;
+use crate::changes::Changes;
 use crate::classify::Finding;
+use crate::etcd_files::{Membership, Survey};
 use crate::options::K3sConfig;
 use crate::table::Table;
 use crate::when::quoted;
@@ -35,6 +32,16 @@ pub(crate) fn damage_rule(line: &str) -> Option<&'static str> {
     let matches =
         |name: &&str| table.row(name).and_then(|rule| rule.when.fatal.as_ref()).is_some_and(|it| it.is_match(line));
     DAMAGE_RULES.into_iter().find(matches)
+}
+
+/// Withdraws the advice to undo `changes` if the datastore is damaged, because no rollback repairs that.
+pub fn withdraw_rollback(changes: Changes, finding: &Finding) -> Changes {
+    if !is_damage(&finding.row) {
+        return changes;
+    }
+
+    let way_back = "None. Undoing a change does not repair a damaged datastore.".to_owned();
+    Changes { way_back, has_new_binary: false, ..changes }
 }
 
 /// Fits the advice for a damaged etcd to the files of this host's `k3s.service`, if they can be read.

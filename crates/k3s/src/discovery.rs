@@ -14,7 +14,7 @@ mod unit;
 
 pub use servers::{servers, servers_read_by};
 
-use super::datastore::EtcdOptions;
+use super::etcd_files::EtcdOptions;
 use super::options::K3sConfig;
 use super::{K3sSettings, Role};
 use eviction::KubeletArguments;

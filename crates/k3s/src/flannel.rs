@@ -4,7 +4,6 @@
 //!   worker gets them from its server, and they may have been edited since the start.
 //! * Each agent looks for those links itself ([`LinkWatch`]), because the collector has no access to the host's network.
 
-use crate::discovery::lint::Mistake;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -106,16 +105,14 @@ pub(crate) struct LinkWatch {
 }
 
 impl LinkWatch {
-    pub(crate) fn probe(&mut self, now: Timestamp, created: &Created, mistakes: &[Mistake]) -> Option<LostLink> {
+    /// `invalid_file` is a configuration file of k3s that no longer parses.
+    pub(crate) fn probe(&mut self, now: Timestamp, created: &Created, invalid_file: Option<&str>) -> Option<LostLink> {
         let Some(name) = created.links.iter().find(|name| is_missing(name)) else {
             self.missing_since = None;
             return None;
         };
 
-        let invalid_file = mistakes.iter().find_map(|mistake| match mistake {
-            Mistake::Invalid { file, .. } => Some(Obstacle::InvalidFile(file.clone())),
-            Mistake::UnknownKey { .. } => None,
-        });
+        let invalid_file = invalid_file.map(|file| Obstacle::InvalidFile(file.to_owned()));
         let no_parent = match &created.parent {
             Some(parent) => (is_missing(parent) || is_down(parent)).then(|| Obstacle::ParentDown(parent.clone())),
             None => (!has_default_route()).then_some(Obstacle::NoDefaultRoute),

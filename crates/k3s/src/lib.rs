@@ -26,6 +26,7 @@ mod detected;
 pub mod diagnose;
 pub mod discovery;
 mod endpoint;
+mod etcd_files;
 pub mod fatal;
 mod files;
 mod flannel;

@@ -276,8 +276,11 @@ impl Observer {
         let at = clock::now();
         let run = after.filter(|_| same).map(|after| after.run);
         let created = details.flannel.filter(|_| logged_by == run.map(|run| run.invocation));
-        let mistakes = self.mistakes.as_deref().unwrap_or_default();
-        let lost_link = created.and_then(|created| self.flannel.probe(at, &created, mistakes));
+        let invalid_file = self.mistakes.iter().flatten().find_map(|mistake| match mistake {
+            Mistake::Invalid { file, .. } => Some(file.as_str()),
+            Mistake::UnknownKey { .. } => None,
+        });
+        let lost_link = created.and_then(|created| self.flannel.probe(at, &created, invalid_file));
 
         let sample = Sample {
             at,

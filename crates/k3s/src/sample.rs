@@ -1,7 +1,7 @@
 //! The probe results and host facts that an agent collects about k3s at one moment.
 
 use crate::containerd::{Failure, Fault, Runtime};
-use crate::datastore::Survey;
+use crate::etcd_files::Survey;
 use crate::fatal::Fatal;
 use crate::flannel::LostLink;
 use crate::log::RunLog;

@@ -14,7 +14,7 @@ use crate::changes::{Changes, record::Record};
 use crate::classify::{self, Finding, Judge, Unit};
 use crate::collected::CollectedFile;
 use crate::credential::Monitor;
-use crate::datastore::Adviser;
+use crate::datastore::{Adviser, withdraw_rollback};
 use crate::discovery::lint::Mistake;
 use crate::history::History;
 use crate::observation::Observation;
@@ -298,7 +298,7 @@ impl Sampler {
                 tokio::task::spawn_blocking(save);
             }
         }
-        record.changes().map(|changes| changes.in_view_of(finding))
+        record.changes().map(|changes| withdraw_rollback(changes, finding))
     }
 
     /// Logs the finding if it differs from the last one in its rule, its fault class or whether it may be acted on.

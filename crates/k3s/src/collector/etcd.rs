@@ -1,6 +1,7 @@
 //! Surveys etcd's files after k3s has exited because they are damaged. A working etcd's files are never read.
 
-use crate::datastore::{ETCD_DAMAGED, EtcdOptions, Membership, Survey, damage_rule};
+use crate::datastore::{ETCD_DAMAGED, damage_rule};
+use crate::etcd_files::{EtcdOptions, Membership, Survey};
 use crate::worker::Worker;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 use super::*;
 use crate::Role;
-use crate::changes::Changes;
 use crate::classify::tests::bench::{silent, unit, well};
 use crate::diagnose::{Scene, State, diagnose};
+use crate::etcd_files::EtcdOptions;
 use crate::log::input;
 use crate::table::Act;
 use crate::words::UnitWord;
@@ -57,7 +57,7 @@ fn every_recorded_corruption_is_recognised_and_gets_no_rollback_or_blind_restore
             assert!(!finding.says.contains("version") && !finding.says.contains("restore"), "{finding}");
 
             let upgrade = Changes { what: String::new(), way_back: "Reinstall".into(), has_new_binary: true };
-            assert!(!upgrade.in_view_of(&finding).way_back.contains("Reinstall"));
+            assert!(!withdraw_rollback(upgrade, &finding).way_back.contains("Reinstall"));
         }
     }
 }

@@ -52,17 +52,19 @@ fn no_link_is_expected_unless_flannel_has_started_in_this_run() {
 #[test]
 fn a_link_is_lost_until_it_is_seen_again_and_obstacles_to_a_restart_are_named() {
     let mut watch = LinkWatch::default();
-    let mut probe = |second, link: &str, parent: &str, mistakes: &[Mistake]| {
+    let mut probe = |second, link: &str, parent: &str, invalid_file| {
         let created = Created { links: vec![link.into()], parent: Some(parent.into()) };
-        let lost = watch.probe(Timestamp::ZERO + Duration::from_secs(second), &created, mistakes)?;
+        let lost = watch.probe(Timestamp::ZERO + Duration::from_secs(second), &created, invalid_file)?;
         Some((lost.lasted.as_secs(), lost.obstacle))
     };
-    let invalid = [Mistake::Invalid { file: "config.yaml".into(), line: 1 }];
 
-    assert_eq!(probe(10, "absent0", "lo", &[]), Some((0, None)));
-    assert_eq!(probe(15, "absent0", "absent1", &[]), Some((5, Some(Obstacle::ParentDown("absent1".into())))));
-    assert_eq!(probe(20, "lo", "lo", &[]), None);
-    assert_eq!(probe(25, "absent0", "lo", &invalid), Some((0, Some(Obstacle::InvalidFile("config.yaml".into())))));
+    assert_eq!(probe(10, "absent0", "lo", None), Some((0, None)));
+    assert_eq!(probe(15, "absent0", "absent1", None), Some((5, Some(Obstacle::ParentDown("absent1".into())))));
+    assert_eq!(probe(20, "lo", "lo", None), None);
+    assert_eq!(
+        probe(25, "absent0", "lo", Some("config.yaml")),
+        Some((0, Some(Obstacle::InvalidFile("config.yaml".into()))))
+    );
 }
 
 #[test]

@@ -83,8 +83,8 @@ pub enum Survey {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     /// Seconds of Unix time.
-    pub(super) taken: u64,
-    pub(super) restore_command: String,
+    pub(crate) taken: u64,
+    pub(crate) restore_command: String,
 }
 
 impl Survey {
