@@ -54,6 +54,7 @@ enum Program {
 
 #[derive(Debug, clap::Args)]
 #[command(mut_group("models", |group| group.requires("ask")))]
+#[allow(clippy::struct_excessive_bools)] // Command-line flags.
 struct K3sArgs {
     /// What k3s runs as on the node. Default: inferred from the log.
     #[arg(long)]
@@ -122,8 +123,9 @@ fn k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
         return Err(Failure::new("no log on standard input").hint("run `journalctl -u k3s | zeta-bft diagnose k3s`"));
     }
 
-    let mut tail = LogTail::new(stdin.lock());
-    let log = input::read(BufReader::new(&mut tail))?;
+    let mut tail = LogTail::new(&stdin);
+    let log =
+        if args.ask || args.evidence { input::read(BufReader::new(&mut tail))? } else { input::read(stdin.lock())? };
     if !log.recognised {
         complain!(
             "warning: the input has no line in a k3s log format. Run journalctl as root, and use `-u k3s-agent` on a worker."

@@ -15,7 +15,7 @@ use crate::Harness;
 use serde_json::json;
 
 const CODEX_FEATURES: &str = "--config=features={shell_tool=false,memories=false,hooks=false,apps=false,plugins=false,\
-    multi_agent=false,view_image=false,image_generation=false,goals=false}";
+    multi_agent=false,view_image=false,image_generation=false,goals=false,sleep_tool=false}";
 const GEMINI_POLICY: &str = "[[rule]]\ntoolName = \"*\"\ndecision = \"deny\"\npriority = 999\n";
 const GROK_AGENT: &str = "---\nname: question\ndescription: Answers one question.\nagentsMd: false\n---\n";
 
@@ -28,8 +28,8 @@ pub struct CliCommand {
     pub stdin: Option<String>,
 }
 
-/// Whether [`command`] leaves the model no tool that reaches files or the network. kiro and agy keep their read tools and
-/// MCP servers.
+/// Whether [`command`] keeps the model from running commands and from using file or network tools. kiro and agy keep
+/// their read tools and MCP servers.
 pub fn runs_without_tools(cli: Harness) -> bool {
     match cli {
         Harness::Claude | Harness::Codex | Harness::Gemini | Harness::Qwen | Harness::Grok => true,
@@ -103,6 +103,11 @@ pub fn command(cli: Harness, tick: &[String], question: &Question, read_config: 
     if !question.is_private() {
         adapter.push_prompt(&mut argv, &question.prompt());
         return CliCommand { argv, file, stdin: None };
+    }
+
+    // Newer models get subagents whatever `CODEX_FEATURES` says, and skills are a kind of memory.
+    if cli == Harness::Codex {
+        argv.extend(["--config=agents.enabled=false", "--config=skills.include_instructions=false"].map(str::to_owned));
     }
 
     // Every local user can read a command line. All CLIs but grok read standard input if they are given no prompt.

@@ -7,6 +7,7 @@ use crate::pace::Pace;
 use crate::plan::{Dimension, Limits, Rotation, RotationPolicy, Tier};
 use crate::scheduler::{Outcome, Scheduler, TickResult};
 use crate::state::Claim;
+use crate::state::{DailyUsage, DayCount, Used};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
@@ -398,4 +399,25 @@ fn a_wrappers_request_to_slow_down_lengthens_only_the_next_wait() {
     world.run(10 * SECOND, good);
     world.pace.slow_down = 1;
     assert_eq!(starts(&world.run(10 * MINUTE, good), "otto", "anthropic"), [485, 550]);
+}
+
+#[test]
+fn a_question_counts_once_for_its_own_vendor_and_day() {
+    let mut plan = plan(&catalogue(), &[("otto", lines(&["openai"]))]);
+    plan.line_limits.insert("openai".into(), Limits { ticks: Some(3), cost_usd: None });
+    let used = |ticks| Used { ticks, cost_micros: 0 };
+    let mut usage = DailyUsage { day: 7, lines: [("openai".to_owned(), used(1))].into(), ..DailyUsage::default() };
+
+    let reports = [
+        ("vera", 6, 9, false),
+        ("otto", 7, 9, false),
+        ("vera", 7, 1, false),
+        ("vera", 7, 1, false),
+        ("vera", 7, 2, true),
+        ("vera", 7, 0, true),
+    ];
+    for (member, day, ticks, is_barred) in reports {
+        usage.count_questions(7, &[(member.to_owned(), DayCount { day, used: used(ticks) })].into());
+        assert_eq!(usage.bars_questions(&plan, "vera"), is_barred, "{member} reports {ticks} on day {day}");
+    }
 }

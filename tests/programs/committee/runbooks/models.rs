@@ -140,3 +140,51 @@ fn a_question_turns_the_clis_self_update_off() {
         node.wait_until(PATIENCE * 2, switch, || std::fs::read_to_string(&env).is_ok_and(|env| env.contains(switch)));
     }
 }
+
+/// One tick uses up vera's limit, and one question otto's. Ticks are free until `claude.PERSONA` exists.
+fn questions_share_the_daily_limits_with_ticks(tables: &str) {
+    let folder = TestDir::new();
+    let mut config = config(&folder).with(ONE_STEP).with(&runbook(&folder, "clear-lock", "models", FIX)).with(tables);
+    let result = json!({
+        "type": "result", "subtype": "success", "is_error": false, "total_cost_usd": 2,
+        "usage": { "input_tokens": 700, "output_tokens": 9 }, "structured_output": { "runbook": "none", "why": "" },
+    });
+    let program = folder.file("claude");
+    let script = format!(
+        "#!/bin/sh\nif test \"$ZETA_BFT_QUESTION\"; then echo >>$0.asked; else test -e $0.$ZETA_BFT_PERSONA || exec date; fi\n\
+         echo '{result}'\n"
+    );
+    std::fs::write(&program, script).unwrap();
+    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
+    for persona in ["otto", "vera"] {
+        config = config
+            .persona(persona, format!("command = ['{program}']\ntick_interval = '1s'\nlimits.cost_usd_per_day = 1\n"));
+    }
+
+    let node = folder.up(&config, &[]);
+    let await_limit = |persona: &str| {
+        if tables.is_empty() {
+            await_output(&node, &format!("explain {persona}"), &["its daily limit is reached"]);
+        } else {
+            await_output(&node, "posts --json", &[&format!("{persona} has reached its daily limit")]);
+        }
+    };
+    std::fs::write(node.file("claude.vera"), "").unwrap();
+    await_limit("vera");
+
+    lock(&node);
+    assert_has(&await_page(&node, "The models agreed on no runbook"), &["otto: none", "its daily limit is reached"]);
+    assert_eq!(lines_in(&node.file("claude.asked")), 1);
+    assert_has(&node.get("wrap-otto", "/metrics"), &[r#"zeta_bft_tick_tokens_total{kind="input"} 700"#]);
+    await_limit("otto");
+}
+
+#[test]
+fn questions_count_in_the_wrappers_daily_limits() {
+    questions_share_the_daily_limits_with_ticks("");
+}
+
+#[test]
+fn questions_count_in_the_guard_posts_daily_limits() {
+    questions_share_the_daily_limits_with_ticks("[posts]\n");
+}
