@@ -211,7 +211,7 @@ impl TickLoop {
         }
 
         let overview = self.overview(&job).await;
-        if !self.quiet.is_due(&job, overview.as_ref()) {
+        if !self.is_due(&job, overview.as_ref()) {
             return Some(Tick::Skipped);
         }
         let argv = self.with_brief(&job, overview.as_ref()).await;
@@ -220,7 +220,7 @@ impl TickLoop {
         // This tick runs on behalf of another persona. Report it as running anyway, so that a repair of this wrapper
         // for a BROKEN fault waits for the tick to end.
         let finished = self.tick(&job, self.progress.begin(clock::now()), &under_repair).await?;
-        self.quiet.record(&job, overview.as_ref(), finished.end.fault.is_none());
+        self.quiet.record(job.persona, overview.as_ref(), finished.end.fault.is_none());
         self.log_tick(&command.persona, &finished).await;
         Some(self.end_guest_tick(tick, finished))
     }

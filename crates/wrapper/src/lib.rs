@@ -32,6 +32,7 @@ mod program;
 mod pulse;
 mod question;
 mod quiet;
+mod quiet_check;
 mod repair;
 pub mod rollback;
 mod service;

@@ -63,7 +63,7 @@ impl TickLoop {
         self.write_notes().await;
         if let Tick::Ran(finished) = &tick {
             let Finished { end, report, answer, .. } = &**finished;
-            self.quiet.record(&job, overview.as_ref(), end.fault.is_none());
+            self.quiet.record(job.persona, overview.as_ref(), end.fault.is_none());
             self.log_tick(job.persona, finished).await;
             self.publish(end.clone(), report);
             let cost = report.usage.and_then(|usage| usage.cost_usd).unwrap_or(0.0);
