@@ -18,6 +18,8 @@ use zeta_bft_k3s::options::K3sConfig;
 
 /// A fault's first error can precede its detection by this long.
 const DETECTION_MS: u64 = 3 * 60 * 1000;
+/// Once a subject has run for this long, its last exit no longer counts as its current error.
+const CRASH_LOOP_MS: u64 = 60 * 1000;
 const RECENT_ENTRIES: usize = 200;
 /// How many of the newest errors are searched for port numbers.
 const ERRORS_WITH_PORTS: usize = 10;
@@ -92,7 +94,11 @@ impl<'a> Subject<'a> {
             self.process_sections()
         );
         let later_sections = self.sections_from_errors(log.as_ref().ok(), &configuration, known).await;
-        let main_error = self.main_error(log.as_ref().ok(), known).map(|line| configuration.secrets.mask(line));
+        let main_error = match self.workload {
+            Some(_) => cluster.as_ref().and_then(|cluster| cluster.pods.symptom.as_deref()),
+            None => self.main_error(log.as_ref().ok(), known),
+        };
+        let main_error = main_error.map(|line| configuration.secrets.mask(line));
 
         let mut document = Document::new(&self.title(), &configuration.secrets);
         for (section, lines) in host_sections.into_iter().chain(process_sections).chain(later_sections) {
@@ -104,7 +110,7 @@ impl<'a> Subject<'a> {
         if let Some(cluster) = cluster {
             let facts = known.iter().flat_map(|known| &known.report.node_facts).map(|fact| format!("agents: {fact}"));
             document.add(Section::Node, Ok(or_reason(cluster.node).into_iter().chain(facts).collect()));
-            document.add(Section::Pods, cluster.pods);
+            document.add(Section::Pods, cluster.pods.lines);
             document.add(Section::Datastore, cluster.datastore);
             add_log(&mut document, Section::Containerd, cluster.containerd, self.workload_name());
         }
@@ -222,10 +228,13 @@ impl<'a> Subject<'a> {
         Some(Cluster::read(self.k3s?, &self.policy.unit, configuration, self.namespaces, self.workload).await)
     }
 
-    fn main_error<'b>(&'b self, log: Option<&'b Log>, findings: Option<&'b Findings>) -> Option<&'b str> {
+    fn main_error<'b>(&self, log: Option<&'b Log>, findings: Option<&'b Findings>) -> Option<&'b str> {
         let report = findings.map(|findings| &findings.report);
         let rule = self.k3s.and(report).and_then(|report| report.looks.first()).map(|look| look.row.as_str());
-        self.workload.or_else(|| log?.exit_error()).or(rule).or_else(|| report?.error_line.as_deref())
+
+        let is_running = findings.is_some_and(|findings| findings.is_running);
+        let exited_after_ms = is_running.then(|| zeta_bft_host::clock::unix_ms().saturating_sub(CRASH_LOOP_MS));
+        log.and_then(|log| log.exit_error(exited_after_ms)).or(rule).or_else(|| report?.error_line.as_deref())
     }
 }
 

@@ -100,8 +100,10 @@ impl Log {
         Self { records, fault_start }
     }
 
-    /// The most severe line of the last run that ended during the fault. Not masked.
-    pub(crate) fn exit_error(&self) -> Option<&str> {
+    /// The most severe line of the last run that ended during the fault, and not before `after_ms`. Not masked.
+    pub(crate) fn exit_error(&self, after_ms: Option<u64>) -> Option<&str> {
+        self.records.iter().rfind(|record| record.origin == Origin::Exit).filter(|exit| exit.unix_ms >= after_ms)?;
+
         let run = self.records[self.fault_start..].rsplit(|record| record.origin == Origin::Exit).nth(1)?;
         let own = run.iter().filter(|record| record.origin == Origin::Program);
         own.max_by_key(|record| record.severity).map(Record::summary)

@@ -8,6 +8,8 @@ use zeta_bft_untrusted as untrusted;
 pub(crate) const MASK: &str = "[masked]";
 /// A shorter known value would also match ordinary words and numbers.
 const MIN_LENGTH: usize = 6;
+/// A value that starts like this only says where a secret is kept.
+const PATH_STARTS: [&str; 5] = ["/etc/", "/var/", "/run/", "/srv/", "/opt/"];
 
 /// Each pattern's one or two groups are kept, and the rest of its match is masked.
 const PATTERNS: [&str; 9] = [
@@ -60,6 +62,10 @@ impl Secrets {
     }
 
     fn add(&mut self, value: &str) {
+        if PATH_STARTS.iter().any(|start| value.starts_with(start)) {
+            return;
+        }
+
         self.0.extend(value.lines().map(str::trim).filter(|line| line.len() >= MIN_LENGTH).map(str::to_owned));
         self.0.sort_by_key(|secret| Reverse(secret.len()));
     }
@@ -67,15 +73,18 @@ impl Secrets {
     /// `text` as one printable line without secrets.
     pub(crate) fn mask(&self, text: &str) -> String {
         let mut line = printable(text);
-        for secret in &self.0 {
-            line = mask_shortened(line.replace(secret, PLACEHOLDER), secret);
-        }
+
+        // A pattern could match only a part of a value with punctuation, so those go first. A plain word goes last,
+        // because it could be the word that a pattern looks for.
+        let (words, others): (Vec<_>, Vec<_>) =
+            self.0.iter().partition(|secret| secret.chars().all(char::is_alphabetic));
+        line = others.into_iter().fold(line, |line, secret| mask_value(&line, secret));
 
         line = untrusted::mask::mask(&line).into_owned();
         for pattern in COMPILED.iter() {
             line = pattern.replace_all(&line, format!("${{1}}{MASK}${{2}}")).into_owned();
         }
-        line.replace(PLACEHOLDER, MASK)
+        words.into_iter().fold(line, |line, secret| mask_value(&line, secret)).replace(PLACEHOLDER, MASK)
     }
 }
 
@@ -86,8 +95,9 @@ pub(crate) fn printable(text: &str) -> String {
     untrusted::plain(text).replace(untrusted::is_invisible, "").replace(['\n', '\r', '\u{2028}', '\u{2029}'], " ")
 }
 
-/// Masks the start of `secret` where an agent has already shortened the line in the middle of it.
-fn mask_shortened(line: String, secret: &str) -> String {
+/// Masks `secret`, even where an agent has already shortened the line in the middle of it.
+fn mask_value(line: &str, secret: &str) -> String {
+    let line = line.replace(secret, PLACEHOLDER);
     let Some((before, after)) = line.rsplit_once('…') else { return line };
     let mut starts = (MIN_LENGTH..secret.len()).rev().filter_map(|length| secret.get(..length));
     match starts.find_map(|start| before.strip_suffix(start)) {

@@ -17,6 +17,8 @@ use zeta_bft_host::permissions::shell_word;
 const CHUNK: u64 = 256 * 1024;
 /// Bytes that are searched again with the next chunk. A match is shorter than this.
 const OVERLAP: usize = 512;
+/// How much of the database [`members`] searches. A running etcd needs the same disk.
+const MAX_LISTED_BYTES: u64 = 256 * 1024 * 1024;
 /// A member's first address, as JSON. In a `.snap` file that JSON is inside a string.
 const PEER_URL: &str = r#"peerURLs\\?":\[\\?"(https?://[0-9A-Za-z.:\[\]_-]{1,260})\\?""#;
 
@@ -47,6 +49,20 @@ impl Membership {
             Ok(_) => Self::Shared,
         }
     }
+}
+
+/// The peer URLs in etcd's database, whether or not etcd runs. Free pages can still name a removed member.
+pub fn members(data_dir: &Path) -> io::Result<Vec<String>> {
+    let pattern = Regex::new(PEER_URL).expect("a fixed, valid pattern");
+    let mut file = files::open_plain(&data_dir.join("server/db/etcd/member/snap/db"))?.take(MAX_LISTED_BYTES);
+    let mut urls = BTreeSet::new();
+
+    let mut bytes = Vec::new();
+    while (&mut file).take(CHUNK).read_to_end(&mut bytes)? > 0 {
+        urls.extend(pattern.captures_iter(&bytes).map(|found| String::from_utf8_lossy(&found[1]).into_owned()));
+        bytes.drain(..bytes.len().saturating_sub(OVERLAP));
+    }
+    Ok(urls.into_iter().collect())
 }
 
 /// Stops once it has found two addresses.

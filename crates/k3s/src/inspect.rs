@@ -1,5 +1,7 @@
 //! Single requests to the API server and etcd, for the evidence document. The caller masks the lines.
 
+pub use crate::etcd_files::members;
+
 use crate::endpoint::{Endpoint, Get, Response};
 use crate::pods::{self, PodDescription, Target};
 use crate::tls::{Identity, Pins};

@@ -73,7 +73,7 @@ fn the_main_error_is_the_same_at_every_moment_of_a_crash_loop() {
 
     for written in 0..=run.len() {
         let journal = [&run[..], &run[..written]].concat().join("\n");
-        assert_eq!(Log::new(&input::parse(journal.as_bytes()), None).exit_error(), Some("KeyError: 'port'"));
+        assert_eq!(Log::new(&input::parse(journal.as_bytes()), None).exit_error(None), Some("KeyError: 'port'"));
     }
 }
 

@@ -16,6 +16,7 @@ pub(crate) struct Findings {
     others: Vec<Problem>,
     /// When the subject's or the workload's fault was noticed.
     pub(crate) since_ms: Option<u64>,
+    pub(crate) is_running: bool,
 }
 
 impl Findings {
@@ -30,7 +31,7 @@ impl Findings {
             overview.problems.into_iter().partition(|problem| problem.subject.as_deref() == Some(name));
         own.sort_by_key(|problem| !workload.is_some_and(|key| problem.text.contains(key)));
         let since_ms = report.since_ms.or_else(|| own.first()?.since_ms);
-        Ok(Self { report, own, others, since_ms })
+        Ok(Self { report, own, others, since_ms, is_running: subject.pid.is_some() })
     }
 
     pub(crate) fn status(&self) -> Vec<String> {

@@ -15,28 +15,50 @@ const METRICS: [&str; 5] = [
     "etcd_network_active_peers",
 ];
 
-pub(super) async fn read(data_dir: &Path, snapshots: Option<PathBuf>) -> Lines {
-    let directory = data_dir.join("server/db");
-    let (mut lines, metrics) = limit::blocking("datastore", move || Ok(on_disk(&directory, snapshots))).await?;
-    let Some(address) = metrics else { return Ok(lines) };
-
-    match limit::within(zeta_bft_k3s::inspect::metrics(address)).await {
-        Ok(text) => {
-            let is_wanted = |line: &&str| METRICS.iter().any(|name| line.starts_with(name));
-            lines.extend(text.lines().filter(is_wanted).map(str::to_owned));
-        }
-        Err(why) => lines.push(format!("etcd's metrics at {address} cannot be read: {why}")),
-    }
-    Ok(lines)
+/// What the names and sizes of the datastore's files show.
+#[derive(Default)]
+struct OnDisk {
+    lines: Vec<String>,
+    is_etcd: bool,
+    metrics: Option<SocketAddr>,
 }
 
-/// Also returns the loopback address of etcd's metrics.
-fn on_disk(directory: &Path, snapshots: Option<PathBuf>) -> (Vec<String>, Option<SocketAddr>) {
+pub(super) async fn read(data_dir: &Path, snapshots: Option<PathBuf>) -> Lines {
+    let directory = data_dir.join("server/db");
+    let found = limit::blocking("datastore", move || Ok(on_disk(&directory, snapshots))).await?;
+    if !found.is_etcd {
+        return Ok(found.lines);
+    }
+
+    let (members, metrics) = tokio::join!(members(data_dir.to_owned()), metrics(found.metrics));
+    Ok([found.lines, vec![members], metrics].concat())
+}
+
+async fn members(data_dir: PathBuf) -> String {
+    let search = move || zeta_bft_k3s::inspect::members(&data_dir).map_err(|error| error.to_string());
+    match limit::blocking("etcd's members", search).await {
+        Ok(urls) if urls.is_empty() => "members: not found in the database".to_owned(),
+        Ok(urls) => format!("members, perhaps with removed ones: {}", urls.join(", ")),
+        Err(why) => format!("the members cannot be read: {why}"),
+    }
+}
+
+async fn metrics(address: Option<SocketAddr>) -> Vec<String> {
+    let Some(address) = address else { return Vec::new() };
+    let is_wanted = |line: &&str| METRICS.iter().any(|name| line.starts_with(name));
+    match limit::within(zeta_bft_k3s::inspect::metrics(address)).await {
+        Ok(text) => text.lines().filter(is_wanted).map(str::to_owned).collect(),
+        Err(why) => vec![format!("etcd's metrics at {address} cannot be read: {why}")],
+    }
+}
+
+fn on_disk(directory: &Path, snapshots: Option<PathBuf>) -> OnDisk {
     let etcd = directory.join("etcd");
     if !etcd.join("member").exists() {
         let sqlite = ["state.db", "state.db-wal"].map(|name| directory.join(name));
         let found = sqlite.iter().filter(|path| path.exists());
-        return (found.map(|path| format!("SQLite: {}", files::describe(path))).collect(), None);
+        let lines = found.map(|path| format!("SQLite: {}", files::describe(path))).collect();
+        return OnDisk { lines, ..OnDisk::default() };
     }
 
     let mut logs = files::list(etcd.join("member/wal"));
@@ -49,11 +71,10 @@ fn on_disk(directory: &Path, snapshots: Option<PathBuf>) -> (Vec<String>, Option
         newest("WAL file", &logs),
         newest("snapshot", &snapshots),
         format!("this member: {}", after(&config, "name:").unwrap_or("unknown")),
-        format!("members when it joined: {}", after(&config, "initial-cluster:").unwrap_or("unknown")),
     ];
     let urls = after(&config, "listen-metrics-urls:").unwrap_or_default().split(',');
     let mut addresses = urls.filter_map(|url| url.strip_prefix("http://")?.parse::<SocketAddr>().ok());
-    (lines, addresses.find(|address| address.ip().is_loopback()))
+    OnDisk { lines, is_etcd: true, metrics: addresses.find(|address| address.ip().is_loopback()) }
 }
 
 fn newest(kind: &str, paths: &[PathBuf]) -> String {

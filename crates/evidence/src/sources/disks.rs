@@ -32,6 +32,7 @@ pub(super) struct Mount {
     pub(super) path: String,
     kind: String,
     pub(super) is_read_only: bool,
+    is_noexec: bool,
 }
 
 pub(crate) async fn read() -> Lines {
@@ -44,15 +45,16 @@ pub(crate) async fn read() -> Lines {
     Ok(measured.into_iter().map(|(_, line)| line).chain(rest).collect())
 }
 
-/// Parses `proc_pid_mountinfo(5)`. A writable file system is listed once, under its shortest path.
+/// Parses `proc_pid_mountinfo(5)`. A file system is listed under its shortest path, and wherever it is restricted.
 pub(super) fn mounts(table: &str) -> Vec<Mount> {
     let mut mounts: Vec<_> = table.lines().rev().filter_map(parse).filter(|(_, mount)| is_relevant(mount)).collect();
     mounts.sort_by_key(|(_, mount)| mount.path.len());
 
     let mut paths = BTreeSet::new();
     let mut devices = BTreeSet::new();
-    mounts
-        .retain(|(device, mount)| paths.insert(mount.path.clone()) && (mount.is_read_only || devices.insert(*device)));
+    mounts.retain(|(device, mount)| {
+        paths.insert(mount.path.clone()) && (mount.is_read_only || mount.is_noexec || devices.insert(*device))
+    });
     mounts.into_iter().map(|(_, mount)| mount).collect()
 }
 
@@ -63,7 +65,8 @@ fn parse(line: &str) -> Option<(&str, Mount)> {
 
     let is_read_only =
         options.split(',').chain(shared_options.split(',')).any(|it| matches!(it, "ro" | "emergency_ro"));
-    Some((device, Mount { path: path.replace("\\040", " "), kind: kind.to_owned(), is_read_only }))
+    let is_noexec = options.split(',').any(|it| it == "noexec");
+    Some((device, Mount { path: path.replace("\\040", " "), kind: kind.to_owned(), is_read_only, is_noexec }))
 }
 
 fn is_relevant(mount: &Mount) -> bool {
@@ -84,7 +87,9 @@ async fn measure(mount: &Mount) -> (u64, String) {
         usage.map_err(|error| error.to_string())
     });
 
-    let name = format!("{} ({}{})", mount.path, mount.kind, if mount.is_read_only { ", read-only" } else { "" });
+    let read_only = if mount.is_read_only { ", read-only" } else { "" };
+    let noexec = if mount.is_noexec { ", noexec" } else { "" };
+    let name = format!("{} ({}{read_only}{noexec})", mount.path, mount.kind);
     let usage = match usage.await {
         Ok(usage) => usage,
         Err(why) => return (UNREADABLE, format!("{name} cannot be measured: {why}")),

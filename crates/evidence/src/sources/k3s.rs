@@ -13,9 +13,15 @@ use zeta_bft_k3s::options::K3sConfig;
 
 const CONTAINERD_LOG: &str = "agent/containerd/containerd.log";
 
+pub(crate) struct Pods {
+    pub(crate) lines: Lines,
+    /// How the workload in question fails.
+    pub(crate) symptom: Option<String>,
+}
+
 pub(crate) struct Cluster {
     pub(crate) node: Lines,
-    pub(crate) pods: Lines,
+    pub(crate) pods: Pods,
     pub(crate) datastore: Lines,
     pub(crate) containerd: Result<Log, String>,
 }
@@ -34,7 +40,7 @@ impl Cluster {
                     let (node, pods) = tokio::join!(node(&api), pods(&api, namespaces, workload));
                     (Ok(node), pods)
                 }
-                Err(why) => (Err(why.clone()), Err(why)),
+                Err(why) => (Err(why.clone()), Pods { lines: Err(why), symptom: None }),
             }
         };
         let log = config.data().join(CONTAINERD_LOG);
@@ -63,9 +69,9 @@ async fn node(api: &Api) -> Vec<String> {
     lines
 }
 
-async fn pods(api: &Api, namespaces: &[String], workload: Option<&str>) -> Lines {
+async fn pods(api: &Api, namespaces: &[String], workload: Option<&str>) -> Pods {
     if namespaces.is_empty() {
-        return Ok(vec!["not watched (`pod_namespaces` is not set)".to_owned()]);
+        return Pods { lines: Ok(vec!["not watched (`pod_namespaces` is not set)".to_owned()]), symptom: None };
     }
 
     let lists = join_all(namespaces.iter().map(|namespace| limit::within(api.failing_pods(namespace)))).await;
@@ -78,6 +84,8 @@ async fn pods(api: &Api, namespaces: &[String], workload: Option<&str>) -> Lines
         }
     }
 
-    pods.sort_by_key(|pod| Some(pod.workload.as_str()) != workload);
-    Ok(pods.into_iter().flat_map(|pod| pod.lines).chain(errors).collect())
+    pods.sort_by_key(|pod| (Some(pod.workload.as_str()) != workload, pod.symptom.is_none()));
+    let of_workload = pods.first().filter(|pod| Some(pod.workload.as_str()) == workload);
+    let symptom = of_workload.and_then(|pod| pod.symptom.clone());
+    Pods { lines: Ok(pods.into_iter().flat_map(|pod| pod.lines).chain(errors).collect()), symptom }
 }

@@ -57,6 +57,17 @@ fn configured_secrets_are_hidden_and_are_masked_wherever_they_are_quoted() {
 }
 
 #[test]
+fn a_known_value_never_hides_another_secret_from_the_patterns() {
+    let mut secrets = Secrets::default();
+    secrets.learn("A_PASS", "password");
+    secrets.learn("B_PASS", "one,PLANTED");
+    secrets.learn("TLS_KEY", "/etc/app/tls.key");
+
+    let masked = secrets.mask("password=PLANTED token=one,PLANTED /etc/app/tls.key");
+    assert_eq!(masked, "[masked]=[masked] token=[masked] /etc/app/tls.key");
+}
+
+#[test]
 fn a_plain_units_arguments_are_hidden() {
     let unit = "[Service]\nEnvironment=DB=PLANTED\nExecStart=/bin/app PLANTED -pPLANTED --port 80 --login PLANTED";
     let root = root_with(&[("etc/systemd/system/app.service", unit)]);
@@ -122,14 +133,14 @@ fn a_missing_default_route_and_an_unreadable_source_are_stated() {
 #[tokio::test]
 async fn the_datastore_is_described_without_its_content() {
     let root = root_with(&[
-        ("server/db/etcd/member/snap/db", "PLANTED"),
+        ("server/db/etcd/member/snap/db", r#"PLANTED{"peerURLs":["https://10.0.0.2:2380"]}"#),
         ("server/db/etcd/member/wal/0-0.wal", ""),
         ("server/db/etcd/config", "initial-cluster: a=https://10.0.0.1:2380\ninitial-cluster-token: PLANTED\nname: a"),
         ("server/db/snapshots/etcd-snapshot-a-1", "PLANTED"),
     ]);
 
     let text = datastore::read(root.path(), None).await.unwrap().join("\n");
-    for wanted in ["snap/db (7 bytes", "0-0.wal (0 bytes", "etcd-snapshot-a-1", "a=https://10.0.0.1:2380"] {
+    for wanted in ["snap/db (45 bytes", "0-0.wal (0 bytes", "etcd-snapshot-a-1", "https://10.0.0.2:2380"] {
         assert!(text.contains(wanted) && !text.contains("PLANTED"), "{wanted}: {text}");
     }
 }

@@ -11,12 +11,14 @@ const SANDBOX: &str = "ProtectSystem,ProtectHome,PrivateTmp,PrivateNetwork,ReadO
                        InaccessiblePaths,IPAddressDeny,RestrictAddressFamilies,MemoryDenyWriteExecute";
 /// The values of a property that is not in use.
 const UNSET: [&str; 5] = ["", "no", "infinity", "[not set]", "~"];
+const MAX_FAILED: usize = 6;
 const MAX_LINES: usize = 100;
 
 pub(crate) async fn read(unit: &str, is_persona: bool) -> Lines {
     let groups: &[&str] = if is_persona { &[STATE, USAGE, LIMITS] } else { &[STATE, USAGE, LIMITS, START, SANDBOX] };
     let arguments = ["show", "--property", &groups.join(","), "--", unit].map(str::to_owned);
-    let properties = program::output("systemctl", &arguments, MAX_LINES).await?;
+    let (properties, failed) = tokio::join!(program::output("systemctl", &arguments, MAX_LINES), failed_units());
+    let properties = properties?;
 
     let find = |name: &str| {
         let is_set =
@@ -24,5 +26,12 @@ pub(crate) async fn read(unit: &str, is_persona: bool) -> Lines {
         properties.iter().map(String::as_str).find(is_set)
     };
     let lines = groups.iter().map(|group| group.split(',').filter_map(find).collect::<Vec<_>>().join(", "));
-    Ok(lines.filter(|line| !line.is_empty()).collect())
+    Ok(lines.filter(|line| !line.is_empty()).chain(failed).collect())
+}
+
+async fn failed_units() -> Option<String> {
+    let arguments = ["list-units", "--failed", "--plain", "--no-legend", "--full"].map(str::to_owned);
+    let lines = program::output("systemctl", &arguments, MAX_FAILED).await.ok()?;
+    let names: Vec<_> = lines.iter().filter_map(|line| line.split_whitespace().next()).collect();
+    (!names.is_empty()).then(|| format!("failed units on this node: {}", names.join(", ")))
 }

@@ -6,6 +6,8 @@ use zeta_bft_status::rfc3339_s;
 pub struct PodDescription {
     /// `NAMESPACE/KIND/NAME`.
     pub workload: String,
+    /// How the pod fails, without its name or counters. `None` if it is only not ready.
+    pub symptom: Option<String>,
     pub lines: Vec<String>,
 }
 
@@ -27,7 +29,14 @@ impl Object {
 
         let troubled = self.containers().filter(|(container, _)| !container.ready || container.restart_count > 0);
         lines.extend(troubled.map(|(container, _)| describe_container(container)));
-        Some(PodDescription { workload, lines })
+
+        let symptom = failing.map(|failing| {
+            let container = self.containers().find(|(it, _)| Some(&it.name) == failing.container.as_ref());
+            let exit = container.and_then(|(container, _)| container.last_exit());
+            let exit = exit.map(|exit| format!(", status {} ({})", exit.exit_code, word(&exit.reason)));
+            format!("{}{}", failing.fault, exit.unwrap_or_default())
+        });
+        Some(PodDescription { workload, symptom, lines })
     }
 }
 
