@@ -11,8 +11,8 @@ rustPlatform.buildRustPackage {
     # What a build reads, so that a change of a document or a test does not rebuild it.
     filter = path: _type:
       let relative = lib.removePrefix (toString ../.. + "/") (toString path);
-      in builtins.any (start: relative == start || lib.hasPrefix "${start}/" relative)
-        [ "Cargo.toml" "Cargo.lock" "build.rs" "src" "crates" "proto" "deploy" ];
+      in builtins.any (start: lib.hasPrefix "${relative}/" "${start}/" || lib.hasPrefix "${start}/" relative)
+        [ "Cargo.toml" "Cargo.lock" "build.rs" "src" "crates" "proto" "deploy" "tests/fixtures/evidence" ];
   };
   cargoLock.lockFile = ../../Cargo.lock;
   # buildRustPackage sets `strictDeps`, so the scripts' shebangs are patched only if their shell is listed here.
@@ -29,6 +29,7 @@ rustPlatform.buildRustPackage {
     install -D -m 644 -t $out/share/zeta-bft/k3s/runbooks deploy/k3s/runbooks/*
     install -D -m 644 deploy/k3s/rbac.yaml $out/share/zeta-bft/k3s/rbac.yaml
     install -m 644 deploy/k3s/rbac-*.yaml $out/share/zeta-bft/k3s/
+    install -D -m 644 -t $out/share/zeta-bft/evidence tests/fixtures/evidence/*.toml tests/fixtures/evidence/*.txt
     cp -r deploy/prometheus deploy/grafana $out/share/zeta-bft/
   '';
   # They need a node of their own and its root: `tests/run` in a checkout runs them.

@@ -91,6 +91,9 @@ fn the_package_is_reproducible_owned_by_root_and_complete() {
     for file in ["prometheus/prometheus.yml", "prometheus/zeta-bft.rules.yml", "grafana/zeta-bft.json"] {
         same(&format!("usr/share/zeta-bft/{file}"), file);
     }
+    for file in ["evidence/k3s-port-held.toml", "evidence/k3s-port-held.txt"] {
+        same(&format!("usr/share/zeta-bft/{file}"), &format!("../tests/fixtures/{file}"));
+    }
     for unit in Unit::all() {
         same(&format!("lib/systemd/system/{}", unit.name), &format!("systemd/{}", unit.name));
     }
