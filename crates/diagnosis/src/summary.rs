@@ -30,7 +30,7 @@ pub struct Summary {
     pub episode: String,
     by_operator: bool,
     /// Whether a page about this fault is unresolved.
-    page_open: bool,
+    pub page_open: bool,
     pub state: State,
     /// Why there are no answers, or none yet.
     pub note: Option<String>,

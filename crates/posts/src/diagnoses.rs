@@ -16,10 +16,10 @@ pub fn of_tick(paths: &Paths, subject: &str, episode: &str) -> Option<Diagnosis>
     incidents.into_iter().find(|incident| incident.subject == subject && incident.episode == episode)?.diagnosis
 }
 
-/// One of the newest answers about this episode of `subject`, in the form of a tick's diagnosis.
+/// One of the newest answers about this episode or the present fault of `subject`, in the form of a tick's diagnosis.
 pub fn of_question(summaries: &[Summary], subject: &str, episode: &str) -> Option<Diagnosis> {
     let own = summaries.iter().rev().filter(|it| it.subject == subject && it.workload.is_none());
-    own.filter(|summary| summary.episode == episode).find_map(|summary| {
+    own.filter(|summary| summary.page_open || summary.episode == episode).find_map(|summary| {
         let (answer, found) = summary.opinions.iter().find_map(|it| Some((it, it.reply.diagnosis()?)))?;
         Some(Diagnosis {
             persona: answer.persona.clone(),

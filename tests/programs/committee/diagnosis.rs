@@ -80,7 +80,6 @@ fn each_distinct_fault_gets_its_page_and_then_one_update_up_to_the_daily_limit()
 
     await_lines(&node, "pages1", 1);
     let update = read(&node, "pages1");
-    println!("{}{update}{}", read(&node, "pages"), node.ask(&["explain", "lior"]));
     for part in
         [": update: lior", "Model output, not verified", "otto (anthropic) says: \"It is empty.\"", "same evidence"]
     {
@@ -129,7 +128,6 @@ fn an_invented_quote_invalid_json_a_timeout_and_no_quota_leave_the_page_as_it_is
     set_answers(&node, "sleep 600", "echo 'Error: quota exceeded' >&2; exit 1");
     break_lior(&node, "cracked");
     await_explained(&node, &["otto (anthropic) gave no answer", "vera (openai) gave no answer"]);
-    println!("{}", node.ask(&["explain", "lior"]));
 
     await_lines(&node, "pages", lines_in(&node.file("pages")) + 1);
     let pages = read(&node, "pages");
