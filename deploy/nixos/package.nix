@@ -29,8 +29,7 @@ rustPlatform.buildRustPackage {
     install -D -m 644 -t $out/share/zeta-bft/k3s/runbooks deploy/k3s/runbooks/*
     install -D -m 644 deploy/k3s/rbac.yaml $out/share/zeta-bft/k3s/rbac.yaml
     install -m 644 deploy/k3s/rbac-*.yaml $out/share/zeta-bft/k3s/
-    install -D -m 644 -t $out/share/zeta-bft/evidence tests/fixtures/evidence/*.toml tests/fixtures/evidence/*.txt
-    cp -r deploy/prometheus deploy/grafana $out/share/zeta-bft/
+    cp -r deploy/prometheus deploy/grafana tests/fixtures/evidence $out/share/zeta-bft/
   '';
   # They need a node of their own and its root: `tests/run` in a checkout runs them.
   doCheck = false;

@@ -54,7 +54,6 @@ enum Program {
 
 #[derive(Debug, clap::Args)]
 #[command(mut_group("models", |group| group.requires("ask")))]
-#[allow(clippy::struct_excessive_bools)] // Command-line flags.
 struct K3sArgs {
     /// What k3s runs as on the node. Default: inferred from the log.
     #[arg(long)]
@@ -130,6 +129,10 @@ fn k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
         complain!(
             "warning: the input has no line in a k3s log format. Run journalctl as root, and use `-u k3s-agent` on a worker."
         );
+    }
+
+    if args.ask && tail.is_empty() {
+        return Err(Failure::new("the log is empty, so no model was asked"));
     }
 
     let evidence = || zeta_bft_evidence::from_log(&tail.into_lines());

@@ -3,7 +3,7 @@
 //! Ticks are counted by the tick loop or, with `[posts]`, by the guard posts. The wrapper then publishes its questions'
 //! count for the posts, and reads the ticks' count from their board.
 
-use crate::{WrapperConfig, work};
+use crate::{WrapperConfig, counts_file};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -37,8 +37,8 @@ impl Allowance {
             Some(posts) => posts.plan.has_limits(),
             None => settings.work.limits.is_set(),
         };
-        let file = is_limited.then(|| work::state_file(paths, persona).with_extension("questions.json"));
-        let questions: DayCount = file.as_deref().map(work::read).unwrap_or_default();
+        let file = is_limited.then(|| counts_file::path(paths, persona).with_extension("questions.json"));
+        let questions: DayCount = file.as_deref().map(counts_file::read).unwrap_or_default();
 
         let counts = Mutex::new(Counts { questions, ..Counts::default() });
         let allowance = Self { wrapper: wrapper.clone(), file, counts, saving: Mutex::default() };
@@ -100,7 +100,7 @@ impl Allowance {
             let _saving = this.saving.lock().unwrap_or_else(PoisonError::into_inner);
             let questions = this.counts().questions;
             this.publish(questions);
-            if let Err(error) = work::write(&file, &questions) {
+            if let Err(error) = counts_file::write(&file, &questions) {
                 tracing::warn!(?file, %error, "cannot save the count of questions; a restart would reset it");
             }
         });

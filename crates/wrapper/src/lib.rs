@@ -19,6 +19,7 @@ mod backoff;
 mod blame;
 mod brief;
 mod challenge;
+mod counts_file;
 mod host;
 mod memory;
 mod metrics;

@@ -4,19 +4,18 @@
 //! stall.
 
 use super::allowance::Allowance;
+use super::counts_file;
 use super::process::{Limits, Run, Runner, describe_silent_failure};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{Digest, PersonaId};
 use zeta_bft_harness::settings::WorkSettings;
 use zeta_bft_harness::{Capture, Ended};
-use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_host::{clock, files};
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::Paths;
 use zeta_bft_posts::questions::{DayCount, today};
 use zeta_bft_posts::state::Used;
 use zeta_bft_status::wrapper_notes::{Idle, Notes, Stall};
@@ -67,8 +66,8 @@ impl Work {
     pub fn open(settings: WorkSettings, paths: &Paths, persona: &PersonaId, allowance: Arc<Allowance>) -> Self {
         let WorkSettings { when, progress, limits, .. } = &settings;
         let is_used = when.is_some() || progress.is_some() || limits.is_set();
-        let file = is_used.then(|| state_file(paths, persona));
-        let state: State = file.as_deref().map(read).unwrap_or_default();
+        let file = is_used.then(|| counts_file::path(paths, persona));
+        let state: State = file.as_deref().map(counts_file::read).unwrap_or_default();
         allowance.set_ticks(DayCount { day: state.day, used: state.used });
 
         let saved = state.clone();
@@ -237,35 +236,12 @@ impl Work {
 
         let Some(file) = self.file.clone().filter(|_| self.state != self.saved) else { return };
         let state = self.state.clone();
-        let written = tokio::task::spawn_blocking(move || write(&file, &state));
+        let written = tokio::task::spawn_blocking(move || counts_file::write(&file, &state));
         match written.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
             Ok(()) => self.saved = self.state.clone(),
             Err(error) => {
                 tracing::warn!(file = ?self.file, %error, "cannot save the tick counts; a restart would reset them")
             }
-        }
-    }
-}
-
-pub(super) fn state_file(paths: &Paths, persona: &PersonaId) -> PathBuf {
-    if Manager::of(paths) == Manager::Up {
-        return paths.state().join(format!("wrap-{persona}/work.json"));
-    }
-    super::own_home().join(format!(".local/state/zeta-bft-work/{persona}.json"))
-}
-
-pub(super) fn write(file: &Path, counts: &impl Serialize) -> io::Result<()> {
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))?;
-    files::replace(file, &serde_json::to_vec(counts)?, 0o600)
-}
-
-pub(super) fn read<T: DeserializeOwned + Default>(file: &Path) -> T {
-    match files::read_regular(file, files::SMALL_FILE).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
-        Ok(state) => state,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => T::default(),
-        Err(error) => {
-            tracing::warn!(file = %file.display(), %error, "cannot read the tick counts; starting from zero");
-            T::default()
         }
     }
 }

@@ -16,9 +16,17 @@ impl<R> LogTail<R> {
         Self { input, kept: VecDeque::new(), is_cut: false }
     }
 
+    /// Whether the input had only blank lines and journalctl's own notes, such as `-- No entries --`.
+    pub(super) fn is_empty(&mut self) -> bool {
+        let mut lines = self.kept.make_contiguous().split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+        lines.all(|line| line.is_empty() || (line.starts_with(b"-- ") && line.ends_with(b" --")))
+    }
+
     /// The last whole lines. A partial line could start in the middle of a secret, which would then not be masked.
     pub(super) fn into_lines(self) -> Vec<u8> {
-        self.kept.into_iter().skip_while(|byte| self.is_cut && *byte != b'\n').collect()
+        let line_end = if self.kept.contains(&b'\n') { b'\n' } else { b'\r' };
+        let whole = self.kept.into_iter().skip_while(|byte| self.is_cut && *byte != line_end);
+        whole.map(|byte| if byte == line_end { b'\n' } else { byte }).collect()
     }
 }
 

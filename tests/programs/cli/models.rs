@@ -151,3 +151,11 @@ fn a_faulty_case_is_reported_before_any_model_is_asked() {
     }
     assert!(!home.file("own.args").exists());
 }
+
+#[test]
+fn an_empty_log_costs_no_model_call() {
+    let home = Home::new();
+    home.install("claude", "");
+    home.write("log", "-- No entries --\n");
+    assert!(home.error("k3s --ask").contains("the log is empty") && !home.file("claude.args").exists());
+}

@@ -1,10 +1,10 @@
 //! Puts one question to a model, through a vendor's CLI or a custom command.
 
-use super::prepared::Prepared;
+use super::prepared::{Launch, Prepared};
 use crate::WrapperConfig;
 use crate::process::{Limits, Run, Runner};
 use crate::session::Session;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -25,12 +25,7 @@ const QUOTE_LENGTH: usize = 32;
 pub struct Model {
     name: PersonaId,
     vendor: String,
-    pub(super) cli: Option<Harness>,
-    /// A custom command, or the command line of `cli` from which the program and the choice of model are taken.
-    pub(super) command: Vec<String>,
-    pub(super) working_dir: Option<PathBuf>,
-    /// The parent of each question's private directory.
-    pub(super) scratch: PathBuf,
+    launch: Launch,
 }
 
 pub(super) struct Attempt {
@@ -46,7 +41,7 @@ impl Model {
         let name =
             PersonaId::new(cli.map_or("command", Harness::name)).expect("a preset's name is a valid persona name");
         let vendor = cli.map_or("custom", Harness::vendor).to_owned();
-        Self { name, vendor, cli, command, working_dir: None, scratch: std::env::temp_dir() }
+        Self { name, vendor, launch: Launch { cli, command, working_dir: None, scratch: std::env::temp_dir() } }
     }
 
     pub(super) fn of_persona(wrapper: &WrapperConfig) -> Result<Self, String> {
@@ -65,14 +60,13 @@ impl Model {
             settings.work.ends_with_prompt
                 || cli.is_none_or(|cli| Path::new(word).ends_with(cli.program()) && !word.contains([' ', '=']))
         };
-        Ok(Self {
-            name: persona.clone(),
-            vendor: settings.vendor.to_string(),
+        let launch = Launch {
             cli,
             command: settings.command.iter().skip_while(|word| !is_program(word)).cloned().collect(),
             working_dir: settings.working_dir.clone(),
             scratch: paths.wrapper_socket(persona).with_file_name(""),
-        })
+        };
+        Ok(Self { name: persona.clone(), vendor: settings.vendor.to_string(), launch })
     }
 
     pub fn name(&self) -> &PersonaId {
@@ -100,7 +94,7 @@ impl Model {
         // Pass a dummy date. The classifier needs it only for a quota's reset time, which is not used here.
         let report =
             self.classifier(&prepared).classify(&run.capture, run.ended, run.duration, &jiff::Zoned::default());
-        let has_succeeded = run.ended == Ended::Exited(0) || (self.cli.is_some() && run.capture.is_finished());
+        let has_succeeded = run.ended == Ended::Exited(0) || (self.launch.cli.is_some() && run.capture.is_finished());
         let answer = has_succeeded.then(|| written_answer(&prepared).or_else(|| question::final_output(&run.capture)));
 
         // Users who may not read the evidence see why a model gave no answer.
@@ -118,9 +112,9 @@ impl Model {
         limit: Duration,
         stopped: &watch::Receiver<bool>,
     ) -> Result<(Prepared, Run), String> {
-        let model = self.clone();
+        let launch = self.launch.clone();
         let asked = question.clone();
-        let prepared = tokio::task::spawn_blocking(move || Prepared::new(&model, &asked)).await;
+        let prepared = tokio::task::spawn_blocking(move || Prepared::new(&launch, &asked)).await;
         let prepared = prepared.unwrap_or_else(|error| Err(error.into()));
         let mut prepared = prepared.map_err(|error| format!("cannot write the question's temporary files: {error}"))?;
 
@@ -128,10 +122,10 @@ impl Model {
         let working_dir = prepared.working_dir.as_deref();
         let runner =
             Runner { persona: &self.name, working_dir, under_repair: question.subject(), env: &prepared.env, stopped };
-        let limits = Limits { total: limit, after_success: self.cli.map(|_| EXIT_GRACE) };
+        let limits = Limits { total: limit, after_success: self.launch.cli.map(|_| EXIT_GRACE) };
         let capture = self.classifier(&prepared).capture();
 
-        let session = self.cli.map(Session::begin);
+        let session = self.launch.cli.map(Session::begin);
         let run = runner.run_beside_tick(&prepared.argv, stdin, limits, capture).await;
         if let Some(session) = session {
             session.remove(run.as_ref().and_then(|run| run.capture.session_id()), working_dir).await;
@@ -140,7 +134,7 @@ impl Model {
     }
 
     fn classifier(&self, prepared: &Prepared) -> Classifier<'static> {
-        Classifier::new(self.cli, &prepared.argv, &self.vendor, &[])
+        Classifier::new(self.launch.cli, &prepared.argv, &self.vendor, &[])
     }
 }
 

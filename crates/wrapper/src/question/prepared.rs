@@ -1,6 +1,5 @@
 //! A question's command line, environment and private files.
 
-use super::model::Model;
 use crate::cli_home;
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, symlink};
@@ -21,6 +20,17 @@ const GEMINI_LOGIN: [&str; 6] = [
     ".gemini/gemini-credentials.json",
 ];
 
+/// How a model is started, whatever the question.
+#[derive(Clone, Debug)]
+pub(super) struct Launch {
+    pub(super) cli: Option<Harness>,
+    /// A custom command, or the command line of `cli` from which the program and the choice of model are taken.
+    pub(super) command: Vec<String>,
+    pub(super) working_dir: Option<PathBuf>,
+    /// The parent of each question's private directory.
+    pub(super) scratch: PathBuf,
+}
+
 /// The command that asks the model. Dropping it removes its files.
 pub(super) struct Prepared {
     pub(super) argv: Vec<String>,
@@ -33,15 +43,15 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    pub(super) fn new(model: &Model, question: &Question) -> io::Result<Self> {
+    pub(super) fn new(launch: &Launch, question: &Question) -> io::Result<Self> {
         // The runtime directory works even if the disk is full, but has space for only a few documents.
         let scratch =
-            Scratch::holding(&model.scratch, question).or_else(|_| Scratch::holding(&env::temp_dir(), question))?;
+            Scratch::holding(&launch.scratch, question).or_else(|_| Scratch::holding(&env::temp_dir(), question))?;
         let directory = scratch.0.clone();
 
         let mut prepared = Self {
-            argv: model.command.clone(),
-            working_dir: model.working_dir.clone(),
+            argv: launch.command.clone(),
+            working_dir: launch.working_dir.clone(),
             env: vec![
                 ("ZETA_BFT_QUESTION".to_owned(), directory.join(QUESTION_FILE).into()),
                 ("ZETA_BFT_QUESTION_KIND".to_owned(), question.kind().into()),
@@ -51,7 +61,7 @@ impl Prepared {
             directories: vec![scratch],
         };
 
-        if let Some(cli) = model.cli {
+        if let Some(cli) = launch.cli {
             prepared.use_cli(cli, question, directory)?;
         } else if matches!(question, Question::Diagnosis { .. }) {
             let file = directory.join("answer.json");
