@@ -14,7 +14,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::Role;
 use zeta_bft_k3s::classify;
 use zeta_bft_k3s::datastore;
-use zeta_bft_k3s::diagnose::{Scene, State, diagnose};
+use zeta_bft_k3s::diagnose::{Scene, State, diagnose, is_k3s_log};
 use zeta_bft_k3s::log::input;
 use zeta_bft_k3s::options::K3sConfig;
 use zeta_bft_report as report;
@@ -125,7 +125,7 @@ fn k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
     let mut tail = LogTail::new(&stdin);
     let log =
         if args.ask || args.evidence { input::read(BufReader::new(&mut tail))? } else { input::read(stdin.lock())? };
-    if !log.recognised {
+    if !is_k3s_log(&log) {
         complain!(
             "warning: the input has no line in a k3s log format. Run journalctl as root, and use `-u k3s-agent` on a worker."
         );

@@ -12,9 +12,10 @@ use super::containerd::{self, Runtime};
 use super::fatal::Fatal;
 use super::flannel::LostLink;
 use super::history::{CRASH_LOOP, FORGET, History};
-use super::log::input::Run;
+use super::log::input::{Run, Runs};
 use super::options::K3sConfig;
 use super::sample::CutOff;
+use super::table::Table;
 use super::{Mount, Probe, Role, Sample};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Activity, ExitZero, LastExit, UnitState};
@@ -52,6 +53,13 @@ impl State {
             (Self::Failed, _) => "k3s exited, and systemd does not restart it",
         }
     }
+}
+
+/// Whether any line has one of k3s's formats or, in an excerpt without the lines' headers, an error that a rule knows.
+pub fn is_k3s_log(log: &Runs) -> bool {
+    let table = Table::built_in();
+    let mut errors = log.runs.iter().flat_map(|run| &run.log.errors);
+    log.recognised || errors.any(|error| table.specific_for(&error.line).is_some())
 }
 
 /// Diagnoses k3s from its `state` and its log. `runs` holds the log of each invocation, oldest first.
