@@ -5,7 +5,9 @@ mod bad_releases;
 mod changes;
 mod collector;
 mod crashes;
+mod diagnosis;
 mod doctor;
+mod evidence_recorder;
 mod executor;
 mod faults;
 mod fleet;
@@ -57,6 +59,7 @@ pub fn all() -> impl Iterator<Item = Test> {
         steps::TESTS,
         runbooks::TESTS,
         machines::TESTS,
+        if evidence_recorder::is_requested() { evidence_recorder::TESTS } else { &[] },
     ];
     outcomes::TESTS.iter().copied().chain(cpu_heavy()).chain(light.into_iter().flatten().copied())
 }
@@ -70,6 +73,7 @@ fn cpu_heavy() -> impl Iterator<Item = Test> {
         vendor_presets::TESTS,
         self_damage::TESTS,
         runbook_models::TESTS,
+        diagnosis::TESTS,
         posts::TESTS,
         limits::TESTS,
         k3s_worker::TESTS,

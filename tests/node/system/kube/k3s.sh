@@ -85,6 +85,7 @@ while [ ! -s "$tls/dynamic-cert.json" ]; do
     sleep 1
 done
 
+# shellcheck disable=SC2086 # APISERVER_FLAGS is a list of words.
 exec kube-apiserver \
     --advertise-address=192.0.2.1 --bind-address=127.0.0.1 --secure-port="${K3S_PORT:-6443}" --allow-privileged=true --anonymous-auth=false \
     --authorization-mode=Node,RBAC --enable-admission-plugins=NodeRestriction --profiling=false \
@@ -99,4 +100,5 @@ exec kube-apiserver \
     --requestheader-username-headers=X-Remote-User \
     --service-account-issuer=https://kubernetes.default.svc.cluster.local \
     --service-account-key-file="$tls/service.key" --service-account-signing-key-file="$tls/service.key" \
-    --service-cluster-ip-range=10.43.0.0/16 --storage-backend=etcd3 --etcd-servers=http://127.0.0.1:2379
+    --service-cluster-ip-range=10.43.0.0/16 --storage-backend=etcd3 --etcd-servers="${APISERVER_ETCD:-http://127.0.0.1:2379}" \
+    ${APISERVER_FLAGS:-}

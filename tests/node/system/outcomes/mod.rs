@@ -12,7 +12,7 @@ pub mod subjects;
 pub mod timeline;
 #[path = "../../../support/webhook.rs"]
 #[allow(dead_code, reason = "shared with the paging tests")]
-mod webhook;
+pub mod webhook;
 
 /// Reads a number from the environment.
 pub fn setting(variable: &str, default: u64) -> u64 {

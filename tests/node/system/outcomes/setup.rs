@@ -196,7 +196,7 @@ fn prepare_recordings(machine: &Machine<'_>, name: &str, cli: &str, version: &st
 }
 
 /// Starts a receiver on the node's loopback. The network namespace outlives a reboot, and so does the receiver.
-fn listen_in(node: &Node) -> Result<Webhook, Unavailable> {
+pub fn listen_in(node: &Node) -> Result<Webhook, Unavailable> {
     let namespace = File::open(format!("/proc/{}/ns/net", node.leader().expect("the node runs")))?;
     let thread = std::thread::spawn(move || -> std::io::Result<Webhook> {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
