@@ -20,6 +20,8 @@ use zeta_bft_k3s::options::K3sConfig;
 const DETECTION_MS: u64 = 3 * 60 * 1000;
 /// Once a subject has run for this long, its last exit no longer counts as its current error.
 const CRASH_LOOP_MS: u64 = 60 * 1000;
+/// Most of a healthy k3s's log has nothing to do with a failing workload.
+const WORKLOAD_LOG_BYTES: usize = 6000;
 const RECENT_ENTRIES: usize = 200;
 /// How many of the newest errors are searched for port numbers.
 const ERRORS_WITH_PORTS: usize = 10;
@@ -108,8 +110,7 @@ impl<'a> Subject<'a> {
             document.add(Section::Configuration, Ok(configuration.lines));
         }
         if let Some(cluster) = cluster {
-            let facts = known.iter().flat_map(|known| &known.report.node_facts).map(|fact| format!("agents: {fact}"));
-            document.add(Section::Node, Ok(or_reason(cluster.node).into_iter().chain(facts).collect()));
+            document.add(Section::Node, cluster.node);
             document.add(Section::Pods, cluster.pods.lines);
             document.add(Section::Datastore, cluster.datastore);
             add_log(&mut document, Section::Containerd, cluster.containerd, self.workload_name());
@@ -118,7 +119,9 @@ impl<'a> Subject<'a> {
         add_log(&mut document, Section::Kernel, kernel, Some("Killed process"));
 
         // The log comes last, because it gets all the space that is left.
-        add_log(&mut document, Section::Log, log, self.workload_name());
+        let most = if self.workload.is_some() { WORKLOAD_LOG_BYTES } else { usize::MAX };
+        document
+            .add_excerpt(Section::Log, |secrets, left| Ok(log?.excerpt(secrets, left.min(most), self.workload_name())));
         Evidence { text: document.into_text(), main_error: main_error.as_deref().map(zeta_bft_untrusted::line) }
     }
 

@@ -47,7 +47,8 @@ impl Api {
 
         let object: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
         for key in ["kubeletVersion", "containerRuntimeVersion"] {
-            lines.extend(object["status"]["nodeInfo"][key].as_str().map(|version| format!("{key}: {version}")));
+            let version = object["status"]["nodeInfo"][key].as_str().filter(|version| !version.is_empty());
+            lines.extend(version.map(|version| format!("{key}: {version}")));
         }
         Ok(lines)
     }

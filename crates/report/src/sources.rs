@@ -113,9 +113,12 @@ async fn log(invocation: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// The last log line that mentions an error, or else the last line. Indented lines are skipped as stack frames.
+/// The last log line that mentions an error, or else the last line. Stack frames are skipped.
 fn error_line(log: &str) -> Option<String> {
-    let lines = || log.lines().rev().filter(|line| line.starts_with(|c: char| !c.is_whitespace()));
+    let is_go_frame =
+        |line: &str| line.ends_with(')') && line.split_once('(').is_some_and(|(name, _)| !name.contains(' '));
+    let lines =
+        || log.lines().rev().filter(|line| line.starts_with(|c: char| !c.is_whitespace()) && !is_go_frame(line));
     let names_error = |line: &&str| {
         let line = line.to_ascii_lowercase();
         ["error", "fatal", "panic", "exception", "failed"].iter().any(|word| line.contains(word))
@@ -132,6 +135,7 @@ mod tests {
         let log = "starting\nError: Cannot find module 'x'\n    at onError (a.js:1)\n\nNode.js v22.1.0\n";
         assert_eq!(error_line(log).as_deref(), Some("Error: Cannot find module 'x'"));
         assert_eq!(error_line("starting\nport 80 is in use\n").as_deref(), Some("port 80 is in use"));
+        assert_eq!(error_line("panic: bad page\nlog.(*L).Panicf(0xc0, 1)\n").as_deref(), Some("panic: bad page"));
         assert_eq!(error_line("\n"), None);
     }
 }

@@ -23,6 +23,8 @@ const SKIPPED_PATHS: [&str; 8] = [
     "/run/k3s/containerd/",
     "/nix/store/",
 ];
+/// zeta-bft's own small mounts, which are listed only if something is wrong with them.
+const OWN: &str = "/run/zeta-bft/";
 /// The rank of a mount that cannot be measured, and the least rank of a read-only one. Others rank by percent used.
 const UNREADABLE: u64 = 101;
 const READ_ONLY: u64 = 95;
@@ -39,7 +41,10 @@ pub(crate) async fn read() -> Lines {
     let table = || files::read("/proc/1/mountinfo").or_else(|_| files::read("/proc/self/mountinfo"));
     let mounts = mounts(&limit::blocking("mounts", table).await?);
 
-    let mut measured = join_all(mounts.iter().take(MAX_MOUNTS).map(measure)).await;
+    let measured = join_all(mounts.iter().take(MAX_MOUNTS).map(measure)).await;
+    let notable =
+        mounts.iter().zip(measured).filter(|(mount, (rank, _))| *rank >= READ_ONLY || !mount.path.starts_with(OWN));
+    let mut measured: Vec<_> = notable.map(|(_, measured)| measured).collect();
     measured.sort_by_key(|(rank, _)| Reverse(*rank));
     let rest = mounts.iter().skip(MAX_MOUNTS).map(|mount| format!("{} was not measured", mount.path));
     Ok(measured.into_iter().map(|(_, line)| line).chain(rest).collect())

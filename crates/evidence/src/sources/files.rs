@@ -4,6 +4,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_host::clock;
+use zeta_bft_host::users::Login;
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::rfc3339_s;
 
@@ -41,17 +42,19 @@ pub(super) fn describe(path: &Path) -> String {
         Ok(file) => {
             let kind = if file.is_dir() { "directory".to_owned() } else { size(file.len()) };
             let changed = moment(u64::try_from(file.ctime()).unwrap_or(0));
-            format!("{kind}, mode {:o}, uid {}, changed {changed}", file.mode() & 0o7777, file.uid())
+            let owner =
+                Login::of(file.uid()).map_or_else(|| file.uid().to_string(), |user| user.name.display().to_string());
+            format!("{kind}, mode {:o}, owner {owner}, changed {changed}", file.mode() & 0o7777)
         }
         Err(error) => error.to_string(),
     };
     format!("{}{target} ({facts})", path.display())
 }
 
-pub(super) fn moment(unix_seconds: u64) -> String {
+fn moment(unix_seconds: u64) -> String {
     match clock::unix().as_secs().checked_sub(unix_seconds) {
-        Some(age) => format!("{} ago", span(Duration::from_secs(age))),
-        None => format!("at {}, in the future", rfc3339_s(unix_seconds)),
+        Some(age) => format!("{}, {} ago", rfc3339_s(unix_seconds), span(Duration::from_secs(age))),
+        None => format!("{}, in the future", rfc3339_s(unix_seconds)),
     }
 }
 

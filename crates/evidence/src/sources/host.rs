@@ -25,7 +25,7 @@ pub(crate) fn versions(root: &Path) -> Lines {
 
     Ok(vec![
         format!("{system}, kernel {kernel} on {}, zeta-bft {}", std::env::consts::ARCH, env!("CARGO_PKG_VERSION")),
-        controllers.map_or_else(|_| "no cgroup v2".to_owned(), |names| format!("cgroup v2 controllers: {names}")),
+        controllers.map_or_else(|_| "no cgroup v2".to_owned(), |names| format!("cgroup v2 controllers: [{names}]")),
     ])
 }
 

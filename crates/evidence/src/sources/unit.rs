@@ -3,7 +3,8 @@
 use crate::document::Lines;
 use crate::program;
 
-const STATE: &str = "LoadState,ActiveState,SubState,Result,NRestarts,ExecMainStatus,NeedDaemonReload";
+const STATE: &str =
+    "LoadState,ActiveState,SubState,Result,NRestarts,ExecMainStatus,ActiveEnterTimestamp,NeedDaemonReload";
 const USAGE: &str = "MemoryCurrent,MemoryHigh,MemoryMax,TasksCurrent,TasksMax,CPUQuotaPerSecUSec";
 const LIMITS: &str = "LimitNOFILESoft,LimitFSIZE,LimitAS,TimeoutStartUSec,RuntimeMaxUSec,WatchdogUSec";
 const START: &str = "Type,Restart,User,UID,WorkingDirectory,Requires,BindsTo";

@@ -79,6 +79,16 @@ fn failing_workloads_and_a_missing_right_page_once_each_and_restart_nothing(
         await_output(metrics, &gauge(fault, count));
     }
 
+    let explain = "zeta-bft explain k3s --evidence --workload kube-system/DaemonSet/storage-manager";
+    kube.await_until("the evidence describes the pod and the Node", || {
+        let evidence = kube.sh(explain).expect_ok().to_owned();
+        println!("{evidence}");
+        assert!(!evidence.contains("spec-secret-value") && evidence.len() <= 24 * 1024);
+        ["pod storage-manager-1 ", "16495 restarts", "last exit status", "Ready=True"]
+            .iter()
+            .all(|wanted| evidence.contains(wanted))
+    });
+
     kube.kubectl("-n kube-system delete pod storage-manager-1 --force");
     kube.await_until("only the evictions are listed", || {
         let shown = output(status);
