@@ -128,9 +128,11 @@ pub async fn run(
     let service =
         WrapperServiceServer::new(progress.clone()).max_decoding_message_size(zeta_bft_net::grpc::MAX_MESSAGE);
     let allowance = allowance::Allowance::open(&config);
+    let quiet = quiet::Quiet::default();
     let questions = QuestionServiceServer::new(question::Questions::new(question::Asker {
         wrapper: config.clone(),
         allowance: Arc::clone(&allowance),
+        has_failed: Arc::clone(&quiet.question_has_failed),
         metrics: progress.metrics.clone(),
         stopped: stopped.clone(),
     }));
@@ -167,7 +169,7 @@ pub async fn run(
         keeper,
         work,
         recent: RecentTicks::default(),
-        quiet: quiet::Quiet::default(),
+        quiet,
         notes: None,
         obstacle: None,
         stale_lock: None,

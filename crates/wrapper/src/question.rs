@@ -13,6 +13,7 @@ pub use model::Model;
 use crate::allowance::Allowance;
 use crate::{WrapperConfig, WrapperMetrics};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -56,6 +57,8 @@ struct Asked {
 pub(super) struct Asker {
     pub(super) wrapper: WrapperConfig,
     pub(super) allowance: Arc<Allowance>,
+    /// Set when the model gives no answer, so that a quiet persona's next tick finds the cause.
+    pub(super) has_failed: Arc<AtomicBool>,
     pub(super) metrics: WrapperMetrics,
     pub(super) stopped: watch::Receiver<bool>,
 }
@@ -93,6 +96,7 @@ impl Asker {
         }
         let attempt = model.ask(question, limit, &self.stopped).await;
 
+        self.has_failed.fetch_or(attempt.answer.is_err(), Ordering::Relaxed);
         self.metrics.add_usage(attempt.usage);
         if let Some(cost_usd) = attempt.usage.and_then(|usage| usage.cost_usd) {
             self.allowance.charge_question(cost_usd).await;

@@ -9,6 +9,8 @@ use crate::probe;
 use crate::rollback::{Setup, version_in};
 use schedule::{Problems, Schedule};
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::Probe;
@@ -21,6 +23,8 @@ pub(super) struct Quiet {
     schedules: BTreeMap<PersonaId, Schedule>,
     /// The CLI with which the own persona's last tick began.
     tested: Option<Cli>,
+    /// Whether a question has failed since then.
+    pub question_has_failed: Arc<AtomicBool>,
     probe_fails: bool,
     /// The version that the probe last printed.
     version: Option<String>,
@@ -60,6 +64,7 @@ impl Quiet {
             self.version = None;
         }
         self.tested = Some(cli);
+        self.question_has_failed.store(false, Ordering::Relaxed);
     }
 
     pub fn has_tested(&self, cli: &Cli) -> bool {

@@ -6,6 +6,7 @@ use crate::quiet::Cli;
 use crate::tick::{Job, TickLoop};
 use crate::{probe, until};
 use std::os::unix::fs::MetadataExt as _;
+use std::sync::atomic::Ordering;
 use zeta_bft_posts::pace::Need;
 use zeta_bft_status::overview::Overview;
 
@@ -23,7 +24,8 @@ impl TickLoop {
         runner: &Runner<'_>,
         overview: Option<&Overview>,
     ) -> Option<bool> {
-        if self.is_due(job, overview) || self.keeper.is_on_trial() {
+        let question_has_failed = self.quiet.question_has_failed.load(Ordering::Relaxed);
+        if self.is_due(job, overview) || question_has_failed || self.keeper.is_on_trial() {
             return Some(false);
         }
 

@@ -152,6 +152,8 @@ impl TickLoop {
             relay: &relay,
             stopped: &stopped,
         };
+
+        self.await_committee().await;
         while socket.is_there() {
             let under_repair = repair::subject_under_repair(&paths, persona.as_str()).await;
             let Some(tick) = self.own_tick(&job, &under_repair).await else { return };

@@ -88,3 +88,20 @@ fn a_guest_gets_the_brief_and_is_quiet_too() {
     // Its first tick, and at most six for the changing problems of a starting node.
     node.holds_for(std::time::Duration::from_secs(3), "few ticks", || guest_ticks() <= 7);
 }
+
+#[test]
+fn a_failed_question_makes_a_quiet_persona_tick() {
+    let folder = TestDir::new();
+    let used_up = folder.file("used-up");
+    publish(folder.path(), "claude", "1.0.0", &format!("test -e {used_up} && refuse '429 rate_limit_error'; answer"));
+
+    let dir = folder.path().display();
+    let otto =
+        format!("harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\ntick_interval = '200ms'\n{KEYS}");
+    let node = folder.up(&Config::default().persona("otto", otto).with("[diagnosis]\n"), &[]);
+    await_quiet(&node);
+
+    fs::write(used_up, "").unwrap();
+    node.run(&["explain", "lior", "--ask"]);
+    node.wait_until(PATIENCE, "otto is blocked", || node.quorum().subject("otto")["health"] == "blocked");
+}
