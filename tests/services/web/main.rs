@@ -44,6 +44,7 @@ fn main() -> ExitCode {
     let trials = trials![
         page::the_page_follows_a_committee_and_never_shows_old_data_as_healthy: [browser::install],
         page::the_page_shows_the_posts_and_the_fleet: [browser::install, etcd::programs],
+        page::a_diagnosis_is_shown_as_text_and_apart_from_the_next_step: [browser::install],
         page::an_undelivered_page_is_shown: [],
         access::a_foreign_host_gets_metrics_but_not_the_page: [],
         access::the_page_can_be_turned_off_and_bad_host_names_are_refused: [],

@@ -143,6 +143,22 @@ pub fn the_page_shows_the_posts_and_the_fleet() {
     assert_eq!(browser.errors, [""; 0]);
 }
 
+pub fn a_diagnosis_is_shown_as_text_and_apart_from_the_next_step() {
+    let node = committee("[[personas.vera.ladder]]\naction = 'page'\n[diagnosis]\n");
+    let error = "Error: the flux capacitor is empty";
+    let answer = serde_json::json!({ "cause": MARKUP, "evidence": [error], "next_step": "Run `refill`." });
+    std::fs::write(node.file("answer"), answer.to_string()).unwrap();
+    std::fs::write(node.file("error-vera"), error).unwrap();
+
+    let mut browser = open(&node);
+    browser.await_text("#diagnoses", MARKUP);
+    let shown = browser.text("#diagnoses");
+    assert!(shown.contains("Model output, not verified") && !shown.contains(error), "{shown}");
+    assert_eq!(browser.eval("document.querySelectorAll('#diagnoses p *').length"), 0);
+    assert!(!browser.text("#problems").contains("refill"));
+    assert_fits_a_phone(&mut browser, "diagnosis");
+}
+
 pub fn an_undelivered_page_is_shown() {
     let node = committee("[page]\ncommand = ['/bin/false']\n");
     let status = || http(&address(&node, "agent-lior"), "GET /status.json", &["localhost"]).unwrap().body;

@@ -7,12 +7,14 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 /// Starts a committee. While the file `error-PERSONA` exists, that persona's ticks print the file and fail.
+/// Every model answers a question with the file `answer`.
 pub fn committee(tables: &str) -> Node {
     let node = Node::new("node-1", "");
     let mut text = String::new();
+    let model = format!("[ -z \"$ZETA_BFT_QUESTION\" ] || exec cat {}", node.file("answer").display());
     for persona in ["otto", "lior", "vera"] {
         let error = node.file(&format!("error-{persona}"));
-        let script = format!("sleep 0.3; if [ -e {0} ]; then cat {0} >&2; exit 1; fi; date", error.display());
+        let script = format!("{model}; sleep 0.3; if [ -e {0} ]; then cat {0} >&2; exit 1; fi; date", error.display());
         text += &format!("[personas.{persona}]\ncommand = ['/bin/sh', '-c', '{script}']\ntick_interval = '1s'\n");
     }
     std::fs::create_dir_all(node.paths.conf_d()).unwrap();
