@@ -155,7 +155,7 @@ async fn explain(
         if past_episode { format!("{} Now {present}", episode_summary(about, &subject.name, &named)) } else { present };
     let episode = if past_episode { about } else { &subject.episode };
     let found = (!past_episode).then(|| health::assess(&view, &subject));
-    let diagnoses = Diagnoses::read(paths, &subject.name, episode, found);
+    let diagnoses = Diagnoses::read(paths, &subject.name, episode, found, report.since_ms);
     let shows_ticks = subject.kind == "persona" && !past_episode;
     let last_ticks = if shows_ticks { LastTicks::read(paths, &subject.name) } else { LastTicks::default() };
 

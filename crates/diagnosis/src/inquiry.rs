@@ -61,6 +61,10 @@ pub(crate) struct Inquiry {
     pub stage_since_ms: u64,
     pub asked_ms: Option<u64>,
     pub fingerprint: Option<u64>,
+    /// Whether the error has come back since the question, perhaps with another cause.
+    pub has_recurred: bool,
+    /// How many earlier questions about this fault no model answered.
+    pub retries: u32,
     /// The chosen personas that have not replied yet.
     pub pending: Vec<Member>,
     pub opinions: Vec<Opinion>,
@@ -81,7 +85,7 @@ impl Inquiry {
         self.stage_since_ms = now_ms;
     }
 
-    /// Whether a model was run, so that the same fault must not be asked about again.
+    /// Whether a model was run.
     pub(crate) fn was_asked(&self) -> bool {
         self.asked_ms.is_some() && self.opinions.iter().any(|opinion| opinion.reply != Reply::OverLimit)
     }
@@ -91,6 +95,11 @@ impl Inquiry {
         self.opinions.push(Opinion { persona, vendor, reply: sanitised(reply) });
         self.opinions.sort_by(|one, other| one.persona.cmp(&other.persona));
     }
+}
+
+/// Whether the model said anything, even if that was dropped.
+pub(crate) fn has_responded(opinion: &Opinion) -> bool {
+    !matches!(opinion.reply, Reply::Failed { .. } | Reply::OverLimit)
 }
 
 /// An honest agent has done this already.

@@ -3,13 +3,14 @@
 //! * Every page about a fault opens an inquiry, unless one about that target is under way.
 //! * If the evidence has the fingerprint of an earlier inquiry, the page joins that one, and no model is asked.
 //! * Otherwise the question counts towards the day's limits. The operator's own question counts, but is never refused.
+//! * A persona that cannot answer is replaced. If none could, a later page may try again.
 //! * A fault is forgotten a day after its last page was resolved, or after an hour if it got no valid answer.
 
 #[cfg(test)]
 mod tests;
 
 use crate::fingerprint;
-use crate::inquiry::{Inquiry, Member, Progress, Stage, Target};
+use crate::inquiry::{Inquiry, Member, Progress, Stage, Target, has_responded};
 use crate::request::Request;
 use crate::selection::{self, Fitness, VENDORS};
 use crate::settings::DiagnosisSettings;
@@ -27,6 +28,9 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(20);
 const COLLECT_LIMIT: Duration = Duration::from_secs(90);
 /// How much longer than its model an agent may take.
 const REPORT_LIMIT: Duration = Duration::from_secs(60);
+/// The least time before a question that no model answered is asked again.
+const RETRY_AFTER: Duration = Duration::from_mins(30);
+const MAX_RETRIES: u32 = 2;
 const MAX_INQUIRIES: usize = 64;
 /// Each running inquiry starts two CLIs, on a node that is already in trouble.
 const MAX_RUNNING: usize = 2;
@@ -163,6 +167,8 @@ impl Ledger {
             stage_since_ms: now_ms,
             asked_ms: None,
             fingerprint: None,
+            has_recurred: false,
+            retries: 0,
             pending: Vec::new(),
             opinions: Vec::new(),
         })
@@ -176,7 +182,10 @@ impl Ledger {
 
         match (inquiry.stage, progress) {
             (Stage::Collecting, Progress::Collected { fingerprint }) => self.identify(index, fingerprint, context),
-            (Stage::Asking, Progress::Replied(Reply::OverLimit)) => replace(inquiry, member, context),
+            (Stage::Asking, Progress::Replied(reply @ (Reply::OverLimit | Reply::Failed { .. }))) => {
+                inquiry.record(member, reply);
+                replace(inquiry, context);
+            }
             (Stage::Asking, Progress::Replied(reply))
             | (Stage::Collecting, Progress::Replied(reply @ Reply::Failed { .. })) => inquiry.record(member, reply),
             _ => {}
@@ -190,16 +199,21 @@ impl Ledger {
             Some(fingerprint.unwrap_or_else(|| self.assumed_fingerprint(&inquiry.target, context.node)));
 
         if !inquiry.by_operator {
+            let known = self.take_same_fault(&inquiry);
             // A target has one fault at a time, so all its open pages are now about this one.
+            inquiry.pages.extend(known.iter().flat_map(|known| known.pages.clone()));
             for earlier in self.inquiries.iter_mut().filter(|earlier| earlier.target == inquiry.target) {
                 inquiry.pages.append(&mut earlier.pages);
             }
 
-            let is_same = |it: &Inquiry| it.target == inquiry.target && it.fingerprint == inquiry.fingerprint;
-            if let Some(known) = self.inquiries.iter().position(|it| is_same(it) && it.was_asked() && !it.by_operator) {
-                let known = self.inquiries.remove(known);
-                let Inquiry { pages, episode, seen_ms, .. } = inquiry;
-                return self.inquiries.push(Inquiry { pages, episode, seen_ms, ..known });
+            match known {
+                Some(known) if deserves_retry(&known, context.now_ms) => inquiry.retries = known.retries + 1,
+                Some(known) => {
+                    let Inquiry { pages, episode, seen_ms, .. } = inquiry;
+                    let has_recurred = known.has_recurred || known.pages.is_empty();
+                    return self.inquiries.push(Inquiry { pages, episode, seen_ms, has_recurred, ..known });
+                }
+                None => {}
             }
         }
 
@@ -207,6 +221,13 @@ impl Ledger {
         inquiry.enter(stage, context.now_ms);
         inquiry.asked_ms = (stage == Stage::Asking).then_some(context.now_ms);
         self.inquiries.push(inquiry);
+    }
+
+    /// Removes the inquiry in which a page has already led to a question about the same fault.
+    fn take_same_fault(&mut self, new: &Inquiry) -> Option<Inquiry> {
+        let is_same = |it: &Inquiry| it.target == new.target && it.fingerprint == new.fingerprint;
+        let index = self.inquiries.iter().position(|it| is_same(it) && it.was_asked() && !it.by_operator)?;
+        Some(self.inquiries.remove(index))
     }
 
     /// An error line can be missing for a moment, as after a restart, so the fault of an open page is taken to last.
@@ -272,9 +293,16 @@ fn assign(inquiry: &mut Inquiry, Context { settings, node, now_ms }: Context<'_>
     inquiry.enter(Stage::Collecting, now_ms);
 }
 
-/// Asks another persona instead of one that has reached its own daily limit.
-fn replace(inquiry: &mut Inquiry, member: Member, Context { settings, node, now_ms }: Context<'_>) {
-    inquiry.record(member, Reply::OverLimit);
+fn deserves_retry(known: &Inquiry, now_ms: u64) -> bool {
+    !known.opinions.iter().any(has_responded) && known.retries < MAX_RETRIES && elapsed(known, now_ms) >= RETRY_AFTER
+}
+
+/// Asks another persona instead of one that could not answer, unless the time is up. A persona that seldom calls its
+/// model can look healthy without quota or login.
+fn replace(inquiry: &mut Inquiry, Context { settings, node, now_ms }: Context<'_>) {
+    if inquiry.asked_ms.is_some_and(|asked| Duration::from_millis(now_ms.abs_diff(asked)) >= settings.time_limit) {
+        return;
+    }
 
     let others = selection::choose(inquiry, &settings.personas, node);
     inquiry.pending.extend(others.into_iter().map(|(_, member)| member));

@@ -1,6 +1,6 @@
 //! Decides which pages lead to a question, and which personas get it. Pure.
 
-use crate::inquiry::{Inquiry, Member, Target};
+use crate::inquiry::{Inquiry, Member, Target, has_responded};
 use std::collections::BTreeSet;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
@@ -8,7 +8,6 @@ use zeta_bft_core::wire::v1::SubjectView;
 use zeta_bft_paging::notice::Topic;
 use zeta_bft_status::causes::Cause;
 use zeta_bft_status::health::{self, FirstTick, Health};
-use zeta_bft_status::opinion::Reply;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Kind, Severity};
 use zeta_bft_status::wording::is_fleet_hold;
@@ -59,7 +58,7 @@ pub(crate) fn target_of(page: &Topic, node: &Overview) -> Option<Target> {
 
 /// The personas that `inquiry` still needs, each of another vendor. There may be too few.
 pub(crate) fn choose(inquiry: &Inquiry, allowed: &[PersonaId], node: &Overview) -> Vec<(Fitness, Member)> {
-    let replied = inquiry.opinions.iter().filter(|opinion| opinion.reply != Reply::OverLimit);
+    let replied = inquiry.opinions.iter().filter(|opinion| has_responded(opinion));
     let mut vendors: BTreeSet<_> = replied.map(|opinion| opinion.vendor.clone()).collect();
     vendors.extend(inquiry.pending.iter().map(|member| member.vendor.clone()));
     let wanted = VENDORS.saturating_sub(vendors.len());

@@ -2,12 +2,14 @@
 
 use crate::inquiry::{Inquiry, Stage};
 use crate::ledger::{DAY_MS, Ledger, Refusal};
+use crate::selection::VENDORS;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zeta_bft_paging::notice::{SEPARATOR, time};
 use zeta_bft_status::opinion::{self, Diagnosis, Opinion, Reply};
 use zeta_bft_untrusted as untrusted;
 
+const RECURRED: &str = "These answers are about an earlier fault with the same error";
 /// The most bytes of one quoted text in a page. Two whole answers then fit into Discord's 2,000 characters.
 const MAX_PAGE_FIELD: usize = 320;
 /// How long the answer to the operator's own question counts as current.
@@ -29,6 +31,7 @@ pub struct Summary {
     pub workload: Option<String>,
     pub episode: String,
     by_operator: bool,
+    has_recurred: bool,
     /// Whether a page about this fault is unresolved.
     pub page_open: bool,
     pub state: State,
@@ -62,6 +65,7 @@ impl Summary {
             workload: inquiry.target.workload.clone(),
             episode: inquiry.episode.clone(),
             by_operator: inquiry.by_operator,
+            has_recurred: inquiry.has_recurred,
             page_open: !inquiry.pages.is_empty(),
             state,
             note,
@@ -90,6 +94,11 @@ impl Summary {
         self.page_open || (self.by_operator && now_ms.abs_diff(self.seen_ms) < OPERATOR_CURRENT_MS)
     }
 
+    /// Whether the operator asked it before the fault that began at `since_ms`.
+    pub fn predates(&self, since_ms: u64) -> bool {
+        self.by_operator && self.seen_ms < since_ms
+    }
+
     pub(crate) fn has_expired(&self, now_ms: u64) -> bool {
         !self.page_open && now_ms.abs_diff(self.seen_ms) >= DAY_MS
     }
@@ -109,10 +118,21 @@ impl Summary {
         }
 
         let mut lines = opinion::render_with_quotes(&self.opinions);
+        if self.has_recurred {
+            lines.insert(1, RECURRED.to_owned());
+        }
+
         if self.opinions.iter().filter_map(|it| it.reply.diagnosis()).any(|found| found.evidence.is_empty()) {
             lines.push(format!("For the quotes, run `zeta-bft explain {}` as root", self.subject));
         }
+        if !self.by_operator {
+            lines.push(self.how_to_ask_again());
+        }
         lines
+    }
+
+    fn how_to_ask_again(&self) -> String {
+        format!("If the fault has changed, ask again with `zeta-bft explain {} --ask`", self.subject)
     }
 
     /// The answers as fields of a page, without their quotes. `None` if there is no valid answer.
@@ -120,7 +140,8 @@ impl Summary {
         let asked_at = self.asked_at().filter(|_| self.has_answer())?;
 
         let mut opinions = self.opinions.clone();
-        opinions.retain(|opinion| opinion.reply != Reply::OverLimit);
+        opinions.sort_by_key(|opinion| !opinion.reply.is_valid());
+        opinions.truncate(VENDORS);
         for found in diagnoses(&mut opinions) {
             shorten(&mut found.cause);
             shorten(&mut found.next_step);
@@ -128,6 +149,10 @@ impl Summary {
 
         let mut fields = opinion::render(&opinions);
         fields.push(format!("Asked at {asked_at}; for the quotes, run `zeta-bft explain {}`", self.subject));
+        if self.has_recurred {
+            fields.insert(1, RECURRED.to_owned());
+            fields.push(self.how_to_ask_again());
+        }
         Some(fields.join(SEPARATOR))
     }
 
@@ -139,6 +164,7 @@ impl Summary {
             "model_output": true,
             "workload": self.workload,
             "by_operator": self.by_operator,
+            "has_recurred": self.has_recurred,
             "page_open": self.page_open,
             "state": self.state,
             "note": self.note,

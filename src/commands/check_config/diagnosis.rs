@@ -7,8 +7,10 @@ use zeta_bft_harness::question::runs_without_tools;
 
 pub(super) fn overview(node: &Settings, diagnosis: &DiagnosisSettings) -> String {
     let mut lines = vec![
-        "diagnosis: when a fault pages, its masked logs, configuration and host facts go to up to two vendors".into(),
-        "  to see them, run `zeta-bft explain SUBJECT --evidence`".to_owned(),
+        "diagnosis: when a fault pages, its masked logs, configuration and host facts go to two of these vendors"
+            .into(),
+        "  if one cannot answer, they go to the next".to_owned(),
+        "  to see what is sent, run `zeta-bft explain SUBJECT --evidence`".to_owned(),
         format!("  questions per day: {}, of which {} about one subject", diagnosis.per_day, diagnosis.per_subject()),
     ];
 

@@ -21,10 +21,17 @@ pub(super) struct Diagnoses {
 }
 
 impl Diagnoses {
-    /// `present` is the subject's health, or `None` if `episode` is a past one.
-    pub(super) fn read(paths: &Paths, subject: &str, episode: &str, present: Option<Assessment>) -> Self {
+    /// `present` is the subject's health, or `None` if `episode` is a past one. `since_ms` is when its fault began.
+    pub(super) fn read(
+        paths: &Paths,
+        subject: &str,
+        episode: &str,
+        present: Option<Assessment>,
+        since_ms: Option<u64>,
+    ) -> Self {
         let mut summaries = store::read(paths);
         summaries.retain(|it| it.subject == subject && (present.is_some() || it.episode == episode));
+        summaries.retain(|it| present.and(since_ms).is_none_or(|since_ms| !it.predates(since_ms)));
 
         let is_configured = zeta_bft_config::load(paths).is_ok_and(|settings| settings.diagnosis.is_some());
         let has_current = summaries.iter().any(|it| it.workload.is_none() && it.is_current(clock::unix_ms()));
@@ -39,7 +46,7 @@ impl Diagnoses {
 
     pub(super) fn text(&self, terminal: Terminal) -> String {
         let mut blocks = Vec::from_iter(self.note.iter().map(|note| ("Diagnosis".to_owned(), vec![note.clone()])));
-        blocks.extend(self.summaries.iter().map(|summary| (summary.title(), summary.lines())));
+        blocks.extend(self.summaries.iter().rev().map(|summary| (summary.title(), summary.lines())));
         if let Some(found) = &self.of_tick {
             blocks.push((posts::title(found), found.lines.iter().map(|line| format!("> {line}")).collect()));
         }

@@ -28,7 +28,8 @@ pub(super) fn run(paths: &Paths, subject: &str, json: bool) -> Result<ExitCode, 
     };
 
     let id = block_on(async { within(ORDER_PATIENCE, start(paths, subject)).await.map_err(failure) })?;
-    let summary = wait(paths, id, diagnosis.time_limit + EXTRA_WAIT, !json).ok_or_else(|| {
+    // A persona that fails late is still replaced.
+    let summary = wait(paths, id, diagnosis.time_limit * 2 + EXTRA_WAIT, !json).ok_or_else(|| {
         let hint = format!("check `zeta-bft status`; late answers appear in `zeta-bft explain {subject}`");
         Failure::new("the warden has not published the answers").hint(hint).code(3)
     })?;

@@ -97,8 +97,13 @@ fn changes(by_subject: &BTreeMap<String, Changes>, problem: &Problem) -> Option<
 /// The models' diagnoses of the current faults. Any local user can read the page, so it has no quotes of the evidence.
 fn diagnosis_list(facts: &Facts) -> Vec<Value> {
     let mut list = Vec::new();
-    for summary in store::read_public(&facts.paths).iter().filter(|summary| summary.is_current(clock::unix_ms())) {
-        list.push(json!({ "title": summary.title(), "lines": summary.lines() }));
+    for summary in store::read_public(&facts.paths).iter().rev().filter(|summary| summary.is_current(clock::unix_ms()))
+    {
+        let own = facts.overview.problems.iter().filter(|it| it.subject.as_ref() == Some(&summary.subject));
+        let since_ms = own.filter(|problem| problem.kind.is_health()).find_map(|problem| problem.since_ms);
+        if since_ms.is_none_or(|since_ms| !summary.predates(since_ms)) {
+            list.push(json!({ "title": summary.title(), "lines": summary.lines() }));
+        }
     }
 
     let board = status::board(&facts.paths, layout::count(&facts.policy));

@@ -193,11 +193,13 @@ fn a_fault_is_asked_about_once_however_it_pages() {
     world.report("a1", Progress::Collected { fingerprint: None });
     assert!(world.asked().is_empty());
 
+    assert!(!world.shown().page_text().unwrap().contains("earlier"));
     world.resolve();
     assert!(world.shown().title().contains("an earlier fault"));
     assert!(world.asks_about("k3s", 2));
     assert!(!world.asks_about("k3s", 1));
     assert!(world.shown().page_text().unwrap().contains("fault 1"));
+    assert!(world.shown().page_text().unwrap().contains("about an earlier fault"));
 
     world.resolve();
     world.now_ms += DAY_MS;
@@ -208,7 +210,7 @@ fn a_fault_is_asked_about_once_however_it_pages() {
 fn a_fault_without_a_valid_answer_is_forgotten_an_hour_after_it_ends() {
     let mut world = World::new();
     world.page("failing", "k3s");
-    assert!(world.serve(1, &Reply::Failed { why: "timed out".into() }));
+    assert!(world.serve(1, &Reply::Dropped { why: "invalid JSON".into() }));
     assert_eq!(world.shown().page_text(), None);
 
     world.wait(Duration::from_hours(2));
@@ -233,12 +235,32 @@ fn one_subject_cannot_use_up_the_day_and_the_operator_is_never_refused() {
 }
 
 #[test]
-fn a_persona_at_its_own_limit_is_replaced() {
+fn a_persona_that_cannot_answer_is_replaced_while_there_is_time() {
     let mut world = World::new();
     world.page("failing", "k3s");
     world.report("a1", Progress::Collected { fingerprint: Some(1) });
     world.report("b1", Progress::Replied(Reply::OverLimit));
     assert_eq!(world.asked(), ["a1", "c1"]);
+    world.report("c1", Progress::Replied(Reply::Failed { why: "no quota".into() }));
+    assert_eq!(world.asked(), ["a1", "d1"]);
+
+    world.wait(world.settings.time_limit);
+    world.report("a1", Progress::Replied(Reply::Failed { why: "timed out".into() }));
+    assert_eq!(world.asked(), ["d1"]);
+}
+
+#[test]
+fn a_question_that_no_model_answered_is_tried_twice_more() {
+    let mut world = World::new();
+    world.settings.personas.truncate(1);
+    world.settings.per_day = 100;
+
+    let asked = [0, 1, 60, 60, 60].map(|minutes| {
+        world.wait(Duration::from_mins(minutes));
+        world.page("failing", "k3s");
+        world.serve(1, &Reply::Failed { why: "no quota".into() })
+    });
+    assert_eq!(asked, [true, false, true, true, false]);
 }
 
 #[test]
