@@ -123,6 +123,11 @@ unit_file_owner() {
 
 unit_file_size_limit() {
     start_unit run_etcd catalog
+    printf '{"key": "aXRlbQ==", "value": "%s"}' "$(head -c 1000000 /dev/zero | base64 --wrap 0)" >/root/item
+    for _ in {1..20}; do
+        curl --silent --fail --output /dev/null --data @/root/item http://127.0.0.1:2379/v3/kv/put
+    done
+
     drop_in LimitNOFILE=65536 LimitFSIZE=16M LimitCORE=0
     restart_and_fail
 }
