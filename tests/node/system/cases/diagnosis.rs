@@ -57,7 +57,7 @@ fn real_claude_and_codex_explain_a_page_and_bad_answers_leave_it_intact(
     assert_no_answer(&diagnosis, "vera", "dropped", "JSON");
 
     let diagnosis = diagnose(&node, "wiki", "anthropic=quota openai=quote:unexpected");
-    assert_no_answer(&diagnosis, "otto", "failed", "quota");
+    assert_no_answer(&diagnosis, "otto", "failed", "429");
     node.await_until("an update with vera's answer alone", || notices(&webhook, "wiki").len() >= 2);
 
     // Shorten the time limit only now, so that no answer above depends on the host's speed.

@@ -157,6 +157,9 @@ start_unit() {
 start_persona() {
     subject=$1
     unit=zeta-$1.service
+
+    # The disk has failed ticks from the time of `init`, when no CLI was installed.
+    rm -rf "/var/lib/zeta/$1/.local/state/zeta-bft-last-ticks"
     write /run/vendor-mode ok
     systemctl start vendor.service
     await is_listening 8999
