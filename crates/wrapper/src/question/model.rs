@@ -99,7 +99,9 @@ impl Model {
 
         // Users who may not read the evidence see why a model gave no answer.
         let is_public = |line: &String| question.evidence().is_none_or(|evidence| !quotes(line, evidence));
-        let error = run.spawn_error.or(report.error_line.filter(is_public));
+        let withheld =
+            || format!("{}; its error is withheld, because it quotes the evidence", describe_end(run.ended, limit));
+        let error = run.spawn_error.or(report.error_line.map(|line| if is_public(&line) { line } else { withheld() }));
         Attempt {
             answer: answer.flatten().ok_or_else(|| describe_failure(run.ended, error, limit)),
             usage: report.usage,
@@ -149,11 +151,15 @@ fn quotes(line: &str, evidence: &str) -> bool {
 }
 
 fn describe_failure(ended: Ended, error: Option<String>, limit: Duration) -> String {
-    let how = match ended {
-        Ended::TimedOut => return format!("no answer within {} s", limit.as_secs()),
+    let end = describe_end(ended, limit);
+    if ended == Ended::TimedOut { end } else { format!("the command failed: {}", error.unwrap_or(end)) }
+}
+
+fn describe_end(ended: Ended, limit: Duration) -> String {
+    match ended {
+        Ended::TimedOut => format!("no answer within {} s", limit.as_secs()),
         Ended::Exited(0) | Ended::NotStarted => "it did not finish its answer".to_owned(),
         Ended::Exited(status) => format!("exit status {status}"),
         Ended::Signalled(_) | Ended::OutOfMemory { .. } => crate::process::describe_silent_failure(ended, limit),
-    };
-    format!("the command failed: {}", error.unwrap_or(how))
+    }
 }

@@ -63,6 +63,9 @@ impl Prepared {
 
         if let Some(cli) = launch.cli {
             prepared.use_cli(cli, question, directory)?;
+            if cli == Harness::Gemini {
+                prepared.hide_gemini_memory(launch, question)?;
+            }
         } else if matches!(question, Question::Diagnosis { .. }) {
             let file = directory.join("answer.json");
             prepared.env.push(("ZETA_BFT_DIAGNOSIS".to_owned(), file.clone().into()));
@@ -85,17 +88,16 @@ impl Prepared {
         // Disable the CLI's self-update, because an update during this run would bypass the wrapper's testing of new
         // versions.
         self.env.extend(preset::update_switch(cli).map(|(name, value)| (name.to_owned(), value.into())));
-        if cli == Harness::Gemini {
-            self.hide_gemini_memory()?;
-        }
         Ok(())
     }
 
     /// Gives Gemini CLI a temporary home directory with only its login files, because it always loads the memory stored
     /// in its home.
-    fn hide_gemini_memory(&mut self) -> io::Result<()> {
+    fn hide_gemini_memory(&mut self, launch: &Launch, question: &Question) -> io::Result<()> {
         let real = env::var_os("GEMINI_CLI_HOME").map_or_else(cli_home, PathBuf::from);
-        let empty = Scratch::new(&env::temp_dir())?;
+        // It stores the conversation there. Writing the question first shows whether the disk has space for that.
+        let empty = Scratch::holding(&env::temp_dir(), question).or_else(|_| Scratch::new(&launch.scratch))?;
+
         fs::create_dir(empty.0.join(".gemini"))?;
         for name in GEMINI_LOGIN.into_iter().filter(|name| real.join(name).exists()) {
             symlink(real.join(name), empty.0.join(name))?;
