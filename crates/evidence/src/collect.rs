@@ -1,6 +1,6 @@
 //! Decides which sources a subject has, and reads them.
 
-use crate::document::{Document, Lines, Section, or_reason};
+use crate::document::{Document, Lines, Section, or_reason, shorten};
 use crate::limit::blocking;
 use crate::log::{Log, input, journal};
 use crate::secrets::Secrets;
@@ -22,6 +22,8 @@ const DETECTION_MS: u64 = 3 * 60 * 1000;
 const CRASH_LOOP_MS: u64 = 60 * 1000;
 /// Most of a healthy k3s's log has nothing to do with a failing workload.
 const WORKLOAD_LOG_BYTES: usize = 6000;
+const MAIN_ERRORS: usize = 3;
+const MAX_MAIN_ERROR: usize = 600;
 const RECENT_ENTRIES: usize = 200;
 /// How many of the newest errors are searched for port numbers.
 const ERRORS_WITH_PORTS: usize = 10;
@@ -96,11 +98,9 @@ impl<'a> Subject<'a> {
             self.process_sections()
         );
         let later_sections = self.sections_from_errors(log.as_ref().ok(), &configuration, known).await;
-        let main_error = match self.workload {
-            Some(_) => cluster.as_ref().and_then(|cluster| cluster.pods.symptom.as_deref()),
-            None => self.main_error(log.as_ref().ok(), known),
-        };
-        let main_error = main_error.map(|line| configuration.secrets.mask(line));
+        let errors = self.main_errors(log.as_ref().ok(), known, cluster.as_ref());
+        let errors = errors.into_iter().map(|line| shorten(&configuration.secrets.mask(line), MAX_MAIN_ERROR));
+        let main_error = errors.reduce(|all, next| format!("{all}; {next}"));
 
         let mut document = Document::new(&self.title(), &configuration.secrets);
         for (section, lines) in host_sections.into_iter().chain(process_sections).chain(later_sections) {
@@ -122,7 +122,7 @@ impl<'a> Subject<'a> {
         let most = if self.workload.is_some() { WORKLOAD_LOG_BYTES } else { usize::MAX };
         document
             .add_excerpt(Section::Log, |secrets, left| Ok(log?.excerpt(secrets, left.min(most), self.workload_name())));
-        Evidence { text: document.into_text(), main_error: main_error.as_deref().map(zeta_bft_untrusted::line) }
+        Evidence { text: document.into_text(), main_error }
     }
 
     fn title(&self) -> String {
@@ -192,10 +192,11 @@ impl<'a> Subject<'a> {
         let inputs = configuration.files.clone();
         let named = log.map(|log| changes::named_paths(log, &configuration.secrets)).unwrap_or_default();
         let errors = log.into_iter().flat_map(Log::errors).take(ERRORS_WITH_PORTS).collect::<Vec<_>>().join(" ");
+        let data = self.k3s.map(|k3s| k3s.data().to_owned());
         let files_of_subject = format!("files of {}", self.name);
 
         let (files, ports, versions) = tokio::join!(
-            blocking(&files_of_subject, move || Ok(changes::read(root(), inputs, &named))),
+            blocking(&files_of_subject, move || Ok(changes::read(root(), inputs, &named, data.as_deref()))),
             blocking("ports", move || ports::read(root(), &errors)),
             blocking("versions", || host::versions(root()))
         );
@@ -231,13 +232,31 @@ impl<'a> Subject<'a> {
         Some(Cluster::read(self.k3s?, &self.policy.unit, configuration, self.namespaces, self.workload).await)
     }
 
-    fn main_error<'b>(&self, log: Option<&'b Log>, findings: Option<&'b Findings>) -> Option<&'b str> {
-        let report = findings.map(|findings| &findings.report);
-        let rule = self.k3s.and(report).and_then(|report| report.looks.first()).map(|look| look.row.as_str());
+    /// The lines that tell this fault from others. The last one alone is often as generic as "startup failed".
+    fn main_errors<'b>(
+        &self,
+        log: Option<&'b Log>,
+        findings: Option<&'b Findings>,
+        cluster: Option<&'b Cluster>,
+    ) -> Vec<&'b str> {
+        if self.workload.is_some() {
+            return cluster.and_then(|cluster| cluster.pods.symptom.as_deref()).into_iter().collect();
+        }
 
         let is_running = findings.is_some_and(|findings| findings.is_running);
         let exited_after_ms = is_running.then(|| zeta_bft_host::clock::unix_ms().saturating_sub(CRASH_LOOP_MS));
-        log.and_then(|log| log.exit_error(exited_after_ms)).or(rule).or_else(|| report?.error_line.as_deref())
+        let mut errors = log.map(|log| log.exit_errors(exited_after_ms)).unwrap_or_default();
+        // The errors before k3s's fatal one differ from run to run.
+        errors.truncate(if self.k3s.is_some() { 1 } else { MAIN_ERRORS });
+
+        if errors.iter().any(|error| error.contains("containerd")) {
+            errors.extend(cluster.and_then(|cluster| cluster.containerd.as_ref().ok()?.errors().next()));
+        }
+        if let Some(Findings { report, .. }) = findings.filter(|_| errors.is_empty()) {
+            errors.extend(self.k3s.and(report.looks.first()).map(|look| look.row.as_str()));
+            errors.extend(report.error_line.as_deref());
+        }
+        errors
     }
 }
 

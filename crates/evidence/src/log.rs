@@ -9,6 +9,8 @@ mod tests;
 use crate::secrets::{MASK, pattern, printable};
 use input::{Entry, Origin};
 use regex::Regex;
+use std::cmp::Reverse;
+use std::collections::HashSet;
 use std::sync::LazyLock;
 
 static ERROR: LazyLock<Regex> = LazyLock::new(|| {
@@ -17,6 +19,9 @@ static ERROR: LazyLock<Regex> = LazyLock::new(|| {
         r"refused|denied|invalid|timed out|exceeded|corrupt(ed)?|killed|out of memory|not found|no (such|space))\b"
     ))
 });
+/// The lines in which etcd and k3s list their options, some of which have names such as `fail-swap-on`.
+static SETTINGS_DUMP: LazyLock<Regex> =
+    LazyLock::new(|| pattern(r#""msg":"(starting an etcd server|Running: )|msg="Running [a-z-]+ --"#));
 /// The start of a stack trace whose frames need not be indented.
 static TRACE_START: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"^(panic: |fatal error: |SIG[A-Z]+: |Traceback \(|thread '.* panicked at )"));
@@ -49,7 +54,7 @@ impl Record {
     fn new(entry: &Entry, line: String) -> Self {
         let severity = if zeta_bft_k3s::fatal::is_fatal(&line) || TRACE_START.is_match(&line) {
             Severity::Fatal
-        } else if ERROR.is_match(&line) {
+        } else if ERROR.is_match(&line) && !SETTINGS_DUMP.is_match(&line) {
             Severity::Error
         } else {
             Severity::Routine
@@ -100,13 +105,19 @@ impl Log {
         Self { records, fault_start }
     }
 
-    /// The most severe line of the last run that ended during the fault, and not before `after_ms`. Not masked.
-    pub(crate) fn exit_error(&self, after_ms: Option<u64>) -> Option<&str> {
-        self.records.iter().rfind(|record| record.origin == Origin::Exit).filter(|exit| exit.unix_ms >= after_ms)?;
+    /// The distinct errors of the last run that ended during the fault and not before `after_ms`: the fatal ones first, then
+    /// the newest. Without any, its last line. Not masked.
+    pub(crate) fn exit_errors(&self, after_ms: Option<u64>) -> Vec<&str> {
+        let is_exit = |record: &Record| record.origin == Origin::Exit;
+        let exit = self.records.iter().rfind(|record| is_exit(record)).filter(|exit| exit.unix_ms >= after_ms);
+        let run = exit.and_then(|_| self.records[self.fault_start..].rsplit(is_exit).nth(1)).unwrap_or_default();
 
-        let run = self.records[self.fault_start..].rsplit(|record| record.origin == Origin::Exit).nth(1)?;
-        let own = run.iter().filter(|record| record.origin == Origin::Program);
-        own.max_by_key(|record| record.severity).map(Record::summary)
+        let mut own: Vec<_> = run.iter().rev().filter(|record| record.origin == Origin::Program).collect();
+        own.sort_by_key(|record| Reverse(record.severity));
+        own.truncate(own.partition_point(|record| record.severity > Severity::Routine).max(1));
+
+        let mut seen = HashSet::new();
+        own.into_iter().map(Record::summary).filter(|line| seen.insert(excerpt::without_variables(line))).collect()
     }
 
     /// The errors during the fault, newest first. Not masked.

@@ -8,11 +8,12 @@ use zeta_bft_untrusted as untrusted;
 pub(crate) const MASK: &str = "[masked]";
 /// A shorter known value would also match ordinary words and numbers.
 const MIN_LENGTH: usize = 6;
+const MIN_RANDOM_LENGTH: usize = 12;
 /// A value that starts like this only says where a secret is kept.
 const PATH_STARTS: [&str; 5] = ["/etc/", "/var/", "/run/", "/srv/", "/opt/"];
 
 /// Each pattern's one or two groups are kept, and the rest of its match is masked.
-const PATTERNS: [&str; 9] = [
+const PATTERNS: [&str; 15] = [
     // kine logs the arguments of a statement, which can be a Kubernetes Secret.
     r"(Slow SQL(?: \([^)]*\))*).*",
     r#"(msg="(?:TX )?(?:QUERY|EXEC) ).*"#,
@@ -24,7 +25,16 @@ const PATTERNS: [&str; 9] = [
     // A line of a YAML or INI file.
     r#"(?i)^([\s>-]*[\w.-]*(?:token|passw(?:or)?d|secret|key|key-data|auth)(?:: | = ))\S+$"#,
     r#"(?i)((?:passw(?:or)?d|secret|token|_key) = |\b(?:set-)?cookie: ).+"#,
-    r#"(?i)((?:_key|_pass|_pwd|credentials?|signature|\bsig)=|"(?:auth|private_?key)\\?": ?\\?"|hooks\.slack\.com/|/api/webhooks/)[^\s"&\\]+"#,
+    r#"(?i)((?:_key|joinkey|authkey|_pass|\bpass|pwd|credentials?|signature|\bsig)=|"(?:auth|private_?key)\\?": ?\\?"|hooks\.slack\.com/|/api/webhooks/)[^\s"&\\]+"#,
+    // Headers, and the tokens of Tailscale, Slack, GitLab, Vault, Stripe and Telegram.
+    r"(?i)(\bx-[a-z-]*(?:key|token|secret): )\S+",
+    r"(\b(?:tskey-|xox[a-z]-|glpat-|hvs\.|[sr]k_live_|bot\d{6,}:))[\w-]+",
+    // Command lines, SQL and XML.
+    r"(\s(?:-u ?|--user[ =])[^\s:]+:|\b(?:mysql|mariadb)\w* (?:.* )?-p|\bsshpass -p ?)\S+",
+    r"(?i)(\b(?:password|identified by) ')[^']+",
+    r"(?i)(<\w*(?:password|secret|token|apikey)>)[^<]+",
+    // `user:password@host`, but not `image:tag@sha256:digest`.
+    r#"((?:^|[\s="'])[\w.-]+:)[^\s/"']+(@[\w.-]+(?::\d{1,5})?(?:$|[\s/"',]|: ))"#,
     // PEM in base64, as in a kubeconfig.
     r"()LS0tLS1CRUdJTi[A-Za-z0-9+/=]+",
 ];
@@ -32,7 +42,7 @@ const PATTERNS: [&str; 9] = [
 static COMPILED: LazyLock<[Regex; PATTERNS.len()]> = LazyLock::new(|| PATTERNS.map(pattern));
 static SECRET_NAME: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"(?i)token|pass|pwd|secret|key|credential|auth($|[^o])|dsn|cookie|salt|webhook"));
-static URL_PASSWORD: LazyLock<Regex> = LazyLock::new(|| pattern(r"://[^:/@]*:(.+)@"));
+static URL_PASSWORD: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?:://[^:/@]*:|^[\w.-]+:\b)(.+)@"));
 static FILE_NAME: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?i)(file|path|dir|directory)$"));
 
 pub(crate) fn pattern(text: &str) -> Regex {
@@ -46,7 +56,7 @@ pub(crate) struct Secrets(Vec<String>);
 impl Secrets {
     /// Remembers the secret in a setting, if it has one.
     pub(crate) fn learn(&mut self, name: &str, value: &str) {
-        if let Some(found) = URL_PASSWORD.captures(value) {
+        if let Some(found) = URL_PASSWORD.captures(value).filter(|_| !value.contains("@sha256:")) {
             self.add(&found[1]);
         }
 
@@ -57,6 +67,16 @@ impl Secrets {
         } else if let Some((name, value)) = value.split_once('=').filter(|(name, _)| SECRET_NAME.is_match(name))
             && !FILE_NAME.is_match(name)
         {
+            self.add(value);
+        }
+    }
+
+    /// Remembers a value that looks generated, whatever its name: one long word with both letters and digits.
+    pub(crate) fn learn_if_random(&mut self, value: &str) {
+        let is_word =
+            value.chars().all(|c| c.is_ascii_alphanumeric() || "+/=_-".contains(c)) && !value.starts_with('/');
+        let is_mixed = value.contains(char::is_alphabetic) && value.contains(char::is_numeric);
+        if is_word && is_mixed && value.len() >= MIN_RANDOM_LENGTH {
             self.add(value);
         }
     }

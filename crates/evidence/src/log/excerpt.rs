@@ -78,7 +78,7 @@ impl<'a> Selection<'a> {
         let mut group_of = Vec::new();
         let mut by_text = HashMap::new();
         for (index, record) in records.iter().enumerate() {
-            let text = VARIABLE.replace_all(&record.lines.join("\n"), "$1").replace(' ', "");
+            let text = without_variables(&record.lines.join("\n"));
             let number = *by_text.entry(text).or_insert(groups.len());
             if number == groups.len() {
                 groups.push(Group { first: index, last: index, count: 0, is_shown: false });
@@ -147,6 +147,10 @@ impl<'a> Selection<'a> {
         lines.extend((omitted > 0).then(|| left_out(omitted)));
         lines
     }
+}
+
+pub(super) fn without_variables(text: &str) -> String {
+    VARIABLE.replace_all(text, "$1").replace(' ', "")
 }
 
 fn bytes(lines: &[String]) -> usize {

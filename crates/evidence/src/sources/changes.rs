@@ -6,7 +6,8 @@ use crate::secrets::{Secrets, pattern};
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 
-const MAX_FILES: usize = 6;
+const MAX_FILES: usize = 5;
+const MAX_KEYS: usize = 3;
 const MAX_NAMED: usize = 4;
 const MAX_PACKAGES: usize = 4;
 const ERRORS_SEARCHED: usize = 20;
@@ -29,8 +30,8 @@ pub(crate) fn named_paths(log: &Log, secrets: &Secrets) -> Vec<PathBuf> {
     paths
 }
 
-/// Describes the most recently changed `inputs`, the `named` paths and the last changes of packages.
-pub(crate) fn read(root: &Path, mut inputs: Vec<PathBuf>, named: &[PathBuf]) -> Vec<String> {
+/// Describes the most recently changed `inputs` and k3s keys, the `named` paths and the last changes of packages.
+pub(crate) fn read(root: &Path, mut inputs: Vec<PathBuf>, named: &[PathBuf], k3s_data: Option<&Path>) -> Vec<String> {
     inputs.retain(|path| path.symlink_metadata().is_ok() && !named.contains(path));
     inputs.sort_by_cached_key(|path| (Reverse(files::changed_at(path)), path.clone()));
     inputs.dedup();
@@ -41,6 +42,8 @@ pub(crate) fn read(root: &Path, mut inputs: Vec<PathBuf>, named: &[PathBuf]) -> 
         lines.push(format!("named in an error: {}{}", files::describe(path), parent.unwrap_or_default()));
     }
 
+    lines.extend(k3s_data.map(newest_keys).unwrap_or_default());
+
     let system = root.join("nix/var/nix/profiles/system");
     lines.extend(system.exists().then(|| format!("NixOS generation: {}", files::describe(&system))));
 
@@ -49,4 +52,12 @@ pub(crate) fn read(root: &Path, mut inputs: Vec<PathBuf>, named: &[PathBuf]) -> 
     let dpkg = String::from_utf8_lossy(&dpkg);
     lines.extend(dpkg.lines().rev().filter(is_change).take(MAX_PACKAGES).map(|line| format!("dpkg: {line}")));
     lines
+}
+
+/// Go's TLS errors do not name the file.
+fn newest_keys(k3s_data: &Path) -> Vec<String> {
+    let mut keys = ["server/tls", "server/tls/etcd", "agent"].map(|name| files::list(k3s_data.join(name))).concat();
+    keys.retain(|path| zeta_bft_host::files::is_key_or_certificate(path));
+    keys.sort_by_cached_key(|path| Reverse(files::changed_at(path)));
+    keys.iter().take(MAX_KEYS).map(|path| files::describe(path)).collect()
 }

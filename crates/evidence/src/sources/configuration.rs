@@ -31,6 +31,11 @@ impl Configuration {
             }
         }
 
+        let hidden = found.environment.iter().filter(|variable| !is_allowed(&variable.name));
+        for value in hidden.flat_map(|variable| &variable.values) {
+            secrets.learn_if_random(value);
+        }
+
         let mut lines: Vec<_> = found.errors.iter().map(|error| format!("incomplete: {error}")).collect();
         lines.extend(found.program.map(|program| format!("program: {program}")));
         lines.extend(found.settings.iter().map(describe));

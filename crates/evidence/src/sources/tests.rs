@@ -61,6 +61,8 @@ fn a_known_value_never_hides_another_secret_from_the_patterns() {
     let mut secrets = Secrets::default();
     secrets.learn("A_PASS", "password");
     secrets.learn("B_PASS", "one,PLANTED");
+    secrets.learn_if_random("PLANTED-0a1b2c");
+    assert_eq!(secrets.mask("bad PLANTED-0a1b2c in app:v1@sha256:12ab"), "bad [masked] in app:v1@sha256:12ab");
     secrets.learn("TLS_KEY", "/etc/app/tls.key");
 
     let masked = secrets.mask("password=PLANTED token=one,PLANTED /etc/app/tls.key");
