@@ -188,6 +188,10 @@ fn apply_rules(paths: &Paths, args: &K3sArgs, log: input::Runs) -> Result<Diagno
         }
         (Some(line), _) => format!("{} Log: {line}", finding.says),
         (None, Some(exit)) => format!("{} The log has no current error. systemd reports: {exit}", finding.says),
+        (None, None) if state == State::Running => format!(
+            "{} No error in the log counts while k3s is healthy. If it is not, use `--state unready`.",
+            finding.says
+        ),
         (None, None) => format!("{} The log has no current error.", finding.says),
     };
     let cause = log.failed_command.as_deref().map_or(cause, failed_start);

@@ -50,6 +50,7 @@ impl Detected {
         grace: Duration,
     ) -> Option<String> {
         let failing = sample.runtime.as_ref().filter(|runtime| runtime.state.passes() == Some(false));
+        let answered = |port: &Port| history.answered().get(port).is_some_and(|run| Some(*run) == sample.run);
         let lost_link = sample.lost_link.as_ref().filter(|link| link.lasted >= grace);
 
         match self {
@@ -60,11 +61,9 @@ impl Detected {
                     .then(|| format!("crashed {crashes} times in {minutes} min"))
             }
             Self::ConfigMismatch => (!sample.mismatches.is_empty()).then(|| sample.mismatches.join("; ")),
-            Self::ApiNeverAnswered => {
-                let answered = |port| history.answered().get(port).is_some_and(|run| Some(*run) == sample.run);
-                (sample.livez == Probe::Refused && ![Port::Ping, Port::Livez, Port::Readyz].iter().any(answered))
-                    .then(|| "the API port has refused every connection in this run".to_owned())
-            }
+            Self::ApiNeverAnswered => (sample.livez == Probe::Refused
+                && ![Port::Ping, Port::Livez, Port::Readyz].iter().any(answered))
+            .then(|| "the API port has refused every connection in this run".to_owned()),
             Self::ApiQueryFailed => sample.failed_query().map(|probe| format!("the API query {}", shown(probe))),
             Self::CompactionStuck => {
                 let failed = sample.run_log()?.compaction.as_ref().filter(|failed| failed.age >= COMPACTION_OVERDUE)?;
@@ -95,6 +94,15 @@ impl Detected {
             Self::LinkRestorable => lost_link
                 .filter(|link| link.obstacle.is_none() && sample.failed_query().is_none())
                 .map(ToString::to_string),
+            Self::PodSupportIntact => {
+                let has_stopped =
+                    |port: &Port| port.of(sample).fails() && (*port.of(sample) != Probe::Refused || answered(port));
+                let is_broken = failing.is_some_and(|runtime| runtime.was_ready)
+                    || sample.lost_link.is_some()
+                    || sample.cut_off.is_some()
+                    || [Port::Kubelet, Port::KubeProxy].iter().any(has_stopped);
+                (!is_broken).then(|| "no part of k3s has stopped".to_owned())
+            }
             Self::ExecFailed => (exit == LastExit::Code(203)).then(|| "systemd reports status 203/EXEC".to_owned()),
             Self::EmptyPassword => sample.empty_password.then(|| format!("{NODE_PASSWORD} is empty")),
         }

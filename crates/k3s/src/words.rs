@@ -177,4 +177,7 @@ pub(crate) enum Detected {
     LinkLost,
     /// Like `LinkLost`, and nothing is known that would keep k3s from starting again.
     LinkRestorable,
+    /// Nothing that pods need has stopped working in this run: containerd, the kubelet, kube-proxy, flannel's link or a
+    /// worker's connection.
+    PodSupportIntact,
 }

@@ -3,6 +3,7 @@
 use super::super::*;
 use super::bench::*;
 use super::logs::{fixture, logged};
+use crate::containerd::{Runtime, State};
 use crate::flannel::{LostLink, Obstacle};
 
 fn lost(seconds: u64, obstacle: Option<Obstacle>) -> Sample {
@@ -46,7 +47,23 @@ fn a_webhook_that_blocks_the_node_pages_although_every_probe_passes() {
     assert_eq!((&*finding.row, finding.act, finding.page), ("webhook-blocks-node", Act::None, true), "{finding}");
 
     assert_eq!(found(&logged(&well(), 1, &lines, 1)).row, "well");
-    assert_eq!(found(&logged(&silent(), 1, &lines, 3)).act, Act::Restart, "a hang is still repaired");
+    let of_pod = "E0102 1 x.go:9] failed to create pod on node w2: failed calling webhook".to_owned();
+    assert_eq!(found(&logged(&well(), 1, &[of_pod], 9)).row, "well");
+}
+
+#[test]
+fn a_failing_webhook_does_not_veto_the_repair_of_what_may_make_it_fail() {
+    let hung =
+        Runtime { state: State::TimedOut, was_ready: true, failing_for: Duration::from_secs(120), failure: None };
+    for sample in [
+        silent(),
+        lost(120, None),
+        Sample { kubelet: Probe::TimedOut, ..well() },
+        Sample { runtime: Some(hung), node_ready: Some(false), ..well() },
+    ] {
+        let finding = found(&logged(&sample, 1, &fixture("longhorn-webhook-deadlock"), 3));
+        assert_eq!(finding.act, Act::Restart, "{finding}");
+    }
 }
 
 #[test]
