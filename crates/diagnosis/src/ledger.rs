@@ -2,7 +2,7 @@
 //!
 //! * Every page about a fault opens an inquiry, unless one about that target is under way.
 //! * If the evidence has the fingerprint of an earlier inquiry, the page joins that one, and no model is asked.
-//! * Otherwise the question counts towards the day's limits. The operator's own question counts, but is never refused.
+//! * Otherwise the question counts towards the day's limits, unless the operator asked it.
 //! * A persona that cannot answer is replaced. If none could, a later page may try again.
 //! * A fault is forgotten a day after its last page was resolved, or after an hour if it got no valid answer.
 
@@ -69,21 +69,19 @@ impl Usage {
             *self = Self { day, ..Self::default() };
         }
 
-        if !inquiry.by_operator {
-            let own = match inquiry.target.workload {
-                Some(_) => &mut self.by_workloads,
-                None => self.by_subject.entry(inquiry.target.subject.clone()).or_default(),
-            };
-            if self.total >= settings.per_day {
-                return Stage::NodeLimit(settings.per_day);
-            }
-            if *own >= settings.per_subject() {
-                return Stage::SubjectLimit(settings.per_subject());
-            }
-            *own += 1;
+        let own = match inquiry.target.workload {
+            Some(_) => &mut self.by_workloads,
+            None => self.by_subject.entry(inquiry.target.subject.clone()).or_default(),
+        };
+        if self.total >= settings.per_day {
+            return Stage::NodeLimit(settings.per_day);
+        }
+        if *own >= settings.per_subject() {
+            return Stage::SubjectLimit(settings.per_subject());
         }
 
-        self.total = self.total.saturating_add(1);
+        *own += 1;
+        self.total += 1;
         Stage::Asking
     }
 }
@@ -99,6 +97,12 @@ pub(crate) struct Ledger {
 impl Ledger {
     pub(crate) fn inquiries(&self) -> &[Inquiry] {
         &self.inquiries
+    }
+
+    /// Drops the inquiries that a reboot, or turning `[diagnosis]` off, has interrupted. They still count for the day.
+    pub(crate) fn without_unfinished(mut self) -> Self {
+        self.inquiries.retain(Inquiry::is_finished);
+        self
     }
 
     pub(crate) fn requests(&self, time_limit: Duration) -> Vec<Request> {
@@ -217,7 +221,7 @@ impl Ledger {
             }
         }
 
-        let stage = self.usage.admit(&inquiry, context);
+        let stage = if inquiry.by_operator { Stage::Asking } else { self.usage.admit(&inquiry, context) };
         inquiry.enter(stage, context.now_ms);
         inquiry.asked_ms = (stage == Stage::Asking).then_some(context.now_ms);
         self.inquiries.push(inquiry);

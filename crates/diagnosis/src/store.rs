@@ -65,8 +65,12 @@ pub fn withdraw(paths: &Paths) {
 }
 
 pub(crate) fn load(paths: &Paths) -> Ledger {
-    match private(paths).read().or_else(|_| PolledFile::new(durable(paths), MAX_BYTES).read()) {
-        Ok(Stored::V1(ledger)) => ledger,
+    if let Ok(Stored::V1(ledger)) = private(paths).read() {
+        return ledger;
+    }
+
+    match PolledFile::new(durable(paths), MAX_BYTES).read() {
+        Ok(Stored::V1(ledger)) => ledger.without_unfinished(),
         Err(Rejected::Missing) => Ledger::default(),
         Err(error) => {
             tracing::warn!(?error, "ignoring {}; earlier faults may be asked about again", durable(paths).display());

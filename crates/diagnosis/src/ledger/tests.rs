@@ -229,6 +229,7 @@ fn one_subject_cannot_use_up_the_day_and_the_operator_is_never_refused() {
 
     world.step(|ledger, context| ledger.start("k3s".into(), context)).unwrap();
     assert!(world.serve(1, &Reply::Unknown));
+    assert_eq!(world.ledger.usage.total, 4);
 
     world.now_ms += DAY_MS;
     assert!(world.asks_about("k3s", 2));
