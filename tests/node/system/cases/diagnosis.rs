@@ -52,40 +52,44 @@ fn real_claude_and_codex_explain_a_page_and_bad_answers_leave_it_intact(
 
     both_models_explain(&node, &webhook, "shop");
 
-    let diagnosis = diagnose(&node, "mail", "anthropic=misquote:unexpected openai=garble:unexpected");
+    let diagnosis = diagnose(&node, &webhook, "mail", "anthropic=misquote:unexpected openai=garble:unexpected");
     assert_no_answer(&diagnosis, "otto", "dropped", "not in the evidence");
     assert_no_answer(&diagnosis, "vera", "dropped", "JSON");
 
-    let diagnosis = diagnose(&node, "wiki", "anthropic=quota openai=quote:unexpected");
+    let diagnosis = diagnose(&node, &webhook, "wiki", "anthropic=quota openai=quote:unexpected");
     assert_no_answer(&diagnosis, "otto", "failed", "429");
     node.await_until("an update with vera's answer alone", || notices(&webhook, "wiki").len() >= 2);
 
-    // Shorten the time limit only now, so that no answer above depends on the host's speed.
-    apply(&node, "70-limit", "diagnosis.time_limit = '3s'")?;
-    let diagnosis = diagnose(&node, "chat", "anthropic=silent openai=silent");
-    assert_no_answer(&diagnosis, "vera", "failed", "within");
-
-    node.await_until("every page", || SERVICES.iter().all(|service| !notices(&webhook, service).is_empty()));
-    for (service, updates) in [("shop", 1), ("mail", 0), ("wiki", 1), ("chat", 0)] {
-        let notices = notices(&webhook, service);
-        assert_eq!(notices.len(), 1 + updates, "{notices:#?}");
-
-        let page = &notices[0];
-        assert!(page["status"] == "firing" && page["cause"] == "ladder_page", "{page:#}");
-        assert!(page["update"] != true && page["diagnosis"].is_null(), "{page:#}");
-        assert_eq!(node.starts(&format!("{service}.service")), 2, "a diagnosis causes no repair");
+    // Count before `apply`, because a restarted warden pages again.
+    for (service, updates) in [("shop", 1), ("mail", 0), ("wiki", 1)] {
+        assert_one_page(&node, &webhook, service, updates);
     }
+
+    // Shorten the time limit only now, so that no answer above depends on the host's speed. otto may still be
+    // blocked by its quota, and is then not asked.
+    apply(&node, "70-limit", "diagnosis.time_limit = '3s'")?;
+    let diagnosis = diagnose(&node, &webhook, "chat", "anthropic=silent openai=silent");
+    assert_no_answer(&diagnosis, "vera", "failed", "within");
+    assert_one_page(&node, &webhook, "chat", 0);
     Ok(())
+}
+
+#[track_caller]
+fn assert_one_page(node: &Node, webhook: &Webhook, service: &str, updates: usize) {
+    let notices = notices(webhook, service);
+    assert_eq!(notices.len(), 1 + updates, "{notices:#?}");
+
+    let page = &notices[0];
+    assert!(page["status"] == "firing" && page["cause"] == "ladder_spent", "{page:#}");
+    assert!(page["update"] != true && page["diagnosis"].is_null(), "{page:#}");
+    assert_eq!(node.starts(&format!("{service}.service")), 2, "a diagnosis causes no repair");
 }
 
 fn both_models_explain(node: &Node, webhook: &Webhook, service: &str) {
     let tokens_before = WRAPPER_PORTS.map(|port| input_tokens(node, port));
     mock::serve(node, "quote:unexpected");
 
-    // While the mock is stopped, no model can answer and the question stays open.
-    node.signal("vendor.service", "STOP");
-    break_service(node, service);
-    node.await_until("the page", || !notices(webhook, service).is_empty());
+    break_and_await_page(node, webhook, service);
     await_diagnosis(node, service, "asking");
     other_users_get_no_evidence(node, service);
     node.signal("vendor.service", "CONT");
@@ -131,15 +135,19 @@ fn other_users_get_no_evidence(node: &Node, service: &str) {
 }
 
 /// Breaks a service while the mock is in `modes`, and returns the finished diagnosis.
-fn diagnose(node: &Node, service: &str, modes: &str) -> Value {
+fn diagnose(node: &Node, webhook: &Webhook, service: &str, modes: &str) -> Value {
     mock::serve(node, &format!("ok {modes}"));
-    break_service(node, service);
+    break_and_await_page(node, webhook, service);
+    node.signal("vendor.service", "CONT");
     await_diagnosis(node, service, "done")
 }
 
-fn break_service(node: &Node, service: &str) {
+/// Stops the mock first, which proves that the page waits for no model. The caller lets the mock continue.
+fn break_and_await_page(node: &Node, webhook: &Webhook, service: &str) {
+    node.signal("vendor.service", "STOP");
     node.sh(&format!("gzip </etc/passwd | head -c 100 >/var/lib/{service}/data.gz")).expect_ok();
     node.ask(&["systemctl", "restart", service]);
+    node.await_until("the page", || !notices(webhook, service).is_empty());
 }
 
 /// Waits until `explain --json` has a diagnosis in `state`, and returns it.
@@ -197,18 +205,18 @@ fn start(stage: &'static Stage) -> Result<(Node, Webhook), Unavailable> {
     mock::configure_cli(&node, "otto", "claude");
     mock::configure_cli(&node, "vera", "codex");
     apply(&node, "60-diagnosis", &format!("page.webhook = '{}'\n{SETTINGS}", webhook.url("/")))?;
-    Ok((node, webhook))
-}
-
-/// Adds a file to `conf.d`, applies it, and waits until all personas are healthy.
-fn apply(node: &Node, name: &str, settings: &str) -> Result<(), Unavailable> {
-    mock::serve(node, "ok");
-    fs::write(node.file(&format!("/etc/zeta-bft/conf.d/{name}.toml")), settings)?;
-    node.ask(&["zeta-bft", "apply"]);
 
     node.await_until("healthy personas", || {
         let quorum = node.quorum();
         PERSONAS.iter().all(|name| quorum.subject(name)["health"] == "ok")
     });
+    Ok((node, webhook))
+}
+
+/// Adds a file to `conf.d`, and applies it.
+fn apply(node: &Node, name: &str, settings: &str) -> Result<(), Unavailable> {
+    mock::serve(node, "ok");
+    fs::write(node.file(&format!("/etc/zeta-bft/conf.d/{name}.toml")), settings)?;
+    node.ask(&["zeta-bft", "apply"]);
     Ok(())
 }
