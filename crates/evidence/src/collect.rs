@@ -135,6 +135,11 @@ impl<'a> Subject<'a> {
         Some(self.workload?.rsplit_once('/')?.1)
     }
 
+    fn cli_program(&self) -> Option<String> {
+        let SubjectKind::Wrapper(persona) = &self.policy.kind else { return None };
+        self.settings.personas.get(persona)?.command.first().cloned()
+    }
+
     fn has_configuration(&self) -> bool {
         self.on_systemd && matches!(self.policy.kind, SubjectKind::K3s | SubjectKind::Unit)
     }
@@ -189,14 +194,19 @@ impl<'a> Subject<'a> {
         configuration: &Configuration,
         findings: Option<&Findings>,
     ) -> [(Section, Lines); 3] {
-        let inputs = configuration.files.clone();
+        let mut inputs = configuration.files.clone();
+        let cli = self.cli_program().zip(self.policy.uid);
         let named = log.map(|log| changes::named_paths(log, &configuration.secrets)).unwrap_or_default();
         let errors = log.into_iter().flat_map(Log::errors).take(ERRORS_WITH_PORTS).collect::<Vec<_>>().join(" ");
         let data = self.k3s.map(|k3s| k3s.data().to_owned());
+        let read_files = move || {
+            inputs.extend(cli.iter().flat_map(|(program, uid)| changes::of_persona(program, *uid)));
+            Ok(changes::read(root(), inputs, &named, data.as_deref()))
+        };
         let files_of_subject = format!("files of {}", self.name);
 
         let (files, ports, versions) = tokio::join!(
-            blocking(&files_of_subject, move || Ok(changes::read(root(), inputs, &named, data.as_deref()))),
+            blocking(&files_of_subject, read_files),
             blocking("ports", move || ports::read(root(), &errors)),
             blocking("versions", || host::versions(root()))
         );

@@ -25,6 +25,7 @@ mod memory;
 mod metrics;
 mod obstacle;
 mod output;
+mod own_secrets;
 mod own_tick;
 mod probe;
 mod process;

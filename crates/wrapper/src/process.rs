@@ -2,6 +2,7 @@
 
 use super::output::read_all;
 use super::{memory, process_tree, until};
+use crate::own_secrets;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::Stdio;
@@ -37,7 +38,7 @@ impl Run {
 
     /// Why the command did not start, or else the most informative line of its output.
     pub fn error_line(&self) -> Option<String> {
-        self.spawn_error.clone().or_else(|| error_line(self.outcome()))
+        self.spawn_error.clone().or_else(|| error_line(self.outcome())).map(|line| own_secrets::mask(line, &[]))
     }
 }
 

@@ -7,6 +7,7 @@ use super::service::Progress;
 use super::stale_lock::StaleLock;
 use super::work::Work;
 use super::{WrapperConfig, probe, repair, session, until};
+use crate::own_secrets;
 use crate::rollback::Keeper;
 use jiff::tz::TimeZone;
 use std::ffi::OsString;
@@ -206,7 +207,8 @@ impl TickLoop {
         if report.reading.fault == Some(FaultClass::Environment) {
             report = classify(TimeZone::system());
         }
-        report.error_line = run.spawn_error.take().or(report.error_line);
+        report.error_line =
+            run.spawn_error.take().or(report.error_line).map(|line| own_secrets::mask(line, runner.env));
 
         if harness::wants_probe(run.outcome(), report.reading)
             && let Some(argv) = job.probe

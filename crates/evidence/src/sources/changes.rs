@@ -5,6 +5,7 @@ use crate::log::{Log, input};
 use crate::secrets::{Secrets, pattern};
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
+use zeta_bft_host::users::Login;
 
 const MAX_FILES: usize = 5;
 const MAX_KEYS: usize = 3;
@@ -28,6 +29,16 @@ pub(crate) fn named_paths(log: &Log, secrets: &Secrets) -> Vec<PathBuf> {
     }
     paths.truncate(MAX_NAMED);
     paths
+}
+
+/// A persona's program as the default `PATH` finds it, its home, and the CLI's directory there, such as `~/.codex`.
+pub(crate) fn of_persona(program: &str, uid: u32) -> Vec<PathBuf> {
+    let Some(login) = Login::of(uid) else { return Vec::new() };
+    let search_path = login.search_path();
+    let found = std::env::split_paths(&search_path).map(|directory| directory.join(program)).find(|path| path.exists());
+
+    let state = login.home.join(format!(".{}", files::name(Path::new(program))));
+    found.into_iter().chain([state, login.home]).collect()
 }
 
 /// Describes the most recently changed `inputs` and k3s keys, the `named` paths and the last changes of packages.

@@ -5,7 +5,7 @@ use crate::limit::{self, SOURCE_LIMIT};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_report::{Label, Report, client};
-use zeta_bft_status::problems::Problem;
+use zeta_bft_status::problems::{Kind, Problem};
 use zeta_bft_status::rfc3339_s;
 use zeta_bft_status::tick_log::TickLog;
 
@@ -41,6 +41,9 @@ impl Findings {
         for warning in self.own.iter().filter(|problem| problem.kind.is_node_warning()) {
             lines.push(format!("Warning: {} {}", warning.text, warning.error.as_deref().unwrap_or_default()));
         }
+        let full = self.others.iter().filter(|problem| problem.kind == Kind::Disk);
+        lines.extend(full.map(|problem| format!("Warning: {}", problem.text)));
+
         let failing = self.others.iter().filter(|problem| problem.kind.is_health());
         lines.extend(failing.filter_map(|problem| Some(format!("Also not healthy: {}", problem.subject.as_ref()?))));
         lines

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 /// Each mount is measured on its own thread.
 const MAX_MOUNTS: usize = 32;
+const MAX_PATHS: usize = 5;
 /// File systems that hold no data, or are always full. Measuring `autofs` would mount it.
 const SKIPPED_TYPES: [&str; 6] = ["autofs", "nsfs", "squashfs", "ramfs", "rpc_pipefs", "iso9660"];
 const SKIPPED_PATHS: [&str; 8] = [
@@ -32,6 +33,7 @@ const READ_ONLY: u64 = 95;
 #[derive(Debug)]
 pub(super) struct Mount {
     pub(super) path: String,
+    other_paths: Vec<String>,
     kind: String,
     pub(super) is_read_only: bool,
     is_noexec: bool,
@@ -50,17 +52,23 @@ pub(crate) async fn read() -> Lines {
     Ok(measured.into_iter().map(|(_, line)| line).chain(rest).collect())
 }
 
-/// Parses `proc_pid_mountinfo(5)`. A file system is listed under its shortest path, and wherever it is restricted.
+/// Parses `proc_pid_mountinfo(5)`. Mounts of one file system with the same restrictions are merged.
 pub(super) fn mounts(table: &str) -> Vec<Mount> {
     let mut mounts: Vec<_> = table.lines().rev().filter_map(parse).filter(|(_, mount)| is_relevant(mount)).collect();
     mounts.sort_by_key(|(_, mount)| mount.path.len());
 
     let mut paths = BTreeSet::new();
-    let mut devices = BTreeSet::new();
-    mounts.retain(|(device, mount)| {
-        paths.insert(mount.path.clone()) && (mount.is_read_only || mount.is_noexec || devices.insert(*device))
-    });
-    mounts.into_iter().map(|(_, mount)| mount).collect()
+    mounts.retain(|(_, mount)| paths.insert(mount.path.clone()));
+
+    let mut merged: Vec<(_, Mount)> = Vec::new();
+    for (device, mount) in mounts {
+        let key = (device, mount.is_read_only, mount.is_noexec);
+        match merged.iter_mut().find(|(known, _)| *known == key) {
+            Some((_, first)) => first.other_paths.push(mount.path),
+            None => merged.push((key, mount)),
+        }
+    }
+    merged.into_iter().map(|(_, mount)| mount).collect()
 }
 
 fn parse(line: &str) -> Option<(&str, Mount)> {
@@ -71,7 +79,16 @@ fn parse(line: &str) -> Option<(&str, Mount)> {
     let is_read_only =
         options.split(',').chain(shared_options.split(',')).any(|it| matches!(it, "ro" | "emergency_ro"));
     let is_noexec = options.split(',').any(|it| it == "noexec");
-    Some((device, Mount { path: path.replace("\\040", " "), kind: kind.to_owned(), is_read_only, is_noexec }))
+    Some((
+        device,
+        Mount {
+            path: path.replace("\\040", " "),
+            other_paths: Vec::new(),
+            kind: kind.to_owned(),
+            is_read_only,
+            is_noexec,
+        },
+    ))
 }
 
 fn is_relevant(mount: &Mount) -> bool {
@@ -94,7 +111,8 @@ async fn measure(mount: &Mount) -> (u64, String) {
 
     let read_only = if mount.is_read_only { ", read-only" } else { "" };
     let noexec = if mount.is_noexec { ", noexec" } else { "" };
-    let name = format!("{} ({}{read_only}{noexec})", mount.path, mount.kind);
+    let paths: Vec<_> = [&mount.path].into_iter().chain(&mount.other_paths).take(MAX_PATHS).cloned().collect();
+    let name = format!("{} ({}{read_only}{noexec})", paths.join(", "), mount.kind);
     let usage = match usage.await {
         Ok(usage) => usage,
         Err(why) => return (UNREADABLE, format!("{name} cannot be measured: {why}")),
