@@ -10,7 +10,7 @@
 mod tests;
 
 use crate::fingerprint;
-use crate::inquiry::{Inquiry, Member, Progress, Stage, Target, has_responded};
+use crate::inquiry::{Inquiry, Progress, Stage, Target, has_responded};
 use crate::request::Request;
 use crate::selection::{self, Fitness, VENDORS};
 use crate::settings::DiagnosisSettings;
