@@ -1,5 +1,7 @@
 //! Tests how the real claude and codex CLIs choose runbooks. Both call the mock API.
 
+mod evidence;
+
 use crate::lab::Unavailable;
 use crate::node::{Config, Node, WATCH};
 use crate::stage::Stage;
@@ -95,6 +97,8 @@ fn a_runbook_runs_only_if_real_claude_and_codex_choose_it(stage: &'static Stage)
     let ask = |user| node.exec_as(user, &["sh", "-c", ASK_OTTO]).out;
     assert!(ask("zeta-bft-otto").contains("grpc-status: 5"), "its own agent is told that there is no such question");
     assert!(ask("zeta-bft-vera").contains("grpc-status: 7"), "any other caller is denied");
+
+    evidence::check(&node, &unlock("leaky", false))?;
     node.verify();
     Ok(())
 }
