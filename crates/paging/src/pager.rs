@@ -5,7 +5,7 @@
 //! * [`alerts`] tracks each page's cause, so that a resolved notice is sent when it ends. A cause normally pages at
 //!   most once an hour, but can page again sooner if its reason changes.
 //! * [`queue`] retries each destination separately. Delivery is at least once.
-//! * [`spool`] saves alerts and the queue across restarts. Delivery never waits for the disk.
+//! * [`spool`] saves alerts and the queue across restarts. Delivery never waits for a write.
 //! * [`heartbeat`] tells a dead man's switch that the warden works.
 //!
 //! The `[page]` configuration is read again for each page and at least once a minute, so a change needs no restart.
@@ -178,6 +178,10 @@ pub async fn run(
         saved,
     };
 
+    for event in spool_first(&mut events).await {
+        task.handle(event).await;
+    }
+
     tokio::pin!(shutdown);
     loop {
         task.start_deliveries();
@@ -193,6 +197,23 @@ pub async fn run(
 
     drop(task);
     let _ = tokio::time::timeout(DISK_LIMIT, keeper).await;
+}
+
+/// The first events, with the saved pages moved to the front. A page that a new warden raises at once then continues its
+/// incident, instead of starting another. Waits at most [`DISK_LIMIT`] for them.
+async fn spool_first(events: &mut mpsc::UnboundedReceiver<Event>) -> Vec<Event> {
+    let mut first = Vec::new();
+    let receive = async {
+        while let Some(event) = events.recv().await {
+            if matches!(event, Event::Loaded(_)) {
+                return first.insert(0, event);
+            }
+            first.push(event);
+        }
+    };
+
+    let _ = tokio::time::timeout(DISK_LIMIT, receive).await;
+    first
 }
 
 fn log_page(topic: &Topic, text: &str) {
