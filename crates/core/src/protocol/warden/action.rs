@@ -255,7 +255,7 @@ impl<C: StatementCodec> Warden<C> {
             Some(Action::CopyAside { .. }) => {
                 let text = match outcome {
                     Outcome::Ok => {
-                        format!("{name} is stopped. Restore its datastore, then start it. Copy saved: {detail}")
+                        format!("{name} is stopped. Recover its datastore, then start it. Copy saved: {detail}")
                     }
                     Outcome::Unconfirmed => {
                         format!("{name} may be stopped; check its unit, and whether its datastore was copied: {detail}")
