@@ -38,6 +38,10 @@ fn every_fault_ends_repaired_or_paged_and_no_repair_does_harm(stage: &'static St
     let length = Duration::from_secs(60 * minutes);
     let mut steps = VecDeque::from(plan::draw(seed, length));
     let mut runner = Runner::boot(stage, Supervisor::ZetaBft { mode: &mode })?;
+    if length.as_secs() >= plan::LONG_RUN {
+        runner.await_k3s_copy()?;
+    }
+
     let mut judges: Vec<_> = SUBJECTS.iter().map(Judge::new).collect();
     let mut violations = Vec::new();
     let mut next_status = Duration::ZERO;

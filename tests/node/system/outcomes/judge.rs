@@ -66,6 +66,7 @@ struct State {
     /// When the current process recovered without a restart.
     recovered_at: Option<Duration>,
     injected_at: Option<Duration>,
+    worked_at: Duration,
     external_causes: u32,
     /// Whether the operator is stopping or starting the unit right now.
     has_operator_job: bool,
@@ -212,9 +213,10 @@ impl Judge {
 
         let is_held = state.held_since.is_some_and(|since| now > since + IN_FLIGHT);
         let has_just_recovered = state.recovered_at.is_some_and(|at| now <= at + IN_FLIGHT);
-        // A persona meets a fault only in its next tick.
+        // A persona meets a fault only when its model next runs, which `quiet_interval` can put off.
         let latency = if self.subject.is_persona() { MINUTE + 3 * IN_FLIGHT } else { 2 * IN_FLIGHT };
-        let has_new_fault = state.injected_at.is_some_and(|at| now <= at + latency);
+        let is_first_run_since = |at| self.subject.is_persona() && state.worked_at <= at + IN_FLIGHT;
+        let has_new_fault = state.injected_at.is_some_and(|at| now <= at + latency || is_first_run_since(at));
 
         match event {
             Event::Exits if !self.is_down() && !has_just_recovered => Some("was stopped while it worked".into()),
@@ -248,6 +250,7 @@ impl Judge {
                 state.is_hung = matches!(event, Event::Hangs);
             }
             Event::Works { .. } => {
+                state.worked_at = now;
                 state.recovered_at = (state.down_since.is_some() && state.has_failed).then_some(now);
                 state.down_since = None;
                 state.is_reported = false;

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The most faults that the schedule has in force at once.
 const AT_ONCE: usize = 3;
 /// A run of at least this many seconds also has the slow faults.
-const LONG_RUN: u64 = 600;
+pub const LONG_RUN: u64 = 600;
 /// How long a fault lasts, in seconds. The longest outlasts every deadline for a page.
 const DURATIONS: [Range<u64>; 5] = [5..15, 20..60, 60..150, 150..210, 460..500];
 

@@ -46,6 +46,16 @@ impl Runner {
         })
     }
 
+    /// Waits until a bad edit of k3s's configuration could be rolled back, and starts the timeline then.
+    pub fn await_k3s_copy(&mut self) -> Result<(), Unavailable> {
+        let copy = self.node.file("/var/lib/zeta-bft-runbooks/k3s-agent.service/config/run");
+        self.node.await_until("a copy of k3s's healthy configuration", || copy.exists());
+
+        self.bytes_read = fs::read(self.node.file(EVENTS))?.len();
+        self.start = clock::now();
+        Ok(())
+    }
+
     pub fn elapsed(&self) -> Duration {
         self.time_of(clock::now())
     }
