@@ -14,7 +14,7 @@ pub mod watchdog;
 pub use zeta_bft_host::systemd::{ActReport, BackendError, BackendEvent, is_lost};
 
 use std::future::Future;
-use zeta_bft_core::protocol::evidence::UnitState;
+use zeta_bft_core::protocol::evidence::{UnitContext, UnitState};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::{ActionPermit, PeerUnit};
 
@@ -23,6 +23,11 @@ pub trait Backend: Send + Sync + 'static {
     ///
     /// The watch reconnects automatically. While disconnected, it reports every unit's state as `None`.
     fn watch(&self) -> tokio::sync::mpsc::Receiver<BackendEvent>;
+
+    /// The context of a unit. It is at least as new as the unit's last event, and each change of it causes an event.
+    fn context(&self, _subject: &SubjectName) -> UnitContext {
+        UnitContext::default()
+    }
 
     /// Reads one unit's current state.
     fn read(&self, subject: &SubjectName) -> impl Future<Output = Result<UnitState, BackendError>> + Send;

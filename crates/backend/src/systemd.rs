@@ -8,19 +8,19 @@ pub use zeta_bft_host::systemd::wrapper;
 use super::{ActReport, Backend, BackendError, BackendEvent};
 use std::path::PathBuf;
 use std::sync::Arc;
-use stops::Stops;
+use stops::Saved;
 use tokio::sync::mpsc;
 use zbus::fdo::PropertiesProxy;
 use zbus::proxy::CacheProperties;
-use zeta_bft_core::protocol::evidence::UnitState;
-use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
+use zeta_bft_core::protocol::evidence::{ExitZero, UnitContext, UnitState};
+use zeta_bft_core::protocol::policy::{Policy, SubjectKind, page_after};
 use zeta_bft_core::protocol::types::{Digest, InvocationId, SubjectName};
 use zeta_bft_core::protocol::warden::{ActionPermit, PeerUnit};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::systemd::proxy::{SERVICE, SYSTEMD, UNIT};
 use zeta_bft_host::systemd::request::{self, ActionRequest};
-use zeta_bft_host::systemd::{Client, Wanted, bus, refused};
+use zeta_bft_host::systemd::{Client, Expectations, Wanted, bus, refused};
 use zeta_bft_paging::notice::Notice;
 
 /// The backend for units that systemd runs.
@@ -29,14 +29,14 @@ pub struct SystemdBackend {
     pub policy: Arc<Policy>,
     pub paths: Paths,
     pub client: Client,
-    stops_file: Option<PathBuf>,
+    state_directory: Option<PathBuf>,
     runbook_units: Vec<(SubjectName, String)>,
 }
 
 impl SystemdBackend {
     /// Creates a backend for the policy's subjects. Reads fail until [`Backend::watch`] has connected it.
     pub fn new(policy: Arc<Policy>, paths: Paths) -> Self {
-        Self { policy, paths, client: Client::default(), stops_file: None, runbook_units: Vec::new() }
+        Self { policy, paths, client: Client::default(), state_directory: None, runbook_units: Vec::new() }
     }
 
     /// Shows a pending job on a subject while one of these units runs a runbook's command for it.
@@ -45,10 +45,10 @@ impl SystemdBackend {
         Self { runbook_units, ..self }
     }
 
-    /// Makes the operator's stop of a failed unit outlive this process. Only the warden can write the file.
+    /// Makes what only D-Bus signals show of a stop outlive this process. Only the warden can write the files.
     #[must_use]
     pub fn remembering_stops(self) -> Self {
-        Self { stops_file: Some(self.paths.journal().with_file_name("stops.json")), ..self }
+        Self { state_directory: self.paths.journal().parent().map(PathBuf::from), ..self }
     }
 
     /// Delivers a notice through the page unit, and waits for the result.
@@ -76,21 +76,30 @@ pub fn request_for(permit: &ActionPermit, policy: Digest) -> ActionRequest {
 
 impl Backend for SystemdBackend {
     fn watch(&self) -> mpsc::Receiver<BackendEvent> {
-        let stops = self.stops_file.as_deref().map(Stops::read).unwrap_or_default();
+        let saved = self.state_directory.as_deref().map(Saved::read);
         let wanted = self.policy.subjects.iter().map(|(name, subject)| {
             let is_persona = matches!(subject.kind, SubjectKind::Wrapper(_));
             let mut wanted = Wanted::new(name, &subject.unit, is_persona, subject.ladder.iter());
             let runbook_units = self.runbook_units.iter().filter(|(subject, _)| subject == name);
             wanted.rungs.extend(runbook_units.map(|(_, unit)| unit.clone()));
-            wanted.stopped = stops.of(name);
+            wanted.stopped = saved.as_ref().and_then(|saved| saved.stop_of(name));
+            wanted.ending = saved.as_ref().and_then(|saved| saved.ending_of(name));
+
+            let is_written = subject.written.exit0 || subject.exit_zero == ExitZero::Fault;
+            let exit_zero = is_written.then_some(subject.exit_zero);
+            wanted.expected = Expectations { exit_zero, job_patience: page_after(&self.policy.timing) };
             wanted
         });
 
         let events = self.client.watch(wanted.collect());
-        match &self.stops_file {
-            Some(file) => stops.follow(events, file.clone()),
+        match saved {
+            Some(saved) => saved.follow(events, self.client.clone()),
             None => events,
         }
+    }
+
+    fn context(&self, subject: &SubjectName) -> UnitContext {
+        self.client.details(subject).context
     }
 
     async fn read(&self, subject: &SubjectName) -> Result<UnitState, BackendError> {

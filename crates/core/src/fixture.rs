@@ -1,7 +1,7 @@
 //! Test data for other crates: a policy, a healthy status view and receipts, all based on the test roster.
 
 use crate::protocol::evidence::{Attestation, Evidence, ExitZero, FaultClass, Reason, Verdict};
-use crate::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing};
+use crate::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
 use crate::protocol::roster::fixture::{PERSONAS, cluster, key, node, persona, subject, vendor};
 use crate::protocol::statement::{ActionKind, Envelope, Outcome, Receipt, ReceiptKind, StateName};
 use crate::protocol::types::{
@@ -28,6 +28,7 @@ pub fn policy() -> Policy {
             exit_zero: ExitZero::Operator,
             ladder: Policy::persona_ladder(),
             budget: Policy::PERSONA_BUDGET,
+            written: WrittenKeys::ALL,
         };
         (subject(name), policy)
     });

@@ -2,24 +2,29 @@
 //! state.
 //!
 //! * [`facts`] derives a unit's state from systemd's properties alone. Nothing that the service reports is used.
+//! * [`graph`] follows the units that it depends on, to tell who stopped it and what its start would do.
 //! * Watching needs no privileges. Acting needs root, so the warden sends a [`request`] to the executor.
 //! * A lost connection is reopened. Until then every unit's state is unknown and no action is possible.
 
 pub mod bus;
 mod facts;
 mod filter;
+mod graph;
+mod links;
 mod observer;
 pub mod proxy;
 pub mod request;
 mod watched;
 pub mod wrapper;
 
+pub use graph::Ending;
 pub use observer::{Ask, Job, Live, Order};
-pub use watched::Wanted;
+pub use watched::{Details, Expectations, Wanted};
 
 use crate::backoff::Backoff;
 use bus::Lost;
 use observer::{Memories, Observer};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -84,14 +89,22 @@ pub struct ActReport {
 #[derive(Clone, Debug, Default)]
 pub struct Client {
     live: Arc<watch::Sender<Option<Live>>>,
+    details: AllDetails,
 }
+
+type AllDetails = watch::Sender<BTreeMap<SubjectName, Details>>;
 
 impl Client {
     /// Connects, reports every unit's state, and then reports each change. Stops when the returned receiver is dropped.
     pub fn watch(&self, wanted: Vec<Wanted>) -> mpsc::Receiver<BackendEvent> {
         let (events, receiver) = mpsc::channel(EVENTS);
-        tokio::spawn(keep_following(wanted, Arc::clone(&self.live), events));
+        tokio::spawn(keep_following(wanted, self.clone(), events));
         receiver
+    }
+
+    /// The details of a unit. They are at least as new as its last event, and each change of them causes an event.
+    pub fn details(&self, subject: &SubjectName) -> Details {
+        self.details.borrow().get(subject).cloned().unwrap_or_default()
     }
 
     pub fn live(&self) -> Result<Live, BackendError> {
@@ -130,18 +143,15 @@ pub fn refused(error: zbus::Error) -> BackendError {
 }
 
 /// Watches all units, reconnecting as needed, until the receiver is dropped.
-async fn keep_following(
-    wanted: Vec<Wanted>,
-    live: Arc<watch::Sender<Option<Live>>>,
-    events: mpsc::Sender<BackendEvent>,
-) {
+async fn keep_following(wanted: Vec<Wanted>, client: Client, events: mpsc::Sender<BackendEvent>) {
+    let Client { live, details } = client;
     let mut backoff = RECONNECT;
-    let mut memories = Memories::new();
+    let mut memories = Memories::default();
     let mut logged = None;
 
     loop {
         let (asks, mut asked) = mpsc::channel(ASKS);
-        let lost = match Observer::connect(&wanted, &memories, asks, events.clone()).await {
+        let lost = match Observer::connect(&wanted, &memories, asks, events.clone(), details.clone()).await {
             Ok((mut observer, connected)) => {
                 backoff = RECONNECT;
                 logged = None;

@@ -3,11 +3,13 @@
 //! Only `CRASH`, `HANG` and `BROKEN` can be voted on. `ENVIRONMENT`, `OPERATOR` and `UNKNOWN` never lead to a repair
 //! step. The `unit` module derives verdicts from systemd's unit state.
 
+mod context;
 mod unit;
 
+pub use context::{DownCause, DownUnit, UnitContext};
 pub use unit::{
     AUTO_RESTART_LEFT, AUTO_RESTART_SHORT, Activity, Enablement, ExitZero, LastExit, UnitReading, UnitState,
-    classify_unit, is_starting,
+    classify_unit, is_intended, is_starting, read_unit,
 };
 
 #[macro_export]

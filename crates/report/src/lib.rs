@@ -181,6 +181,13 @@ impl Report {
 
     /// Adds what the problem list knows of the subject, so that this report agrees with `status`.
     fn add_listed(&mut self, found: Assessment, problems: &[Problem]) {
+        if let Some(problem) = problems.iter().find(|problem| problem.is_explained) {
+            self.headline.clone_from(&problem.text);
+            self.repair.clone_from(&problem.repair);
+            self.next_step.clone_from(&problem.next_step);
+            self.attention = Some(problem.attention());
+        }
+
         let is_hidden_fault = |problem: &&Problem| {
             matches!(found.health, Health::Ok | Health::Unknown)
                 && matches!(

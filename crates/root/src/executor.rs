@@ -31,6 +31,7 @@ use zeta_bft_host::rate::Sparing;
 use zeta_bft_host::service_manager::set_status;
 use zeta_bft_host::systemd::request::{self, ActionRequest};
 use zeta_bft_host::systemd::{ActReport, BackendError, Client, Wanted};
+use zeta_bft_policy::evidence::ExitZero;
 use zeta_bft_policy::steps::StepId;
 
 /// Limit on concurrent actions. The warden starts at most f repairs at once (f is the number of tolerated faulty
@@ -94,6 +95,7 @@ impl Executor {
             let mut wanted = Wanted::new(&subject.name, &subject.unit, subject.kind == Kind::Wrapper, ladder);
             let runbooks = self.policy.runbooks.iter().filter(|runbook| runbook.subject == subject.name);
             wanted.rungs.extend(runbooks.flat_map(Runbook::units));
+            wanted.expected.exit_zero = Some(subject.exit_zero).filter(|exit_zero| *exit_zero == ExitZero::Fault);
             wanted
         });
         let mut changes = self.systemd.watch(wanted.collect());

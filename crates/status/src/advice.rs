@@ -93,7 +93,10 @@ pub fn next_step(view: &QuorumView, subject: &SubjectView, found: Assessment, si
         (_, Some(Reason::NotFound)) if subject.kind == "persona" => format!(
             "`zeta-bft adopt` shows what {unit} runs and how to switch it to the wrapper. If it is the wrong unit, correct `unit` in node.toml."
         ),
-        (_, Some(Reason::NotFound)) => format!("Install {unit}, or correct `unit` in {}.", platform().configuration()),
+        (_, Some(Reason::NotFound)) => format!(
+            "Install {unit}, or correct `unit` in {}. User units (`systemctl --user`) are not supported.",
+            platform().configuration()
+        ),
         (_, Some(Reason::Disabled)) => match site.unit(name) {
             Some(unit) => {
                 format!("To guard it again, {}.", platform().enable(unit, &format!("systemctl enable --now {unit}")))
@@ -170,7 +173,10 @@ fn for_failing(view: &QuorumView, subject: &SubjectView, site: &Site) -> String 
                 "The last repair was aborted; `zeta-bft history {name}` says why. To repair it yourself, {restart}."
             )
         }
-        (_, Some(StateName::Healthy | StateName::Operator), _) => format!("Find the cause in {log}."),
+        (_, Some(StateName::Operator), _) => {
+            format!("Find the cause in {log}, then {}.", systemctl("start", name, site))
+        }
+        (_, Some(StateName::Healthy), _) => format!("Find the cause in {log}."),
         _ => format!("Wait for the automatic repair. Find the cause in {log}."),
     }
 }

@@ -68,10 +68,19 @@ pub fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
     let voters = view.personas.iter().filter(|agent| can_vote(agent));
     let voters: BTreeSet<&str> = voters.map(|voter| voter.persona.as_str()).collect();
     let found = tally(subject, view.threshold as usize, |verdict| voters.contains(verdict.persona.as_str()));
-    // Only the warden remembers that the operator stopped a unit that had already failed.
-    let is_stopped = subject.pid.is_none() && subject.reason.as_deref() == Some(Reason::Stopped.as_str());
-    if is_stopped && found.health == Health::Failing {
-        return Assessment { health: Health::Stopped, reason: Some(Reason::Stopped), ..found };
+    // Only the warden remembers who stopped a unit. An agent that has restarted since can only guess.
+    let is_left_alone = subject.state == StateName::Operator.as_str();
+    match (found.health, subject.reason.as_deref().and_then(Reason::from_word).filter(|_| subject.pid.is_none())) {
+        (Health::Failing | Health::Blocked, reason @ Some(Reason::Stopped)) => {
+            return Assessment { health: Health::Stopped, reason, ..found };
+        }
+        (Health::Stopped, reason @ Some(Reason::Exited)) if is_left_alone => {
+            return Assessment { health: Health::Failing, reason, ..found };
+        }
+        (Health::Stopped, reason @ Some(Reason::Dependency)) if is_left_alone => {
+            return Assessment { health: Health::Blocked, reason, ..found };
+        }
+        _ => {}
     }
     let is_frozen =
         subject.state == StateName::Operator.as_str() && subject.reason.as_deref() == Some(Reason::FrozenUnit.as_str());
@@ -128,6 +137,8 @@ pub fn reported(subject: &SubjectView, verdict: &VerdictView) -> Health {
         // restart to systemd and do not vote.
         (Some(Verdict::Down), ..) | (_, _, Some(Reason::AutoRestart)) => Health::Failing,
         (_, Some(FaultClass::Operator), Some(Reason::Dependency)) => Health::Blocked,
+        // The unit is left alone, but nothing shows that the operator stopped it.
+        (_, Some(FaultClass::Operator), Some(Reason::Exited)) => Health::Failing,
         // The unit is disabled, masked or removed but still runs. Agents no longer check it.
         (_, Some(FaultClass::Operator), Some(Reason::Disabled | Reason::Masked | Reason::NotFound))
             if subject.pid.is_some() =>

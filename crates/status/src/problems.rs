@@ -164,6 +164,10 @@ pub struct Problem {
     #[serde(default)]
     pub attention: Option<Attention>,
     pub next_step: Option<String>,
+    /// Whether the text and the next step come from the warden's own knowledge of the unit, which a report cannot get
+    /// elsewhere.
+    #[serde(default)]
+    pub is_explained: bool,
     /// The cause of this problem's page, if its kind has several.
     #[serde(skip)]
     pub cause: Option<Cause>,
@@ -191,6 +195,7 @@ impl Problem {
             tried: None,
             attention: None,
             next_step: Some(next_step.into()),
+            is_explained: false,
             cause: None,
             is_due_to_hold: false,
             is_normal_at_start: false,

@@ -2,6 +2,7 @@
 //! problem began, whether the node is still starting, and whether repairs helped.
 
 use super::Background;
+use super::attention::Attention;
 use super::overview::Overview;
 use super::problems::{Kind, Problem, Severity, committee, slowness};
 use super::results::Results;
@@ -14,6 +15,7 @@ use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
 use zeta_bft_core::protocol::warden::WardenEvent;
+use zeta_bft_core::protocol::warden::explanation::Explanation;
 use zeta_bft_core::protocol::warden::gate::Alert;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 
@@ -33,6 +35,7 @@ struct State {
     /// The problems found outside the protocol core; `None` until they are first collected.
     surveyed: Option<Vec<Problem>>,
     daily_limits: BTreeMap<String, BudgetSpent>,
+    explanations: BTreeMap<String, Explanation>,
     fleet: Vec<Problem>,
     warnings: Vec<Problem>,
     /// When each problem was first seen, in Unix milliseconds, by its kind, subject and key.
@@ -70,6 +73,11 @@ impl Tracker {
         self.state().daily_limits = daily.map(|(name, spent)| (name.to_string(), spent)).collect();
     }
 
+    /// Stores why subjects are down and get no repair.
+    pub fn set_explanations<'a>(&self, explanations: impl Iterator<Item = (&'a SubjectName, Explanation)>) {
+        self.state().explanations = explanations.map(|(name, explanation)| (name.to_string(), explanation)).collect();
+    }
+
     /// Stores the fleet layer's current faults, each as an alert and its text. A fault with no alert means that the
     /// fleet process has stopped reporting.
     pub fn set_fleet_faults(&self, faults: Vec<(Option<Alert>, String)>) {
@@ -96,6 +104,7 @@ impl Tracker {
     pub fn overview(&self, view: QuorumView, facts: &WardenView, at: Background<'_>, unix_ms: u64) -> Overview {
         let mut state = self.state();
         let mut problems = committee::problems(&view, facts, at, &state.site);
+        problems.iter_mut().for_each(|problem| state.explain(problem));
         problems.extend(state.surveyed.iter().flatten().chain(&state.fleet).chain(&state.warnings).cloned());
         for subject in &view.subjects {
             let spent = spent_budget(subject, at).or_else(|| state.daily_limits.get(&subject.name).copied());
@@ -128,6 +137,27 @@ fn spent_budget(subject: &SubjectView, at: Background<'_>) -> Option<BudgetSpent
 }
 
 impl State {
+    /// Replaces what the agents say of a subject that is down with what the warden knows.
+    fn explain(&self, problem: &mut Problem) {
+        let health = match problem.kind {
+            Kind::Failing | Kind::Blocked => problem.kind.as_str(),
+            Kind::Unknown => "health unknown",
+            _ => return,
+        };
+        let Some((name, explanation)) = problem.subject.as_ref().and_then(|it| self.explanations.get_key_value(it))
+        else {
+            return;
+        };
+
+        problem.text = format!("{name}: {health}: {}", explanation.text);
+        problem.is_explained = true;
+        if self.site.runbooks.transactions.iter().all(|open| open.runbook.subject.as_str() != name) {
+            problem.repair = None;
+            problem.next_step = Some(explanation.next_step.clone());
+            problem.attention = Some(if explanation.needs_person { Attention::Needed } else { Attention::IfItLasts });
+        }
+    }
+
     /// While the warden is starting, replaces the problems that are normal then (`is_normal_at_start`) with one
     /// "starting" problem. Startup ends once no such warning or error remains, or after [`START_LIMIT`].
     fn fold_start(&mut self, problems: &mut Vec<Problem>, view: &QuorumView, now: Timestamp) {

@@ -164,6 +164,8 @@ impl<B: Backend> Engine<B> {
                 event = units.recv() => match event {
                     Some(BackendEvent::Unit(subject, state)) => {
                         self.track_unit(&subject, state.is_some());
+                        let context = self.parts.backend.context(&subject);
+                        first.push(WardenInput::UnitContextRead { subject: subject.clone(), context });
                         Some(WardenInput::UnitChanged { subject, state })
                     }
                     Some(BackendEvent::Stopping(stopping)) => Some(WardenInput::SystemStopping(stopping)),
@@ -245,7 +247,8 @@ impl<B: Backend> Engine<B> {
             }
             self.stepped_at = clock::now();
             let input = self.excuse_if_refused(input);
-            if input.is_only_stored() {
+            // A context takes effect together with the state that follows it.
+            if input.is_only_stored() && !matches!(input, WardenInput::UnitContextRead { .. }) {
                 next.push_back(WardenInput::Timer);
             }
 
@@ -512,6 +515,7 @@ impl<B: Backend> Engine<B> {
         let background = self.parts.committee.background(now);
         let facts = self.core.view(now);
         self.parts.tracker.set_spent_budgets(self.core.spent_budgets());
+        self.parts.tracker.set_explanations(self.core.explanations());
         self.parts.tracker.set_fleet_faults(self.core.fleet_faults(now));
         let view = inspect::without_status(&facts, background, |_| None);
         let overview = self.parts.tracker.overview(view, &facts, background, clock::unix_ms());

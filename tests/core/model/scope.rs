@@ -11,6 +11,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass};
 use zeta_bft_core::protocol::policy::{
     Action, BudgetPolicy, ClassTiming, Consent, Mode, Policy, RungPolicy, SubjectKind, SubjectPolicy, Timing,
+    WrittenKeys,
 };
 use zeta_bft_core::protocol::roster::{Member, Roster, RosterStatement};
 use zeta_bft_core::protocol::signing::SigningKey;
@@ -218,6 +219,7 @@ pub fn wrapper(name: &str) -> SubjectPolicy {
         exit_zero: ExitZero::Operator,
         ladder: rungs(&[Action::Restart, Action::ResetFailed]),
         budget: BudgetPolicy { capacity: 3, refill: 100_000 * S, per_day: 3 },
+        written: WrittenKeys::ALL,
     }
 }
 

@@ -17,6 +17,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::ExitZero;
 use zeta_bft_core::protocol::policy::{
     Action, BudgetPolicy, ClassTiming, Consent, Mode, Policy, RungPolicy, SubjectKind, SubjectPolicy, Timing,
+    WrittenKeys,
 };
 use zeta_bft_core::protocol::types::{Digest, PersonaId, SubjectName};
 
@@ -156,6 +157,7 @@ pub fn policy(personas: usize, budget: BudgetPolicy, node_per_day: u32, mode: Mo
                 exit_zero: ExitZero::Fault,
                 ladder: Policy::persona_ladder(),
                 budget,
+                written: WrittenKeys::ALL,
             };
             subjects.insert(name, subject);
         }
@@ -175,6 +177,7 @@ pub fn policy(personas: usize, budget: BudgetPolicy, node_per_day: u32, mode: Mo
         exit_zero: ExitZero::Operator,
         ladder,
         budget,
+        written: WrittenKeys::ALL,
     };
 
     let k3s_policy = SubjectPolicy {

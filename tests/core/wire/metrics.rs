@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_agent::metrics::AgentMetrics;
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, Reason, TickEnd};
-use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing};
+use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
 use zeta_bft_core::protocol::statement::{ActionKind, Outcome, StateName};
 use zeta_bft_core::protocol::types::{Digest, EpisodeId, PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::WardenEvent;
@@ -88,6 +88,7 @@ fn policy() -> Policy {
         exit_zero: ExitZero::Fault,
         ladder: Policy::persona_ladder(),
         budget: Policy::PERSONA_BUDGET,
+        written: WrittenKeys::ALL,
     };
     let subjects = personas()
         .into_iter()

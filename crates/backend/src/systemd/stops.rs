@@ -1,9 +1,13 @@
-//! Saves which failed units the operator has stopped.
+//! Saves what only D-Bus signals show about a unit that is down, so that a restarted warden still knows it.
 //!
-//! Stopping a failed unit changes none of its properties, so a restarted warden would see a crash and start the unit. An
-//! entry names the invocation, and so has no effect once the unit has run again or the node has rebooted.
+//! * `stops.json` has the failed units that the operator has stopped. Such a stop changes no property, so the warden
+//!   would see a crash and start the unit. An entry names the invocation.
+//! * `unit-endings.json` says who ended each unit that is down without a plain crash. It is valid for one boot.
+//!
+//! An entry has no effect once the unit has run again. A missing or damaged file counts as empty.
 
 use crate::BackendEvent;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,38 +15,59 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use zeta_bft_core::protocol::evidence::{Activity, UnitState};
 use zeta_bft_core::protocol::types::{InvocationId, SubjectName};
-use zeta_bft_host::files;
+use zeta_bft_host::systemd::{Client, Details, Ending};
+use zeta_bft_host::{clock, files};
 
+const STOPS: &str = "stops.json";
+const ENDINGS: &str = "unit-endings.json";
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// The stopped invocations, by subject.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Stops(BTreeMap<String, [u8; 16]>);
+struct Stops(BTreeMap<String, [u8; 16]>);
 
-impl Stops {
-    /// A missing or damaged file counts as empty.
-    pub(super) fn read(file: &Path) -> Self {
-        let bytes = files::read_regular(file, files::SMALL_FILE).unwrap_or_default();
-        serde_json::from_slice(&bytes).unwrap_or_default()
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Endings {
+    boot: String,
+    subjects: BTreeMap<String, Ending>,
+}
+
+pub(super) struct Saved {
+    directory: PathBuf,
+    stops: Stops,
+    endings: Endings,
+}
+
+impl Saved {
+    pub(super) fn read(directory: &Path) -> Self {
+        let boot = clock::boot_id().unwrap_or_default().to_string();
+        let saved: Endings = read(&directory.join(ENDINGS));
+        let endings = if saved.boot == boot { saved } else { Endings { boot, subjects: BTreeMap::new() } };
+        Self { directory: directory.to_owned(), stops: read(&directory.join(STOPS)), endings }
     }
 
-    pub(super) fn of(&self, subject: &SubjectName) -> Option<InvocationId> {
-        self.0.get(subject.as_str()).copied().map(InvocationId)
+    pub(super) fn stop_of(&self, subject: &SubjectName) -> Option<InvocationId> {
+        self.stops.0.get(subject.as_str()).copied().map(InvocationId)
     }
 
-    /// Passes `events` on, and keeps `file` up to date with them. A slow disk delays no event.
+    pub(super) fn ending_of(&self, subject: &SubjectName) -> Option<Ending> {
+        self.endings.subjects.get(subject.as_str()).cloned()
+    }
+
+    /// Passes `events` on, and keeps the files up to date with them. A slow disk delays no event.
     pub(super) fn follow(
         self,
         mut events: mpsc::Receiver<BackendEvent>,
-        file: PathBuf,
+        client: Client,
     ) -> mpsc::Receiver<BackendEvent> {
         let (forward, forwarded) = mpsc::channel(events.max_capacity());
-        let (stops, changes) = watch::channel(self);
-        tokio::spawn(keep_saving(changes, file));
+        let stops = keep_saving(self.stops, self.directory.join(STOPS));
+        let endings = keep_saving(self.endings, self.directory.join(ENDINGS));
         tokio::spawn(async move {
             while let Some(event) = events.recv().await {
                 if let BackendEvent::Unit(subject, Some(state)) = &event {
                     stops.send_if_modified(|stops| stops.update(subject, state));
+                    endings.send_if_modified(|endings| endings.update(subject, state, client.details(subject)));
                 }
                 if forward.send(event).await.is_err() {
                     return;
@@ -51,7 +76,9 @@ impl Stops {
         });
         forwarded
     }
+}
 
+impl Stops {
     /// Returns whether anything changed.
     fn update(&mut self, subject: &SubjectName, state: &UnitState) -> bool {
         let run = state.incarnation.invocation;
@@ -63,15 +90,36 @@ impl Stops {
     }
 }
 
-async fn keep_saving(mut stops: watch::Receiver<Stops>, file: PathBuf) {
-    while stops.changed().await.is_ok() {
-        let json = serde_json::to_vec(&*stops.borrow_and_update()).expect("names and bytes are JSON");
-        let path = file.clone();
-        let saved = tokio::task::spawn_blocking(move || files::replace(&path, &json, 0o600)).await;
-        if let Ok(Err(error)) = saved {
-            tracing::warn!(%error, file = %file.display(), "cannot save which units the operator has stopped");
-            tokio::time::sleep(RETRY_DELAY).await;
-            stops.mark_changed();
+impl Endings {
+    /// Returns whether anything changed. A plain crash is not saved, so that no write competes with its repair.
+    fn update(&mut self, subject: &SubjectName, state: &UnitState, details: Details) -> bool {
+        match details.ending.filter(|_| state.stop_requested || details.context.cause.is_some()) {
+            Some(ending) => self.subjects.insert(subject.to_string(), ending.clone()) != Some(ending),
+            None if state.is_running() => self.subjects.remove(subject.as_str()).is_some(),
+            None => false,
         }
     }
+}
+
+fn read<T: DeserializeOwned + Default>(file: &Path) -> T {
+    let bytes = files::read_regular(file, files::SMALL_FILE).unwrap_or_default();
+    serde_json::from_slice(&bytes).unwrap_or_default()
+}
+
+/// Starts a task that writes each later value to `file`.
+fn keep_saving<T: Serialize + Send + Sync + 'static>(value: T, file: PathBuf) -> watch::Sender<T> {
+    let (sender, mut changes) = watch::channel(value);
+    tokio::spawn(async move {
+        while changes.changed().await.is_ok() {
+            let json = serde_json::to_vec(&*changes.borrow_and_update()).expect("names and numbers are JSON");
+            let path = file.clone();
+            let saved = tokio::task::spawn_blocking(move || files::replace(&path, &json, 0o600)).await;
+            if let Ok(Err(error)) = saved {
+                tracing::warn!(%error, file = %file.display(), "cannot save which units the operator has stopped");
+                tokio::time::sleep(RETRY_DELAY).await;
+                changes.mark_changed();
+            }
+        }
+    });
+    sender
 }

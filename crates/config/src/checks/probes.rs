@@ -1,5 +1,6 @@
 //! Reads and validates `[subjects.NAME.probe]`.
 
+use super::subjects::GRACE_RANGE;
 use crate::ConfigError;
 use crate::Inputs;
 use crate::fragments::ProbeFragment;
@@ -56,7 +57,7 @@ fn probe(keys: &Merged<&ProbeFragment>, name: &str, header: &Place, timing: &Tim
         interval: duration(keys.get(|p| &p.interval), seconds(10), shortest..=seconds(3600))?,
         timeout,
         failures,
-        grace: duration(keys.get(|p| &p.grace), seconds(60), Duration::ZERO..=seconds(24 * 3600))?,
+        grace: duration(keys.get(|p| &p.grace), seconds(60), GRACE_RANGE)?,
     })
 }
 

@@ -7,12 +7,13 @@ use crate::fragments::{ActionWord, BudgetFragment, ConsentWord, ExitWord, Fragme
 use crate::users;
 use crate::{ConfigError, k3s};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 use toml::Spanned;
 use zeta_bft_core::protocol::evidence::ExitZero;
 use zeta_bft_core::protocol::policy::{
-    Action, BudgetPolicy, Consent, DefaultLimits, Policy, RungPolicy, SubjectKind, SubjectPolicy,
+    Action, BudgetPolicy, Consent, DefaultLimits, Policy, RungPolicy, SubjectKind, SubjectPolicy, WrittenKeys,
 };
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, VendorId};
 use zeta_bft_harness::settings::PersonaSettings;
@@ -25,6 +26,7 @@ use zeta_bft_settings::merged::{At, List, count, duration};
 use zeta_bft_settings::toml_source::Place;
 
 const MAX_STEPS: usize = 16;
+pub(super) const GRACE_RANGE: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_hours(24);
 const ROLLBACK_LIMIT: Duration = Duration::from_mins(5);
 
 /// Builds every subject's policy. `users` is `None` under `--dir`, where one user runs everything.
@@ -88,6 +90,7 @@ impl Builder<'_> {
         let user = table.get(|p| &p.user);
         let uid = table.get(|p| &p.uid);
         let ladder = table.last_list(|p| p.ladder.as_ref());
+        let is_ladder_written = ladder.is_some();
         let ladder = ladder.map_or(Ok(Policy::persona_ladder()), |list| self.ladder(&list, header, None, Some(id)))?;
         let install_paths = table.get(|p| &p.install_paths);
         let settings_files = table.get(|p| &p.settings_files);
@@ -105,6 +108,7 @@ impl Builder<'_> {
             exit_zero: ExitZero::Operator,
             ladder,
             budget: budget(inputs, Policy::PERSONA_BUDGET, |file| file.personas.get(name).map(|p| &p.budget))?,
+            written: WrittenKeys { ladder: is_ladder_written, ..WrittenKeys::default() },
         })
     }
 
@@ -144,6 +148,10 @@ impl Builder<'_> {
         let uid = table.get(|s| &s.uid);
         let ladder = table.last_list(|s| s.ladder.as_ref());
         let exit0 = table.get(|s| &s.exit0);
+        let probe = inputs.table(|file| file.subjects.get(name)?.probe.as_ref());
+        let grace = probe.get(|p| &p.grace).or(table.get(|s| &s.grace));
+        let grace = grace.map(|at| duration(Some(at), Duration::ZERO, GRACE_RANGE)).transpose()?;
+        let written = WrittenKeys { exit0: exit0.is_some(), ladder: ladder.is_some(), grace };
 
         let default_user = default.kind.persona().map(|persona| users::of_agent(persona.as_str()));
         let data = k3s::data_dir(inputs, name)?;
@@ -157,6 +165,7 @@ impl Builder<'_> {
             },
             ladder: ladder.map_or(Ok(default.ladder), |list| self.ladder(&list, header, data.as_deref(), None))?,
             budget: budget(inputs, default.budget, |file| file.subjects.get(name).map(|s| &s.budget))?,
+            written,
             ..default
         })
     }
@@ -303,6 +312,7 @@ pub(super) fn plain_unit() -> SubjectPolicy {
         exit_zero: ExitZero::Operator,
         ladder: by_quorum([Restart, ResetFailed, ResetFailed, ResetFailed, Page]),
         budget: Policy::PERSONA_BUDGET,
+        written: WrittenKeys::default(),
     }
 }
 

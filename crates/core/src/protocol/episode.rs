@@ -11,7 +11,7 @@
 //! | Challenged | the subject's answer, losing the votes, or the challenge's deadline |
 //! | Certified | the repair's start receipt (INTENT), losing the votes, or `act_timeout` + cool-down |
 //! | AwaitingApproval | the operator, the fault clearing, or `approval` |
-//! | Acting | the new process, or `act_timeout` |
+//! | Acting | the new process, or `act_timeout`; while systemd's job runs, its end or an hour |
 //! | Settling | a crash, an early quorum of verdicts (BROKEN only), or the class's `settle` |
 //! | Unconfirmed | a crash, q verdicts, or `unconfirmed_max` |
 //! | Reconciling | systemd's job ending or, for a start job, `act_timeout` (other repairs never wait longer than that) |
@@ -115,7 +115,7 @@ pub struct Challenged {
     pub class: FaultClass,
     /// The nonce that the answer must echo.
     pub nonce: Nonce,
-    /// The main process of the subject's unit.
+    /// The `MainPID` of the subject's unit. Only a HANG needs a main process.
     pub pid: u32,
     /// The deadline for the answer to the challenge. Once `silent` is set, it is the deadline for reading the process's
     /// CPU use again, to check for CPU starvation.

@@ -82,6 +82,21 @@ pub struct DefaultLimits {
     pub node_per_day: bool,
 }
 
+/// Which of a subject's keys the operator wrote. A written key wins over a cautious default. The policy digest does not
+/// cover this.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WrittenKeys {
+    pub exit0: bool,
+    pub ladder: bool,
+    /// The `grace` of the subject's probe, or of k3s.
+    pub grace: Option<Duration>,
+}
+
+impl WrittenKeys {
+    /// For a policy that is built in code, where every value is deliberate.
+    pub const ALL: Self = Self { exit0: true, ladder: true, grace: Some(Duration::ZERO) };
+}
+
 /// One subject, as configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubjectPolicy {
@@ -97,6 +112,7 @@ pub struct SubjectPolicy {
     /// The repair steps, in order of escalation.
     pub ladder: Vec<RungPolicy>,
     pub budget: BudgetPolicy,
+    pub written: WrittenKeys,
 }
 
 impl SubjectPolicy {
@@ -259,6 +275,12 @@ impl Timing {
         timing.hang.settle = S(1);
         timing
     }
+}
+
+/// How long a subject may go without working before it is paged (rule L5 in docs/protocol.md). A first page never takes
+/// longer than a repeat.
+pub fn page_after(timing: &Timing) -> Duration {
+    timing.page_interval.min(Duration::from_mins(5))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

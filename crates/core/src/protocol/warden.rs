@@ -15,6 +15,7 @@
 //!
 //! This file handles unit changes and resume from suspend; [`orders`] handles operator commands. [`runbooks`] and
 //! [`retries`] handle the faults that no ladder step fixes, and [`downtime`] follows each fault to its end.
+//! [`restraints`] holds back repairs that would do harm, and [`deadline`] pages every subject that is not shown to work.
 //!
 //! When in doubt, the warden takes no action, states the reason and pages (S10).
 
@@ -24,7 +25,9 @@ mod api;
 mod budgets;
 pub mod causes;
 mod challenge;
+mod deadline;
 mod downtime;
+pub mod explanation;
 mod exploration;
 mod futility;
 pub mod gate;
@@ -38,6 +41,7 @@ mod publication;
 mod quorum;
 mod records;
 mod refusal;
+mod restraints;
 mod retries;
 mod rollback;
 mod runbooks;
@@ -111,6 +115,9 @@ pub struct Warden<C: StatementCodec> {
     subjects: BTreeMap<SubjectName, Subject>,
     /// One entry for each subject.
     downtimes: BTreeMap<SubjectName, downtime::Downtime>,
+    /// One entry for each subject.
+    circumstances: BTreeMap<SubjectName, restraints::Circumstances>,
+    deadlines: deadline::Deadlines,
     retries: BTreeMap<SubjectName, retries::Retries>,
     node: Ledger,
     agents: BTreeMap<PersonaId, Agent>,
@@ -175,6 +182,8 @@ impl<C: StatementCodec> Warden<C> {
             places: 0,
             subjects: BTreeMap::new(),
             downtimes: BTreeMap::new(),
+            circumstances: policy.subjects.keys().map(|name| (name.clone(), Default::default())).collect(),
+            deadlines: deadline::Deadlines::default(),
             retries: BTreeMap::new(),
             default_limits: Arc::default(),
             node: Ledger::full(&node_budget(&policy), accumulated),
@@ -254,6 +263,7 @@ impl<C: StatementCodec> Warden<C> {
         match input {
             WardenInput::Synced(head) => self.synced(head),
             WardenInput::UnitChanged { subject, state } => self.unit_changed(&subject, state),
+            WardenInput::UnitContextRead { subject, context } => self.set_context(&subject, context),
             WardenInput::NonceWanted { peer, reply } => self.issue_nonce(&peer, reply),
             WardenInput::SessionWanted { peer, request, reply } => self.open_session(&peer, &request, reply),
             WardenInput::Submitted(envelope) => self.handle_statement(&envelope),
@@ -308,6 +318,8 @@ impl<C: StatementCodec> Warden<C> {
         self.credit_active_time();
         self.reset_ladders_after_good_ticks();
         self.track_downtimes();
+        self.track_starts();
+        self.track_deadlines();
         self.extend_approvals();
         self.detect_disputes();
         self.extend_wait_for_slot();

@@ -19,8 +19,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 pub(super) const SHUTDOWN: &str = "shutdown.target";
 
 /// The most units whose D-Bus signals are subscribed to one by one. With more, a single subscription covers all units.
-/// Each unit would take three match rules, and dbus-daemon allows only 512 by default.
-pub(super) const MAX_FOLLOWED: usize = 128;
+/// Each unit would take two match rules, and dbus-daemon allows only 512 by default.
+pub(super) const MAX_FOLLOWED: usize = 200;
 
 const SOCKET: &str = "/run/dbus/system_bus_socket";
 
@@ -71,15 +71,13 @@ pub(super) async fn own_name(connection: &Connection, path: &str) -> Result<Stri
 pub(super) async fn follow_unit(bus: &DBusProxy<'_>, path: &str, unit: &str) -> Result<(), Lost> {
     let changed = signals().sender(SYSTEMD).path(path).member("PropertiesChanged");
     bus.add_match_rule(changed.build()?).await?;
-    for member in ["JobNew", "JobRemoved"] {
-        bus.add_match_rule(signals().sender(SYSTEMD).member(member).arg(2, unit).build()?).await?;
-    }
+    bus.add_match_rule(end_of(unit)?).await?;
     Ok(())
 }
 
-/// Subscribes to the D-Bus signals of all units. Used when more than [`MAX_FOLLOWED`] units are configured.
+/// Subscribes to the D-Bus signals of all units. Used when more than [`MAX_FOLLOWED`] units are followed.
 pub(super) async fn follow_all_units(bus: &DBusProxy<'_>) -> Result<(), Lost> {
-    for member in ["PropertiesChanged", "JobNew", "JobRemoved"] {
+    for member in ["PropertiesChanged", "JobRemoved"] {
         bus.add_match_rule(signals().sender(SYSTEMD).member(member).build()?).await?;
     }
     Ok(())
@@ -145,11 +143,12 @@ pub async fn search_path(unit: &str) -> Result<Option<String>, Lost> {
     Ok(variables.iter().rev().find_map(|variable| variable.strip_prefix("PATH=")).map(str::to_owned))
 }
 
-/// Reads all of a unit's Unit and Service properties.
+/// Reads all of a unit's Unit properties, and its Service properties if it is a service.
 pub(super) async fn properties(connection: Connection, path: String) -> Result<Facts, Lost> {
     let unit = of_unit(&connection, path.clone()).await?;
     let of = |interface: &'static str| async { Ok::<_, Lost>(unit.get_all(interface.try_into()?).await?) };
-    let (of_unit, of_service) = tokio::join!(of(UNIT), of(SERVICE));
+    let of_service = async { if path.ends_with("_2eservice") { of(SERVICE).await } else { Ok(Default::default()) } };
+    let (of_unit, of_service) = tokio::join!(of(UNIT), of_service);
     let mut facts = Facts::default();
     for (name, value) in of_unit?.iter().chain(&of_service?) {
         facts.set(name, value);

@@ -2,9 +2,9 @@
 //!
 //! * A run is one start of the unit, identified by the boot ID and `InvocationID`. A unit that never ran has no
 //!   invocation ID.
-//! * A unit counts as stopped on request if it left `active` *before* its main process exited. In a crash the order is
+//! * A unit looks stopped on request if it left `active` *before* its main process exited. In a crash the order is
 //!   reversed. After a kill by systemd's watchdog or the OOM killer, the unit also leaves `active` first, but that
-//!   counts as a crash. systemd keeps both timestamps, so a warden that starts later reaches the same result.
+//!   counts as a crash. [`super::graph`] corrects the result, if D-Bus signals or other units show more.
 //! * A stop that timed out leaves the unit failed with result `timeout`. It still counts as a stop.
 //! * An inactive unit with a failure result also counts as stopped: the stop came while it waited for its automatic
 //!   restart.
@@ -22,6 +22,11 @@
 //! * With `RestartMode=direct` a unit does not pass through `inactive`. `InactiveExitTimestamp` stays that of the first run, and
 //!   the start job of a run that crashed stays installed. That job is not an operator's request.
 
+mod history;
+
+pub(super) use history::Phase;
+
+use super::links::Links;
 use super::wrapper::Definition;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,6 +47,7 @@ pub(super) const SETTLES: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Facts {
     pub(super) definition: Definition,
+    pub(super) links: Links,
     load_state: String,
     active_state: String,
     sub_state: String,
@@ -67,6 +73,11 @@ pub(super) struct Facts {
     restart_sec_next: Option<u64>,
     restart_steps: u32,
     restart_mode: String,
+    service_type: String,
+    remain_after_exit: bool,
+    start_limit: Option<u64>,
+    /// The exit statuses and the signals in `RestartPreventExitStatus=`.
+    prevent_restart: [Vec<i32>; 2],
     /// The ID of the unit's pending job, if the job is known to be a start job.
     start_job: Option<u32>,
     /// Whether the unit's `SubState` or job changed after the last full read. If so, properties for which systemd sends
@@ -158,7 +169,18 @@ impl Facts {
             value => value,
         };
         match name {
-            "ExecStart" | "Type" => self.definition.set(name, value),
+            "ExecStart" => self.definition.set(name, value),
+            "Type" => {
+                self.definition.set(name, value);
+                text(&mut self.service_type, value);
+            }
+            "RemainAfterExit" => self.remain_after_exit = matches!(value, Variant::Bool(true)),
+            "TimeoutStartUSec" => self.start_limit = some_number(value).filter(|limit| *limit != u64::MAX),
+            "RestartPreventExitStatus" => {
+                if let Variant::Structure(lists) = value {
+                    self.prevent_restart = [0, 1].map(|index| signed_list(lists.fields().get(index)));
+                }
+            }
             "LoadState" => text(&mut self.load_state, value),
             "ActiveState" => text(&mut self.active_state, value),
             "SubState" => text(&mut self.sub_state, value),
@@ -201,7 +223,7 @@ impl Facts {
             "NRestarts" => small(&mut self.restarts, value),
             "ExecMainCode" => signed(&mut self.main_code, value),
             "ExecMainStatus" => signed(&mut self.main_status, value),
-            _ => {}
+            _ => self.links.set(name, value),
         }
     }
 
@@ -299,12 +321,10 @@ impl Facts {
         })
     }
 
-    fn last_exit(&self) -> LastExit {
+    pub(super) fn last_exit(&self) -> LastExit {
         match self.result.as_str() {
             "start-limit-hit" => LastExit::StartLimit,
-            // `ExecCondition=` refused the start.
-            "exec-condition" => LastExit::Dependency,
-            _ if self.is_down() && self.condition_at != 0 && !self.condition_result => LastExit::Dependency,
+            _ if self.condition_failed() => LastExit::Dependency,
             "success" if self.main_code == 0 => LastExit::None,
             "success" => LastExit::Code(0),
             _ if self.main_code == CLD_EXITED => LastExit::Code(self.main_status),
@@ -362,6 +382,11 @@ fn signed(place: &mut i32, value: &Variant<'_>) {
     if let Variant::I32(number) = value {
         *place = *number;
     }
+}
+
+fn signed_list(value: Option<&Variant<'_>>) -> Vec<i32> {
+    let Some(Variant::Array(items)) = value else { return Vec::new() };
+    items.iter().filter_map(|item| if let Variant::I32(number) = item { Some(*number) } else { None }).collect()
 }
 
 #[cfg(test)]

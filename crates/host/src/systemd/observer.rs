@@ -1,7 +1,7 @@
 //! Tracks the configured units over one D-Bus connection.
 //!
-//! * Units are read once, then followed by `PropertiesChanged`, `JobNew` and `JobRemoved`. After a reload or a change
-//!   of unit files, all are read again.
+//! * Units are read once, then followed by `PropertiesChanged` and `JobRemoved`. So are the units that they depend on
+//!   ([`related`]). After a reload or a change of unit files, all are read again.
 //! * Only two kinds of unit are polled: frozen units (systemd before 256 does not signal a thaw), and persona units
 //!   that do not run the wrapper.
 //! * A signal counts only if systemd sent it ([`super::filter`], [`signals`]).
@@ -10,16 +10,19 @@
 //! * Every unit's state is unknown while D-Bus or systemd is unreachable, and while systemd reloads.
 
 mod ask;
+mod related;
 mod signals;
 
 use super::bus;
 use super::bus::Lost;
 use super::facts::{Clocks, Facts, Memory};
+use super::graph::Graph;
 use super::proxy::ManagerProxy;
 use super::watched::{Wanted, Watched};
 use crate::clock;
-use crate::systemd::BackendEvent;
+use crate::systemd::{AllDetails, BackendEvent};
 pub use ask::{Ask, Job, Order};
+use related::Subscriptions;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::num::NonZeroUsize;
@@ -49,8 +52,12 @@ pub struct Live {
     pub states: watch::Receiver<BTreeMap<SubjectName, Option<UnitState>>>,
 }
 
-/// The observer's [`Memory`] of each unit, which survives a reconnect.
-pub(super) type Memories = BTreeMap<SubjectName, Memory>;
+/// What the observer has learnt from D-Bus signals. It survives a reconnect.
+#[derive(Default)]
+pub(super) struct Memories {
+    units: BTreeMap<SubjectName, Memory>,
+    graph: Graph,
+}
 
 pub(super) struct Observer {
     connection: Connection,
@@ -61,6 +68,9 @@ pub(super) struct Observer {
     owner: String,
     boot: BootId,
     units: BTreeMap<String, Watched>,
+    graph: Graph,
+    subscriptions: Subscriptions,
+    details: AllDetails,
     /// The systemd units that run repair steps, by D-Bus object path. Each value holds the step's subject and whether
     /// the step is running.
     rungs: BTreeMap<String, (SubjectName, bool)>,
@@ -83,6 +93,7 @@ impl Observer {
         memories: &Memories,
         asks: mpsc::Sender<Ask>,
         events: mpsc::Sender<BackendEvent>,
+        details: AllDetails,
     ) -> Result<(Self, Live), Lost> {
         let systemd = Arc::new(OnceLock::new());
         let connection = bus::connect(Arc::clone(&systemd)).await?;
@@ -93,6 +104,9 @@ impl Observer {
             owner: String::new(),
             boot: clock::boot_id()?,
             units: BTreeMap::new(),
+            graph: memories.graph.clone(),
+            subscriptions: Subscriptions::new(calls.clone()),
+            details,
             rungs: BTreeMap::new(),
             reloading: false,
             polled_at: clock::monotonic(),
@@ -114,26 +128,19 @@ impl Observer {
         let manager = observer.manager.clone();
         manager.subscribe().await?;
 
-        let one_by_one = wanted.iter().map(|wanted| 1 + wanted.rungs.len()).sum::<usize>() <= bus::MAX_FOLLOWED;
-        if !one_by_one {
-            bus::follow_all_units(&calls).await?;
-        }
         for wanted in wanted {
             let path = manager.load_unit(&wanted.unit).await?.to_string();
             let named = Wanted { unit: bus::own_name(&connection, &path).await?, ..wanted.clone() };
-            if one_by_one {
-                bus::follow_unit(&calls, &path, &named.unit).await?;
-            }
+            observer.subscriptions.follow(&path, &named.unit).await?;
 
             let initial = Memory { stopped: wanted.stopped, ..Memory::default() };
-            let memory = memories.get(&wanted.subject).copied().unwrap_or(initial);
+            let memory = memories.units.get(&wanted.subject).copied().unwrap_or(initial);
+            observer.graph.watch(&named.unit, &wanted.subject, wanted.ending.as_ref());
             observer.units.insert(path, Watched::new(&named, memory));
 
             for rung in &wanted.rungs {
                 let path = bus::object_of(rung);
-                if one_by_one {
-                    bus::follow_unit(&calls, &path, rung).await?;
-                }
+                observer.subscriptions.follow(&path, rung).await?;
                 observer.rungs.insert(path, (wanted.subject.clone(), false));
             }
         }
@@ -171,10 +178,8 @@ impl Observer {
     }
 
     pub(super) fn memories(&self) -> Memories {
-        self.units
-            .values()
-            .map(|watched| (watched.subject.clone(), Memory { rung_runs: false, ..watched.memory }))
-            .collect()
+        let memory = |watched: &Watched| (watched.subject.clone(), Memory { rung_runs: false, ..watched.memory });
+        Memories { units: self.units.values().map(memory).collect(), graph: self.graph.clone() }
     }
 
     async fn send_events(&mut self) -> Result<(), Lost> {
@@ -222,10 +227,16 @@ impl Observer {
     /// Replaces a unit's cached properties with `facts`, just read from systemd. Nothing newer is lost, because the
     /// D-Bus signals applied so far all predate this read.
     fn know(&mut self, path: &str, facts: Facts) {
+        self.store(path, facts);
+        self.graph.guess_endings(clocks());
+        self.form_all();
+    }
+
+    fn store(&mut self, path: &str, facts: Facts) {
         if let Some(watched) = self.units.get_mut(path) {
+            self.graph.set(&watched.unit, facts.clone());
             watched.facts = facts;
         }
-        self.form(path);
     }
 
     async fn fetch_all(&mut self) -> Result<(), Lost> {
@@ -238,22 +249,23 @@ impl Observer {
             // Await the reply directly instead of through `attend`. That method handles D-Bus signals while it waits,
             // and a signal can trigger another `fetch_all`, which could recurse forever.
             let facts = bus::properties(connection, path.to_owned()).await?;
-            if let Some(watched) = self.units.get_mut(path) {
-                watched.facts = facts;
-            }
+            self.store(path, facts);
         }
+        self.fetch_related().await?;
+        self.graph.guess_endings(clocks());
+
         if !self.rungs.is_empty() {
             let busy = bus::busy_units(&self.manager, &UNIT_PATTERNS).await?;
             self.rungs.iter_mut().for_each(|(path, (_, runs))| *runs = busy.contains(path));
         }
-        paths.iter().for_each(|path| self.form(path));
+        self.form_all();
         Ok(())
     }
 
     /// A unit with `Restart=` that goes down gets a short time for systemd to restart it. No D-Bus signal marks the end
     /// of that time, so a timer must recompute the state. Returns the shortest time left, and that unit's object path.
     fn settles(&self) -> Option<(Duration, String)> {
-        let clocks = Clocks { boot: clock::now(), monotonic: clock::monotonic() };
+        let clocks = clocks();
         let open = self.units.iter().filter_map(|(path, watched)| Some((watched.settles_in(clocks)?, path)));
         open.min().map(|(left, path)| (left + Duration::from_millis(1), path.clone()))
     }
@@ -283,20 +295,33 @@ impl Observer {
         Ok(())
     }
 
+    /// Recomputes every state, because one unit's change can explain or restrain another.
+    fn form_all(&mut self) {
+        let paths: Vec<_> = self.units.keys().cloned().collect();
+        paths.iter().for_each(|path| self.form(path));
+    }
+
     /// Recomputes a unit's state, and queues an event if it changed.
     fn form(&mut self, path: &str) {
-        let clocks = Clocks { boot: clock::now(), monotonic: clock::monotonic() };
+        let clocks = clocks();
         let Some(watched) = self.units.get_mut(path) else { return };
         watched.memory.rung_runs = self.rungs.values().any(|(whose, runs)| *runs && *whose == watched.subject);
-        if watched.form(self.boot, clocks, self.reloading) {
+        if watched.form(&self.graph, self.boot, clocks, self.reloading) {
             let subject = watched.subject.clone();
             let state = watched.state();
+            self.details.send_modify(|details| {
+                details.insert(subject.clone(), watched.details.clone());
+            });
             self.states.send_modify(|states| {
                 states.insert(subject.clone(), state);
             });
             self.news.push(BackendEvent::Unit(subject, state));
         }
     }
+}
+
+fn clocks() -> Clocks {
+    Clocks { boot: clock::now(), monotonic: clock::monotonic() }
 }
 
 /// Takes a delay and a unit's D-Bus object path, and returns the path after the delay. Sleeps forever if given `None`.

@@ -6,11 +6,11 @@
 //!   is remembered for that run.
 
 use super::facts::{Clocks, Facts, Memory};
+use super::graph::{Ending, Graph, JobEnd, Reading};
 use super::wrapper::WrapperCheck;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_policy::action::RungPolicy;
-use zeta_bft_policy::evidence::{Activity, UnitState};
+use zeta_bft_policy::evidence::{Activity, ExitZero, UnitContext, UnitState};
 use zeta_bft_policy::steps;
 use zeta_bft_policy::types::{BootId, InvocationId, SubjectName, Timestamp};
 
@@ -24,9 +24,11 @@ pub(super) struct Watched {
     pub(super) memory: Memory,
     /// Whether the last reported state is provisional, because systemd might still restart the unit.
     settling: bool,
-    /// Pending jobs by ID, each with the unit's invocation ID at the time the job was queued.
-    jobs: BTreeMap<u32, InvocationId>,
+    /// When the last reported state expires for another reason.
+    expires_at: Option<Timestamp>,
     reported: Option<Option<UnitState>>,
+    pub(super) details: Details,
+    expected: Expectations,
     wrapper: Option<WrapperCheck>,
 }
 
@@ -41,8 +43,10 @@ impl Watched {
             signals: 0,
             memory,
             settling: false,
-            jobs: BTreeMap::new(),
+            expires_at: None,
             reported: None,
+            details: Details::default(),
+            expected: wanted.expected,
             wrapper: wanted.is_persona.then(|| WrapperCheck::new(wanted.subject.as_str())),
         }
     }
@@ -52,22 +56,33 @@ impl Watched {
         self.reported.flatten()
     }
 
-    /// Recomputes the state, which is unknown while systemd reloads. Returns whether it changed.
-    pub(super) fn form(&mut self, boot: BootId, clocks: Clocks, reloading: bool) -> bool {
+    /// Recomputes the state, which is unknown while systemd reloads. Returns whether it or its details changed.
+    pub(super) fn form(&mut self, graph: &Graph, boot: BootId, clocks: Clocks, reloading: bool) -> bool {
         self.settling = !reloading && self.facts.settles_in(clocks).is_some();
-        let state = if reloading { None } else { self.facts.state(self.memory, boot, clocks) };
-        let state = match &mut self.wrapper {
-            Some(check) => state.map(|state| check.apply(state, &self.facts.definition, clocks.boot)),
-            None => state,
-        };
+        let own = if reloading { None } else { self.facts.state(self.memory, boot, clocks) };
+        let is_stop_saved = self.memory.stopped == Some(self.facts.invocation());
+        let reading = own.map(|state| graph.judge(&self.unit, state, is_stop_saved, self.expected, clocks));
+        self.expires_at = reading.as_ref().and_then(|reading| reading.expires_at);
+
+        let mut has_new_details = false;
+        let state = reading.map(|Reading { state, context, .. }| {
+            let details = Details { context, ending: graph.ending(&self.unit).cloned() };
+            has_new_details = std::mem::replace(&mut self.details, details) != self.details;
+            match &mut self.wrapper {
+                Some(check) => check.apply(state, &self.facts.definition, clocks.boot),
+                None => state,
+            }
+        });
+
         let same = self.reported.is_some_and(|reported| alike(reported, state));
         self.reported = Some(state);
-        !same
+        !same || has_new_details
     }
 
     /// The time until the state must be recomputed even if no D-Bus signal arrives.
     pub(super) fn settles_in(&self, clocks: Clocks) -> Option<Duration> {
-        self.settling.then(|| self.facts.settles_in(clocks).unwrap_or_default())
+        let settles_in = self.settling.then(|| self.facts.settles_in(clocks).unwrap_or_default());
+        settles_in.or(self.expires_at.map(|at| at.saturating_since(clocks.boot)))
     }
 
     /// Whether the unit must be polled, because its state can change without a D-Bus signal. There are two such
@@ -77,27 +92,34 @@ impl Watched {
         self.facts.is_frozen() || (running && self.wrapper.as_ref().is_some_and(WrapperCheck::saw_other_process))
     }
 
-    pub(super) fn job_began(&mut self, id: u32) {
-        self.jobs.insert(id, self.facts.invocation());
+    /// Remembers what the last job did to the unit's current run.
+    pub(super) fn job_ended(&mut self, end: JobEnd) {
+        let run = Some(self.facts.invocation());
+        self.memory.stopped = run.filter(|_| end == JobEnd::Stopped);
+        self.memory.dependency = run.filter(|_| end == JobEnd::Blocked);
     }
+}
 
-    /// Records the result of a systemd job, and returns whether the unit's state must be recomputed. Only a job that
-    /// leaves the unit down with the same invocation ID matters. Then "done" means that a failed unit was stopped, and
-    /// "dependency" that a dependency blocked its start.
-    pub(super) fn job_ended(&mut self, id: u32, result: &str) -> bool {
-        let run = self.facts.invocation();
-        let same_run = self.jobs.remove(&id).is_none_or(|before| before == run);
-        if !self.facts.is_down() || !same_run {
-            return false;
-        }
-        match result {
-            // The unit is still down, so `done` means that it was stopped, and `dependency` that a failed dependency
-            // blocked its start. Remember only whichever happened last.
-            "done" => (self.memory.stopped, self.memory.dependency) = (Some(run), None),
-            "dependency" => (self.memory.stopped, self.memory.dependency) = (None, Some(run)),
-            _ => {}
-        }
-        true
+/// What is known of a unit besides its state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Details {
+    pub context: UnitContext,
+    /// Set while the unit is down, if it has run or was kept from starting.
+    pub ending: Option<Ending>,
+}
+
+/// What the configuration expects of a unit.
+#[derive(Clone, Copy, Debug)]
+pub struct Expectations {
+    /// The value of `exit0`, if the operator wrote it.
+    pub exit_zero: Option<ExitZero>,
+    /// How long a timer's job without a time limit counts as working while it runs.
+    pub job_patience: Duration,
+}
+
+impl Default for Expectations {
+    fn default() -> Self {
+        Self { exit_zero: None, job_patience: Duration::from_mins(5) }
     }
 }
 
@@ -136,6 +158,9 @@ pub struct Wanted {
     pub(super) is_persona: bool,
     /// The failed invocation that the operator is known to have stopped before the watch began.
     pub stopped: Option<InvocationId>,
+    /// How the unit's last run ended, if that was seen before the watch began.
+    pub ending: Option<Ending>,
+    pub expected: Expectations,
 }
 
 impl Wanted {
@@ -147,7 +172,16 @@ impl Wanted {
     ) -> Self {
         let steps = ladder.enumerate().filter(|(_, step)| steps::has_unit(&step.action));
         let rungs = steps.map(|(number, step)| steps::unit_for(subject, number, &step.action)).collect();
-        Self { subject: subject.clone(), unit: unit.to_owned(), rungs, is_persona, stopped: None }
+        let expected = Expectations::default();
+        Self {
+            subject: subject.clone(),
+            unit: unit.to_owned(),
+            rungs,
+            is_persona,
+            stopped: None,
+            ending: None,
+            expected,
+        }
     }
 }
 
@@ -188,13 +222,13 @@ mod tests {
     fn a_failed_units_state_is_recomputed_even_if_the_wait_for_its_restart_has_already_ended() {
         let end = 1_000_000 + u64::try_from(SETTLES.as_micros()).unwrap();
         let mut watched = failed(1_000_000);
-        assert!(watched.form(BOOT, at(end - 1), false));
+        assert!(watched.form(&Graph::default(), BOOT, at(end - 1), false));
         assert_eq!(watched.state().unwrap().activity, Activity::Deactivating);
         assert_eq!(watched.settles_in(at(end - 1)), Some(Duration::from_micros(1)));
         // A unit that has just failed counts as deactivating until `end`, in case systemd restarts it. If `end` has
         // passed before the observer sets its timer, the delay must be zero, so that the state is still recomputed.
         assert_eq!(watched.settles_in(at(end + 5)), Some(Duration::ZERO));
-        assert!(watched.form(BOOT, at(end + 5), false));
+        assert!(watched.form(&Graph::default(), BOOT, at(end + 5), false));
         assert_eq!(watched.state().unwrap().activity, Activity::Failed);
         assert_eq!(watched.settles_in(at(end + 5)), None);
     }
@@ -202,27 +236,9 @@ mod tests {
     #[test]
     fn a_unit_is_unknown_and_has_no_timer_while_systemd_reloads() {
         let mut watched = failed(1_000_000);
-        watched.form(BOOT, at(1_000_001), false);
-        assert!(watched.form(BOOT, at(1_000_002), true));
+        watched.form(&Graph::default(), BOOT, at(1_000_001), false);
+        assert!(watched.form(&Graph::default(), BOOT, at(1_000_002), true));
         assert_eq!((watched.state(), watched.settles_in(at(1_000_002))), (None, None));
-        assert!(!watched.form(BOOT, at(1_000_003), true), "the state has not changed");
-    }
-
-    #[test]
-    fn a_finished_job_counts_as_a_stop_only_if_the_failed_unit_kept_its_invocation_id() {
-        let mut watched = failed(1_000_000);
-        watched.job_began(7);
-        assert!(watched.job_ended(7, "canceled"));
-        assert_eq!(watched.memory.stopped, None);
-        watched.job_began(8);
-        assert!(watched.job_ended(8, "done"));
-        assert_eq!(watched.memory.stopped, Some(InvocationId([2; 16])));
-        // The unit gets a new invocation ID while the job runs, so the job must not count as a stop.
-        let mut watched = failed(1_000_000);
-        watched.facts.set("InvocationID", &Variant::from(vec![1u8; 16]));
-        watched.job_began(9);
-        watched.facts.set("InvocationID", &Variant::from(vec![2u8; 16]));
-        assert!(!watched.job_ended(9, "done"));
-        assert_eq!(watched.memory.stopped, None);
+        assert!(!watched.form(&Graph::default(), BOOT, at(1_000_003), true), "the state has not changed");
     }
 }

@@ -66,7 +66,7 @@ pub struct UnitState {
     pub enablement: Enablement,
     /// A systemd job is queued or running for the unit.
     pub job_pending: bool,
-    /// A stop was requested through systemd.
+    /// The operator stopped the unit, or has otherwise shown that it is meant to be down.
     pub stop_requested: bool,
     /// The operator froze the unit (cgroup freezer).
     pub frozen: bool,
@@ -109,7 +109,8 @@ pub enum UnitReading {
     Running,
     /// systemd reports that the unit is down.
     Crashed(Reason),
-    /// The unit must be left alone: it is stopped, disabled, masked, frozen or missing, or a dependency failed.
+    /// The unit must be left alone: it is stopped, disabled, masked, frozen or missing, it ended without a failure, or
+    /// a dependency failed.
     Operator(Reason),
     /// The unit is changing state, so the agent abstains.
     Unknown(Reason),
@@ -179,6 +180,20 @@ pub fn classify_unit(state: &UnitState, exit_zero: ExitZero, now: Timestamp) -> 
             _ => Crashed(ended),
         },
     }
+}
+
+/// Like [`classify_unit`], but the reason is `Stopped` only if the stop was requested. Any other unit that is down
+/// without a failure is still left alone, with the reason `Exited`.
+pub fn read_unit(state: &UnitState, exit_zero: ExitZero, now: Timestamp) -> UnitReading {
+    match classify_unit(state, exit_zero, now) {
+        UnitReading::Operator(Reason::Stopped) if !state.stop_requested => UnitReading::Operator(Reason::Exited),
+        reading => reading,
+    }
+}
+
+/// Whether a result of [`read_unit`] is evidence that the operator wants the unit left as it is.
+pub const fn is_intended(reading: UnitReading) -> bool {
+    matches!(reading, UnitReading::Operator(Reason::Stopped | Reason::Disabled | Reason::Masked | Reason::FrozenUnit))
 }
 
 /// Whether a unit's process runs but has not finished starting, and the operator has not intervened.

@@ -7,6 +7,9 @@
 //! * A hung process is killed first, because a normal stop would use the whole stop timeout. The executor then waits
 //!   for systemd to notice the exit, to avoid restarting a unit that systemd also restarts. The executor restarts the
 //!   unit only if [`classify_unit`] now reports a crash.
+//! * A unit is not restarted if that would start a unit that the operator stopped, or stop a running one.
+//! * A restart that outlasts [`JOB_LIMIT`] has not failed: the warden judges it when the job ends. k3s is the exception,
+//!   because its ladder has steps for a start that hangs.
 //! * If another job cancels our restart before a new process starts, the repair does not count as failed.
 //! * An expired request is not started. A request that has started is finished, even if it expires midway.
 //! * A k3s that is stuck starting is killed before its restart. Only the main process is killed, because the containers
@@ -236,13 +239,20 @@ impl Execution<'_> {
         let unit = self.subject.unit.as_str();
         if hangs {
             self.check().await?;
+            if let Some(why) = self.executor.systemd.details(&self.request.subject).context.side_effect() {
+                return Err(BackendError::Untouched(format!("{unit} is not restarted: {why}")));
+            }
             if !self.kill().await? {
                 return Ok(());
             }
         }
         let killed = self.begun;
         let job = self.order(if reset { Job::ResetAndRestart } else { Job::Restart }).await?;
-        let result = self.done(job, JOB_LIMIT, || format!("restart of {unit}")).await;
+        let what = || format!("restart of {unit}");
+        let result = match self.subject.kind {
+            Kind::K3s => self.done(job, JOB_LIMIT, what).await,
+            _ => self.wait_for_job(job, JOB_LIMIT).await?.map_or(Ok(()), |result| job_result(&result, &what())),
+        };
         if matches!(result, Err(BackendError::Untouched(_))) {
             // The job was cancelled, but it may already have restarted the unit. Check that, because `begun` must say
             // whether this action has changed anything.
@@ -341,13 +351,17 @@ impl Execution<'_> {
 
     /// Waits up to `limit` for a systemd job, and fails unless it succeeds. `what` describes the job in errors.
     async fn done(&self, job: String, limit: Duration, what: impl Fn() -> String) -> Result<(), BackendError> {
+        match self.wait_for_job(job, limit).await? {
+            Some(result) => job_result(&result, &what()),
+            None => Err(BackendError::Refused(format!("{} did not finish within {} s", what(), limit.as_secs()))),
+        }
+    }
+
+    /// The result of a systemd job, or `None` if it still runs after `limit`.
+    async fn wait_for_job(&self, job: String, limit: Duration) -> Result<Option<String>, BackendError> {
         let (answer, ended) = oneshot::channel();
         self.live.asks.send(Ask::Job(job, answer)).await.map_err(|_| gone())?;
-        match tokio::time::timeout(limit, ended).await {
-            Ok(Ok(result)) => job_result(&result, &what()),
-            Ok(Err(_)) => Err(gone()),
-            Err(_) => Err(BackendError::Refused(format!("{} did not finish within {} s", what(), limit.as_secs()))),
-        }
+        tokio::time::timeout(limit, ended).await.ok().transpose().map_err(|_| gone())
     }
 }
 

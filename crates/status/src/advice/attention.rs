@@ -45,8 +45,8 @@ impl Attention {
         let was_aborted = last.is_some_and(|last| last.outcome == Outcome::Aborted.as_str());
         match StateName::from_word(&subject.state) {
             _ if is_paused && subject.deadline_ms.is_some() => Self::IfItLasts,
-            Some(StateName::Held | StateName::AwaitingApproval) => Self::Needed,
-            Some(StateName::Healthy | StateName::Operator | StateName::Frozen) => Self::IfItLasts,
+            Some(StateName::Held | StateName::AwaitingApproval | StateName::Operator) => Self::Needed,
+            Some(StateName::Healthy | StateName::Frozen) => Self::IfItLasts,
             _ if was_aborted || subject.reason.as_deref() == Some(WAITS_FOR_SLOT) => Self::IfItLasts,
             _ => Self::NotYet,
         }

@@ -68,7 +68,12 @@ fn no_quorum(view: &QuorumView, site: &Site) -> Problem {
     let vendors = view.personas.iter().map(|persona| &persona.vendor).collect::<BTreeSet<_>>().len();
     let live = view.vendors_live;
     let threshold = view.threshold;
-    let text = format!("no quorum: {live} of {vendors} vendors can vote, {threshold} must agree; nothing is repaired");
+    let unseen: Vec<_> = view.subjects.iter().filter(|it| it.kind != "agent").map(|it| it.name.as_str()).collect();
+    let text = format!(
+        "no quorum: {live} of {vendors} vendors can vote, {threshold} must agree; nothing is repaired. The health of {} \
+         is unknown",
+        unseen.join(", ")
+    );
     Problem::new(Kind::NoQuorum, Severity::Error, text, bring_back_agents(view, site)).normal_at_start(true)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The first matching rule wins:
 //! 1. The unit's state cannot be read: UNKNOWN.
-//! 2. systemd's state ([`classify_unit`]): a crash is DOWN CRASH; an operator stop or a transition is UNKNOWN.
+//! 2. systemd's state ([`read_unit`]): a crash is DOWN CRASH; an operator stop or a transition is UNKNOWN.
 //! 3. Liveness, if the agent itself is healthy: silence is DOWN HANG; a reply from the wrong process, or none yet, is
 //!    UNKNOWN.
 //! 4. A wrapper's ticks: ENVIRONMENT is reported without a vote; [`Timing::broken_ticks`] failures in a row are DOWN
@@ -18,7 +18,7 @@
 use super::super::crash_loop::CrashLoop;
 use super::super::evidence::{
     Attestation, Evidence, ExitZero, FaultClass, Reason, ServiceReading, TickState, UnitReading, UnitState, Verdict,
-    classify_unit,
+    read_unit,
 };
 use super::super::failure_detector::{HangDetector, Liveness, SelfHealth};
 use super::super::markers::CliReport as _;
@@ -320,7 +320,7 @@ impl Observation {
             return unknown(Reason::CannotSee);
         };
         let hard = |attestation| Attestation { evidence: Evidence::Hard, ..attestation };
-        let reading = classify_unit(&unit, self.exit_zero, now);
+        let reading = read_unit(&unit, self.exit_zero, now);
         if let Some(service) = self.service.as_ref().filter(|_| !matches!(reading, UnitReading::Operator(_))) {
             let Assessment { verdict, class, evidence, reason, observed_at } =
                 service.assess(now, &unit, reading, health, timing);

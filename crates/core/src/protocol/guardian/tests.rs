@@ -12,7 +12,7 @@ mod votes;
 
 use super::super::equivocation::{GuardianStatement, StatementWindow};
 use super::super::evidence::{Activity, Evidence, ExitZero, FaultClass, LastExit, Reason, TickEnd, UnitState, Verdict};
-use super::super::policy::{Mode, SubjectKind, SubjectPolicy, Timing};
+use super::super::policy::{Mode, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
 use super::super::roster::fixture::{self, PERSONAS, cluster, key, node, persona, session_key, subject};
 use super::super::statement::{ActionKind, Choice, Head, Receipt, ReceiptKind, Session, SessionRequest, Vote};
 use super::super::types::{

@@ -25,6 +25,13 @@ use crate::protocol::statement::{ActionCertificate, ActionKind, JournalHead, Out
 use crate::protocol::types::{Digest, Incarnation, SubjectName};
 use std::time::Duration;
 
+impl Subject {
+    /// Whether systemd is still stopping or starting the unit. A k3s that hangs in its start is left to its ladder.
+    pub(super) fn is_in_job(&self) -> bool {
+        self.policy.kind != SubjectKind::K3s && self.unit.is_some_and(|unit| unit.job_pending && !unit.is_running())
+    }
+}
+
 impl<C: StatementCodec> Warden<C> {
     /// Starts a repair: charges the budgets and writes the INTENT record with the votes that authorise it. From now on
     /// the repair counts against the limit on concurrent repairs.
@@ -157,7 +164,7 @@ impl<C: StatementCodec> Warden<C> {
             Some(Refusal::JobPending)
         } else if let UnitReading::Operator(reason) = reading {
             Some(Refusal::by_operator(reason))
-        } else if !as_certified {
+        } else if !as_certified || self.restraint(subject).is_some() {
             Some(Refusal::StateChanged)
         } else {
             None
@@ -235,6 +242,12 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
+    pub(super) fn await_job(&mut self, name: &SubjectName) {
+        if let Some(State::Acting(acting)) = self.subjects.get_mut(name).map(|subject| &mut subject.state) {
+            acting.deadline = self.now + self.policy.timing.act_timeout;
+        }
+    }
+
     /// Handles a repair that missed its deadline. Aborts the repair if the last check of the unit's state never
     /// returned, and otherwise records a failure.
     pub(super) fn time_out(&mut self, name: &SubjectName) {
@@ -242,6 +255,9 @@ impl<C: StatementCodec> Warden<C> {
             State::Acting(acting) if acting.phase == Phase::Rereading => self.abort(name, Refusal::TooLate, "too_late"),
             _ if self.subjects[name].unit.is_none() => {
                 self.close(name, Outcome::Unconfirmed, "no result within act_timeout, and the unit's state is unknown");
+            }
+            _ if self.subjects[name].is_in_job() => {
+                self.close(name, Outcome::Unconfirmed, "systemd has not finished the job");
             }
             _ => self.close(name, Outcome::Failed, "no new process within act_timeout"),
         }
@@ -337,12 +353,18 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Starts waiting for the agents to report whether the repair helped, once its end receipt (OUTCOME) is on disk.
     fn settle(&mut self, name: &SubjectName, attempt: Attempt, class: FaultClass) {
+        if class == FaultClass::Broken {
+            self.count_slow_restart(name);
+        }
         self.follow_incarnation(name);
         self.without_credit.remove(name);
         self.count_retry(name);
         let kind = &self.subjects[name].policy.kind;
         let timing = &self.policy.timing;
-        let settle = timing.settle(class, kind);
+        // A probe's failures do not count during its grace, so nothing can be judged before that ends.
+        let is_probed = class == FaultClass::Broken && *kind == SubjectKind::Unit;
+        let grace = self.subjects[name].policy.written.grace.filter(|_| is_probed);
+        let settle = timing.settle(class, kind) + grace.unwrap_or_default();
         // The repair of a BROKEN persona is confirmed by its next finished tick, which may take up to `tick_limit`.
         let judged_by_tick = class == FaultClass::Broken && matches!(kind, SubjectKind::Wrapper(_));
         let until = self.now + if judged_by_tick { timing.tick_limit + settle } else { settle };

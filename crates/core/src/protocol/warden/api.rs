@@ -6,7 +6,7 @@ use super::permit::ActionPermit;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::cpu::CpuReading;
 use crate::protocol::episode::Attempt;
-use crate::protocol::evidence::UnitState;
+use crate::protocol::evidence::{UnitContext, UnitState};
 use crate::protocol::policy::{DefaultLimits, Policy};
 use crate::protocol::record::{Forgiveness, LedgerEntry, OpenIntent, OperatorOrder, Record};
 use crate::protocol::rejection::Rejection;
@@ -140,6 +140,8 @@ pub enum WardenInput {
         /// `None` if the state cannot be read.
         state: Option<UnitState>,
     },
+    /// The context that goes with the [`Self::UnitChanged`] that follows.
+    UnitContextRead { subject: SubjectName, context: UnitContext },
     /// An agent asks for a nonce to sign in its session request.
     NonceWanted { peer: PeerFacts, reply: ReplyTo },
     /// An agent asks for a session.
@@ -212,7 +214,7 @@ pub enum WardenInput {
 impl WardenInput {
     /// Whether the warden only stores this input, and acts on it with the next one, such as a [`Self::Timer`].
     pub const fn is_only_stored(&self) -> bool {
-        matches!(self, Self::BallotCast { .. } | Self::PageLimitLifted { .. })
+        matches!(self, Self::BallotCast { .. } | Self::PageLimitLifted { .. } | Self::UnitContextRead { .. })
     }
 }
 

@@ -16,12 +16,20 @@ use crate::protocol::codec::StatementCodec;
 use crate::protocol::cpu::CpuReading;
 use crate::protocol::episode::{Challenged, Fruitless};
 use crate::protocol::evidence::{Evidence, FaultClass, UnitReading};
+use crate::protocol::policy::SubjectKind;
 use crate::protocol::rejection::Rejection;
 use crate::protocol::types::{Nonce, SubjectName};
 use std::time::Duration;
 
 /// Page after this many consecutive challenges that the process had no chance to answer.
 const MAX_STARVED_CHALLENGES: u32 = 10;
+
+impl Subject {
+    /// The unit's `MainPID`, which is 0 if it has no main process. A SysV script has none, but its probe can still fail.
+    fn main_pid(&self) -> u32 {
+        self.unit.and_then(|unit| unit.main_pid).unwrap_or_default()
+    }
+}
 
 impl<C: StatementCodec> Warden<C> {
     /// Whether the subject may be challenged now. Its HANG and BROKEN repairs must not be paused, no other challenge
@@ -41,7 +49,7 @@ impl<C: StatementCodec> Warden<C> {
             && !self.is_frozen(subject)
             && self.now >= subject.soft_from
             && Self::may_be_unwell(subject, self.reading(subject))
-            && subject.unit.is_some_and(|unit| unit.main_pid.is_some())
+            && (subject.main_pid() != 0 || subject.policy.kind == SubjectKind::Unit)
             && VOTABLE.iter().filter(|class| class.evidence() == Evidence::Soft).any(|class| {
                 !self.is_already_recorded(subject, *class) && self.tally(subject, *class).is_quorum(&self.roster)
             })
@@ -50,7 +58,7 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn challenge(&mut self, name: &SubjectName, class: FaultClass, detection: Duration) {
         let nonce = self.next_nonce();
         let subject = &self.subjects[name];
-        let Some(pid) = subject.unit.and_then(|unit| unit.main_pid) else { return };
+        let pid = subject.main_pid();
         let wait = self.policy.timing.class(class, &subject.policy.kind).map_or(Duration::ZERO, |t| t.challenge);
         let deadline = self.now + wait;
         if class == FaultClass::Hang {
@@ -213,8 +221,7 @@ impl<C: StatementCodec> Warden<C> {
         reading: Option<UnitReading>,
     ) -> Option<Move> {
         let Challenged { class, nonce, deadline, detection, silent, pid, .. } = challenged;
-        let same_process = subject.unit.is_some_and(|unit| unit.main_pid == Some(*pid));
-        if !Self::may_be_unwell(subject, reading) || !same_process {
+        if !Self::may_be_unwell(subject, reading) || subject.main_pid() != *pid {
             return Some(Move::To(State::Suspect, "unit_changed"));
         }
         if self.is_frozen(subject) {

@@ -2,7 +2,7 @@
 //!
 //! * A subject has *recovered* once a quorum has seen one invocation work for [`RECOVERY`]. Its next fault then gets a
 //!   new ladder. The budget is not refunded (rule S6).
-//! * A subject that has not recovered after [`PAGE_AFTER`] is *overdue*: its page no longer waits for any repair.
+//! * Until it has recovered, its [clock](super::deadline) runs.
 //! * A crash loop counts as down, although the unit runs between crashes.
 
 use super::{PageCause, State, Subject, Warden};
@@ -18,8 +18,7 @@ use std::time::Duration;
 const RECOVERY: Duration = Duration::from_secs(10);
 /// How long a recovery waits for a second probe, whose interval may be an hour.
 const SECOND_PROBE_WAIT: Duration = Duration::from_secs(60);
-const PAGE_AFTER: Duration = Duration::from_secs(300);
-/// Replaces [`PAGE_AFTER`] for a fault that was already under repair when the warden started.
+/// The time to a page, for a fault that was already under repair when the warden started.
 const PAGE_AFTER_RESTART: Duration = Duration::from_secs(60);
 /// How long systemd's own restarts may try to fix a unit before a page.
 const AUTO_RESTART_GRACE: Duration = Duration::from_secs(60);
@@ -89,8 +88,9 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    pub(super) fn lacks_dependency(&self, subject: &Subject) -> bool {
-        self.reading(subject) == Some(UnitReading::Operator(Reason::Dependency))
+    /// Whether the unit is down and left alone, although the operator did not ask for that.
+    pub(super) fn is_left_down(&self, subject: &Subject) -> bool {
+        matches!(self.reading(subject), Some(UnitReading::Operator(Reason::Dependency | Reason::Exited)))
     }
 
     pub(super) fn has_recovered(&self, name: &SubjectName) -> bool {
@@ -109,17 +109,22 @@ impl<C: StatementCodec> Warden<C> {
         since.is_some() || crash_loop.last_restart().is_some_and(|at| self.now < at + AUTO_RESTART_GRACE)
     }
 
-    pub(super) fn is_overdue(&self, name: &SubjectName) -> bool {
-        let Some(downtime) = self.downtimes.get(name) else { return false };
-        let patience = if downtime.predates_warden { PAGE_AFTER_RESTART } else { PAGE_AFTER };
-        downtime.since.is_some_and(|since| self.now >= since + patience)
-            && (downtime.up_since.is_none() || self.is_down(&self.subjects[name]))
+    /// Whether a fault that was under repair before the warden started has lasted long enough for a page.
+    pub(super) fn is_old_fault(&self, name: &SubjectName) -> bool {
+        let downtime = &self.downtimes[name];
+        downtime.predates_warden && downtime.since.is_some_and(|since| self.now >= since + PAGE_AFTER_RESTART)
+    }
+
+    /// Whether a quorum sees the subject work, but has not done so for long enough yet.
+    pub(super) fn is_recovering(&self, subject: &Subject) -> bool {
+        let downtime = &self.downtimes[&subject.name];
+        downtime.since.is_some() && downtime.up_since.is_some() && !self.is_down(subject)
     }
 
     fn is_down(&self, subject: &Subject) -> bool {
         // A planned restart for a certificate is voted on as a fault, although k3s works.
         let is_fault = |verdict: &Attestation| fault_in(verdict).is_some() && verdict.reason != Reason::CertificateEnds;
-        self.quorum_reports(subject, is_fault) || self.is_crash_looping(subject) || self.lacks_dependency(subject)
+        self.quorum_reports(subject, is_fault) || self.is_crash_looping(subject) || self.is_left_down(subject)
     }
 
     /// Whether a quorum sees that the fault which the ladder worked on is gone.
@@ -163,10 +168,7 @@ impl<C: StatementCodec> Warden<C> {
         let run = subject.episode.incarnation;
         let is_up = self.is_up(subject);
         let is_down = self.is_down(subject);
-        // A unit that a failed dependency keeps down is left alone too, but the operator did not ask for that.
-        let is_stopped =
-            matches!(self.reading(subject), Some(UnitReading::Operator(_))) && !self.lacks_dependency(subject);
-        let is_excused = is_stopped || self.local_hold_on(name).is_some();
+        let is_excused = self.is_excused(subject);
 
         if let State::Settling { class: class @ FaultClass::Broken, .. } = subject.state
             && self.quorum_reports_not_helped(subject, class, subject.since + self.verdict_ttl())

@@ -19,6 +19,8 @@ impl<C: StatementCodec + Clone> Warden<C> {
             subjects: self.subjects.clone(),
             default_limits: self.default_limits.clone(),
             downtimes: self.downtimes.clone(),
+            circumstances: self.circumstances.clone(),
+            deadlines: self.deadlines.clone(),
             retries: self.retries.clone(),
             without_credit: self.without_credit.clone(),
             node: self.node.clone(),
@@ -71,6 +73,8 @@ impl<C: StatementCodec + Clone> Warden<C> {
             places,
             subjects,
             downtimes,
+            circumstances,
+            deadlines: _,
             retries,
             node,
             agents,
@@ -95,7 +99,7 @@ impl<C: StatementCodec + Clone> Warden<C> {
         (boot_record, booted, damage.is_some(), stopping, started_at, accumulated_before, accumulated_saved).hash(into);
         (now, wall_ms, set_epoch, certified, places, node, nonces, holds, known_from).hash(into);
         (soft_from, mass_accusation, disputes, broken).hash(into);
-        (restored, runbooks, downtimes, retries).hash(into);
+        (restored, runbooks, downtimes, circumstances, retries).hash(into);
 
         gate.iter().for_each(|gate| gate.hash(into));
         subjects.values().for_each(|subject| hash_subject(subject, into));

@@ -10,7 +10,7 @@
 use super::{PageCause, State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, Attempt, Certified, Phase};
-use crate::protocol::evidence::{Activity, FaultClass, Remedy, UnitReading, classify_unit};
+use crate::protocol::evidence::{Activity, DownCause, FaultClass, Remedy, UnitReading, read_unit};
 use crate::protocol::ladder::BudgetSpent;
 use crate::protocol::policy::{Action, Consent, Mode, RungPolicy, SubjectKind};
 use crate::protocol::statement::Outcome;
@@ -18,6 +18,9 @@ use crate::protocol::types::{Incarnation, Nonce, Rung, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
 use crate::protocol::vote_keeper::Tally;
 use std::time::Duration;
+
+/// How long the end of a repair's systemd job is awaited.
+const MAX_JOB: Duration = Duration::from_hours(1);
 
 /// A transition, chosen by [`Warden::next_move`] and applied by [`Warden::apply_move`].
 #[derive(Debug)]
@@ -43,6 +46,8 @@ pub(super) enum Move {
     /// Pages the operator, because the current repair step is `page`.
     Page,
     OutOfBudget(BudgetSpent),
+    /// The action's deadline has come, but systemd is still carrying it out.
+    AwaitJob,
     /// The action has missed its deadline.
     TimeOut,
     /// The repair did not help; go to the next step.
@@ -89,7 +94,7 @@ impl<C: StatementCodec> Warden<C> {
             State::Challenged(challenged) => self.challenged_move(subject, challenged, reading),
             State::Certified(certified) => self.certified_move(subject, certified, reading),
             State::AwaitingApproval { class, until } => self.approval_move(subject, *class, *until, reading),
-            State::Acting(acting) => self.acting_move(acting),
+            State::Acting(acting) => self.acting_move(subject, acting),
             State::Settling { class, until, attempt } => self.settling_move(subject, *class, *until, *attempt, reading),
             State::Unconfirmed { class, until, incarnation, .. } => {
                 self.unconfirmed_move(subject, *class, *until, *incarnation, reading)
@@ -97,11 +102,11 @@ impl<C: StatementCodec> Warden<C> {
             State::Reconciling { closing: Some(_), .. } => None,
             State::Reconciling { before, until, .. } => self.reconciling_move(subject, *before, *until),
             State::Held(held_by) => self.held_move(subject, *held_by),
-            State::Operator(stopped) => Self::stopped_move(subject, *stopped, reading),
+            State::Operator(stopped) => self.stopped_move(subject, *stopped, reading),
         }
     }
 
-    /// Abandons the episode if the operator has stopped or held the subject. A running action is not interrupted.
+    /// Abandons the episode if the operator has stopped or held the subject, or its repair would do harm. A running action is not interrupted.
     fn yield_to_operator(&self, subject: &Subject, reading: Option<UnitReading>) -> Option<Move> {
         if subject.state.is_open() || matches!(subject.state, State::Settling { .. } | State::Unconfirmed { .. }) {
             if let Some(UnitReading::Operator(reason)) = reading {
@@ -111,12 +116,16 @@ impl<C: StatementCodec> Warden<C> {
                 return Some(Move::NewRound(State::Healthy, "hold"));
             }
         }
+        if subject.state.is_open() && subject.state != State::Healthy && self.restraint(subject).is_some() {
+            return Some(Move::NewRound(State::Healthy, "restrained"));
+        }
         None
     }
 
     fn healthy_move(&self, subject: &Subject) -> Option<Move> {
         let held = self.hold_on(&subject.name).is_some();
-        (!held && self.is_accused(subject)).then_some(Move::To(State::Suspect, "accused"))
+        (!held && self.is_accused(subject) && self.restraint(subject).is_none())
+            .then_some(Move::To(State::Suspect, "accused"))
     }
 
     fn suspect_move(&self, subject: &Subject, reading: Option<UnitReading>) -> Option<Move> {
@@ -238,13 +247,14 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    fn acting_move(&self, acting: &Acting) -> Option<Move> {
+    fn acting_move(&self, subject: &Subject, acting: &Acting) -> Option<Move> {
         let due = match acting.phase {
             Phase::Rereading => self.now >= acting.slot_until,
             Phase::Executing => self.now >= acting.deadline,
             Phase::Intending | Phase::Closing { .. } => false,
         };
-        due.then_some(Move::TimeOut)
+        let may_wait = acting.phase == Phase::Executing && self.now < acting.certified_at + MAX_JOB;
+        due.then(|| if may_wait && subject.is_in_job() { Move::AwaitJob } else { Move::TimeOut })
     }
 
     /// Judges a repair during its recovery time.
@@ -344,8 +354,13 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Resumes guarding a unit that the operator had stopped, once it has started again.
-    fn stopped_move(subject: &Subject, stopped: Incarnation, reading: Option<UnitReading>) -> Option<Move> {
+    /// Resumes guarding a unit that was left alone, once it has started again. A unit that another one's failure took
+    /// down is also guarded again once it can be started.
+    fn stopped_move(&self, subject: &Subject, stopped: Incarnation, reading: Option<UnitReading>) -> Option<Move> {
+        if matches!(self.context(&subject.name).cause, Some(DownCause::FailureOf(_))) && self.has_crashed(subject) {
+            return Some(Move::NewRound(State::Healthy, "dependency_back"));
+        }
+
         let restarted = subject.episode.incarnation != stopped;
         let running = matches!(reading, Some(UnitReading::Running));
         let stopped_or_unknown = matches!(reading, Some(UnitReading::Operator(_)) | None);
@@ -414,6 +429,7 @@ impl<C: StatementCodec> Warden<C> {
                 self.report_refusal(name, spent.into());
                 self.enter(name, State::Held(HeldBy::Budget), spent.as_str());
             }
+            Move::AwaitJob => self.await_job(name),
             Move::TimeOut => self.time_out(name),
             Move::NextStep(reason) => self.advance_ladder(name, reason),
             Move::Rung(rung, reason) => self.go_to_step(name, rung, reason),
@@ -438,7 +454,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Classifies the unit's systemd state, with the same code that agents use.
     pub(super) fn reading(&self, subject: &Subject) -> Option<UnitReading> {
-        subject.unit.as_ref().map(|unit| classify_unit(unit, subject.policy.exit_zero, self.now))
+        subject.unit.as_ref().map(|unit| read_unit(unit, subject.policy.exit_zero, self.now))
     }
 
     /// Whether the unit is in a state in which it can be reported as HANG or BROKEN.

@@ -5,20 +5,19 @@
 //! * Other events are paged when they occur, but at most once per `page_interval` for each cause and subject.
 //! * The daemon can reset that rate limit when a problem recurs or its reason changes: see [`super::causes`].
 
+use super::pages_while_down::minutes;
+use super::restraints::Restraint;
 use super::{Page, PageCause, State, Subject, VOTABLE, Warden, WardenEffect};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Accused, Fruitless};
-use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading};
-use crate::protocol::policy::{Mode, SubjectKind};
+use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading, is_intended};
+use crate::protocol::policy::{Mode, SubjectKind, page_after};
 use crate::protocol::types::{PersonaId, SubjectName};
 use std::time::Duration;
 
 /// How long voters may disagree before the operator is paged. Brief disagreement is normal, because a voter may probe
 /// later than the others or may have just started.
 const MAX_DISAGREEMENT: Duration = Duration::from_secs(60);
-/// How long an agent may be unable to vote before the operator is paged. It is long enough for an upgrade, which
-/// restarts the agents before the warden.
-const MAX_ABSENCE: Duration = Duration::from_secs(300);
 /// After this long without a DOWN report, earlier reports are forgotten.
 pub(super) const FORGET_REPORTS_AFTER: Duration = Duration::from_secs(60);
 
@@ -118,6 +117,7 @@ impl<C: StatementCodec> Warden<C> {
             .chain(self.agents_without_vote())
             .chain(self.faults_without_quorum())
             .chain(self.observe_mode_faults())
+            .chain(self.restrained_faults())
             .chain(self.runbook_offers());
         let mut problems: Vec<_> = problems.map(|problem| (problem, None)).chain(self.unrepairable_faults()).collect();
 
@@ -187,6 +187,18 @@ impl<C: StatementCodec> Warden<C> {
         })
     }
 
+    /// The faults whose repair would do harm. A slow start is left to the clock, because it may still end well.
+    fn restrained_faults(&self) -> impl Iterator<Item = Problem> {
+        let needs_person = |subject: &&Subject| {
+            self.active_restraint(subject).is_some_and(|restraint| !matches!(restraint, Restraint::SlowStart { .. }))
+        };
+        self.subjects.values().filter(needs_person).filter_map(|subject| {
+            let name = &subject.name;
+            let text = format!("{name} is not working: {}. A person must act", self.explanation(subject)?.text);
+            Some((PageCause::WantsHuman, name.clone(), text))
+        })
+    }
+
     fn agents_without_vote(&self) -> impl Iterator<Item = Problem> {
         self.agents.iter().filter_map(|(persona, agent)| {
             let subject = SubjectName::agent(persona);
@@ -197,10 +209,18 @@ impl<C: StatementCodec> Warden<C> {
                 );
                 return Some((PageCause::Equivocation, subject, text));
             }
-            let missed = self.now.saturating_since(agent.counted_at) >= MAX_ABSENCE;
-            missed.then(|| {
+            let absence = self.now.saturating_since(agent.counted_at);
+            (absence >= page_after(&self.policy.timing)).then(|| {
+                let view = self.view(self.now);
+                let stuck: Vec<_> =
+                    view.subjects.iter().filter(|it| it.margin < 0).map(|it| it.subject.as_str()).collect();
+                let effect = match &stuck[..] {
+                    [] => "which can block repairs".to_owned(),
+                    names => format!("so {} cannot be repaired", names.join(", ")),
+                };
+                let absence = minutes(absence);
                 let text = format!(
-                    "the agent of {persona} has been unable to vote for 5 min, which can block repairs. See `zeta-bft quorum`"
+                    "the agent of {persona} has been unable to vote for {absence}, {effect}. See `zeta-bft quorum`"
                 );
                 (PageCause::NoVote, subject, text)
             })
@@ -212,7 +232,7 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn excuse_absent_agents(&mut self) {
         let stopped = |persona: &PersonaId| {
             let subject = self.subjects.get(&SubjectName::agent(persona));
-            subject.is_some_and(|subject| matches!(self.reading(subject), Some(UnitReading::Operator(_))))
+            subject.and_then(|subject| self.reading(subject)).is_some_and(is_intended)
         };
         let excused: Vec<_> =
             self.agents.iter().map(|(persona, agent)| agent.quarantined || stopped(persona)).collect();

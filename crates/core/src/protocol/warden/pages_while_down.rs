@@ -4,10 +4,12 @@ use super::pages::Problem;
 use super::retries::Outlook;
 use super::{PageCause, State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
+use crate::protocol::evidence::{Reason, UnitReading};
 use crate::protocol::ladder::BudgetSpent;
-use crate::protocol::policy::Mode;
+use crate::protocol::policy::{Mode, SubjectKind};
 use crate::protocol::types::SubjectName;
 use crate::protocol::view::HeldBy;
+use std::time::Duration;
 
 impl<C: StatementCodec> Warden<C> {
     /// The page about a spent ladder or budget.
@@ -69,14 +71,16 @@ impl<C: StatementCodec> Warden<C> {
     /// The page about a subject that stays down, for when no other page covers it.
     pub(super) fn lasting_downtime(&self, subject: &Subject) -> Option<Problem> {
         let name = &subject.name;
-        let since = self.downtimes[name].since?;
+        let since = self.unproven_since(name)?;
         let (cause, text) = if self.has_lasting_crash_loop(subject) {
             let restarts = subject.unit?.restarts;
             (PageCause::CrashLoop, format!("{name} is in a crash loop: systemd has restarted it {restarts} times"))
         } else if self.is_overdue(name) {
-            let minutes = self.now.saturating_since(since).as_secs() / 60;
+            let lasted = minutes(self.now.saturating_since(since));
+            let state =
+                if self.downtimes[name].since.is_some() { "has not recovered" } else { "has not been seen to work" };
             let progress = self.progress(subject).map(|text| format!(". {text}")).unwrap_or_default();
-            (PageCause::StillDown, format!("{name} has not recovered for {minutes} min{progress}"))
+            (PageCause::StillDown, format!("{name} {state} for {lasted}{progress}"))
         } else {
             return None;
         };
@@ -95,9 +99,23 @@ impl<C: StatementCodec> Warden<C> {
     fn progress(&self, subject: &Subject) -> Option<String> {
         let step =
             subject.policy.ladder.get(subject.episode.rung.0 as usize).map_or("repair", |step| step.action.name());
+        let reading = self.reading(subject);
+        if let Some(explanation) = self.explanation(subject).filter(|_| !self.expects_runbook(&subject.name)) {
+            let action = if explanation.needs_person { ". A person must act" } else { "" };
+            return Some(format!("Cause: {}{action}", explanation.text));
+        }
+
         Some(match subject.state {
-            _ if self.lacks_dependency(subject) => {
+            _ if reading == Some(UnitReading::Operator(Reason::Dependency)) => {
                 "A dependency or condition of its unit failed. A person must act: fix that, then start it".to_owned()
+            }
+            _ if reading == Some(UnitReading::Operator(Reason::Exited)) => {
+                "It is not running, although it was not stopped. A person must act".to_owned()
+            }
+            _ if reading == Some(UnitReading::Operator(Reason::NotFound)) => {
+                let is_persona = matches!(subject.policy.kind, SubjectKind::Wrapper(_));
+                let other = if is_persona { ", or does not run `zeta-bft wrap`" } else { "" };
+                format!("Its unit {} does not exist{other}. A person must act", subject.policy.unit)
             }
             _ if self.expects_runbook(&subject.name) => return None,
             _ if self.policy.mode == Mode::Observe => "This node is in observe mode. A person must act".to_owned(),
@@ -107,7 +125,18 @@ impl<C: StatementCodec> Warden<C> {
             State::Acting(_) | State::Reconciling { .. } => format!("A {step} step is running"),
             State::Settling { .. } | State::Unconfirmed { .. } => format!("A {step} step ran, and may still help"),
             State::Suspect | State::Challenged(_) => format!("A {step} step is waiting for votes"),
+            _ if self.is_activating(subject) => {
+                "Its unit is still starting. A person must act if this lasts".to_owned()
+            }
             _ => "No repair applies now. A person must act if this lasts".to_owned(),
         })
+    }
+}
+
+/// A duration for a page. It is under a minute only if `page_interval` is.
+pub(super) fn minutes(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ ..60 => format!("{seconds} s"),
+        seconds => format!("{} min", seconds / 60),
     }
 }

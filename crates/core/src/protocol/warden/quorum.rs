@@ -2,7 +2,8 @@
 
 use super::{Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading};
+use crate::protocol::episode::Word;
+use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading, Verdict};
 use crate::protocol::policy::Mode;
 use crate::protocol::types::{Nonce, Timestamp, VendorId};
 use crate::protocol::vote_keeper::{Ballot, Tally};
@@ -45,6 +46,19 @@ impl<C: StatementCodec> Warden<C> {
 
     pub(super) fn quorum_reports(&self, subject: &Subject, test: impl Fn(&Attestation) -> bool) -> bool {
         self.vendors_reporting(subject, test).len() >= self.roster.q()
+    }
+
+    /// Whether q vendors report that the unit's current invocation is UP, and not between two failures. The subject's own
+    /// vendor counts here, because any q vendors include a correct one. This runs at every step, so it does not allocate.
+    pub(super) fn is_seen_up(&self, subject: &Subject) -> bool {
+        let is_up = |word: &&Word| {
+            let Attestation { verdict, reason, incarnation, .. } = word.attestation;
+            verdict == Verdict::Up
+                && !matches!(reason, Reason::AutoRestart | Reason::TickFailed | Reason::TickNotStarted)
+                && incarnation == subject.episode.incarnation
+                && word.heard_at.age_at(self.now).is_some_and(|age| age <= self.verdict_ttl())
+        };
+        count_distinct(subject.words.values().filter(is_up).map(|word| &word.vendor)) >= self.roster.q()
     }
 
     /// Whether at least one agent reports a repairable fault in the unit's current invocation, in a verdict or a vote.
@@ -125,4 +139,9 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn is_already_recorded(&self, subject: &Subject, class: FaultClass) -> bool {
         self.policy.mode == Mode::Observe && subject.would_have.contains(&(subject.episode.incarnation, class))
     }
+}
+
+pub(super) fn count_distinct<'a>(vendors: impl Iterator<Item = &'a VendorId> + Clone) -> usize {
+    let is_first = |(index, vendor): &(usize, &VendorId)| vendors.clone().take(*index).all(|other| other != *vendor);
+    vendors.clone().enumerate().filter(is_first).count()
 }

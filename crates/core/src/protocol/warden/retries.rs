@@ -8,6 +8,7 @@
 
 use super::budgets::Cost;
 use super::moves::Move;
+use super::restraints::Restraint;
 use super::{State, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Activity, Attestation, FaultClass, Reason, Remedy};
@@ -119,7 +120,8 @@ impl<C: StatementCodec> Warden<C> {
         match (retry, subject.auto_restart(), self.budget_allows_retry(subject)) {
             (Some(_), Some(due), _) => Outlook::SystemdRestarts(due),
             (Some(retries), None, Ok(())) => {
-                Outlook::Retry(retries.due.max(self.now + subject.ledger.cool_down_left(self.accumulated())))
+                let cooled_down = self.now + subject.ledger.cool_down_left(self.accumulated());
+                Outlook::Retry(retries.due.max(cooled_down).max(self.end_of_slow_start(subject).unwrap_or_default()))
             }
             (Some(_), None, Err(spent)) => Outlook::NoBudget(spent),
             (None, ..) => self.refill_while_down(subject).map_or(Outlook::NeedsOperator, Outlook::Refill),
@@ -132,6 +134,8 @@ impl<C: StatementCodec> Warden<C> {
             self.broken.contains(&subject.name) || self.quorum_reports(subject, |verdict| fault_in(verdict).is_some());
         self.policy.mode == Mode::Act
             && !retries.has_damaged_datastore
+            && !self.context(&subject.name).is_job
+            && self.restraint(subject).is_none_or(|restraint| matches!(restraint, Restraint::SlowStart { .. }))
             && subject.retry_step().is_some()
             && (self.quorum_wants_retry(subject) || !has_other_fault)
     }
@@ -163,9 +167,11 @@ impl<C: StatementCodec> Warden<C> {
         for name in held.map(|subject| subject.name.clone()).collect::<Vec<_>>() {
             let subject = &self.subjects[&name];
             let has_damaged_datastore = self.quorum_reports(subject, |verdict| verdict.reason == Reason::Datastore);
+            // A start that has not passed its probe has had its wait already.
+            let due = self.end_of_slow_start(subject).unwrap_or(self.now + FIRST_INTERVAL);
 
             let retries = self.retries.entry(name).or_insert(Retries {
-                due: self.now + FIRST_INTERVAL,
+                due,
                 interval: FIRST_INTERVAL,
                 is_under_way: false,
                 has_damaged_datastore,

@@ -19,7 +19,7 @@ use super::*;
 use crate::protocol::certificate::check_receipt;
 use crate::protocol::cpu::{CpuReading, Standing};
 use crate::protocol::evidence::{Activity, Attestation, Evidence, ExitZero, LastExit, Reason, Verdict};
-use crate::protocol::policy::{Action, Consent, RungPolicy, SubjectKind, SubjectPolicy, Timing};
+use crate::protocol::policy::{Action, Consent, RungPolicy, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
 use crate::protocol::record::{LedgerEntry, OpenIntent, OperatorOrder, chain_hash};
 use crate::protocol::roster::RosterStatement;
 use crate::protocol::roster::fixture::{self, PERSONAS, key, persona, subject};

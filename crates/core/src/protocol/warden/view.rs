@@ -129,6 +129,11 @@ impl<C: StatementCodec> Warden<C> {
                 Some(_) if matches!(subject.state, State::Held(_)) => {
                     self.limit_in_the_way(subject).map_or(subject.reason, |spent| spent.as_str())
                 }
+                // Why a unit is left alone can change, as when the unit that it was stopped with runs again.
+                None if matches!(subject.state, State::Operator(_)) => match self.reading(subject) {
+                    Some(UnitReading::Operator(reason)) => reason.as_str(),
+                    _ => subject.reason,
+                },
                 Some(HeldBy::Ladder | HeldBy::Budget) | None => subject.reason,
             },
             episode: subject.episode.id,

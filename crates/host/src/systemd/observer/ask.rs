@@ -172,6 +172,10 @@ impl Observer {
             return Ok(Err(BackendError::Untouched("the system is shutting down".into())));
         }
         let unseen = || BackendError::Untouched(format!("systemd reports no usable state for {unit}"));
+        let side_effect = self.units.get(&path).and_then(|watched| watched.details.context.side_effect());
+        if let Some(why) = side_effect.filter(|_| job != Job::Stop) {
+            return Ok(Err(BackendError::Untouched(format!("{unit} is not restarted: {why}"))));
+        }
         let looked = looked.ok_or_else(unseen).and_then(|state| check(&state));
         Ok(looked.map(|()| Allowed { path, unit, run, job, began }))
     }

@@ -46,11 +46,8 @@ impl Observer {
             }
             "JobNew" => {
                 let body = message.body();
-                let (id, _, unit): (u32, zbus::ObjectPath<'_>, &str) = body.deserialize()?;
+                let (_, _, unit): (u32, zbus::ObjectPath<'_>, &str) = body.deserialize()?;
                 self.ask_whether_stopping |= unit == bus::SHUTDOWN;
-                if let Some(watched) = self.units.values_mut().find(|watched| watched.unit == unit) {
-                    watched.job_began(id);
-                }
             }
             "JobRemoved" => {
                 let body = message.body();
@@ -61,8 +58,7 @@ impl Observer {
             "Reloading" => {
                 let body = message.body();
                 self.reloading = body.deserialize()?;
-                let paths: Vec<_> = self.units.keys().cloned().collect();
-                paths.iter().for_each(|path| self.form(path));
+                self.form_all();
                 return Ok(!self.reloading);
             }
             "UnitFilesChanged" => return Ok(true),
@@ -88,23 +84,28 @@ impl Observer {
             }
             return Ok(());
         }
-        let Some(watched) = self.units.get_mut(path) else { return Ok(()) };
-        watched.signals += 1;
-        watched.facts.apply_signal(&changed);
-        if interface == UNIT {
+        let Some(unit) = self.subscriptions.name(path) else { return Ok(()) };
+        let is_complete = interface == UNIT;
+        let affects_others = self.graph.apply_signal(unit, &changed, is_complete);
+        if let Some(watched) = self.units.get_mut(path) {
+            watched.signals += 1;
+            watched.facts.apply_signal(&changed);
+        }
+
+        if affects_others {
+            self.form_all();
+        } else if is_complete {
             self.form(path);
         }
         Ok(())
     }
 
     fn job_removed(&mut self, id: u32, job: &str, unit: &str, result: &str) {
-        let found = self.units.iter_mut().find(|(_, watched)| watched.unit == unit);
-        if let Some((path, watched)) = found
-            && watched.job_ended(id, result)
-        {
-            let path = path.clone();
-            self.form(&path);
+        if let Some(end) = self.graph.job_ended(unit, id, result) {
+            self.units.values_mut().filter(|watched| watched.unit == unit).for_each(|watched| watched.job_ended(end));
+            self.form_all();
         }
+
         let (asked, waiting) = std::mem::take(&mut self.waiting).into_iter().partition(|(wanted, _)| wanted == job);
         self.waiting = waiting;
         for (_, caller) in Vec::from_iter(asked) {

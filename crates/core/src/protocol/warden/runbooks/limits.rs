@@ -26,6 +26,8 @@ const START_TIME: Duration = Duration::from_secs(2);
 pub(super) enum Blocker {
     #[error("{0} is held, or its unit is stopped, disabled or masked")]
     Operator(SubjectName),
+    #[error("starting {0} would start or stop another unit against the operator's will")]
+    SideEffect(SubjectName),
     #[error("runbook {0} has not finished")]
     Transaction(String),
     #[error("repairs are frozen because the host may be at fault")]
@@ -61,6 +63,9 @@ impl<C: StatementCodec> Warden<C> {
     /// Checks the limits on runbooks that start automatically.
     pub(super) fn check_limits(&self, subject: &Subject, runbook: &Runbook) -> Result<(), Blocker> {
         self.check_free(subject, runbook)?;
+        if self.active_restraint(subject).is_some_and(|restraint| restraint.protects_other_unit()) {
+            return Err(Blocker::SideEffect(subject.name.clone()));
+        }
         if self.is_frozen(subject) && !self.has_crashed(subject) {
             return Err(Blocker::Frozen);
         }

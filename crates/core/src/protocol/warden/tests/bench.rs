@@ -66,6 +66,7 @@ pub(super) fn policy(change: impl FnOnce(&mut Policy)) -> Policy {
             exit_zero: ExitZero::Operator,
             ladder: Policy::persona_ladder(),
             budget: Policy::PERSONA_BUDGET,
+            written: WrittenKeys::ALL,
         };
         let agent = SubjectPolicy { kind: SubjectKind::Agent(persona(name)), ..wrapper.clone() };
         subjects.insert(subject(name), wrapper);

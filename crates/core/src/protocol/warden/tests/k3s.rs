@@ -38,6 +38,7 @@ pub(super) fn k3s_policy(mode: Mode, ladder: Vec<RungPolicy>) -> Policy {
             exit_zero: ExitZero::Operator,
             ladder,
             budget: Policy::K3S_BUDGET,
+            written: WrittenKeys::ALL,
         };
         policy.subjects.insert(subject("k3s"), k3s);
     })

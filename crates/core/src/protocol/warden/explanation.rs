@@ -1,0 +1,140 @@
+//! Says why a subject is down and gets no repair, where only the warden knows that. The agents' verdicts have no room
+//! for the names of other units.
+
+use super::restraints::Restraint;
+use super::{Subject, Warden};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::evidence::{DownCause, LastExit, Reason, UnitReading};
+use crate::protocol::types::SubjectName;
+
+/// Text for pages and for the problem list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Explanation {
+    /// What is wrong, in words that follow the subject's name.
+    pub text: String,
+    pub next_step: String,
+    /// False if zeta-bft will still repair the subject by itself.
+    pub needs_person: bool,
+}
+
+impl Explanation {
+    fn new(text: String, next_step: String) -> Self {
+        Self { text, next_step, needs_person: true }
+    }
+}
+
+impl<C: StatementCodec> Warden<C> {
+    pub fn explanations(&self) -> impl Iterator<Item = (&SubjectName, Explanation)> {
+        self.subjects.values().filter_map(|subject| Some((&subject.name, self.explanation(subject)?)))
+    }
+
+    pub(super) fn explanation(&self, subject: &Subject) -> Option<Explanation> {
+        let unit = &subject.policy.unit;
+        let context = self.context(&subject.name);
+        match self.reading(subject)? {
+            UnitReading::Operator(Reason::Exited | Reason::Dependency) => {
+                Some(left_down(subject, context.cause.as_ref()?))
+            }
+            UnitReading::Unknown(Reason::Starting | Reason::JobPending)
+                if context.is_job && self.is_overdue(&subject.name) =>
+            {
+                let next_step =
+                    format!("See `journalctl -u {unit}`. If a run may take this long, set its TimeoutStartSec=.");
+                Some(Explanation::new("its job is still running, and has no time limit".to_owned(), next_step))
+            }
+            _ => Some(self.restrained(subject, self.active_restraint(subject)?)),
+        }
+    }
+
+    /// The restraint on a fault that a quorum reports.
+    pub(super) fn active_restraint(&self, subject: &Subject) -> Option<Restraint<'_>> {
+        let has_fault = || self.quorum_reports(subject, |verdict| verdict.repairable_fault().is_some());
+        self.restraint(subject).filter(|_| !subject.state.is_committed() && has_fault())
+    }
+
+    fn restrained(&self, subject: &Subject, restraint: Restraint<'_>) -> Explanation {
+        let unit = &subject.policy.unit;
+        let fault = match subject.unit.map(|state| state.last_exit).filter(|_| self.has_crashed(subject)) {
+            Some(LastExit::Code(status)) => format!("exited with status {status}"),
+            Some(LastExit::Signal(signal)) => format!("was killed by signal {signal}"),
+            Some(_) => "is down".to_owned(),
+            None => "fails its health checks".to_owned(),
+        };
+        let fix_and_start = format!("Fix the cause (see `journalctl -u {unit}`), then run `systemctl start {unit}`.");
+
+        match restraint {
+            Restraint::NeedsStopped(other) => Explanation::new(
+                format!("it {fault}, and needs {other}, which the operator stopped. A restart would start that too"),
+                format!("When the work is done, run `systemctl start {other}`. The repair then follows."),
+            ),
+            Restraint::NeedsHeld(other) => Explanation::new(
+                format!("it {fault}, and needs {other}, which is down and held. A restart would start that too"),
+                format!("When the work is done, start {other} and release its hold. The repair then follows."),
+            ),
+            Restraint::WouldStop(other) => Explanation::new(
+                format!("it {fault}, and is not restarted because that would stop {other} (Conflicts=)"),
+                format!("Decide which of the two should run. To switch, run `systemctl start {unit}`."),
+            ),
+            Restraint::PreventsRestart => Explanation::new(
+                format!("it {fault}, and is not restarted because of its RestartPreventExitStatus="),
+                fix_and_start,
+            ),
+            Restraint::AnnouncedStop => Explanation::new(
+                format!("it reported STOPPING=1 and then {fault}. Its unit was not stopped, and it is not restarted"),
+                fix_and_start,
+            ),
+            Restraint::Job => Explanation::new(
+                format!("its scheduled job {fault}, and is not run again before its next turn"),
+                fix_and_start,
+            ),
+            Restraint::SlowStart { until } => {
+                let minutes = until.saturating_since(self.now).as_secs().div_ceil(60);
+                Explanation {
+                    text: format!(
+                        "its probe has not passed since it started. It may still be starting, so it is restarted only \
+                         in {minutes} min"
+                    ),
+                    next_step: format!(
+                        "See `journalctl -u {unit}`. If you know how long a start takes, set the probe's `grace`."
+                    ),
+                    needs_person: false,
+                }
+            }
+        }
+    }
+}
+
+/// Explains a unit that is down without a crash, although the operator did not ask for that.
+fn left_down(subject: &Subject, cause: &DownCause) -> Explanation {
+    let unit = &subject.policy.unit;
+    let start = format!("To start it, run `systemctl start {unit}`.");
+    let start_or_stop = format!("{start} If it should stay down, run `systemctl stop {unit}`.");
+
+    let (text, next_step) = match cause {
+        DownCause::NeverStarted => ("it has not been started since the node booted".to_owned(), start_or_stop),
+        DownCause::CleanExit | DownCause::AnnouncedStop | DownCause::PreventsRestart => (
+            "it exited without an error, although its unit was not stopped".to_owned(),
+            format!("See `journalctl -u {unit}`. {start_or_stop}"),
+        ),
+        DownCause::Signal(signal) => {
+            (format!("signal {signal} ended it, although its unit was not stopped"), start_or_stop)
+        }
+        DownCause::Condition => (
+            "a condition of its unit failed, so systemd did not start it".to_owned(),
+            format!("`systemctl status {unit}` names the condition. {start_or_stop}"),
+        ),
+        DownCause::FailureOf(other) => (
+            format!("a unit that it requires failed: {other}"),
+            format!("See `journalctl -u {other}`. zeta-bft starts {unit} once the units that it requires run."),
+        ),
+        DownCause::StoppedWith(other) => {
+            (format!("it went down together with {other}, and was not started again"), start_or_stop)
+        }
+        DownCause::DisplacedBy(other) => (format!("the start of {other} stopped it (Conflicts=)"), start_or_stop),
+        DownCause::TriggerDown(other) => (
+            format!("{other}, which starts it, is not active"),
+            format!("See `systemctl status {other}`, then run `systemctl start {other}`."),
+        ),
+    };
+    Explanation::new(text, next_step)
+}

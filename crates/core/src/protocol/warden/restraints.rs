@@ -1,0 +1,123 @@
+//! Holds back a repair that a quorum would authorise, but that would do harm.
+//!
+//! A restraint rests on what systemd tells the warden itself, on the holds and on a quorum's verdicts, so no single
+//! vendor can cause one. A restrained subject gets no ladder step and no retry, and costs no budget. It is paged.
+
+use super::{Subject, Warden};
+use crate::protocol::codec::StatementCodec;
+use crate::protocol::evidence::{DownCause, UnitContext};
+use crate::protocol::policy::{SubjectKind, page_after};
+use crate::protocol::types::{Incarnation, SubjectName, Timestamp};
+
+/// The wait for a slow start doubles at most this often.
+const MAX_DOUBLINGS: u32 = 8;
+
+/// What the warden knows of a unit besides its state.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Circumstances {
+    context: UnitContext,
+    /// The last invocation that a quorum has seen UP. Tracked only if a slow start is waited for.
+    proven_run: Option<Incarnation>,
+    /// How many invocations in a row were restarted before they had passed their probe.
+    slow_restarts: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Restraint<'a> {
+    /// A restart would start this unit, which the operator stopped.
+    NeedsStopped(&'a str),
+    /// A restart would start this unit, which is down and held.
+    NeedsHeld(&'a str),
+    /// A restart would stop this unit.
+    WouldStop(&'a str),
+    /// The unit's exit is in `RestartPreventExitStatus=`.
+    PreventsRestart,
+    /// The unit said that it was stopping before it failed, so someone may have asked it to.
+    AnnouncedStop,
+    /// The unit is a timer's job, and the operator wrote no ladder for it.
+    Job,
+    /// This invocation has not passed its probe yet, and may just be slow.
+    SlowStart { until: Timestamp },
+}
+
+impl Restraint<'_> {
+    /// Whether the harm is to another unit. That rules out runbooks too, because they end by starting the subject.
+    pub(super) const fn protects_other_unit(self) -> bool {
+        matches!(self, Self::NeedsStopped(_) | Self::NeedsHeld(_) | Self::WouldStop(_))
+    }
+}
+
+impl Subject {
+    /// Whether only a pass of its probe shows that a start has ended. A written `grace` says how long a start takes.
+    fn may_start_slowly(&self) -> bool {
+        self.policy.kind == SubjectKind::Unit && self.policy.written.grace.is_none()
+    }
+}
+
+impl<C: StatementCodec> Warden<C> {
+    pub(super) fn set_context(&mut self, name: &SubjectName, context: UnitContext) {
+        if let Some(known) = self.circumstances.get_mut(name) {
+            known.context = context;
+        }
+    }
+
+    pub(super) fn context(&self, name: &SubjectName) -> &UnitContext {
+        &self.circumstances[name].context
+    }
+
+    /// What would hold back a repair of the subject now.
+    pub(super) fn restraint(&self, subject: &Subject) -> Option<Restraint<'_>> {
+        let context = self.context(&subject.name);
+        for other in &context.would_start {
+            if other.subject.as_ref().is_some_and(|name| self.hold_on(name).is_some()) {
+                return Some(Restraint::NeedsHeld(&other.unit));
+            }
+            if other.is_stopped {
+                return Some(Restraint::NeedsStopped(&other.unit));
+            }
+        }
+        if let Some(rival) = context.would_stop.first() {
+            return Some(Restraint::WouldStop(rival));
+        }
+
+        match context.cause {
+            Some(DownCause::PreventsRestart) => Some(Restraint::PreventsRestart),
+            Some(DownCause::AnnouncedStop) => Some(Restraint::AnnouncedStop),
+            _ if context.is_job && !subject.policy.written.ladder => Some(Restraint::Job),
+            _ => self
+                .end_of_slow_start(subject)
+                .filter(|end| self.now < *end)
+                .map(|until| Restraint::SlowStart { until }),
+        }
+    }
+
+    /// When the running invocation may be restarted. `None` if it has passed its probe, or is not waited for.
+    pub(super) fn end_of_slow_start(&self, subject: &Subject) -> Option<Timestamp> {
+        let known = &self.circumstances[&subject.name];
+        let unit =
+            subject.unit.filter(|unit| subject.may_start_slowly() && known.proven_run != Some(unit.incarnation))?;
+        Some(unit.active_since? + page_after(&self.policy.timing) * (2 << known.slow_restarts))
+    }
+
+    /// Notes the invocations that have passed their probe.
+    pub(super) fn track_starts(&mut self) {
+        for subject in self.subjects.values().filter(|subject| subject.may_start_slowly()) {
+            let run = Some(subject.episode.incarnation);
+            if self.circumstances[&subject.name].proven_run != run && self.is_seen_up(subject) {
+                let known = self.circumstances.get_mut(&subject.name).expect("every subject has an entry");
+                known.proven_run = run;
+                known.slow_restarts = 0;
+            }
+        }
+    }
+
+    /// Gives the next start twice as long, if the invocation whose probe failed had never passed it.
+    pub(super) fn count_slow_restart(&mut self, name: &SubjectName) {
+        let subject = &self.subjects[name];
+        let known = self.circumstances.get_mut(name).expect("every subject has an entry");
+        let was_restarted = subject.unit.is_some_and(|unit| unit.incarnation != subject.episode.incarnation);
+        if subject.may_start_slowly() && was_restarted && known.proven_run != Some(subject.episode.incarnation) {
+            known.slow_restarts = (known.slow_restarts + 1).min(MAX_DOUBLINGS);
+        }
+    }
+}

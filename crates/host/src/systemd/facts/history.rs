@@ -1,0 +1,148 @@
+//! What one unit's properties say about its past runs and its kind, for [`crate::systemd::graph`]. They apply to units of
+//! any type. Times are monotonic microseconds.
+
+use super::{CLD_EXITED, Clocks, Facts};
+use zeta_bft_policy::evidence::Enablement;
+use zeta_bft_policy::types::Timestamp;
+
+/// Two units that left `active` within this many microseconds are taken to have been stopped together.
+const NEAR: u64 = 1_000_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::systemd) enum Phase {
+    Starting,
+    Up,
+    Stopping,
+    /// Waiting for systemd's automatic restart.
+    Waiting,
+    #[default]
+    Down,
+}
+
+impl Facts {
+    pub(in crate::systemd) fn phase(&self) -> Phase {
+        match self.active_state.as_str() {
+            "active" | "reloading" | "refreshing" => Phase::Up,
+            _ if self.restart_was_refused() => Phase::Down,
+            "activating" if self.sub_state.starts_with("auto-restart") => Phase::Waiting,
+            "activating" => Phase::Starting,
+            "deactivating" | "maintenance" => Phase::Stopping,
+            _ => Phase::Down,
+        }
+    }
+
+    /// The ID of the unit's job, or 0.
+    pub(in crate::systemd) fn job(&self) -> u32 {
+        self.job
+    }
+
+    /// When systemd last tried to start the unit. 0 if it never did, or has unloaded the unit since.
+    pub(in crate::systemd) fn last_attempt_at(&self) -> u64 {
+        self.inactive_exit_at.max(self.active_enter_at).max(self.main_start_at).max(self.condition_at)
+    }
+
+    pub(in crate::systemd) fn left_active_at(&self) -> u64 {
+        self.active_exit_at
+    }
+
+    pub(in crate::systemd) fn changed_at(&self, clocks: Clocks) -> Timestamp {
+        clocks.boot_time(self.state_changed_at)
+    }
+
+    /// Whether the unit's latest run had begun at that time, and had not begun to stop.
+    pub(in crate::systemd) fn was_running_at(&self, at: u64) -> bool {
+        let has_left = self.active_exit_at > self.inactive_exit_at;
+        at > self.inactive_exit_at && (!has_left || at <= self.active_exit_at)
+    }
+
+    /// Whether the unit was stopping at about that time.
+    pub(in crate::systemd) fn stopped_near(&self, at: u64) -> bool {
+        at != 0 && at + NEAR >= self.active_exit_at && at <= self.state_changed_at + NEAR
+    }
+
+    /// Whether the last run failed. A device has no result: its absence is the failure.
+    pub(in crate::systemd) fn has_failed(&self, name: &str) -> bool {
+        let has_bad_result = !matches!(self.result.as_str(), "" | "success" | "exec-condition");
+        self.active_state == "failed" || has_bad_result || (name.ends_with(".device") && self.is_down())
+    }
+
+    /// Whether the timestamps suggest that a stop job ended the last run.
+    pub(in crate::systemd) fn looks_stopped(&self, name: &str) -> bool {
+        let left_cleanly = self.active_exit_at >= self.last_attempt_at() && !self.has_failed(name);
+        match name.rsplit('.').next() {
+            Some("service") => {
+                !self.condition_failed() && (self.was_stopped() || self.remain_after_exit && left_cleanly)
+            }
+            // These also go away without a job.
+            Some("mount" | "swap" | "device" | "scope") => false,
+            _ => left_cleanly,
+        }
+    }
+
+    pub(in crate::systemd) fn has_restarted(&self) -> bool {
+        self.restarts > 0
+    }
+
+    /// Whether `ExecCondition=` or a `Condition...=` refused the last start.
+    pub(in crate::systemd) fn condition_failed(&self) -> bool {
+        self.result == "exec-condition" || (self.is_down() && self.condition_at != 0 && !self.condition_result)
+    }
+
+    pub(in crate::systemd) fn exited_with_zero(&self) -> bool {
+        self.result == "success" && self.main_code == CLD_EXITED && self.main_status == 0
+    }
+
+    /// The signal that ended the main process.
+    pub(in crate::systemd) fn exit_signal(&self) -> Option<i32> {
+        (self.main_code > CLD_EXITED).then_some(self.main_status)
+    }
+
+    /// Whether the last exit is in `RestartPreventExitStatus=`.
+    pub(in crate::systemd) fn prevents_restart(&self) -> bool {
+        let [statuses, signals] = &self.prevent_restart;
+        let listed = if self.main_code == CLD_EXITED { statuses } else { signals };
+        self.main_code != 0 && listed.contains(&self.main_status)
+    }
+
+    /// Whether the unit is meant to run to its end, and is then inactive.
+    pub(in crate::systemd) fn is_oneshot(&self) -> bool {
+        self.service_type == "oneshot" && !self.remain_after_exit
+    }
+
+    /// Whether `TimeoutStartSec=` is finite.
+    pub(in crate::systemd) fn has_start_limit(&self) -> bool {
+        self.start_limit.is_some()
+    }
+
+    pub(in crate::systemd) fn can_start(&self) -> bool {
+        matches!(self.enablement(), Enablement::Enabled | Enablement::Disabled)
+    }
+
+    pub(in crate::systemd) fn is_masked(&self) -> bool {
+        self.enablement() == Enablement::Masked
+    }
+
+    pub(in crate::systemd) fn is_disabled(&self) -> bool {
+        self.enablement() == Enablement::Disabled || self.is_linked()
+    }
+
+    /// Whether the unit file is a link that is not enabled. That is how NixOS installs a unit without `wantedBy`.
+    pub(in crate::systemd) fn is_linked(&self) -> bool {
+        self.unit_file_state.starts_with("linked")
+    }
+
+    /// The units that may trigger the service `name`. systemd lists only those that are loaded, and it unloads a timer
+    /// that is stopped and disabled. So those with the service's own name are added, unless it is enabled itself.
+    pub(in crate::systemd) fn possible_triggers(&self, name: &str) -> impl Iterator<Item = String> {
+        let stem = name.strip_suffix(".service").filter(|_| self.links.wanted_by.is_empty());
+        let siblings =
+            stem.into_iter().flat_map(|stem| ["timer", "socket", "path"].map(|kind| format!("{stem}.{kind}")));
+        let unlisted = siblings.filter(|sibling| !self.links.triggered_by.contains(sibling));
+        self.links.triggered_by.iter().cloned().chain(unlisted)
+    }
+
+    /// The units that may start the service `name` at boot or on demand.
+    pub(in crate::systemd) fn possible_starters(&self, name: &str) -> impl Iterator<Item = String> {
+        self.possible_triggers(name).chain(self.links.wanted_by.iter().cloned())
+    }
+}

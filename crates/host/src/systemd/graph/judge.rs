@@ -1,0 +1,222 @@
+//! Corrects a unit's state by what the other units show, and describes its context.
+//!
+//! * A unit counts as stopped on request only if the operator stopped that very unit, or another unit that took it
+//!   along and is still stopped. So does a clean exit that the operator has declared as intended.
+//! * A unit that another unit took down is left alone, as for a failed dependency. If a failure was the cause, it counts
+//!   as failed itself once all that it requires runs again, so that it is started.
+//! * A unit that a timer, socket or path unit starts counts as active between its runs, unless its last run failed.
+
+use super::{Ending, Event, Graph, MAX_DEPTH, Unit};
+use crate::systemd::facts::{Clocks, Phase};
+use crate::systemd::watched::Expectations;
+use std::time::Duration;
+use zeta_bft_policy::evidence::{Activity, DownCause, DownUnit, ExitZero, LastExit, UnitContext, UnitState};
+use zeta_bft_policy::types::Timestamp;
+
+/// How long a required unit must have run before the units that it took down are started. In a crash loop, each of its
+/// runs would otherwise cost them a repair.
+const STEADY: Duration = Duration::from_secs(5);
+
+/// A unit's state and context.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::systemd) struct Reading {
+    pub state: UnitState,
+    pub context: UnitContext,
+    /// When the reading changes without a D-Bus signal, in boot time.
+    pub expires_at: Option<Timestamp>,
+}
+
+impl Graph {
+    /// `state` is what the unit's own properties show. `is_stop_saved` says that a stop job has ended for this run.
+    pub(in crate::systemd) fn judge(
+        &self,
+        name: &str,
+        state: UnitState,
+        is_stop_saved: bool,
+        expected: Expectations,
+        clocks: Clocks,
+    ) -> Reading {
+        let mut reading = Reading { state, context: UnitContext::default(), expires_at: None };
+        let Some(unit) = self.units.get(name) else { return reading };
+        reading.context = self.context(name, unit);
+
+        let is_down = matches!(state.activity, Activity::Inactive | Activity::Failed);
+        if is_down && !state.job_pending {
+            match self.ending(name) {
+                Some(ending) if ending.origin != name => self.judge_by_other_unit(unit, ending, clocks, &mut reading),
+                Some(Ending { event: Event::Stopped, .. }) => reading.state.stop_requested = true,
+                _ if is_stop_saved && !unit.facts.condition_failed() => {}
+                ending => self.judge_own_end(name, unit, ending.is_some(), expected, &mut reading),
+            }
+        } else if unit.current_ending().is_some_and(|ending| ending.event != Event::Stopped) {
+            // Before its automatic restart, a unit that reported `STOPPING=1` looks stopped for a moment.
+            reading.state.stop_requested = false;
+        }
+
+        if !reading.state.stop_requested && expected.exit_zero != Some(ExitZero::Fault) {
+            self.judge_triggered(name, unit, expected.job_patience, clocks, &mut reading);
+        }
+        reading
+    }
+
+    fn judge_by_other_unit(&self, unit: &Unit, ending: &Ending, clocks: Clocks, reading: &mut Reading) {
+        let Reading { state, context, expires_at } = reading;
+        let origin = ending.origin.clone();
+        let is_still_stopping = ending.event == Event::Stopped && self.facts(&origin).is_some_and(|it| it.job() != 0);
+        state.stop_requested = ending.event != Event::Started && (is_still_stopping || self.is_off(&origin, 0));
+        if state.stop_requested {
+            return;
+        }
+
+        let ready_at = self.requirements_ready_at(unit, clocks).filter(|_| ending.event == Event::Failed);
+        if ready_at.is_some_and(|at| at <= clocks.boot) {
+            state.activity = Activity::Failed;
+            state.last_exit = unit.facts.last_exit();
+        } else {
+            state.last_exit = LastExit::Dependency;
+            *expires_at = ready_at;
+        }
+        context.cause = Some(match ending.event {
+            Event::Failed => DownCause::FailureOf(origin),
+            Event::Stopped | Event::Ended => DownCause::StoppedWith(origin),
+            Event::Started => DownCause::DisplacedBy(origin),
+        });
+    }
+
+    /// Judges a unit that is down although no unit was stopped. `is_known` is false if its end was not seen.
+    fn judge_own_end(&self, name: &str, unit: &Unit, is_known: bool, expected: Expectations, reading: &mut Reading) {
+        let Reading { state, context, .. } = reading;
+        let facts = &unit.facts;
+        if state.stop_requested && !is_known && !facts.condition_failed() {
+            return;
+        }
+
+        let cause = match state.last_exit {
+            LastExit::Dependency => facts.condition_failed().then_some(DownCause::Condition),
+            _ if facts.prevents_restart() => Some(DownCause::PreventsRestart),
+            _ if state.activity == Activity::Failed => state.stop_requested.then_some(DownCause::AnnouncedStop),
+            _ if facts.last_attempt_at() == 0 => Some(DownCause::NeverStarted),
+            _ => Some(facts.exit_signal().map_or(DownCause::CleanExit, DownCause::Signal)),
+        };
+        let is_finished_task = facts.is_oneshot() && self.triggers(name, unit).next().is_none();
+        state.stop_requested = match (&cause, expected.exit_zero) {
+            (Some(DownCause::NeverStarted), _) => self.is_unwanted(name, unit),
+            (Some(DownCause::CleanExit), None) => is_finished_task && facts.exited_with_zero(),
+            (Some(DownCause::CleanExit | DownCause::PreventsRestart), Some(ExitZero::Operator)) => {
+                state.last_exit == LastExit::Code(0) && self.triggers(name, unit).next().is_none()
+            }
+            _ => false,
+        };
+        context.cause = cause.filter(|_| !state.stop_requested);
+    }
+
+    /// Shows a unit that waits for its timer or socket, or a job that runs as planned, as active.
+    fn judge_triggered(&self, name: &str, unit: &Unit, patience: Duration, clocks: Clocks, reading: &mut Reading) {
+        let Reading { state, context, expires_at } = reading;
+        let Some(first) = self.triggers(name, unit).next() else { return };
+        let is_armed = self.triggers(name, unit).any(|trigger| self.units[trigger].phase == Phase::Up);
+        let facts = &unit.facts;
+        let is_skipped_job = context.is_job && facts.condition_failed();
+        let is_idle =
+            state.activity == Activity::Inactive && (state.last_exit != LastExit::Dependency || is_skipped_job);
+        let failed_before = unit.ending.as_ref().is_some_and(|ending| ending.event == Event::Failed);
+
+        if is_idle && !is_armed {
+            state.stop_requested = self.triggers(name, unit).all(|trigger| self.is_off(trigger, 0));
+            context.cause = (!state.stop_requested).then(|| DownCause::TriggerDown(first.to_owned()));
+            return;
+        }
+
+        let is_on_schedule = context.is_job && !failed_before && !facts.has_failed(name) && {
+            // systemd ends a job that has a time limit. One without it may hang for ever.
+            let limit = state.began_at.filter(|_| !facts.has_start_limit()).map(|began| began + patience);
+            *expires_at = limit.filter(|limit| *limit > clocks.boot);
+            limit.is_none() || expires_at.is_some()
+        };
+        let is_busy = matches!(state.activity, Activity::Activating | Activity::Deactivating);
+        if (is_idle && !(state.job_pending && failed_before)) || (is_busy && is_on_schedule) {
+            state.activity = Activity::Active;
+            state.active_since = Some(facts.changed_at(clocks));
+            context.cause = None;
+        }
+    }
+
+    fn context(&self, name: &str, unit: &Unit) -> UnitContext {
+        let is_scheduled = self.triggers(name, unit).any(|trigger| !trigger.ends_with(".socket"));
+        let is_job = is_scheduled && (unit.facts.is_oneshot() || unit.facts.links.wanted_by.is_empty());
+
+        // systemd also starts what a running dependency wants.
+        let reached = self.reach([name].into_iter(), |facts| facts.links.pulled_in().collect());
+        let units = reached.into_iter().filter_map(|name| self.units.get_key_value(name));
+        let started: Vec<_> = units.filter(|(_, unit)| unit.is_going_down() && unit.facts.can_start()).collect();
+
+        let others = started.iter().filter(|(other, _)| *other != name);
+        let would_start = others.map(|(other, unit)| DownUnit {
+            unit: (*other).clone(),
+            subject: unit.subject.clone(),
+            // A unit with a job may be in the middle of a restart. If it is being stopped, systemd keeps that job.
+            is_stopped: unit.facts.job() == 0 && unit.current_ending().is_some_and(|it| it.event == Event::Stopped),
+        });
+        let rivals = started.iter().flat_map(|(_, unit)| &unit.facts.links.conflicts);
+        let is_running = |rival: &&String| self.units.get(*rival).is_some_and(|it| !it.is_going_down());
+
+        UnitContext {
+            cause: None,
+            is_job,
+            would_start: would_start.collect(),
+            would_stop: rivals.filter(is_running).cloned().collect(),
+        }
+    }
+
+    /// The timers, sockets and path units that start this unit.
+    fn triggers<'a>(&'a self, name: &'a str, unit: &'a Unit) -> impl Iterator<Item = &'a str> {
+        let candidates = unit.facts.possible_triggers(name).filter_map(|trigger| self.units.get_key_value(&trigger));
+        let starting = candidates.filter(move |(_, trigger)| trigger.facts.links.triggers.iter().any(|it| it == name));
+        starting.map(|(trigger, _)| trigger.as_str())
+    }
+
+    /// Whether the operator has stopped the unit, or keeps it from starting.
+    fn is_off(&self, name: &str, depth: usize) -> bool {
+        let Some(unit) = self.units.get(name).filter(|unit| unit.is_going_down()) else { return false };
+        match unit.current_ending() {
+            _ if unit.facts.is_masked() => true,
+            Some(ending) if ending.origin == name => ending.event == Event::Stopped,
+            Some(ending) => {
+                ending.event != Event::Started && depth < MAX_DEPTH && self.is_off(&ending.origin, depth + 1)
+            }
+            None => unit.facts.is_disabled() && unit.facts.job() == 0,
+        }
+    }
+
+    /// Whether the operator has switched off everything that would start the unit at boot.
+    fn is_unwanted(&self, name: &str, unit: &Unit) -> bool {
+        let wanting = &unit.facts.links.wanted_by;
+        let is_off =
+            if wanting.is_empty() { unit.facts.is_linked() } else { wanting.iter().all(|it| self.is_off(it, 0)) };
+        is_off && self.triggers(name, unit).next().is_none()
+    }
+
+    /// When all the units that `unit` requires will have run steadily. `None` if one of them is missing.
+    fn requirements_ready_at(&self, unit: &Unit, clocks: Clocks) -> Option<Timestamp> {
+        let origin = unit.ending.as_ref().map(|ending| &ending.origin);
+        let mut required = unit.facts.links.required().chain(origin);
+        required.try_fold(Timestamp::ZERO, |latest, name| {
+            let other = self.units.get(name)?;
+            let is_up = other.phase == Phase::Up;
+            let is_finished_task =
+                other.phase == Phase::Down && other.facts.is_oneshot() && other.facts.exited_with_zero();
+            // A unit in between, which the same failure took down, is started together with this one.
+            let is_in_between = other.subject.is_none()
+                && other.current_ending().is_some_and(|it| it.event == Event::Failed && it.origin != *name);
+
+            let since = if is_in_between { Timestamp::ZERO } else { other.facts.changed_at(clocks) };
+            (is_up || is_finished_task || is_in_between).then(|| latest.max(since + STEADY))
+        })
+    }
+}
+
+impl Unit {
+    fn is_going_down(&self) -> bool {
+        matches!(self.phase, Phase::Stopping | Phase::Waiting | Phase::Down)
+    }
+}

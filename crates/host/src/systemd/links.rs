@@ -1,0 +1,88 @@
+//! A unit's dependencies on other units (`systemd.unit(5)`). They change only when systemd reloads.
+
+use zbus::Variant;
+
+/// Units that are never followed. Nearly every service depends on them, and through them on most of the system.
+const IGNORED: [&str; 11] = [
+    "-.mount",
+    "sysinit.target",
+    "basic.target",
+    "shutdown.target",
+    "umount.target",
+    "rescue.target",
+    "rescue.service",
+    "emergency.target",
+    "emergency.service",
+    "initrd-switch-root.target",
+    "soft-reboot.target",
+];
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Links {
+    /// `Wants=` and `Upholds=`.
+    pub(super) wants: Vec<String>,
+    pub(super) requires: Vec<String>,
+    pub(super) requisite: Vec<String>,
+    pub(super) binds_to: Vec<String>,
+    pub(super) part_of: Vec<String>,
+    pub(super) stop_propagated_from: Vec<String>,
+    /// `Conflicts=`, written in either unit.
+    pub(super) conflicts: Vec<String>,
+    pub(super) triggers: Vec<String>,
+    pub(super) triggered_by: Vec<String>,
+    pub(super) wanted_by: Vec<String>,
+}
+
+impl Links {
+    /// Stores one D-Bus property, if it is a list of dependencies.
+    pub(super) fn set(&mut self, name: &str, value: &Variant<'_>) {
+        let list = match name {
+            "Wants" | "Upholds" => &mut self.wants,
+            "Requires" => &mut self.requires,
+            "Requisite" => &mut self.requisite,
+            "BindsTo" => &mut self.binds_to,
+            "PartOf" => &mut self.part_of,
+            "StopPropagatedFrom" => &mut self.stop_propagated_from,
+            "Conflicts" | "ConflictedBy" => &mut self.conflicts,
+            "Triggers" => &mut self.triggers,
+            "TriggeredBy" => &mut self.triggered_by,
+            "WantedBy" => &mut self.wanted_by,
+            _ => return,
+        };
+        let Variant::Array(units) = value else { return };
+
+        for unit in units.iter() {
+            if let Variant::Str(unit) = unit
+                && is_followed(unit.as_str())
+                && list.iter().all(|known| known != unit.as_str())
+            {
+                list.push(unit.to_string());
+            }
+        }
+        list.sort();
+    }
+
+    /// The units that a start of this one starts too.
+    pub(super) fn pulled_in(&self) -> impl Iterator<Item = &String> {
+        self.wants.iter().chain(&self.requires).chain(&self.binds_to)
+    }
+
+    /// The units without which this one cannot start.
+    pub(super) fn required(&self) -> impl Iterator<Item = &String> {
+        self.requires.iter().chain(&self.requisite).chain(&self.binds_to)
+    }
+
+    /// The units that stop this one however they end, a crash included.
+    pub(super) fn bound_to(&self) -> impl Iterator<Item = &String> {
+        self.binds_to.iter().chain(&self.stop_propagated_from)
+    }
+
+    /// The units whose stop job stops this one too.
+    pub(super) fn stopped_with(&self) -> impl Iterator<Item = &String> {
+        self.required().chain(&self.part_of).chain(&self.stop_propagated_from)
+    }
+}
+
+fn is_followed(unit: &str) -> bool {
+    !IGNORED.contains(&unit) && !unit.ends_with(".slice") && !unit.starts_with("zeta-bft-room@")
+}

@@ -1,0 +1,61 @@
+//! Subscribes to units' D-Bus signals, and reads the units that the subjects depend on.
+
+use super::super::bus::{self, Lost};
+use super::Observer;
+use std::collections::{BTreeMap, BTreeSet};
+use zbus::fdo::DBusProxy;
+
+/// The units whose D-Bus signals one connection receives.
+pub(super) struct Subscriptions {
+    bus: DBusProxy<'static>,
+    /// Unit names by D-Bus object path.
+    names: BTreeMap<String, String>,
+}
+
+impl Subscriptions {
+    pub(super) fn new(bus: DBusProxy<'static>) -> Self {
+        Self { bus, names: BTreeMap::new() }
+    }
+
+    pub(super) async fn follow(&mut self, path: &str, unit: &str) -> Result<(), Lost> {
+        let followed = self.names.len();
+        if self.names.insert(path.to_owned(), unit.to_owned()).is_some() || followed > bus::MAX_FOLLOWED {
+            return Ok(());
+        }
+        if followed == bus::MAX_FOLLOWED {
+            return bus::follow_all_units(&self.bus).await;
+        }
+        bus::follow_unit(&self.bus, path, unit).await
+    }
+
+    pub(super) fn name(&self, path: &str) -> Option<&str> {
+        self.names.get(path).map(String::as_str)
+    }
+}
+
+impl Observer {
+    /// Reads the related units, and then those that their dependencies lead to.
+    pub(super) async fn fetch_related(&mut self) -> Result<(), Lost> {
+        let mut read = BTreeSet::new();
+        loop {
+            let related = self.graph.related();
+            let unread: Vec<_> = related.difference(&read).cloned().collect();
+            if unread.is_empty() {
+                self.graph.keep_only(&related);
+                return Ok(());
+            }
+
+            for unit in unread {
+                let path = bus::object_of(&unit);
+                self.subscriptions.follow(&path, &unit).await?;
+                match bus::properties(self.connection.clone(), path).await {
+                    Ok(facts) => self.graph.set(&unit, facts),
+                    // One odd dependency must not blind the observer to every subject.
+                    Err(Lost::Call(error)) => tracing::debug!(unit, %error, "cannot read a related unit"),
+                    Err(lost) => return Err(lost),
+                }
+                read.insert(unit);
+            }
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! What a unit's own state does not show: why it is down, and what a start of it would do to other units.
+
+use crate::types::SubjectName;
+
+/// The circumstances of a unit. Only systemd reports any; under `zeta-bft up` the context is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct UnitContext {
+    /// Why the unit is down, unless it simply crashed or the operator stopped it.
+    pub cause: Option<DownCause>,
+    /// A timer or a path unit starts the unit, and each run ends by itself.
+    pub is_job: bool,
+    /// The units that are down, and that systemd would start together with this one.
+    pub would_start: Vec<DownUnit>,
+    /// The running units that a start would stop, because of `Conflicts=`.
+    pub would_stop: Vec<String>,
+}
+
+impl UnitContext {
+    /// Why a start of the unit would undo the operator's work, if it would. The operator's holds are not known here.
+    pub fn side_effect(&self) -> Option<String> {
+        let stopped = self.would_start.iter().find(|other| other.is_stopped);
+        let starts = stopped.map(|other| format!("it would start {}, which the operator stopped", other.unit));
+        starts.or_else(|| Some(format!("it would stop {}", self.would_stop.first()?)))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct DownUnit {
+    pub unit: String,
+    /// Set if the unit is a subject too.
+    pub subject: Option<SubjectName>,
+    /// Whether the operator stopped it.
+    pub is_stopped: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum DownCause {
+    /// It has not run since the node booted.
+    NeverStarted,
+    /// It ended without a stop job, and systemd counts the exit as a success.
+    CleanExit,
+    /// As for `CleanExit`, but by this signal.
+    Signal(i32),
+    /// It reported `STOPPING=1` without a stop job, and then failed.
+    AnnouncedStop,
+    /// Its exit status or signal is in `RestartPreventExitStatus=`.
+    PreventsRestart,
+    /// A `Condition...=` or `ExecCondition=` refused its start.
+    Condition,
+    /// This unit failed, which stopped it or kept it from starting.
+    FailureOf(String),
+    /// It was stopped together with this unit, and was not started again with it.
+    StoppedWith(String),
+    /// The start of this conflicting unit stopped it.
+    DisplacedBy(String),
+    /// This timer, socket or path unit should start it, but is not active.
+    TriggerDown(String),
+}
