@@ -3,7 +3,7 @@
 use crate::pace::Pace;
 use crate::peers::Gossip;
 use crate::ping_schedule::PingSchedule;
-use crate::probes::{self, ProbeResults, Prober};
+use crate::probes::{self, FirstPass, ProbeResults, Prober};
 use crate::status_page::TickLog;
 use crate::{k3s, wrappers};
 use std::collections::BTreeMap;
@@ -115,7 +115,9 @@ impl Observers {
     fn watch_probes(&mut self, settings: &Settings, agent: &Gossip, tasks: &mut JoinSet<()>) {
         for (subject, probe) in settings.probes.clone() {
             let challenges = self.register(&subject);
+            let unit = &settings.policy.subjects[&subject].unit;
             let prober = Prober {
+                first_pass: FirstPass::new(&settings.paths, &agent.me, &subject, unit, &probe),
                 subject,
                 probe,
                 timing: settings.policy.timing.broken_k3s,

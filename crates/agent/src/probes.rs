@@ -5,12 +5,15 @@
 //! * When the warden challenges a vote, one more probe starts at once, with a time limit that fits the challenge.
 
 mod exec;
+mod first_pass;
 mod network;
 mod outcome;
 mod streak;
 #[cfg(test)]
 mod tests;
 pub(super) mod warnings;
+
+pub(super) use first_pass::FirstPass;
 
 use super::mailbox::{EventSender, Message};
 use super::units::KnownUnits;
@@ -90,6 +93,7 @@ pub(super) struct Prober {
     /// (`--dir`), which needs no root.
     pub(super) root_owned: bool,
     pub(super) results: ProbeResults,
+    pub(super) first_pass: FirstPass,
 }
 
 /// A run of the unit that can be probed.
@@ -105,7 +109,7 @@ impl Prober {
     /// Probes until the event loop exits. A challenge triggers an immediate probe if the service is already considered
     /// broken.
     pub(super) async fn watch(self, sender: EventSender, mut units: KnownUnits, mut challenges: mpsc::Receiver<Nonce>) {
-        let mut streak = Streak::default();
+        let mut streak = Streak::new(self.first_pass.is_saved().await);
         let mut suspend = SuspendWatch::begin();
         let mut due = Timestamp::ZERO;
         let mut resumed_at = Timestamp::ZERO;
@@ -149,6 +153,9 @@ impl Prober {
                 resumed_at = now;
             }
             let excused = run.has_job || began < run.active_since.max(resumed_at) + self.probe.grace;
+            if outcome == Outcome::Passed && !streak.has_passed() {
+                self.first_pass.save();
+            }
             let status = streak.record(&outcome, excused, &self.probe);
 
             if let Outcome::Failed(error) = &outcome {

@@ -1,8 +1,7 @@
 //! Turns a series of probe outcomes into a verdict, without I/O.
 //!
-//! A service counts as broken only if this agent has seen its probe pass at least once, even before a restart of the
-//! service. Otherwise a wrong port or a command blocked by the sandbox would look like a fault, and a healthy service
-//! could be restarted.
+//! A service counts as broken only if this agent has seen its probe pass at least once, even before a reboot. Otherwise
+//! a wrong port or a command blocked by the sandbox would look like a fault, and a healthy service could be restarted.
 
 use super::outcome::Outcome;
 use zeta_bft_config::probe::Probe;
@@ -22,13 +21,21 @@ pub(super) enum Status {
     Unable,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Streak {
     failures: u32,
     has_passed: bool,
 }
 
 impl Streak {
+    pub(super) fn new(has_passed: bool) -> Self {
+        Self { failures: 0, has_passed }
+    }
+
+    pub(super) fn has_passed(&self) -> bool {
+        self.has_passed
+    }
+
     /// Resets the failure count, because the unit was restarted, stopped, frozen or reloaded.
     pub(super) fn interrupt(&mut self) {
         self.failures = 0;
@@ -90,8 +97,8 @@ impl Status {
             ),
             Self::Failing(count) => format!("The probe fails (failure {count} of {threshold} before a repair)."),
             Self::Broken => format!("The probe has reached its limit of consecutive failures ({threshold})."),
-            Self::NeverPassed => "The probe has not passed since the agent started, so it may be misconfigured and \
-                                  causes no restart. Check the probe and the service."
+            Self::NeverPassed => "The probe has never passed, so it may be misconfigured and causes no restart. Check \
+                                  the probe and the service."
                 .into(),
             Self::Unable => "The agent cannot run the probe, so a hang would go unnoticed.".into(),
         }

@@ -113,7 +113,7 @@ async fn an_exec_probe_is_killed_at_its_limit_and_leaves_no_children() {
 fn status_after(events: &str) -> Status {
     let target = Target::Exec { argv: vec!["/bin/true".into()] };
     let probe = Probe { target, interval: SHORT, timeout: SHORT, failures: 3, grace: SHORT };
-    let mut streak = Streak::default();
+    let mut streak = Streak::new(false);
     let mut status = Status::Starting;
     for event in events.chars() {
         let outcome = match event {

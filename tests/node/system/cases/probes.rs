@@ -111,7 +111,7 @@ fn a_probe_that_cannot_run_or_never_passed_causes_no_restart(stage: &'static Sta
         .service("mistyped", SLEEPER, &probe(r#"tcp = "127.0.0.1:8009""#, "0s"));
     let node = Node::set_up(machine, &config)?;
     await_explained(&node, "forbidden", &["forbidden: health unknown", "Permission denied", "ExecPaths="]);
-    await_explained(&node, "mistyped", &["Connection refused", "has not passed since the agent started"]);
+    await_explained(&node, "mistyped", &["Connection refused", "has never passed"]);
     node.await_until("a page about the probe that never passed", || paged(&node, "wants_human"));
 
     let is_listed = |name: &str| {
