@@ -4,7 +4,7 @@ use super::rollback::{Blame, Evidence, TickResult};
 use super::tick::{Finished, TickLoop};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::markers::{Cli, CliReport as _};
-use zeta_bft_harness::{Ended, Reading, configured_patterns, reading};
+use zeta_bft_harness::{Ended, Reading, Report, configured_patterns, reading};
 use zeta_bft_status::settings_note::Damage;
 
 impl TickLoop {
@@ -36,6 +36,20 @@ impl TickLoop {
             (None, Evidence::Suspect(_)) => self.keeper.settings.count_unexplained_failure().await,
             (None, _) => {}
         }
+    }
+
+    /// Reports the `runs` that earlier wrappers did not survive as failed ticks of the update, in place of tick `number`.
+    /// Another run would end this wrapper too, before the agents could vote for a rollback.
+    pub fn report_fatal_runs(&mut self, number: u64, runs: u32) -> Finished {
+        let error_line = format!("the wrapper was ended during each of the last {runs} runs of the updated CLI");
+        let mut finished =
+            Finished::without_run(number, Report::new(reading::broken(Reason::TickFailed), Some(error_line)));
+        if self.keeper.after_tick(Evidence::Suspect(Reason::TickFailed)) {
+            finished.ask_for_rollback(Reason::TickFailed);
+        }
+
+        self.progress.count_earlier_failures(runs - 1);
+        finished
     }
 
     fn evidence(&self, Finished { end, report, ended, obstacle, .. }: &Finished) -> Evidence {

@@ -8,6 +8,7 @@ use super::{probe, repair, until};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_harness::{Probe, Report, reading};
 use zeta_bft_host::clock;
+use zeta_bft_status::overview::Overview;
 use zeta_bft_status::wrapper_notes::Notes;
 
 impl TickLoop {
@@ -40,22 +41,7 @@ impl TickLoop {
         }
 
         let tick = if self.work.begin(&runner).await? {
-            let number = self.progress.begin(clock::now());
-            let argv = self.with_brief(&job, overview.as_ref()).await;
-            let job = Job { argv: &argv, ..job };
-            self.identify_cli(&job, &runner).await?;
-            self.remember_cli(&job).await;
-
-            // Read the settings again, because an edit during the checks above is not the persona's.
-            self.keeper.settings.before_tick().await;
-            let Some(mut finished) = self.tick(&job, number, under_repair).await else {
-                self.keeper.settings.after_tick(TickResult::Unrelated).await;
-                return None;
-            };
-
-            self.find_obstacle(&job, &runner, &mut finished).await;
-            self.apply_trial(&mut finished).await;
-            Tick::Ran(Box::new(finished))
+            Tick::Ran(Box::new(self.run_cli(&job, &runner, overview.as_ref(), under_repair).await?))
         } else {
             self.skip(&job, &runner).await?
         };
@@ -75,17 +61,52 @@ impl TickLoop {
         Some(tick)
     }
 
-    async fn identify_cli(&mut self, job: &Job<'_>, runner: &Runner<'_>) -> Option<()> {
+    async fn run_cli(
+        &mut self,
+        job: &Job<'_>,
+        runner: &Runner<'_>,
+        overview: Option<&Overview>,
+        under_repair: &str,
+    ) -> Option<Finished> {
+        let number = self.progress.begin(clock::now());
+        let argv = self.with_brief(job, overview).await;
+        let job = Job { argv: &argv, ..*job };
+        self.scan_cli(&job).await?;
+        if let Some(runs) = self.keeper.take_fatal_runs().await {
+            return Some(self.report_fatal_runs(number, runs));
+        }
+
+        self.keeper.begin_run().await;
+        self.ask_for_version(&job, runner).await?;
+        self.remember_cli(&job).await;
+
+        // Read the settings again, because an edit during the checks above is not the persona's.
+        self.keeper.settings.before_tick().await;
+        let Some(mut finished) = self.tick(&job, number, under_repair).await else {
+            self.keeper.settings.after_tick(TickResult::Unrelated).await;
+            return None;
+        };
+        self.keeper.end_run().await;
+
+        self.find_obstacle(&job, runner, &mut finished).await;
+        self.apply_trial(&mut finished).await;
+        Some(finished)
+    }
+
+    async fn scan_cli(&mut self, job: &Job<'_>) -> Option<()> {
         let keeper = &mut self.keeper;
         let may_undo = keeper.wants_update_back()
             && repair::is_allowed(&self.config.paths.inspect_socket(), job.persona.as_str()).await;
         tokio::select! {
-            () = keeper.before_tick(may_undo) => {}
-            () = until(job.stopped.clone()) => return None,
+            () = keeper.before_tick(may_undo) => Some(()),
+            () = until(job.stopped.clone()) => None,
         }
-        if let Some(argv) = job.probe.filter(|_| keeper.wants_version()) {
+    }
+
+    async fn ask_for_version(&mut self, job: &Job<'_>, runner: &Runner<'_>) -> Option<()> {
+        if let Some(argv) = job.probe.filter(|_| self.keeper.wants_version()) {
             let probed = probe::run(runner, argv, job.limit).await?;
-            keeper.set_version(probed.result, &probed.output);
+            self.keeper.set_version(probed.result, &probed.output);
         }
         self.write_notes().await;
         Some(())

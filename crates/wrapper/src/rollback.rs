@@ -25,6 +25,7 @@ mod tests;
 mod tools;
 mod tree;
 mod trial;
+mod unfinished;
 mod worker;
 
 pub use error::RollbackError;

@@ -70,6 +70,11 @@ impl Progress {
         self.change(|state| state.running_since = None);
     }
 
+    /// Counts ticks that failed in a row before this wrapper started.
+    pub(super) fn count_earlier_failures(&self, ticks: u32) {
+        self.change(|state| state.broken_in_a_row = ticks);
+    }
+
     pub(super) fn has_result(&self) -> bool {
         self.reported().state.last.is_some()
     }

@@ -8,9 +8,10 @@ use super::release::version_in;
 use super::settings::{Fingerprint, SettingsKeeper};
 use super::target::{Members, Target};
 use super::trial::{Evidence, Trial};
+use super::unfinished;
 use super::worker::{Scan, Worker};
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, oneshot};
@@ -22,6 +23,9 @@ use zeta_bft_status::wrapper_notes::CliChange;
 
 /// The longest that a scan may delay a tick. Reading a new installation takes seconds on a small machine.
 const SCAN_LIMIT: Duration = Duration::from_secs(30);
+
+/// An update is blamed once the wrapper has ended in this many of its runs in a row. Fewer may be the operator's restarts.
+const FATAL_RUNS: u32 = 3;
 
 type Variable = (&'static str, &'static str);
 
@@ -44,6 +48,10 @@ pub struct Keeper {
     trial: Trial,
     /// A scan of the CLI installation that the current tick uses.
     before: Option<Scan>,
+    /// Whether this wrapper has looked for runs that its predecessors did not survive.
+    has_checked_unfinished: bool,
+    /// Whether the current run is counted as unfinished.
+    is_run_counted: bool,
 }
 
 impl Keeper {
@@ -106,6 +114,41 @@ impl Keeper {
                 tracing::warn!(limit = ?SCAN_LIMIT, "scanning the CLI timed out; this tick is not part of its trial")
             }
         }
+    }
+
+    /// The number of runs in a row in which the CLI on trial has ended the wrapper, if that is enough to blame it. Each
+    /// wrapper gets this answer at most once, so that the CLI is tried again if it is not rolled back.
+    pub(crate) async fn take_fatal_runs(&mut self) -> Option<u32> {
+        if std::mem::replace(&mut self.has_checked_unfinished, true) || !self.is_on_trial() {
+            return None;
+        }
+        let installed = self.trial.installed.clone();
+        self.in_store(move |store| Ok(unfinished::count(store, &installed))).await.filter(|runs| *runs >= FATAL_RUNS)
+    }
+
+    /// Counts the coming run as unfinished until [`Self::end_run`], if the CLI is on trial.
+    pub(crate) async fn begin_run(&mut self) {
+        if self.is_on_trial() {
+            let installed = self.trial.installed.clone();
+            self.is_run_counted = self.in_store(move |store| unfinished::add(store, installed)).await.is_some();
+        }
+    }
+
+    pub(crate) async fn end_run(&mut self) {
+        if std::mem::take(&mut self.is_run_counted) {
+            self.in_store(unfinished::clear).await;
+        }
+    }
+
+    /// Runs a short file operation in the directory of the saved copy. A failure is only logged.
+    async fn in_store<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
+    ) -> Option<T> {
+        let store = self.store.clone()?;
+        let done =
+            tokio::time::timeout(SCAN_LIMIT, tokio::task::spawn_blocking(move || job(&store))).await.ok()?.ok()?;
+        done.inspect_err(|error| tracing::warn!(%error, "cannot count the CLI's unfinished runs")).ok()
     }
 
     /// Whether the installed CLI is new, so that it must be asked for its version. Ask before the tick, because the CLI

@@ -1,0 +1,34 @@
+//! Counts the runs of an updated CLI that the wrapper did not survive, as when the CLI signals its parent.
+//!
+//! Such a run has no result, so it would never count against the update. The count is raised before each run of a CLI
+//! on trial, and removed when a tick ends. It is stored beside the saved copy of the CLI.
+
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::path::Path;
+use zeta_bft_host::files;
+
+const FILE: &str = "unfinished.json";
+
+#[derive(Default, Serialize, Deserialize)]
+struct Unfinished {
+    /// The id of the installation that ran.
+    installed: String,
+    runs: u32,
+}
+
+/// The number of unfinished runs in a row of this installation. A missing or damaged file counts as none.
+pub(super) fn count(store: &Path, installed: &str) -> u32 {
+    let bytes = files::read_regular(&store.join(FILE), files::SMALL_FILE).unwrap_or_default();
+    let saved: Unfinished = serde_json::from_slice(&bytes).unwrap_or_default();
+    if saved.installed == installed { saved.runs } else { 0 }
+}
+
+pub(super) fn add(store: &Path, installed: String) -> io::Result<()> {
+    let runs = count(store, &installed).saturating_add(1);
+    files::replace(&store.join(FILE), &serde_json::to_vec(&Unfinished { installed, runs })?, 0o600)
+}
+
+pub(super) fn clear(store: &Path) -> io::Result<()> {
+    files::remove(&store.join(FILE))
+}
