@@ -236,7 +236,9 @@ fn parse_age(text: &str) -> Option<std::time::Duration> {
 
 /// The first line of an entry's detail. A failure gets the whole detail, because a command's error usually comes last.
 fn detail(entry: &HistoryEntry) -> String {
-    let mut lines = entry.detail.lines().map(str::trim).filter(|line| !line.is_empty()).peekable();
+    // Earlier releases stored the detail unmasked.
+    let detail = zeta_bft_untrusted::mask::mask_lines(&entry.detail);
+    let mut lines = detail.lines().map(str::trim).filter(|line| !line.is_empty()).peekable();
     match (entry.outcome.as_deref() == Some(Outcome::Failed.as_str()), lines.peek()) {
         (true, None) => "no reason was recorded (written by an older zeta-bft)".to_owned(),
         (true, Some(_)) => lines.collect::<Vec<_>>().join(" | "),

@@ -1,9 +1,9 @@
 //! Tracks a shell script's variable assignments, so that simple references such as `$HOME/bin` can be expanded.
 
-use super::secrets::is_secret_name;
 use super::service::Environment;
 use super::shell::{Part, Word};
 use std::collections::BTreeMap;
+use zeta_bft_untrusted::is_secret_name;
 
 /// Variables of the unit's environment whose values may be written into the configuration.
 const PUBLIC: [&str; 4] = ["HOME", "USER", "LOGNAME", "BUN_INSTALL"];

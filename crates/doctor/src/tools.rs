@@ -23,7 +23,7 @@ pub async fn ask(argv: &[&str]) -> Result<String, Unread> {
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     if said.trim().is_empty() && !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr);
-        let stderr = stderr.lines().next().unwrap_or_default();
+        let stderr = zeta_bft_untrusted::line(stderr.lines().next().unwrap_or_default());
         return Err(Unread::Other(format!("`{program} {}` failed: {stderr}", arguments.join(" "))));
     }
     Ok(said)

@@ -3,7 +3,6 @@
 use crate::document::{Document, Lines, Section, or_reason, shorten};
 use crate::limit::blocking;
 use crate::log::{Log, input, journal};
-use crate::secrets::Secrets;
 use crate::sources::committee::{self, Findings};
 use crate::sources::configuration::{Configuration, read_tokens};
 use crate::sources::k3s::Cluster;
@@ -15,6 +14,7 @@ use zeta_bft_core::protocol::policy::{SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::question::Note;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_k3s::options::K3sConfig;
+use zeta_bft_untrusted::mask::Secrets;
 
 /// A fault's first error can precede its detection by this long.
 const DETECTION_MS: u64 = 3 * 60 * 1000;

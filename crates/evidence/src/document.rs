@@ -1,7 +1,7 @@
 //! Lays out the document. Every line is masked here and indented, so that outside text cannot pose as a heading.
 
-use crate::secrets::Secrets;
 use std::collections::BTreeMap;
+use zeta_bft_untrusted::mask::Secrets;
 
 pub(crate) const MAX_BYTES: usize = 24 * 1024;
 /// The bytes that the indent and the line break add to a line.

@@ -10,9 +10,12 @@ mod document;
 mod limit;
 mod log;
 mod program;
-mod secrets;
 pub mod service;
 mod sources;
 
 pub use collect::{Evidence, collect, from_log, recent_log};
 pub use service::fetch;
+
+fn pattern(text: &str) -> regex::Regex {
+    regex::Regex::new(text).expect("a fixed, valid pattern")
+}

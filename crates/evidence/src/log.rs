@@ -6,12 +6,14 @@ pub(crate) mod journal;
 #[cfg(test)]
 mod tests;
 
-use crate::secrets::{MASK, pattern, printable};
+use crate::pattern;
 use input::{Entry, Origin};
 use regex::Regex;
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::sync::LazyLock;
+use zeta_bft_untrusted::mask::KeyBodies;
+use zeta_bft_untrusted::printable;
 
 static ERROR: LazyLock<Regex> = LazyLock::new(|| {
     pattern(concat!(
@@ -30,9 +32,6 @@ static TRACE_LINE: LazyLock<Regex> = LazyLock::new(|| {
         r"^(goroutine \d|created by |\[signal |PC=|runtime stack:|stack backtrace:|[\w./*()@\[\]-]+\(.*\)$|[\w.]+(Error|Exception)\b)",
     )
 });
-/// A full line of a PEM body. Its header may lie before the part of the log that was read.
-static PEM_LINE: LazyLock<Regex> = LazyLock::new(|| pattern(r"(^|\s)[A-Za-z0-9+/]{60,76}={0,2}$"));
-static BASE64_END: LazyLock<Regex> = LazyLock::new(|| pattern(r"(^\s*|[:\]] )[A-Za-z0-9+/]+={0,2}$"));
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Severity {
@@ -86,11 +85,11 @@ impl Log {
     /// `entries` are oldest first. Those before `from_ms` predate the fault.
     pub(crate) fn new(entries: &[Entry], from_ms: Option<u64>) -> Self {
         let mut records: Vec<Record> = Vec::new();
-        let mut is_in_key = false;
+        let mut keys = KeyBodies::default();
         for entry in entries {
             let lines = entry.message.lines().map(printable).filter(|line| !line.trim().is_empty());
             for (index, line) in lines.enumerate() {
-                let line = without_key(line.trim_end(), &mut is_in_key);
+                let line = keys.mask(line.trim_end());
                 match records.last_mut().filter(|last| last.origin == entry.origin) {
                     // klog continues a probe's output on indented lines.
                     Some(last) if last.lines[0].ends_with(" output=<") && line.starts_with(' ') => {}
@@ -131,13 +130,4 @@ impl Log {
         let start = pattern(r"Starting k3s (?:agent )?(v[\w.+-]+)");
         self.records.iter().rev().find_map(|record| Some(start.captures(&record.lines[0])?.get(1)?.as_str()))
     }
-}
-
-/// Masks the body of a key that spans several lines.
-fn without_key(line: &str, is_in_key: &mut bool) -> String {
-    let body = PEM_LINE.find(line).filter(|found| found.as_str().contains(char::is_uppercase));
-    let body = body.or_else(|| is_in_key.then(|| BASE64_END.find(line))?);
-
-    *is_in_key = body.is_some() || line.contains("-----BEGIN ");
-    body.map_or_else(|| line.to_owned(), |body| format!("{} {MASK}", &line[..body.start()]))
 }

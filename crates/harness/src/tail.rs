@@ -1,7 +1,7 @@
 //! A bounded buffer that keeps the end of an untrusted byte stream.
 
 use std::collections::VecDeque;
-use zeta_bft_untrusted::plain;
+use zeta_bft_untrusted::{after_cut, plain};
 
 /// The last [`Tail::KEPT`] bytes of a stream, and the stream's total length.
 #[derive(Clone, Debug, Default)]
@@ -44,7 +44,8 @@ impl Tail {
     /// The kept bytes as text, without terminal escapes.
     pub(super) fn text(&self) -> String {
         let bytes: Vec<u8> = self.kept.iter().copied().collect();
-        plain(&String::from_utf8_lossy(&bytes))
+        let text = String::from_utf8_lossy(&bytes);
+        plain(if self.total > Self::KEPT as u64 { after_cut(&text) } else { &text })
     }
 
     /// The non-empty lines, trimmed and without terminal escapes or control characters.

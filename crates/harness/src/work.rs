@@ -255,7 +255,7 @@ impl Tools {
     }
 
     fn fail(&mut self, output: &str, start_errors: &[&Pattern]) {
-        let start = &output[..output.floor_char_boundary(MAX_TOOL_ERROR)];
+        let start = zeta_bft_untrusted::cut(output, MAX_TOOL_ERROR);
         if DENIED.is_match(start) {
             return self.deny(start);
         }

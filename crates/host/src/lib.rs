@@ -20,7 +20,6 @@ pub mod runtime;
 pub mod service_manager;
 #[cfg(feature = "node")]
 pub mod systemd;
-#[cfg(feature = "node")]
 pub mod text;
 #[cfg(feature = "node")]
 pub mod users;

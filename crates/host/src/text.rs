@@ -1,4 +1,29 @@
-//! Removes terminal escape sequences and control characters from text.
+//! Removes terminal escape sequences and control characters from text, and cuts text between words.
+
+/// How far a cut moves to reach the end of a word or a line, in bytes.
+const MAX_FRAGMENT: usize = 256;
+
+/// The start of `text`, of at most `max` bytes. Ends between two words if it can, because half a secret would not be
+/// recognised and masked.
+pub fn cut(text: &str, max: usize) -> &str {
+    if text.len() <= max {
+        return text;
+    }
+
+    let start = &text[..text.floor_char_boundary(max)];
+    start.rfind(separates_words).filter(|end| start.len() - end <= MAX_FRAGMENT).map_or(start, |end| &start[..end])
+}
+
+/// Drops the partial line, or at least the partial word, from a text whose start was cut off. It could be a secret
+/// without its name or prefix.
+pub fn after_cut(text: &str) -> &str {
+    let head = &text[..text.floor_char_boundary(MAX_FRAGMENT)];
+    head.find('\n').or_else(|| head.find(separates_words)).map_or(text, |end| &text[end + 1..])
+}
+
+fn separates_words(c: char) -> bool {
+    c.is_ascii_whitespace() || c == '"'
+}
 
 /// Whether `c` is a zero-width or text-direction character. Such characters can hide or reorder text.
 pub fn is_invisible(c: char) -> bool {

@@ -140,7 +140,7 @@ pub struct Tally {
 impl Tally {
     /// Adds the next line, which must have no control characters. `at` may come from any monotonic clock.
     pub fn push(&mut self, line: &str, at: Duration, pid: Option<u32>) {
-        let line = record::without_query(line[..line.floor_char_boundary(MAX_LINE)].trim_end());
+        let line = record::without_query(zeta_bft_untrusted::cut(line, MAX_LINE).trim_end());
         let Some(record) = Record::parse(line) else { return };
         if record.starts_run() {
             // k3s reads its configuration before it logs its start.

@@ -74,8 +74,6 @@ pub async fn run<B: Backend>(config: PostConfig, backend: B, shutdown: impl Futu
     let paths = &config.paths;
     let number = config.number;
     std::fs::create_dir_all(layout::run_dir(paths, number))?;
-    // Compile the patterns that mask secrets now, so that compiling does not delay the first failover.
-    tokio::task::spawn_blocking(|| zeta_bft_untrusted::line(""));
     let mut post = Post {
         shared: Shared::new(paths, Arc::clone(&config.posts))?,
         observer: Observer::new(Arc::clone(&config), backend),

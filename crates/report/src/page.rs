@@ -37,7 +37,9 @@ pub async fn complete(paths: &Paths, page: Page, reason: Option<&str>, started_m
     let subject = view.subjects.iter().find(|subject| subject.name == page.subject);
     let cause = Cause::from_word(&page.cause);
 
-    let mut fields = vec![page.text.clone()];
+    // The text can quote a file, such as a line of an invalid configuration.
+    let mut fields: Vec<_> =
+        page.text.split(SEPARATOR).map(|field| untrusted::mask::mask(field).into_owned()).collect();
     let mut hint = reason.and_then(|key| match cause {
         Some(Cause::Workload) if pods::reports_crash_loop(key, &page.text) => hints::hint_for_crash_loop(key, runbooks),
         _ => hints::hint_for_warning(&page.cause, key, runbooks),
@@ -66,7 +68,7 @@ pub async fn complete(paths: &Paths, page: Page, reason: Option<&str>, started_m
     let related =
         problems.iter().filter(|problem| cause.is_some_and(|cause| is_related(problem, cause, &page.subject)));
     let related = related.filter(|problem| !page.text.contains(&problem.text));
-    fields.extend(related.map(|problem| format!("Also: {}", untrusted::field(&problem.text))));
+    fields.extend(related.map(|problem| format!("Also: {}", untrusted::field(&untrusted::mask::mask(&problem.text)))));
 
     let node = Some(view.node).filter(|node| !node.is_empty()).or_else(|| Some(settings?.node.to_string()));
     let text = node.map(|node| format!("{node}: ")).unwrap_or_default() + &fields.join(SEPARATOR);

@@ -262,7 +262,9 @@ impl Output {
             self.reader.abort();
         }
         let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
-        String::from_utf8_lossy(tail.make_contiguous()).into_owned()
+        let is_cut = tail.len() == OUTPUT_MAX;
+        let output = String::from_utf8_lossy(tail.make_contiguous());
+        if is_cut { zeta_bft_host::text::after_cut(&output) } else { &output }.to_owned()
     }
 }
 

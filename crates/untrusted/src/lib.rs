@@ -1,18 +1,19 @@
 //! Makes text from CLIs, logs and peers safe to show in a terminal, a log or a page.
 
 pub mod mask;
+mod names;
 
-pub use zeta_bft_host::text::{is_invisible, plain};
+pub use names::is_secret_name;
+pub use zeta_bft_host::text::{after_cut, cut, is_invisible, plain};
 
 /// Longest line that is shown, in characters.
 const MAX_LINE: usize = 300;
-/// Only this many characters of the input are searched for secrets. The rest is dropped.
+/// Only this many bytes of the input are searched for secrets. The rest is dropped.
 const MAX_INPUT: usize = 16 * 1024;
 
 /// One line of at most 300 characters, with secrets masked and without control characters.
 pub fn line(text: &str) -> String {
-    let start: String = text.chars().take(MAX_INPUT).collect();
-    let visible = plain(&start).replace(is_invisible, "");
+    let visible = printable(cut(text, MAX_INPUT));
     let joined = visible.split_whitespace().collect::<Vec<_>>().join(" ");
     // Mask before shortening, because a secret that was cut in half would not be recognised.
     let masked = mask::mask(&joined);
@@ -20,6 +21,11 @@ pub fn line(text: &str) -> String {
         return masked.into_owned();
     }
     masked.chars().take(MAX_LINE - 1).chain(['…']).collect()
+}
+
+/// `text` on one line, without escape sequences and invisible characters. Secrets are not masked.
+pub fn printable(text: &str) -> String {
+    plain(text).replace(is_invisible, "").replace(['\n', '\r', '\u{2028}', '\u{2029}'], " ")
 }
 
 /// Replaces `|`, which separates the fields of a page, so that `text` cannot seem to start another field.
@@ -54,6 +60,12 @@ mod tests {
             }
         }
         assert_eq!(line("x-api-key: 0a1b2c3d4e5f6a7b8c9d0e1f refused"), "x-api-key: [masked] refused");
+    }
+
+    #[test]
+    fn the_limit_on_the_input_does_not_expose_half_a_password() {
+        let text = format!("failed:{}postgres://app:hunter2@db", " ".repeat(MAX_INPUT - 28));
+        assert_eq!(line(&text), "failed:");
     }
 
     #[test]

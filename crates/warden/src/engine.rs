@@ -39,6 +39,7 @@ use zeta_bft_status::receipts::Receipts;
 use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
 use zeta_bft_status::step_names::StepNames;
 use zeta_bft_status::tracker::Tracker;
+use zeta_bft_untrusted::mask::mask_lines;
 
 /// Maximum sleep when no input arrives.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
@@ -535,14 +536,15 @@ impl<B: Backend> Engine<B> {
     }
 }
 
-/// Turns a repair's result into an input.
+/// Turns a repair's result into an input. Its text goes into receipts and pages, so it is masked here.
 fn result_input(attempt: Attempt, result: Result<ActReport, BackendError>) -> WardenInput {
+    let masked = |error: BackendError| mask_lines(&error.to_string());
     let not_done = match result {
-        Ok(ActReport { output }) => return WardenInput::Acted { attempt, result: Ok(()), output },
-        Err(error) if is_lost(&error) => return WardenInput::ResultLost { attempt, why: error.to_string() },
-        Err(error @ BackendError::Untouched(_)) => NotDone::Untouched(error.to_string()),
-        Err(error @ BackendError::NotAsked(_)) => NotDone::NotAsked(error.to_string()),
-        Err(error) => NotDone::Failed(error.to_string()),
+        Ok(ActReport { output }) => return WardenInput::Acted { attempt, result: Ok(()), output: mask_lines(&output) },
+        Err(error) if is_lost(&error) => return WardenInput::ResultLost { attempt, why: masked(error) },
+        Err(error @ BackendError::Untouched(_)) => NotDone::Untouched(masked(error)),
+        Err(error @ BackendError::NotAsked(_)) => NotDone::NotAsked(masked(error)),
+        Err(error) => NotDone::Failed(masked(error)),
     };
     WardenInput::Acted { attempt, result: Err(not_done), output: String::new() }
 }

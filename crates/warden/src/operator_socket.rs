@@ -100,7 +100,9 @@ pub(super) fn checked_reason(reason: &str) -> Result<String, Status> {
             "--reason must be one non-empty line of at most {MAX_REASON} bytes"
         )));
     }
-    Ok(reason.to_owned())
+
+    // A reason is shown in pages and briefs. A mask can be longer than its secret.
+    Ok(zeta_bft_untrusted::cut(&zeta_bft_untrusted::mask::mask(reason), MAX_REASON).to_owned())
 }
 
 #[tonic::async_trait]

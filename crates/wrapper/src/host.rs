@@ -12,7 +12,7 @@ mod unattended;
 pub(super) use service::HostService;
 
 use super::tick::{Finished, Job, Tick, TickLoop};
-use super::{repair, until};
+use super::{own_secrets, repair, until};
 use command::TickCommand;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -147,13 +147,14 @@ impl TickLoop {
 
         let cost = report.usage.and_then(|usage| usage.cost_usd).unwrap_or(0.0);
         let diagnosis = read_text(&workspace.diagnosis()).ok().filter(|text| !text.trim().is_empty());
+        let diagnosis = own_secrets::mask(&diagnosis.unwrap_or(answer), &command.env);
         let result = HostedResult {
             fault_class: end.fault.map(|class| class.to_string()).unwrap_or_default(),
             reason: end.reason.to_string(),
             resume_at: report.reading.resume_at,
             error_line: report.error_line,
             cost_micros: (cost * 1e6) as u64,
-            diagnosis: diagnosis.unwrap_or(answer).chars().take(MAX_DIAGNOSIS_CHARS).collect(),
+            diagnosis: diagnosis.chars().take(MAX_DIAGNOSIS_CHARS).collect(),
         };
         Some((result, Pace { skipped: false, slow_down: if command.own { self.work.slow_down() } else { 1 } }))
     }

@@ -1,28 +1,18 @@
-//! Masks the persona's own secrets in an error line. The line reaches pages and other vendors' models, and only the
-//! wrapper knows these values.
+//! The persona's own secrets. Its error lines and diagnoses reach pages and other vendors' models, and only the wrapper
+//! knows these values.
 
-use std::cmp::Reverse;
 use std::ffi::OsString;
+use zeta_bft_untrusted::mask::Secrets;
 
-/// A variable is secret if one of the words in its name ends like this.
-const SECRET_WORDS: [&str; 9] =
-    ["TOKEN", "KEY", "SECRET", "PASSWORD", "PASSWD", "PASS", "PAT", "CREDENTIALS", "HEADERS"];
-/// A shorter value would also match ordinary words.
-const MIN_LENGTH: usize = 8;
-
-/// Masks the secret variables of this process, and those among `extra`.
-pub(crate) fn mask(line: String, extra: &[(String, OsString)]) -> String {
+/// Masks `text`, including the values of the secret variables of this process and of those among `extra`.
+pub(crate) fn mask(text: &str, extra: &[(String, OsString)]) -> String {
     let own = std::env::vars_os().map(|(name, value)| (name.to_string_lossy().into_owned(), value));
-    let secret = own.chain(extra.iter().cloned()).filter(|(name, _)| is_secret(name));
 
-    let mut values: Vec<_> = secret.filter_map(|(_, value)| value.into_string().ok()).collect();
-    values.retain(|value| value.len() >= MIN_LENGTH && !value.starts_with('/'));
-    values.sort_by_key(|value| Reverse(value.len()));
-    values.iter().fold(line, |line, value| line.replace(value, "[masked]"))
-}
-
-fn is_secret(name: &str) -> bool {
-    name.to_ascii_uppercase().split('_').any(|word| SECRET_WORDS.iter().any(|secret| word.ends_with(secret)))
+    let mut secrets = Secrets::default();
+    for (name, value) in own.chain(extra.iter().cloned()) {
+        secrets.learn(&name, &value.to_string_lossy());
+    }
+    secrets.mask_lines(text)
 }
 
 #[cfg(test)]
@@ -34,7 +24,7 @@ mod tests {
         let variables = [("GATEWAY_TOKEN", "planted-value"), ("MODEL", "model-number-5"), ("KEY_FILE", "/etc/a/key")];
         let variables = variables.map(|(name, value)| (name.to_owned(), value.into()));
 
-        let masked = mask("model-number-5 refuses planted-value of /etc/a/key".to_owned(), &variables);
+        let masked = mask("model-number-5 refuses planted-value of /etc/a/key", &variables);
         assert_eq!(masked, "model-number-5 refuses [masked] of /etc/a/key");
     }
 }

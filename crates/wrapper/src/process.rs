@@ -38,7 +38,7 @@ impl Run {
 
     /// Why the command did not start, or else the most informative line of its output.
     pub fn error_line(&self) -> Option<String> {
-        self.spawn_error.clone().or_else(|| error_line(self.outcome())).map(|line| own_secrets::mask(line, &[]))
+        self.spawn_error.clone().or_else(|| error_line(self.outcome())).map(|line| own_secrets::mask(&line, &[]))
     }
 }
 

@@ -208,7 +208,7 @@ impl TickLoop {
             report = classify(TimeZone::system());
         }
         report.error_line =
-            run.spawn_error.take().or(report.error_line).map(|line| own_secrets::mask(line, runner.env));
+            run.spawn_error.take().or(report.error_line).map(|line| own_secrets::mask(&line, runner.env));
 
         if harness::wants_probe(run.outcome(), report.reading)
             && let Some(argv) = job.probe

@@ -2,6 +2,7 @@
 
 use super::node::{Config, Node, PATIENCE, TestDir, lines_in, tick};
 use super::process::kill;
+use super::rollback::{GOOD, publish, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -43,19 +44,36 @@ fn a_long_tick_shows_its_duration_and_the_age_of_the_last_good_tick() {
     assert_eq!(lior["health"], "ok");
 }
 
+/// Constructed secrets. `§` stands for the secret part, so that scanners do not report this file.
+const SECRETS: &str = "token=§ hooks.slack.com/§ tskey-§ sk_live_§ xoxb-§ glpat-§ hvs.§ curl -u a:§ mysql -p§ \
+    --password § DB_PASS=§ https://a:§@db?sig=§ X-Api-Key: § Cookie: id=§";
+
 #[test]
-fn failing_ticks_page_with_their_error_and_a_later_crash_is_still_repaired() {
+fn failing_ticks_page_with_their_masked_error_and_a_later_crash_is_still_repaired() {
     let folder = TestDir::new();
     let broken = folder.file("broken");
     let paged = folder.file("paged");
-    let error = r"\033[31mError: Cannot find module $(id) token=hunter2hunter2\033[0m\n";
+    let secrets = SECRETS.replace('§', "hunter2hunter2");
+    let error = format!(r"\033[31mError: Cannot find module $(id) {secrets}\033[0m\n");
     let script = format!("test ! -e {broken} && exec date; printf '{error}' >&2; exit 7");
-    let config = Config::default().persona("lior", tick(&script, "200ms"));
-    let node = folder.up(&config.with("[[personas.lior.ladder]]\naction = \"restart\"\n").paging(&paged), &[]);
+    let ladder = format!(
+        "[[personas.lior.ladder]]\naction = 'restart'\n[[personas.lior.ladder]]\naction = 'run'\n\
+         argv = ['/bin/sh', '-c', 'echo \"step failed: $0\"; exit 1', '{secrets}']\n"
+    );
+
+    publish(folder.path(), "claude", "1.0.0", GOOD);
+    let dir = folder.path().display();
+    let otto = format!(
+        "harness = 'claude'\nprogram = '{dir}/claude'\nworking_dir = '{dir}'\ntick_interval = '1s'\nbrief = true\n"
+    );
+    let config = Config::default().persona("lior", tick(&script, "200ms")).persona("otto", otto);
+    let node = folder.up(&config.with(&ladder).paging(&paged), &[]);
     std::fs::write(&broken, "").unwrap();
     node.wait_until(PATIENCE, "the ladder is spent", || lines_in(&paged) > 0);
 
-    let line = "Error: Cannot find module $(id) token=[masked]";
+    let masked = SECRETS.replace("id=§", "§").replace('§', "[masked]").replace("a:[masked]@", "[masked]@");
+    let masked = ["tskey-", "sk_live_", "xoxb-", "glpat-", "hvs."].iter().fold(masked, |text, it| text.replace(it, ""));
+    let line = &*format!("Error: Cannot find module $(id) {masked}");
     let page = std::fs::read_to_string(&paged).unwrap();
     assert!(page.starts_with("test: "), "{page}");
     for part in [line, "Exit: status 7", "zeta-bft release lior"] {
@@ -65,11 +83,19 @@ fn failing_ticks_page_with_their_error_and_a_later_crash_is_still_repaired() {
     assert!(lior["node"] == "test" && lior["error_line"] == line && lior["exit_code"] == 7, "{lior}");
     assert!(lior["subject"]["health"] == "failing" && lior["subject"]["held_by"] == "ladder", "{lior}");
 
+    let briefs = || std::fs::read_to_string(node.file("prompts")).unwrap_or_default();
+    node.wait_until(PATIENCE, "a brief has the step's output", || briefs().contains("step failed: token="));
+    let status = stdout(&node, &["status"]);
+    let history = stdout(&node, &["history", "--json"]);
+    for text in [page, status, briefs(), history, stdout(&node, &["explain", "lior"])] {
+        assert!(text.contains("mysql -p[masked]") && !text.contains("hunter2"), "{text}");
+    }
+
     std::fs::remove_file(&broken).unwrap();
     node.wait_healthy();
     assert_eq!(explain(&node, "lior")["error_line"], Value::Null);
     let old = node.unit("lior");
     kill(node.pid("lior"), Signal::KILL);
     node.wait_replaced("lior", &old);
-    assert_eq!(node.quorum().subject("lior")["budget"], 3);
+    assert_eq!(node.quorum().subject("lior")["budget"], 2);
 }

@@ -93,7 +93,9 @@ async fn the_end_of_a_commands_output_is_kept() {
     let unit = stage.run("otto", "exec sleep 1000", Restart::OnWord);
     let run = |script: &str| ActionOrder::Run { argv: vec!["sh".into(), "-c".into(), script.into()], limit_ms: 20_000 };
     let output = stage.act(&unit, "BROKEN", run("seq 1 5000; echo end >&2")).await.unwrap();
-    assert!(output.len() == rung::OUTPUT_MAX && output.ends_with("5000\nend\n"), "{output}");
+    // The two bytes that are missing were the end of a line.
+    assert!(output.len() == rung::OUTPUT_MAX - 2 && output.starts_with("4183\n"), "{output}");
+    assert!(output.ends_with("5000\nend\n"), "{output}");
     let failed = stage.act(&unit, "BROKEN", run("echo no disk; exit 7")).await;
     assert_eq!(failed.unwrap_err().to_string(), "`sh` failed with exit status 7: no disk\n");
     stage.pid1.drain().await.unwrap();

@@ -2,10 +2,11 @@
 
 use super::{Log, Record, Severity};
 use crate::document::{LINE_OVERHEAD, NOTE_BYTES, left_out, shorten};
-use crate::secrets::{Secrets, pattern};
+use crate::pattern;
 use regex::Regex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
+use zeta_bft_untrusted::mask::Secrets;
 
 /// How full the budget may be, in percent, after the end of the log, the first error's context and the other errors.
 const END_SHARE: usize = 50;

@@ -1,6 +1,6 @@
 //! Reads log entries from `journalctl`'s JSON, from its text formats and from plain files.
 
-use crate::secrets::pattern;
+use crate::pattern;
 use regex::Regex;
 use serde_json::Value;
 use std::io::{self, Read as _, Seek as _, SeekFrom};

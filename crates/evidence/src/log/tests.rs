@@ -6,6 +6,7 @@ use crate::from_log;
 use proptest::prelude::*;
 use serde_json::json;
 use std::ops::Range;
+use zeta_bft_untrusted::mask::MASK;
 
 /// Lines that cannot be folded, because they differ in letters.
 fn chatter(numbers: Range<u32>) -> String {

@@ -2,10 +2,11 @@
 
 use super::files;
 use crate::log::{Log, input};
-use crate::secrets::{Secrets, pattern};
+use crate::pattern;
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::users::Login;
+use zeta_bft_untrusted::mask::Secrets;
 
 const MAX_FILES: usize = 5;
 const MAX_KEYS: usize = 3;

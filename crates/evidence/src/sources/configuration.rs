@@ -1,9 +1,9 @@
 //! A service's effective configuration. Every key is named, but only allow-listed keys show their values.
 
 use super::files;
-use crate::secrets::Secrets;
 use std::path::{Path, PathBuf};
 use zeta_bft_k3s::discovery::effective::{self, Setting};
+use zeta_bft_untrusted::mask::Secrets;
 
 const HIDDEN: &str = "[not shown]";
 const ALLOWED: &str = include_str!("allowed-keys.txt");

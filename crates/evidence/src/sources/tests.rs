@@ -3,9 +3,9 @@
 use super::configuration::{Configuration, read_tokens};
 use super::*;
 use crate::document::{Document, MAX_BYTES, Section};
-use crate::secrets::Secrets;
 use std::path::Path;
 use tempfile::TempDir;
+use zeta_bft_untrusted::mask::Secrets;
 
 fn root_with(files: &[(&str, &str)]) -> TempDir {
     let root = tempfile::tempdir().unwrap();

@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::io::{self, BufRead};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::InvocationId;
-use zeta_bft_untrusted::plain;
+use zeta_bft_untrusted::{cut, plain};
 
 /// Maximum entries read by one poll. If k3s logs more between two polls, the older ones are lost.
 const MAX_ENTRIES: usize = 2000;
@@ -33,7 +33,7 @@ impl Entry {
         let line = message.split(['\n', '\r']).next().unwrap_or_default();
         let string = |field: &str| entry[field].as_str().map(str::to_owned);
         Some(Self {
-            line: line[..line.floor_char_boundary(MAX_LINE)].to_owned(),
+            line: cut(line, MAX_LINE).to_owned(),
             time: number(&entry["__REALTIME_TIMESTAMP"]).map(Duration::from_micros),
             pid: number(&entry["_PID"]),
             run: entry["_SYSTEMD_INVOCATION_ID"].as_str().and_then(invocation),

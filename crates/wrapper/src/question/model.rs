@@ -103,7 +103,7 @@ impl Model {
         let withheld =
             || format!("{}; its error is withheld, because it quotes the evidence", describe_end(run.ended, limit));
         let error = run.spawn_error.or(report.error_line.map(|line| if is_public(&line) { line } else { withheld() }));
-        let error = error.map(|line| own_secrets::mask(line, &[]));
+        let error = error.map(|line| own_secrets::mask(&line, &[]));
         Attempt {
             answer: answer.flatten().ok_or_else(|| describe_failure(run.ended, error, limit)),
             usage: report.usage,

@@ -11,7 +11,7 @@ use zeta_bft_host::systemd::{ActReport, BackendError, is_lost, refused};
 use zeta_bft_host::{clock, files};
 
 /// The maximum number of bytes to read from a step's output.
-const OUTPUT_MAX: u64 = 4096;
+const OUTPUT_MAX: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Progress {
@@ -89,8 +89,8 @@ impl Execution<'_> {
 /// Reads a step's saved output, which may be missing.
 pub(super) fn output(path: &Path) -> String {
     let mut bytes = Vec::new();
-    match files::open_plain(path).and_then(|file| file.take(OUTPUT_MAX).read_to_end(&mut bytes)) {
-        Ok(_) => String::from_utf8_lossy(&bytes).into_owned(),
+    match files::open_plain(path).and_then(|file| file.take(OUTPUT_MAX as u64 + 1).read_to_end(&mut bytes)) {
+        Ok(_) => zeta_bft_host::text::cut(&String::from_utf8_lossy(&bytes), OUTPUT_MAX).to_owned(),
         Err(error) => format!("(no output: {error})"),
     }
 }

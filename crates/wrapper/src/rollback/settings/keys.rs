@@ -1,10 +1,12 @@
 //! Tells from a setting's name whether a restore must leave it alone. The CLIs name their settings alike and add new
 //! ones often, so this goes by parts of words instead of by each CLI's schema.
 
+use zeta_bft_untrusted::is_secret_name;
+
 /// The tables in which each entry is an MCP server.
 pub(super) const MCP_TABLES: [&str; 2] = ["mcp_servers", "mcpServers"];
 
-const SECRET_ENDINGS: &[&str] = &["key", "token", "secret", "password", "cookie", "_pat"];
+/// Settings that belong to a login, even if they are no secret.
 const LOGIN_PARTS: &[&str] = &["auth", "credential", "account", "apikey", "emailaddress", "organization"];
 const DENY_PARTS: &[&str] = &["deny", "denied", "disallow", "disable", "exclude", "block", "forbid", "hook"];
 const PERMISSION_PARTS: &[&str] =
@@ -12,9 +14,8 @@ const PERMISSION_PARTS: &[&str] =
 
 /// Whether the setting holds a key, a login or account data.
 pub(super) fn is_secret(key: &str) -> bool {
-    let key = key.to_ascii_lowercase();
     // codex's `env_key` only names a variable.
-    key != "env_key" && (SECRET_ENDINGS.iter().any(|ending| key.ends_with(ending)) || has_part(&key, LOGIN_PARTS))
+    key != "env_key" && (is_secret_name(key) || has_part(key, LOGIN_PARTS))
 }
 
 /// Whether the setting holds deny rules or hooks.

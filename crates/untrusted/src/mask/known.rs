@@ -1,0 +1,79 @@
+//! Masks secrets whose values are known. A log can quote them in a form that nothing else would recognise.
+
+use super::{KeyBodies, find, replace, shapes};
+use crate::{is_secret_name, printable};
+use std::collections::BTreeSet;
+
+/// A shorter value would also match ordinary words and numbers.
+const MIN_LENGTH: usize = 6;
+
+/// The secret values of a configuration or an environment.
+#[derive(Default)]
+pub struct Secrets(BTreeSet<String>);
+
+impl Secrets {
+    /// Remembers the secret in a setting, if it has one.
+    pub fn learn(&mut self, name: &str, value: &str) {
+        if let Some(password) = url_password(value) {
+            self.add(password);
+        }
+
+        if is_secret_name(name) {
+            self.add(value);
+            // A k3s token ends in `:PASSWORD`, and a header in `: VALUE`.
+            self.add(value.rsplit(':').next().unwrap_or_default());
+        } else if let Some((_, value)) = value.split_once('=').filter(|(name, _)| is_secret_name(name)) {
+            self.add(value);
+        }
+    }
+
+    /// Remembers a value that looks generated, whatever its name: one long word with both letters and digits.
+    pub fn learn_if_random(&mut self, value: &str) {
+        if shapes::looks_generated(value) && !value.contains('.') {
+            self.add(value);
+        }
+    }
+
+    fn add(&mut self, value: &str) {
+        let lines = value.lines().map(str::trim).filter(|line| line.len() >= MIN_LENGTH && !shapes::is_harmless(line));
+        self.0.extend(lines.map(str::to_owned));
+    }
+
+    /// `text` as one printable line, without the known values and without the secrets that [`super::mask`] finds.
+    pub fn mask(&self, text: &str) -> String {
+        let line = printable(text);
+
+        let mut found = find(&line);
+        for secret in &self.0 {
+            found.extend(line.matches(secret.as_str()));
+            found.extend(shortened(&line, secret));
+        }
+        replace(&line, found).into_owned()
+    }
+
+    /// Like [`Self::mask`] for each line of `text`. A line without a secret stays exactly as it is.
+    pub fn mask_lines(&self, text: &str) -> String {
+        let mut keys = KeyBodies::default();
+        let mask_line = |line: &str| {
+            let visible = printable(line);
+            let masked = self.mask(&keys.mask(&visible));
+            if masked == visible { line.to_owned() } else { masked }
+        };
+        text.split('\n').map(mask_line).collect::<Vec<_>>().join("\n")
+    }
+}
+
+/// The password in `scheme://user:password@host` or `user:password@host`.
+fn url_password(value: &str) -> Option<&str> {
+    let (login, _) = value.rsplit_once('@').filter(|_| !value.contains("@sha256:"))?;
+    let login = login.split_once("://").map_or(login, |(_, login)| login);
+    let (user, password) = login.split_once(':')?;
+    (!user.contains(['/', ' '])).then_some(password)
+}
+
+/// The start of `secret`, where another process has shortened the line in the middle of it.
+fn shortened<'a>(line: &'a str, secret: &str) -> Option<&'a str> {
+    let (before, _) = line.rsplit_once('…')?;
+    let mut starts = (MIN_LENGTH..secret.len()).rev().filter_map(|length| secret.get(..length));
+    starts.find(|start| before.ends_with(start)).map(|start| &before[before.len() - start.len()..])
+}

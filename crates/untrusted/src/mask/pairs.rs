@@ -1,0 +1,257 @@
+//! Finds values that follow a secret name, in environments, command lines, URLs, headers, JSON, YAML and XML.
+
+use super::shapes::{self, MAX_EXAMINED};
+use super::{leading, range_in};
+use crate::names::SecretName;
+
+const QUOTES: [char; 2] = ['"', '\''];
+
+/// What stands between a name and its value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// `name=value`, `name = value`, or Kubernetes's `"name":"NAME","value":"value"`.
+    Assignment,
+    /// `--name value`
+    Flag,
+    /// `<name>value</name>`
+    Element,
+    /// `name:value`, which an address or an image also looks like.
+    Colon,
+    /// `name: value`, which a chain of errors also looks like.
+    Label,
+    /// `name value` or `name is value`
+    Sentence,
+}
+
+/// A name and its value, with the text around them.
+struct Pair<'a> {
+    before: &'a str,
+    name: &'a str,
+    is_name_quoted: bool,
+    form: Form,
+    value: &'a str,
+    is_value_quoted: bool,
+    after: &'a str,
+}
+
+pub(super) fn find(line: &str) -> Vec<&str> {
+    let mut found = Vec::new();
+    let mut at = 0;
+    while let Some(offset) = line[at..].find(is_name_character) {
+        let name = leading(&line[at + offset..], is_name_character);
+        let secret = secret_after(line, name);
+
+        found.extend(secret);
+        at = range_in(line, secret.unwrap_or(name)).end;
+    }
+    found
+}
+
+fn is_name_character(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.')
+}
+
+fn secret_after<'a>(line: &'a str, name: &'a str) -> Option<&'a str> {
+    let place = range_in(line, name);
+    let before = &line[..place.start];
+    let unquoted = line[place.end..].trim_start_matches('\\').strip_prefix(QUOTES);
+    let (form, rest) = separator(before, name, unquoted.unwrap_or(&line[place.end..]))?;
+    let kind = SecretName::parse(name)?;
+
+    let quoted = quoted_value(rest).filter(|_| form != Form::Element);
+    let value = quoted.or_else(|| bare_value(rest, form))?;
+    let after = &line[range_in(line, value).end..];
+    let pair = Pair {
+        before,
+        name,
+        is_name_quoted: unquoted.is_some(),
+        form,
+        value,
+        is_value_quoted: quoted.is_some(),
+        after,
+    };
+
+    if pair.is_yaml_password() {
+        return Some(rest.trim_end());
+    }
+    (value.len() > MAX_EXAMINED || (!shapes::is_harmless(value) && pair.is_secret(kind))).then_some(value)
+}
+
+/// Reads the separator at the start of `text`, and returns the text after it.
+fn separator<'a>(before: &str, name: &str, text: &'a str) -> Option<(Form, &'a str)> {
+    let is_flag = name.starts_with('-');
+    let trimmed = text.trim_start_matches(' ');
+    let has_space = trimmed.len() < text.len();
+
+    if let Some(rest) = text.strip_prefix('>') {
+        return before.ends_with('<').then_some((Form::Element, rest));
+    }
+    if let Some(rest) = text.strip_prefix(',') {
+        let rest = rest.trim_start();
+        let value = value_field(rest).map(|value| (Form::Assignment, value));
+        return value.or((is_flag && rest.starts_with(['"', '\'', '\\'])).then_some((Form::Flag, rest)));
+    }
+    if let Some(rest) = ["=>", ":=", "=", "%3D"].iter().find_map(|sign| trimmed.strip_prefix(sign)) {
+        // `token= user=x` has an empty value.
+        let rest = if has_space { rest.trim_start() } else { rest };
+        return (!rest.starts_with('=')).then_some((Form::Assignment, rest));
+    }
+    if let Some(rest) = trimmed.strip_prefix(':') {
+        let form = if rest.starts_with(' ') { Form::Label } else { Form::Colon };
+        return (!rest.starts_with([':', '/'])).then_some((form, rest.trim_start()));
+    }
+
+    match trimmed.strip_prefix("provided: ") {
+        _ if !has_space || trimmed.starts_with('-') => None,
+        _ if is_flag => Some((Form::Flag, trimmed)),
+        Some(rest) => Some((Form::Label, rest)),
+        None => {
+            let rest = trimmed.strip_prefix("is ").unwrap_or(trimmed);
+            // Most words are followed by a short one, and need no closer look.
+            let is_long = rest.bytes().take(16).filter(|byte| *byte != b' ').count() == 16;
+            is_long.then_some((Form::Sentence, rest))
+        }
+    }
+}
+
+/// The text after `"value":` or `Value:`.
+fn value_field(text: &str) -> Option<&str> {
+    let quoting = ['\\', '"', '\''];
+    let rest = text.trim_start_matches(quoting).strip_prefix(['v', 'V'])?.strip_prefix("alue")?;
+    Some(rest.trim_start_matches(quoting).strip_prefix(':')?.trim_start())
+}
+
+/// The text within the quotation that starts `text`, or all the rest if it is never closed. The quotation marks are
+/// escaped if the pair is itself within a quotation.
+fn quoted_value(text: &str) -> Option<&str> {
+    let text = text.strip_prefix('[').unwrap_or(text);
+    let opened = text.trim_start_matches('\\');
+    let depth = text.len() - opened.len();
+    let quote = opened.chars().next().filter(|c| QUOTES.contains(c))?;
+
+    // In `msg="no token=" user=x`, the mark closes a quotation.
+    let body = Some(&opened[1..]).filter(|body| !body.starts_with(' '))?;
+    let end = body.match_indices(quote).find_map(|(at, _)| {
+        let backslashes = at - body[..at].trim_end_matches('\\').len();
+        (backslashes < depth || backslashes % (2 * depth + 2) == depth).then(|| at - backslashes.min(depth))
+    });
+    Some(&body[..end.unwrap_or(body.len())])
+}
+
+fn bare_value(text: &str, form: Form) -> Option<&str> {
+    if form == Form::Element {
+        let value = leading(text, |c| c != '<');
+        return text[value.len()..].starts_with("</").then_some(value);
+    }
+
+    // Go prints a header as `Name:[value]`. Any other bracket starts a structure or a placeholder.
+    let text = text.strip_prefix('[').filter(|_| form == Form::Colon && !text.starts_with(super::MASK)).unwrap_or(text);
+    let is_structure = form != Form::Assignment && text.starts_with(['{', '(', '|', '>', '&']);
+    if is_structure || text.starts_with(['[', '<']) || text.starts_with("map[") {
+        return None;
+    }
+
+    // A password can contain punctuation, so that ends a value only before a space or another pair.
+    let ends_value = |(at, c): &(usize, char)| match c {
+        ',' | ';' | '&' => form == Form::Colon || starts_next_field(&text[at + 1..]),
+        '\'' => !text[at + 1..].starts_with(char::is_alphanumeric),
+        _ => c.is_whitespace() || matches!(c, '"' | '`' | '\\'),
+    };
+    let end = text.char_indices().find(ends_value).map_or(text.len(), |(at, _)| at);
+    let value = &text[..end];
+    Some(if value.starts_with(['{', '(']) || end > MAX_EXAMINED {
+        value
+    } else {
+        value.trim_end_matches([')', ']', '}'])
+    })
+}
+
+fn starts_next_field(text: &str) -> bool {
+    let name = leading(text, is_name_character);
+    let rest = &text[name.len()..];
+    if name.is_empty() {
+        rest.chars().next().is_none_or(|c| " \"'\\}".contains(c))
+    } else {
+        rest.starts_with(['=', ':'])
+    }
+}
+
+impl Pair<'_> {
+    fn is_secret(&self, kind: SecretName) -> bool {
+        let is_in_path = self.before.ends_with(['/', '@']);
+        match self.form {
+            Form::Colon | Form::Label | Form::Sentence if is_in_path => false,
+            Form::Sentence if self.is_name_quoted => false,
+            Form::Sentence => kind.is_sure && kind.ends_in_secret && self.is_random(),
+            Form::Flag if self.is_name_quoted && !self.is_value_quoted => false,
+            Form::Colon if !self.is_value_quoted => kind.ends_in_secret && (kind.is_sure || self.is_random()),
+            Form::Label if !self.is_value_quoted => self.is_labelled_secret(kind),
+            // Kubernetes logs a Secret as `secret="NAMESPACE/NAME"`.
+            _ if self.name == "secret" && self.value.contains('/') => !shapes::is_object_name(self.value),
+            _ if kind.is_sure || self.before.ends_with(['?', '&']) => true,
+            // Kubernetes and etcd log the names of objects as `key`.
+            _ if self.name.eq_ignore_ascii_case("key") => self.looks_generated(),
+            _ => !self.is_small_number() && !shapes::is_object_name(self.value),
+        }
+    }
+
+    /// Tells `token: VALUE` from `cannot read the token: permission denied`.
+    fn is_labelled_secret(&self, kind: SecretName) -> bool {
+        if !kind.ends_in_secret {
+            return self.is_random();
+        }
+        if self.starts_line() && self.after.trim().is_empty() {
+            return kind.is_sure || !(self.is_small_number() || shapes::is_object_name(self.value));
+        }
+        if !kind.is_sure {
+            return self.looks_generated();
+        }
+
+        let value = self.value.trim_end_matches('.');
+        let is_last = self.after.chars().next().is_none_or(|c| c != ' ');
+        let is_word = value.len() < 20 && value.chars().all(|c| c.is_alphabetic() || "'-_.".contains(c));
+        let is_prose = is_word && !value.chars().skip(1).any(char::is_uppercase);
+        let is_place = value.contains("://") || (value.contains('/') && shapes::is_object_name(value));
+
+        if value.ends_with(':') || is_place || (shapes::is_variable_name(value) && value.contains('_')) {
+            false
+        } else if self.is_small_number() {
+            is_last && self.is_password()
+        } else if is_word {
+            let is_setting = kind.is_compound && !self.is_name_quoted && !self.name.contains('.');
+            (is_setting || self.is_password()) && (is_last || !is_prose)
+        } else {
+            true
+        }
+    }
+
+    /// Whether the line is `password: some words`. In YAML, a value with spaces needs no quotation marks.
+    fn is_yaml_password(&self) -> bool {
+        let is_unquoted = self.form == Form::Label && !self.is_value_quoted && !self.is_name_quoted;
+        let is_phrase = || self.after.starts_with(' ') && !self.value.ends_with(':') && !self.after.contains(": ");
+        is_unquoted && self.is_password() && self.starts_line() && !shapes::is_harmless(self.value) && is_phrase()
+    }
+
+    fn starts_line(&self) -> bool {
+        self.before.chars().rev().all(|c| matches!(c, ' ' | '>' | '-'))
+    }
+
+    /// A person chooses a password, so it can be an ordinary word or a small number.
+    fn is_password(&self) -> bool {
+        let name = self.name.to_ascii_lowercase();
+        ["password", "passwd", "passphrase"].iter().any(|ending| name.ends_with(ending))
+    }
+
+    /// A status code, a port, a count or an address.
+    fn is_small_number(&self) -> bool {
+        self.value.split(['.', ':']).all(|part| part.len() <= 5 && part.chars().all(|c| c.is_ascii_digit()))
+    }
+
+    fn looks_generated(&self) -> bool {
+        shapes::looks_generated(self.value) && !shapes::is_object_name(self.value)
+    }
+
+    fn is_random(&self) -> bool {
+        self.value.len() >= 20 && self.looks_generated() && shapes::has_random_run(self.value)
+    }
+}

@@ -1,0 +1,150 @@
+//! Finds secrets by their shape or by the text around them.
+//!
+//! A pattern is compiled only once a line has one of its keywords, so most daemons never compile any.
+
+use super::shapes;
+use regex::bytes::{Regex, RegexBuilder};
+use std::sync::OnceLock;
+
+/// Each entry has keywords in lower case, and a pattern whose groups are the secrets.
+const PATTERNS: &[(&[&str], &str)] = &[
+    // A private key, complete or truncated, and PEM in base64, as in a kubeconfig.
+    (&["private key"], r"-----BEGIN [A-Z0-9 ]*PRIVATE KEY(?: BLOCK)?-----(.*)"),
+    (&["ls0tls1crudjti"], r"(LS0tLS1CRUdJTi[A-Za-z0-9+/=]+)"),
+    // A k3s token, `K10<CA hash>::<user>:<secret>`, or its tail without the hash.
+    (&["k1"], r#"\b(K1[0-9][0-9A-Fa-f]{8,}(?:::[^\s"'`\\,;()<>]*)?)"#),
+    (&["::server:", "::node:", "::agent:"], r#"(::(?:server|node|agent):[^\s"'`\\,;()<>:][^\s"'`\\,;()<>]*)"#),
+    // A login in a URL. Only a password may contain a slash, so that `https://host/@scope/package` stays.
+    (&["@"], r#"://([^\s"`\\<>/:]*:[^\s"`\\<>]*[^\s"`\\<>/]|[^\s"'`\\<>/]+)@"#),
+    // A DSN of Go's MySQL driver, and `user:password@host` without a scheme.
+    (&["@tcp(", "@unix("], r#"(?:\w+://)?([^\s"'`\\=]*:[^\s"'`\\]*)@(?:tcp|unix)\("#),
+    (&["@"], r#"(?:^|[\s="'])[\w.-]+:([^\s/"']+)@[\w.-]+(?::\d{1,5})?(?:$|[\s/"',]|: )"#),
+    // Go's URL parser reports a password with a reserved character as an invalid port, or in a URL that ends at a `#`.
+    (&["invalid port", "invalid url", "net/url: "], r#"://([^"\\]+)\\*": (?:invalid (?:port|URL escape)|net/url: )"#),
+    (&["invalid port", "invalid url"], r#"\binvalid (?:port|URL escape) \\*"([^"\\]+)"#),
+    // Webhooks of Slack, Discord, Teams, Zapier and Healthchecks, whose path is the secret.
+    (
+        &["hooks.slack.com", "/webhooks/", ".office.com/webhook", "hooks.zapier.com", "hc-ping.com"],
+        r#"(?:hooks\.(?:slack|zapier)\.com|/api(?:/v\d+)?/webhooks|\.office\.com/webhook\w*|hc-ping\.com)\\?/((?:[^\s"'`\\<>]|\\/)*[\w=])"#,
+    ),
+    // The key of an Azure function, or an OAuth code.
+    (&["?code=", "&code="], r"[?&]code=([\w%/+=.-]{16,})"),
+    // A webhook of Mattermost, and a Telegram bot's URL.
+    (&["/hooks/"], r"://[^\s/]+/hooks/([A-Za-z0-9]{17,})"),
+    (&["/bot"], r"/bot\d{6,}:([\w-]+)"),
+    // HTTP headers.
+    (
+        &["authorization"],
+        r#"(?i)authorization[\\"']*[:=]? *[\[\\"']*(?:(?:basic|bearer|token|bot|apikey|api-key|key|geniekey|negotiate|ntlm|oauth|splunk|ssws) +([^\s"'`\\\]]+)|digest +(.+)|[a-z]+ +([a-z]*\d[\w+/=.-]{6,}))"#,
+    ),
+    (&["bearer"], r#"(?i)\bbearer(?: +|%20)([^\s"'`\\\]]{8,})"#),
+    (&["basic "], r"\bBasic ([A-Za-z0-9+/]{6,}={1,2})"),
+    (&["cookie"], r#"(?i)\bcookie[\\"']*[:=] *[\[\\"']*([\w.-]+(?:="[^"]*"|=)(?:="[^"]*"|[^"'\\])*)"#),
+    // Command lines.
+    (
+        &[" -u", "\"-u", "'-u", "-user", "curl "],
+        r#"[\s"'](?:-[a-zA-Z]*[uU] ?|--(?:proxy-)?user[ =]|(?:-u|--user)\\*["'], ?)(?:\\*"[^\s:"]*:([^"]+)|'[^\s:']*:([^']+)|(?:\d*[a-zA-Z_.@+-][\w.@+-]*)?:([^\s"']+))"#,
+    ),
+    (&["curl "], r#"\bcurl (?:.*? )?-b ?\\*(?:"([^"]+=[^"]*)|'([^']+=[^']*)|(\S+=\S+))"#),
+    (&["mysql", "mariadb"], r#"\b(?:mysql|mariadb).*?[ "',]-p('[^']+'|"[^",]+"|[^\s"']+)"#),
+    (
+        &["sshpass ", " login ", "mongo", "redis-cli ", "ipmitool ", "ldap"],
+        r#"\b(?:sshpass -p ?|(?:(?:docker|podman|nerdctl|buildah|skopeo|registry|az|oc) login|mongo(?:sh|dump|restore)?) (?:[^|;]*? )?-p ?|redis-cli (?:[^|;]*? )?-a |ldap[a-z]+ (?:[^|;]*? )?-w |ipmitool (?:[^|;]*? )?-P )('[^']+'|"[^"]+"|[^\s"']+)"#,
+    ),
+    (&[" -t "], r#"\bk3s (?:server|agent) (?:[^|;]*? )?-t ([^\s"']+)"#),
+    // SQL and `.netrc`.
+    (
+        &["password ", "identified "],
+        r#"(?i)\b(?:password|identified (?:with \w+ )?by) (?:'([^']+)|\\*"([^"\\]+))|\blogin \S+ password (\S+)|\bpassword (?:is )?([a-z]{3,}\d[^\s"'\\]*)"#,
+    ),
+    // The text that Go's YAML parser quotes from a file. A password that starts with `*` is taken for an anchor.
+    (
+        &["cannot unmarshal ", "cannot decode ", "yaml: "],
+        r"(?:\bcannot (?:unmarshal|decode) |\byaml: (?:unknown anchor|invalid map key:) )(!\S* `[^`]*`?|'[^']*'|(?:map|yaml\.|\[\]).*)",
+    ),
+    // systemd quotes a line that it cannot parse.
+    (
+        &["invalid environment", "invalid syntax"],
+        r"(?i)invalid (?:environment (?:assignment|variable)|syntax, ignoring):? (.*)",
+    ),
+    // kine logs the arguments of a statement, which can be a Kubernetes Secret.
+    (&["slow sql", "query ", "exec "], r#"Slow SQL(?: \([^)]*\))* ?:? ?(.*)|msg="(?:TX )?(?:QUERY|EXEC) (.*)"#),
+    // The runtime and the kubelet quote a container's arguments, environment and probe output, with Secrets filled in.
+    (
+        &["exec: "],
+        r#"\bexec: \\*"[^\s"\\\[]* (.*?)(?:: (?:no such file|permission denied|executable file not found)|$)"#,
+    ),
+    (
+        &["cmd=[", "execcommand=", "with command [", "&container{", "setenv", "subpath "],
+        r"\b(?:cmd=|with command )(\[.*)|(?:\bexecCommand=|&Container\{|\bsetenv:? ?|\bsubPath )(.*)",
+    ),
+    (&[" output="], r"(?i)probe.*? output=(.*)"),
+];
+
+/// Tokens without a keyword. They are looked for only in a line with a run of this many letters and digits.
+const MIN_RUN: usize = 16;
+const UNMARKED: &str = concat!(
+    // A bootstrap token of Kubernetes.
+    r"\b([a-z0-9]{6}\.[a-z0-9]{16})\b",
+    // The secret that follows the id of an AWS key.
+    r"|\bA[KS]IA[A-Z0-9]{16}[\s:,]+([A-Za-z0-9+/]{40})",
+    // Telegram, Twilio, old tokens of Vault, Terraform Cloud.
+    r"|\d{8,12}:(AA[\w-]{30,})|\b(SK[0-9a-f]{32})\b|\b(s\.[A-Za-z0-9]{24})\b|\b(\w{14}\.atlasv1\.[\w=-]+)",
+    // Azure: a client secret, and a storage key.
+    r"|([\w~.-]{3}\dQ~[\w~.-]{31,34})|([A-Za-z0-9+/]{76}\+ASt[A-Za-z0-9+/]{6}==)",
+);
+
+static COMPILED: [OnceLock<Regex>; PATTERNS.len()] = [const { OnceLock::new() }; PATTERNS.len()];
+static COMPILED_UNMARKED: OnceLock<Regex> = OnceLock::new();
+
+pub(super) fn find(line: &str) -> Vec<&str> {
+    let lower_case = line.to_ascii_lowercase();
+    let mut found = Vec::new();
+
+    for ((keywords, pattern), compiled) in PATTERNS.iter().zip(&COMPILED) {
+        if keywords.iter().any(|keyword| lower_case.contains(keyword)) {
+            found.extend(groups(compiled.get_or_init(|| compile(pattern)), line));
+        }
+    }
+
+    if line.split(|c: char| !c.is_ascii_alphanumeric()).any(|run| run.len() >= MIN_RUN) {
+        found.extend(groups(COMPILED_UNMARKED.get_or_init(|| compile(UNMARKED)), line));
+    }
+    found
+}
+
+/// Without Unicode classes, a compiled pattern is much smaller.
+fn compile(pattern: &str) -> Regex {
+    RegexBuilder::new(pattern).unicode(false).build().expect("a test compiles every pattern")
+}
+
+fn groups<'a>(pattern: &Regex, line: &'a str) -> Vec<&'a str> {
+    let mut found = Vec::new();
+    for captures in pattern.captures_iter(line.as_bytes()) {
+        for group in captures.iter().skip(1).flatten() {
+            let start = line.floor_char_boundary(group.start());
+            let end = line.ceil_char_boundary(group.end());
+            let text = &line[start..end];
+
+            let is_image = line[end..].starts_with("@sha256:") && !text.contains('@');
+            let is_word = text.chars().all(char::is_alphabetic) && shapes::is_harmless(text);
+            if !is_image && !is_word {
+                found.push(text);
+            }
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_pattern_compiles_and_has_a_group_and_keywords_in_lower_case() {
+        for (keywords, pattern) in PATTERNS {
+            assert!(compile(pattern).captures_len() > 1, "{pattern}");
+            assert!(keywords.iter().all(|keyword| !keyword.contains(char::is_uppercase)), "{pattern}");
+        }
+    }
+}
