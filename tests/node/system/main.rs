@@ -72,10 +72,11 @@ fn trials(selected: Option<Release>) -> Vec<Trial> {
         Some(Release::Debian12) => on_12.collect(),
         Some(Release::Debian13) => cases::all().chain(cases::since_systemd_254()).map(on_13).collect(),
         None => {
-            let mut again = cases::since_systemd_254().chain(cases::systemd_facing()).map(on_13);
-            // Put one Debian 13 test first, so that it builds its image while the other threads run the Debian 12
-            // tests.
-            again.next().into_iter().chain(on_12).chain(again).collect()
+            let mut again = cases::systemd_facing().map(on_13);
+            let mut only_13 = cases::since_systemd_254().map(on_13);
+            // Put the longest Debian 13 tests first, so that its image is built while the Debian 12 tests run.
+            let longest = again.next().into_iter().chain(only_13.next());
+            longest.chain(on_12).chain(only_13).chain(again).collect()
         }
     }
 }

@@ -33,6 +33,7 @@ mod restart_modes;
 mod runbook_models;
 mod runbooks;
 mod self_damage;
+mod shapes;
 mod steps;
 mod vendor_clis;
 mod vendor_presets;
@@ -61,7 +62,7 @@ pub fn all() -> impl Iterator<Item = Test> {
         machines::TESTS,
         if evidence_recorder::is_requested() { evidence_recorder::TESTS } else { &[] },
     ];
-    outcomes::TESTS.iter().copied().chain(cpu_heavy()).chain(light.into_iter().flatten().copied())
+    shapes::TESTS.iter().chain(outcomes::TESTS).copied().chain(cpu_heavy()).chain(light.into_iter().flatten().copied())
 }
 
 /// The CPU-heavy tests: those that run real CLIs, an API server or many units, or that flood a daemon.
@@ -94,8 +95,10 @@ pub fn since_systemd_254() -> impl Iterator<Item = Test> {
     nixos::TESTS.iter().chain(restart_modes::TESTS).copied()
 }
 
-/// The tests that depend on systemd's version: unit states, jobs, D-Bus, sandboxes and the package.
+/// The tests that depend on systemd's version: unit states, jobs, D-Bus, sandboxes and the package. The longest is
+/// first.
 pub fn systemd_facing() -> impl Iterator<Item = Test> {
+    let longest = named("units_of_every_shape_are_working_held_or_paged");
     let areas = [
         probes::TESTS,
         operator::TESTS,
@@ -123,6 +126,18 @@ pub fn systemd_facing() -> impl Iterator<Item = Test> {
         "a_shared_user_needs_an_opt_in_and_is_reported_as_no_isolation",
         "a_page_whose_command_fails_is_sent_again",
         "a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets",
+        "a_probe_that_cannot_run_or_never_passed_causes_no_restart",
+        "a_disabled_unit_that_hangs_is_not_killed",
+        "a_stop_during_an_episode_ends_it",
+        "repairs_need_no_polkit",
+        "a_sent_page_leaves_no_file_behind",
+        "a_step_runs_after_a_boot_on_which_the_policy_cannot_be_saved",
+        "units_that_run_zeta_bft_hand_and_rung_still_repair",
+        "a_move_aside_step_renames_the_file",
+        // The test of shapes covers these on both releases.
+        "probes_repair_a_hung_service_and_spare_a_healthy_and_a_slow_one",
+        "a_page_is_sent_by_a_separate_unit_and_user",
+        "a_damaged_cli_in_a_home_is_rolled_back_as_the_personas_user",
     ]
     .map(|name| named(name).0);
     let others = [
@@ -132,7 +147,8 @@ pub fn systemd_facing() -> impl Iterator<Item = Test> {
         "a_machine_boots_debian_with_systemd_and_no_route_out",
     ];
 
-    areas.into_iter().flatten().copied().filter(move |(name, _)| !skipped.contains(name)).chain(others.map(named))
+    let repeated = areas.into_iter().flatten().copied().filter(move |(name, _)| !skipped.contains(name));
+    std::iter::once(longest).chain(repeated).chain(others.map(named))
 }
 
 fn named(wanted: &str) -> Test {

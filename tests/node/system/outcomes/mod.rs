@@ -8,6 +8,7 @@ pub mod judge;
 pub mod plan;
 pub mod runner;
 pub mod setup;
+pub mod shapes;
 pub mod subjects;
 pub mod timeline;
 #[path = "../../../support/webhook.rs"]

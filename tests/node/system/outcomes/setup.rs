@@ -15,7 +15,7 @@ use std::os::fd::AsFd as _;
 /// The log in which the subjects record what they do.
 pub const EVENTS: &str = "/srv/events";
 const CALL: &str = "/opt/outcomes/call.sh";
-const SCRIPTS: [(&str, &str); 7] = [
+pub(super) const SCRIPTS: [(&str, &str); 7] = [
     ("call.sh", include_str!("guest/call.sh")),
     ("cli.sh", include_str!("guest/cli.sh")),
     ("damage.sh", include_str!("guest/damage.sh")),
@@ -171,7 +171,7 @@ fn prepare_service(
     machine.prepare(&format!("/etc/zeta-bft/conf.d/50-{name}.toml"), &config)
 }
 
-fn prepare_k3s(machine: &Machine<'_>, unit: &str) -> Result<(), Unavailable> {
+pub(super) fn prepare_k3s(machine: &Machine<'_>, unit: &str) -> Result<(), Unavailable> {
     for file in ["token", "certificate", "data/job"] {
         machine.prepare(&format!("/srv/k3s/{file}"), "valid\n")?;
     }
@@ -181,7 +181,12 @@ fn prepare_k3s(machine: &Machine<'_>, unit: &str) -> Result<(), Unavailable> {
 }
 
 /// Unpacks the recorded ticks that the stand-in CLI replays.
-fn prepare_recordings(machine: &Machine<'_>, name: &str, cli: &str, version: &str) -> Result<(), Unavailable> {
+pub(super) fn prepare_recordings(
+    machine: &Machine<'_>,
+    name: &str,
+    cli: &str,
+    version: &str,
+) -> Result<(), Unavailable> {
     for tick in ["ok", "quota", "overloaded"] {
         let path = format!("{}/tests/fixtures/vendor/{cli}-{version}/preset_{tick}.toml", env!("CARGO_MANIFEST_DIR"));
         let recording: toml::Table = fs::read_to_string(path)?.parse().expect("a recording is TOML");

@@ -14,11 +14,16 @@ replay() {
 }
 
 if [ "$1" = --version ]; then
-    [ "$quality" = good ] || kill -SEGV $$
+    [ "$quality" != bad ] || kill -SEGV $$
     echo "1.0.$version"
 elif [ "$quality" = bad ]; then
     record fails bad release
     kill -SEGV $$
+elif [ "$quality" = kills-wrapper ]; then
+    record fails and kills its wrapper
+    kill $PPID
+    sleep 5
+    exit 1
 elif ! cp version data/session; then
     record fails full disk
     exit 1

@@ -44,7 +44,7 @@ before_start() {
     fi
 }
 
-# install_release good|bad: gives a service a new version number, or a persona a new CLI.
+# install_release good|bad|kills-wrapper: gives a service a new version number, or a persona a new CLI.
 install_release() {
     version=$(($(cat version) + 1))
     echo "$version" >version
