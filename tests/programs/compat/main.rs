@@ -4,6 +4,7 @@
 
 mod core_adapters;
 mod declared;
+mod diagnosis;
 mod features;
 mod listing;
 mod node;
@@ -29,8 +30,9 @@ struct Release(&'static str);
 const FIRST: Release = Release("released");
 const SECOND: Release = Release("released-33b396c");
 const THIRD: Release = Release("released-229dd16");
+const FOURTH: Release = Release("released-c23d3bf6");
 /// All releases, oldest first.
-const RELEASES: [Release; 3] = [FIRST, SECOND, THIRD];
+const RELEASES: [Release; 4] = [FIRST, SECOND, THIRD, FOURTH];
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {

@@ -1,7 +1,7 @@
 //! Runs the current binary on a private copy of the state that an earlier release wrote.
 
 use crate::process::kill;
-use crate::{FIRST, Release, SECOND, THIRD};
+use crate::{FIRST, FOURTH, Release, SECOND, THIRD};
 use rustix::process::Signal;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -51,6 +51,26 @@ impl Node {
         let node = Self { dir: unpack(THIRD), up: None, _etcd: None };
         for part in ["state", "faults"] {
             fs::rename(node.path(&format!("phases/{phase}/{part}")), node.path(part)).unwrap();
+        }
+        node
+    }
+
+    /// A copy of the fourth release's node, as if it had stopped just now. The models have diagnosed lior's fault, and
+    /// two runbooks of otto are open.
+    pub fn with_diagnosis() -> Self {
+        let etcd = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = etcd.local_addr().unwrap().to_string();
+        let node = Self { dir: unpack(FOURTH), up: None, _etcd: Some(etcd) };
+        node.replace("etc/conf.d/50-fleet.toml", r#"24790", "http://127.0.0.1:24792"#, "24790");
+        node.replace("etc/conf.d/50-fleet.toml", "127.0.0.1:24790", &address);
+
+        // A diagnosis is kept for a day, and the counts are those of one day.
+        let stopped_ms: u64 = FOURTH.read("stopped-at-ms.txt").trim().parse().unwrap();
+        for file in ["warden/diagnosis-ledger", "wrap-otto/work.questions", "wrap-vera/work.questions", "posts/state"] {
+            let file = format!("state/{file}.json");
+            let mut stored = serde_json::from_str(&node.read(&file)).unwrap();
+            postpone(&mut stored, zeta_bft_host::clock::unix_ms().saturating_sub(stopped_ms));
+            fs::write(node.path(&file), stored.to_string()).unwrap();
         }
         node
     }
@@ -163,6 +183,23 @@ fn unpack(release: Release) -> tempfile::TempDir {
     let tar = Command::new("tar").arg("-xpzf").arg(release.path("node.tar.gz")).current_dir(&dir).status();
     assert!(tar.unwrap().success());
     dir
+}
+
+/// Adds `delay_ms` to each field `*_ms`, and sets each field `day` to today.
+fn postpone(stored: &mut Value, delay_ms: u64) {
+    match stored {
+        Value::Array(items) => items.iter_mut().for_each(|item| postpone(item, delay_ms)),
+        Value::Object(fields) => {
+            for (key, value) in fields {
+                match value.as_u64() {
+                    Some(_) if key == "day" => *value = zeta_bft_posts::questions::today().into(),
+                    Some(time) if key.ends_with("_ms") => *value = (time + delay_ms).into(),
+                    _ => postpone(value, delay_ms),
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 pub fn subject<'a>(view: &'a Value, name: &str) -> &'a Value {

@@ -1,7 +1,7 @@
 //! Compatibility tests for the interfaces that show only when the program runs: exit codes, JSON fields and metrics.
 
 use crate::listing::Listing;
-use crate::node::{Node, json_lines};
+use crate::node::{Node, items, json_lines, subject};
 use crate::process::kill;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -161,6 +161,40 @@ fn json_fields_and_exit_codes_of_runbooks_are_kept() {
     node.wait_for("the list of runbooks", |_| node.stdout("runbooks").contains("unlock-otto"));
     run(&node, "open", &["runbooks --json", "history --json", "runbooks run unknown --reason test"]);
     listing.assert_keeps("runbooks");
+}
+
+#[test]
+fn json_fields_and_exit_codes_of_diagnosis_are_kept() {
+    let mut listing = Listing::default();
+    let mut run = |node: &Node, situation: &str, lines: &[&str]| {
+        for line in lines {
+            let output = node.run(line);
+            listing.add(&format!("{situation}: {line}"), [output.status.code().unwrap().to_string()]);
+            for value in serde_json::Deserializer::from_slice(&output.stdout).into_iter().map_while(Result::ok) {
+                add_fields(&mut listing, &format!("{situation}: {line}: $"), &value);
+            }
+        }
+    };
+    let mut node = Node::with_diagnosis();
+    std::fs::create_dir(node.path("cases")).unwrap();
+    std::fs::write(node.path("cases/sealed.txt"), "the widget store is sealed\n").unwrap();
+    std::fs::write(node.path("cases/sealed.toml"), "cause = 'Sealed.'\nmust_match = ['sealed']\n").unwrap();
+    run(&node, "stopped", &["diagnose score cases --json -- tick", "diagnose score bin -- tick", "explain lior --ask"]);
+
+    node.start_agents();
+    node.wait_for("the diagnosis of a failing lior", |view| {
+        let is_listed = !node.read("run/warden/diagnoses.json").is_empty();
+        is_listed && subject(view, "lior")["health"] == "failing"
+    });
+    run(&node, "diagnosed", &["explain lior --evidence", "explain unknown --evidence", "explain unknown --ask"]);
+
+    // The other fields depend on how far the repairs have got.
+    let explained: Value = serde_json::from_slice(&node.run("explain lior --json").stdout).unwrap();
+    let finished = items(&explained["diagnoses"]).iter().find(|diagnosis| diagnosis["state"] == "done");
+    add_fields(&mut listing, "diagnosed: explain lior --json: $.diagnoses[]", finished.unwrap());
+    add_fields(&mut listing, "diagnosed: explain lior --json: $.last_ticks", &explained["last_ticks"]);
+    listing.add("diagnosed: explain lior --json: $", explained.as_object().unwrap().keys());
+    listing.assert_keeps("diagnosis");
 }
 
 fn scrape(node: &Node, daemon: &str) -> String {

@@ -1,7 +1,7 @@
 //! Tests that state written by the first release opens without loss.
 
 use crate::node::{JOURNAL, Node, json_lines};
-use crate::{FIRST, Release, SECOND, THIRD};
+use crate::{FIRST, FOURTH, Release, SECOND, THIRD};
 use serde_json::Value;
 use std::fs;
 
@@ -32,8 +32,12 @@ pub fn new_history(node: &Node, release: Release) -> Vec<Value> {
 
 #[test]
 fn released_configurations_keep_their_policy_digests() {
-    let nodes =
-        [(FIRST, Node::stopped()), (SECOND, Node::with_features()), (THIRD, Node::with_open_runbook("running"))];
+    let nodes = [
+        (FIRST, Node::stopped()),
+        (SECOND, Node::with_features()),
+        (THIRD, Node::with_open_runbook("running")),
+        (FOURTH, Node::with_diagnosis()),
+    ];
     for (release, node) in nodes {
         let _ = fs::remove_file(node.path("etc/port-offsets.toml"));
         for file in ["shipped.toml", "all-options.toml"] {

@@ -1,21 +1,27 @@
-//! Reads etcd data written by an earlier release; see `tests/fixtures/released/README.md`.
+//! Reads etcd data written by earlier releases; see `tests/fixtures/released/README.md`.
 
 use crate::etcd::{self, Etcd};
 use crate::node::Node;
 use data_encoding::BASE64;
 use serde_json::Value;
 use std::fs::{self, File};
-
-fn recorded(name: &str) -> String {
-    fs::read_to_string(format!("{}/tests/fixtures/released-33b396c/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap()
-}
+use zeta_bft_fleet::status::Status;
 
 pub fn the_previous_releases_status_and_hold_are_read_from_etcd() {
+    for release in ["released-33b396c", "released-c23d3bf6"] {
+        read_from_etcd(release);
+    }
+}
+
+fn read_from_etcd(release: &str) {
+    let directory = format!("{}/tests/fixtures/{release}", env!("CARGO_MANIFEST_DIR"));
+    let recorded = |name: &str| fs::read_to_string(format!("{directory}/{name}")).unwrap();
     let etcd = Etcd::new();
     let node = Node::new("node-1", &etcd.table(""));
     fs::write(node.paths.node_toml(), node.read("etc/node.toml").replace("\"zeta\"", "\"compat\"")).unwrap();
     for pair in serde_json::from_str::<Vec<Value>>(&recorded("etcd.json")).unwrap() {
         let [key, value] = ["key", "value"].map(|part| BASE64.decode(pair[part].as_str().unwrap().as_bytes()).unwrap());
+        assert_keeps_down_member(&value);
         fs::write(node.file("value"), value).unwrap();
         let mut put = etcd::command("etcdctl");
         put.args(["--endpoints", &etcd.url, "put", std::str::from_utf8(&key).unwrap()]);
@@ -38,4 +44,11 @@ pub fn the_previous_releases_status_and_hold_are_read_from_etcd() {
         let has_aged = ["health", "stale", "age_ms", "note"].contains(&field.as_str());
         assert!(status.get(&field).is_some_and(|value| has_aged || *value == old[&field]), "{field}: {status}");
     }
+}
+
+/// The view does not show this field of a status. Only the monitors read it.
+fn assert_keeps_down_member(value: &[u8]) {
+    let has_field = String::from_utf8_lossy(value).contains("down_member");
+    let read = Status::peek(value).and_then(|status| status.down_member);
+    assert_eq!(read.as_deref(), has_field.then_some("http://127.0.0.1:24792"));
 }

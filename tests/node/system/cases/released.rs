@@ -1,7 +1,7 @@
 //! Tests on files that an earlier release left on a node; see `tests/fixtures/released/README.md`.
 
 use crate::lab::Unavailable;
-use crate::node::{Node, PATIENCE};
+use crate::node::{Node, PATIENCE, WATCH};
 use crate::stage::{self, Stage};
 use zeta_bft_root::policy::Compiled;
 
@@ -9,10 +9,12 @@ super::tests! {
     units_adopted_by_the_previous_release_still_run_and_can_be_restored,
     k3s_runbooks_restore_the_copies_and_undo_the_steps_of_the_previous_release,
     a_cli_trial_and_the_last_valid_configuration_of_the_previous_release_are_used,
+    kept_settings_k3s_files_and_a_stop_of_the_previous_release_are_used,
 }
 
 const RECORDING: &[u8] = include_bytes!("../../../fixtures/released-33b396c/adoption.tar.gz");
 const INSTALLED: &[u8] = include_bytes!("../../../fixtures/released-229dd16/installed.tar.gz");
+const KEPT: &[u8] = include_bytes!("../../../fixtures/released-c23d3bf6/kept.tar.gz");
 
 fn units_adopted_by_the_previous_release_still_run_and_can_be_restored(
     stage: &'static Stage,
@@ -40,11 +42,11 @@ fn units_adopted_by_the_previous_release_still_run_and_can_be_restored(
     Ok(())
 }
 
-/// A node with today's package and the files of [`INSTALLED`]. Its committee is stopped.
-fn upgraded(stage: &'static Stage) -> Result<Node, Unavailable> {
+/// A node with today's package and the recorded `files`. Its committee is stopped.
+fn upgraded(stage: &'static Stage, files: &[u8]) -> Result<Node, Unavailable> {
     let node = Node::on(stage.with_package()?);
     stage::install(&node)?;
-    std::fs::write(node.file("/root/installed.tar.gz"), INSTALLED)?;
+    std::fs::write(node.file("/root/installed.tar.gz"), files)?;
     node.sh("tar -xpzf /root/installed.tar.gz -C / && systemctl daemon-reload").expect_ok();
     Ok(node)
 }
@@ -52,7 +54,7 @@ fn upgraded(stage: &'static Stage) -> Result<Node, Unavailable> {
 fn k3s_runbooks_restore_the_copies_and_undo_the_steps_of_the_previous_release(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
-    let node = upgraded(stage)?;
+    let node = upgraded(stage, INSTALLED)?;
     let runbook =
         |verb, entry, unit| node.ask(&["/usr/share/zeta-bft/k3s/runbook", verb, entry, unit, "/var/lib/rancher/k3s"]);
     let read = |file| node.ask(&["cat", file]);
@@ -86,7 +88,7 @@ fn k3s_runbooks_restore_the_copies_and_undo_the_steps_of_the_previous_release(
 fn a_cli_trial_and_the_last_valid_configuration_of_the_previous_release_are_used(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
-    let node = upgraded(stage)?;
+    let node = upgraded(stage, INSTALLED)?;
     let root_policy = || {
         let text = node.ask(&["cat", "/var/lib/zeta-bft-config/root-policy.json"]);
         serde_json::from_str::<Compiled>(&text).expect("a compiled policy")
@@ -108,4 +110,69 @@ fn a_cli_trial_and_the_last_valid_configuration_of_the_previous_release_are_used
     assert_eq!(node.intents("otto"), 1);
     node.verify();
     Ok(())
+}
+
+fn kept_settings_k3s_files_and_a_stop_of_the_previous_release_are_used(
+    stage: &'static Stage,
+) -> Result<(), Unavailable> {
+    let node = upgraded(stage, KEPT)?;
+    let read = |file| node.ask(&["cat", file]);
+    fail_as_the_recorded_run(&node)?;
+
+    node.ask(&["systemctl", "start", "zeta-bft.target"]);
+    node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
+    node.await_state("worker", "operator");
+
+    // Only the stored state says that a tick did the damage. Without that, the restore would need approval.
+    let settings = "/var/lib/zeta/otto/.claude/settings.json";
+    node.ask(&["zeta-bft", "release", "otto", "--reason", "upgraded"]);
+    node.await_until("the settings are restored", || read(settings) == r#"{"model": "opus"}"#);
+    let rejected = node.sh("cat /var/lib/zeta/otto/.local/state/zeta-bft-rollback/otto/settings/rejected-[12]/*");
+    assert_eq!(rejected.expect_ok().lines().collect::<Vec<_>>(), [r#"{"model": "op"#; 2]);
+
+    kept_k3s_files_are_used(&node);
+    node.holds_for(WATCH, "the stopped unit stays down", || !node.unit("worker.service").runs());
+    assert_eq!(node.intents("worker"), 0);
+    node.verify();
+    Ok(())
+}
+
+/// Lets `worker.service` fail, and puts the id of this run in place of the one that the operator stopped in the recording.
+fn fail_as_the_recorded_run(node: &Node) -> std::io::Result<()> {
+    node.sh("systemctl start worker && systemctl kill --signal KILL worker").expect_ok();
+    node.await_until("it failed", || node.unit("worker.service").get("ActiveState") == "failed");
+
+    let as_stored = |hex: &str| serde_json::json!(data_encoding::HEXLOWER.decode(hex.as_bytes()).unwrap()).to_string();
+    let recorded = as_stored(&node.ask(&["cat", "/root/worker.invocation"]));
+    let file = node.file("/var/lib/zeta-bft/warden/stops.json");
+    let stops = std::fs::read_to_string(&file)?;
+    assert!(stops.contains(&recorded), "{stops}");
+    std::fs::write(file, stops.replace(&recorded, &as_stored(node.unit("worker.service").run())))
+}
+
+fn kept_k3s_files_are_used(node: &Node) {
+    let runbook = |arguments: &str, unit: &str, option: &str| {
+        node.sh(&format!("/usr/share/zeta-bft/k3s/runbook {arguments} {unit}.service /var/lib/rancher/k3s {option}"))
+    };
+    let read = |file| node.ask(&["cat", file]);
+    let await_failure = |unit| node.await_until("k3s fails", || node.unit(unit).get("ActiveState") == "failed");
+
+    // The records name the restored file by its inode, which an archive does not keep.
+    node.sh(r#"set -e; cd /var/lib; inode=$(stat -c %i /etc/rancher/k3s-agent/config.yaml)
+        sed -Ei "s/^[0-9]+ /$inode /" zeta-bft-runbooks/k3s-agent.service/config-undo zeta-bft-replaced/k3s-agent.service/*"#)
+        .expect_ok();
+    runbook("undo roll-back-config", "k3s-agent", "").expect_ok();
+    assert_eq!(read("/etc/rancher/k3s-agent/config.yaml"), "node-label: zone=a\ndebug: maybe");
+    assert_eq!(node.ask(&["ls", "/var/lib/zeta-bft-replaced/k3s-agent.service"]), "");
+    node.ask(&["systemctl", "start", "k3s-agent"]);
+    await_failure("k3s-agent.service");
+    assert!(runbook("check roll-back-config", "k3s-agent", "").err.contains("this edit was rolled back before"));
+
+    node.sh("echo 'debug: maybe' >>/etc/rancher/k3s/config.yaml && systemctl start k3s").expect_ok();
+    await_failure("k3s.service");
+    runbook("run roll-back-config-any", "k3s", "").expect_ok();
+    assert_eq!(read("/etc/rancher/k3s/config.yaml"), "node-label: zone=a");
+
+    runbook("run roll-back-k3s-previous", "k3s", "").expect_ok();
+    assert!(read("/usr/local/bin/k3s").contains("v1.34.3"));
 }
