@@ -16,6 +16,7 @@ use zeta_bft_core::protocol::types::{NameError, SubjectName};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::client::{ConnectError, connect_quietly, connect_with};
+use zeta_bft_net::grpc::sizes::MAX_VIEW;
 use zeta_bft_net::grpc::tls::{self, Holder, Identity, Material, MaterialError, Place, Wanted};
 use zeta_bft_net::keys;
 use zeta_bft_net::v1;
@@ -158,7 +159,7 @@ async fn ask_over<T, F>(channel: Channel, question: impl FnOnce(Inspect) -> F) -
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
-    answer(question(InspectServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE)).await)
+    answer(question(InspectServiceClient::new(channel).max_decoding_message_size(MAX_VIEW)).await)
 }
 
 /// The address of an agent on another machine, and the client identity to use.

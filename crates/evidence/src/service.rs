@@ -5,7 +5,7 @@
 //! * Each question's document is collected once, so that every model sees the same text.
 
 use crate::collect::{Evidence, collect};
-use crate::limit;
+use crate::{document, limit};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -28,7 +28,8 @@ const FETCH_LIMIT: Duration = Duration::from_secs(40);
 const ATTEMPTS: u32 = 5;
 const RETRY: Duration = Duration::from_secs(1);
 const LISTEN_RETRY: Duration = Duration::from_secs(60);
-const MAX_MESSAGE: u64 = 128 * 1024;
+/// JSON takes up to six bytes for one, and the document's main error is shorter than the document.
+const MAX_MESSAGE: u64 = 2 * 6 * document::MAX_BYTES as u64;
 const CONNECTIONS_PER_USER: usize = 16;
 const ROOT: u32 = 0;
 

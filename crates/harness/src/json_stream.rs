@@ -143,9 +143,11 @@ struct PartialString {
 }
 
 impl PartialString {
-    /// Whether to keep the next byte. A string is never cut inside an escape sequence.
+    /// Whether to keep the next byte. A string is never cut inside an escape sequence or a character.
     fn keeps(&mut self, byte: u8) -> bool {
-        self.cut |= self.length >= MAX_STRING && !self.escaped && self.hex_digits_left == 0;
+        // A character of UTF-8 has up to three continuation bytes.
+        let is_inside_character = byte & 0xc0 == 0x80 && self.length < MAX_STRING + 3;
+        self.cut |= self.length >= MAX_STRING && !self.escaped && self.hex_digits_left == 0 && !is_inside_character;
         self.length = self.length.saturating_add(1);
         self.hex_digits_left = if self.escaped && byte == b'u' { 4 } else { self.hex_digits_left.saturating_sub(1) };
         self.escaped = !self.escaped && byte == b'\\';

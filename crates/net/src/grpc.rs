@@ -10,13 +10,14 @@ pub mod limits;
 pub mod refusals;
 mod running;
 pub mod server;
+pub mod sizes;
 pub mod tls;
 
 #[cfg(test)]
 mod tests;
 
-/// Maximum message size in either direction, in bytes. Every service sets `.max_decoding_message_size(MAX_MESSAGE)`.
-/// Requests to most methods have a much lower limit (see `calls`).
+/// Maximum message size in either direction, in bytes. Requests to most methods have a much lower limit, and status views
+/// a higher one (see `sizes`).
 pub const MAX_MESSAGE: usize = 256 * 1024;
 
 /// Response header of `WrapperService.Ticks` that carries the last tick's error line. It never affects a vote.

@@ -27,7 +27,16 @@ const MAX_HANDED_COPIES: usize = 8;
 const MAX_PATH_BYTES: usize = 160;
 const MAX_DEPTH: usize = 4;
 /// The maximum number of messages per tick about memory files that could not be saved.
-pub(crate) const MAX_NOTES: usize = 8;
+pub const MAX_NOTES: usize = 8;
+
+/// The most that a file adds to a gRPC message besides its text: its path and the fields' tags.
+const FILE_OVERHEAD: usize = MAX_PATH_BYTES + 16;
+const DIGEST_BYTES: usize = 64;
+/// The most bytes of a gRPC message that the result of [`hand_over`] takes.
+pub(crate) const MAX_HANDED_BYTES: usize =
+    MAX_TOTAL_BYTES + MAX_FILE_BYTES + (MAX_FILES + MAX_HANDED_COPIES) * FILE_OVERHEAD;
+/// The most bytes of a gRPC message that a tick's changes take. It can write [`MAX_FILES`] files, and delete twice as many.
+pub const MAX_CHANGES_BYTES: usize = MAX_TOTAL_BYTES + 3 * MAX_FILES * (FILE_OVERHEAD + DIGEST_BYTES);
 
 /// File names that tools use for credentials or for hooks that they run.
 const FORBIDDEN_NAMES: &[&str] =

@@ -8,6 +8,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::client::connect_quietly;
+use zeta_bft_net::grpc::sizes::MAX_VIEW;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, TicksRequest, TicksResponse};
@@ -18,7 +19,7 @@ pub(crate) async fn within<T>(limit: Duration, request: impl Future<Output = Opt
 }
 
 pub async fn inspector(socket: &Path) -> Option<InspectServiceClient<Channel>> {
-    Some(InspectServiceClient::new(connect_quietly(socket).await.ok()?.channel).max_decoding_message_size(MAX_MESSAGE))
+    Some(InspectServiceClient::new(connect_quietly(socket).await.ok()?.channel).max_decoding_message_size(MAX_VIEW))
 }
 
 pub async fn quorum(paths: &Paths) -> Option<QuorumView> {

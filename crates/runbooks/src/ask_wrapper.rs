@@ -11,14 +11,15 @@ use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::runbook_v1::diagnose_response::Outcome;
 use zeta_bft_net::runbook_v1::question_service_client::QuestionServiceClient;
 use zeta_bft_net::runbook_v1::{Answer, AskRequest, DiagnoseRequest};
-use zeta_bft_status::opinion::Reply;
+use zeta_bft_status::opinion::{MAX_ANSWER, Reply};
 use zeta_bft_untrusted as untrusted;
 
 /// If the wrapper is unreachable for this long, the agent reports that the model gave no answer.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How long after a model's time limit its wrapper may take to report the result.
 const REPORT_GRACE: Duration = Duration::from_secs(10);
-const MAX_RESPONSE: usize = 64 * 1024;
+/// An answer grows to three times its size if each byte is invalid UTF-8, and is replaced.
+const MAX_RESPONSE: usize = 4 * MAX_ANSWER;
 
 /// Asks the model behind the socket `wrapper` which cause `evidence` shows, and checks its answer.
 pub async fn diagnose(wrapper: &Path, request: &Request, evidence: &str) -> Reply {

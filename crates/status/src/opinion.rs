@@ -10,18 +10,19 @@ mod tests;
 
 pub use rendering::{HEADING, render, render_with_quotes};
 pub use zeta_bft_core::protocol::runbook::question::ANSWER_LIMIT;
+pub use zeta_bft_net::grpc::sizes::MAX_EVIDENCE;
 
 use quotes::Document;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use zeta_bft_net::grpc::sizes::{MAX_DIAGNOSIS, MAX_LINE};
 use zeta_bft_untrusted as untrusted;
 
-/// The largest evidence document that is sent to a model, in bytes.
-pub const MAX_EVIDENCE: usize = 64 * 1024;
 /// The largest answer that is read, in bytes.
 pub const MAX_ANSWER: usize = 16 * 1024;
 /// All of an answer's quotes are checked, but only this many are kept.
 const KEPT_QUOTES: usize = 4;
+const _: () = assert!((KEPT_QUOTES + 2) * MAX_LINE <= MAX_DIAGNOSIS, "a diagnosis must fit in an agent's report");
 /// The cause with which a model declines to guess.
 const UNKNOWN: &str = "unknown";
 

@@ -11,9 +11,11 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
+use zeta_bft_net::grpc::sizes::MAX_LINE;
 use zeta_bft_untrusted as untrusted;
 
-const MAX_BYTES: u64 = 4096;
+/// Eight lines of text, and as much as one more for the keys and numbers.
+const MAX_BYTES: u64 = 9 * MAX_LINE as u64;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -97,17 +99,21 @@ impl Notes {
     /// Reads the status details that a persona's wrapper publishes, and sanitises their text. `None` if the file is
     /// missing or invalid.
     pub fn read(paths: &Paths, persona: &PersonaId) -> Option<Self> {
-        let mut notes = file(paths, persona).read().ok()?;
-        let versions = notes.cli.iter_mut().flat_map(|cli| [&mut cli.new_version, &mut cli.old_version]);
-        let tick_error = notes.failing_ticks.iter_mut().flat_map(|ticks| &mut ticks.error);
-        versions.chain(&mut notes.failed_check).chain(tick_error).for_each(|text| *text = untrusted::line(text));
-        notes.settings.truncate(2);
-        notes.settings.iter_mut().for_each(SettingsNote::sanitise);
-        Some(notes)
+        file(paths, persona).read().ok().map(Self::sanitised)
     }
 
+    /// Shortens the texts first, because a reader ignores the whole file if it is too large.
     pub fn write(&self, paths: &Paths, persona: &PersonaId) -> io::Result<()> {
-        file(paths, persona).write(self)
+        file(paths, persona).write(&self.clone().sanitised())
+    }
+
+    fn sanitised(mut self) -> Self {
+        let versions = self.cli.iter_mut().flat_map(|cli| [&mut cli.new_version, &mut cli.old_version]);
+        let tick_error = self.failing_ticks.iter_mut().flat_map(|ticks| &mut ticks.error);
+        versions.chain(&mut self.failed_check).chain(tick_error).for_each(|text| *text = untrusted::line(text));
+        self.settings.truncate(2);
+        self.settings.iter_mut().for_each(SettingsNote::sanitise);
+        self
     }
 }
 
@@ -177,5 +183,35 @@ impl fmt::Display for Idle {
             Self::NoWork => "the model is not run while its `when` command reports no work",
             Self::DailyLimit => "its daily limit is reached; ticks resume at 00:00 UTC",
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings_note::{Damage, SettingsStage};
+
+    #[test]
+    fn notes_whose_texts_are_all_too_long_are_still_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths::below(dir.path());
+        let persona = PersonaId::new("otto").unwrap();
+        std::fs::create_dir_all(paths.wrapper_socket(&persona).parent().unwrap()).unwrap();
+
+        for character in ["🔥", "\"", "\u{1}x"] {
+            let long = || character.repeat(5000);
+            let stage = SettingsStage::Restored { kept_in: long(), slot: 9 };
+            let notes = Notes {
+                cli: Some(CliChange { stage: Stage::FailsOnTrial, new_version: long(), old_version: long() }),
+                settings: vec![SettingsNote { files: long(), damage: Damage::McpServer, stage }; 2],
+                stall: Some(Stall { ticks: u32::MAX, since_ms: u64::MAX }),
+                failed_check: Some(long()),
+                failing_ticks: Some(FailingTicks { failed: 20, total: 20, error: Some(long()) }),
+                ..Notes::default()
+            };
+
+            notes.write(&paths, &persona).unwrap();
+            assert_eq!(Notes::read(&paths, &persona), Some(notes.sanitised()), "{character}");
+        }
     }
 }

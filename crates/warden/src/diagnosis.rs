@@ -16,8 +16,6 @@ use zeta_bft_paging::pager::Pager;
 
 pub(super) use zeta_bft_net::diagnosis_v1::diagnosis_service_server::SERVICE_NAME as NAME;
 
-const MAX_REPORT: usize = 16 * 1024;
-
 /// Starts the coordinator if there is a `[diagnosis]` table. Otherwise the returned channel is closed.
 pub(super) fn start(
     node: &Settings,
@@ -48,8 +46,7 @@ struct DiagnosisSocket {
 }
 
 pub(super) fn add_to(routes: Routes, coordinator: &mpsc::UnboundedSender<Input>, callers: Callers) -> Routes {
-    let service = DiagnosisServiceServer::new(DiagnosisSocket { callers, coordinator: coordinator.clone() });
-    routes.add_service(service.max_decoding_message_size(MAX_REPORT))
+    routes.add_service(DiagnosisServiceServer::new(DiagnosisSocket { callers, coordinator: coordinator.clone() }))
 }
 
 impl DiagnosisSocket {

@@ -26,15 +26,22 @@ use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::{Report, reading};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::server::SocketFile;
+use zeta_bft_net::grpc::sizes::MAX_LINE;
 use zeta_bft_net::v1::{HostedResult, RunRequest, TickName};
 use zeta_bft_posts::memory::workspace::{Workspace, read_text};
+use zeta_bft_posts::memory::{MAX_CHANGES_BYTES, MAX_NOTES};
 use zeta_bft_posts::pace::{Need, Pace};
 use zeta_bft_posts::settings::PostsConfig;
 
 /// How often an idle wrapper checks that its socket still exists.
 const SOCKET_CHECK: Duration = Duration::from_secs(1);
 const MAX_DIAGNOSIS_CHARS: usize = 4000;
+/// The most bytes of a tick's result: its diagnosis, the notes on its memory, its error line, and a line's worth of names.
+const MAX_RESULT_BYTES: usize = 4 * MAX_DIAGNOSIS_CHARS + (MAX_NOTES + 2) * MAX_LINE;
+const _: () =
+    assert!(MAX_CHANGES_BYTES + MAX_RESULT_BYTES <= MAX_MESSAGE, "a guard post must be able to collect a tick");
 
 /// State shared by the gRPC service and the tick loop.
 #[derive(Debug)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::client::connect;
+use zeta_bft_net::grpc::sizes::MAX_VIEW;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_status::problems::slowness;
@@ -40,7 +40,7 @@ pub(crate) async fn is_allowed(inspect: &Path, own: &str) -> bool {
 
 async fn ask(inspect: &Path) -> Option<QuorumView> {
     let connection = connect(inspect).await.ok()?;
-    let mut client = InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_MESSAGE);
+    let mut client = InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_VIEW);
     Some(client.quorum(QuorumRequest { subject: None }).await.ok()?.into_inner())
 }
 

@@ -136,6 +136,68 @@ fn a_score_counts_only_a_matching_cause_with_a_real_quote() {
     assert!(!prompt.contains("hint") && !prompt.contains("sealed"), "the model sees neither name nor label");
 }
 
+/// Text of exactly `bytes` bytes. It has characters of up to four bytes, and others that grow when they are escaped.
+fn awkward(bytes: usize) -> String {
+    let text = "🔥 sealed \"é\" \\ @store $語 ".repeat(bytes);
+    let start = &text[..text.floor_char_boundary(bytes)];
+    start.to_owned() + &"x".repeat(bytes - start.len())
+}
+
+/// A correct answer of exactly `bytes` bytes. Quotes of the [`awkward`] text fill it up.
+fn long_answer(bytes: usize) -> Value {
+    let mut answer = json!({ "cause": "A sealed store.", "evidence": [], "next_step": "" });
+    while answer.to_string().len() + 200 < bytes {
+        answer["evidence"].as_array_mut().unwrap().push("🔥 sealed \"é\"".into());
+    }
+    answer["next_step"] = "x".repeat(bytes - answer.to_string().len()).into();
+    answer
+}
+
+#[test]
+fn the_largest_case_reaches_a_model_and_the_largest_answer_comes_back_in_every_form() {
+    const KIB: usize = 1024;
+    let home = Home::new();
+    let evidence = awkward(64 * KIB);
+    home.write("case.txt", &evidence);
+    home.write("case.toml", LABEL);
+    let assert_correct = |model: &str, output: &str| {
+        home.write("output", output);
+        let score = home.json(&format!("score . --json {model}"), 0);
+        assert_eq!(score["correct"], 1, "{model}: {score:#}");
+    };
+
+    home.install("own", r#"cp "$ZETA_BFT_QUESTION" question; cat output"#);
+    assert_correct("-- ./own", &format!("{}\n", long_answer(16 * KIB - 1)));
+    let question: Value = serde_json::from_slice(&fs::read(home.file("question")).unwrap()).unwrap();
+    assert!(question["evidence"] == evidence);
+
+    home.install("own", r#"cp output "$ZETA_BFT_DIAGNOSIS""#);
+    assert_correct("-- ./own", &long_answer(16 * KIB).to_string());
+
+    home.install("claude", r#"cat "$HOME/output""#);
+    let result = |field: &str, answer: Value| {
+        format!("{}\n", json!({ "type": "result", "subtype": "success", "is_error": false, field: answer }))
+    };
+    assert_correct("--cli claude", &result("structured_output", long_answer(16 * KIB)));
+    assert_eq!(
+        fs::read_to_string(home.file("claude.input")).unwrap().matches('🔥').count(),
+        evidence.matches('🔥').count()
+    );
+
+    // Each offset puts another byte of the text at the place where a long string is cut.
+    for offset in 0..4 {
+        home.write("case.txt", &format!("{}sealed store {}", "x".repeat(offset), "🔥".repeat(2000)));
+        let quote = fs::read_to_string(home.file("case.txt")).unwrap();
+        let answer = json!({ "cause": "A sealed store.", "evidence": [quote], "next_step": "" });
+        assert_correct("--cli claude", &result("structured_output", answer));
+    }
+
+    home.write("case.txt", &evidence);
+    let sizes = (0..4 * KIB).rev().step_by(16);
+    let message = sizes.map(|bytes| json!(long_answer(bytes).to_string())).find(|it| it.to_string().len() <= 4 * KIB);
+    assert_correct("--cli claude", &result("result", message.unwrap()));
+}
+
 #[test]
 fn a_faulty_case_is_reported_before_any_model_is_asked() {
     let home = Home::new();

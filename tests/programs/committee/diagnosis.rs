@@ -157,6 +157,39 @@ fn with_guard_posts_and_no_page_destination_the_question_replaces_the_ticks_diag
     assert_eq!(node.intents("lior").len(), 1);
 }
 
+/// Four bytes are the most that a character of a line takes, also as JSON.
+#[test]
+fn the_longest_error_line_and_answers_reach_the_page_and_explain() {
+    let node = start_paging("[diagnosis]\n");
+    let fire = "🔥".repeat(300);
+    // The evidence has only the start and the end of a long line.
+    let quote = format!("{QUOTE} {}", "🔥".repeat(20));
+    let escaped = "\"\\".repeat(150);
+    for (persona, text) in [("otto", &fire), ("vera", &escaped)] {
+        let answer = json!({ "cause": text, "evidence": vec![&quote; 4], "next_step": text }).to_string();
+        let padding = " ".repeat(16 * 1024 - answer.len());
+        std::fs::write(node.file(&format!("{persona}.json")), padding + &answer).unwrap();
+    }
+    set_answers(&node, "cat otto.json", r#"cp vera.json "$ZETA_BFT_DIAGNOSIS""#);
+    break_lior(&node, &fire);
+
+    await_lines(&node, "pages1", 1);
+    assert!(read(&node, "pages").contains(&format!("{QUOTE} {}", "🔥".repeat(250))));
+    let update = read(&node, "pages1");
+    assert!(
+        update.contains("otto (anthropic) says: \"🔥") && update.contains("vera (openai) says: \"\\\""),
+        "{update}"
+    );
+
+    let explained = json_of(&node, &["explain", "lior", "--json"]);
+    let answers = explained["diagnoses"][0]["answers"].as_array().unwrap();
+    for (persona, text) in [("otto", fire), ("vera", escaped)] {
+        let answer = answers.iter().find(|answer| answer["persona"] == persona).unwrap();
+        assert_eq!([&answer["cause"], &answer["next_step"]], [&json!(text); 2]);
+        assert_eq!(answer["evidence"], json!(vec![&quote; 4]));
+    }
+}
+
 #[test]
 fn apply_turns_diagnosis_on_and_off_and_the_operator_can_ask_twice_in_a_row() {
     let node = start_paging("");

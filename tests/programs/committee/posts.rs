@@ -4,6 +4,7 @@
 mod exclusion;
 mod failover;
 mod operator;
+mod sizes;
 
 use super::node::{Config, Node, PATIENCE, PERSONAS, TestDir, tick};
 use serde_json::Value;

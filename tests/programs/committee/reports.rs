@@ -4,6 +4,7 @@ use super::node::{Config, Node, PATIENCE, TestDir, lines_in};
 use super::process::kill;
 use super::rollback::{GOOD, REFUSED, await_explained, installed, publish, start_with};
 use rustix::process::Signal;
+use serde_json::json;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -33,6 +34,21 @@ fn a_quiet_persona_reports_a_new_fault_with_or_without_posts() {
         }
         await_quiet(&node);
     }
+}
+
+/// They share one argument, for which Linux allows 128 KiB.
+#[test]
+fn the_longest_prompt_and_rules_reach_the_cli_whole_together_with_a_brief() {
+    let prompt = "🔥é\"x".repeat(100_000 / 8);
+    let rules = "語'@$xy".repeat(16 * 1024 / 8);
+    let keys = format!("brief = true\nprompt = {}\nidentity.rules = {}\n", json!(prompt), json!(rules));
+    let node = start_with(&keys, |config| config.with("[posts]\n"));
+
+    // Each `@` takes six bytes in the brief.
+    node.ask(&["hold", "vera", "--reason", &"@".repeat(512)]);
+    let prompts = await_text(&node, "prompts", &r"\u0040".repeat(299));
+    assert!(prompts.contains(&prompt) && prompts.contains(&rules));
+    assert!(!node.log().contains("tick failed"));
 }
 
 #[test]

@@ -15,8 +15,8 @@ use zeta_bft_fleet::paths::FleetPaths;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::changes::Changes;
-use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::client::connect;
+use zeta_bft_net::grpc::sizes::MAX_VIEW;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::{ActionView, HistoryEntry, HistoryRequest, QuorumRequest};
 use zeta_bft_status::overview::Overview;
@@ -91,7 +91,7 @@ impl Sources {
     async fn ask_warden(&mut self) -> Result<(Overview, Option<Vec<HistoryEntry>>), String> {
         let (client, overview) = within(async {
             let connection = connect(&self.paths.inspect_socket()).await.map_err(|error| error.to_string())?;
-            let mut client = InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_MESSAGE);
+            let mut client = InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_VIEW);
             let response = client.quorum(Overview::request(QuorumRequest::default())).await.map_err(message)?;
             Ok((client, Overview::of_response(response)))
         })

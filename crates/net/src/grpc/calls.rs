@@ -4,11 +4,11 @@
 //! * One client (a user or a certificate holder) can have [`CALLS_PER_CLIENT`] calls in progress per socket, and all
 //!   clients together [`CALLS_IN_TOTAL`], plus a few per configured unit. Further calls are refused. A call counts
 //!   until its request and response are both dropped.
-//! * Messages are limited to [`SMALL_MESSAGE`]. The methods in [`LARGE`] accept up to [`super::MAX_MESSAGE`], and
-//!   identify the caller before reading any message.
-//! * For all other methods, messages are read at once and buffered here. The call ends if more than [`UNREAD`] bytes
-//!   are buffered because the client reads no responses. It also ends if a started message is not complete within
-//!   [`TIMEOUT`], even after the response began.
+//! * Each method has a [`Limit`] for its messages. Those that accept [`super::MAX_MESSAGE`] identify the caller before
+//!   reading any message.
+//! * For all other methods, messages are read at once and buffered here. The call ends if more than [`UNREAD_MESSAGES`]
+//!   times its limit is buffered because the client reads no responses. It also ends if a started message is not
+//!   complete within [`TIMEOUT`], even after the response began.
 //! * A connection buffers at most [`STREAM_WINDOW`] bytes per call, [`CONNECTION_WINDOW`] in total, and [`HEADERS`]
 //!   bytes of headers.
 //!
@@ -16,15 +16,17 @@
 //!
 //! * One client's requests use 10 MiB. That is 64 calls of 96 KiB (16 KiB buffered, 48 KiB for a partial message with
 //!   its newest frame, tonic's buffer, headers) and 24 connections of 128 KiB (64 KiB unread, plus connection state).
+//! * A committee's user can add 12 MiB by sending an evidence document on every call (64 of three more copies of 64 KiB).
 //! * One client's unread responses add 16 MiB (64 of 256 KiB).
 //! * All clients together can use five times as much as one client, and all users outside the committee together twice
 //!   as much.
-//! * Unread frames also keep their read buffers, so a connection can hold up to 3 MiB while the caller of a [`LARGE`]
-//!   method is being identified.
+//! * Unread frames also keep their read buffers, so a connection can hold up to 3 MiB while the caller of an
+//!   unbuffered method is being identified.
 
 use super::Peer;
 use super::limits::{Call, Place};
 use super::refusals::Refusals;
+use super::sizes::Limit;
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::middleware::Next;
@@ -41,11 +43,9 @@ use zeta_bft_host::clock;
 
 /// Maximum concurrent calls on one connection.
 pub(super) const CALLS_PER_CONNECTION: u32 = 16;
-/// Maximum request size, in bytes, for methods not in [`LARGE`]. A session request is under 1 KiB.
-pub(super) const SMALL_MESSAGE: usize = 8 * 1024;
-/// Maximum bytes of complete messages buffered for one call.
-const UNREAD: usize = 16 * 1024;
-/// Each buffered message counts against [`UNREAD`] as its length plus this many bytes.
+/// The complete messages that are buffered for one call may take the space of this many of the largest size.
+const UNREAD_MESSAGES: usize = 2;
+/// Each buffered message counts as its length plus this many bytes.
 const OVERHEAD: usize = 64;
 /// HTTP/2 flow-control window of one call, in bytes.
 pub(super) const STREAM_WINDOW: u32 = 32 * 1024;
@@ -58,10 +58,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The only method without a response timeout: it responds when its request stream ends.
 const UNTIMED: &str = "/zeta.bft.v1.WardenService/Submit";
 const CHALLENGE: &str = "/zeta.bft.v1.WardenService/Challenge";
-/// The gRPC methods that accept large messages. Each checks its caller before it reads a message. `Submit` (`UNTIMED`)
-/// and `Exchange` carry signed statements, and only an agent's main process may call them. `Run` carries a persona's
-/// memory files, and only a guard post may call it.
-const LARGE: [&str; 3] = [UNTIMED, "/zeta.bft.v1.PeerService/Exchange", "/zeta.bft.v1.HostService/Run"];
 /// Length of the gRPC message prefix: a compression flag and a 4-byte length.
 const PREFIX: usize = 5;
 
@@ -91,7 +87,7 @@ pub(super) async fn limit<K: Ord + Send + Sync + 'static>(request: Request, next
     };
 
     let path = request.uri().path();
-    let large = LARGE.contains(&path);
+    let limit = Limit::of(path, client.refusals.is_some());
     let timed = path != UNTIMED;
     // The warden opens a challenge stream only after systemd has identified the caller, which can be slow or fail. Count
     // the caller as refused meanwhile, so that it is not restarted for ignoring a challenge that it could not receive.
@@ -100,7 +96,11 @@ pub(super) async fn limit<K: Ord + Send + Sync + 'static>(request: Request, next
         record_refusal();
     }
 
-    let request = request.map(|body| counted(if large { body } else { buffered(body) }, Arc::clone(&call)));
+    let request = match limit {
+        Limit::Buffered(max_bytes) => request.map(|body| buffered(body, max_bytes)),
+        Limit::AfterCallerCheck => request,
+    };
+    let request = request.map(|body| counted(body, Arc::clone(&call)));
     let answer = if timed {
         tokio::time::timeout(TIMEOUT, next.run(request))
             .await
@@ -125,11 +125,11 @@ fn counted<K: Ord + Send + Sync + 'static>(body: Body, call: Arc<Call<K>>) -> Bo
 
 /// Reads a request body eagerly into a bounded buffer, so that unread data does not use up the connection's HTTP/2
 /// flow-control window.
-fn buffered(body: Body) -> Body {
+fn buffered(body: Body, max_bytes: usize) -> Body {
     // The channel is unbounded, but `waiting` limits the bytes in it.
     let (messages, taken) = mpsc::unbounded_channel();
     let waiting = Arc::new(AtomicUsize::new(0));
-    tokio::spawn(take(body, messages, Arc::clone(&waiting)));
+    tokio::spawn(take(body, max_bytes, messages, Arc::clone(&waiting)));
     Body::from_stream(UnboundedReceiverStream::new(taken).map(move |message: Result<Bytes, Status>| {
         if let Ok(message) = &message {
             waiting.fetch_sub(message.len() + OVERHEAD, Ordering::Relaxed);
@@ -138,7 +138,12 @@ fn buffered(body: Body) -> Body {
     }))
 }
 
-async fn take(body: Body, messages: mpsc::UnboundedSender<Result<Bytes, Status>>, waiting: Arc<AtomicUsize>) {
+async fn take(
+    body: Body,
+    max_bytes: usize,
+    messages: mpsc::UnboundedSender<Result<Bytes, Status>>,
+    waiting: Arc<AtomicUsize>,
+) {
     let taking = async {
         let mut frames = body.into_data_stream();
         let mut begun = Vec::new();
@@ -159,10 +164,10 @@ async fn take(body: Body, messages: mpsc::UnboundedSender<Result<Bytes, Status>>
             // Copy the frame: keeping it would pin a larger part of the connection's buffer.
             begun.extend_from_slice(&frame);
 
-            while let Some(len) = first_message(&begun)? {
+            while let Some(len) = first_message(&begun, max_bytes)? {
                 let message = Bytes::copy_from_slice(&begun[..len]);
                 let cost = len + OVERHEAD;
-                if waiting.fetch_add(cost, Ordering::Relaxed) + cost > UNREAD {
+                if waiting.fetch_add(cost, Ordering::Relaxed) + cost > UNREAD_MESSAGES * max_bytes {
                     return Err(Status::resource_exhausted("too many requests with unread responses"));
                 }
                 if messages.send(Ok(message)).is_err() {
@@ -186,11 +191,11 @@ async fn take(body: Body, messages: mpsc::UnboundedSender<Result<Bytes, Status>>
 }
 
 /// The length of the first message including its prefix, or `None` while it is incomplete.
-fn first_message(bytes: &[u8]) -> Result<Option<usize>, Status> {
+fn first_message(bytes: &[u8], max_bytes: usize) -> Result<Option<usize>, Status> {
     let Some(&[_, a, b, c, d]) = bytes.first_chunk::<PREFIX>() else { return Ok(None) };
     let len = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap_or(usize::MAX);
-    if len > SMALL_MESSAGE {
-        let why = format!("message too large: {len} bytes, limit {SMALL_MESSAGE}");
+    if len > max_bytes {
+        let why = format!("message too large: {len} bytes, limit {max_bytes}");
         return Err(Status::out_of_range(why));
     }
     Ok((bytes.len() >= PREFIX + len).then_some(PREFIX + len))

@@ -1,7 +1,11 @@
 use super::client::{ConnectError, connect};
 use super::error::ServeError;
 use super::server::{KEEP_ALIVE, peer, refusals_of, serve};
+use super::sizes::{Limit, MAX_EVIDENCE, SMALL_MESSAGE};
 use super::{MAX_MESSAGE, Peer};
+use crate::runbook_v1::question_service_client::QuestionServiceClient;
+use crate::runbook_v1::question_service_server::{QuestionService, QuestionServiceServer};
+use crate::runbook_v1::{AskRequest, AskResponse, DiagnoseRequest, DiagnoseResponse};
 use crate::v1;
 use crate::v1::wrapper_service_server::{SERVICE_NAME, WrapperService, WrapperServiceServer};
 use std::os::unix::fs::PermissionsExt as _;
@@ -155,12 +159,55 @@ async fn a_message_beyond_the_limit_is_refused() {
     let channel = connect(&path).await.unwrap().channel;
     let mut client = tonic::client::Grpc::new(channel);
     client.ready().await.unwrap();
-    let message = v1::Hello { persona: "x".repeat(super::calls::SMALL_MESSAGE + 1) };
+    let message = v1::Hello { persona: "x".repeat(SMALL_MESSAGE + 1) };
     let path_and_query = "/zeta.bft.v1.WrapperService/Ticks".parse().unwrap();
     let codec = tonic_prost::ProstCodec::<v1::Hello, v1::TicksResponse>::default();
     let status = client.unary(Request::new(message), path_and_query, codec).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::OutOfRange, "{status}");
     server.stop().await;
+}
+
+fn largest_evidence() -> String {
+    "🔥\"\\é".repeat(MAX_EVIDENCE / 8)
+}
+
+/// Accepts only a question whose evidence has arrived whole.
+#[tonic::async_trait]
+impl QuestionService for Echo {
+    async fn ask(&self, request: Request<AskRequest>) -> Result<Response<AskResponse>, Status> {
+        let is_whole = request.get_ref().evidence() == largest_evidence();
+        is_whole.then(|| Response::new(AskResponse::default())).ok_or_else(|| Status::data_loss("other evidence"))
+    }
+
+    async fn diagnose(&self, request: Request<DiagnoseRequest>) -> Result<Response<DiagnoseResponse>, Status> {
+        let is_whole = request.get_ref().evidence == largest_evidence();
+        is_whole.then(|| Response::new(DiagnoseResponse::default())).ok_or_else(|| Status::data_loss("other evidence"))
+    }
+}
+
+#[tokio::test]
+async fn both_questions_carry_the_largest_evidence() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("wrap.sock");
+    let server = serve(&path, 0o600, [], &[], Routes::new(QuestionServiceServer::new(Echo)), KEEP_ALIVE).unwrap();
+    let mut client = QuestionServiceClient::new(connect(&path).await.unwrap().channel);
+    let evidence = largest_evidence();
+    assert_eq!(evidence.len(), MAX_EVIDENCE);
+
+    client.ask(AskRequest { question: "0".repeat(64), evidence: Some(evidence.clone()) }).await.unwrap();
+    client.diagnose(DiagnoseRequest { request: u64::MAX, evidence: evidence.clone() }).await.unwrap();
+
+    let status = client.diagnose(DiagnoseRequest { request: 1, evidence: evidence.repeat(2) }).await.unwrap_err();
+    assert_eq!(status.code(), tonic::Code::OutOfRange, "{status}");
+    server.stop().await;
+}
+
+#[test]
+fn a_user_outside_the_committee_cannot_have_a_large_message_buffered() {
+    let diagnose = "/zeta.bft.runbook.v1.QuestionService/Diagnose";
+    assert_eq!(Limit::of(diagnose, true), Limit::Buffered(SMALL_MESSAGE + MAX_EVIDENCE));
+    assert_eq!(Limit::of(diagnose, false), Limit::Buffered(SMALL_MESSAGE));
+    assert_eq!(Limit::of("/grpc.health.v1.Health/Check", true), Limit::Buffered(SMALL_MESSAGE));
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use zeta_bft_net::v1::QuorumView;
 
 /// The size limit of the brief, the report that the model reads at the start of a tick. It must fit in one gRPC message
 /// together with the persona's memory files and access token.
-const MAX_BYTES: usize = 40 * 1024;
+pub(super) const MAX_BYTES: usize = 40 * 1024;
 
 pub(super) async fn write(
     config: &PostConfig,

@@ -2,8 +2,8 @@
 
 use super::{PostConfig, brief};
 use crate::layout;
-use crate::memory::hand_over;
 use crate::memory::history::History;
+use crate::memory::{MAX_HANDED_BYTES, hand_over};
 use crate::pace::Need;
 use crate::plan::Tier;
 use crate::state::{Claim, State};
@@ -26,6 +26,10 @@ const MAX_OUTPUT: usize = 2 * 1024 * 1024;
 /// How long to wait for a wrapper or systemd.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 const MAX_TOKEN: usize = 8 * 1024;
+/// The most bytes that the tick's names and the instances to keep take in a request.
+const MAX_NAMES: usize = 2 * 1024;
+const _: () =
+    assert!(MAX_HANDED_BYTES + brief::MAX_BYTES + MAX_TOKEN + MAX_NAMES <= MAX_MESSAGE, "a tick's request must fit");
 
 #[derive(Debug)]
 pub(super) enum CallEnd {

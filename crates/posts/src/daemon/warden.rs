@@ -6,8 +6,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use zeta_bft_host::{clock, paths::Paths};
-use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::client::{Backoff, connect_quietly};
+use zeta_bft_net::grpc::sizes::MAX_VIEW;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView};
 
@@ -61,7 +61,7 @@ impl ViewQuery {
 
 pub(super) async fn connect_to_warden(paths: &Paths) -> Option<InspectServiceClient<Channel>> {
     let channel = connect_quietly(&paths.inspect_socket()).await.ok()?.channel;
-    Some(InspectServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
+    Some(InspectServiceClient::new(channel).max_decoding_message_size(MAX_VIEW))
 }
 
 /// Sends `true` whenever the warden's view changes, and `false` when the connection ends.

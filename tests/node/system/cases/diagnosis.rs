@@ -19,7 +19,8 @@ const SERVICES: [&str; 4] = ["shop", "mail", "wiki", "chat"];
 /// it, and only `MARK-log` may.
 const SERVICE: &str = "[Service]\nStateDirectory=%N\nWorkingDirectory=/var/lib/%N\nEnvironment=LICENCE=MARK-environment\n\
     ExecStart=/bin/sh /usr/local/bin/serve --token MARK-argument\n";
-const PROGRAM: &str = "echo MARK-log; echo connecting with password=MARK-password; journalctl --sync\n\
+const PROGRAM: &str = "cat /usr/local/share/chatter\n\
+    echo MARK-log; echo connecting with password=MARK-password; journalctl --sync\n\
     test ! -e data.gz || gzip --test data.gz || { journalctl --sync; exit 1; }\nexec sleep infinity\n";
 const ERROR: &str = "data.gz: unexpected end of file";
 const SETTINGS: &str = r#"
@@ -44,6 +45,19 @@ net.connect("/run/zeta-bft/checks/evidence.sock").end(JSON.stringify({ diagnosis
 "#;
 /// The metrics ports of otto's and vera's wrappers.
 const WRAPPER_PORTS: [u16; 2] = [9476, 9477];
+
+/// A log that fills the evidence document. No two lines are alike, and each has text that grows when it is escaped.
+pub(super) fn chatter() -> String {
+    let letters = || ('g'..='z').map(String::from);
+    let words = letters().flat_map(|first| letters().map(move |second| format!("{first}{second}")));
+    words.map(|word| format!("loaded {word} {}\n", "🔥 \"é\" \\ 語 ".repeat(6))).collect()
+}
+
+/// Checks that a document is within a few lines of its limit, 24 KiB.
+#[track_caller]
+pub(super) fn assert_is_full(evidence: &str) {
+    assert!((23 * 1024..=24 * 1024).contains(&evidence.len()), "{} bytes:\n{evidence}", evidence.len());
+}
 
 fn real_claude_and_codex_explain_a_page_and_bad_answers_leave_it_intact(
     stage: &'static Stage,
@@ -123,7 +137,9 @@ fn other_users_get_no_evidence(node: &Node, service: &str) {
     let explain = ["zeta-bft", "explain", service, "--evidence"];
     let fetch = ["node", "--eval", FETCH_EVIDENCE];
     let search = ["sh", "-c", "grep -rs MARK-log /run/zeta* /var/lib/zeta* /tmp"];
-    assert!(node.ask(&explain).contains("MARK-log"));
+    let evidence = node.ask(&explain);
+    assert!(evidence.contains("MARK-log"));
+    assert_is_full(&evidence);
     assert!(node.exec_as("zeta-bft-otto", &fetch).expect_ok().contains("MARK-log"));
 
     for user in ["daemon", "zeta-lior"] {
@@ -195,6 +211,7 @@ fn start(stage: &'static Stage) -> Result<(Node, Webhook), Unavailable> {
     let machine = stage.with_committee_under(&[&vendors::layer(&stage.lab)?])?;
     mock::install(&machine)?;
     machine.prepare("/usr/local/bin/serve", PROGRAM)?;
+    machine.prepare("/usr/local/share/chatter", &chatter())?;
 
     let guard = |config: Config, name| config.service(name, SERVICE, "ladder = [{ action = 'page' }]");
     let node = Node::set_up(machine, &SERVICES.into_iter().fold(Config::acting(), guard))?;

@@ -15,7 +15,10 @@ fn set_answer(node: &Node, persona: &str, script: &str) {
 /// Starts a committee with three runbooks for the models to choose from: `clear-lock` (otto's choice), `another`, and
 /// `unfit` (whose precondition is always false).
 fn start_with_models(tables: &str) -> Node {
-    let folder = TestDir::new();
+    start_in(TestDir::new(), tables)
+}
+
+fn start_in(folder: TestDir, tables: &str) -> Node {
     let mut config = config(&folder)
         .with(ONE_STEP)
         .with(&runbook(&folder, "clear-lock", "models", FIX))
@@ -72,6 +75,33 @@ fn with_guard_posts_each_model_is_asked_the_same_question_once() {
     assert_eq!(read("question-otto"), read("question-vera"));
     assert!(read("question-otto").contains("another") && !read("question-otto").contains("unfit"));
     assert_eq!((lines_in(&node.file("asked")), read("ran").as_str()), (2, "clear-lock\n"));
+    node.verify();
+}
+
+/// The description, the undo command, the answers and the operator's reason all have their largest size.
+#[test]
+fn a_runbook_with_the_longest_texts_is_chosen_kept_and_undone() {
+    let folder = TestDir::new();
+    let description = "🔥\"\\".repeat(50);
+    let mut undo = json!(["/bin/sh", "-c", format!("touch {}", folder.file("undone")), "🔥\"\\".repeat(200), ""]);
+    undo[4] = "x".repeat(2048 - undo.to_string().len()).into();
+    let table = runbook(&folder, "longest", "models", [FIX[0], FIX[1], "true"]);
+    let table = table.replace("'A test.'", &json!(description).to_string());
+    let table = format!("{}undo = {undo}\n", &table[..table.find("undo = ").unwrap()]);
+
+    let node = start_in(folder, &table);
+    set_answer(&node, "otto", &choose("longest", &"🔥".repeat(4000)));
+    set_answer(&node, "vera", &choose("longest", &"\"\\".repeat(4000)));
+    lock(&node);
+    await_event(&node, "kept", 1);
+    let question: Value = serde_json::from_slice(&std::fs::read(node.file("question-vera")).unwrap()).unwrap();
+    assert!(question.to_string().contains(&json!(description).to_string()), "{question}");
+
+    let reason = "🔥\"\\é".repeat(64);
+    node.ask(&["runbooks", "undo", "longest", "--reason", &reason]);
+    assert!(exists(&node, "undone"));
+    node.ask(&["hold", "lior", "--reason", &reason]);
+    assert_eq!(node.quorum().view["holds"][0]["reason"], reason);
     node.verify();
 }
 

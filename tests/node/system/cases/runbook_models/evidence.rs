@@ -1,11 +1,12 @@
 //! Tests the evidence document that the sandboxed collector adds to a question with `[diagnosis]`.
 
+use crate::cases::diagnosis::{assert_is_full, chatter};
 use crate::node::Node;
 use std::fs;
 
 const SERVICE: &str = "[Service]\nUser=daemon\nStateDirectory=%N\nEnvironment=DB_PASSWORD=PLANTED-1 OTHER=PLANTED-2\n\
     ExecStart=/bin/sh -c 'test ! -e /var/lib/%N/lock && exec sleep infinity; \
-    echo PRIVATE-line $$DB_PASSWORD; echo cannot create /var/lib/%N/lock token=PLANTED-3; sleep 1; exit 3'\n";
+    cat /srv/chatter; echo PRIVATE-line $$DB_PASSWORD; echo cannot create /var/lib/%N/lock token=PLANTED-3; sleep 1; exit 3'\n";
 /// lior saves the question about `leaky`, and its ticks print an answer and tool output.
 const CONFIG: &str = r#"
 [diagnosis]
@@ -26,6 +27,7 @@ const FETCH: &str = r#"use IO::Socket::UNIX;
 
 pub(super) fn check(node: &Node, runbook: &str) -> std::io::Result<()> {
     fs::write(node.file("/etc/systemd/system/leaky.service"), SERVICE)?;
+    fs::write(node.file("/srv/chatter"), chatter())?;
     fs::write(node.file("/etc/zeta-bft/conf.d/70-evidence.toml"), [CONFIG, runbook].concat())?;
     node.sh("mkdir /srv/full && mount -t tmpfs -o size=4k none /srv/full && echo >/srv/full/file").expect_ok();
     node.sh("systemctl daemon-reload && systemctl start leaky && zeta-bft apply").expect_ok();
@@ -39,7 +41,9 @@ pub(super) fn check(node: &Node, runbook: &str) -> std::io::Result<()> {
     node.await_until("lior is asked", || question.exists());
 
     let printed = node.ask(&["zeta-bft", "explain", "leaky", "--evidence"]);
-    for text in [fs::read_to_string(question)?, printed] {
+    let question: serde_json::Value = serde_json::from_slice(&fs::read(question)?)?;
+    assert_is_full(question["evidence"].as_str().unwrap_or_default());
+    for text in [question.to_string(), printed] {
         println!("{text}");
         for wanted in [
             "PRIVATE-line [masked]",

@@ -1,0 +1,96 @@
+//! The size limit of every gRPC method's messages, derived from the data that they carry.
+//!
+//! The build generates [`Method`] from the `.proto` files, so a new method does not compile until [`Method::limit`]
+//! places it. A crate that bounds its own data asserts at compile time that the data fits.
+
+use zeta_bft_core::protocol::runbook::question::Note;
+use zeta_bft_core::protocol::warden::gate::Alert;
+use zeta_bft_core::wire::{MAX_ATTESTATIONS as MAX_SUBJECTS, MAX_GUARDIANS};
+
+include!(concat!(env!("OUT_DIR"), "/methods.rs"));
+
+/// The most bytes of one line of outside text: 300 characters of up to four bytes. Escaping it as JSON adds nothing to that.
+pub const MAX_LINE: usize = 300 * 4;
+/// The largest evidence document that is sent to a model, in bytes.
+pub const MAX_EVIDENCE: usize = 64 * 1024;
+/// The most bytes of text in a checked diagnosis: its cause, its next step and four quotes.
+pub const MAX_DIAGNOSIS: usize = 6 * MAX_LINE;
+/// The largest response of `InspectService`, in bytes. Every subject can have a verdict and a vote from each persona,
+/// and problems. Each client of that service sets it as its limit.
+pub const MAX_VIEW: usize = MAX_SUBJECTS * (MAX_GUARDIANS * 2 * VERDICT + PROBLEMS_PER_SUBJECT);
+
+/// A verdict or vote has two names of up to 64 bytes, and a few words and numbers.
+const VERDICT: usize = 256;
+/// A subject's share of the problem list, which a view holds both as JSON and as sentences.
+const PROBLEMS_PER_SUBJECT: usize = 32 * 1024;
+
+/// The limit of a request that holds only names, numbers and at most one line of text, in bytes. A larger request is
+/// allowed this much for such fields.
+pub(super) const SMALL_MESSAGE: usize = 8 * 1024;
+
+/// How large a method's requests may be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Limit {
+    /// Messages of up to this many bytes are read before the method sees the call.
+    Buffered(usize),
+    /// Messages may have [`super::MAX_MESSAGE`] bytes. The method must take a stream, and check its caller before it
+    /// reads from it.
+    AfterCallerCheck,
+}
+
+impl Limit {
+    const SMALL: Self = Self::Buffered(SMALL_MESSAGE);
+
+    const fn carrying(data_bytes: usize) -> Self {
+        Self::Buffered(SMALL_MESSAGE + data_bytes)
+    }
+
+    /// The limit of a call to `path`. Only the committee's users can make the server buffer more than [`SMALL_MESSAGE`].
+    pub(super) fn of(path: &str, is_committee: bool) -> Self {
+        let method = METHODS.iter().find(|(known, _)| *known == path);
+        match method.map(|(_, method)| method.limit()) {
+            Some(Self::AfterCallerCheck) => Self::AfterCallerCheck,
+            Some(limit) if is_committee => limit,
+            // Health and reflection are not listed.
+            _ => Self::SMALL,
+        }
+    }
+}
+
+impl Method {
+    const fn limit(self) -> Limit {
+        match self {
+            // Signed statements from an agent's main process, and a persona's memory from a guard post.
+            Self::WardenSubmit | Self::PeerExchange | Self::HostRun => Limit::AfterCallerCheck,
+
+            Self::QuestionAsk | Self::QuestionDiagnose => Limit::carrying(MAX_EVIDENCE),
+            Self::DiagnosisReport => Limit::carrying(MAX_DIAGNOSIS),
+            Self::RunbookVote => Limit::carrying(Note::MAX_PER_AGENT),
+            Self::FleetGateReport => Limit::carrying(Alert::ALL.len() * MAX_LINE),
+
+            Self::DiagnosisStart
+            | Self::FleetGateOverride
+            | Self::HostCollect
+            | Self::HostLatest
+            | Self::InspectExplain
+            | Self::InspectHistory
+            | Self::InspectQuorum
+            | Self::InspectSubject
+            | Self::InspectWatch
+            | Self::OperatorApprove
+            | Self::OperatorHold
+            | Self::OperatorReadmit
+            | Self::OperatorRelease
+            | Self::PageTest
+            | Self::PageUndelivered
+            | Self::PeerFetch
+            | Self::RunbookOrder
+            | Self::WardenChallenge
+            | Self::WardenNonce
+            | Self::WardenOpenSession
+            | Self::WardenWatchEpisodes
+            | Self::WrapperPing
+            | Self::WrapperTicks => Limit::SMALL,
+        }
+    }
+}
