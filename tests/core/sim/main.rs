@@ -4,7 +4,7 @@
 //! fault schedule. The [`invariants`] are checked after every step, and once the faults stop the node must recover. A
 //! failing seed prints its replay command and the smallest part of its schedule that still fails.
 //!
-//! [`outcomes`] runs the same world with default timings for hours or days.
+//! [`outcomes`] runs the same world with default timings for hours or days. [`shown`] checks rule L5 over arbitrary states.
 //!
 //! Most seeds use cheap symbolic [`signatures`]; one in 16 of the first 10,000 uses Ed25519, and fewer after that.
 //! `./tests/run` builds the simulator with `--profile sim`, which optimises it.
@@ -29,6 +29,7 @@ mod probes;
 mod rng;
 mod runbooks;
 mod schedule;
+mod shown;
 mod signatures;
 mod systemd;
 mod transitions;

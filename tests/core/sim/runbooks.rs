@@ -1,7 +1,7 @@
 //! Tests runbooks under random schedules of faults, dishonest agents, crashes and operator commands.
 
 mod chains;
-mod node;
+pub mod node;
 mod receipts;
 mod scenarios;
 

@@ -121,6 +121,17 @@ fn four_different_bad_cli_releases_are_each_rolled_back_by_one_repair_step() {
 }
 
 #[test]
+fn a_release_that_ends_its_wrapper_is_rolled_back() {
+    let node = start(|config| config);
+    publish(node.path(), "claude", "1.0.1", "kill -KILL $PPID");
+    await_rollback(&node, "1.0.1");
+    node.wait_healthy();
+
+    assert_eq!(installed(&node), "1.0.0");
+    assert!(node.log().contains("the wrapper was ended during each of the last 3 runs of the updated CLI"));
+}
+
+#[test]
 fn a_release_in_which_every_shell_call_fails_is_rolled_back() {
     let node = start(|config| config);
     publish(node.path(), "claude", "1.0.1", SHELL_FAILS);

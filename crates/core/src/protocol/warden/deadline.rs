@@ -5,8 +5,8 @@
 //!   reset it. After a fault, one UP is not enough: the subject must have [recovered](super::downtime).
 //! * A subject is *overdue* when its clock reaches [`page_after`]. A longer `grace` that the operator wrote extends that
 //!   while the subject starts.
-//! * A subject that cannot be seen at all is covered by the page about the missing voters. When they return, they get
-//!   [`CATCH_UP`] to report on it.
+//! * A subject that cannot be seen at all is covered by the page about the missing voters. When they return after that
+//!   page, they get [`CATCH_UP`] to report on it.
 
 use super::quorum::count_distinct;
 use super::{PageCause, Subject, Warden};
@@ -77,8 +77,9 @@ impl<C: StatementCodec> Warden<C> {
             // A timer's job shows as starting only once it has run for too long.
             let job = subject.unit.filter(|_| self.is_activating(subject) && self.context(name).is_job);
             clock.since = job.and_then(|unit| unit.began_at).map_or(clock.since, |began| began.min(clock.since));
-            if self.is_unseen(subject, clock) {
-                clock.not_before = now + catch_up;
+            if let Some(since) = self.unseen_since(subject, clock) {
+                let was_paged = now >= since + page_after(&self.policy.timing);
+                clock.not_before = now + if was_paged { catch_up } else { SAME_TIME.min(catch_up) };
             }
             self.deadlines.clocks.insert(name.clone(), clock);
         }
@@ -92,14 +93,19 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Whether the page about a missing voter explains why the subject is not shown to work.
-    fn is_unseen(&self, subject: &Subject, clock: Clock) -> bool {
+    /// Since when voters are missing, if that explains why the subject is not shown to work.
+    fn unseen_since(&self, subject: &Subject, clock: Clock) -> Option<Timestamp> {
         let absent_since = match &subject.policy.kind {
             SubjectKind::Agent(persona) => self.agents.get(persona).map(|agent| agent.counted_at),
             _ => None,
         };
         let absent_since = absent_since.filter(|since| self.now.saturating_since(*since) > self.verdict_ttl());
-        self.deadlines.blind_since.into_iter().chain(absent_since).any(|since| since <= clock.since + SAME_TIME)
+        self.deadlines
+            .blind_since
+            .into_iter()
+            .chain(absent_since)
+            .min()
+            .filter(|since| *since <= clock.since + SAME_TIME)
     }
 
     /// Since when the subject has not been shown to work. `None` if it works, or is left to the operator.

@@ -11,6 +11,7 @@ mod k3s;
 mod lasting;
 mod liars;
 mod operator;
+mod restraints;
 mod rollback;
 mod settling;
 mod votes;

@@ -1,1 +1,219 @@
+//! The signals here are constructed, in the order in which systemd sends them. The outcome test has the real ones.
 
+use super::*;
+use crate::systemd::facts::{Clocks, Memory};
+use crate::systemd::watched::Expectations;
+use zeta_bft_policy::evidence::{DownCause, ExitZero, Reason, UnitReading, read_unit};
+use zeta_bft_policy::types::{BootId, Timestamp};
+
+const APP: &str = "app.service";
+const DB: &str = "db.service";
+const STOPPED: UnitReading = UnitReading::Operator(Reason::Stopped);
+const EXITED: UnitReading = UnitReading::Operator(Reason::Exited);
+const BLOCKED: UnitReading = UnitReading::Operator(Reason::Dependency);
+
+struct Systemd {
+    graph: Graph,
+    /// Monotonic microseconds.
+    now: u64,
+    jobs: u32,
+}
+
+impl Systemd {
+    /// Both units run, and `app` has this dependency on `db`.
+    fn with(dependency: &str) -> Self {
+        let mut systemd = Self { graph: Graph::default(), now: 1_000_000, jobs: 0 };
+        systemd.graph.watch(APP, &SubjectName::new("app").unwrap(), None);
+        for unit in [DB, APP] {
+            let mut facts = Facts::default();
+            facts.set("LoadState", &"loaded".into());
+            if unit == APP {
+                facts.set(dependency, &vec![DB].into());
+            }
+            systemd.graph.set(unit, facts);
+            systemd.start(unit);
+        }
+        systemd
+    }
+
+    fn signal(&mut self, unit: &str, properties: Vec<(&str, Variant<'_>)>) {
+        let mut changed: BTreeMap<_, _> = properties.into_iter().collect();
+        changed.insert("StateChangeTimestampMonotonic", self.now.into());
+        self.graph.apply_signal(unit, &changed, true);
+        self.now += 1000;
+    }
+
+    fn set_job(&mut self, unit: &str, id: u32) {
+        self.signal(unit, vec![("Job", zbus::wire::Structure::from((id, "/job")).into())]);
+    }
+
+    fn queue(&mut self, unit: &str) -> u32 {
+        self.jobs += 1;
+        self.set_job(unit, self.jobs);
+        self.jobs
+    }
+
+    fn finish(&mut self, unit: &str, id: u32, result: &str) {
+        self.graph.job_ended(unit, id, result);
+        self.set_job(unit, 0);
+    }
+
+    fn start(&mut self, unit: &str) {
+        let job = self.queue(unit);
+        let times =
+            ["InactiveExitTimestampMonotonic", "ActiveEnterTimestampMonotonic"].map(|name| (name, self.now.into()));
+        let state = vec![("ActiveState", "active".into()), ("Result", "success".into()), ("ExecMainCode", 0.into())];
+        self.signal(unit, state.into_iter().chain(times).collect());
+        self.finish(unit, job, "done");
+    }
+
+    fn leave_active(&mut self, unit: &str) {
+        self.signal(
+            unit,
+            vec![("ActiveState", "deactivating".into()), ("ActiveExitTimestampMonotonic", self.now.into())],
+        );
+    }
+
+    /// The main process exits with this status.
+    fn exit(&mut self, unit: &str, status: i32) {
+        let (state, result) = if status == 0 { ("inactive", "success") } else { ("failed", "exit-code") };
+        let mut changed = vec![
+            ("ActiveState", state.into()),
+            ("Result", result.into()),
+            ("ExecMainCode", 1.into()),
+            ("ExecMainStatus", status.into()),
+            ("ExecMainExitTimestampMonotonic", self.now.into()),
+        ];
+        if self.graph.units[unit].phase == Phase::Up {
+            changed.push(("ActiveExitTimestampMonotonic", self.now.into()));
+        }
+        self.signal(unit, changed);
+    }
+
+    fn run_stop(&mut self, unit: &str, job: u32) {
+        self.leave_active(unit);
+        self.exit(unit, 0);
+        self.finish(unit, job, "done");
+    }
+
+    fn stop(&mut self, unit: &str) {
+        let job = self.queue(unit);
+        self.run_stop(unit, job);
+    }
+
+    /// A stop of `db` that reaches `app`, which is ordered to stop first.
+    fn stop_db_and_app(&mut self) {
+        let jobs = [DB, APP].map(|unit| self.queue(unit));
+        self.run_stop(APP, jobs[1]);
+        self.run_stop(DB, jobs[0]);
+    }
+
+    fn judge(&mut self) -> Reading {
+        self.now += 10_000_000;
+        let now = Timestamp::from_nanos(self.now * 1000);
+        let clocks = Clocks { boot: now, monotonic: now };
+        self.graph.guess_endings(clocks);
+        let state = self.graph.units[APP].facts.state(Memory::default(), BootId::default(), clocks).unwrap();
+        self.graph.judge(APP, state, false, Expectations::default(), clocks)
+    }
+
+    fn read(&mut self) -> (UnitReading, Option<DownCause>) {
+        let Reading { state, context, .. } = self.judge();
+        (read_unit(&state, ExitZero::Operator, Timestamp::ZERO), context.cause)
+    }
+
+    /// Loses what the signals showed, as a restarted daemon does.
+    fn forget(&mut self) {
+        self.graph.units.values_mut().for_each(|unit| (unit.ending, unit.job) = (None, None));
+    }
+}
+
+#[test]
+fn only_a_stop_job_of_the_unit_itself_shows_the_operators_intent() {
+    let mut systemd = Systemd::with("Wants");
+    systemd.exit(APP, 0);
+    assert_eq!(systemd.read(), (EXITED, Some(DownCause::CleanExit)));
+
+    // `try-restart` of a unit that is down ends with `done`, but never shows as its job.
+    systemd.graph.job_ended(APP, 99, "done");
+    assert_eq!(systemd.read().0, EXITED);
+    let job = systemd.queue(APP);
+    systemd.finish(APP, job, "done");
+    assert_eq!(systemd.read(), (STOPPED, None));
+
+    // STOPPING=1 has the timestamps of a stop, but no job.
+    for (status, expected) in [(0, DownCause::CleanExit), (1, DownCause::AnnouncedStop)] {
+        systemd.start(APP);
+        systemd.leave_active(APP);
+        systemd.exit(APP, status);
+        assert!(!systemd.judge().state.stop_requested);
+        assert_eq!(systemd.read().1, Some(expected));
+    }
+}
+
+#[test]
+fn a_unit_that_was_stopped_with_another_is_excused_only_while_that_one_stays_stopped() {
+    for dependency in ["Requires", "BindsTo", "PartOf"] {
+        for forgets in [false, true] {
+            let mut systemd = Systemd::with(dependency);
+            systemd.stop_db_and_app();
+            if forgets {
+                systemd.forget();
+            }
+            assert_eq!(systemd.read(), (STOPPED, None), "{dependency}");
+
+            systemd.start(DB);
+            assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::StoppedWith(DB.into()))), "{dependency}");
+        }
+    }
+}
+
+#[test]
+fn a_unit_that_a_crash_took_down_counts_as_crashed_once_its_dependency_runs() {
+    for forgets in [false, true] {
+        let mut systemd = Systemd::with("BindsTo");
+        systemd.exit(DB, 1);
+        systemd.stop(APP);
+        if forgets {
+            systemd.forget();
+        }
+        assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::FailureOf(DB.into()))));
+
+        systemd.start(DB);
+        assert_eq!(systemd.read().0, UnitReading::Crashed(Reason::Exited));
+
+        let job = systemd.queue(APP);
+        systemd.finish(APP, job, "done");
+        assert_eq!(systemd.read(), (STOPPED, None), "the operator has stopped it since");
+    }
+}
+
+#[test]
+fn the_operators_stop_is_not_blamed_on_a_dependency_that_is_down_or_is_stopped_later() {
+    let mut systemd = Systemd::with("Requires");
+    systemd.exit(DB, 1);
+    systemd.stop(APP);
+    systemd.start(DB);
+    assert_eq!(systemd.read(), (STOPPED, None));
+
+    systemd.start(APP);
+    let jobs = [APP, DB].map(|unit| systemd.queue(unit));
+    systemd.run_stop(APP, jobs[0]);
+    systemd.run_stop(DB, jobs[1]);
+    systemd.start(DB);
+    assert_eq!(systemd.read(), (STOPPED, None));
+}
+
+#[test]
+fn a_start_that_would_undo_a_stop_or_stop_a_rival_has_a_side_effect() {
+    let mut systemd = Systemd::with("Wants");
+    systemd.exit(DB, 1);
+    assert_eq!(systemd.judge().context.side_effect(), None, "a crashed unit may be started");
+    systemd.start(DB);
+    systemd.stop(DB);
+    assert!(systemd.judge().context.side_effect().unwrap().contains("would start db.service"));
+
+    let mut systemd = Systemd::with("ConflictedBy");
+    systemd.exit(APP, 1);
+    assert_eq!(systemd.judge().context.side_effect().unwrap(), "it would stop db.service");
+}

@@ -85,10 +85,7 @@ impl Node {
         for index in if self.truth.is_silent { LIAR } else { 0 }..=LIAR {
             let lies = index == LIAR && self.truth.lies;
             let attestations = self.units.keys().map(|name| self.verdict(name, lies)).collect();
-            let header = self.next_header(index);
-            let heartbeat =
-                Heartbeat { header, attestations, health: 0, heads: Vec::new(), receipt: Default::default() };
-            self.step(WardenInput::Submitted(Envelope::seal(&heartbeat, &self.agents[index].key, &CODEC)));
+            self.send_heartbeat(index, attestations);
             let verdict = self.verdict(&subject("tunnel"), lies);
             for call in self.warden.0.runbook_status().calls {
                 self.cast_ballot(index, call, lies);
@@ -97,6 +94,12 @@ impl Node {
                 self.vote(index, verdict);
             }
         }
+    }
+
+    pub fn send_heartbeat(&mut self, index: usize, attestations: Vec<Attestation>) {
+        let header = self.next_header(index);
+        let heartbeat = Heartbeat { header, attestations, health: 0, heads: Vec::new(), receipt: Default::default() };
+        self.step(WardenInput::Submitted(Envelope::seal(&heartbeat, &self.agents[index].key, &CODEC)));
     }
 
     fn verdict(&self, name: &SubjectName, lies: bool) -> Attestation {

@@ -1,0 +1,188 @@
+//! Tests the repairs that would do harm, and the clock that pages a subject which is not shown to work.
+
+use super::bench::*;
+use super::*;
+use crate::protocol::evidence::{DownCause, DownUnit, Enablement, UnitContext};
+
+const MIN: Duration = Duration::from_secs(60);
+
+/// Adds the units `web` and `db`, with the default ladder and no written key.
+fn with_units(change: impl FnOnce(&mut WrittenKeys)) -> Bench {
+    let mut bench = Bench::with(|policy| {
+        let persona = policy.subjects[&subject("otto")].clone();
+        let mut unit =
+            SubjectPolicy { kind: SubjectKind::Unit, vendor: None, written: WrittenKeys::default(), ..persona };
+        change(&mut unit.written);
+        policy.subjects.extend([(subject("web"), unit.clone()), (subject("db"), unit)]);
+    });
+    let budgets = bench.policy.subjects.keys().cloned().collect();
+    bench.warden.use_default_limits(DefaultLimits { budgets, ..DefaultLimits::default() });
+    bench
+}
+
+fn set_context(bench: &mut Bench, context: UnitContext) {
+    bench.step(WardenInput::UnitContextRead { subject: subject("web"), context });
+    bench.set("web", |_| {});
+}
+
+/// Lets `time` pass while two agents report this fault of `web` and vote on it, until it is repaired.
+fn report(bench: &mut Bench, class: FaultClass, time: Duration) {
+    let until = bench.now + time;
+    let repairs = bench.acts.len();
+    while bench.now < until && bench.acts.len() == repairs {
+        bench.tick(S);
+        ["lior", "vera"].iter().for_each(|voter| bench.heartbeat(voter, &[("web", class)]));
+        if bench.state("web") != StateName::Held {
+            ["lior", "vera"].iter().for_each(|voter| bench.vote(voter, "web", class));
+        }
+    }
+}
+
+/// Lets `time` pass while the agents abstain on `web` for this reason.
+fn abstain(bench: &mut Bench, reason: Reason, time: Duration) {
+    for _ in 0..time.as_secs() {
+        bench.tick(S);
+        for voter in ["lior", "vera"] {
+            bench.send_verdicts(voter, &[("web", Verdict::Unknown, Some(FaultClass::Unknown), reason)]);
+        }
+    }
+}
+
+fn needs_db(is_stopped: bool) -> UnitContext {
+    let db = DownUnit { unit: "db.service".into(), subject: Some(subject("db")), is_stopped };
+    UnitContext { would_start: vec![db], ..UnitContext::default() }
+}
+
+#[test]
+fn a_crash_whose_repair_would_do_harm_is_paged_and_is_repaired_once_the_harm_is_gone() {
+    let with_cause = |cause| UnitContext { cause: Some(cause), ..UnitContext::default() };
+    for (context, is_db_held, text) in [
+        (needs_db(true), false, "needs db.service, which the operator stopped"),
+        (needs_db(false), true, "needs db.service, which is down and held"),
+        (UnitContext { would_stop: vec!["other.service".into()], ..UnitContext::default() }, false, "would stop other"),
+        (UnitContext { is_job: true, ..UnitContext::default() }, false, "its scheduled job"),
+        (with_cause(DownCause::PreventsRestart), false, "RestartPreventExitStatus="),
+        (with_cause(DownCause::AnnouncedStop), false, "STOPPING=1"),
+    ] {
+        let mut bench = with_units(|_| {});
+        if is_db_held {
+            bench.order(OperatorOrder::Hold { subject: Some(subject("db")), until: None });
+        }
+        set_context(&mut bench, context);
+        bench.kill("web");
+        report(&mut bench, FaultClass::Crash, 70 * S);
+        assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["wants_human"][..]), "{text}");
+        assert!(bench.page_text.contains(text), "{}", bench.page_text);
+
+        set_context(&mut bench, UnitContext::default());
+        report(&mut bench, FaultClass::Crash, 5 * S);
+        assert_eq!(bench.acts.len(), 1, "{text}");
+    }
+}
+
+#[test]
+fn a_failed_job_is_run_again_by_a_written_ladder() {
+    let mut bench = with_units(|written| written.ladder = true);
+    set_context(&mut bench, UnitContext { is_job: true, ..UnitContext::default() });
+    bench.kill("web");
+    report(&mut bench, FaultClass::Crash, 5 * S);
+    assert_eq!(bench.acts.len(), 1);
+}
+
+#[test]
+fn a_unit_that_a_failed_dependency_took_down_is_started_once_that_runs() {
+    let mut bench = with_units(|_| {});
+    set_context(
+        &mut bench,
+        UnitContext { cause: Some(DownCause::FailureOf("db.service".into())), ..Default::default() },
+    );
+    bench.set("web", |unit| (unit.activity, unit.last_exit) = (Activity::Inactive, LastExit::Dependency));
+    assert_eq!(bench.state("web"), StateName::Operator);
+
+    bench.kill("web");
+    report(&mut bench, FaultClass::Crash, 5 * S);
+    assert_eq!(bench.acts.len(), 1);
+}
+
+#[test]
+fn a_run_that_has_not_passed_its_probe_is_paged_after_five_minutes_and_restarted_after_ten_and_then_twenty() {
+    let mut bench = with_units(|_| {});
+    bench.start("web");
+    let began = bench.now;
+    report(&mut bench, FaultClass::Broken, 299 * S);
+    assert!(bench.pages.is_empty(), "{:?}", bench.pages);
+    report(&mut bench, FaultClass::Broken, 3 * S);
+    assert_eq!(bench.pages, ["still_down"]);
+    assert!(bench.page_text.contains("restarted only in 5 min"), "{}", bench.page_text);
+
+    for minutes in [10, 30] {
+        report(&mut bench, FaultClass::Broken, 25 * MIN);
+        assert_eq!(bench.now.saturating_since(began).as_secs() / 60, minutes);
+    }
+    assert_eq!(bench.acts.len(), 2);
+}
+
+#[test]
+fn a_run_that_has_passed_its_probe_or_its_written_grace_is_restarted_at_once_even_without_a_main_process() {
+    for grace in [None, Some(S)] {
+        let mut bench = with_units(|written| written.grace = grace);
+        if grace.is_some() {
+            bench.start("web");
+        }
+        bench.set("web", |unit| unit.main_pid = None);
+        report(&mut bench, FaultClass::Broken, 10 * S);
+        assert_eq!(bench.acts.len(), 1, "{grace:?}");
+    }
+}
+
+#[test]
+fn a_slow_restart_is_judged_when_its_job_ends() {
+    let mut bench = with_units(|_| {});
+    bench.acts_return = false;
+    bench.on_act = |bench, name| {
+        bench.set(name.as_str(), |unit| {
+            unit.incarnation.invocation = InvocationId([200; 16]);
+            unit.activity = Activity::Activating;
+            unit.job_pending = true;
+        });
+    };
+    bench.kill("web");
+    report(&mut bench, FaultClass::Crash, 5 * S);
+    abstain(&mut bench, Reason::Starting, 45 * S);
+    assert_eq!(bench.state("web"), StateName::Acting);
+
+    bench.set("web", |unit| (unit.activity, unit.job_pending) = (Activity::Active, false));
+    bench.pass(6 * S);
+    let outcomes: Vec<_> = bench.receipts(ReceiptKind::Outcome).iter().map(|receipt| receipt.outcome).collect();
+    assert_eq!((outcomes, bench.state("web")), (vec![Some(Outcome::Ok)], StateName::Healthy));
+    assert!(bench.pages.is_empty(), "{:?}", bench.pages);
+}
+
+#[test]
+fn a_unit_that_is_not_shown_to_work_is_paged_with_its_cause() {
+    type Change = fn(&mut UnitState);
+    let cases: [(Change, Reason, &str); 3] = [
+        (|unit| unit.activity = Activity::Activating, Reason::Starting, "is still starting"),
+        (|unit| unit.activity = Activity::Inactive, Reason::Exited, "although it was not stopped"),
+        (|unit| unit.enablement = Enablement::NotFound, Reason::NotFound, "does not exist"),
+    ];
+    for (change, reason, text) in cases {
+        let mut bench = with_units(|_| {});
+        bench.set("web", change);
+        abstain(&mut bench, reason, 299 * S);
+        assert!(bench.pages.is_empty(), "{text}: {:?}", bench.pages);
+        abstain(&mut bench, reason, 2 * S);
+        assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["still_down"][..]), "{text}");
+        assert!(bench.page_text.contains(text), "{}", bench.page_text);
+    }
+}
+
+#[test]
+fn a_longer_written_grace_delays_the_page_about_a_start() {
+    let mut bench = with_units(|written| written.grace = Some(8 * MIN));
+    bench.start("web");
+    abstain(&mut bench, Reason::Grace, 479 * S);
+    assert!(bench.pages.is_empty(), "{:?}", bench.pages);
+    abstain(&mut bench, Reason::Grace, 2 * S);
+    assert_eq!(bench.pages, ["still_down"]);
+}
