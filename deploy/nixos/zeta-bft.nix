@@ -98,6 +98,7 @@ in
         "d /var/lib/zeta-bft 0755 root root -"
         "d /var/lib/zeta-bft-config 0755 root root -"
         "d /var/lib/zeta-bft-replaced 0755 root root -"
+        "d /var/lib/zeta-bft-page 0700 zeta-bft-page zeta-bft-page -"
         "d /etc/zeta-bft 0755 root root -"
         "d /etc/zeta-bft/conf.d 0755 root root -"
         "d /etc/zeta-bft/keys 0700 root root -"
@@ -130,9 +131,9 @@ in
           wantedBy = words socket.Install.WantedBy;
         };
 
-      systemd.timers.zeta-bft-renew =
-        let timer = read "zeta-bft-renew.timer"; in
-        common timer.Unit // { timerConfig = timer.Timer; wantedBy = [ "zeta-bft.target" ]; };
+      systemd.timers = lib.genAttrs [ "zeta-bft-renew" "zeta-bft-warden-check" ] (name:
+        let timer = read "${name}.timer"; in
+        common timer.Unit // { timerConfig = timer.Timer; wantedBy = [ "zeta-bft.target" ]; });
 
       systemd.slices.zetabft =
         let slice = read "zetabft.slice"; in

@@ -11,7 +11,8 @@ use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::grpc::error::ServeError;
-use zeta_bft_net::keys;
+
+const RESTORE_KEY: &str = "restore its key, or replace it with `zeta-bft rotate-key NAME`";
 
 /// Run a persona's agent, which checks every subject and votes on repairs.
 #[derive(Debug, clap::Args)]
@@ -28,7 +29,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
     loaded::publish(paths, &Daemon::Agent(args.persona.clone()));
     let (settings, roster) = daemon::load_committee(paths)?;
-    let key = keys::load(&keys::place(paths, paths.persona_key(&args.persona)))?;
+    let key = daemon::load_key(paths, paths.persona_key(&args.persona))
+        .map_err(|error| Failure::new(error).hint(RESTORE_KEY))?;
     let persona = args.persona;
     let mut code = ExitCode::SUCCESS;
     let code_after_run = &mut code;
@@ -54,7 +56,7 @@ fn explained(error: AgentError) -> Failure {
     let hint = match &error {
         AgentError::Socket(ServeError::InUse { .. }) => "stop the other agent, or give this one its own --dir",
         AgentError::Socket(ServeError::PathTooLong { .. }) => "choose a shorter --dir",
-        AgentError::NotTheRosters(_) => "restore its key, or replace it with `zeta-bft rotate-key NAME`",
+        AgentError::NotTheRosters(_) => RESTORE_KEY,
         _ => return Failure::new(error),
     };
     Failure::new(error).hint(hint)

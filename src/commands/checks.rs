@@ -7,10 +7,13 @@ use std::convert::Infallible;
 use std::process::ExitCode;
 use std::sync::Arc;
 use zeta_bft_config::Settings;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::rate::Sparing;
 use zeta_bft_host::service_manager::{feed_watchdog, notify};
 use zeta_bft_runbooks::collector::{self, LogReader};
 use zeta_bft_runbooks::node::Node;
+use zeta_bft_status::problems::collectors;
 
 /// Run the runbook checks that need root, and collect evidence, for the agents. Run by `zeta-bft-checks.service`.
 #[derive(Debug, clap::Args)]
@@ -27,7 +30,7 @@ pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
 
     let has_checks = settings.runbooks.iter().any(collector::serves);
     let has_diagnosis = settings.diagnosis.is_some();
-    if !has_checks && !has_diagnosis {
+    if !zeta_bft_config::warden::needs_checks(&settings) {
         tracing::info!("no runbook needs the collector; exiting");
         return Ok(ExitCode::from(collector::NOTHING_TO_DO));
     }
@@ -37,11 +40,24 @@ pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
             () = shutdown => notify(&[NotifyState::Stopping]),
             never = run_checks(Arc::clone(&settings)), if has_checks => match never {},
             never = zeta_bft_evidence::service::serve(settings), if has_diagnosis => match never {},
+            never = publish_alive(paths) => match never {},
             never = feed_watchdog() => match never {},
         }
         Ok(())
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+async fn publish_alive(paths: &Paths) -> Infallible {
+    let mut errors = Sparing::default();
+    loop {
+        if let Err(error) = collectors::publish_checks_alive(paths)
+            && errors.say(clock::now()).is_some()
+        {
+            tracing::error!(%error, "cannot tell the warden that the runbook collector works");
+        }
+        tokio::time::sleep(collectors::ALIVE_INTERVAL).await;
+    }
 }
 
 async fn run_checks(settings: Arc<Settings>) -> Infallible {

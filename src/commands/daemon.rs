@@ -4,14 +4,17 @@ use super::brief_log;
 use super::terminal::Terminal;
 use crate::commands::error::Failure;
 use std::future::Future;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use tracing_subscriber::fmt::MakeWriter;
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::roster::Roster;
+use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{log, runtime, service_manager};
+use zeta_bft_net::keys::{self, KeyFileError};
 use zeta_bft_up::parent::watch_parent;
 
 pub use crate::compat::config::committee::committee; // released path
@@ -66,6 +69,16 @@ pub(crate) fn load_committee(paths: &Paths) -> Result<(Settings, Arc<Roster>), F
     let roster = config::roster::load(&paths.roster(), &Proto)?;
     config::roster::absent_voters(&roster, &settings).map_err(super::misconfigured)?;
     Ok((settings, roster))
+}
+
+/// Loads a daemon's key. An error names `file`, which the operator can restore, instead of systemd's copy of it.
+pub(super) fn load_key(paths: &Paths, file: PathBuf) -> Result<SigningKey, KeyFileError> {
+    keys::load(&keys::place(paths, file.clone())).map_err(|error| match error {
+        KeyFileError::Malformed { path, why } if path != file => {
+            KeyFileError::Malformed { path: file, why: format!("it is missing, empty or damaged ({why})") }
+        }
+        other => other,
+    })
 }
 
 /// Runs a daemon on a single-threaded runtime. The daemon gets a shutdown future, which completes on SIGTERM or SIGINT,

@@ -1,5 +1,7 @@
 //! `zeta-bft page`
 
+mod warden;
+
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use zeta_bft_config::Settings;
@@ -16,10 +18,13 @@ use zeta_bft_settings::platform::platform;
 /// The maximum size of a queued page's file.
 const MAX_BYTES: u64 = 16 * 1024;
 
+/// The instance of the page unit that `zeta-bft-warden-check.timer` starts.
+const WARDEN: &str = "warden";
+
 /// Deliver one page as configured in `[page]` (started by `zeta-bft-page@.service`).
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Number of the queued page (the instance name of the unit).
+    /// Number of the queued page (the instance name of the unit), or `warden` to page if the warden stays down.
     #[arg(value_parser = number)]
     number: String,
     /// The notice itself, from `up`. The reason for a failure goes to standard output.
@@ -29,10 +34,14 @@ pub struct Args {
 
 fn number(text: &str) -> Result<String, String> {
     let digits = (1..=32).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
-    if digits { Ok(text.to_owned()) } else { Err("expected 1 to 32 digits".into()) }
+    if digits || text == WARDEN { Ok(text.to_owned()) } else { Err("expected 1 to 32 digits, or `warden`".into()) }
 }
 
 pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
+    if args.number == WARDEN {
+        return warden::run(paths);
+    }
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let delivered = runtime.block_on(deliver_all(paths, args));
     // Do not wait for background tasks, because a DNS lookup that timed out may still be running.

@@ -14,8 +14,11 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_net::keys;
+use zeta_bft_journal::JournalError;
+use zeta_bft_net::keys::KeyFileError;
 use zeta_bft_paging::courier::Courier;
+use zeta_bft_status::problems::journal;
+use zeta_bft_status::problems::warden::{Fault, LastError};
 use zeta_bft_warden::succession::SuccessionError;
 use zeta_bft_warden::{self as warden, OpenJournal, WardenError};
 
@@ -34,10 +37,18 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
     loaded::publish(paths, &Daemon::Warden);
 
-    let (mut settings, roster) = load(paths)?;
+    let (mut settings, roster) = load(paths).inspect_err(|_| {
+        // Do not publish the parser's error: it could quote a line with a secret URL.
+        let line = "cannot load the configuration or the roster; run `zeta-bft check-config`".to_owned();
+        LastError { fault: Fault::Other, line }.publish(paths);
+    })?;
     let mode_changed = follow_mode(&mut settings);
-    let key = keys::load(&keys::place(paths, paths.warden_key()))?;
-    let journal = OpenJournal::open(paths, &key).map_err(explained)?;
+    let key = daemon::load_key(paths, paths.warden_key()).inspect_err(|error| {
+        let is_lost = !matches!(error, KeyFileError::Exposed { .. } | KeyFileError::Io { .. });
+        LastError { fault: if is_lost { Fault::Key } else { Fault::Other }, line: error.to_string() }.publish(paths);
+    })?;
+    let journal = OpenJournal::open(paths, &key).map_err(|error| published(paths, error))?;
+    LastError::clear(paths);
 
     daemon::block_on(args.parent, |shutdown| async move {
         let shutdown = async {
@@ -67,7 +78,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
                 tracing::info!("{end}");
                 Ok(())
             }
-            ended => ended.map_err(explained),
+            ended => ended.map_err(|error| published(paths, error)),
         }
     })?;
     Ok(ExitCode::SUCCESS)
@@ -120,8 +131,25 @@ fn follow_mode(settings: &mut Settings) -> impl Future<Output = ()> + use<> {
     }
 }
 
+/// Leaves the error for `status` and for the page about a warden that stays down.
+fn published(paths: &Paths, error: WardenError) -> Failure {
+    let fault = match error {
+        WardenError::Journal(JournalError::Missing { .. }) => Fault::JournalMissing,
+        // The file belongs to the other warden.
+        WardenError::Journal(JournalError::InUse { .. }) => return explained(error),
+        WardenError::NotTheRosters { .. } => Fault::Key,
+        _ => Fault::Other,
+    };
+    let source = std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
+    LastError { fault, line: format!("{error}{source}") }.publish(paths);
+
+    if fault == Fault::JournalMissing && Manager::of(paths) == Manager::Systemd {
+        return Failure::new(error).hint(journal::replace_step(paths));
+    }
+    explained(error)
+}
+
 fn explained(error: WardenError) -> Failure {
-    use zeta_bft_journal::JournalError;
     let hint = match &error {
         WardenError::Journal(JournalError::Missing { .. }) => Some("run `zeta-bft init` on a new node"),
         WardenError::Journal(JournalError::InUse { .. }) => {

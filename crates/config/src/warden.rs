@@ -1,15 +1,19 @@
 //! Builds the warden's settings, and reads the files that the warden reloads while it runs.
 
 use crate::fallback::{self, Invalid, Substitute};
+use zeta_bft_core::protocol::policy::SubjectKind;
+use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_fleet::paths::FleetPaths;
 use zeta_bft_fleet::settings::USER;
-use zeta_bft_host::paths::Paths;
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_k3s::collected::CollectedFile;
 use zeta_bft_paging::courier::Courier;
 use zeta_bft_status::causes::AWAITS_APPLY;
-use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
+use zeta_bft_status::problems::{Kind, Node, Problem, Severity, collectors};
 use zeta_bft_warden::settings::{FleetGate, Settings, Sources};
 
 pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
+    let needs_checks = needs_checks(&node);
     let crate::Settings {
         paths,
         policy,
@@ -32,7 +36,7 @@ pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
         socket: files.gate_socket(),
         hold_file: files.warden_hold(),
     });
-    let sources = Sources {
+    let mut sources = Sources {
         routes: |paths| Some(crate::load(paths).ok()?.page.routes()),
         staffing: zeta_bft_posts::status::summary,
         problems: vec![
@@ -40,8 +44,12 @@ pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
             zeta_bft_posts::problems::problems,
             crate::certificates::problems,
             crate::old_version::problems,
+            k3s_collector_problems,
         ],
     };
+    if needs_checks {
+        sources.problems.push(collectors::of_checks);
+    }
 
     Settings {
         paths,
@@ -56,6 +64,23 @@ pub fn settings(node: crate::Settings, courier: Courier) -> Settings {
         courier,
         sources,
     }
+}
+
+/// Whether the configuration has work for `zeta-bft-checks.service`.
+pub fn needs_checks(node: &crate::Settings) -> bool {
+    node.diagnosis.is_some() || node.runbooks.iter().any(zeta_bft_runbooks::collector::serves)
+}
+
+/// Reports each k3s for which the agents would reject the collector's report. Under `up` there is no collector.
+fn k3s_collector_problems(node: &Node) -> Vec<Problem> {
+    if Manager::of(&node.paths) == Manager::Up {
+        return Vec::new();
+    }
+
+    let all = node.policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s);
+    let report = |name: &SubjectName| CollectedFile::new(node.paths.lookout(name), name.clone());
+    let unseen = all.filter(|(name, _)| report(name).believed(zeta_bft_host::clock::now()).is_err());
+    unseen.map(|(name, _)| collectors::of_k3s(name)).collect()
 }
 
 fn configuration_problems(node: &Node) -> Vec<Problem> {

@@ -8,6 +8,9 @@ use zeta_bft_host::ownership::Unread;
 pub(super) const UNALTERED: &str = "its contents are as you expect";
 pub(super) const ONLY_OURS: &str = "only zeta-bft uses it";
 
+/// The one warning that leaves the exit code at 0, because nodes without a heartbeat passed in earlier releases.
+pub(super) const NO_HEARTBEAT: &str = "no-heartbeat";
+
 /// The severity of a finding, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -157,7 +160,8 @@ impl Section {
     }
 
     pub fn level(&self) -> Level {
-        self.findings.iter().map(|finding| finding.level).max().unwrap_or(Level::Ok)
+        let counted = self.findings.iter().filter(|finding| finding.id != NO_HEARTBEAT);
+        counted.map(|finding| finding.level).max().unwrap_or(Level::Ok)
     }
 }
 
@@ -230,6 +234,7 @@ impl Report {
             Level::Error | Level::Warning => {
                 format!("{}, {}{skipped}", counted(self.errors, "error"), counted(self.warnings, "warning"))
             }
+            _ if self.warnings > 0 => format!("no problems found, apart from the missing heartbeat{skipped}"),
             Level::Ok | Level::Skipped => format!("no problems found{skipped}"),
         }
     }

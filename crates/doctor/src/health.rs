@@ -52,6 +52,7 @@ fn listed(problem: &Problem, section: &mut Section) {
         Kind::Hold => ("repairs-paused", subject),
         Kind::Journal => ("repairs-paused", "warden"),
         Kind::ExecutorDown => ("hand-away", "zeta-bft-hand.service"),
+        Kind::CollectorDown => ("collector-down", subject),
         _ => ("node-problem", subject),
     };
     section.push(level(problem), id, subject, text, Some(fix(problem)));
@@ -61,6 +62,8 @@ fn listed(problem: &Problem, section: &mut Section) {
 /// count, and a block that needs a person is an error.
 fn level(problem: &Problem) -> Level {
     match (problem.kind, problem.severity) {
+        // Crashes are still repaired, and a silent collector was released as a warning.
+        (Kind::CollectorDown, _) => Level::Warning,
         (_, Severity::Error) => Level::Error,
         (Kind::Blocked, _) if problem.attention() == Attention::Needed => Level::Error,
         (Kind::Unknown, _) => Level::Skipped,
@@ -117,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_listed_error_of_any_kind_is_an_error_whose_fix_is_not_to_run_doctor() {
-        for &kind in Kind::ALL.iter().filter(|kind| **kind != Kind::Starting) {
+        for &kind in Kind::ALL.iter().filter(|kind| ![Kind::Starting, Kind::CollectorDown].contains(kind)) {
             let mut section = Section::new(Group::Runtime);
             listed(&Problem::new(kind, Severity::Error, "broken", "Mend it. Run `zeta-bft doctor`."), &mut section);
 

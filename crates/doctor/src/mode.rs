@@ -1,7 +1,7 @@
 //! Reports the mode and, in observe mode, the repairs that would have been made.
 
 use super::Asked;
-use super::finding::{Group, Section};
+use super::finding::{Group, NO_HEARTBEAT, Section};
 use std::collections::BTreeMap;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::Mode;
@@ -44,6 +44,13 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
         let fix =
             format!("{}, then {} and `zeta-bft test-page`", platform().add_table("page", file), platform().apply());
         section.warning("no-page", "page", text, fix);
+    }
+
+    if settings.page.heartbeat_interval.is_none() && Manager::of(&settings.paths) == Manager::Systemd {
+        let text = "no heartbeat is configured, so you are not paged if this node or its network fails";
+        let setting = platform().setting("`heartbeat` under [page] in node.toml", "page.heartbeat");
+        let fix = format!("set {setting} to the URL of an outside monitor; see docs/paging.md");
+        section.warning(NO_HEARTBEAT, "page", text, fix);
     }
 
     match settings.policy.mode {
@@ -153,6 +160,18 @@ mod tests {
         assert_eq!(found("act", None), Some(Level::Warning));
         let command = CommandSettings { argv: vec!["/bin/true".into()], limit: Duration::from_secs(1) };
         assert_eq!(found("act", Some(command)), None);
+    }
+
+    #[test]
+    fn a_node_without_a_heartbeat_gets_a_warning_that_leaves_the_exit_code_at_0() {
+        let mut node = Settings { paths: Paths::system(), ..settings("act") };
+        node.page.command = Some(CommandSettings { argv: vec!["/bin/true".into()], limit: Duration::from_secs(1) });
+        let report = |node: &Settings| Report::of(&[check(node, &asked(Ok(Vec::new())))]);
+        assert!(report(&node).render().starts_with("warning  mode: page: no heartbeat"));
+        assert_eq!(report(&node).exit_code(), 0);
+
+        node.page.heartbeat_interval = Some(Duration::from_secs(60));
+        assert_eq!(report(&node).warnings, 0);
     }
 
     #[test]

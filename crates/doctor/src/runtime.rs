@@ -20,6 +20,7 @@ use zeta_bft_host::{files, permissions};
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_status::health::is_absent_voter;
 use zeta_bft_status::problems::slowness;
+use zeta_bft_status::problems::warden::Fault;
 
 /// How long a local daemon may take to answer.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
@@ -243,6 +244,8 @@ fn answers(daemon: &Daemon, paths: &Paths, start: &StartAdvice, section: &mut Se
     };
     let command = start.command(&[&daemon.unit]);
     let fix = format!("check `systemctl status {0}` and `journalctl -u {0}`, then run `{command}`", daemon.unit);
+    let fault = Fault::of_node(paths).filter(|_| daemon.role == Role::Warden);
+    let fix = fault.map_or(fix, |fault| fault.next_step(paths));
     section.push(level, "socket-silent", &who, format!("{socket}: {why}; {effect}"), Some(on_systemd(paths, fix)));
 }
 

@@ -225,7 +225,8 @@ fn check_journal(path: &Path, section: &mut Section) {
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let text = journal::JournalError::Missing { path: path.into() }.to_string();
-            section.error("journal-missing", &file, text, restore);
+            let fix = "do not restart the warden, which may still have it open; `zeta-bft status` says what to run";
+            section.error("journal-missing", &file, text, fix);
         }
         Err(error) => {
             let text = format!("cannot read the journal {file}: {error}");

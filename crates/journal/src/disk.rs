@@ -53,6 +53,10 @@ impl FileDisk {
         }
     }
 
+    pub(super) fn duplicate(&self) -> Option<File> {
+        self.file.as_ref()?.try_clone().ok()
+    }
+
     pub(super) fn exists(&self) -> Result<bool, JournalError> {
         self.path.try_exists().map_err(super::io("look for"))
     }

@@ -158,6 +158,11 @@ pub struct Journal<D = FileDisk> {
     poison: Option<String>,
 }
 
+/// A second descriptor of the file to which `journal` appends. It does not hold the journal's lock.
+pub fn open_file(journal: &Journal) -> Option<std::fs::File> {
+    journal.disk.duplicate()
+}
+
 impl Journal<FileDisk> {
     /// Atomically creates an empty journal. Fails if it exists or is locked.
     pub fn create(path: &Path, salt: Salt) -> Result<Self, JournalError> {

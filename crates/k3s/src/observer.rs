@@ -6,6 +6,8 @@
 //!   CA that was read last. No second thread is started while the first is stuck.
 //! * Facts that only root can read come from the collector's report, if there is a collector. If the report lags behind
 //!   a start or exit of k3s, it is read again. If it still lags, [`Observer::is_behind`] is true.
+//! * That wait ends after [`COLLECTOR_WAIT`]. The exit is then classified without its fatal line, like that of a killed
+//!   k3s. Steps that move or copy files need evidence of their own, so a missing line can only lead to a restart.
 //! * If a signal killed k3s, it logged no fatal line, so the observer does not wait for one. A last line that looks
 //!   fatal is ignored, because it may only quote a pod's response.
 //! * Other nodes are probed only after a sample that was unhealthy or showed a certificate near expiry, because a
@@ -49,6 +51,9 @@ const READYZ: &str = "/readyz?exclude=etcd-readiness";
 /// `faults.toml`.
 const RENEWAL: u64 = 30 * 24 * 3600;
 
+/// How long samples wait for the collector to report on a start or exit of k3s.
+pub(crate) const COLLECTOR_WAIT: Duration = super::collected::FRESH;
+
 /// The current invocation of the k3s unit, according to systemd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnitRun {
@@ -81,6 +86,9 @@ pub struct Observer {
     trends: Trends,
     unseen: Vec<String>,
     behind: bool,
+    /// When the collector's report began to lag. A restart of k3s does not reset it, or the wait would never end in a
+    /// crash loop.
+    pub(crate) lags_since: Option<Timestamp>,
     /// The last invocation of k3s that was killed by a signal.
     killed: Option<InvocationId>,
     /// The k3s options from `node.toml`, needed to update the probe addresses when the collector reports k3s's own
@@ -123,6 +131,7 @@ impl Observer {
             trends: Trends::default(),
             unseen: Vec::new(),
             behind: false,
+            lags_since: None,
             killed: None,
             config,
             setup: None,
@@ -212,7 +221,7 @@ impl Observer {
     /// systemd has reported a start or exit of k3s that the collector's report does not show yet.
     ///
     /// Also true after an exit if the collector's report is rejected or systemd's journal is unreadable. Always false
-    /// without a collector.
+    /// without a collector, and once the report has lagged for 20 s.
     pub fn is_behind(&self) -> bool {
         self.behind
     }
@@ -249,7 +258,7 @@ impl Observer {
         if self.lags(&root, after) {
             root = self.root_facts(&mut details).await;
         }
-        self.behind = self.lags(&root, after);
+        self.behind = self.waits_for_collector(&root, after);
         let killed = [after, before].into_iter().flatten().find(|unit| unit.killed);
         self.killed = killed.map(|unit| unit.run.invocation).or(self.killed);
 
@@ -336,6 +345,19 @@ impl Observer {
         let asking = self.others.iter().map(|other| probe::https(other, &self.identity, READYZ, limit));
         let judged = join_all(asking).await.into_iter().filter(|probe| probe.answers() || probe.fails());
         judged.fold((0, 0), |(asked, failing), probe| (asked + 1, failing + u32::from(probe.fails())))
+    }
+
+    /// Whether the collector's facts lag, and have done so for less than [`COLLECTOR_WAIT`].
+    fn waits_for_collector(&mut self, root: &RootFacts, unit: Option<UnitRun>) -> bool {
+        let now = clock::now();
+        if self.lags(root, unit) {
+            return now.saturating_since(*self.lags_since.get_or_insert(now)) < COLLECTOR_WAIT;
+        }
+
+        if root.journal {
+            self.lags_since = None;
+        }
+        false
     }
 
     /// Whether the collector's facts (`root`) are out of date compared with systemd's view of k3s (`unit`). They are if

@@ -8,6 +8,8 @@
 //! * [`spool`] saves alerts and the queue across restarts. Delivery never waits for a write.
 //! * [`heartbeat`] tells a dead man's switch that the warden works.
 //!
+//! [`outside`] uses the same queue in another process, to page about the warden itself.
+//!
 //! The `[page]` configuration is read again for each page and at least once a minute, so a change needs no restart.
 
 mod alerts;
@@ -15,6 +17,7 @@ mod deferred;
 mod heartbeat;
 mod link;
 mod listed;
+pub mod outside;
 mod queue;
 mod rules;
 mod spool;
@@ -160,7 +163,12 @@ pub async fn run(
     shutdown: impl Future<Output = ()>,
 ) {
     let (saved, to_save) = watch::channel(Vec::new());
-    let keeper = tokio::spawn(spool::keep(spool::file(&settings.paths), pager.clone(), to_save));
+    let keeper = tokio::spawn(spool::keep(
+        spool::file(&settings.paths),
+        spool::spare_file(&settings.paths),
+        pager.clone(),
+        to_save,
+    ));
     let boot = if Manager::of(&settings.paths) == Manager::Systemd { pager.rules.limit(BOOT) } else { Duration::ZERO };
     let mut task = Task {
         listed: Listed::new(pager.rules.clone(), clock::now() + boot, settings.may_need_approval.clone()),

@@ -27,7 +27,10 @@ closed_set!(
         Journal = "journal",
         JournalWaits = "journal_waits",
         ConfigInvalid = "config_invalid",
+        JournalLost = "journal_lost",
+        WardenDown = "warden_down",
         ExecutorDown = "executor_down",
+        CollectorDown = "collector_down",
         DiskFull = "disk_full",
         TooSlow = "too_slow",
         PagesUndelivered = "pages_undelivered",
@@ -202,8 +205,10 @@ impl Case<'_> {
                 Rule::listed(Warning, minutes(10), Hourly, Unlisted)
             }
             Cause::ConfigInvalid => Rule::listed(Warning, seconds(10), Hourly, Unlisted),
-            Cause::DiskFull => Rule::listed(Critical, seconds(10), Hourly, Unlisted),
-            Cause::ExecutorDown => Rule::listed(Critical, minutes(2), Hourly, Unlisted),
+            Cause::DiskFull | Cause::JournalLost => Rule::listed(Critical, seconds(10), Hourly, Unlisted),
+            // The warden is checked once a minute, so this takes three failed checks in a row.
+            Cause::WardenDown => Rule::listed(Critical, seconds(90), Hourly, Unlisted),
+            Cause::ExecutorDown | Cause::CollectorDown => Rule::listed(Critical, minutes(2), Hourly, Unlisted),
             Cause::NoQuorum if !self.has_subject => Rule::listed(Critical, ERROR_GRACE, Hourly, Unlisted),
             Cause::PagesUndelivered | Cause::Other => Rule::listed(Critical, ERROR_GRACE, Hourly, Unlisted),
             Cause::TooSlow => Rule::listed(Warning, minutes(3), Daily, Unlisted).calm_for(minutes(3)),

@@ -22,15 +22,18 @@
 //!
 //! The fleet's faults come from the fleet process's reports. `status` adds notices about other nodes, which only root can read.
 
+pub mod collectors;
 pub mod committee;
 pub mod disk;
 mod executor;
 pub mod fleet;
 mod handling;
+pub mod journal;
 mod overrides;
 mod pages;
 pub mod slowness;
 pub mod ticks;
+pub mod warden;
 pub mod wrappers;
 
 use crate::attention::Attention;
@@ -77,9 +80,13 @@ closed_set!(
         /// A file system that zeta-bft or a persona writes to is full, or nearly so.
         Disk = "disk_full",
         Journal = "node",
+        /// The journal's file was deleted, moved or replaced while the warden has it open.
+        JournalLost = "journal_lost",
         Configuration = "config_invalid",
         NoQuorum = "no_quorum",
         ExecutorDown = "executor_down",
+        /// The k3s collector or the runbook collector is needed, and does not report.
+        CollectorDown = "collector_down",
         /// The node is so slow that the agents' timers keep firing late.
         TooSlow = "too_slow",
         Failing = "failing",

@@ -83,23 +83,30 @@ pub(crate) fn unmask_command(unit: &str) -> String {
 ///
 /// While systemd listens on the socket, a request starts the executor, unless the executor's unit is masked.
 pub fn executor_down(paths: &Paths) -> Option<String> {
-    const START: &str = "run `systemctl start zeta-bft-hand.socket`";
+    const UNITS: [&str; 2] = ["zeta-bft-hand.service", "zeta-bft-hand.socket"];
+    const START: &str = "systemctl start zeta-bft-hand.socket";
     if Manager::of(paths) == Manager::Up {
         return None;
     }
-    for (directory, flag) in [("/etc/systemd/system", ""), ("/run/systemd/system", "--runtime ")] {
+    if let Some(unmask) = unmask_step(&UNITS) {
+        return Some(format!("To allow repairs again, {unmask}, then run `{START}`."));
+    }
+
+    // A socket whose file was deleted is still active, and systemd refuses to start one whose service runs.
+    let restart = format!("systemctl stop {} && {START}", UNITS.join(" "));
+    is_closed(&paths.hand_socket()).then(|| format!("To allow repairs again, run `{restart}`."))
+}
+
+/// The step that unmasks those of `units` that are masked. `None` if none is.
+pub(crate) fn unmask_step(units: &[&str]) -> Option<String> {
+    [("/etc/systemd/system", ""), ("/run/systemd/system", "--runtime ")].into_iter().find_map(|(directory, flag)| {
         let is_masked =
             |unit: &&str| Path::new(directory).join(unit).canonicalize().is_ok_and(|to| to == Path::new("/dev/null"));
-        let masked: Vec<_> = ["zeta-bft-hand.service", "zeta-bft-hand.socket"].into_iter().filter(is_masked).collect();
-        if !masked.is_empty() {
-            let command = format!("systemctl unmask {flag}{}", masked.join(" "));
-            return Some(format!(
-                "To allow repairs again, {}, then {START}.",
-                platform().unmask(masked[0], None, &command)
-            ));
-        }
-    }
-    is_closed(&paths.hand_socket()).then(|| format!("To allow repairs again, {START}."))
+        let masked: Vec<_> = units.iter().copied().filter(is_masked).collect();
+
+        let command = format!("systemctl unmask {flag}{}", masked.join(" "));
+        masked.first().map(|first| platform().unmask(first, None, &command))
+    })
 }
 
 /// Whether nothing listens on a stream socket. Its file proves nothing, because a masked unit can leave it behind.

@@ -4,6 +4,7 @@
 //!   that the warden authorises. [`server`] is the socket through which the warden and agents query units and request
 //!   repairs.
 //! * [`parent`] and [`parent_guard`] make sure that no child outlives `up`.
+//! * `warden_watch` pages if the warden stays down.
 //! * `banner` and `events` print the output for the operator.
 //! * If a unit fails before the committee is ready, `up` stops all units and exits, so that a port in use does not
 //!   cause a restart loop.
@@ -21,6 +22,7 @@ pub mod pid1;
 pub mod runbook;
 pub mod server;
 mod tree;
+mod warden_watch;
 
 use folder::Folder;
 use pid1::{Change, Pid1, Pid1Error, Restart, UnitName, UnitSpec};
@@ -108,6 +110,7 @@ pub async fn run(folder: Folder, dir: &Path, verbosity: Verbosity, say: impl Fn(
         never = events::report(&pid1, &folder.paths), if verbosity == Verbosity::Events => match never {},
         run = committee(&pid1, units, &folder, dir, stop, say) => run,
         never = control => match never {},
+        never = warden_watch::run(&pid1, &folder.settings, dir) => match never {},
     };
 
     let drained = pid1.drain().await;

@@ -153,9 +153,10 @@ pub async fn run<B: Backend>(
         health.not_ready(damage.clone());
     }
     let returns = mpsc::unbounded_channel();
+    let journal_file = open.journal.as_ref().and_then(zeta_bft_journal::open_file);
     let journal = open.journal.map(|journal| start_journal(journal, paths, returns.0.clone())).transpose()?;
 
-    start_monitors(&settings, &roster, &mailbox, &pager, &metrics, &mut monitors);
+    start_monitors(&settings, &roster, &mailbox, &pager, &metrics, journal_file, &mut monitors);
     let tracker = mailbox.tracker.clone();
     let link = paging::Link { mailbox, metrics: metrics.clone(), coordinator };
     let paging = pager::run(paging::settings(&settings), pager.clone(), link, page_events, ended(stop.subscribe()));
@@ -246,10 +247,11 @@ fn start_monitors(
     mailbox: &Mailbox,
     pager: &Pager,
     metrics: &WardenMetrics,
+    journal_file: Option<std::fs::File>,
     monitors: &mut JoinSet<()>,
 ) {
     let tracker = &mailbox.tracker;
-    monitors.spawn(survey::run(Arc::clone(settings), pager.clone(), tracker.clone(), metrics.clone()));
+    monitors.spawn(survey::run(Arc::clone(settings), pager.clone(), tracker.clone(), metrics.clone(), journal_file));
     monitors.spawn(warnings::watch(Arc::clone(settings), Arc::clone(roster), pager.clone(), tracker.clone()));
     monitors.spawn(runbooks::publish(Arc::clone(settings), mailbox.clone()));
 }

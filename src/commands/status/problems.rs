@@ -15,6 +15,7 @@ use zeta_bft_posts as posts;
 use zeta_bft_report::Report;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::Overview;
+use zeta_bft_status::problems::warden::{Fault, LastError};
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 use zeta_bft_status::wording;
 
@@ -105,7 +106,11 @@ pub(super) async fn no_warden(paths: &Paths, bad_config: Option<&ConfigError>) -
             ("is not running", "Start `zeta-bft up`, with the same --dir if any.".to_owned())
         }
         (Some(Silence::NoConnection(_)), None) => {
-            ("is not running", StartAdvice::ask(paths, PATIENCE).await.for_warden())
+            let next_step = match Fault::of_node(paths) {
+                Some(fault) => fault.next_step(paths),
+                None => StartAdvice::ask(paths, PATIENCE).await.for_warden(),
+            };
+            ("is not running", next_step)
         }
         (_, Some(_)) => {
             ("does not answer", "See the output of `zeta-bft up`, and restart it if this lasts.".to_owned())
@@ -117,6 +122,7 @@ pub(super) async fn no_warden(paths: &Paths, bad_config: Option<&ConfigError>) -
     };
 
     let next_step = if bad_config.is_some() { CHECK_CONFIG.to_owned() } else { next_step };
+    let config_error = bad_config.and_then(|error| error.to_string().lines().next().map(str::to_owned));
     let text = format!("the warden {text}, so nothing is repaired");
     Problem {
         since_ms: if Manager::of(paths) == Manager::Systemd {
@@ -124,7 +130,7 @@ pub(super) async fn no_warden(paths: &Paths, bad_config: Option<&ConfigError>) -
         } else {
             None
         },
-        error: bad_config.and_then(|error| error.to_string().lines().next().map(str::to_owned)),
+        error: config_error.or_else(|| LastError::read(paths).map(|error| error.line)),
         ..Problem::new(Kind::WardenDown, Severity::Error, text, next_step)
     }
 }

@@ -31,7 +31,7 @@ fn the_units_pass_systemd_analyze_verify_and_security() {
     std::fs::create_dir_all(&units).unwrap();
     std::fs::create_dir_all(&bin).unwrap();
     std::fs::create_dir_all(root.path().join("bin")).unwrap();
-    for command in ["usr/bin/zeta-bft", "usr/bin/zeta-bft-root", "bin/mount", "bin/rmdir"] {
+    for command in ["usr/bin/zeta-bft", "usr/bin/zeta-bft-root", "bin/mount", "bin/rmdir", "bin/sh"] {
         std::fs::copy("/bin/true", root.path().join(command)).unwrap();
     }
     for name in [

@@ -12,7 +12,8 @@ impl Unit {
     pub fn read(name: &str) -> Self {
         let mut section = String::new();
         let mut lines = Vec::new();
-        for line in read(&format!("systemd/{name}")).lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let text = read(&format!("systemd/{name}")).replace("\\\n", " ");
+        for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             if let Some(begun) = line.strip_prefix('[') {
                 section = begun.trim_end_matches(']').to_owned();
             } else {

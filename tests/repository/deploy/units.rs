@@ -46,6 +46,8 @@ fn no_unit_depends_on_k3s_the_network_or_a_vendor() {
         "zeta-bft-lookout.service",
         "zeta-bft-checks.service",
         "zeta-bft-renew.timer",
+        "zeta-bft-warden-check.timer",
+        "zeta-bft-backoff@%N.service",
         "zeta-bft-warden.socket",
         "zeta-bft-warden.service",
         "dbus.socket",
@@ -96,6 +98,20 @@ fn every_daemon_notifies_readiness_and_restarts_without_a_limit() {
     }
     for unit in warden_and_agent() {
         unit.is("RestartSec", "100ms");
+    }
+}
+
+#[test]
+fn every_daemon_that_restarts_within_a_second_waits_for_its_backoff() {
+    let is_quick = |unit: &Unit| unit.value("RestartSec").is_some_and(|wait| wait.ends_with("ms") || wait == "1s");
+    let quick: Vec<_> = Unit::services().into_iter().filter(is_quick).collect();
+    assert_eq!(quick.len(), 6);
+
+    for unit in quick {
+        for relation in ["Wants", "After"] {
+            let others = unit.value(relation).unwrap_or_default();
+            assert!(words(&others).contains(&"zeta-bft-backoff@%N.service"), "{}: {relation}={others}", unit.name);
+        }
     }
 }
 
@@ -258,15 +274,15 @@ fn the_collector_has_no_capabilities_network_or_socket_and_writes_one_directory(
         ("RuntimeDirectory", "zeta-bft/lookout"),
         ("Slice", "zetabft.slice"),
         ("PartOf", "zeta-bft.target zeta-bft-warden.service"),
+        ("Wants", "zeta-bft-backoff@%N.service"),
+        ("After", "zeta-bft-backoff@%N.service"),
         ("ReadOnlyPaths", "/run -/run/lock -/dev/mqueue -/dev/hugepages"),
     ] {
         lookout.is(key, value);
     }
     lookout.assert_oom_protected();
 
-    for granted in
-        ["ReadWritePaths", "ExecPaths", "StateDirectory", "LoadCredential", "Sockets", "User", "After", "Wants"]
-    {
+    for granted in ["ReadWritePaths", "ExecPaths", "StateDirectory", "LoadCredential", "Sockets", "User"] {
         assert_eq!(lookout.value(granted), None, "{granted}");
     }
     for hidden in hand.value("InaccessiblePaths").unwrap().split(' ').chain(["-/run/dbus", "-/run/systemd/private"]) {
@@ -294,6 +310,7 @@ fn the_collector_has_no_capabilities_network_or_socket_and_writes_one_directory(
 fn only_the_listed_units_run_as_root_and_only_root_can_read_keys() {
     for unit in Unit::services() {
         let root = [
+            "zeta-bft-backoff@.service",
             "zeta-bft-checks.service",
             "zeta-bft-hand.service",
             "zeta-bft-lookout.service",

@@ -64,3 +64,19 @@ pub fn lasting_problems_page_and_repeat_and_stuck_pages_stop_the_heartbeat() {
     webhook.answer(200);
     wait_until("the heartbeat resumes", || monitor.requests().len() > beats);
 }
+
+pub fn up_pages_about_a_warden_that_cannot_start_and_resolves_the_page() {
+    let webhook = Webhook::new(None);
+    let node = start(&format!("webhook = '{}'\n[policy]\npage_interval = '20s'\n", webhook.url("/")));
+    let key = node.read("etc/keys/warden.pem");
+    std::fs::write(node.paths.warden_key(), "").unwrap();
+    node.kill(&["warden"]);
+    wait_until("the warden pages", || !firing(&webhook, "warden_down").is_empty());
+    let text = firing(&webhook, "warden_down")[0]["text"].to_string();
+    assert!(text.contains("warden.pem is not an Ed25519") && text.contains("otto"), "{text}");
+
+    std::fs::write(node.paths.warden_key(), key).unwrap();
+    let is_resolved = |page: &Value| page["cause"] == "warden_down" && page["status"] == "resolved";
+    wait_until("the page is resolved", || webhook.accepted().iter().any(is_resolved));
+    assert_eq!(firing(&webhook, "warden_down").len(), 1);
+}

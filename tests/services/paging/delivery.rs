@@ -82,7 +82,7 @@ pub fn pages_and_resolved_notices_are_sent_despite_a_broken_spool() {
     write(&node, "error", QUOTA);
     wait_until("it pages", || node.read("pages").starts_with("firing quota t0ken a: otto is blocked"));
     wait_until("both faults are logged", || {
-        ["cannot read the page spool", "a restart would lose undelivered ones"]
+        ["cannot read the page spool", "a stop or a reboot would lose undelivered ones"]
             .iter()
             .all(|line| node.read("log").contains(line))
     });

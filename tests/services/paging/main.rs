@@ -68,6 +68,7 @@ fn main() -> ExitCode {
         alertmanager::each_alert_keeps_firing_in_alertmanager_until_it_is_resolved: [servers::alertmanager],
         causes::lasting_problems_page_and_repeat_and_stuck_pages_stop_the_heartbeat: [],
         causes::a_brief_vendor_outage_and_a_release_send_no_page_but_a_lost_login_does: [],
+        causes::up_pages_about_a_warden_that_cannot_start_and_resolves_the_page: [],
         heartbeat::the_heartbeat_stops_without_a_quorum_a_running_warden_or_a_journal: [],
         services::pages_follow_each_services_format_and_rate_limit_and_are_resolved: [],
         alertmanager::each_alertmanager_gets_the_resolved_notice_repeatedly_even_if_another_is_down: [],

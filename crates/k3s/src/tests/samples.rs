@@ -194,6 +194,26 @@ async fn an_exit_is_incomplete_until_the_collector_has_read_the_journal() {
     assert!(!alone.is_behind(), "there is no collector to wait for");
 }
 
+#[tokio::test]
+async fn the_wait_for_the_collector_ends_even_in_a_crash_loop_and_starts_again_once_it_is_back() {
+    let (_api, place, root) = watched().await;
+    let mut observer = root.observer(&place, None);
+    let ended = |number| Some(UnitRun { age: None, ..run(number) });
+    observer.sample(|| ended(1)).await;
+    assert!(observer.is_behind());
+
+    observer.lags_since = observer.lags_since.map(|since| since - crate::observer::COLLECTOR_WAIT);
+    observer.sample(|| Some(run(2))).await;
+    observer.sample(|| ended(2)).await;
+    assert!(!observer.is_behind());
+
+    let seen = Some(SeenRun { invocation: run(3).run.invocation, goes_on: true });
+    root.tells(&RootFacts { journal: true, run: seen, ..RootFacts::default() });
+    observer.sample(|| Some(run(3))).await;
+    observer.sample(|| ended(3)).await;
+    assert!(observer.is_behind());
+}
+
 /// If k3s was killed, a last line that looks fatal might just be a pod's response that k3s logged. It must not count as
 /// fatal.
 #[tokio::test]

@@ -2,6 +2,7 @@
 //! there is something to keep.
 //!
 //! A separate task rewrites the whole file. If the file cannot be read or written, paging continues from memory.
+//! A spool that cannot be written goes to the runtime directory instead, where it survives a restart of the warden.
 
 use super::alerts::Message;
 use super::queue::Delivery;
@@ -56,6 +57,20 @@ pub(super) fn file(paths: &Paths) -> PathBuf {
     paths.state().join("warden/pages.json")
 }
 
+/// The file that exists, and is newer than [`file`], while that cannot be written.
+pub(super) fn spare_file(paths: &Paths) -> PathBuf {
+    paths.run().join("warden/pages.json")
+}
+
+/// Returns the result for `file`, whatever happens to `spare`.
+fn write(file: &Path, spare: &Path, bytes: &[u8]) -> io::Result<()> {
+    let write_to = |path| if bytes.is_empty() { files::remove(path) } else { files::replace(path, bytes, 0o600) };
+    let written = write_to(file);
+
+    let _ = if written.is_ok() { files::remove(spare) } else { write_to(spare) };
+    written
+}
+
 /// Reads the saved alerts and undelivered pages. An unusable file is renamed, so that the operator can inspect it.
 fn load(file: &Path) -> Option<Spool> {
     match files::read_regular(file, MAX_BYTES).and_then(|bytes| Spool::parse(&bytes)) {
@@ -71,9 +86,9 @@ fn load(file: &Path) -> Option<Spool> {
 }
 
 /// Loads the spool file, then rewrites it whenever `contents` changes, until the sender is dropped.
-pub(super) async fn keep(file: PathBuf, pager: Pager, mut contents: watch::Receiver<Vec<u8>>) {
-    let path = file.clone();
-    let loaded = tokio::task::spawn_blocking(move || load(&path)).await.ok().flatten();
+pub(super) async fn keep(file: PathBuf, spare: PathBuf, pager: Pager, mut contents: watch::Receiver<Vec<u8>>) {
+    let files = [spare.clone(), file.clone()];
+    let loaded = tokio::task::spawn_blocking(move || files.iter().find_map(|path| load(path))).await.ok().flatten();
     pager.send(Event::Loaded(loaded.unwrap_or_else(|| Spool::new(Vec::new(), Vec::new()))));
 
     let mut failing = false;
@@ -88,12 +103,14 @@ pub(super) async fn keep(file: PathBuf, pager: Pager, mut contents: watch::Recei
 
         let path = file.clone();
         let bytes = contents.borrow_and_update().clone();
-        let write = move || if bytes.is_empty() { files::remove(&path) } else { files::replace(&path, &bytes, 0o600) };
-        let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
+        let spare = spare.clone();
+        let written = tokio::task::spawn_blocking(move || write(&path, &spare, &bytes))
+            .await
+            .unwrap_or_else(|error| Err(error.into()));
 
         match (&written, failing) {
             (Err(error), false) => {
-                error!(%error, "cannot write {}; pages are still sent, but a restart would lose undelivered ones", file.display());
+                error!(%error, "cannot write {}; pages are still sent, but a stop or a reboot would lose undelivered ones", file.display());
             }
             (Ok(()), true) => info!("the page spool can be written again"),
             _ => {}

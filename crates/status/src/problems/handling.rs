@@ -11,7 +11,10 @@ impl Cause {
         let cause = match problem.kind {
             Kind::Configuration => Some(Self::ConfigInvalid),
             Kind::ExecutorDown => Some(Self::ExecutorDown),
+            Kind::CollectorDown => Some(Self::CollectorDown),
+            Kind::WardenDown => Some(Self::WardenDown),
             Kind::Journal => Some(Self::Journal),
+            Kind::JournalLost => Some(Self::JournalLost),
             Kind::NoQuorum => Some(Self::NoQuorum),
             Kind::PagesUndelivered => Some(Self::PagesUndelivered),
             Kind::SettingsDamaged | Kind::SettingsRestored => Some(Self::Settings),
@@ -33,8 +36,8 @@ impl Cause {
             // The protocol core pages if one of these gets in the way of a repair.
             Kind::Agent | Kind::TooFewVotes | Kind::Unknown | Kind::Freeze => None,
             Kind::Budget | Kind::Repair | Kind::BadUpdate => None,
-            // Only a command sees these. The heartbeat reports a warden that is down.
-            Kind::NotSetUp | Kind::NoAccess | Kind::WardenDown => None,
+            // Only a command sees these.
+            Kind::NotSetUp | Kind::NoAccess => None,
             Kind::Starting | Kind::CliChanged | Kind::Idle | Kind::Other => None,
         };
         cause.or((problem.severity == Severity::Error).then_some(Self::Other))

@@ -28,10 +28,22 @@ fn the_collector_publishes_root_only_facts_and_can_write_nowhere_else(
     kube.ask(&["systemctl", "stop", UNIT]);
     let doctor = kube.exec(&["zeta-bft", "doctor"]);
     assert!(doctor.out.contains(UNIT) && doctor.out.contains("published nothing"), "{doctor}");
+    an_exit_is_still_judged_and_the_collector_is_listed(&kube);
     // Restart the warden, which must start the stopped collector again.
     kube.ask(&["systemctl", "restart", "zeta-bft-warden.service"]);
     kube.await_until("the collector", || kube.unit(UNIT).runs());
     Ok(())
+}
+
+fn an_exit_is_still_judged_and_the_collector_is_listed(kube: &Kube) {
+    let status = || kube.exec(&["zeta-bft", "status", "--json"]).out;
+    kube.await_until("status lists the collector", || status().contains("collector_down"));
+
+    let exits = "[Service]\nRestart=no\nExecStart=\nExecStart=/bin/false\n";
+    std::fs::write(kube.file("/run/systemd/system/k3s.service.d/exits.conf"), exits).expect("a drop-in");
+    kube.sh("systemctl daemon-reload && ! systemctl start k3s.service").expect_ok();
+    let would_restart = |repair: &String| repair.starts_with("CRASH restart");
+    kube.await_until("a restart is decided", || kube.k3s_repairs().iter().any(would_restart));
 }
 
 /// Reads the collector's report with an agent's user account.

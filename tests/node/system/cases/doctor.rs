@@ -80,7 +80,7 @@ fn doctor_reports_a_missing_cli_a_port_clash_and_a_script_in_a_home(stage: &'sta
 
 const OTTO: &str = "zeta-otto.service";
 
-fn problem(node: &Node, kind: &str, subject: Option<&str>) -> Option<Value> {
+pub(super) fn problem(node: &Node, kind: &str, subject: Option<&str>) -> Option<Value> {
     let status: Value = serde_json::from_str(&node.exec(&["zeta-bft", "status", "--json"]).out).expect("a status");
     let mut problems = status["problems"].as_array().expect("problems").iter();
     problems.find(|problem| problem["kind"] == kind && problem["subject"].as_str() == subject).cloned()
@@ -88,7 +88,7 @@ fn problem(node: &Node, kind: &str, subject: Option<&str>) -> Option<Value> {
 
 /// Runs the last command that `advice` names.
 #[track_caller]
-fn run_advice(node: &Node, advice: &str) {
+pub(super) fn run_advice(node: &Node, advice: &str) {
     println!("following: {advice}");
     node.sh(advice.rsplit('`').nth(1).expect("the advice names a command")).expect_ok();
 }

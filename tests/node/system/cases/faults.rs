@@ -1,5 +1,7 @@
 //! Crashes and hangs of wrappers, agents and ordinary services under systemd.
 
+mod watchers;
+
 use crate::lab::Unavailable;
 use crate::node::{Config, Node, WATCH};
 use crate::stage::Stage;
@@ -24,7 +26,7 @@ fn assert_one_repair(node: &Node, subject: &str, class: &str) {
 }
 
 fn killed_and_hung_wrappers_and_agents_are_restarted(stage: &'static Stage) -> Result<(), Unavailable> {
-    let node = Node::healthy_with(stage, &Config::acting())?;
+    let node = Node::healthy_with(stage, &Config::acting().with(watchers::CONFIG))?;
     // Kill an agent. Its unit has `RestartSec=100ms`, so the committee must leave the restart to systemd.
     let otto = node.unit("zeta-bft-agent@otto.service");
     node.signal("zeta-bft-agent@otto.service", "KILL");
@@ -45,6 +47,9 @@ fn killed_and_hung_wrappers_and_agents_are_restarted(stage: &'static Stage) -> R
         assert_eq!(node.starts(unit), 2, "one fault of {subject} is one restart");
     }
     node.verify();
+
+    watchers::lost_state_and_a_stopped_collector_page_and_the_advice_works(&node);
+    watchers::daemons_that_cannot_start_do_not_spin_and_the_warden_pages(&node);
     Ok(())
 }
 

@@ -1,0 +1,197 @@
+//! Pages about a warden that stays down. `zeta-bft-page@warden.service` runs this, and so does `zeta-bft up`.
+//!
+//! * The warden works only if it answers. After a crash, it must also have run for one [`Watch::interval`], so that a
+//!   crash loop does not count as working.
+//! * Anything else pages after the grace, and then every `page_interval`, unless the operator has stopped the warden.
+//! * The page stays open until the warden works, also across a stop and a reboot.
+
+use super::alerts::Message;
+use super::queue::{Delivery, Queue};
+use super::rules::Rules;
+use crate::courier::{Courier, Routes};
+use crate::notice::Topic;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::{clock, files};
+use zeta_bft_status::causes::{CALM, Cause, Repeat};
+use zeta_bft_status::problems::warden::{Fault, LastError};
+use zeta_bft_status::problems::{Kind, Problem, Severity};
+
+/// How long the warden may take to answer.
+pub const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+/// Maximum size of the saved state, in bytes.
+const MAX_BYTES: u64 = 4 * 1024 * 1024;
+/// A page names at most this many subjects.
+const MAX_NAMES: usize = 20;
+
+/// The result of one check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Seen {
+    /// `since_crash` is the age of a warden that was restarted automatically.
+    Answers { since_crash: Option<Duration> },
+    /// The operator has stopped, disabled, masked or frozen it.
+    Stopped,
+    /// `how` is the service manager's account, such as the last exit status.
+    Silent { how: String },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct State {
+    /// The first of the checks that have failed in a row, in nanoseconds of `CLOCK_BOOTTIME`.
+    down_since: Option<u64>,
+    /// When the open page was last raised, on the same clock.
+    paged_at: Option<u64>,
+    page: Option<Message>,
+    queue: Vec<Delivery>,
+}
+
+/// The state of the checks on one node's warden.
+pub struct Watch {
+    paths: Paths,
+    rules: Rules,
+    routes: Routes,
+    state: State,
+    saved: State,
+    queue: Queue,
+}
+
+impl Watch {
+    /// Continues from the saved state, if there is any.
+    pub fn load(paths: &Paths, policy: Arc<Policy>, routes: Routes) -> Self {
+        let read = |file: PathBuf| serde_json::from_slice::<State>(&files::read_regular(&file, MAX_BYTES).ok()?).ok();
+        let of_earlier_boot = || Some(State { down_since: None, paged_at: None, ..read(durable_file(paths))? });
+        let state = runtime_file(paths).and_then(read).or_else(of_earlier_boot).unwrap_or_default();
+
+        let mut queue = Queue::default();
+        queue.restore(state.queue.clone());
+        Self { paths: paths.clone(), rules: Rules(policy), routes, saved: state.clone(), state, queue }
+    }
+
+    pub fn set_routes(&mut self, routes: Routes) {
+        self.routes = routes;
+    }
+
+    /// The time between two checks: a minute, unless `page_interval` is very short.
+    pub fn interval(&self) -> Duration {
+        self.grace() * 2 / 3
+    }
+
+    /// Half of a short `page_interval` is left for the checks. The minimum lets any restart finish.
+    fn grace(&self) -> Duration {
+        let grace = self.rules.of_topic(&topic()).grace;
+        grace.min(self.rules.interval(Repeat::Hourly) / 2).max(CALM)
+    }
+
+    /// Records a check, and makes one attempt at each notice that is due.
+    pub async fn update(&mut self, seen: &Seen, courier: &Courier) {
+        let now = clock::now();
+        self.observe(now, clock::unix_ms(), seen);
+        self.queue.keep_only(&self.routes.all);
+
+        let mut attempts = JoinSet::new();
+        loop {
+            self.save();
+            while let Some(notice) = self.queue.take_due(now) {
+                let courier = courier.clone();
+                attempts.spawn(async move { (notice.clone(), courier.deliver(notice).await) });
+            }
+
+            let Some(Ok((notice, result))) = attempts.join_next().await else { return };
+            self.queue.finish(now, clock::unix_ms(), &notice, result);
+        }
+    }
+
+    fn observe(&mut self, now: Timestamp, wall_ms: u64, seen: &Seen) {
+        let how = match seen {
+            Seen::Answers { since_crash: Some(age) } if *age < self.interval() => "it keeps crashing or hanging",
+            Seen::Answers { .. } => return self.resolve(wall_ms),
+            Seen::Stopped => {
+                self.state.down_since = None;
+                return;
+            }
+            Seen::Silent { how } => how,
+        };
+
+        let age = |nanos| now.saturating_since(Timestamp::from_nanos(nanos));
+        let lasted = age(*self.state.down_since.get_or_insert(now.as_nanos()));
+        let is_recent = self.state.paged_at.is_some_and(|at| age(at) < self.rules.interval(Repeat::Hourly));
+        if lasted < self.grace() || is_recent {
+            return;
+        }
+
+        let began_ms = wall_ms.saturating_sub(lasted.as_millis().try_into().unwrap_or(u64::MAX));
+        let started_ms = self.state.page.as_ref().map_or(began_ms, |open| open.started_ms);
+        let text = self.problem(how).since(Some(started_ms)).page_text();
+        let page = Message { topic: topic(), text, started_ms, ended_ms: None, is_warning: false, diagnosis: None };
+
+        super::log_page(&page.topic, &page.text);
+        self.queue.push(wall_ms, &page, &self.routes.all);
+        self.state.page = Some(page);
+        self.state.paged_at = Some(now.as_nanos());
+    }
+
+    fn resolve(&mut self, wall_ms: u64) {
+        self.state.down_since = None;
+        self.state.paged_at = None;
+
+        if let Some(page) = self.state.page.take() {
+            tracing::info!(cause = page.topic.cause, subject = page.topic.subject_or_node(), "page resolved");
+            let ended_ms = Some(wall_ms.max(page.started_ms));
+            self.queue.push(wall_ms, &Message { ended_ms, ..page }, &self.routes.resolving);
+        }
+    }
+
+    fn problem(&self, how: &str) -> Problem {
+        let subjects = self.rules.0.subjects.iter().filter(|(_, it)| !matches!(it.kind, SubjectKind::Agent(_)));
+        let mut names: Vec<_> = subjects.map(|(name, _)| name.to_string()).collect();
+        if names.len() > MAX_NAMES {
+            let others = names.split_off(MAX_NAMES);
+            names.push(format!("and {} more", others.len()));
+        }
+
+        let error = LastError::read(&self.paths).unwrap_or(LastError { fault: Fault::Other, line: how.to_owned() });
+        let text = format!("the warden is down, so no fault of {} is repaired or paged", names.join(", "));
+        let problem = Problem::new(Kind::WardenDown, Severity::Error, text, error.fault.next_step(&self.paths));
+        Problem { error: Some(error.line), ..problem }
+    }
+
+    /// Saves a changed state. Either file alone is enough to page, so a full disk only costs a warning.
+    fn save(&mut self) {
+        self.state.queue = self.queue.saved();
+        if self.state == self.saved {
+            return;
+        }
+        self.saved = self.state.clone();
+
+        let bytes = serde_json::to_vec(&self.state).expect("the state has a JSON form");
+        for file in runtime_file(&self.paths).into_iter().chain([durable_file(&self.paths)]) {
+            if let Err(error) = files::replace(&file, &bytes, 0o600) {
+                tracing::warn!(%error, "cannot write {}", file.display());
+            }
+        }
+    }
+}
+
+fn topic() -> Topic {
+    Topic::of_node(Cause::WardenDown.as_str())
+}
+
+/// Carries the state from one check to the next. `up` keeps it in memory instead.
+fn runtime_file(paths: &Paths) -> Option<PathBuf> {
+    (Manager::of(paths) == Manager::Systemd).then(|| paths.run().join("page/warden-down.json"))
+}
+
+/// Carries an open page across a reboot. It is outside the state directory, whose loss is one reason to page.
+fn durable_file(paths: &Paths) -> PathBuf {
+    paths.dir().unwrap_or("/var/lib/zeta-bft-page".as_ref()).join("warden-down.json")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,88 @@
+use super::*;
+use crate::destination::Destination;
+use zeta_bft_core::fixture::policy;
+
+const WORKS: Seen = Seen::Answers { since_crash: None };
+
+fn silent() -> Seen {
+    Seen::Silent { how: "it exited with status 203".to_owned() }
+}
+
+/// A watch with default timings and one check a minute.
+struct Bench {
+    dir: tempfile::TempDir,
+    watch: Watch,
+    minute: u64,
+    is_reachable: bool,
+    /// Each delivered notice as `MINUTE STATUS`.
+    sent: Vec<String>,
+}
+
+fn load(dir: &tempfile::TempDir) -> Watch {
+    let all = vec![Destination::Webhook];
+    Watch::load(
+        &Paths::below(dir.path()),
+        Arc::new(policy()),
+        Routes { resolving: all.clone(), all, ..Routes::default() },
+    )
+}
+
+impl Bench {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        Self { watch: load(&dir), dir, minute: 0, is_reachable: true, sent: Vec::new() }
+    }
+
+    fn see(&mut self, minutes: u64, seen: &Seen) -> &mut Self {
+        for minute in self.minute..self.minute + minutes {
+            let now = Timestamp::ZERO + Duration::from_mins(minute);
+            self.watch.observe(now, minute * 60_000, seen);
+
+            while let Some(notice) = self.watch.queue.take_due(now) {
+                let result = if self.is_reachable { Ok(()) } else { Err("refused".into()) };
+                self.sent.extend(result.is_ok().then(|| format!("{minute} {}", notice.status())));
+                self.watch.queue.finish(now, minute * 60_000, &notice, result);
+            }
+            self.watch.save();
+        }
+        self.minute += minutes;
+        self
+    }
+}
+
+#[test]
+fn a_silent_warden_pages_at_the_third_check_then_hourly_until_it_works() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.watch.interval(), Duration::from_mins(1));
+
+    let text = bench.see(70, &silent()).watch.state.page.clone().unwrap().text;
+    assert!(text.contains("otto") && !text.contains("/agent") && text.contains("status 203"), "{text}");
+    assert_eq!(bench.see(5, &WORKS).sent, ["2 firing", "62 firing", "70 resolved"]);
+}
+
+#[test]
+fn a_restart_a_single_crash_and_a_stop_send_nothing() {
+    let crashed = |seconds| Seen::Answers { since_crash: Some(Duration::from_secs(seconds)) };
+    let mut bench = Bench::new();
+
+    bench.see(2, &silent()).see(1, &WORKS).see(1, &crashed(5)).see(9, &crashed(65));
+    bench.see(2, &silent()).see(99, &Seen::Stopped).see(2, &silent());
+    assert_eq!(bench.see(1, &WORKS).sent, [""; 0]);
+}
+
+#[test]
+fn a_warden_that_answers_between_its_crashes_pages() {
+    let young = Seen::Answers { since_crash: Some(Duration::from_secs(20)) };
+    assert_eq!(Bench::new().see(1, &young).see(1, &silent()).see(9, &young).sent, ["2 firing"]);
+}
+
+#[test]
+fn an_undelivered_page_survives_a_stop_and_a_reboot_and_is_then_resolved() {
+    let mut bench = Bench::new();
+    bench.is_reachable = false;
+    bench.see(5, &silent());
+
+    bench.watch = load(&bench.dir);
+    bench.is_reachable = true;
+    assert_eq!(bench.see(90, &Seen::Stopped).see(2, &WORKS).sent, ["5 firing", "95 resolved"]);
+}

@@ -1,0 +1,71 @@
+//! Reports a collector that is needed and does not work. Only a fresh file from the collector shows that it works.
+
+use super::{Kind, Node, Problem, Severity};
+use crate::site::unmask_step;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::time::Duration;
+use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::polled::{Dated, PolledFile};
+use zeta_bft_host::{clock, files};
+
+pub const K3S_UNIT: &str = "zeta-bft-lookout.service";
+const CHECKS_UNIT: &str = "zeta-bft-checks.service";
+
+/// How often the runbook collector calls [`publish_checks_alive`].
+pub const ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Serialize, Deserialize)]
+struct Alive {
+    /// In nanoseconds of `CLOCK_BOOTTIME`.
+    at: u64,
+}
+
+impl Dated for Alive {
+    const MAX_AGE: Duration = Duration::from_secs(20);
+
+    fn date(&self) -> Timestamp {
+        Timestamp::from_nanos(self.at)
+    }
+}
+
+fn alive_file(paths: &Paths) -> PolledFile<Alive> {
+    PolledFile::new(paths.run().join("checks/alive.json"), files::SMALL_FILE)
+}
+
+/// Tells the warden that the runbook collector works.
+pub fn publish_checks_alive(paths: &Paths) -> io::Result<()> {
+    alive_file(paths).write(&Alive { at: clock::now().as_nanos() })
+}
+
+/// Reports a silent runbook collector. Call it only if the configuration needs that collector.
+pub fn of_checks(node: &Node) -> Vec<Problem> {
+    if Manager::of(&node.paths) == Manager::Up || alive_file(&node.paths).read_fresh().is_ok() {
+        return Vec::new();
+    }
+
+    let text = "the runbook collector does not report, so runbooks cannot check as root or save a healthy state, and \
+                the models get no evidence";
+    vec![problem(CHECKS_UNIT, text.to_owned())]
+}
+
+/// The problem of a k3s collector that has no valid report on `subject`.
+pub fn of_k3s(subject: &SubjectName) -> Problem {
+    let text = format!(
+        "the k3s collector does not report, so the log, key files, datastore and disks of {subject} are not seen"
+    );
+    problem(K3S_UNIT, text)
+}
+
+fn problem(unit: &str, text: String) -> Problem {
+    let restart = format!("run `systemctl restart {unit}`");
+    let next_step = match unmask_step(&[unit]) {
+        Some(unmask) => format!("To bring it back, {unmask}, then {restart}."),
+        None => format!("See `journalctl -u {unit}`, then {restart}."),
+    };
+
+    // The collectors restart with the warden.
+    let problem = Problem::new(Kind::CollectorDown, Severity::Error, text, next_step).normal_at_start(true);
+    Problem { key: Some(unit.to_owned()), ..problem }
+}

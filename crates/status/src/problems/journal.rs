@@ -1,0 +1,61 @@
+//! Reports a journal whose file is gone, and says how to get one back.
+
+use super::{Kind, Problem, Severity};
+use std::fs::File;
+use std::io::ErrorKind;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::MetadataExt as _;
+use zeta_bft_host::paths::{Manager, Paths};
+
+/// Reports that `open`, the file to which this process appends, is no longer the one at the journal's path.
+///
+/// The records can still be read through `/proc` until the process exits.
+pub fn of_open_file(paths: &Paths, open: &File) -> Option<Problem> {
+    let path = paths.journal();
+    let ours = open.metadata().ok()?;
+    let is_lost = match path.metadata() {
+        Ok(found) => (found.dev(), found.ino()) != (ours.dev(), ours.ino()),
+        Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
+    };
+    if !is_lost {
+        return None;
+    }
+
+    let source = format!("/proc/{}/fd/{}", std::process::id(), open.as_raw_fd());
+    let directory = path.parent()?.display();
+    let path = path.display();
+    let save = |owner: &str| {
+        format!("install -d{owner} -m 700 {directory} && install --backup=numbered{owner} -m 600 {source} {path}")
+    };
+    let next_step = match Manager::of(paths) {
+        Manager::Up => format!("Do not stop `zeta-bft up` yet. Run `{}`, then restart it.", save("")),
+        Manager::Systemd => format!(
+            "Do not stop the warden yet. To save its open copy, run `{} && systemctl try-restart zeta-bft-warden \
+             'zeta-bft-agent@*'`.",
+            save(" -o zeta-bft-warden -g zeta-bft-warden")
+        ),
+    };
+
+    let text = format!(
+        "the journal {path} was deleted or replaced; the repair history, budgets and holds are lost when the warden exits"
+    );
+    Some(Problem::new(Kind::JournalLost, Severity::Error, text, next_step))
+}
+
+/// The next step if the warden cannot start because it has no journal.
+pub fn replace_step(paths: &Paths) -> String {
+    const RESTORE: &str = "Restore the journal from a backup; see docs/recovery.md.";
+    const RESETS: &str = "Without one, start a new journal, which resets budgets, holds and quarantines";
+    let old = format!("{}* {}", paths.roster().display(), paths.warden_key().display());
+
+    match Manager::of(paths) {
+        Manager::Up => format!("{RESTORE} {RESETS}: stop `zeta-bft up`, move {old} away, and start it again."),
+        Manager::Systemd => format!(
+            "{RESTORE} {RESETS}: run `systemctl stop zeta-bft-warden && mv {old} $(mktemp -d /root/zeta-bft.XXXX) && \
+             zeta-bft init --no-start && systemctl start zeta-bft-warden && systemctl try-restart 'zeta-bft-agent@*'`."
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,74 @@
+//! The error with which the warden last exited. The warden leaves it in a file, because the process that pages for it
+//! may not read the system's log.
+
+use super::journal;
+use serde::{Deserialize, Serialize};
+use zeta_bft_host::files;
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::polled::PolledFile;
+use zeta_bft_untrusted as untrusted;
+
+/// What the operator must fix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Fault {
+    Key,
+    JournalMissing,
+    #[serde(other)]
+    Other,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastError {
+    pub fault: Fault,
+    pub line: String,
+}
+
+fn file(paths: &Paths) -> PolledFile<LastError> {
+    PolledFile::new(paths.run().join("warden/last-error.json"), files::SMALL_FILE)
+}
+
+impl LastError {
+    /// Every user can read the file, so the line is masked. A failure is ignored, because the log has the error too.
+    pub fn publish(&self, paths: &Paths) {
+        let _ = file(paths).write(&self.masked());
+    }
+
+    pub fn clear(paths: &Paths) {
+        let _ = file(paths).remove();
+    }
+
+    pub fn read(paths: &Paths) -> Option<Self> {
+        file(paths).read().ok().as_ref().map(Self::masked)
+    }
+
+    fn masked(&self) -> Self {
+        Self { fault: self.fault, line: untrusted::line(&self.line) }
+    }
+}
+
+impl Fault {
+    /// Why starting the warden cannot help, if this user can tell.
+    pub fn of_node(paths: &Paths) -> Option<Self> {
+        let lacks_journal = paths.roster().exists() && paths.journal().try_exists().is_ok_and(|exists| !exists);
+        LastError::read(paths).map(|error| error.fault).or(lacks_journal.then_some(Self::JournalMissing))
+    }
+
+    pub fn next_step(self, paths: &Paths) -> String {
+        match (self, Manager::of(paths)) {
+            (Self::JournalMissing, _) => journal::replace_step(paths),
+            (Self::Key, _) => format!(
+                "Restore {} from a backup; the warden then starts by itself. Without one, start a new journal; see \
+                 docs/recovery.md.",
+                paths.warden_key().display()
+            ),
+            (Self::Other, Manager::Systemd) => {
+                "Fix the cause (see `journalctl -u zeta-bft-warden`), then run `systemctl restart zeta-bft-warden`."
+                    .to_owned()
+            }
+            (Self::Other, Manager::Up) => {
+                "Fix the cause (see the output of `zeta-bft up`), then restart it.".to_owned()
+            }
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Pages about a warden that stays down, as `zeta-bft-page@warden.service` does on an installed node.
+
+use super::delivery;
+use super::pid1::{Pid1, UnitName};
+use std::convert::Infallible;
+use std::path::Path;
+use std::sync::Arc;
+use zeta_bft_config::{self as config, Settings};
+use zeta_bft_core::protocol::evidence::{LastExit, UnitState};
+use zeta_bft_host::clock;
+use zeta_bft_host::paths::with_fallback;
+use zeta_bft_host::systemd::BackendError;
+use zeta_bft_paging::courier::Courier;
+use zeta_bft_paging::pager::outside::{ANSWER_LIMIT, Seen, Watch};
+use zeta_bft_report::client;
+
+pub(super) async fn run(pid1: &Pid1, settings: &Settings, dir: &Path) -> Infallible {
+    let paths = with_fallback(settings.paths.clone());
+    let mut watch = Watch::load(&paths, Arc::clone(&settings.policy), settings.page.routes());
+    let courier = Courier::new((pid1.clone(), dir.to_owned()), |(pid1, dir), notice| async move {
+        delivery::deliver(&pid1, &dir, &notice).await.map_err(BackendError::Refused)
+    });
+
+    loop {
+        tokio::time::sleep(watch.interval()).await;
+        if let Ok(current) = config::load(&paths) {
+            watch.set_routes(current.page.routes());
+        }
+
+        let answer = tokio::time::timeout(ANSWER_LIMIT, client::quorum(&paths)).await;
+        if let Some(state) = pid1.state(&UnitName::Warden) {
+            watch.update(&seen(matches!(answer, Ok(Some(_))), &state), &courier).await;
+        }
+    }
+}
+
+fn seen(answers: bool, state: &UnitState) -> Seen {
+    if answers {
+        let crashed_at = state.active_since.filter(|_| state.restarts > 0);
+        return Seen::Answers { since_crash: crashed_at.map(|at| clock::now().saturating_since(at)) };
+    }
+
+    let how = match state.last_exit {
+        LastExit::Code(code) => format!("it exited with status {code}"),
+        LastExit::Signal(signal) => format!("it was killed by signal {signal}"),
+        _ => "it does not answer".to_owned(),
+    };
+    Seen::Silent { how }
+}

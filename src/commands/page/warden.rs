@@ -1,0 +1,166 @@
+//! `zeta-bft page warden`: checks the warden, and pages if it stays down. `zeta-bft-warden-check.timer` starts it.
+//!
+//! `OnFailure=` cannot do this. With `Restart=always`, systemd 252 never triggers it, and 257 does at every exit.
+
+use crate::commands::daemon;
+use crate::commands::error::Failure;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+use zeta_bft_config::Settings;
+use zeta_bft_doctor::tools;
+use zeta_bft_doctor::units::{self, UnitFacts};
+use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::systemd::BackendError;
+use zeta_bft_host::{clock, runtime};
+use zeta_bft_paging::courier::Courier;
+use zeta_bft_paging::pager::outside::{ANSWER_LIMIT, Seen, Watch};
+use zeta_bft_report::client;
+
+/// The timer's period. If checks are due more often, one run makes all those of its period.
+const PERIOD: Duration = Duration::from_secs(60);
+
+const WARDEN: &str = "zeta-bft-warden.service";
+const TARGET: &str = "zeta-bft.target";
+const PROPERTIES: &str = "--property=Id,LoadState,UnitFileState,ActiveState,FreezerState,Job,Result,ConditionResult,\
+    NRestarts,ExecMainStatus,InactiveExitTimestampMonotonic,ActiveEnterTimestampMonotonic";
+
+pub(super) fn run(paths: &Paths) -> Result<ExitCode, Failure> {
+    daemon::start_log();
+    if Manager::of(paths) == Manager::Up {
+        return Err(Failure::new("`page warden` cannot run with --dir").hint("`zeta-bft up` checks its warden itself"));
+    }
+
+    // Do not report the parser's error: it could quote a line with a secret URL.
+    let settings = zeta_bft_config::load(paths)
+        .map_err(|_| Failure::new("cannot load the configuration").hint("run `zeta-bft check-config`"))?;
+    runtime::block_on(check_for_one_period(Arc::new(settings)))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn check_for_one_period(settings: Arc<Settings>) {
+    let end = clock::now() + PERIOD;
+    let mut watch = Watch::load(&settings.paths, Arc::clone(&settings.policy), settings.page.routes());
+    let courier = Courier::new(Arc::clone(&settings), |settings, notice| async move {
+        super::deliver(&settings, notice).await.map_err(|failure| BackendError::Refused(failure.to_line()))
+    });
+
+    loop {
+        watch.update(&check(&settings.paths).await, &courier).await;
+        if clock::now() + watch.interval() >= end {
+            return;
+        }
+        tokio::time::sleep(watch.interval()).await;
+    }
+}
+
+async fn check(paths: &Paths) -> Seen {
+    let answer = tokio::time::timeout(ANSWER_LIMIT, client::quorum(paths)).await;
+
+    // Without an answer from systemd, nothing shows that the operator stopped the warden.
+    let shown = tools::ask(&["systemctl", "show", PROPERTIES, WARDEN, TARGET]).await;
+    let mut units = units::parse(&shown.unwrap_or_default());
+    let mut unit = |name| Unit(units.remove(name).unwrap_or_default());
+
+    let uptime = Duration::from_nanos(clock::monotonic().as_nanos());
+    judge(matches!(answer, Ok(Some(_))), &unit(WARDEN), &unit(TARGET), uptime)
+}
+
+fn judge(answers: bool, warden: &Unit, target: &Unit, uptime: Duration) -> Seen {
+    let age = uptime.saturating_sub(Duration::from_micros(warden.number("ActiveEnterTimestampMonotonic")));
+    if answers {
+        return Seen::Answers { since_crash: (warden.number("NRestarts") > 0).then_some(age) };
+    }
+
+    if warden.is_turned_off() || target.is_turned_off() || warden.was_stopped() {
+        return Seen::Stopped;
+    }
+    Seen::Silent { how: warden.how_it_fails() }
+}
+
+struct Unit(UnitFacts);
+
+impl Unit {
+    fn text(&self, property: &str) -> &str {
+        self.0.get(property).map_or("", String::as_str)
+    }
+
+    fn number(&self, property: &str) -> u64 {
+        self.text(property).parse().unwrap_or(0)
+    }
+
+    fn is_turned_off(&self) -> bool {
+        matches!(self.text("UnitFileState"), "disabled" | "masked" | "masked-runtime")
+            || self.text("LoadState") == "masked"
+            || self.text("FreezerState") == "frozen"
+    }
+
+    /// A unit with `Restart=always` that has run rests only after a stop, or when systemd refuses to start it again. A
+    /// stop that times out leaves it failed.
+    fn was_stopped(&self) -> bool {
+        let state = (self.text("ActiveState"), self.text("Result"));
+        let rests = matches!(state, ("inactive", _) | ("failed", "timeout")) && self.text("Job").is_empty();
+        let can_start = self.text("LoadState") == "loaded" && self.text("ConditionResult") == "yes";
+        rests && can_start && self.number("InactiveExitTimestampMonotonic") > 0
+    }
+
+    fn how_it_fails(&self) -> String {
+        let status = self.number("ExecMainStatus");
+        match (self.text("LoadState"), self.text("ActiveState"), self.text("Result")) {
+            ("", ..) => "it does not answer, and neither does systemd".to_owned(),
+            (state, ..) if state != "loaded" => format!("the load state of its unit is {state}"),
+            (_, "active", _) => "it runs, but does not answer".to_owned(),
+            _ if self.text("ConditionResult") == "no" => {
+                "systemd does not start it; check that /etc/zeta-bft/roster exists".to_owned()
+            }
+            (.., "success") => "it has not finished starting".to_owned(),
+            (.., "exit-code") if status > 0 => format!("it exited with status {status}"),
+            (.., "signal" | "core-dump") => format!("it was killed by signal {status}"),
+            (.., result) => format!("its unit failed with result {result}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Constructed properties: those of a stopped warden, with `changes`.
+    fn unit(changes: &str) -> Unit {
+        let stopped = "LoadState=loaded UnitFileState=enabled ActiveState=inactive Result=success ConditionResult=yes \
+                       InactiveExitTimestampMonotonic=5";
+        let pairs = stopped.split(' ').chain(changes.split(' ')).filter_map(|pair| pair.split_once('='));
+        Unit(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+    }
+
+    #[test]
+    fn a_silent_warden_is_excused_only_by_evidence_of_the_operators_intent() {
+        let is_excused = |warden: &Unit, target| judge(false, warden, &unit(target), Duration::ZERO) == Seen::Stopped;
+
+        for intent in [
+            "",
+            "Result=exit-code",
+            "ActiveState=failed Result=timeout",
+            "LoadState=masked",
+            "ActiveState=activating UnitFileState=disabled",
+            "ActiveState=active FreezerState=frozen",
+        ] {
+            assert!(is_excused(&unit(intent), ""), "{intent}");
+        }
+        assert!(is_excused(&unit("ActiveState=activating"), "UnitFileState=masked"));
+
+        for fault in [
+            "ActiveState=active",
+            "ActiveState=activating",
+            "ActiveState=deactivating",
+            "ActiveState=failed Result=start-limit-hit",
+            "Job=12",
+            "ConditionResult=no",
+            "LoadState=not-found",
+            "InactiveExitTimestampMonotonic=0",
+        ] {
+            assert!(!is_excused(&unit(fault), ""), "{fault}");
+        }
+        assert!(!is_excused(&Unit(UnitFacts::new()), ""), "systemd does not answer");
+    }
+}
