@@ -482,6 +482,8 @@ impl<B: Backend> Engine<B> {
             }
             Call::Tell(input) => return Some(input),
             Call::Query(look) => {
+                // A page that was just raised asks for its details at once, and they must agree with it.
+                self.parts.tracker.set_explanations(self.core.explanations());
                 let now = clock::now();
                 look(&Facts {
                     view: self.core.view(now),

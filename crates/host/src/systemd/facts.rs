@@ -75,6 +75,7 @@ pub(super) struct Facts {
     restart_mode: String,
     service_type: String,
     remain_after_exit: bool,
+    pub(super) stops_when_unneeded: bool,
     start_limit: Option<u64>,
     /// The exit statuses and the signals in `RestartPreventExitStatus=`.
     prevent_restart: [Vec<i32>; 2],
@@ -175,6 +176,7 @@ impl Facts {
                 text(&mut self.service_type, value);
             }
             "RemainAfterExit" => self.remain_after_exit = matches!(value, Variant::Bool(true)),
+            "StopWhenUnneeded" => self.stops_when_unneeded = matches!(value, Variant::Bool(true)),
             "TimeoutStartUSec" => self.start_limit = some_number(value).filter(|limit| *limit != u64::MAX),
             "RestartPreventExitStatus" => {
                 if let Variant::Structure(lists) = value {

@@ -5,6 +5,7 @@
 //! * A unit that leaves `active` without a job has ended by itself, whatever it reported.
 //! * A job was caused by another unit if that unit can stop this one, and had a job with a lower ID at the same time.
 //!   systemd numbers the requested job first. A job is also caused by a unit in `BindsTo=` that has gone down.
+//! * A unit with `StopWhenUnneeded=` is stopped because of the units that need it, unless one of them still runs.
 //! * Any other job that leaves the unit down without a new run is the operator's stop of that very unit.
 //! * `try-restart` of a unit that is down is no stop, because its job never shows in the unit's `Job` property.
 //!
@@ -54,7 +55,10 @@ pub enum Event {
 /// What a job that has ended did to its unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum JobEnd {
+    /// The operator stopped it, or a unit that took it along.
     Stopped,
+    /// It is down, but not for the operator.
+    TakenDown,
     /// A failed dependency blocked the start.
     Blocked,
 }
@@ -225,8 +229,14 @@ impl Graph {
         match (result, unit.facts.phase()) {
             ("done", Phase::Down) if is_same_run => {
                 let cause = self.note_cause_of_job(name);
+                let end = if cause.1 == Event::Stopped { JobEnd::Stopped } else { JobEnd::TakenDown };
                 self.end(name, Some(cause));
-                Some(JobEnd::Stopped)
+                Some(end)
+            }
+            // A restart that systemd refuses after the stop, as at its start limit, may leave no trace of a new attempt.
+            ("failed", Phase::Down) => {
+                self.end(name, Some((name.to_owned(), Event::Failed)));
+                Some(JobEnd::TakenDown)
             }
             ("dependency", Phase::Down | Phase::Waiting) => {
                 let cause = self.missing_requirement(name);
@@ -256,7 +266,8 @@ impl Graph {
         let by_other = || {
             let unit = self.units.get(name).filter(|_| depth < MAX_DEPTH)?;
             let job = unit.job.as_ref().filter(|job| !job.found_unit_down)?;
-            job.cause.clone().or_else(|| self.lost_binding(unit)).or_else(|| self.earlier_job(unit, job, depth))
+            let known = job.cause.clone().or_else(|| self.lost_binding(unit));
+            known.or_else(|| self.earlier_job(unit, job, depth)).or_else(|| self.lost_need(name))
         };
         by_other().unwrap_or_else(|| (name.to_owned(), Event::Stopped))
     }
@@ -266,6 +277,16 @@ impl Graph {
         let mut bound = unit.facts.links.bound_to().filter_map(|name| self.units.get(name));
         let lost = bound.find(|other| unit.facts.was_running_at(other.facts.left_active_at()))?;
         lost.ending.as_ref().map(Ending::cause)
+    }
+
+    /// For a unit with `StopWhenUnneeded=` that no running unit is known to need: the ending of one that did.
+    fn lost_need(&self, name: &str) -> Option<(String, Event)> {
+        let needing = || self.units.values().filter(|other| other.facts.links.pulled_in().any(|it| it == name));
+        if !self.facts(name)?.stops_when_unneeded || needing().any(|other| other.phase == Phase::Up) {
+            return None;
+        }
+        let ending = needing().find_map(Unit::current_ending);
+        Some(ending.map_or((name.to_owned(), Event::Ended), Ending::cause))
     }
 
     /// The cause of another unit's job that has led to `job`.

@@ -84,5 +84,7 @@ impl Links {
 }
 
 fn is_followed(unit: &str) -> bool {
-    !IGNORED.contains(&unit) && !unit.ends_with(".slice") && !unit.starts_with("zeta-bft-room@")
+    // These only prepare a daemon's start, so stopping one says nothing about the operator's intent.
+    let is_helper = unit.starts_with("zeta-bft-room@") || unit.starts_with("zeta-bft-backoff@");
+    !IGNORED.contains(&unit) && !unit.ends_with(".slice") && !is_helper
 }

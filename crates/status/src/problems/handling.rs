@@ -32,9 +32,11 @@ impl Cause {
             // Only the rollback of a configuration pages, because it takes back the operator's own edit.
             Kind::RolledBack => problem.cause,
             // The operator's own doing.
-            Kind::Hold | Kind::Stopped | Kind::Unapplied | Kind::OldVersion => None,
+            Kind::Hold | Kind::Unapplied | Kind::OldVersion => None,
+            // The protocol core's clock pages these, unless the operator's intent is shown.
+            Kind::Stopped | Kind::Unknown => None,
             // The protocol core pages if one of these gets in the way of a repair.
-            Kind::Agent | Kind::TooFewVotes | Kind::Unknown | Kind::Freeze => None,
+            Kind::Agent | Kind::TooFewVotes | Kind::Freeze => None,
             Kind::Budget | Kind::Repair | Kind::BadUpdate => None,
             // Only a command sees these.
             Kind::NotSetUp | Kind::NoAccess => None,

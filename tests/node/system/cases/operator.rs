@@ -12,7 +12,7 @@ super::tests! {
     stopped_disabled_masked_and_removed_units_are_left_alone,
     a_disabled_unit_that_hangs_is_not_killed,
     a_frozen_unit_is_left_alone_although_systemd_sends_no_signal,
-    an_ambiguous_stop_is_treated_as_an_operator_stop,
+    neither_stopping_nor_try_restart_counts_as_the_operators_stop,
     a_stop_through_an_alias_is_respected,
     a_stop_of_a_failed_unit_outlives_the_committee_and_dbus,
     a_stop_during_an_episode_ends_it,
@@ -94,9 +94,9 @@ fn a_frozen_unit_is_left_alone_although_systemd_sends_no_signal(stage: &'static 
     Ok(())
 }
 
-/// Two events cannot be told from an operator's stop. One is a `try-restart` of a failed unit, because systemd does not
-/// report the type of a finished job. The other is a service that sends `STOPPING=1` itself.
-fn an_ambiguous_stop_is_treated_as_an_operator_stop(stage: &'static Stage) -> Result<(), Unavailable> {
+/// Two events look like an operator's stop, except in the unit's `Job` property: a `try-restart` of a failed unit, and a
+/// service that sends `STOPPING=1` itself.
+fn neither_stopping_nor_try_restart_counts_as_the_operators_stop(stage: &'static Stage) -> Result<(), Unavailable> {
     let leaving = "[Service]\nType=notify\nNotifyAccess=all\nExecStart=/bin/sh -c 'systemd-notify --ready; \
                    while ! test -e /run/leave; do sleep 0.1; done; systemd-notify STOPPING=1; sleep 0.2; exit 1'\n";
     let config = Config::acting().service("leaving", leaving, "").service("tried", SLEEPER, "");
@@ -105,13 +105,16 @@ fn an_ambiguous_stop_is_treated_as_an_operator_stop(stage: &'static Stage) -> Re
     node.signal("tried.service", "KILL");
     node.await_until("it failed", || node.unit("tried.service").get("ActiveState") == "failed");
     node.sh("touch /run/leave; systemctl try-restart tried.service; zeta-bft release tried --reason test").expect_ok();
-    for name in ["leaving", "tried"] {
-        node.await_state(name, "operator");
-    }
-    node.holds_for(WATCH, "both stay down", || {
-        ["leaving", "tried"].iter().all(|name| node.starts(&format!("{name}.service")) == 1)
-    });
-    assert!(node.receipts().is_empty(), "{:?}", node.history());
+    node.await_until("tried is repaired", || node.unit("tried.service").runs());
+
+    let failing = "leaving: failing: it reported STOPPING=1";
+    let is_explained = || node.ask(&["zeta-bft", "explain", "leaving"]).starts_with(failing);
+    node.await_until(failing, is_explained);
+    node.ask(&["systemctl", "restart", "zeta-bft.target"]);
+    node.await_until("three vendors", || node.quorum().view["vendors_live"] == 3);
+    node.holds_for(WATCH, "leaving stays down", || node.starts("leaving.service") == 1);
+    node.await_until("the warden still knows why", is_explained);
+    assert_eq!((node.intents("leaving"), node.intents("tried")), (0, 1), "{:?}", node.history());
     Ok(())
 }
 

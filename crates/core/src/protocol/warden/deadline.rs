@@ -11,7 +11,7 @@
 use super::quorum::count_distinct;
 use super::{PageCause, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Activity, Reason, UnitReading, is_intended};
+use crate::protocol::evidence::{Activity, UnitReading, is_intended};
 use crate::protocol::policy::{SubjectKind, page_after};
 use crate::protocol::types::{SubjectName, Timestamp};
 use std::collections::BTreeMap;
@@ -28,6 +28,12 @@ pub(super) struct Deadlines {
     clocks: BTreeMap<SubjectName, Clock>,
     /// Since when too few vendors can vote, or systemd reports on no unit.
     blind_since: Option<Timestamp>,
+}
+
+impl Deadlines {
+    pub(super) fn start_over(&mut self, name: &SubjectName) {
+        self.clocks.remove(name);
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -118,7 +124,8 @@ impl<C: StatementCodec> Warden<C> {
         let Some(clock) = self.deadlines.clocks.get(name) else { return false };
         let subject = &self.subjects[name];
         let patience = page_after(&self.policy.timing);
-        let extended = subject.policy.written.grace.filter(|grace| *grace > patience && self.is_starting(subject));
+        let extended =
+            subject.policy.written.grace.filter(|grace| *grace > patience && self.is_starting(subject, *grace));
 
         let is_due = self.now >= (clock.since + extended.unwrap_or(patience)).max(clock.not_before);
         (is_due || self.is_old_fault(name)) && !self.is_recovering(subject)
@@ -128,8 +135,8 @@ impl<C: StatementCodec> Warden<C> {
         subject.unit.is_some_and(|unit| unit.activity == Activity::Activating)
     }
 
-    fn is_starting(&self, subject: &Subject) -> bool {
-        self.is_activating(subject)
-            || self.quorum_reports(subject, |it| matches!(it.reason, Reason::Grace | Reason::Starting))
+    fn is_starting(&self, subject: &Subject, grace: Duration) -> bool {
+        let active_since = subject.unit.and_then(|unit| unit.active_since);
+        self.is_activating(subject) || active_since.is_some_and(|since| self.now < since + grace)
     }
 }

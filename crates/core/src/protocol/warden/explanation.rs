@@ -55,7 +55,7 @@ impl<C: StatementCodec> Warden<C> {
     fn restrained(&self, subject: &Subject, restraint: Restraint<'_>) -> Explanation {
         let unit = &subject.policy.unit;
         let fault = match subject.unit.map(|state| state.last_exit).filter(|_| self.has_crashed(subject)) {
-            Some(LastExit::Code(status)) => format!("exited with status {status}"),
+            Some(LastExit::Code(status)) if status != 0 => format!("exited with status {status}"),
             Some(LastExit::Signal(signal)) => format!("was killed by signal {signal}"),
             Some(_) => "is down".to_owned(),
             None => "fails its health checks".to_owned(),

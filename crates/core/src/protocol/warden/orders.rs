@@ -212,6 +212,7 @@ impl<C: StatementCodec> Warden<C> {
             if held {
                 // The operator knows of the fault, so the new attempt gets its full time before a page.
                 self.downtime_mut(name).start_over();
+                self.deadlines.start_over(name);
             }
             // A retry that has begun is finished first.
             if held && !self.subjects[name].state.is_committed() {

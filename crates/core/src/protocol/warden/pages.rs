@@ -212,8 +212,9 @@ impl<C: StatementCodec> Warden<C> {
             let absence = self.now.saturating_since(agent.counted_at);
             (absence >= page_after(&self.policy.timing)).then(|| {
                 let view = self.view(self.now);
-                let stuck: Vec<_> =
-                    view.subjects.iter().filter(|it| it.margin < 0).map(|it| it.subject.as_str()).collect();
+                let is_agent = |name| matches!(self.subjects[name].policy.kind, SubjectKind::Agent(_));
+                let stuck = view.subjects.iter().filter(|it| it.margin < 0 && !is_agent(&it.subject));
+                let stuck: Vec<_> = stuck.map(|it| it.subject.as_str()).collect();
                 let effect = match &stuck[..] {
                     [] => "which can block repairs".to_owned(),
                     names => format!("so {} cannot be repaired", names.join(", ")),

@@ -128,6 +128,11 @@ impl<C: StatementCodec> Warden<C> {
             _ if self.is_activating(subject) => {
                 "Its unit is still starting. A person must act if this lasts".to_owned()
             }
+            _ if subject.policy.kind == SubjectKind::Unit
+                && self.quorum_reports(subject, |it| it.reason == Reason::Grace) =>
+            {
+                "Its probe has not passed since it started. A person must act if this lasts".to_owned()
+            }
             _ => "No repair applies now. A person must act if this lasts".to_owned(),
         })
     }

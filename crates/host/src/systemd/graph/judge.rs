@@ -155,7 +155,9 @@ impl Graph {
             unit: (*other).clone(),
             subject: unit.subject.clone(),
             // A unit with a job may be in the middle of a restart. If it is being stopped, systemd keeps that job.
-            is_stopped: unit.facts.job() == 0 && unit.current_ending().is_some_and(|it| it.event == Event::Stopped),
+            is_stopped: unit.facts.job() == 0
+                && unit.current_ending().is_some_and(|it| it.event == Event::Stopped && it.origin != name)
+                && self.is_off(other, 0),
         });
         let rivals = started.iter().flat_map(|(_, unit)| &unit.facts.links.conflicts);
         let is_running = |rival: &&String| self.units.get(*rival).is_some_and(|it| !it.is_going_down());

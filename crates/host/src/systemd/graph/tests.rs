@@ -217,3 +217,12 @@ fn a_start_that_would_undo_a_stop_or_stop_a_rival_has_a_side_effect() {
     systemd.exit(APP, 1);
     assert_eq!(systemd.judge().context.side_effect().unwrap(), "it would stop db.service");
 }
+
+#[test]
+fn a_unit_that_stops_when_it_is_unneeded_does_not_hold_back_the_repair_of_its_user() {
+    let mut systemd = Systemd::with("Wants");
+    systemd.signal(DB, vec![("StopWhenUnneeded", true.into())]);
+    systemd.exit(APP, 1);
+    systemd.stop(DB);
+    assert_eq!(systemd.judge().context.side_effect(), None);
+}

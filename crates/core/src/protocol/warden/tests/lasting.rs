@@ -214,7 +214,7 @@ fn a_long_ladder_pages_after_five_minutes_with_the_step_that_is_next() {
         tunnel.budget.capacity = 8;
     });
     bench.kill("tunnel");
-    stays_crashed(&mut bench, "tunnel", 300 * S, 5 * S);
+    stays_crashed(&mut bench, "tunnel", 295 * S, 5 * S);
     assert_eq!(bench.pages, [""; 0]);
     stays_crashed(&mut bench, "tunnel", 5 * S, 5 * S);
     assert_eq!(bench.pages, ["still_down"]);
