@@ -37,5 +37,5 @@ in
   dropIns = textsBy "destination" config.systemd.packages;
   program = "${package}/bin/zeta-bft";
   package = { inherit (package) name; inherit (package.build) meta doCheck postInstall; lock = package.build.cargoLock.lockFile; };
-  pkgs = { inherit (pkgs) coreutils curl etcd openssl util-linux; };
+  pkgs = { inherit (pkgs) bash coreutils curl etcd openssl util-linux; };
 }

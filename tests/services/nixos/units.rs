@@ -106,7 +106,8 @@ fn every_unit_of_the_package_is_there_with_the_same_settings() {
         if let Some([start]) = theirs.get("Service").map(|service| &service["ExecStart"][..]) {
             let here = |command: &str| {
                 let moved = command.replace("/usr/bin/zeta-bft", program);
-                if moved.starts_with("/bin/") { format!("{}{moved}", node.package("util-linux")) } else { moved }
+                let package = if moved.starts_with("/bin/sh ") { "bash" } else { "util-linux" };
+                if moved.starts_with("/bin/") { format!("{}{moved}", node.package(package)) } else { moved }
             };
             let expected = here(start);
             assert_eq!(ours[config]["ExecStart"], expected, "{file}");
@@ -296,11 +297,13 @@ fn the_setup_unit_runs_once_before_the_daemons() {
     }
 
     // Every service that these units pull in must also wait for the setup unit, which creates the roster. Without a
-    // roster systemd skips the service, and does not try again during that boot.
+    // roster systemd skips the service, and does not try again during that boot. Only the backoff needs no roster.
+    assert!(node.service("zeta-bft-backoff@")["unitConfig"].get("ConditionPathExists").is_none());
+    let needs_roster = |unit: &&&str| unit.ends_with(".service") && !unit.starts_with("zeta-bft-backoff@");
     for unit in &before {
         let name = unit.trim_end_matches(".service");
         let (service, instance) = name.find('@').map_or((name, ""), |at| name.split_at(at + 1));
-        for wanted in strings(&node.service(service)["wants"]).iter().filter(|unit| unit.ends_with(".service")) {
+        for wanted in strings(&node.service(service)["wants"]).iter().filter(needs_roster) {
             assert!(before.contains(&&*wanted.replace("%i", instance)), "{unit} starts {wanted} before the set-up");
         }
     }
