@@ -17,9 +17,9 @@ pub mod request;
 mod watched;
 pub mod wrapper;
 
-pub use graph::Ending;
+pub use graph::{Ending, Expectations};
 pub use observer::{Ask, Job, Live, Order};
-pub use watched::{Details, Expectations, Wanted};
+pub use watched::{Details, Wanted};
 
 use crate::backoff::Backoff;
 use bus::Lost;

@@ -48,7 +48,7 @@ const MAX_REFUSALS: usize = 64;
 /// Why the executor exits.
 #[derive(Debug, thiserror::Error)]
 pub enum ExecutorError {
-    #[error("no socket from systemd: start the executor with `systemctl start zeta-bft-hand.socket`")]
+    #[error("no socket from systemd: start the executor with `systemctl restart zeta-bft-hand.socket`")]
     NoSocket,
     #[error("the socket from systemd is not a listening Unix socket")]
     Socket(#[source] io::Error),

@@ -1,4 +1,4 @@
-//! Tests that following the advice for a problem resolves the problem, and starts nothing that the operator stopped.
+//! Tests that following the advice for a problem resolves the problem, and starts nothing that may have been stopped on purpose.
 //!
 //! Problems that need systemd are tested in tests/node/system/cases/doctor.rs.
 
@@ -11,10 +11,14 @@ fn status(node: &Node) -> Value {
     serde_json::from_slice(&node.run(&["status", "--json"]).stdout).unwrap()
 }
 
-/// The first problem of this kind whose next step contains `advice`.
+fn problems(node: &Node, kind: &str) -> Vec<Value> {
+    status(node)["problems"].as_array().unwrap().iter().filter(|problem| problem["kind"] == kind).cloned().collect()
+}
+
+/// The first problem of this kind whose next step contains `advice`. otto stays down, so its problem is left out.
 fn problem(node: &Node, kind: &str, advice: &str) -> Option<Value> {
-    let is_wanted = |problem: &&Value| problem["kind"] == kind && problem["next_step"].to_string().contains(advice);
-    status(node)["problems"].as_array().unwrap().iter().find(is_wanted).cloned()
+    let is_wanted = |problem: &Value| problem["subject"] != "otto" && problem["next_step"].to_string().contains(advice);
+    problems(node, kind).into_iter().find(is_wanted)
 }
 
 fn await_problem(node: &Node, kind: &str, advice: &str) -> Value {
@@ -40,7 +44,9 @@ fn follow(node: &Node, kind: &str, advice: &str) {
 
 fn with_otto_stopped(node: Node) -> Node {
     kill(node.pid("otto"), Signal::TERM);
-    await_problem(&node, "stopped", "");
+    node.wait_until(PATIENCE, "otto is failing", || {
+        problems(&node, "failing").iter().any(|problem| problem["subject"] == "otto")
+    });
     node
 }
 

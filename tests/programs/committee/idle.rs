@@ -53,7 +53,7 @@ fn agents_close_the_liveness_files_of_processes_that_have_exited() {
     let files = format!("/proc/{}/fd", node.pid("otto/agent"));
     let is_open = || std::fs::read_dir(&files).unwrap().flatten().any(|file| inode(&file.path()) == pulse);
     node.wait_until(PATIENCE, "the agent reads lior's pulse", is_open);
-    // An exit after SIGTERM counts as an operator's stop, so the wrapper is not restarted.
+    // A wrapper that exits cleanly after SIGTERM is not restarted.
     kill(node.pid("lior"), Signal::TERM);
     node.wait_until(PATIENCE, "the agent closes lior's pulse", || !is_open());
 }

@@ -318,7 +318,7 @@ impl<C: StatementCodec> Warden<C> {
         self.credit_active_time();
         self.reset_ladders_after_good_ticks();
         self.track_downtimes();
-        self.track_starts();
+        self.track_runs();
         self.track_deadlines();
         self.extend_approvals();
         self.detect_disputes();

@@ -16,6 +16,7 @@ mod judge;
 #[cfg(test)]
 mod tests;
 
+pub use judge::Expectations;
 pub(super) use judge::Reading;
 
 use super::facts::{Facts, Phase};

@@ -6,11 +6,11 @@
 //!   is remembered for that run.
 
 use super::facts::{Clocks, Facts, Memory};
-use super::graph::{Ending, Graph, JobEnd, Reading};
+use super::graph::{Ending, Expectations, Graph, JobEnd, Reading};
 use super::wrapper::WrapperCheck;
 use std::time::Duration;
 use zeta_bft_policy::action::RungPolicy;
-use zeta_bft_policy::evidence::{Activity, ExitZero, UnitContext, UnitState};
+use zeta_bft_policy::evidence::{Activity, UnitContext, UnitState};
 use zeta_bft_policy::steps;
 use zeta_bft_policy::types::{BootId, InvocationId, SubjectName, Timestamp};
 
@@ -106,21 +106,6 @@ pub struct Details {
     pub context: UnitContext,
     /// Set while the unit is down, if it has run or was kept from starting.
     pub ending: Option<Ending>,
-}
-
-/// What the configuration expects of a unit.
-#[derive(Clone, Copy, Debug)]
-pub struct Expectations {
-    /// The value of `exit0`, if the operator wrote it.
-    pub exit_zero: Option<ExitZero>,
-    /// How long a timer's job without a time limit counts as working while it runs.
-    pub job_patience: Duration,
-}
-
-impl Default for Expectations {
-    fn default() -> Self {
-        Self { exit_zero: None, job_patience: Duration::from_mins(5) }
-    }
 }
 
 /// Whether two states are equal, ignoring the jitter from converting timestamps between clocks.

@@ -41,6 +41,8 @@ struct Clock {
     since: Timestamp,
     /// The subject is not overdue before this time, because the agents may not have reported yet.
     not_before: Timestamp,
+    /// When the unit's state was last known. It is unknown for a moment whenever systemd reloads.
+    known_at: Timestamp,
 }
 
 impl<C: StatementCodec> Warden<C> {
@@ -78,8 +80,11 @@ impl<C: StatementCodec> Warden<C> {
                 continue;
             }
 
-            let new = Clock { since: now, not_before: self.started_at + catch_up };
+            let new = Clock { since: now, not_before: self.started_at + catch_up, known_at: now };
             let mut clock = self.deadlines.clocks.get(name).copied().unwrap_or(new);
+            if subject.unit.is_some() {
+                clock.known_at = now;
+            }
             // A timer's job shows as starting only once it has run for too long.
             let job = subject.unit.filter(|_| self.is_activating(subject) && self.context(name).is_job);
             clock.since = job.and_then(|unit| unit.began_at).map_or(clock.since, |began| began.min(clock.since));
@@ -123,6 +128,10 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn is_overdue(&self, name: &SubjectName) -> bool {
         let Some(clock) = self.deadlines.clocks.get(name) else { return false };
         let subject = &self.subjects[name];
+        if subject.unit.is_none() && self.now < clock.known_at + SAME_TIME {
+            return false;
+        }
+
         let patience = page_after(&self.policy.timing);
         let extended =
             subject.policy.written.grace.filter(|grace| *grace > patience && self.is_starting(subject, *grace));
@@ -138,5 +147,13 @@ impl<C: StatementCodec> Warden<C> {
     fn is_starting(&self, subject: &Subject, grace: Duration) -> bool {
         let active_since = subject.unit.and_then(|unit| unit.active_since);
         self.is_activating(subject) || active_since.is_some_and(|since| self.now < since + grace)
+    }
+}
+
+/// A duration for a page. It is under a minute only if `page_interval` is.
+pub(super) fn minutes(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ ..60 => format!("{seconds} s"),
+        seconds => format!("{} min", seconds / 60),
     }
 }

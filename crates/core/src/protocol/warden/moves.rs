@@ -10,7 +10,7 @@
 use super::{PageCause, State, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::{Acting, Attempt, Certified, Phase};
-use crate::protocol::evidence::{Activity, DownCause, FaultClass, Remedy, UnitReading, read_unit};
+use crate::protocol::evidence::{Activity, FaultClass, Remedy, UnitReading, read_unit};
 use crate::protocol::ladder::BudgetSpent;
 use crate::protocol::policy::{Action, Consent, Mode, RungPolicy, SubjectKind};
 use crate::protocol::statement::Outcome;
@@ -354,11 +354,10 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Resumes guarding a unit that was left alone, once it has started again. A unit that another one's failure took
-    /// down is also guarded again once it can be started.
+    /// Resumes guarding a unit that was left alone, once it has started again or needs a repair after all.
     fn stopped_move(&self, subject: &Subject, stopped: Incarnation, reading: Option<UnitReading>) -> Option<Move> {
-        if matches!(self.context(&subject.name).cause, Some(DownCause::FailureOf(_))) && self.has_crashed(subject) {
-            return Some(Move::NewRound(State::Healthy, "dependency_back"));
+        if subject.episode.incarnation == stopped && self.has_become_a_crash(subject) {
+            return Some(Move::NewRound(State::Healthy, "not_stopped"));
         }
 
         let restarted = subject.episode.incarnation != stopped;

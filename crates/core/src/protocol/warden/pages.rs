@@ -5,7 +5,7 @@
 //! * Other events are paged when they occur, but at most once per `page_interval` for each cause and subject.
 //! * The daemon can reset that rate limit when a problem recurs or its reason changes: see [`super::causes`].
 
-use super::pages_while_down::minutes;
+use super::deadline::minutes;
 use super::restraints::Restraint;
 use super::{Page, PageCause, State, Subject, VOTABLE, Warden, WardenEffect};
 use crate::protocol::codec::StatementCodec;

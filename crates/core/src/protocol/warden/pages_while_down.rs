@@ -1,5 +1,6 @@
 //! The pages about a subject that stays down. Each says what is being tried, or that a person must act.
 
+use super::deadline::minutes;
 use super::pages::Problem;
 use super::retries::Outlook;
 use super::{PageCause, State, Subject, Warden};
@@ -9,7 +10,6 @@ use crate::protocol::ladder::BudgetSpent;
 use crate::protocol::policy::{Mode, SubjectKind};
 use crate::protocol::types::SubjectName;
 use crate::protocol::view::HeldBy;
-use std::time::Duration;
 
 impl<C: StatementCodec> Warden<C> {
     /// The page about a spent ladder or budget.
@@ -135,13 +135,5 @@ impl<C: StatementCodec> Warden<C> {
             }
             _ => "No repair applies now. A person must act if this lasts".to_owned(),
         })
-    }
-}
-
-/// A duration for a page. It is under a minute only if `page_interval` is.
-pub(super) fn minutes(time: Duration) -> String {
-    match time.as_secs() {
-        seconds @ ..60 => format!("{seconds} s"),
-        seconds => format!("{} min", seconds / 60),
     }
 }

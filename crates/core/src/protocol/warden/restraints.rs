@@ -5,7 +5,7 @@
 
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{DownCause, UnitContext};
+use crate::protocol::evidence::{DownCause, Reason, UnitContext, UnitReading};
 use crate::protocol::policy::{SubjectKind, page_after};
 use crate::protocol::types::{Incarnation, SubjectName, Timestamp};
 
@@ -20,6 +20,8 @@ pub(super) struct Circumstances {
     proven_run: Option<Incarnation>,
     /// How many invocations in a row were restarted before they had passed their probe.
     slow_restarts: u32,
+    /// The last invocation that was left alone for another reason than its own clean exit.
+    stopped_run: Option<Incarnation>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,8 +101,23 @@ impl<C: StatementCodec> Warden<C> {
         Some(unit.active_since? + page_after(&self.policy.timing) * (2 << known.slow_restarts))
     }
 
-    /// Notes the invocations that have passed their probe.
-    pub(super) fn track_starts(&mut self) {
+    /// Whether a unit that was left alone has turned out to need a repair. It has if it only exited cleanly before its
+    /// automatic restart, or if the unit whose failure took it down is back. After a stop, it must first run again.
+    pub(super) fn has_become_a_crash(&self, subject: &Subject) -> bool {
+        let known = &self.circumstances[&subject.name];
+        let was_taken_down = matches!(known.context.cause, Some(DownCause::FailureOf(_)));
+        self.has_crashed(subject) && (was_taken_down || known.stopped_run != Some(subject.episode.incarnation))
+    }
+
+    /// Notes the invocations that were stopped, and those that have passed their probe.
+    pub(super) fn track_runs(&mut self) {
+        for subject in self.subjects.values() {
+            if matches!(self.reading(subject), Some(UnitReading::Operator(reason)) if reason != Reason::Exited) {
+                let known = self.circumstances.get_mut(&subject.name).expect("every subject has an entry");
+                known.stopped_run = subject.unit.map(|unit| unit.incarnation);
+            }
+        }
+
         for subject in self.subjects.values().filter(|subject| subject.may_start_slowly()) {
             let run = Some(subject.episode.incarnation);
             if self.circumstances[&subject.name].proven_run != run && self.is_seen_up(subject) {

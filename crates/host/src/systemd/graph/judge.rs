@@ -8,7 +8,6 @@
 
 use super::{Ending, Event, Graph, MAX_DEPTH, Unit};
 use crate::systemd::facts::{Clocks, Phase};
-use crate::systemd::watched::Expectations;
 use std::time::Duration;
 use zeta_bft_policy::evidence::{Activity, DownCause, DownUnit, ExitZero, LastExit, UnitContext, UnitState};
 use zeta_bft_policy::types::Timestamp;
@@ -16,6 +15,21 @@ use zeta_bft_policy::types::Timestamp;
 /// How long a required unit must have run before the units that it took down are started. In a crash loop, each of its
 /// runs would otherwise cost them a repair.
 const STEADY: Duration = Duration::from_secs(5);
+
+/// What the configuration expects of a unit.
+#[derive(Clone, Copy, Debug)]
+pub struct Expectations {
+    /// The value of `exit0`, if the operator wrote it.
+    pub exit_zero: Option<ExitZero>,
+    /// How long a timer's job without a time limit counts as working while it runs.
+    pub job_patience: Duration,
+}
+
+impl Default for Expectations {
+    fn default() -> Self {
+        Self { exit_zero: None, job_patience: Duration::from_mins(5) }
+    }
+}
 
 /// A unit's state and context.
 #[derive(Clone, Debug, PartialEq, Eq)]

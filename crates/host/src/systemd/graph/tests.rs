@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::systemd::facts::{Clocks, Memory};
-use crate::systemd::watched::Expectations;
 use zeta_bft_policy::evidence::{DownCause, ExitZero, Reason, UnitReading, read_unit};
 use zeta_bft_policy::types::{BootId, Timestamp};
 

@@ -181,8 +181,25 @@ fn a_unit_that_is_not_shown_to_work_is_paged_with_its_cause() {
 fn a_longer_written_grace_delays_the_page_about_a_start() {
     let mut bench = with_units(|written| written.grace = Some(8 * MIN));
     bench.start("web");
-    abstain(&mut bench, Reason::Grace, 479 * S);
+    abstain(&mut bench, Reason::Grace, 400 * S);
+    bench.make_unreadable("web");
+    abstain(&mut bench, Reason::CannotSee, 79 * S);
     assert!(bench.pages.is_empty(), "{:?}", bench.pages);
     abstain(&mut bench, Reason::Grace, 2 * S);
     assert_eq!(bench.pages, ["still_down"]);
+}
+
+#[test]
+fn a_clean_exit_that_turns_into_a_wait_for_an_automatic_restart_is_repaired_but_a_stop_is_not() {
+    for (stop_requested, repairs) in [(false, 1), (true, 0)] {
+        let mut bench = with_units(|_| {});
+        let exited =
+            UnitState { activity: Activity::Inactive, last_exit: LastExit::Code(0), ..bench.units[&subject("web")] };
+        bench.set("web", |unit| *unit = UnitState { stop_requested, ..exited });
+
+        let activity = Activity::AutoRestart { due: bench.now + MIN, wait: MIN };
+        bench.set("web", |unit| *unit = UnitState { activity, ..exited });
+        report(&mut bench, FaultClass::Crash, 5 * S);
+        assert_eq!(bench.acts.len(), repairs);
+    }
 }

@@ -11,14 +11,15 @@ prepare_faults() {
     order boot-broken next-run wedge
     touch /srv/timer-job/no-backend
     note node gets-faults
-
-    # The bad release must not run before the reboot.
     note node reboots
-    systemctl stop zeta-otto.service
-    /opt/outcomes/call.sh otto install_release kills-wrapper
 }
 
 when_a_cli_kills_its_wrapper() {
+    within 60 is_working otto || note otto misses "does not work after the reboot"
+    before=$(count otto fails)
+    /opt/outcomes/call.sh otto install_release kills-wrapper
+    within 60 exceeds otto fails "$before"
+    sleep 2
     within 180 is_working otto && return
     note otto misses "is not rolled back within 180 s"
     /opt/outcomes/call.sh otto install_release good
