@@ -141,6 +141,7 @@ impl State {
     fn explain(&self, problem: &mut Problem) {
         let health = match problem.kind {
             Kind::Failing | Kind::Blocked => problem.kind.as_str(),
+            Kind::Stopped => Kind::Failing.as_str(),
             Kind::Unknown => "health unknown",
             _ => return,
         };
@@ -149,6 +150,10 @@ impl State {
             return;
         };
 
+        if problem.kind == Kind::Stopped {
+            problem.kind = Kind::Failing;
+            problem.severity = Severity::Error;
+        }
         problem.text = format!("{name}: {health}: {}", explanation.text);
         problem.is_explained = true;
         if self.site.runbooks.transactions.iter().all(|open| open.runbook.subject.as_str() != name) {

@@ -72,7 +72,7 @@ impl TickLoop {
         let argv = self.with_brief(job, overview).await;
         let job = Job { argv: &argv, ..*job };
         self.scan_cli(&job).await?;
-        if let Some(runs) = self.keeper.take_fatal_runs().await {
+        if let Some(runs) = self.keeper.fatal_runs().await {
             return Some(self.report_fatal_runs(number, runs));
         }
 

@@ -148,6 +148,7 @@ impl Run {
         let context = UnitContext {
             cause: rng.chance(40).then_some(cause),
             is_job: rng.chance(15),
+            is_forgotten: false,
             would_start: Vec::from_iter(rng.chance(15).then(|| DownUnit {
                 unit: db(),
                 subject: None,

@@ -124,11 +124,14 @@ fn four_different_bad_cli_releases_are_each_rolled_back_by_one_repair_step() {
 fn a_release_that_ends_its_wrapper_is_rolled_back() {
     let node = start(|config| config);
     publish(node.path(), "claude", "1.0.1", "kill -KILL $PPID");
+    // Under `up` only a retry starts the fourth wrapper, a minute after the restart steps are used up.
+    node.wait_until(PATIENCE * 3, "the update is blamed", || {
+        node.log().contains("the wrapper was ended during each of the last 3 runs of the updated CLI")
+    });
     await_rollback(&node, "1.0.1");
     node.wait_healthy();
 
     assert_eq!(installed(&node), "1.0.0");
-    assert!(node.log().contains("the wrapper was ended during each of the last 3 runs of the updated CLI"));
 }
 
 #[test]

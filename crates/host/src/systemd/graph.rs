@@ -9,9 +9,11 @@
 //! * Any other job that leaves the unit down without a new run is the operator's stop of that very unit.
 //! * `try-restart` of a unit that is down is no stop, because its job never shows in the unit's `Job` property.
 //!
-//! If those signals were missed, [`guess`] works from the timestamps. [`judge`] turns the result into a unit's state.
+//! If those signals were missed, [`guess`] works from the timestamps. [`hindsight`] applies what shows only later.
+//! [`judge`] turns the result into a unit's state.
 
 mod guess;
+mod hindsight;
 mod judge;
 #[cfg(test)]
 mod tests;
@@ -85,9 +87,23 @@ struct Unit {
     job: Option<Job>,
     /// The latest ending, which may be that of an earlier run.
     ending: Option<Ending>,
+    /// The properties when the unit was last seen down after a run.
+    after_run: Option<Facts>,
 }
 
 impl Unit {
+    /// The properties that show how the last run ended. systemd forgets them if no other unit refers to this one.
+    fn last_run(&self) -> &Facts {
+        self.after_run.as_ref().filter(|_| self.facts.last_attempt_at() == 0).unwrap_or(&self.facts)
+    }
+
+    fn set_phase(&mut self) {
+        self.phase = self.facts.phase();
+        if self.phase == Phase::Down && self.facts.last_attempt_at() != 0 {
+            self.after_run = Some(self.facts.clone());
+        }
+    }
+
     /// The ending of the unit's latest run.
     fn current_ending(&self) -> Option<&Ending> {
         self.ending.as_ref().filter(|ending| self.facts.last_attempt_at() <= ending.run)
@@ -99,6 +115,7 @@ impl Unit {
 pub(super) struct Graph {
     units: BTreeMap<String, Unit>,
     newest_job: u32,
+    unexplained_stops: BTreeSet<String>,
 }
 
 impl Graph {
@@ -158,8 +175,8 @@ impl Graph {
     /// Stores the properties from a full read.
     pub(super) fn set(&mut self, name: &str, facts: Facts) {
         let unit = self.units.entry(name.to_owned()).or_default();
-        unit.phase = facts.phase();
         unit.facts = facts;
+        unit.set_phase();
         let is_starting = unit.phase == Phase::Starting;
         self.track_job(name, is_starting);
     }
@@ -174,9 +191,15 @@ impl Graph {
     ) -> bool {
         let Some(unit) = self.units.get_mut(name) else { return false };
         let job_before = unit.facts.job();
+        let changed_before = unit.facts.last_change_at();
         unit.facts.apply_signal(changed);
         if !is_complete {
             return false;
+        }
+        // A signal that was sent before the last full read takes the unit back in time. That is no change of its own.
+        let is_replayed = unit.facts.last_change_at() < changed_before;
+        if is_replayed {
+            unit.set_phase();
         }
 
         let job = unit.facts.job();
@@ -197,8 +220,13 @@ impl Graph {
             _ => None,
         };
         self.end(name, cause);
-        self.units.entry(name.to_owned()).and_modify(|unit| unit.phase = phase);
-        phase != before || job != job_before
+        self.units.entry(name.to_owned()).and_modify(Unit::set_phase);
+
+        let matters = is_replayed || phase != before || job != job_before;
+        if matters {
+            self.revise_endings();
+        }
+        matters
     }
 
     /// Records the job that the unit's `Job` property shows.
@@ -232,6 +260,10 @@ impl Graph {
                 let cause = self.note_cause_of_job(name);
                 let end = if cause.1 == Event::Stopped { JobEnd::Stopped } else { JobEnd::TakenDown };
                 self.end(name, Some(cause));
+                self.revise_endings();
+                if self.units[name].subject.is_some() && self.units[name].has_unexplained_stop(name) {
+                    self.unexplained_stops.insert(name.to_owned());
+                }
                 Some(end)
             }
             // A restart that systemd refuses after the stop, as at its start limit, may leave no trace of a new attempt.

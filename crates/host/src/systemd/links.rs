@@ -1,4 +1,4 @@
-//! A unit's dependencies on other units (`systemd.unit(5)`). They change only when systemd reloads.
+//! A unit's dependencies on other units (`systemd.unit(5)`). They change when systemd reloads, or loads another unit.
 
 use zbus::Variant;
 

@@ -154,6 +154,7 @@ impl Observer {
     /// Processes D-Bus signals and requests until the connection is lost or the event receiver is dropped.
     pub(super) async fn run(&mut self, asks: &mut mpsc::Receiver<Ask>) -> Result<std::convert::Infallible, Lost> {
         loop {
+            self.look_for_new_rivals().await?;
             self.read_stale_units().await?;
             self.ask_whether_stopping().await?;
             self.send_events().await?;
@@ -170,6 +171,8 @@ impl Observer {
                 message = self.stream.next() => {
                     let message = message.ok_or(Lost::Closed)??;
                     if self.take(&message)? {
+                        // One read covers all the reloads that are queued. A read for each would let the queue fill up.
+                        self.take_queued().await?;
                         self.fetch_all().await?;
                     }
                 }
@@ -208,6 +211,18 @@ impl Observer {
             }
         };
 
+        again |= self.take_queued().await?;
+        self.send_events().await?;
+        if again {
+            Box::pin(self.fetch_all()).await?;
+        }
+        Ok(done)
+    }
+
+    /// Applies the D-Bus signals that have already arrived, at most `QUEUE` of them. Returns true if all units must be
+    /// read again.
+    async fn take_queued(&mut self) -> Result<bool, Lost> {
+        let mut again = false;
         for _ in 0..QUEUE {
             let message = tokio::select! {
                 biased;
@@ -216,12 +231,7 @@ impl Observer {
             };
             again |= self.take(&message.ok_or(Lost::Closed)??)?;
         }
-
-        self.send_events().await?;
-        if again {
-            Box::pin(self.fetch_all()).await?;
-        }
-        Ok(done)
+        Ok(again)
     }
 
     /// Replaces a unit's cached properties with `facts`, just read from systemd. Nothing newer is lost, because the

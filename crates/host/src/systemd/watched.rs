@@ -6,7 +6,7 @@
 //!   is remembered for that run.
 
 use super::facts::{Clocks, Facts, Memory};
-use super::graph::{Ending, Expectations, Graph, JobEnd, Reading};
+use super::graph::{Ending, Event, Expectations, Graph, JobEnd, Reading};
 use super::wrapper::WrapperCheck;
 use std::time::Duration;
 use zeta_bft_policy::action::RungPolicy;
@@ -59,6 +59,10 @@ impl Watched {
     /// Recomputes the state, which is unknown while systemd reloads. Returns whether it or its details changed.
     pub(super) fn form(&mut self, graph: &Graph, boot: BootId, clocks: Clocks, reloading: bool) -> bool {
         self.settling = !reloading && self.facts.settles_in(clocks).is_some();
+        if graph.ending(&self.unit).is_some_and(|it| it.origin != self.unit && it.event != Event::Stopped) {
+            // What looked like the operator's stop has turned out to be another unit's doing.
+            self.memory.stopped = None;
+        }
         let own = if reloading { None } else { self.facts.state(self.memory, boot, clocks) };
         let is_stop_saved = self.memory.stopped == Some(self.facts.invocation());
         let reading = own.map(|state| graph.judge(&self.unit, state, is_stop_saved, self.expected, clocks));

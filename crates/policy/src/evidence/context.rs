@@ -9,6 +9,8 @@ pub struct UnitContext {
     pub cause: Option<DownCause>,
     /// A timer or a path unit starts the unit, and each run ends by itself.
     pub is_job: bool,
+    /// Nothing starts the unit, so systemd may unload it once it is down. A stop of it then leaves no trace.
+    pub is_forgotten: bool,
     /// The units that are down, and that systemd would start together with this one.
     pub would_start: Vec<DownUnit>,
     /// The running units that a start would stop, because of `Conflicts=`.

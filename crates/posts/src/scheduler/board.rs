@@ -157,7 +157,7 @@ impl Scheduler<'_> {
         let name = &persona.name;
         match blocker {
             Blocker::Paused(Pause::Held) => format!("{name} is held by the operator"),
-            Blocker::Paused(Pause::Stopped) => format!("{name} is stopped or disabled by the operator"),
+            Blocker::Paused(Pause::Stopped) => format!("the unit of {name} is stopped or disabled"),
             Blocker::Paused(Pause::Unseen) => format!("the state of {name}'s unit is not known yet"),
             Blocker::DailyLimit => format!("{name} has reached its daily limit, which resets at 00:00 UTC"),
             Blocker::MemberDown(member) => format!("waiting for the wrapper of {member} to start"),

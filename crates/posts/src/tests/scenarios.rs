@@ -274,7 +274,7 @@ fn a_persona_runs_no_ticks_while_its_unit_is_frozen_and_then_resumes_on_its_own_
         assert!(freeze(&mut world, "otto").iter().all(|tick| tick.claim.persona != "otto"), "{second}");
         let board = world.board();
         let row = (&*board.posts[1].state, &*board.posts[1].why, board.summary.staffed);
-        assert_eq!(row, ("unstaffed", "otto is stopped or disabled by the operator", 2), "{second}");
+        assert_eq!(row, ("unstaffed", "the unit of otto is stopped or disabled", 2), "{second}");
 
         world.facts.paused.clear();
         let scheduler = Scheduler { plan: &world.plan, facts: &world.facts };

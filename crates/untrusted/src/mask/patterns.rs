@@ -51,6 +51,7 @@ const PATTERNS: &[(&[&str], &str)] = &[
         &["sshpass ", " login ", "mongo", "redis-cli ", "ipmitool ", "ldap"],
         r#"\b(?:sshpass -p ?|(?:(?:docker|podman|nerdctl|buildah|skopeo|registry|az|oc) login|mongo(?:sh|dump|restore)?) (?:[^|;]*? )?-p ?|redis-cli (?:[^|;]*? )?-a |ldap[a-z]+ (?:[^|;]*? )?-w |ipmitool (?:[^|;]*? )?-P )('[^']+'|"[^"]+"|[^\s"']+)"#,
     ),
+    (&["smb", "rpcclient "], r#"\b(?:smb\w+|rpcclient) (?:[^|;]*? )?(?:-U ?|--user[ =])["']?[^\s%]*%([^\s"']+)"#),
     (&[" -t "], r#"\bk3s (?:server|agent) (?:[^|;]*? )?-t ([^\s"']+)"#),
     // SQL and `.netrc`.
     (

@@ -5,6 +5,9 @@ use crate::is_secret_name;
 /// A longer candidate is masked unexamined. The search then continues after it, which keeps the time linear.
 pub(super) const MAX_EXAMINED: usize = 512;
 
+/// The longest top directory with a digit in its name, such as `/data01`.
+const MAX_NUMBERED_DIRECTORY: usize = 10;
+
 /// Words that follow a secret's name in a setting or a sentence without being the secret.
 const ORDINARY_WORDS: &str = "true false yes no on off null nil none undefined unset empty eof \
     missing required invalid expired denied unauthorized forbidden authentication authorization credentials \
@@ -26,13 +29,16 @@ pub(super) fn is_harmless(value: &str) -> bool {
         || value.contains("@sha256:")
 }
 
-/// Base64 can start with a slash too, but hardly ever with a whole directory name in lower case.
+/// A secret can start with a slash too, but hardly ever with a short directory name in lower case.
 fn is_path(value: &str) -> bool {
     // systemd writes `LoadCredential=NAME:PATH`.
     let value = value.split_once(':').filter(|(_, path)| path.starts_with("/etc/")).map_or(value, |(_, path)| path);
     let Some(rest) = value.trim_start_matches(['.', '~']).strip_prefix('/') else { return false };
-    let first = rest.split('/').next().unwrap_or_default();
-    first.chars().all(is_object_character) && !value.contains(['+', '=', ' '])
+    let (first, is_directory) = rest.split_once('/').map_or((rest, false), |(first, _)| (first, true));
+    let looks_random = is_mixed(first) && (!is_directory || first.len() > MAX_NUMBERED_DIRECTORY);
+    first.chars().all(is_object_character)
+        && !(value.starts_with('/') && looks_random)
+        && !value.contains(['+', '=', ' '])
 }
 
 /// Whether `value` is like `kube-system/coredns` or `node.kubernetes.io`.

@@ -38,6 +38,7 @@ ldapsearch -D cn=app -w § uid=me
 mysql -u root -p§ app
 docker login -u me -p § registry
 sshpass -p § ssh host
+smbclient -U bob%§ //host/share
 redis-cli -h cache -a § ping
 ALTER USER app WITH PASSWORD '§'; CREATE USER app IDENTIFIED BY '§'
 machine host login me password §
@@ -113,6 +114,8 @@ fn a_secret_with_punctuation_or_spaces_is_masked_whole() {
         (r#"password="s3cret \" words" x"#, r#"password="[masked]" x"#),
         (r#"msg="password=\"s3cret two\" x""#, r#"msg="password=\"[masked]\" x""#),
         (r#"{"token":"cut off"#, r#"{"token":"[masked]"#),
+        ("password=/9fj2kq1 next", "password=[masked] next"),
+        ("AWS_SECRET_ACCESS_KEY=/bcdefgh1jklmn0p/K7MDx next", "AWS_SECRET_ACCESS_KEY=[masked] next"),
         ("  password: two words", "  password: [masked]"),
         ("https://u:p/s3cret@x@host/", "https://[masked]@host/"),
         ("redis://:s3cret@cache", "redis://[masked]@cache"),

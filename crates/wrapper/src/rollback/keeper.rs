@@ -13,7 +13,7 @@ use super::worker::{Scan, Worker};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, oneshot};
 use zeta_bft_core::protocol::policy::Consent;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
@@ -26,6 +26,8 @@ const SCAN_LIMIT: Duration = Duration::from_secs(30);
 
 /// An update is blamed once the wrapper has ended in this many of its runs in a row. Fewer may be the operator's restarts.
 const FATAL_RUNS: u32 = 3;
+/// How long such an update is not run. The wrapper must live until the rollback has been voted on.
+const FATAL_PAUSE: Duration = Duration::from_mins(10);
 
 type Variable = (&'static str, &'static str);
 
@@ -48,8 +50,8 @@ pub struct Keeper {
     trial: Trial,
     /// A scan of the CLI installation that the current tick uses.
     before: Option<Scan>,
-    /// Whether this wrapper has looked for runs that its predecessors did not survive.
-    has_checked_unfinished: bool,
+    /// When this wrapper was first about to run the CLI.
+    first_run_due: Option<Instant>,
     /// Whether the current run is counted as unfinished.
     is_run_counted: bool,
 }
@@ -116,10 +118,10 @@ impl Keeper {
         }
     }
 
-    /// The number of runs in a row in which the CLI on trial has ended the wrapper, if that is enough to blame it. Each
-    /// wrapper gets this answer at most once, so that the CLI is tried again if it is not rolled back.
-    pub(crate) async fn take_fatal_runs(&mut self) -> Option<u32> {
-        if std::mem::replace(&mut self.has_checked_unfinished, true) || !self.is_on_trial() {
+    /// The number of runs in a row in which the CLI on trial has ended the wrapper, if that is enough to blame it. A
+    /// wrapper gets this answer only for [`FATAL_PAUSE`], so that the CLI is tried again if it is not rolled back.
+    pub(crate) async fn fatal_runs(&mut self) -> Option<u32> {
+        if self.first_run_due.get_or_insert_with(Instant::now).elapsed() > FATAL_PAUSE || !self.is_on_trial() {
             return None;
         }
         let installed = self.trial.installed.clone();

@@ -76,7 +76,7 @@ fn a_persona_fails_over_from_claude_to_codex_and_back_with_its_memory(
     await_why(&node, "failover: anthropic is down");
 
     node.ask(&["systemctl", "disable", "zeta-otto.service"]);
-    await_why(&node, "otto is stopped or disabled by the operator");
+    await_why(&node, "the unit of otto is stopped or disabled");
     node.ask(&["systemctl", "enable", "zeta-otto.service"]);
 
     mock::serve(&node, "shell");

@@ -30,7 +30,7 @@ fn operator_holds_and_stops_apply_to_guard_posts_and_to_personas_on_a_fallback_v
     await_tick(&node, "otto", "openai");
 
     kill(node.pid("otto"), Signal::TERM);
-    await_row(&node, "otto", "why", "otto is stopped or disabled by the operator");
+    await_row(&node, "otto", "why", "the unit of otto is stopped or disabled");
     kill(node.pid("post-3"), Signal::TERM);
     node.wait_until(PATIENCE, "post 3 is down", || board(&node)["posts"][2]["state"] == "down");
     assert_stops(&node, "otto");

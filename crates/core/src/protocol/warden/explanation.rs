@@ -4,7 +4,7 @@
 use super::restraints::Restraint;
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{DownCause, LastExit, Reason, UnitReading};
+use crate::protocol::evidence::{DownCause, LastExit, Reason, UnitContext, UnitReading, is_intended};
 use crate::protocol::types::SubjectName;
 
 /// Text for pages and for the problem list.
@@ -33,7 +33,7 @@ impl<C: StatementCodec> Warden<C> {
         let context = self.context(&subject.name);
         match self.reading(subject)? {
             UnitReading::Operator(Reason::Exited | Reason::Dependency) => {
-                Some(left_down(subject, context.cause.as_ref()?))
+                Some(left_down(subject, context, context.cause.as_ref()?))
             }
             UnitReading::Unknown(Reason::Starting | Reason::JobPending)
                 if context.is_job && self.is_overdue(&subject.name) =>
@@ -46,10 +46,14 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// The restraint on a fault that a quorum reports.
+    /// The restraint on a fault that a quorum reports. Agents that have restarted take an announced stop for a real one,
+    /// so that fault needs no quorum.
     pub(super) fn active_restraint(&self, subject: &Subject) -> Option<Restraint<'_>> {
-        let has_fault = || self.quorum_reports(subject, |verdict| verdict.repairable_fault().is_some());
-        self.restraint(subject).filter(|_| !subject.state.is_committed() && has_fault())
+        let is_left_as_it_is = subject.state.is_committed() || self.reading(subject).is_some_and(is_intended);
+        self.restraint(subject).filter(|_| !is_left_as_it_is).filter(|restraint| {
+            *restraint == Restraint::AnnouncedStop
+                || self.quorum_reports(subject, |verdict| verdict.repairable_fault().is_some())
+        })
     }
 
     fn restrained(&self, subject: &Subject, restraint: Restraint<'_>) -> Explanation {
@@ -105,10 +109,15 @@ impl<C: StatementCodec> Warden<C> {
 }
 
 /// Explains a unit that is down without a crash, although the operator did not ask for that.
-fn left_down(subject: &Subject, cause: &DownCause) -> Explanation {
+fn left_down(subject: &Subject, context: &UnitContext, cause: &DownCause) -> Explanation {
     let unit = &subject.policy.unit;
     let start = format!("To start it, run `systemctl start {unit}`.");
-    let start_or_stop = format!("{start} If it should stay down, run `systemctl stop {unit}`.");
+    let keep_down = if context.is_forgotten {
+        format!("zeta-bft hold {} --reason TEXT", subject.name)
+    } else {
+        format!("systemctl stop {unit}")
+    };
+    let start_or_stop = format!("{start} If it should stay down, run `{keep_down}`.");
 
     let (text, next_step) = match cause {
         DownCause::NeverStarted => ("it has not been started since the node booted".to_owned(), start_or_stop),
@@ -122,6 +131,12 @@ fn left_down(subject: &Subject, cause: &DownCause) -> Explanation {
         DownCause::Condition => (
             "a condition of its unit failed, so systemd did not start it".to_owned(),
             format!("`systemctl status {unit}` names the condition. {start_or_stop}"),
+        ),
+        DownCause::FailureOf(other) if context.is_job => (
+            format!("its job did not run, because a unit that it requires failed: {other}"),
+            format!(
+                "See `journalctl -u {other}`. To run the job before it is due again, run `systemctl start {unit}`."
+            ),
         ),
         DownCause::FailureOf(other) => (
             format!("a unit that it requires failed: {other}"),

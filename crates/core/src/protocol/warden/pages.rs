@@ -190,7 +190,8 @@ impl<C: StatementCodec> Warden<C> {
     /// The faults whose repair would do harm. A slow start is left to the clock, because it may still end well.
     fn restrained_faults(&self) -> impl Iterator<Item = Problem> {
         let needs_person = |subject: &&Subject| {
-            self.active_restraint(subject).is_some_and(|restraint| !matches!(restraint, Restraint::SlowStart { .. }))
+            let restraint = self.active_restraint(subject).filter(|_| !self.is_excused(subject));
+            restraint.is_some_and(|restraint| !matches!(restraint, Restraint::SlowStart { .. }))
         };
         self.subjects.values().filter(needs_person).filter_map(|subject| {
             let name = &subject.name;

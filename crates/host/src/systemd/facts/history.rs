@@ -45,6 +45,14 @@ impl Facts {
         self.active_exit_at
     }
 
+    pub(in crate::systemd) fn start_began_at(&self) -> u64 {
+        self.inactive_exit_at
+    }
+
+    pub(in crate::systemd) fn last_change_at(&self) -> u64 {
+        self.state_changed_at
+    }
+
     pub(in crate::systemd) fn changed_at(&self, clocks: Clocks) -> Timestamp {
         clocks.boot_time(self.state_changed_at)
     }

@@ -20,6 +20,7 @@ impl Graph {
         for (name, cause) in guesses {
             self.end(&name, cause);
         }
+        self.revise_endings();
     }
 
     /// The earliest start of any unit. A container shares the host's clock, so its boot is not at zero.
@@ -40,6 +41,9 @@ impl Graph {
             let is_wanted = depth > 0 || self.is_wanted(unit);
             return self.failed_requirement(unit, is_booting, depth).filter(|_| is_wanted);
         }
+        if self.is_known_as_stopped(name, unit) {
+            return own(Event::Stopped);
+        }
         if !facts.looks_stopped(name) {
             return own(if facts.has_failed(name) { Event::Failed } else { Event::Ended });
         }
@@ -51,6 +55,14 @@ impl Graph {
             Some(other) => self.guess(other, is_booting, depth + 1).or(Some((other.clone(), Event::Ended))),
             None => self.lost_need(name).or(own(Event::Stopped)),
         }
+    }
+
+    /// Whether a subject's saved ending says that the operator stopped this unit's latest run.
+    fn is_known_as_stopped(&self, name: &str, unit: &Unit) -> bool {
+        self.units.values().any(|other| {
+            other.current_ending().is_some_and(|it| it.origin == name && it.event == Event::Stopped)
+                && unit.facts.last_attempt_at() < other.facts.left_active_at()
+        })
     }
 
     /// Whether a unit that wants this one has started or is starting, so that systemd has tried to start this one too.

@@ -5,11 +5,14 @@
 //! * A unit that another unit took down is left alone, as for a failed dependency. If a failure was the cause, it counts
 //!   as failed itself once all that it requires runs again, so that it is started.
 //! * A unit that a timer, socket or path unit starts counts as active between its runs, unless its last run failed.
+//!   It counts as enabled while that unit is enabled and active. A timer does neither for a daemon that starts at boot.
 
 use super::{Ending, Event, Graph, MAX_DEPTH, Unit};
 use crate::systemd::facts::{Clocks, Phase};
 use std::time::Duration;
-use zeta_bft_policy::evidence::{Activity, DownCause, DownUnit, ExitZero, LastExit, UnitContext, UnitState};
+use zeta_bft_policy::evidence::{
+    Activity, DownCause, DownUnit, Enablement, ExitZero, LastExit, UnitContext, UnitState,
+};
 use zeta_bft_policy::types::Timestamp;
 
 /// How long a required unit must have run before the units that it took down are started. In a crash loop, each of its
@@ -53,6 +56,12 @@ impl Graph {
         let mut reading = Reading { state, context: UnitContext::default(), expires_at: None };
         let Some(unit) = self.units.get(name) else { return reading };
         reading.context = self.context(name, unit);
+        let is_triggered = reading.context.is_job || self.triggers(name, unit).any(|it| it.ends_with(".socket"));
+        let is_live =
+            |trigger: &str| self.units[trigger].phase == Phase::Up && !self.units[trigger].facts.is_disabled();
+        if is_triggered && state.enablement == Enablement::Disabled && self.triggers(name, unit).any(is_live) {
+            reading.state.enablement = Enablement::Enabled;
+        }
 
         let is_down = matches!(state.activity, Activity::Inactive | Activity::Failed);
         if is_down && !state.job_pending {
@@ -67,7 +76,7 @@ impl Graph {
             reading.state.stop_requested = false;
         }
 
-        if !reading.state.stop_requested && expected.exit_zero != Some(ExitZero::Fault) {
+        if is_triggered && !reading.state.stop_requested && expected.exit_zero != Some(ExitZero::Fault) {
             self.judge_triggered(name, unit, expected.job_patience, clocks, &mut reading);
         }
         reading
@@ -100,7 +109,7 @@ impl Graph {
     /// Judges a unit that is down although no unit was stopped. `is_known` is false if its end was not seen.
     fn judge_own_end(&self, name: &str, unit: &Unit, is_known: bool, expected: Expectations, reading: &mut Reading) {
         let Reading { state, context, .. } = reading;
-        let facts = &unit.facts;
+        let facts = unit.last_run();
         if state.stop_requested && !is_known && !facts.condition_failed() {
             return;
         }
@@ -109,7 +118,7 @@ impl Graph {
             LastExit::Dependency => facts.condition_failed().then_some(DownCause::Condition),
             _ if facts.prevents_restart() => Some(DownCause::PreventsRestart),
             _ if state.activity == Activity::Failed => state.stop_requested.then_some(DownCause::AnnouncedStop),
-            _ if facts.last_attempt_at() == 0 => Some(DownCause::NeverStarted),
+            _ if facts.last_attempt_at() == 0 && !is_known => Some(DownCause::NeverStarted),
             _ => Some(facts.exit_signal().map_or(DownCause::CleanExit, DownCause::Signal)),
         };
         let is_finished_task = facts.is_oneshot() && self.triggers(name, unit).next().is_none();
@@ -117,7 +126,7 @@ impl Graph {
             (Some(DownCause::NeverStarted), _) => self.is_unwanted(name, unit),
             (Some(DownCause::CleanExit), None) => is_finished_task && facts.exited_with_zero(),
             (Some(DownCause::CleanExit | DownCause::PreventsRestart), Some(ExitZero::Operator)) => {
-                state.last_exit == LastExit::Code(0) && self.triggers(name, unit).next().is_none()
+                facts.last_exit() == LastExit::Code(0) && self.triggers(name, unit).next().is_none()
             }
             _ => false,
         };
@@ -138,6 +147,10 @@ impl Graph {
         if is_idle && !is_armed {
             state.stop_requested = self.triggers(name, unit).all(|trigger| self.is_off(trigger, 0));
             context.cause = (!state.stop_requested).then(|| DownCause::TriggerDown(first.to_owned()));
+            return;
+        }
+
+        if context.is_job && matches!(context.cause, Some(DownCause::Signal(_))) {
             return;
         }
 
@@ -179,6 +192,7 @@ impl Graph {
         UnitContext {
             cause: None,
             is_job,
+            is_forgotten: unit.facts.links.wanted_by.is_empty() && self.triggers(name, unit).next().is_none(),
             would_start: would_start.collect(),
             would_stop: rivals.filter(is_running).cloned().collect(),
         }

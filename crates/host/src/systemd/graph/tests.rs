@@ -188,6 +188,57 @@ fn a_unit_that_a_crash_took_down_counts_as_crashed_once_its_dependency_runs() {
 }
 
 #[test]
+fn a_crash_that_is_signalled_after_the_stop_that_it_caused_still_explains_it() {
+    let mut systemd = Systemd::with("BindsTo");
+    let crashed_at = systemd.now;
+    systemd.stop(APP);
+    let stopped_at = std::mem::replace(&mut systemd.now, crashed_at);
+    systemd.exit(DB, 1);
+    systemd.now = stopped_at;
+    assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::FailureOf(DB.into()))));
+}
+
+#[test]
+fn signals_that_predate_a_full_read_do_not_turn_a_crash_into_a_stop() {
+    let crash = |systemd: &mut Systemd| {
+        systemd.exit(DB, 1);
+        systemd.jobs += 1;
+        let job = zbus::wire::Structure::from((systemd.jobs, "/job"));
+        systemd.signal(APP, vec![("ActiveState", "active".into()), ("Job", job.into())]);
+        systemd.run_stop(APP, systemd.jobs);
+    };
+    let [mut systemd, mut ahead] = [(); 2].map(|()| Systemd::with("BindsTo"));
+    crash(&mut ahead);
+    [APP, DB].into_iter().for_each(|unit| systemd.graph.set(unit, ahead.graph.units[unit].facts.clone()));
+    systemd.graph.guess_endings(Clocks { boot: Timestamp::ZERO, monotonic: Timestamp::ZERO });
+
+    crash(&mut systemd);
+    assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::FailureOf(DB.into()))));
+}
+
+#[test]
+fn a_crashed_unit_is_left_down_once_the_operator_has_stopped_what_it_is_part_of() {
+    let mut systemd = Systemd::with("PartOf");
+    systemd.exit(APP, 1);
+    systemd.stop(DB);
+    assert_eq!(systemd.read(), (STOPPED, None));
+    systemd.start(DB);
+    assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::StoppedWith(DB.into()))));
+}
+
+#[test]
+fn a_unit_that_systemd_has_unloaded_keeps_its_cause() {
+    let mut systemd = Systemd::with("Wants");
+    systemd.exit(APP, 0);
+    let mut blank = Facts::default();
+    for (name, value) in [("LoadState", "loaded"), ("ActiveState", "inactive"), ("Result", "success")] {
+        blank.set(name, &value.into());
+    }
+    systemd.graph.set(APP, blank);
+    assert_eq!(systemd.read(), (EXITED, Some(DownCause::CleanExit)));
+}
+
+#[test]
 fn the_operators_stop_is_not_blamed_on_a_dependency_that_is_down_or_is_stopped_later() {
     let mut systemd = Systemd::with("Requires");
     systemd.exit(DB, 1);

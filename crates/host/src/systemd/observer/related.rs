@@ -46,16 +46,37 @@ impl Observer {
             }
 
             for unit in unread {
-                let path = bus::object_of(&unit);
-                self.subscriptions.follow(&path, &unit).await?;
-                match bus::properties(self.connection.clone(), path).await {
-                    Ok(facts) => self.graph.set(&unit, facts),
-                    // One odd dependency must not blind the observer to every subject.
-                    Err(Lost::Call(error)) => tracing::debug!(unit, %error, "cannot read a related unit"),
-                    Err(lost) => return Err(lost),
-                }
+                self.fetch_related_unit(&unit).await?;
                 read.insert(unit);
             }
         }
+    }
+
+    async fn fetch_related_unit(&mut self, unit: &str) -> Result<(), Lost> {
+        let path = bus::object_of(unit);
+        self.subscriptions.follow(&path, unit).await?;
+        match bus::properties(self.connection.clone(), path).await {
+            Ok(facts) => self.graph.set(unit, facts),
+            // One odd dependency must not blind the observer to every subject.
+            Err(Lost::Call(error)) => tracing::debug!(unit, %error, "cannot read a related unit"),
+            Err(lost) => return Err(lost),
+        }
+        Ok(())
+    }
+
+    /// Checks whether a stop that no known unit explains was caused by a conflicting unit. systemd lists a conflict only
+    /// once it has loaded the other unit, and sends no D-Bus signal about that.
+    pub(super) async fn look_for_new_rivals(&mut self) -> Result<(), Lost> {
+        while let Some(unit) = self.graph.take_unexplained_stop() {
+            let facts = self.attend(bus::properties(self.connection.clone(), bus::object_of(&unit))).await??;
+            for rival in facts.links.conflicts {
+                if !self.graph.knows_rival(&unit, &rival) {
+                    self.fetch_related_unit(&rival).await?;
+                    self.graph.add_rival(&unit, &rival);
+                    self.form_all();
+                }
+            }
+        }
+        Ok(())
     }
 }

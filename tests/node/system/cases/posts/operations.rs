@@ -123,7 +123,7 @@ pub fn separate_users_can_share_a_checkout_and_a_frozen_persona_does_not_fail_ov
     await_why(&node, "otto is held by the operator");
     node.ask(&["systemctl", "freeze", "zeta-otto.service"]);
     node.ask(&["zeta-bft", "release", "otto"]);
-    await_why(&node, "otto is stopped or disabled by the operator");
+    await_why(&node, "the unit of otto is stopped or disabled");
     // Check that otto does not move to another vendor. Watch for longer than the failover of a hung persona takes.
     node.holds_for(Duration::from_secs(12), "otto runs nowhere else", || !notes(&node).contains("openai"));
     let frozen = notes(&node);

@@ -29,6 +29,8 @@ when_a_cli_kills_its_wrapper() {
 when_a_dependency_crashes() {
     note bound-app may-restart "its dependency crashes"
     note requiring-app may-restart "its dependency crashes"
+    # The reload makes zeta-bft read all units while they go down.
+    systemctl daemon-reload
     signal crash-db KILL
     sleep 2
     expect_repair crash-db $REPAIR
@@ -48,9 +50,12 @@ when_a_dependent_is_no_longer_wanted() {
     hold held-db
     note retired-app may-restart "its dependency crashes"
     note rival-app may-restart "its dependency crashes"
+    note stacked-app may-restart "its dependency crashes"
     signal held-db KILL
     sleep 2
 
+    intend stacked-app "the operator stopped its target"
+    systemctl stop stack.target
     stop_by_hand retired-app
     systemctl start standby.service
     note rival-app must-not-start "that would stop standby.service"
@@ -60,6 +65,13 @@ when_a_dependent_is_no_longer_wanted() {
     outlast_the_clock
     start_by_hand retired-app
     start_by_hand rival-app
+    start_by_hand stacked-app
+}
+
+when_a_new_unit_conflicts_with_a_subject() {
+    note displaced-unit may-restart "a conflicting unit starts"
+    expect_only_a_page displaced-unit "a conflicting unit stopped it" \
+        systemd-run --quiet --property=Conflicts=displaced-unit.service sleep 20
 }
 
 when_the_operator_starts_only_the_dependency_again() {

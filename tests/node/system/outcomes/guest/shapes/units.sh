@@ -48,8 +48,9 @@ dependent() {
 }
 
 # timer_job NAME DELAY: the timer fires once per boot. With OnActiveSec=, it would fire again after each daemon-reload.
+# systemd lists the service as disabled.
 timer_job() {
-    unit "$1.service" '[Service]' Type=oneshot "ExecStart=$DAEMON $1 job"
+    unit "$1.service" '[Service]' Type=oneshot "ExecStart=$DAEMON $1 job" '[Install]' WantedBy=multi-user.target
     enabled "$1.timer" '[Timer]' "OnStartupSec=$2" OnUnitActiveSec=1d AccuracySec=100ms
     guard "$1"
 }
@@ -74,6 +75,10 @@ install_dependencies() {
     dependent retired-app BindsTo held-db
     dependent rival-app BindsTo held-db Conflicts=standby.service
     unit standby.service '[Service]' 'ExecStart=/bin/sleep infinity'
+
+    enabled stack.target '[Unit]' Description=Stack
+    dependent stacked-app BindsTo held-db PartOf=stack.target
+    service displaced-unit
 
     service paused-db Type=notify
     dependent forgotten-app Requires paused-db
@@ -109,6 +114,7 @@ install_types() {
 
 install_exits() {
     service stray-term Restart=on-failure
+    enabled stray-term.timer '[Timer]' OnStartupSec=1s AccuracySec=100ms
     service exit-zero
     service meant-zero
     echo "exit0 = 'operator'" >>$CONFIG
