@@ -84,6 +84,8 @@ struct Unit {
     subject: Option<SubjectName>,
     /// The phase at the last complete update. A change comes in two signals.
     phase: Phase,
+    /// The phase that the last signal on this connection showed. A full read can be ahead of it.
+    signalled_phase: Option<Phase>,
     job: Option<Job>,
     /// The latest ending, which may be that of an earlier run.
     ending: Option<Ending>,
@@ -119,6 +121,13 @@ pub(super) struct Graph {
 }
 
 impl Graph {
+    /// A copy for the next D-Bus connection, which will have missed signals.
+    pub(super) fn for_new_connection(&self) -> Self {
+        let mut graph = self.clone();
+        graph.units.values_mut().for_each(|unit| unit.signalled_phase = None);
+        graph
+    }
+
     /// Adds a subject's unit. `saved` is the ending that an earlier process saw.
     pub(super) fn watch(&mut self, unit: &str, subject: &SubjectName, saved: Option<&Ending>) {
         let known = self.units.entry(unit.to_owned()).or_default();
@@ -196,10 +205,12 @@ impl Graph {
         if !is_complete {
             return false;
         }
-        // A signal that was sent before the last full read takes the unit back in time. That is no change of its own.
+        // A signal that was sent before the last full read continues from the previous signal, not from that read.
         let is_replayed = unit.facts.last_change_at() < changed_before;
-        if is_replayed {
-            unit.set_phase();
+        match unit.signalled_phase.replace(unit.facts.phase()) {
+            Some(previous) if unit.facts.last_change_at() <= changed_before => unit.phase = previous,
+            None if is_replayed => unit.set_phase(),
+            _ => {}
         }
 
         let job = unit.facts.job();

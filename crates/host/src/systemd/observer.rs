@@ -104,7 +104,7 @@ impl Observer {
             owner: String::new(),
             boot: clock::boot_id()?,
             units: BTreeMap::new(),
-            graph: memories.graph.clone(),
+            graph: memories.graph.for_new_connection(),
             subscriptions: Subscriptions::new(calls.clone()),
             details,
             rungs: BTreeMap::new(),

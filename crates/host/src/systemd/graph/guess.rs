@@ -53,7 +53,7 @@ impl Graph {
         match facts.links.stopped_with().find(is_near) {
             Some(other) if self.units[other].phase == Phase::Up => Some((other.clone(), Event::Ended)),
             Some(other) => self.guess(other, is_booting, depth + 1).or(Some((other.clone(), Event::Ended))),
-            None => self.lost_need(name).or(own(Event::Stopped)),
+            None => self.lost_need(name).or_else(|| self.unseen_start_of_rival(unit)).or(own(Event::Stopped)),
         }
     }
 

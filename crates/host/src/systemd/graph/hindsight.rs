@@ -7,7 +7,7 @@ impl Graph {
     /// Call it whenever a unit has gone down or a job has ended.
     pub(super) fn revise_endings(&mut self) {
         let revised = |(name, unit): (&String, &Unit)| {
-            let cause = self.late_binding_loss(name, unit).or_else(|| self.later_stop_of_whole(unit))?;
+            let cause = self.late_explanation(name, unit).or_else(|| self.later_stop_of_whole(unit))?;
             Some((name.clone(), cause))
         };
         let revisions: Vec<_> = self.units.iter().filter_map(revised).collect();
@@ -21,10 +21,19 @@ impl Graph {
         self.end(name, Some(cause));
     }
 
-    /// A busy systemd can signal a unit's stop before the failure of the unit that it is bound to.
-    fn late_binding_loss(&self, name: &str, unit: &Unit) -> Option<(String, Event)> {
-        let lost = unit.has_unexplained_stop(name).then(|| self.lost_binding(unit))?;
-        lost.filter(|(_, event)| *event != Event::Stopped)
+    /// A busy systemd can signal a unit's stop before the failure of the unit that it is bound to. And a rival may have
+    /// become known only after its start.
+    fn late_explanation(&self, name: &str, unit: &Unit) -> Option<(String, Event)> {
+        let job = unit.job.as_ref().filter(|_| unit.has_unexplained_stop(name))?;
+        let cause = self.lost_binding(unit).or_else(|| self.earlier_job(unit, job, 0));
+        cause.filter(|(_, event)| *event != Event::Stopped).or_else(|| self.unseen_start_of_rival(unit))
+    }
+
+    /// A conflicting unit that started at about the time of the unit's stop, and whose job was not seen.
+    pub(super) fn unseen_start_of_rival(&self, unit: &Unit) -> Option<(String, Event)> {
+        let has_started = |rival: &Unit| rival.job.is_none() && unit.facts.stopped_near(rival.facts.start_began_at());
+        let rival = unit.facts.links.conflicts.iter().find(|name| self.units.get(*name).is_some_and(has_started))?;
+        Some((rival.clone(), Event::Started))
     }
 
     /// The operator's stop of a unit that this failed one is part of. systemd passes no job on to a unit that is down.
@@ -52,15 +61,10 @@ impl Graph {
 
     /// Adds a conflicting unit that systemd has loaded since the last full read. Its start may explain the stop.
     pub(in crate::systemd) fn add_rival(&mut self, name: &str, rival: &str) {
-        let Some(unit) = self.units.get_mut(name) else { return };
-        unit.facts.links.conflicts.push(rival.to_owned());
-
-        let unit = &self.units[name];
-        let has_started =
-            self.facts(rival).is_some_and(|it| it.job() != 0 || unit.facts.stopped_near(it.start_began_at()));
-        if has_started && unit.has_unexplained_stop(name) {
-            self.revise(name, (rival.to_owned(), Event::Started));
+        if let Some(unit) = self.units.get_mut(name) {
+            unit.facts.links.conflicts.push(rival.to_owned());
         }
+        self.revise_endings();
     }
 }
 

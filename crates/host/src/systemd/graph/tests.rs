@@ -199,7 +199,7 @@ fn a_crash_that_is_signalled_after_the_stop_that_it_caused_still_explains_it() {
 }
 
 #[test]
-fn signals_that_predate_a_full_read_do_not_turn_a_crash_into_a_stop() {
+fn a_full_read_that_is_ahead_of_the_signals_changes_no_cause() {
     let crash = |systemd: &mut Systemd| {
         systemd.exit(DB, 1);
         systemd.jobs += 1;
@@ -207,13 +207,41 @@ fn signals_that_predate_a_full_read_do_not_turn_a_crash_into_a_stop() {
         systemd.signal(APP, vec![("ActiveState", "active".into()), ("Job", job.into())]);
         systemd.run_stop(APP, systemd.jobs);
     };
+    assert_eq!(read_ahead_of_signals(crash), (BLOCKED, Some(DownCause::FailureOf(DB.into()))));
+
+    let announce_stop = |systemd: &mut Systemd| {
+        systemd.leave_active(APP);
+        systemd.exit(APP, 0);
+    };
+    assert_eq!(read_ahead_of_signals(announce_stop), (EXITED, Some(DownCause::CleanExit)));
+    assert_eq!(read_ahead_of_signals(|systemd| systemd.stop(APP)), (STOPPED, None));
+}
+
+/// Both units are read after `events`, and only then do the signals of those events arrive.
+fn read_ahead_of_signals(events: impl Fn(&mut Systemd)) -> (UnitReading, Option<DownCause>) {
     let [mut systemd, mut ahead] = [(); 2].map(|()| Systemd::with("BindsTo"));
-    crash(&mut ahead);
-    [APP, DB].into_iter().for_each(|unit| systemd.graph.set(unit, ahead.graph.units[unit].facts.clone()));
+    events(&mut ahead);
+    for unit in [APP, DB] {
+        systemd.graph.set(unit, ahead.graph.units[unit].facts.clone());
+    }
     systemd.graph.guess_endings(Clocks { boot: Timestamp::ZERO, monotonic: Timestamp::ZERO });
 
-    crash(&mut systemd);
-    assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::FailureOf(DB.into()))));
+    events(&mut systemd);
+    systemd.read()
+}
+
+#[test]
+fn the_start_of_a_rival_that_was_not_known_explains_a_stop() {
+    let mut systemd = Systemd::with("Wants");
+    systemd.stop(APP);
+    assert_eq!(systemd.graph.take_unexplained_stop().as_deref(), Some(APP));
+
+    let mut rival = Facts::default();
+    rival.set("ActiveState", &"active".into());
+    rival.set("InactiveExitTimestampMonotonic", &systemd.now.into());
+    systemd.graph.set("rival.service", rival);
+    systemd.graph.add_rival(APP, "rival.service");
+    assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::DisplacedBy("rival.service".into()))));
 }
 
 #[test]
