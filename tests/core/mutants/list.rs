@@ -135,7 +135,7 @@ pub const MUTANTS: &[Mutant] = &[
     m("warden/action.rs", "else if ⟦self.hold_on(name).is_some()⟧ {\n            Some(Refusal::Hold)", Becomes("false")),
     m("warden/action.rs", "else if ⟦unit.incarnation != acting.incarnation⟧ {", Becomes("false")),
     m("warden/action.rs", "else if ⟦unit.job_pending && !is_hung_start⟧ {", Becomes("false")),
-    m("warden/action.rs", "else if ⟦!as_certified⟧ {", Becomes("false")),
+    m("warden/action.rs", "else if ⟦!as_certified⟧ ||", Becomes("false")),
     m("warden/action.rs", "action.filter(|_| ⟦now < acting.slot_until⟧)", Becomes("true")),
     m("warden/action.rs", "subject.unit.filter(|unit| ⟦unit.incarnation != *incarnation⟧)", Becomes("true")),
     m("warden/action.rs", "if ⟦output.is_some() || action.kind().is_restart()⟧ {", Becomes("true")),
