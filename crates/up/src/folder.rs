@@ -165,7 +165,7 @@ fn leftovers(paths: &Paths) -> std::io::Result<Vec<PathBuf>> {
     let left = |path: &PathBuf| {
         path.extension().is_some_and(|kind| kind == "sock")
             || path.file_name().is_some_and(|name| {
-                ["metrics", "loaded.json", "loaded.json.new", "notes.json", "notes.json.new"]
+                ["metrics", "loaded.json", "loaded.json.new", "notes.json", "notes.json.new", "last-error.json"]
                     .iter()
                     .any(|own| name == *own)
             })

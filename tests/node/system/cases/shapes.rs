@@ -58,6 +58,7 @@ fn the_judge_of_shapes_reports_each_kind_of_violation(_: &'static Stage) -> Resu
         ("db fails; PAGE db down; RESOLVED db", &[Resolution]),
         ("db fails; PAGE db down; db works", &[Resolution]),
         ("db fails; PAGE db down; STATUS; STATUS; STATUS; STATUS", &[Status]),
+        ("db fails; PAGE db down; STATUS; STATUS; STATUS; STATUS; db starts; db works; RESOLVED db", &[Status]),
         ("lior/agent fails; db fails; PAGE node lior's agent leaves db unseen", &[]),
         ("lior/agent fails; db fails; PAGE node lior's agent leaves old-db unseen", &[Silence]),
         ("lior/agent fails; PAGE lior/agent down; PAGE db unseen", &[Noise]),

@@ -56,7 +56,7 @@ impl<C: StatementCodec> Warden<C> {
         })
     }
 
-    fn restrained(&self, subject: &Subject, restraint: Restraint<'_>) -> Explanation {
+    pub(super) fn restrained(&self, subject: &Subject, restraint: Restraint<'_>) -> Explanation {
         let unit = &subject.policy.unit;
         let fault = match subject.unit.map(|state| state.last_exit).filter(|_| self.has_crashed(subject)) {
             Some(LastExit::Code(status)) if status != 0 => format!("exited with status {status}"),

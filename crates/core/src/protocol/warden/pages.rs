@@ -189,13 +189,11 @@ impl<C: StatementCodec> Warden<C> {
 
     /// The faults whose repair would do harm. A slow start is left to the clock, because it may still end well.
     fn restrained_faults(&self) -> impl Iterator<Item = Problem> {
-        let needs_person = |subject: &&Subject| {
-            let restraint = self.active_restraint(subject).filter(|_| !self.is_excused(subject));
-            restraint.is_some_and(|restraint| !matches!(restraint, Restraint::SlowStart { .. }))
-        };
-        self.subjects.values().filter(needs_person).filter_map(|subject| {
+        self.subjects.values().filter(|subject| !self.is_excused(subject)).filter_map(|subject| {
+            let restraint = self.active_restraint(subject).filter(|it| !matches!(it, Restraint::SlowStart { .. }))?;
             let name = &subject.name;
-            let text = format!("{name} is not working: {}. A person must act", self.explanation(subject)?.text);
+            let text =
+                format!("{name} is not working: {}. A person must act", self.restrained(subject, restraint).text);
             Some((PageCause::WantsHuman, name.clone(), text))
         })
     }

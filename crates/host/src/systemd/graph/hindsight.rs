@@ -36,14 +36,15 @@ impl Graph {
         Some((rival.clone(), Event::Started))
     }
 
-    /// The operator's stop of a unit that this failed one is part of. systemd passes no job on to a unit that is down.
+    /// The operator's stop of a unit that this failed one is part of. systemd passes no job on to a unit that is down, or
+    /// that it is already stopping.
     fn later_stop_of_whole(&self, unit: &Unit) -> Option<(String, Event)> {
         let ending = unit.current_ending().filter(|it| it.event == Event::Failed && unit.phase == Phase::Down)?;
-        let down_at = unit.facts.left_active_at().max(unit.facts.last_attempt_at());
+        let started_at = unit.facts.last_attempt_at();
 
         let wholes = unit.facts.links.part_of.iter().filter(|whole| **whole != ending.origin);
         let mut later =
-            wholes.filter_map(|whole| self.units.get(whole)).filter(|it| it.facts.left_active_at() > down_at);
+            wholes.filter_map(|whole| self.units.get(whole)).filter(|it| it.facts.left_active_at() > started_at);
         later.find_map(|whole| {
             let is_down = whole.phase == Phase::Down && whole.facts.job() == 0;
             whole.current_ending().filter(|it| is_down && it.event == Event::Stopped).map(super::Ending::cause)

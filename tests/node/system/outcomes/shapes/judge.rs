@@ -15,6 +15,8 @@ use std::time::Duration;
 pub const SLACK: Duration = Duration::from_secs(15);
 /// How long a subject may lack a page when one page replaces another.
 const HANDOVER: Duration = Duration::from_secs(5);
+/// How long a unit can be active before its program records the start. `status` is right not to list it then.
+const LAUNCH: Duration = Duration::from_secs(3);
 const RESOLVE_LIMIT: Duration = Duration::from_secs(90);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -197,6 +199,7 @@ impl Judge {
             Event::Starts => {
                 subject.is_down = true;
                 subject.may_restart = false;
+                self.violations.retain(|it| it.kind != Kind::Status || it.subject != name || it.at + LAUNCH < self.now);
             }
             Event::Works => {
                 subject.is_down = false;
