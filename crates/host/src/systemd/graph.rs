@@ -84,8 +84,9 @@ struct Unit {
     subject: Option<SubjectName>,
     /// The phase at the last complete update. A change comes in two signals.
     phase: Phase,
-    /// The phase that the last signal on this connection showed. A full read can be ahead of it.
-    signalled_phase: Option<Phase>,
+    /// The phase that the last signal showed, or the first read of this connection, and when it began. A later read can
+    /// be ahead of it.
+    signalled: Option<(Phase, u64)>,
     job: Option<Job>,
     /// The latest ending, which may be that of an earlier run.
     ending: Option<Ending>,
@@ -124,7 +125,7 @@ impl Graph {
     /// A copy for the next D-Bus connection, which will have missed signals.
     pub(super) fn for_new_connection(&self) -> Self {
         let mut graph = self.clone();
-        graph.units.values_mut().for_each(|unit| unit.signalled_phase = None);
+        graph.units.values_mut().for_each(|unit| unit.signalled = None);
         graph
     }
 
@@ -186,6 +187,7 @@ impl Graph {
         let unit = self.units.entry(name.to_owned()).or_default();
         unit.facts = facts;
         unit.set_phase();
+        unit.signalled.get_or_insert((unit.phase, unit.facts.last_change_at()));
         let is_starting = unit.phase == Phase::Starting;
         self.track_job(name, is_starting);
     }
@@ -206,10 +208,11 @@ impl Graph {
             return false;
         }
         // A signal that was sent before the last full read continues from the previous signal, not from that read.
-        let is_replayed = unit.facts.last_change_at() < changed_before;
-        match unit.signalled_phase.replace(unit.facts.phase()) {
-            Some(previous) if unit.facts.last_change_at() <= changed_before => unit.phase = previous,
-            None if is_replayed => unit.set_phase(),
+        let changed_at = unit.facts.last_change_at();
+        let is_replayed = changed_at < changed_before;
+        match unit.signalled.replace((unit.facts.phase(), changed_at)) {
+            Some((previous, since)) if (since..=changed_before).contains(&changed_at) => unit.phase = previous,
+            _ if is_replayed => unit.set_phase(),
             _ => {}
         }
 

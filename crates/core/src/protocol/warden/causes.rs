@@ -45,6 +45,10 @@ impl<C: StatementCodec> Warden<C> {
             {
                 false
             }
+            // This page ends with the subject's clock. The repair of k3s is judged only minutes later.
+            (PageCause::StillDown, Some(name)) => self.subjects.get(name).is_none_or(|subject| {
+                self.is_working(subject) || (self.is_shown_to_work(subject) && self.works_steadily(subject))
+            }),
             (_, Some(name)) => self.subjects.get(name).is_none_or(|subject| self.is_working(subject)),
             (PageCause::Journal | PageCause::JournalWaits, None) => true,
             (PageCause::MassAccusation, None) => self.now >= self.soft_from && self.mass_accusation.is_none(),

@@ -51,7 +51,7 @@ impl<C: StatementCodec> Warden<C> {
         self.reading(subject).is_some_and(is_intended) || self.local_hold_on(&subject.name).is_some()
     }
 
-    fn is_shown_to_work(&self, subject: &Subject) -> bool {
+    pub(super) fn is_shown_to_work(&self, subject: &Subject) -> bool {
         self.downtimes[&subject.name].since.is_none()
             && self.reading(subject) == Some(UnitReading::Running)
             && self.is_seen_up(subject)

@@ -49,8 +49,8 @@ impl<C: StatementCodec> Warden<C> {
     /// The restraint on a fault that a quorum reports. Agents that have restarted take an announced stop for a real one,
     /// so that fault needs no quorum.
     pub(super) fn active_restraint(&self, subject: &Subject) -> Option<Restraint<'_>> {
-        let is_left_as_it_is = subject.state.is_committed() || self.reading(subject).is_some_and(is_intended);
-        self.restraint(subject).filter(|_| !is_left_as_it_is).filter(|restraint| {
+        let is_moot = subject.state.is_committed() || self.reading(subject).is_none_or(is_intended);
+        self.restraint(subject).filter(|_| !is_moot).filter(|restraint| {
             *restraint == Restraint::AnnouncedStop
                 || self.quorum_reports(subject, |verdict| verdict.repairable_fault().is_some())
         })

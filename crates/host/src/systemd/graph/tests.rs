@@ -217,11 +217,13 @@ fn a_full_read_that_is_ahead_of_the_signals_changes_no_cause() {
     assert_eq!(read_ahead_of_signals(|systemd| systemd.stop(APP)), (STOPPED, None));
 }
 
-/// Both units are read after `events`, and only then do the signals of those events arrive.
+/// A new connection reads both units before and after `events`, and only then do the signals of those events arrive.
 fn read_ahead_of_signals(events: impl Fn(&mut Systemd)) -> (UnitReading, Option<DownCause>) {
     let [mut systemd, mut ahead] = [(); 2].map(|()| Systemd::with("BindsTo"));
     events(&mut ahead);
+    systemd.graph = systemd.graph.for_new_connection();
     for unit in [APP, DB] {
+        systemd.graph.set(unit, systemd.graph.units[unit].facts.clone());
         systemd.graph.set(unit, ahead.graph.units[unit].facts.clone());
     }
     systemd.graph.guess_endings(Clocks { boot: Timestamp::ZERO, monotonic: Timestamp::ZERO });
