@@ -13,9 +13,10 @@ use super::worker::{Scan, Worker};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::{Mutex, oneshot};
 use zeta_bft_core::protocol::policy::Consent;
+use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_harness::{Probe, ToolUse, preset};
 use zeta_bft_host::clock;
@@ -51,7 +52,7 @@ pub struct Keeper {
     /// A scan of the CLI installation that the current tick uses.
     before: Option<Scan>,
     /// When this wrapper was first about to run the CLI.
-    first_run_due: Option<Instant>,
+    first_run_due: Option<Timestamp>,
     /// Whether the current run is counted as unfinished.
     is_run_counted: bool,
 }
@@ -121,7 +122,8 @@ impl Keeper {
     /// The number of runs in a row in which the CLI on trial has ended the wrapper, if that is enough to blame it. A
     /// wrapper gets this answer only for [`FATAL_PAUSE`], so that the CLI is tried again if it is not rolled back.
     pub(crate) async fn fatal_runs(&mut self) -> Option<u32> {
-        if self.first_run_due.get_or_insert_with(Instant::now).elapsed() > FATAL_PAUSE || !self.is_on_trial() {
+        let now = clock::now();
+        if now > *self.first_run_due.get_or_insert(now) + FATAL_PAUSE || !self.is_on_trial() {
             return None;
         }
         let installed = self.trial.installed.clone();
