@@ -15,8 +15,9 @@ use std::time::Duration;
 pub const SLACK: Duration = Duration::from_secs(15);
 /// How long a subject may lack a page when one page replaces another.
 const HANDOVER: Duration = Duration::from_secs(5);
-/// How long a unit can be active before its program records the start. `status` is right not to list it then.
-const LAUNCH: Duration = Duration::from_secs(3);
+/// How far a subject's record of its return can trail a sample of `status`, which is dated from the command's start.
+/// `status` is right not to list the subject then.
+const RECORD_LAG: Duration = Duration::from_secs(3);
 const RESOLVE_LIMIT: Duration = Duration::from_secs(90);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -199,7 +200,6 @@ impl Judge {
             Event::Starts => {
                 subject.is_down = true;
                 subject.may_restart = false;
-                self.violations.retain(|it| it.kind != Kind::Status || it.subject != name || it.at + LAUNCH < self.now);
             }
             Event::Works => {
                 subject.is_down = false;
@@ -221,6 +221,9 @@ impl Judge {
             subject.outage = None;
         }
 
+        if matches!(event, Event::Starts | Event::Works) {
+            self.violations.retain(|it| it.kind != Kind::Status || it.subject != name || it.at + RECORD_LAG < self.now);
+        }
         if let Some(harm) = harm {
             self.report(Kind::Harm, name, harm);
         }
