@@ -4,7 +4,6 @@ use std::path::Path;
 use std::process::Command;
 
 const PACKED: &str = "-Wl,-z,pack-relative-relocs";
-const LAYOUT: &str = "src/layout.ld";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let commit = commit().map(|commit| format!(" ({commit})")).unwrap_or_default();
@@ -13,14 +12,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Pack the relocation table, which every process reads in full as it starts. This saves up to 1.5 MiB of memory.
     if can_link_with(PACKED).unwrap_or(false) {
         println!("cargo:rustc-link-arg-bins={PACKED}");
-    }
-
-    if std::env::var("PROFILE")? == "release" {
-        println!("cargo:rerun-if-changed={LAYOUT}");
-        let layout = format!("-T{}/{LAYOUT}", std::env::var("CARGO_MANIFEST_DIR")?);
-        if can_link_with(&layout).unwrap_or(false) {
-            println!("cargo:rustc-link-arg-bin=zeta-bft={layout}");
-        }
     }
     Ok(())
 }
@@ -53,7 +44,7 @@ fn commit() -> Option<String> {
 }
 
 /// Whether a test program links with the linker option `option` and then runs on this machine. This detects support for
-/// packed relocations, which the gold linker and glibc before 2.36 lack, and for our linker script.
+/// packed relocations, which the gold linker and glibc before 2.36 lack.
 fn can_link_with(option: &str) -> Option<bool> {
     let variable = |name| std::env::var(name).ok();
     let source = format!("{}/probe.rs", variable("OUT_DIR")?);
