@@ -28,10 +28,10 @@ pub fn make(at: &Path) {
         let source = std::str::from_utf8(text).expect("sources are UTF-8");
         *text = weave::mutated(file, source).unwrap_or_else(|stale| panic!("{stale}")).into_bytes();
     }
-    let lib = files.get_mut(Path::new("crates/core/src/lib.rs")).expect("the library exists");
+    let lib = files.get_mut(Path::new("crates/protocol/core/src/lib.rs")).expect("the library exists");
     lib.splice(0..0, b"#![allow(unused_parens)]\n".iter().copied());
     lib.extend_from_slice(b"pub mod mutants;");
-    files.insert(PathBuf::from("crates/core/src/mutants.rs"), SWITCH.as_bytes().to_vec());
+    files.insert(PathBuf::from("crates/protocol/core/src/mutants.rs"), SWITCH.as_bytes().to_vec());
 
     let mut present = BTreeMap::new();
     for part in PARTS.iter().filter(|part| at.join(part).exists()) {

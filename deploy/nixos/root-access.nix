@@ -7,7 +7,7 @@ let
   inherit (builtins) any attrNames elem filter;
   inherit (lib) optional;
 
-  # As ROOT_GROUPS in crates/doctor/src/rights.rs.
+  # As ROOT_GROUPS in crates/admin/doctor/src/rights.rs.
   rootGroups = [ "sudo" "wheel" "admin" "docker" "podman" "lxd" "incus-admin" "libvirt" "libvirtd" "disk" "shadow" ];
 
   inherit (persona) user;

@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2154 # ../runbook sets the shared variables.
 # Functions for entries that run k3s with something other than what the operator installed. `zeta-bft status` lists both
-# kinds of override while they last (crates/status/src/problems/overrides.rs).
+# kinds of override while they last (crates/alerting/status/src/problems/overrides.rs).
 
 overrides=/run/zeta-bft-overrides/$unit
 replacements=/var/lib/zeta-bft-replaced/$unit

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The path of a mutant's file, relative to the repository root.
 pub fn path(file: &str) -> String {
-    format!("crates/core/src/protocol/{file}")
+    format!("crates/protocol/core/src/protocol/{file}")
 }
 
 /// The source files that at least one mutant (a deliberate bug) changes.

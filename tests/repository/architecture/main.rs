@@ -99,14 +99,15 @@ fn the_protocol_code_uses_no_io_clock_or_randomness() {
         "std::time::Instant",
         "std::time::SystemTime",
     ];
-    let mut pure = all_sources(&["crates/core/src/protocol", "crates/policy/src"]);
+    let mut pure = all_sources(&["crates/protocol/core/src/protocol", "crates/protocol/policy/src"]);
     pure.retain(|source| !source.name.ends_with("tests.rs"));
     refuse(&pure, &everything_outside);
-    refuse(&sources("crates/core/src"), &["tokio", "tonic"]);
+    refuse(&sources("crates/protocol/core/src"), &["tokio", "tonic"]);
     assert_eq!(dependencies("core"), ["policy".to_owned()].into());
 
     let rules = ["breaker", "enrolment", "list", "members", "slot", "status", "survey", "switch"];
-    let fleet: Vec<_> = rules.iter().flat_map(|part| sources(&format!("crates/fleet/src/{part}.rs"))).collect();
+    let fleet: Vec<_> =
+        rules.iter().flat_map(|part| sources(&format!("crates/extensions/fleet/src/{part}.rs"))).collect();
     refuse(&fleet, &everything_outside);
     refuse(&fleet, &["clock"]);
 }
@@ -114,7 +115,8 @@ fn the_protocol_code_uses_no_io_clock_or_randomness() {
 #[test]
 fn the_guard_post_scheduler_uses_no_io_clock_or_randomness() {
     let parts = ["scheduler", "scheduler.rs", "plan.rs", "catalogue.rs", "facts.rs", "state.rs", "board.rs"];
-    let mut scheduler: Vec<_> = parts.iter().flat_map(|part| sources(&format!("crates/posts/src/{part}"))).collect();
+    let mut scheduler: Vec<_> =
+        parts.iter().flat_map(|part| sources(&format!("crates/extensions/posts/src/{part}"))).collect();
     // The scheduler may call `backoff::doubled`, which does only arithmetic.
     scheduler.iter_mut().for_each(|source| source.code = source.code.replace("zeta_bft_host::backoff::doubled;", ""));
     refuse(&scheduler, &["tokio", "getrandom", "std::fs", "std::env", "std::thread", "clock", "files"]);
@@ -126,8 +128,10 @@ fn the_program_signs_and_verifies_only_with_ed25519() {
     let schemes: Vec<_> =
         sources.iter().flat_map(|source| source.code.lines().filter(|line| line.contains("Signatures for"))).collect();
     assert_eq!(schemes, ["impl Signatures for Proto {}"], "the core's own methods, and nothing instead of them");
-    let signing =
-        sources.iter().find(|source| source.name == "crates/core/src/protocol/signing.rs").expect("it is there");
+    let signing = sources
+        .iter()
+        .find(|source| source.name == "crates/protocol/core/src/protocol/signing.rs")
+        .expect("it is there");
     for needed in ["key.sign(domain, payload)", "key.verify(domain, payload, signature)", ".verify_strict("] {
         assert!(signing.code.contains(needed), "signing.rs lacks `{needed}`");
     }
@@ -136,12 +140,12 @@ fn the_program_signs_and_verifies_only_with_ed25519() {
 #[test]
 fn the_warden_opens_no_connection_and_starts_no_process() {
     let warden = all_sources(&[
-        "crates/warden/src",
-        "crates/status/src",
-        "crates/diagnosis/src",
-        "crates/paging/src/pager",
-        "crates/paging/src/pager.rs",
-        "crates/paging/src/courier.rs",
+        "crates/daemons/warden/src",
+        "crates/alerting/status/src",
+        "crates/alerting/diagnosis/src",
+        "crates/alerting/paging/src/pager",
+        "crates/alerting/paging/src/pager.rs",
+        "crates/alerting/paging/src/courier.rs",
         "src/commands/warden.rs",
     ]);
     refuse(&warden, &["hyper_util", "TcpStream", "UnixStream", "Command", "crate::send"]);

@@ -160,5 +160,5 @@ fn the_module_and_doctor_list_the_same_root_equivalent_groups() {
     };
     let ours = quoted("deploy/nixos/root-access.nix", "rootGroups = [");
     assert!(ours.contains(&"wheel".to_owned()));
-    assert_eq!(ours, quoted("crates/doctor/src/rights.rs", "const ROOT_GROUPS"));
+    assert_eq!(ours, quoted("crates/admin/doctor/src/rights.rs", "const ROOT_GROUPS"));
 }

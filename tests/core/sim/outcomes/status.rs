@@ -2,10 +2,10 @@
 
 // The status crate needs the feature `node`, but these files of it need only the core.
 #[allow(dead_code)]
-#[path = "../../../../crates/status/src/agreement.rs"]
+#[path = "../../../../crates/alerting/status/src/agreement.rs"]
 mod agreement;
 #[allow(dead_code)]
-#[path = "../../../../crates/status/src/health.rs"]
+#[path = "../../../../crates/alerting/status/src/health.rs"]
 mod health;
 
 use crate::world::World;

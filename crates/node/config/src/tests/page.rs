@@ -1,0 +1,86 @@
+//! Tests the `[page]` table.
+
+use crate::Inputs;
+use crate::settings::Settings;
+use crate::{checks, default_up_toml};
+use std::time::Duration;
+use zeta_bft_host::paths::Paths;
+use zeta_bft_host::users::Users;
+use zeta_bft_paging::destination::Destination;
+use zeta_bft_paging::settings::{Address, PageSettings};
+use zeta_bft_settings::toml_source::Source;
+
+fn read(fragments: &[&str]) -> Result<(Settings, PageSettings), String> {
+    let texts = [default_up_toml(false)].into_iter().chain(fragments.iter().map(ToString::to_string));
+    let sources = texts.map(|text| Source { name: "page.toml".into(), text }).collect();
+    let inputs = Inputs::new(sources).map_err(|error| error.to_string())?;
+    let read = checks::settings(&inputs, &Paths::below("/x".as_ref()), &Users::OfThisMachine);
+    read.map(|settings| (settings.clone(), settings.page)).map_err(|error| error.to_string())
+}
+
+#[test]
+fn page_destinations_merge_across_files_and_do_not_change_the_policy_digest() {
+    let files = [
+        "[page]\nwebhook = 'secret'\nlimit = '5s'",
+        "[page]\ncommand = ['/bin/true']",
+        "page.alertmanager = 'http://a'",
+    ];
+    let (settings, page) = read(&files).unwrap();
+    assert_eq!(page.destinations(), [Destination::Alertmanager(0), Destination::Webhook, Destination::Program]);
+    assert_eq!(settings.page.command.unwrap().limit, Duration::from_secs(60));
+    assert_eq!(settings.policy, read(&[]).unwrap().0.policy);
+    assert_eq!(read(&files[..1]).unwrap().1.http_limit, Duration::from_secs(5));
+}
+
+#[test]
+fn errors_about_an_invalid_page_table_do_not_leak_secret_urls() {
+    for (table, expected) in [
+        ("", "needs a destination"),
+        ("alertmanager = []", "must list 1 to 8 URLs"),
+        ("alertmanager = 9093", "a URL or a list of URLs"),
+        ("alertmanager = ['http://a', 'hunter2']", "the `alertmanager-2` URL must start with http://"),
+        ("slack = 'https://a/hunter2'", "put the URL in keys/page-slack-url"),
+        ("discord = 'https://a/hunter2'", "put the URL in keys/page-discord-url"),
+        ("telegram = 'https://a/hunter2'", "put the URL in keys/page-telegram-url"),
+        ("pagerduty = 'hunter2'", "must start with http://"),
+        ("webhook = 'secret'\nheartbeat_interval = '1m'", "needs a `heartbeat`"),
+        ("heartbeat = 'secret'\nheartbeat_interval = '0s'", "out of range"),
+        ("webhook = ''", "page.toml:2: the `webhook` URL is not valid"),
+        ("webhook = 'https://a/hunter2 x'", "is not valid"),
+        ("alertmanager = 'hunter2:9093'", "must start with http://"),
+        ("webhook = 'ftp://a/hunter2'", "must start with http://"),
+        ("webhook = 'http://a:99999/hunter2'", "URL"),
+        ("webhook = 'http://a:0/hunter2'", "port from 1 to 65535"),
+        ("webhook = 'https://me:hunter2@a/'", "put the URL in keys/page-webhook-url"),
+        ("webhook = 'secret'\nca = 'ca.pem'", "absolute path"),
+        ("webhook = 'secret'\ncommand_resolved = true", "needs a `command`"),
+    ] {
+        let error = read(&[&format!("[page]\n{table}")]).unwrap_err();
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{table}: {error}");
+    }
+}
+
+#[test]
+fn each_alertmanager_is_a_page_destination_but_the_heartbeat_is_not() {
+    let (_, page) = read(&["[page]\nheartbeat = 'secret'"]).unwrap();
+    assert_eq!((page.destinations(), page.heartbeat_interval), (vec![], Some(Duration::from_secs(60))));
+    let (_, page) = read(&["[page]\nalertmanager = ['secret', 'http://a', 'secret']"]).unwrap();
+    let names = serde_json::to_string(&page.destinations()).unwrap();
+    assert_eq!(names, r#"["alertmanager","alertmanager-2","alertmanager-3"]"#);
+    assert_eq!(serde_json::from_str::<Vec<Destination>>(&names).unwrap(), page.destinations());
+    assert!(matches!(page.addresses[&Destination::Alertmanager(2)], Address::Secret { line: 1, lines: 2 }));
+}
+
+#[test]
+fn the_page_unit_and_the_nixos_module_pass_on_every_secret() {
+    let unit = include_str!("../../../../../deploy/systemd/zeta-bft-page@.service");
+    let options = include_str!("../../../../../deploy/nixos/options.nix");
+    for to in Destination::all() {
+        let kinds = [(to != Destination::Program).then_some("url"), to.takes_token().then_some("token")];
+        for name in kinds.into_iter().flatten().map(|kind| format!("{}-{kind}", to.key())) {
+            assert!(unit.contains(&format!("LoadCredential=page-{name}:/etc/zeta-bft/keys/page-{name}\n")), "{name}");
+            assert!(unit.contains(&format!("SetCredential=page-{name}:")), "{name}");
+            assert!(options.contains(&format!("\"{name}\"")), "{name}");
+        }
+    }
+}

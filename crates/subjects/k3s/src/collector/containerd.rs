@@ -1,0 +1,213 @@
+//! Probes the containerd that k3s starts. Only root may connect to its socket.
+//!
+//! The probe is the CRI's `Version`, on a connection that stays open. containerd's log is read only while that request
+//! fails. After each start of k3s, the [`snapshots`] are checked too.
+
+use super::snapshots;
+use crate::containerd::{Failure, Fault, Runtime, Scanner, State};
+use crate::worker::Worker;
+use std::error::Error as _;
+use std::io::{Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Status};
+use tonic_prost::ProstCodec;
+use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::{clock, files};
+use zeta_bft_net::grpc::client::{ConnectError, connect_with};
+use zeta_bft_untrusted as untrusted;
+
+const SOCKET: &str = "run/k3s/containerd/containerd.sock";
+/// The path of containerd's log, relative to k3s's data directory.
+const LOG: &str = "agent/containerd/containerd.log";
+/// How much of the log's end is read, in bytes.
+const LOG_TAIL: u64 = 256 * 1024;
+/// The interval between keep-alive pings. It is long because containerd closes a connection that pings more often than
+/// every five minutes.
+const KEEP_ALIVE: Duration = Duration::from_hours(1);
+
+/// Watches containerd during one run of k3s.
+pub(super) struct ContainerdWatch {
+    socket: PathBuf,
+    channel: Option<Channel>,
+    was_ready: bool,
+    failing_since: Option<Timestamp>,
+    host: Worker<Host, Option<Evidence>>,
+    data_dir: Worker<PathBuf, Vec<String>>,
+    /// The image layers to ask for: `None` until they are read, and empty once the check has passed.
+    layers: Option<Vec<String>>,
+}
+
+impl ContainerdWatch {
+    /// Watches the containerd of the k3s in `unit`. `root` is the root of the file system: `/`, except in tests.
+    pub(super) fn new(root: &Path, unit: &str, data_dir: &Path) -> Self {
+        let run_link = root.join(format!("run/systemd/units/invocation:{unit}"));
+        let host = Host { log: data_dir.join(LOG), run_link, run_began: None, read: None };
+        Self {
+            socket: root.join(SOCKET),
+            channel: None,
+            was_ready: false,
+            failing_since: None,
+            host: Worker::new(host),
+            data_dir: Worker::new(data_dir.to_owned()),
+            layers: None,
+        }
+    }
+
+    /// Probes containerd and returns its state. `None` if k3s has never started containerd on this node.
+    pub(super) async fn collect(&mut self, limit: Duration) -> Option<Runtime> {
+        let probed = tokio::time::timeout(limit, Box::pin(self.probe())).await;
+        let state = probed.unwrap_or(State::TimedOut);
+        let now = clock::now();
+        if state == State::Ready
+            && let Some(line) = self.snapshot_damage(limit).await
+        {
+            return Some(Runtime {
+                state: State::NotReady(line.clone()),
+                was_ready: false,
+                failing_for: now.saturating_since(*self.failing_since.get_or_insert(now)),
+                failure: Some(Failure { fault: Fault::SnapshotsDamaged, line }),
+            });
+        }
+
+        self.failing_since = (state.passes() == Some(false)).then(|| self.failing_since.unwrap_or(now));
+        self.was_ready |= state == State::Ready;
+        let failing_for = self.failing_since.map_or(Duration::ZERO, |since| now.saturating_since(since));
+        let mut runtime = Runtime { state, was_ready: self.was_ready, failing_for, failure: None };
+        if runtime.state != State::Ready {
+            match self.host.work(limit, Host::evidence).await.flatten() {
+                Some(evidence) => runtime.failure = evidence.failure,
+                None if runtime.state == State::Absent && !self.was_ready => return None,
+                None => {}
+            }
+        }
+        Some(runtime)
+    }
+
+    async fn snapshot_damage(&mut self, limit: Duration) -> Option<String> {
+        if self.layers.is_none() {
+            self.layers = self.data_dir.work(limit, |data_dir| snapshots::oldest_layers(data_dir)).await;
+        }
+        let layers = self.layers.as_mut()?;
+
+        let asking = Box::pin(snapshots::damage(self.channel.as_ref()?, layers));
+        let Some(error) = tokio::time::timeout(limit, asking).await.ok()? else {
+            layers.clear();
+            return None;
+        };
+        Some(untrusted::line(&format!("the snapshotter's metadata.db has lost the image layers: {error}")))
+    }
+
+    async fn probe(&mut self) -> State {
+        if let Some(channel) = self.channel.take()
+            && version(&channel).await.is_ok()
+        {
+            self.channel = Some(channel);
+            return State::Ready;
+        }
+        let channel = match connect_with(&self.socket, KEEP_ALIVE).await {
+            Ok(connection) => connection.channel,
+            Err(ConnectError::Absent { .. } | ConnectError::Handshake { .. }) => return State::Absent,
+            Err(ConnectError::TimedOut { .. }) => return State::TimedOut,
+            Err(ConnectError::Refused { source, .. }) => return State::Unknown(source.to_string()),
+            Err(error @ ConnectError::PathTooLong { .. }) => return State::Unknown(error.to_string()),
+        };
+        match version(&channel).await {
+            Ok(()) => {
+                self.channel = Some(channel);
+                State::Ready
+            }
+            // A status with a `source()` is a transport error, so the connection broke. Errors sent by containerd have
+            // no source.
+            Err(status) if status.source().is_some() => State::Absent,
+            Err(status) => State::NotReady(untrusted::line(status.message())),
+        }
+    }
+}
+
+/// Calls the CRI's `Version` method. The request and response are treated as empty messages, so the CRI's protobuf
+/// definitions are not needed.
+async fn version(channel: &Channel) -> Result<(), Status> {
+    let call = async |path: &'static str| {
+        let mut client = Grpc::new(channel.clone());
+        client.ready().await.map_err(|error| Status::from_error(error.into()))?;
+        let codec = ProstCodec::<(), ()>::default();
+        client.unary(Request::new(()), PathAndQuery::from_static(path), codec).await.map(drop)
+    };
+    match call("/runtime.v1.RuntimeService/Version").await {
+        // Fall back to the `v1alpha2` API, because containerd before 1.6 lacks `v1`.
+        Err(status) if status.code() == Code::Unimplemented => {
+            call("/runtime.v1alpha2.RuntimeService/Version").await.map_err(|_| status)
+        }
+        result => result,
+    }
+}
+
+struct Evidence {
+    failure: Option<Failure>,
+}
+
+/// Reads containerd's log. That may block, so it runs in a [`Worker`].
+struct Host {
+    log: PathBuf,
+    /// The path of the link that systemd creates when k3s starts and removes when it exits. The link's modification
+    /// time gives k3s's start time.
+    run_link: PathBuf,
+    run_began: Option<SystemTime>,
+    /// A cache of the last log scan: the log's inode and size, and the failure found, if any.
+    read: Option<((u64, u64), Option<Failure>)>,
+}
+
+impl Host {
+    /// Looks for a failure in containerd's log. `None` if the log is missing or unreadable.
+    fn evidence(&mut self) -> Option<Evidence> {
+        let began = || std::fs::symlink_metadata(&self.run_link).and_then(|link| link.modified()).ok();
+        self.run_began = self.run_began.or_else(began);
+        let mut file = files::open_plain(&self.log).ok()?;
+        let metadata = file.metadata().ok()?;
+        let position = (metadata.ino(), metadata.len());
+        if self.read.as_ref().is_none_or(|(read, _)| *read != position) {
+            let mut bytes = Vec::new();
+            let mut scanner = Scanner::default();
+            let start = file.seek(SeekFrom::Start(metadata.len().saturating_sub(LOG_TAIL))).ok()?;
+            file.take(LOG_TAIL).read_to_end(&mut bytes).ok()?;
+            // Skip a first line that is cut off.
+            String::from_utf8_lossy(&bytes).lines().skip(usize::from(start > 0)).for_each(|line| scanner.push(line));
+            self.read = Some((position, scanner.failure));
+        }
+        // Ignore the failure if the log was last written before k3s started, because its cause may have been fixed
+        // since.
+        let is_current = self.run_began.is_none_or(|began| metadata.modified().is_ok_and(|written| written >= began));
+        let failure = self.read.as_ref().and_then(|(_, failure)| failure.clone()).filter(|_| is_current);
+        Some(Evidence { failure })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failure_counts_only_if_it_was_logged_during_this_run() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path();
+        let log = dir.path().join(LOG);
+        let collect = async || ContainerdWatch::new(root, "k3s.service", root).collect(Duration::from_secs(30)).await;
+        assert_eq!(collect().await, None, "containerd has never run");
+
+        for directory in ["run/systemd/units", "agent/containerd"] {
+            std::fs::create_dir_all(root.join(directory)).unwrap();
+        }
+        std::os::unix::fs::symlink("0", root.join("run/systemd/units/invocation:k3s.service")).unwrap();
+        std::fs::write(&log, include_str!("../../../../../tests/fixtures/k3s/containerd/truncated.log")).unwrap();
+        let Runtime { state, failure, .. } = collect().await.unwrap();
+        assert_eq!((state, failure.unwrap().fault), (State::Absent, Fault::MetadataDamaged));
+
+        std::fs::File::open(&log).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        assert_eq!(collect().await.unwrap().failure, None);
+    }
+}
