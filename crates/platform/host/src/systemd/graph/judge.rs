@@ -56,7 +56,7 @@ impl Graph {
         let mut reading = Reading { state, context: UnitContext::default(), expires_at: None };
         let Some(unit) = self.units.get(name) else { return reading };
         reading.context = self.context(name, unit);
-        let is_triggered = reading.context.is_job || self.triggers(name, unit).any(|it| it.ends_with(".socket"));
+        let is_triggered = self.is_triggered(name, unit);
         let is_live =
             |trigger: &str| self.units[trigger].phase == Phase::Up && !self.units[trigger].facts.is_disabled();
         if is_triggered && state.enablement == Enablement::Disabled && self.triggers(name, unit).any(is_live) {
@@ -126,7 +126,7 @@ impl Graph {
             (Some(DownCause::NeverStarted), _) => self.is_unwanted(name, unit),
             (Some(DownCause::CleanExit), None) => is_finished_task && facts.exited_with_zero(),
             (Some(DownCause::CleanExit | DownCause::PreventsRestart), Some(ExitZero::Operator)) => {
-                facts.last_exit() == LastExit::Code(0) && self.triggers(name, unit).next().is_none()
+                facts.last_exit() == LastExit::Code(0) && !self.is_triggered(name, unit)
             }
             _ => false,
         };
@@ -168,10 +168,17 @@ impl Graph {
         }
     }
 
-    fn context(&self, name: &str, unit: &Unit) -> UnitContext {
+    fn is_job(&self, name: &str, unit: &Unit) -> bool {
         let is_scheduled = self.triggers(name, unit).any(|trigger| !trigger.ends_with(".socket"));
-        let is_job = is_scheduled && (unit.facts.is_oneshot() || unit.facts.links.wanted_by.is_empty());
+        is_scheduled && (unit.facts.is_oneshot() || unit.facts.links.wanted_by.is_empty())
+    }
 
+    /// Whether the unit is meant to be idle between its runs.
+    fn is_triggered(&self, name: &str, unit: &Unit) -> bool {
+        self.is_job(name, unit) || self.triggers(name, unit).any(|trigger| trigger.ends_with(".socket"))
+    }
+
+    fn context(&self, name: &str, unit: &Unit) -> UnitContext {
         // systemd also starts what a running dependency wants.
         let reached = self.reach([name].into_iter(), |facts| facts.links.pulled_in().collect());
         let units = reached.into_iter().filter_map(|name| self.units.get_key_value(name));
@@ -191,7 +198,7 @@ impl Graph {
 
         UnitContext {
             cause: None,
-            is_job,
+            is_job: self.is_job(name, unit),
             is_forgotten: unit.facts.links.wanted_by.is_empty() && self.triggers(name, unit).next().is_none(),
             would_start: would_start.collect(),
             would_stop: rivals.filter(is_running).cloned().collect(),

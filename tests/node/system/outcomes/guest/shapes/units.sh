@@ -118,6 +118,7 @@ install_exits() {
     service exit-zero
     service meant-zero
     echo "exit0 = 'operator'" >>$CONFIG
+    enabled meant-zero.timer '[Timer]' OnStartupSec=1s AccuracySec=100ms
     service says-stopping Type=notify
     service bad-config Restart=always RestartPreventExitStatus=78
     service unseen-crash
