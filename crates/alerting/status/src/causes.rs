@@ -256,8 +256,10 @@ impl Case<'_> {
             Cause::NoQuorum | Cause::Unheard | Cause::CpuTimeUnknown | Cause::KeptFromAnswering => {
                 Rule::of_core(Critical, InText)
             }
+            // The agents cannot see any unit while systemd reloads.
             Cause::Unconfirmed => {
                 Rule::of_core(Warning, Fixed("See the agents' reports in `zeta-bft explain SUBJECT`."))
+                    .after(minutes(1))
             }
 
             // Runbooks. A warning about k3s takes a few seconds to be listed, and belongs in the same page.

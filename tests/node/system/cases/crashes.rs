@@ -250,6 +250,14 @@ fn daemons_stay_connected_to_a_slow_systemd(stage: &'static Stage) -> Result<(),
     node.await_healthy();
     assert_eq!(node.sh("journalctl | grep 'no connection to systemd'").out, "");
     assert!(node.history().is_empty());
+
+    // Such a reload outlasts the time in which the agents should confirm a repair.
+    node.signal("zeta-lior.service", "KILL");
+    node.await_state("lior", "settling");
+    node.ask(&["systemctl", "daemon-reload"]);
+    node.await_healthy();
+    let log = node.ask(&["journalctl", "-u", "zeta-bft-warden"]);
+    assert!(log.contains("to=unconfirmed") && !log.contains("page:"), "{log}");
     Ok(())
 }
 

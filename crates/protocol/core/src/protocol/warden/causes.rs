@@ -29,6 +29,11 @@ impl<C: StatementCodec> Warden<C> {
         if let Some((_, reason)) = problems.find(|((ongoing, name, _), _)| *ongoing == cause && Some(name) == subject) {
             return CauseState::Lasts(reason);
         }
+        let state = subject.and_then(|name| self.subjects.get(name)).map(|subject| &subject.state);
+        if cause == PageCause::Unconfirmed && matches!(state, Some(State::Unconfirmed { .. })) {
+            return CauseState::Lasts(None);
+        }
+
         let ended = match (cause, subject) {
             (PageCause::NoVote | PageCause::Equivocation, Some(name)) => {
                 let mut agents = self.agents.iter();

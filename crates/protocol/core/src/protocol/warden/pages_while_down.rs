@@ -86,8 +86,9 @@ impl<C: StatementCodec> Warden<C> {
         };
 
         // A problem that shows only between two restarts is paged again a little late, hence the extra interval.
+        // `unconfirmed` is only a warning, and does not say that the subject is down.
         let is_covered = self.pages.iter().any(|((other, about), at)| {
-            *other != cause
+            ![cause, PageCause::Unconfirmed].contains(other)
                 && about.as_ref() == Some(name)
                 && *at >= since
                 && self.now < *at + self.policy.timing.page_interval * 2

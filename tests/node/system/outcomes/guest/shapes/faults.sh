@@ -176,7 +176,6 @@ when_a_start_hangs() {
 # `act_timeout` is 10 s.
 when_a_good_restart_takes_long() {
     # Repairs run one at a time. Among the first ones, this one would outlast the short clock, or make others do so.
-    # It also waits for the other scenarios' daemon-reload, during which no repair can be confirmed.
     outlast_the_clock
     sleep 8
     echo 14 >/srv/long-restart/delay

@@ -2,6 +2,7 @@
 
 use super::bench::*;
 use super::*;
+use crate::protocol::warden::causes::CauseState;
 
 /// Makes otto's second step one that also runs on a unit that is not failed.
 fn with_two_restarts() -> Bench {
@@ -40,6 +41,22 @@ fn a_crash_after_an_unconfirmed_repair_is_repaired_at_once() {
     bench.kill("otto");
     bench.accuse("otto", FaultClass::Crash);
     assert_eq!(bench.acts.len(), 2);
+}
+
+#[test]
+fn an_unconfirmed_repair_does_not_replace_the_page_about_the_outage() {
+    let mut bench = Bench::new();
+    bench.crash_and_certify("otto");
+    for _ in 0..301 * 4 {
+        bench.tick(250 * MS);
+        for voter in ["otto", "lior", "vera"] {
+            bench.send_verdicts(voter, &[("otto", Verdict::Unknown, None, Reason::Grace)]);
+        }
+    }
+
+    let otto = subject("otto");
+    assert_eq!(bench.warden.cause_state("unconfirmed", Some(&otto)), CauseState::Lasts(None));
+    assert!(bench.warden.pages.contains_key(&(PageCause::StillDown, Some(otto))));
 }
 
 /// A rollback starts no new process, so agents keep reporting BROKEN until they learn that the step ended. Those
