@@ -7,7 +7,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(300);
 
 /// Polls until a condition is true. Returns false on timeout.
 ///
-/// A check that starts a process is expensive, so during a long wait the pause grows to four times the duration of a
+/// A check that starts a process is expensive, so during a long wait the pause grows to ten times the duration of a
 /// check. So that short waits end promptly, the pause is limited to a quarter of the time waited so far. The result is
 /// then clamped between `min_pause` and `MAX_PAUSE`.
 pub fn until(limit: Duration, min_pause: Duration, mut holds: impl FnMut() -> bool) -> bool {
@@ -23,6 +23,6 @@ pub fn until(limit: Duration, min_pause: Duration, mut holds: impl FnMut() -> bo
         if waited >= limit {
             return false;
         }
-        std::thread::sleep((cost * 4).min(waited / 4).clamp(min_pause, MAX_PAUSE).min(limit - waited));
+        std::thread::sleep((cost * 10).min(waited / 4).clamp(min_pause, MAX_PAUSE).min(limit - waited));
     }
 }

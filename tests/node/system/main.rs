@@ -10,8 +10,9 @@
 //!
 //! The k3s tests also need `micromamba`, which fetches kube-apiserver once ([`kube`]).
 //!
-//! Each test gets its own nodes, with no internet access. At most three tests run at once.
+//! Each test gets its own nodes, with no internet access. [`admission`] decides how many tests run at once.
 
+mod admission;
 mod cases;
 mod driver;
 mod kube;
@@ -21,14 +22,12 @@ mod outcomes;
 mod stage;
 mod vendors;
 
+use admission::MAX_RUNNING;
 use lab::{Lab, Release, Unavailable};
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
 use stage::Stage;
 use std::process::ExitCode;
 use std::sync::OnceLock;
-
-/// The maximum number of tests that run at once. Three nodes keep two cores busy; with more, probes time out.
-const AT_ONCE: usize = 3;
 
 /// A test function. An error means that its node could not be created.
 type TestFn = fn(&'static Stage) -> Result<(), Unavailable>;
@@ -41,7 +40,7 @@ fn main() -> ExitCode {
         return done;
     }
     let mut args = Arguments::from_args();
-    args.test_threads = Some(args.test_threads.unwrap_or(AT_ONCE).min(AT_ONCE));
+    args.test_threads = Some(args.test_threads.unwrap_or(MAX_RUNNING).min(MAX_RUNNING));
     let trials = match Release::selected() {
         Ok(selected) => trials(selected),
         Err(error) => {
@@ -60,23 +59,21 @@ fn trials(selected: Option<Release>) -> Vec<Trial> {
     let trial = |release, prefix: &str, (name, test)| {
         let name = format!("{prefix}{name}");
         Trial::ignorable_test(name.clone(), move || {
+            let _running = admission::wait_for_turn();
             let started = zeta_bft::clock::now();
             let result = run(release, test);
             println!("{name} took {} s", zeta_bft::clock::now().saturating_since(started).as_secs());
             result
         })
     };
-    let on_12 = cases::all().map(|case| trial(Release::Debian12, "", case));
+    let on_12 = |case| trial(Release::Debian12, "", case);
     let on_13 = |case| trial(Release::Debian13, "debian13::", case);
     match selected {
-        Some(Release::Debian12) => on_12.collect(),
+        Some(Release::Debian12) => cases::all().map(on_12).collect(),
         Some(Release::Debian13) => cases::all().chain(cases::since_systemd_254()).map(on_13).collect(),
         None => {
-            let mut again = cases::systemd_facing().map(on_13);
-            let mut only_13 = cases::since_systemd_254().map(on_13);
-            // Put the longest Debian 13 tests first, so that its image is built while the Debian 12 tests run.
-            let longest = again.next().into_iter().chain(only_13.next());
-            longest.chain(on_12).chain(only_13).chain(again).collect()
+            let heavy = cases::since_systemd_254().map(on_13).chain(cases::heavy().map(on_12));
+            heavy.chain(cases::systemd_facing().map(on_13)).chain(cases::light().map(on_12)).collect()
         }
     }
 }

@@ -1,11 +1,9 @@
 //! A booted node with a committee under systemd, and queries against it.
 
-#[path = "../../support/poll.rs"]
-mod poll;
 #[path = "../../support/quorum.rs"]
 mod quorum;
 
-use crate::lab::{Done, Machine, PAUSE, Unavailable};
+use crate::lab::{Done, Machine, Unavailable, await_true};
 use crate::stage::{COUNTED, Stage};
 use quorum::Quorum;
 use serde_json::Value;
@@ -244,7 +242,7 @@ impl Node {
     /// Waits for a condition. On timeout, panics with `what`.
     #[track_caller]
     pub fn await_until(&self, what: &str, holds: impl FnMut() -> bool) {
-        assert!(poll::until(PATIENCE, PAUSE, holds), "not within {PATIENCE:?}: {what}");
+        assert!(await_true(PATIENCE, holds), "not within {PATIENCE:?}: {what}");
     }
 
     #[track_caller]
@@ -271,7 +269,7 @@ impl Node {
     /// Asserts that a condition stays true for `time`.
     #[track_caller]
     pub fn holds_for(&self, time: Duration, what: &str, mut holds: impl FnMut() -> bool) {
-        assert!(!poll::until(time, PAUSE, || !holds()), "no longer: {what}");
+        assert!(!await_true(time, || !holds()), "no longer: {what}");
     }
 }
 

@@ -31,8 +31,8 @@ use zeta_bft::wire::Proto;
 /// The timeout for any wait whose duration is not under test.
 pub const PATIENCE: Duration = Duration::from_secs(40);
 const PAUSE: Duration = Duration::from_millis(10);
-/// Limits how many test committees run at once. They are mostly idle, so four can share two cores.
-static COMMITTEES: Slots = Slots::new(4);
+/// Limits how many test committees run at once. They are mostly idle, so six can share two cores.
+static COMMITTEES: Slots = Slots::new(6);
 pub const PERSONAS: [(&str, &str); 3] = [("otto", "anthropic"), ("lior", "google-gemini"), ("vera", "openai")];
 
 /// Builds `node.toml`. Metrics use free ports, and by default each persona runs `date` every second.

@@ -45,8 +45,16 @@ type Test = (&'static str, TestFn);
 /// All tests except those in `since_systemd_254`. Long tests come first, so that the parallel test threads finish at
 /// about the same time.
 pub fn all() -> impl Iterator<Item = Test> {
-    let light = [
+    heavy().chain(light())
+}
+
+/// The test of shapes has the tightest deadlines. It runs among short tests, which soon make way when it needs the CPU.
+pub fn light() -> impl Iterator<Item = Test> {
+    let areas = [
+        shapes::TESTS,
+        outcomes::TESTS,
         crashes::TESTS,
+        runbooks::TESTS,
         changes::TESTS,
         operator::TESTS,
         probes::TESTS,
@@ -55,18 +63,17 @@ pub fn all() -> impl Iterator<Item = Test> {
         install::TESTS,
         adopt::TESTS,
         released::TESTS,
-        isolation::TESTS,
         doctor::TESTS,
         steps::TESTS,
-        runbooks::TESTS,
+        isolation::TESTS,
         machines::TESTS,
         if evidence_recorder::is_requested() { evidence_recorder::TESTS } else { &[] },
     ];
-    shapes::TESTS.iter().chain(outcomes::TESTS).copied().chain(cpu_heavy()).chain(light.into_iter().flatten().copied())
+    areas.into_iter().flatten().copied()
 }
 
 /// The CPU-heavy tests: those that run real CLIs, an API server or many units, or that flood a daemon.
-fn cpu_heavy() -> impl Iterator<Item = Test> {
+pub fn heavy() -> impl Iterator<Item = Test> {
     let areas = [
         bad_releases::TESTS,
         fleet::TESTS,
@@ -95,60 +102,36 @@ pub fn since_systemd_254() -> impl Iterator<Item = Test> {
     nixos::TESTS.iter().chain(restart_modes::TESTS).copied()
 }
 
-/// The tests that depend on systemd's version: unit states, jobs, D-Bus, sandboxes and the package. The longest is
-/// first.
+/// The tests that depend on systemd's version. The longest is first.
 pub fn systemd_facing() -> impl Iterator<Item = Test> {
-    let longest = named("units_of_every_shape_are_working_held_or_paged");
-    let areas = [
-        probes::TESTS,
-        operator::TESTS,
-        faults::TESTS,
-        executor::TESTS,
-        install::TESTS,
-        isolation::TESTS,
-        steps::TESTS,
-    ];
-
-    // Skip load tests, slow tests, and tests that mostly exercise zeta-bft's own logic.
-    let skipped = [
-        "a_stop_that_races_a_repair_leaves_the_unit_stopped",
-        "a_hold_survives_a_crash_of_the_warden",
-        "a_service_that_hit_its_start_limit_is_repaired",
-        "freezing_the_whole_node_causes_no_repair",
-        "a_flood_of_refused_requests_delays_no_repair_and_undoes_no_stop",
-        "a_killed_or_hung_executor_loses_no_repair",
-        "a_stopped_executor_stays_stopped_and_the_warden_pages",
-        "the_executor_refuses_every_request_in_observe_mode",
-        "a_flood_of_forged_signals_delays_no_repair",
-        "an_upgrade_stops_at_the_first_broken_agent_and_a_downgrade_restores_it",
-        "a_forged_dbus_signal_is_ignored",
-        "a_persona_that_fills_its_runtime_directory_blocks_no_repair",
-        "a_shared_user_needs_an_opt_in_and_is_reported_as_no_isolation",
-        "a_page_whose_command_fails_is_sent_again",
-        "a_page_whose_webhook_is_down_survives_a_reboot_and_carries_its_secrets",
-        "a_probe_that_cannot_run_or_never_passed_causes_no_restart",
-        "a_disabled_unit_that_hangs_is_not_killed",
-        "a_stop_during_an_episode_ends_it",
-        "repairs_need_no_polkit",
-        "a_sent_page_leaves_no_file_behind",
-        "a_step_runs_after_a_boot_on_which_the_policy_cannot_be_saved",
-        "units_that_run_zeta_bft_hand_and_rung_still_repair",
-        "a_move_aside_step_renames_the_file",
-        // The test of shapes covers these on both releases.
-        "probes_repair_a_hung_service_and_spare_a_healthy_and_a_slow_one",
-        "a_page_is_sent_by_a_separate_unit_and_user",
-        "a_damaged_cli_in_a_home_is_rolled_back_as_the_personas_user",
-    ]
-    .map(|name| named(name).0);
-    let others = [
-        "a_reboot_in_the_middle_of_an_episode_ends_in_a_healthy_node",
+    let names = [
+        // Unit states, jobs and D-Bus.
+        "units_of_every_shape_are_working_held_or_paged",
+        "killed_and_hung_wrappers_and_agents_are_restarted",
+        "stopped_disabled_masked_and_removed_units_are_left_alone",
+        "a_frozen_unit_is_left_alone_although_systemd_sends_no_signal",
+        "neither_stopping_nor_try_restart_counts_as_the_operators_stop",
+        "a_stop_through_an_alias_is_respected",
+        "a_long_restart_delay_is_cut_short_and_a_short_one_is_left_to_systemd",
+        "an_auto_restart_that_a_dependency_refuses_is_reported_as_blocked",
         "repairs_work_after_dbus_polkit_and_systemd_restart",
         "a_unit_that_starts_instantly_is_recorded_as_repaired",
+        // Sandboxes and polkit.
+        "an_agent_cannot_read_keys_or_trace_or_signal_other_processes",
+        "a_persona_cannot_restart_units_or_kill_other_wrappers",
+        "the_wardens_user_can_start_page_units_and_nothing_else",
+        "the_warden_has_no_network_and_its_scrape_port_comes_from_systemd",
+        "the_units_meet_their_documented_exposure_scores",
+        "a_runtime_directory_is_not_mounted_or_unmounted_while_its_daemon_runs",
+        "a_run_step_runs_as_root_in_its_own_unit_and_then_the_crashed_unit_starts",
+        "a_step_for_one_persona_cannot_write_to_another_home",
+        "a_persona_step_has_only_the_personas_rights",
+        // The package and the image.
+        "installing_the_package_and_running_init_starts_a_committee",
+        "removing_the_package_leaves_no_unit_or_polkit_rule",
         "a_machine_boots_debian_with_systemd_and_no_route_out",
     ];
-
-    let repeated = areas.into_iter().flatten().copied().filter(move |(name, _)| !skipped.contains(name));
-    std::iter::once(longest).chain(repeated).chain(others.map(named))
+    names.into_iter().map(named)
 }
 
 fn named(wanted: &str) -> Test {

@@ -5,7 +5,6 @@ use std::ffi::OsStr;
 use std::fmt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
-use zeta_bft::clock;
 
 /// The exit status and output of a finished program.
 #[derive(Clone, Debug)]
@@ -78,18 +77,9 @@ pub(super) fn fetch(limit: Duration, words: &[&str]) -> Result<(), Unavailable> 
 }
 
 /// The pause between polls. Most polls start a process on a node, so polling without a pause would occupy a CPU.
-pub const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE: Duration = Duration::from_millis(50);
 
-/// Polls until a condition is true, sleeping for [`PAUSE`] between polls. Returns false on timeout.
-pub fn await_true(limit: Duration, mut holds: impl FnMut() -> bool) -> bool {
-    let deadline = clock::now() + limit;
-    loop {
-        if holds() {
-            return true;
-        }
-        if clock::now() >= deadline {
-            return false;
-        }
-        std::thread::sleep(PAUSE);
-    }
+/// Polls until a condition is true, sleeping for at least [`PAUSE`] between polls. Returns false on timeout.
+pub fn await_true(limit: Duration, holds: impl FnMut() -> bool) -> bool {
+    super::poll::until(limit, PAUSE, holds)
 }

@@ -14,10 +14,12 @@ mod command;
 mod host;
 mod image;
 mod machine;
+#[path = "../../../support/poll.rs"]
+mod poll;
 #[path = "../../../support/prerequisites.rs"]
 mod prerequisites;
 
-pub use command::{Done, PAUSE, await_true, run};
+pub use command::{Done, await_true, run};
 pub use host::Lab;
 pub use image::{Layer, Release};
 pub use machine::Machine;

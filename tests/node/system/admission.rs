@@ -1,0 +1,61 @@
+//! Starts another test only while the host has CPU time to spare.
+//!
+//! Some nodes keep a core busy, and others mostly wait. A fixed number of tests at once would either leave the cores idle
+//! or make probes time out.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// The most tests that run at once.
+pub const MAX_RUNNING: usize = 7;
+/// This many tests run however busy the host is.
+const MIN_RUNNING: usize = 3;
+/// The share of all CPU time that must be spare.
+const MIN_SPARE: f64 = 0.25;
+/// Long enough for the boot of the previous test's node to show.
+const SAMPLE: Duration = Duration::from_secs(2);
+
+static RUNNING: AtomicUsize = AtomicUsize::new(0);
+
+/// A test counts as running until this is dropped.
+pub struct Running(());
+
+/// Waits until the next test may start.
+pub fn wait_for_turn() -> Running {
+    static QUEUE: Mutex<()> = Mutex::new(());
+    let _first = QUEUE.lock().expect("the lock is not poisoned");
+
+    while RUNNING.load(Ordering::SeqCst) >= MIN_RUNNING && sample_spare_cpu() < MIN_SPARE {}
+    RUNNING.fetch_add(1, Ordering::SeqCst);
+    Running(())
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        RUNNING.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+fn sample_spare_cpu() -> f64 {
+    let before = CpuTime::read();
+    std::thread::sleep(SAMPLE);
+    let after = CpuTime::read();
+    (after.spare - before.spare) / (after.total - before.total)
+}
+
+/// Clock ticks since boot, summed over all CPUs: proc_stat(5).
+struct CpuTime {
+    /// Idle, or used by processes of low priority, such as the simulator.
+    spare: f64,
+    total: f64,
+}
+
+impl CpuTime {
+    fn read() -> Self {
+        let text = std::fs::read_to_string("/proc/stat").expect("/proc is mounted");
+        let ticks: Vec<f64> = text.split_whitespace().skip(1).take(8).flat_map(str::parse).collect();
+        let [_user, nice, _system, idle, ..] = ticks[..] else { panic!("unexpected /proc/stat: {text}") };
+        Self { spare: nice + idle, total: ticks.iter().sum() }
+    }
+}
