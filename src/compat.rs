@@ -5,6 +5,7 @@
 
 pub mod agent;
 pub mod backend;
+pub(crate) mod cli;
 pub mod config;
 pub mod doctor;
 pub mod grpc;

@@ -1,5 +1,6 @@
 //! Queries the running daemons, with timeouts, and explains failures to the operator.
 
+pub use crate::compat::cli::{Inspect, Operator, inspect, order}; // released path
 pub use zeta_bft_cli::output::{json_line, plain, print, print_to_reader, say};
 
 use super::terminal::Terminal;
@@ -33,8 +34,13 @@ const SLOW_PATIENCE: Duration = Duration::from_secs(15);
 pub(super) const ORDER_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A client of the read-only `InspectService`.
-pub type Inspect = InspectServiceClient<Channel>;
-pub type Operator = OperatorServiceClient<Channel>;
+pub(super) fn inspector(channel: Channel) -> InspectServiceClient<Channel> {
+    InspectServiceClient::new(channel).max_decoding_message_size(MAX_VIEW)
+}
+
+pub(super) fn operator(channel: Channel) -> OperatorServiceClient<Channel> {
+    OperatorServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE)
+}
 
 /// A subject, or all of them.
 #[derive(Debug, clap::Args)]
@@ -111,14 +117,15 @@ impl Silence {
     }
 }
 
-pub async fn inspect<T, F>(socket: &Path, question: impl FnOnce(Inspect) -> F) -> Result<T, Silence>
+/// Queries the daemon that listens on `socket`.
+pub(crate) async fn query<T, F>(socket: &Path, question: impl FnOnce(Channel) -> F) -> Result<T, Silence>
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
     let is_slow =
         || socket.ends_with("warden/inspect.sock") && socket.ancestors().nth(2).is_some_and(slowness::is_reported);
     let keep_alive = if is_slow() { SLOW_PATIENCE } else { PATIENCE };
-    let mut query = pin!(async { ask_over(connect_with(socket, keep_alive).await?.channel, question).await });
+    let mut query = pin!(async { answer(question(connect_with(socket, keep_alive).await?.channel).await) });
     match within(PATIENCE, &mut query).await {
         Err(Silence::TimedOut(_)) if is_slow() => {
             tokio::time::timeout(SLOW_PATIENCE, query).await.unwrap_or(Err(Silence::TimedOut(PATIENCE + SLOW_PATIENCE)))
@@ -129,22 +136,22 @@ where
 
 /// Asks the warden for the committee's status and its list of problems.
 pub(super) async fn ask_overview(paths: &Paths, request: v1::QuorumRequest) -> Result<Overview, Silence> {
-    let question = async |mut client: Inspect| {
-        let response = client.quorum(Overview::request(request)).await?;
+    let question = async |channel| {
+        let response = inspector(channel).quorum(Overview::request(request)).await?;
         Ok(Response::new(Overview::of_response(response)))
     };
-    inspect(&paths.inspect_socket(), question).await
+    query(&paths.inspect_socket(), question).await
 }
 
 /// Asks the warden or agent that listens on `socket` for the committee's status.
 pub(super) async fn ask_quorum(socket: &Path, request: v1::QuorumRequest) -> Result<v1::QuorumView, Silence> {
-    inspect(socket, async |mut client| client.quorum(request).await).await
+    query(socket, async |channel| inspector(channel).quorum(request).await).await
 }
 
 /// Asks the warden for the recent repairs that it keeps in memory, of one subject or of all.
 pub(super) async fn ask_history(paths: &Paths, subject: Option<&str>) -> Result<Streaming<v1::HistoryEntry>, Silence> {
     let request = v1::HistoryRequest { subject: subject.map(str::to_owned) };
-    inspect(&paths.inspect_socket(), async |mut client| client.history(request).await).await
+    query(&paths.inspect_socket(), async |channel| inspector(channel).history(request).await).await
 }
 
 pub(super) async fn read_all<T>(mut stream: Streaming<T>) -> Result<Vec<T>, Silence> {
@@ -153,13 +160,6 @@ pub(super) async fn read_all<T>(mut stream: Streaming<T>) -> Result<Vec<T>, Sile
         all.push(item);
     }
     Ok(all)
-}
-
-async fn ask_over<T, F>(channel: Channel, question: impl FnOnce(Inspect) -> F) -> Result<T, Silence>
-where
-    F: Future<Output = Result<Response<T>, Status>>,
-{
-    answer(question(InspectServiceClient::new(channel).max_decoding_message_size(MAX_VIEW)).await)
 }
 
 /// The address of an agent on another machine, and the client identity to use.
@@ -188,28 +188,27 @@ impl Remote {
     }
 
     /// Queries the agent. Also returns its identity, from its certificate.
-    pub async fn inspect<T, F>(&self, question: impl FnOnce(Inspect) -> F) -> Result<(T, Holder), Silence>
+    pub(crate) async fn query<T, F>(&self, question: impl FnOnce(Channel) -> F) -> Result<(T, Holder), Silence>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         within(PATIENCE, async {
             let (channel, holder) = self.identity.connect(self.address, Wanted::AnyAgent).await?;
-            Ok((ask_over(channel, question).await?, holder))
+            Ok((answer(question(channel).await)?, holder))
         })
         .await
     }
 }
 
 /// Sends an operator command to the warden and prints its answer.
-pub fn order<F>(paths: &Paths, order: impl FnOnce(Operator) -> F) -> Result<ExitCode, Failure>
+pub(crate) fn send_order<F>(paths: &Paths, order: impl FnOnce(Channel) -> F) -> Result<ExitCode, Failure>
 where
     F: Future<Output = Result<Response<v1::OperatorResponse>, Status>>,
 {
     let done = block_on(async {
         let given = within(ORDER_PATIENCE, async {
             let channel = connect_quietly(&paths.operator_socket()).await?.channel;
-            let client = OperatorServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
-            answer(order(client).await)
+            answer(order(channel).await)
         });
         // After a timeout, the warden may still carry out the command. `zeta-bft quorum` shows whether it did.
         given.await.map_err(|silence| silence.into_failure().code(1))

@@ -6,11 +6,11 @@ mod last_ticks;
 mod past;
 mod question;
 
-use super::ask::{PATIENCE, Silence, ask_overview, block_on, inspect, json_line, plain, print};
+use super::ask::{PATIENCE, Silence, ask_overview, block_on, inspector, json_line, plain, print, query};
 use super::history::action::step_names;
 use super::history::receipt_text;
 use super::names;
-use super::quorum::{subject_json, subject_lines};
+use super::quorum::{detail_lines, subject_json};
 use super::terminal::{Terminal, Tone};
 use crate::commands::error::Failure;
 use diagnoses::Diagnoses;
@@ -94,7 +94,7 @@ async fn ask(paths: &Paths, about: &str) -> Result<(Explanation, Overview), Sile
     let socket = paths.inspect_socket();
     let request = ExplainRequest { about: about.to_owned() };
     tokio::try_join!(
-        inspect(&socket, async |mut client| client.explain(request).await),
+        query(&socket, async |channel| inspector(channel).explain(request).await),
         ask_overview(paths, QuorumRequest::default()),
     )
 }
@@ -269,7 +269,7 @@ fn render(
     text += &section("Warnings", indented(warnings.iter().flat_map(warning_lines), terminal), terminal);
     text += diagnoses;
     text += &section(last_ticks::TITLE, indented(last_ticks.lines(), terminal), terminal);
-    let verdicts = subject.verdicts.iter().map(|said| verdict_line(subject, said)).chain(subject_lines(subject));
+    let verdicts = subject.verdicts.iter().map(|said| verdict_line(subject, said)).chain(detail_lines(subject));
     text += &section("Agent reports", indented(verdicts, terminal), terminal);
     let checks = if subject.kind == "unit" { "Probes" } else { "k3s checks" };
     text += &section(checks, indented(explanation.looks.iter().flat_map(look_lines), terminal), terminal);

@@ -4,6 +4,8 @@ pub(super) mod action;
 pub(super) mod order;
 pub(super) mod trail;
 
+pub use crate::compat::cli::receipt_line; // released path
+
 use super::ask::{
     Silence, ask_history, ask_overview, block_on, json_line, plain, print, print_to_reader, read_all, say,
 };
@@ -246,7 +248,7 @@ fn detail(entry: &HistoryEntry) -> String {
     }
 }
 
-pub fn receipt_line(entry: &HistoryEntry) -> String {
+pub(crate) fn repair_line(entry: &HistoryEntry) -> String {
     if let Some(record) = RunbookRecord::of(entry) {
         return plain(&format!("{}  {}  {}", entry.seq, entry.at, record.line()));
     }
@@ -263,7 +265,7 @@ pub fn receipt_line(entry: &HistoryEntry) -> String {
 /// Formats an entry with `indent` and a newline. On a terminal it is wrapped and the outcome is coloured.
 pub(super) fn receipt_text(entry: &HistoryEntry, terminal: Terminal, indent: &str) -> String {
     let outcome = plain(entry.outcome.as_deref().unwrap_or_default());
-    let line = receipt_line(entry).replacen(&format!(": {outcome} ("), &format!(": {} (", terminal.word(&outcome)), 1);
+    let line = repair_line(entry).replacen(&format!(": {outcome} ("), &format!(": {} (", terminal.word(&outcome)), 1);
     let mut text = terminal.wrap(&format!("{indent}{line}"), indent.len() + CONTINUED) + "\n";
     for detail in RunbookRecord::of(entry).iter().flat_map(RunbookRecord::details) {
         text += &terminal.fit(&format!("{indent}{:CONTINUED$}{}\n", "", plain(&detail)));
@@ -289,7 +291,7 @@ mod tests {
     #[test]
     fn a_failure_always_shows_its_whole_reason() {
         let failed = |detail: &str| {
-            receipt_line(&HistoryEntry { outcome: Some("failed".into()), detail: detail.into(), ..Default::default() })
+            repair_line(&HistoryEntry { outcome: Some("failed".into()), detail: detail.into(), ..Default::default() })
         };
         assert!(failed("installing\n\nerror: no space\n").ends_with(": installing | error: no space"));
         assert!(failed("").contains("no reason was recorded"));
@@ -311,6 +313,6 @@ mod tests {
         };
         let line =
             "20  2026-11-23T15:00:00Z  restart of lior after CRASH: ok (episode 3.2, step 1, votes of otto, vera): one";
-        assert_eq!(receipt_line(&entry), line);
+        assert_eq!(repair_line(&entry), line);
     }
 }

@@ -1,6 +1,6 @@
 //! `zeta-bft hold`
 
-use super::ask::{Target, order};
+use super::ask::{Target, operator, send_order};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let code = match hold::without_member(plan.as_ref(), request.subject.as_deref()) {
         Some(persona) => hold::place(paths, persona, for_seconds, &request.reason)?,
         None => {
-            let code = order(paths, async |mut operator| operator.hold(request).await)?;
+            let code = send_order(paths, async |channel| operator(channel).hold(request).await)?;
             if let Some(ticks) = &ticks {
                 say!("{}", ticks.note());
             }

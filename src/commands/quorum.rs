@@ -1,7 +1,9 @@
 //! `zeta-bft quorum`
 
+pub use crate::compat::cli::subject_lines; // released path
+
 use super::ask::{
-    Inspect, Remote, Silence, ask_overview, ask_quorum, block_on, inspect, json_line, plain, print, print_to_reader,
+    Remote, Silence, ask_overview, ask_quorum, block_on, inspector, json_line, plain, print, print_to_reader, query,
 };
 use super::history::action::step_names;
 use super::names::{self, Names};
@@ -17,10 +19,11 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::wire::{MAX_ATTESTATIONS, MAX_GUARDIANS};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::Backoff;
+use zeta_bft_net::grpc::older_peers::Responses;
 use zeta_bft_net::grpc::tls::Holder;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_status::health;
-use zeta_bft_status::overview::{self, Overview};
+use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::Kind;
 use zeta_bft_status::results::Results;
 use zeta_bft_status::{Status, votes_missing, wording};
@@ -59,7 +62,8 @@ enum Whom<'a> {
 /// answered instead.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let local = args.subject.as_deref().filter(|_| args.connect.is_none());
-    let mut request = QuorumRequest { subject: local.map(|typed| names::subject(paths, typed, 3)).transpose()? };
+    let subject = local.map(|typed| names::subject(paths, typed, 3)).transpose()?;
+    let mut request = QuorumRequest { subject, ..QuorumRequest::default() };
     block_on(async {
         let whom = match (&args.connect, &args.identity) {
             (Some(address), Some(folder)) => Whom::There(Remote::new(address, folder).await?),
@@ -119,7 +123,7 @@ async fn ask(whom: &Whom<'_>, request: &QuorumRequest) -> Result<Overview, Failu
     match whom {
         Whom::Here(paths) => ask_here(paths, request).await,
         Whom::There(remote) => {
-            let asked = remote.inspect(async |mut client| client.quorum(request.clone()).await);
+            let asked = remote.query(async |channel| inspector(channel).quorum(request.clone()).await);
             let (view, agent) = asked.await.map_err(Silence::into_failure)?;
             Ok(unverified(&agent, view))
         }
@@ -156,6 +160,7 @@ pub(super) async fn ask_here(paths: &Paths, request: &QuorumRequest) -> Result<O
 /// result has no problem list, because only the warden is trusted to report problems.
 fn unverified(agent: &Holder, mut view: QuorumView) -> Overview {
     view.verified = false;
+    view.problem_list = None;
     view.notes.insert(0, format!("unverified: this view comes from {agent} alone"));
     Overview { view, ..Overview::default() }
 }
@@ -179,23 +184,21 @@ async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<E
     loop {
         let wish = request.clone();
         let is_here = matches!(whom, Whom::Here(_));
-        let question = async |mut client: Inspect| {
-            let response =
-                client.watch(if is_here { Overview::request(wish) } else { tonic::Request::new(wish) }).await?;
-            let with_list = overview::is_marked(response.metadata());
-            Ok(response.map(|views| (views, with_list)))
+        let question = async |channel| {
+            let wish = if is_here { Overview::request(wish) } else { tonic::Request::new(wish) };
+            Ok(tonic::Response::new(Responses::new(inspector(channel).watch(wish).await?)))
         };
         let begun = match whom {
-            Whom::Here(paths) => inspect(&paths.inspect_socket(), question).await.map(|views| (views, None)),
-            Whom::There(remote) => remote.inspect(question).await.map(|(views, agent)| (views, Some(agent))),
+            Whom::Here(paths) => query(&paths.inspect_socket(), question).await.map(|views| (views, None)),
+            Whom::There(remote) => remote.query(question).await.map(|(views, agent)| (views, Some(agent))),
         };
 
         match begun {
-            Ok(((mut views, with_list), agent)) => {
+            Ok((mut views, agent)) => {
                 while let Ok(Some(view)) = views.message().await {
                     let overview = match &agent {
                         Some(agent) => unverified(agent, view),
-                        None => Overview::decode(view, with_list),
+                        None => Overview::decode(view),
                     };
                     backoff.reset();
                     shown = true;
@@ -315,7 +318,7 @@ fn row(view: &QuorumView, subject: &SubjectView, personas: &[&str]) -> Vec<Strin
 }
 
 /// Formats the subject's votes and last repair, for printing below its row in the `quorum` table.
-pub fn subject_lines(subject: &SubjectView) -> Vec<String> {
+pub(crate) fn detail_lines(subject: &SubjectView) -> Vec<String> {
     lines_with(subject, &Results::default())
 }
 

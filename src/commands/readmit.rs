@@ -1,6 +1,6 @@
 //! `zeta-bft readmit`
 
-use super::ask::order;
+use super::ask::{operator, send_order};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
@@ -22,5 +22,5 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let persona = super::names::persona(paths, &args.persona)?;
     let request = ReadmitRequest { persona: persona.to_string(), reason: args.reason };
-    order(paths, async |mut operator| operator.readmit(request).await)
+    send_order(paths, async |channel| operator(channel).readmit(request).await)
 }

@@ -1,6 +1,6 @@
 //! `zeta-bft release`
 
-use super::ask::{Target, order};
+use super::ask::{Target, operator, send_order};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
@@ -22,7 +22,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let request = ReleaseRequest { subject: subject.clone(), reason: args.reason };
     let code = match hold::without_member(plan.as_ref(), subject.as_deref()) {
         Some(persona) => hold::release(paths, persona)?,
-        None => order(paths, async |mut operator| operator.release(request).await)?,
+        None => send_order(paths, async |channel| operator(channel).release(request).await)?,
     };
     if let Some(plan) = plan.filter(|_| code == ExitCode::SUCCESS) {
         hold::end_cooldowns(paths, &plan, subject.as_deref());

@@ -3,13 +3,14 @@
 use super::config::Settings;
 use super::ownership::Node;
 use crate::protocol::roster::Roster;
+use crate::wire::v1::{HistoryEntry, QuorumView};
 use accounts::{Accounts, Cast};
 use finding::Section;
 use std::collections::BTreeMap;
 use units::UnitFacts;
+use zeta_bft_core::compat::wire::recode;
 use zeta_bft_doctor as doctor;
-
-pub use zeta_bft_doctor::{Asked, examine};
+use zeta_bft_host::paths::Paths;
 
 pub mod accounts;
 pub mod port;
@@ -21,6 +22,27 @@ released! {
     finding = zeta_bft_doctor::finding::{Finding, Group, Level, Report, Section};
     host = zeta_bft_doctor::host::{Clocks, Space, clock, disk, kernel};
     tools = zeta_bft_doctor::tools::{ask, value};
+}
+
+/// The warden's responses to the queries that `doctor` needs, or why each could not be read.
+#[derive(Debug)]
+pub struct Asked {
+    pub view: Result<QuorumView, String>,
+    pub history: Result<Vec<HistoryEntry>, String>,
+}
+
+impl Asked {
+    fn current(&self) -> doctor::Asked {
+        doctor::Asked {
+            view: self.view.clone().map(|view| recode(&view)),
+            history: self.history.clone().map(|entries| entries.iter().map(recode).collect()),
+        }
+    }
+}
+
+/// Runs all checks, one section per group.
+pub async fn examine(paths: &Paths, asked: &Asked) -> Vec<Section> {
+    doctor::examine(paths, &asked.current()).await
 }
 
 pub mod k3s {
@@ -71,7 +93,7 @@ pub mod mode {
     use super::{Asked, Section, Settings, doctor};
 
     pub fn check(settings: &Settings, asked: &Asked) -> Section {
-        doctor::mode::check(&settings.current(), asked)
+        doctor::mode::check(&settings.current(), &asked.current())
     }
 }
 

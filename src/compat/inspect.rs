@@ -1,15 +1,17 @@
 //! Keeps the public API `zeta_bft::inspect` of earlier releases working.
 
-pub use zeta_bft_status::{Status, rfc3339_ms, rfc3339_s, verdict_view, votes_missing, without_ages};
+pub use zeta_bft_status::{Status, rfc3339_ms, rfc3339_s, votes_missing};
 pub mod receipts {
     pub use zeta_bft_status::receipts::Receipts;
 }
 
+use crate::protocol::evidence::Attestation;
 use crate::protocol::roster::Roster;
-use crate::protocol::types::{SubjectName, Timestamp};
+use crate::protocol::types::{PersonaId, SubjectName, Timestamp};
 use crate::protocol::view::{SubjectStatus, WardenView};
+use crate::wire::v1::{ActionView, QuorumView, SubjectView, VerdictView};
 use zeta_bft_core::compat::policy::{Policy, current_policy};
-use zeta_bft_core::wire::v1::{ActionView, QuorumView, SubjectView};
+use zeta_bft_core::compat::wire::recode;
 use zeta_bft_status as current;
 
 /// The inputs for building a status view, apart from the warden's state.
@@ -35,7 +37,8 @@ pub fn quorum(
     subject: Option<&SubjectName>,
     last_action: impl Fn(&SubjectName) -> Option<ActionView>,
 ) -> QuorumView {
-    background.with_current(|background| current::quorum(view, background, subject, last_action))
+    let last_action = |subject: &SubjectName| last_action(subject).as_ref().map(recode);
+    recode(&background.with_current(|background| current::quorum(view, background, subject, last_action)))
 }
 
 pub fn subject_view(
@@ -43,7 +46,16 @@ pub fn subject_view(
     background: Background<'_>,
     last_action: Option<ActionView>,
 ) -> SubjectView {
-    background.with_current(|background| current::subject_view(status, background, last_action))
+    let last_action = last_action.as_ref().map(recode);
+    recode(&background.with_current(|background| current::subject_view(status, background, last_action)))
+}
+
+pub fn verdict_view(persona: &PersonaId, vendor: &str, said: &Attestation, now: Timestamp) -> VerdictView {
+    recode(&current::verdict_view(persona, vendor, said, now))
+}
+
+pub fn without_ages(view: &QuorumView) -> QuorumView {
+    recode(&current::without_ages(&recode(view)))
 }
 
 pub fn summary(status: &SubjectStatus, background: Background<'_>) -> String {

@@ -6,7 +6,7 @@ pub use zeta_bft_core::wire::{
 };
 pub mod v1 {
     #[cfg(not(feature = "node"))]
-    pub use zeta_bft_core::wire::v1::*;
+    pub use zeta_bft_core::compat::wire::v1::*;
     #[cfg(feature = "node")]
-    pub use zeta_bft_net::v1::*;
+    pub use zeta_bft_net::compat::v1::*;
 }

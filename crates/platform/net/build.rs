@@ -3,16 +3,25 @@
 use protox::prost_reflect::prost_types::FileDescriptorSet;
 use std::path::PathBuf;
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let services = ["peer", "warden", "operator", "wrapper", "inspect", "fleet", "host", "page"];
-    let files = services.map(|name| format!("zeta/bft/v1/{name}.proto")).into_iter();
-    let packages = ["runbook", "diagnosis"].map(|name| format!("zeta/bft/{name}/v1/{name}.proto"));
-    let descriptors = protox::compile(files.chain(packages), ["../../../proto"])?;
-    println!("cargo:rerun-if-changed=../../../proto");
-    std::fs::write(PathBuf::from(std::env::var("OUT_DIR")?).join("methods.rs"), list_methods(&descriptors))?;
+const PROTO: &str = "../../../proto";
+const FROZEN: &str = "../../../proto/compat";
 
-    let config = tonic_prost_build::configure().extern_path(".zeta.bft.v1", "::zeta_bft_core::wire::v1");
-    Ok(config.compile_fds(descriptors)?)
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    println!("cargo:rerun-if-changed={PROTO}");
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    let services = ["peer", "warden", "operator", "wrapper", "inspect", "fleet", "host", "page"];
+    let files = services.map(|name| format!("zeta/bft/v1/{name}.proto"));
+    let packages = ["runbook", "diagnosis"].map(|name| format!("zeta/bft/{name}/v1/{name}.proto"));
+    let with_messages_of = |module| tonic_prost_build::configure().extern_path(".zeta.bft.v1", module);
+
+    let current = protox::compile(files.iter().chain(&packages), [PROTO])?;
+    std::fs::write(out.join("methods.rs"), list_methods(&current))?;
+    with_messages_of("::zeta_bft_core::wire::v1").compile_fds(current)?;
+
+    let released = protox::compile(&files, [FROZEN, PROTO])?;
+    let out = out.join("compat");
+    std::fs::create_dir_all(&out)?;
+    Ok(with_messages_of("::zeta_bft_core::compat::wire::v1").out_dir(out).compile_fds(released)?)
 }
 
 /// The source of the enum `Method`, and of the table `METHODS`, which has each method's path.

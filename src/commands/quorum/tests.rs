@@ -79,6 +79,7 @@ fn view() -> QuorumView {
         warden_instance: "3".into(),
         personas: personas.into(),
         notes: vec!["lior is held by uid 0 until released: upgrade\u{1b}[31m".into()],
+        problem_list: None,
         ..QuorumView::default()
     }
 }

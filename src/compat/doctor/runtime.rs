@@ -11,6 +11,7 @@ use crate::ownership::{Node, Unread};
 use crate::wire::v1::QuorumView;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use zeta_bft_core::compat::wire::recode;
 use zeta_bft_doctor::runtime;
 
 #[derive(Clone, Debug)]
@@ -48,5 +49,6 @@ pub fn check(
     (cast, accounts): (&Cast, &Accounts),
 ) -> Section {
     let daemons: Vec<_> = daemons.iter().map(Daemon::current).collect();
-    runtime::check(node, paths, &daemons, view, (&cast.current(), accounts))
+    let view = view.clone().map(|view| recode(&view));
+    runtime::check(node, paths, &daemons, &view, (&cast.current(), accounts))
 }

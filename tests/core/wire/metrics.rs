@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use zeta_bft::wire::v1::{HoldView, PersonaView, QuorumView, SubjectView, VerdictView};
 use zeta_bft_agent::metrics::AgentMetrics;
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, Reason, TickEnd};
 use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
@@ -9,7 +10,6 @@ use zeta_bft_core::protocol::statement::{ActionKind, Outcome, StateName};
 use zeta_bft_core::protocol::types::{Digest, EpisodeId, PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::WardenEvent;
 use zeta_bft_net::exposition::Format;
-use zeta_bft_net::v1::{HoldView, PersonaView, QuorumView, SubjectView, VerdictView};
 use zeta_bft_warden::metrics::WardenMetrics;
 use zeta_bft_wrapper::WrapperMetrics;
 

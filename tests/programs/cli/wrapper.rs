@@ -18,6 +18,7 @@ use zeta_bft::protocol::evidence::{FaultClass, Reason, TickState};
 use zeta_bft::protocol::types::PersonaId;
 use zeta_bft::wire::v1;
 use zeta_bft::wire::v1::wrapper_service_client::WrapperServiceClient;
+use zeta_bft_net::v1 as current;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -270,6 +271,14 @@ async fn a_failed_tick_reports_its_error_line() {
         let node = Node::new(options);
         let mut wrapper = node.wrap_command(&tick);
         wrapper.ended(1).await;
+
+        let mut client = current::wrapper_service_client::WrapperServiceClient::new(wrapper.connect().await.channel);
+        let (headers, ticks, _) = client.ticks(current::TicksRequest {}).await.unwrap().into_parts();
+        assert!(ticks.error_line().starts_with(line), "{ticks:?}");
+        // An older agent reads the same facts from headers.
+        assert_eq!(headers.get_bin("zeta-bft-error-line-bin").unwrap().to_bytes().unwrap(), ticks.error_line());
+        assert_eq!(*headers.get("zeta-bft-failing-since").unwrap(), ticks.failing_since_ms.unwrap().to_string());
+
         wrapper.signal(rustix::process::Signal::TERM);
         let log = wrapper.stderr();
         assert!(log.contains(&format!("error=\"{line}")), "{log}");

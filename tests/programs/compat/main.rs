@@ -10,6 +10,7 @@ mod listing;
 mod node;
 mod node_list;
 mod observed;
+mod older_peers;
 #[path = "../../support/process.rs"]
 mod process;
 mod runbooks;

@@ -5,6 +5,7 @@ mod agents;
 mod history;
 mod memory;
 mod node;
+mod older_clients;
 #[path = "../../support/process.rs"]
 mod process;
 mod rotation;

@@ -194,7 +194,8 @@ fn production_code_does_not_import_the_compatibility_modules() {
         }
     }
 
-    for source in sources("crates").iter().filter(|source| !source.name.contains("/compat")) {
+    let is_adapter = |source: &Source| source.name.contains("/compat") || source.name.ends_with("/net/build.rs");
+    for source in sources("crates").iter().filter(|source| !is_adapter(source)) {
         assert!(!source.code.contains("compat::"), "{} uses a compatibility module", source.name);
     }
 }

@@ -21,6 +21,8 @@ pub struct State {
     pub alerts: Vec<v1::FleetAlert>,
     /// The alerts that the fleet process's last report marked as cleared.
     pub cleared: Vec<String>,
+    /// Whether a report had the header from which an older warden learns of a newly silent node.
+    pub saw_silence_header: bool,
 }
 
 #[derive(Clone, Default)]
@@ -85,7 +87,7 @@ impl K3sNode {
 #[tonic::async_trait]
 impl FleetGateService for Warden {
     async fn report(&self, request: Request<v1::FleetReport>) -> Result<Response<v1::FleetGate>, Status> {
-        let report = request.into_inner();
+        let (headers, _, report) = request.into_parts();
         let at_ns = clock::now().as_nanos();
         let mut state = self.0.lock().unwrap();
         if state.wants_slot && report.grant.is_some_and(|grant| at_ns < grant.until_ns) {
@@ -95,6 +97,7 @@ impl FleetGateService for Warden {
         state.blocker = report.blocker.unwrap_or_default();
         state.alerts.extend(report.alerts);
         state.cleared = report.cleared;
+        state.saw_silence_header |= headers.contains_key("zeta-bft-newest-silence");
         Ok(Response::new(v1::FleetGate {
             at_ns,
             episode: 1 << 32 | 7,

@@ -207,7 +207,6 @@ impl Committee<'_> {
         };
         let limit = patience(self.paths, ANSWER_LIMIT);
         let Some(ticks) = block_on(limit, client::ticks(self.paths, persona)).flatten() else { return false };
-        let ticks = ticks.into_inner();
         let interval = Duration::from_nanos(ticks.interval_ns);
         let is_due_soon = ticks.last.is_some_and(|last| {
             let ended = Timestamp::from_nanos(last.began_at_ns.saturating_add(last.duration_ns));

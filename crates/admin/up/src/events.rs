@@ -12,6 +12,7 @@ use zeta_bft_core::protocol::evidence::{LastExit, UnitState};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::Backoff;
+use zeta_bft_net::grpc::older_peers::Responses;
 use zeta_bft_net::v1::{HistoryRequest, QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_report::client::inspector;
 use zeta_bft_status::health::{self, Health};
@@ -65,7 +66,7 @@ async fn report_views(paths: &Paths) -> Infallible {
         if let Some(mut views) = subscribe(paths).await {
             while let Ok(Some(view)) = views.message().await {
                 backoff.reset();
-                let Overview { view, results, .. } = Overview::decode(view, true);
+                let Overview { view, results, .. } = Overview::decode(view);
                 if results.newest_runbook_receipt > reported.runbooks_until {
                     reported.update_runbooks(paths, results.newest_runbook_receipt).await;
                 }
@@ -80,13 +81,13 @@ async fn report_views(paths: &Paths) -> Infallible {
     }
 }
 
-async fn subscribe(paths: &Paths) -> Option<tonic::Streaming<QuorumView>> {
+async fn subscribe(paths: &Paths) -> Option<Responses<QuorumView>> {
     inspector(&paths.inspect_socket())
         .await?
         .watch(Overview::request(QuorumRequest::default()))
         .await
         .ok()
-        .map(tonic::Response::into_inner)
+        .map(Responses::new)
 }
 
 /// A part of the node's status whose changes `up` logs.

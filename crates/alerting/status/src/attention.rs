@@ -1,10 +1,8 @@
 //! Whether a person must act on a problem. Pages, `status` and `explain` show this as "Action".
 
-use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::evidence::closed_set;
 
 closed_set!(
-    #[derive(Serialize, Deserialize)]
     Attention {
         NotNeeded = "none",
         /// A repair is under way.

@@ -9,6 +9,7 @@ pub mod advice;
 pub mod agreement;
 pub mod attention;
 pub mod causes;
+mod compat;
 pub mod health;
 pub mod history_fields;
 pub mod opinion;
@@ -125,6 +126,7 @@ pub fn without_status(
         warden_instance: view.instance.0.to_string(),
         personas: view.personas.iter().map(|persona| persona_view(persona, background)).collect(),
         notes: Vec::new(),
+        problem_list: None,
     }
 }
 

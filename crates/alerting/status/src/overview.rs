@@ -1,20 +1,15 @@
-//! Sends the warden's status report and its list of problems together in one `QuorumView` message.
-//!
-//! Released protobuf messages cannot gain a field, so the list travels as JSON in an extra entry at the end of the
-//! message's `notes`. A client asks for the list by sending [`HEADER`], and a response that contains the list has the
-//! same header.
+//! The warden's status report together with its list of problems, and their conversion to and from a `QuorumView`.
 
 use super::Status;
 use super::problems::{self, Kind, Problem, Severity};
 use super::results::Results;
-use tonic::metadata::{MetadataMap, MetadataValue};
 use zeta_bft_core::protocol::policy::Mode;
-use zeta_bft_core::wire::v1::{QuorumRequest, QuorumView};
-
-const HEADER: &str = "zeta-bft-problems";
+use zeta_bft_core::wire::v1::{ProblemList, QuorumRequest, QuorumView};
+use zeta_bft_net::grpc::older_peers;
 
 #[derive(Clone, Debug, Default)]
 pub struct Overview {
+    /// The view without its `problem_list`, which the other fields hold.
     pub view: QuorumView,
     /// The node's problems, most important first.
     pub problems: Vec<Problem>,
@@ -62,45 +57,37 @@ impl Overview {
 
     /// Builds a request for the view and the problem list.
     pub fn request(request: QuorumRequest) -> tonic::Request<QuorumRequest> {
-        let mut request = tonic::Request::new(request);
-        mark(request.metadata_mut());
-        request
+        older_peers::request(QuorumRequest { with_problems: true, ..request })
     }
 
-    pub fn encode(self, with_list: bool) -> QuorumView {
-        let Self { mut view, problems, results } = self;
-        if with_list {
-            view.notes.push(serde_json::to_string(&(problems, results)).expect("these types have no map"));
-        }
-        view
+    pub fn encode(self) -> QuorumView {
+        let list = ProblemList {
+            problems: self.problems.into_iter().map(Into::into).collect(),
+            results: self.results.encode(),
+            newest_runbook_receipt: self.results.newest_runbook_receipt,
+        };
+        QuorumView { problem_list: Some(list), ..self.view }
     }
 
-    /// Reverses [`Self::encode`], which appends the problem list to `view.notes` as JSON if `with_list` is set. Agents
-    /// and older wardens do not send that list, so problems are then built from their plain-text notes.
-    pub fn decode(mut view: QuorumView, with_list: bool) -> Self {
-        let list = if with_list { view.notes.pop() } else { None };
-        let (problems, results) = list.and_then(|list| serde_json::from_str(&list).ok()).unwrap_or_else(|| {
-            let is_setting = |note: &str| settings_notes(&view).any(|setting| setting == note);
-            let notes = view.notes.iter().filter(|note| view.status != Status::Healthy.as_str() && !is_setting(note));
-            let problem = |note| Problem::new(Kind::Other, Severity::Warning, note, "Run `zeta-bft doctor`.");
-            (notes.map(problem).collect(), Results::default())
-        });
-        Self { view, problems, results }
+    /// Reverses [`Self::encode`]. If the view has no problem list, problems are built from its plain-text notes.
+    pub fn decode(mut view: QuorumView) -> Self {
+        let Some(list) = view.problem_list.take() else {
+            return Self { problems: problems_of_notes(&view), view, results: Results::default() };
+        };
+
+        let problems = list.problems.into_iter().map(Into::into).collect();
+        Self { view, problems, results: Results::decode(&list.results, list.newest_runbook_receipt) }
     }
 
     pub fn of_response(response: tonic::Response<QuorumView>) -> Self {
-        let with_list = is_marked(response.metadata());
-        Self::decode(response.into_inner(), with_list)
+        Self::decode(older_peers::read_response(response))
     }
 }
 
-/// Sets the header with which a request asks for the list of problems, or a response says that it contains the list.
-pub fn mark(metadata: &mut MetadataMap) {
-    metadata.insert(HEADER, MetadataValue::from_static("1"));
-}
-
-pub fn is_marked(metadata: &MetadataMap) -> bool {
-    metadata.contains_key(HEADER)
+fn problems_of_notes(view: &QuorumView) -> Vec<Problem> {
+    let is_setting = |note: &str| settings_notes(view).any(|setting| setting == note);
+    let notes = view.notes.iter().filter(|note| view.status != Status::Healthy.as_str() && !is_setting(note));
+    notes.map(|note| Problem::new(Kind::Other, Severity::Warning, note, "Run `zeta-bft doctor`.")).collect()
 }
 
 fn notes(problem: &Problem) -> impl Iterator<Item = String> {

@@ -34,6 +34,7 @@ mod pages;
 pub mod slowness;
 pub mod ticks;
 pub mod warden;
+mod wire;
 pub mod wrappers;
 
 use crate::attention::Attention;
@@ -58,7 +59,6 @@ pub struct Node {
 
 closed_set!(
     /// How serious a problem is. The variants run from least to most severe.
-    #[derive(Serialize, Deserialize)]
     Severity {
         /// The problem is listed, but the node still counts as healthy.
         Notice = "notice",
@@ -71,7 +71,7 @@ closed_set!(
 
 closed_set!(
     /// The kind of problem, with its name in the output of `--json`. Problems of equal severity are listed in this
-    /// order.
+    /// order. gRPC carries the variant's own name, so a released variant keeps it.
     #[derive(Serialize, Deserialize)]
     Kind {
         NotSetUp = "not_set_up",
@@ -151,7 +151,7 @@ impl Kind {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     pub kind: Kind,
     pub severity: Severity,
@@ -165,27 +165,20 @@ pub struct Problem {
     /// The repair state, as a sentence.
     pub repair: Option<String>,
     /// The repairs that have run for this problem.
-    #[serde(skip)]
     pub tried: Option<String>,
     /// Whether a person must act, if that is not [as usual](Attention::usual).
-    #[serde(default)]
     pub attention: Option<Attention>,
     pub next_step: Option<String>,
     /// Whether the text and the next step come from the warden's own knowledge of the unit, which a report cannot get
     /// elsewhere.
-    #[serde(default)]
     pub is_explained: bool,
     /// The cause of this problem's page, if its kind has several.
-    #[serde(skip)]
     pub cause: Option<Cause>,
     /// Whether only the operator's hold causes this problem. It then sends no page, but keeps an earlier one open.
-    #[serde(skip)]
     pub is_due_to_hold: bool,
-    #[serde(skip)]
     pub is_normal_at_start: bool,
     /// Distinguishes this problem from others of the same kind and subject, so that each has its own start time and
     /// page.
-    #[serde(skip)]
     pub key: Option<String>,
 }
 

@@ -39,54 +39,6 @@ impl Receipts {
         }
     }
 
-    /// One entry per action that ended after sequence number `after`, oldest first, built lazily. Receipts above
-    /// `durable` are not on disk yet and are left out.
-    pub fn ended(
-        &self,
-        after: u64,
-        durable: u64,
-        wanted: impl Fn(&Receipt) -> bool,
-    ) -> impl Iterator<Item = v1::HistoryEntry> {
-        self.ends(after, durable)
-            .filter(move |(receipt, _)| wanted(receipt))
-            .map(|(receipt, sealed)| self.entry(receipt, sealed))
-    }
-
-    /// The newest entries of [`Receipts::ended`] that fit into `room` bytes of a message.
-    pub fn newest_ended(&self, durable: u64, room: usize, wanted: impl Fn(&Receipt) -> bool) -> Vec<v1::HistoryEntry> {
-        let mut taken = 0;
-        let mut newest: Vec<_> = self
-            .ends(0, durable)
-            .rev()
-            .filter(|(receipt, _)| wanted(receipt))
-            .map(|(receipt, sealed)| self.entry(receipt, sealed))
-            .take_while(|entry| {
-                taken += entry.encoded_len() + FIELD;
-                taken <= room
-            })
-            .collect();
-        newest.reverse();
-        newest
-    }
-
-    /// A subject's last finished action. For a runbook, the `action` field contains its name. Its `outcome` is updated
-    /// once the effect is known: to `kept` if the subject recovered, or to `left` if it did not but the change was not
-    /// undone.
-    pub fn last_action(&self, durable: u64, subject: &SubjectName) -> Option<v1::ActionView> {
-        let mut own = self.ends(0, durable).rev().filter(|(receipt, _)| receipt.subject == *subject);
-        let (receipt, sealed) = own.find(|(receipt, _)| self.runbooks.get(&receipt.seq) != Some(&None))?;
-        let of_ladder = || (receipt.action.to_string(), receipt.outcome.map_or("", |outcome| outcome.as_str()));
-        let (action, outcome) = self.runbooks.get(&receipt.seq).cloned().flatten().unwrap_or_else(of_ladder);
-        Some(v1::ActionView {
-            episode: receipt.episode.to_string(),
-            rung: receipt.rung.0,
-            action,
-            outcome: outcome.to_owned(),
-            at: rfc3339_ms(receipt.wall_ms),
-            certificate: self.intent_of(receipt).map_or(sealed, |(_, intent)| intent).digest().to_string(),
-        })
-    }
-
     /// The subject of a repair episode, if one of the episode's receipts is still stored.
     pub fn subject_of(&self, episode: EpisodeId) -> Option<&SubjectName> {
         self.held.values().map(|(receipt, _)| receipt).find(|receipt| receipt.episode == episode).map(|r| &r.subject)
@@ -108,6 +60,60 @@ impl Receipts {
     fn entry(&self, end: &Receipt, sealed: &Envelope) -> v1::HistoryEntry {
         history_entry(end, sealed, self.intent_of(end))
     }
+}
+
+/// One entry per action that ended after sequence number `after`, oldest first, built lazily. Receipts above
+/// `durable` are not on disk yet and are left out.
+pub fn ended(
+    receipts: &Receipts,
+    after: u64,
+    durable: u64,
+    wanted: impl Fn(&Receipt) -> bool,
+) -> impl Iterator<Item = v1::HistoryEntry> {
+    receipts
+        .ends(after, durable)
+        .filter(move |(receipt, _)| wanted(receipt))
+        .map(|(receipt, sealed)| receipts.entry(receipt, sealed))
+}
+
+/// The newest entries of [`ended`] that fit into `room` bytes of a message.
+pub fn newest_ended(
+    receipts: &Receipts,
+    durable: u64,
+    room: usize,
+    wanted: impl Fn(&Receipt) -> bool,
+) -> Vec<v1::HistoryEntry> {
+    let mut taken = 0;
+    let mut newest: Vec<_> = receipts
+        .ends(0, durable)
+        .rev()
+        .filter(|(receipt, _)| wanted(receipt))
+        .map(|(receipt, sealed)| receipts.entry(receipt, sealed))
+        .take_while(|entry| {
+            taken += entry.encoded_len() + FIELD;
+            taken <= room
+        })
+        .collect();
+    newest.reverse();
+    newest
+}
+
+/// A subject's last finished action. For a runbook, the `action` field contains its name. Its `outcome` is updated
+/// once the effect is known: to `kept` if the subject recovered, or to `left` if it did not but the change was not
+/// undone.
+pub fn last_action(receipts: &Receipts, durable: u64, subject: &SubjectName) -> Option<v1::ActionView> {
+    let mut own = receipts.ends(0, durable).rev().filter(|(receipt, _)| receipt.subject == *subject);
+    let (receipt, sealed) = own.find(|(receipt, _)| receipts.runbooks.get(&receipt.seq) != Some(&None))?;
+    let of_ladder = || (receipt.action.to_string(), receipt.outcome.map_or("", |outcome| outcome.as_str()));
+    let (action, outcome) = receipts.runbooks.get(&receipt.seq).cloned().flatten().unwrap_or_else(of_ladder);
+    Some(v1::ActionView {
+        episode: receipt.episode.to_string(),
+        rung: receipt.rung.0,
+        action,
+        outcome: outcome.to_owned(),
+        at: rfc3339_ms(receipt.wall_ms),
+        certificate: receipts.intent_of(receipt).map_or(sealed, |(_, intent)| intent).digest().to_string(),
+    })
 }
 
 /// The sequence number of the newest runbook receipt on disk, or 0 if there is none. `durable` is the number of the

@@ -2,33 +2,23 @@
 //! run.
 
 use crate::runbooks;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use zeta_bft_core::protocol::statement::{Outcome, StateName};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::WardenEvent;
-use zeta_bft_core::wire::v1::{ActionView, HistoryEntry, QuorumView};
+use zeta_bft_core::wire::v1::{ActionView, EpisodeResult, Finding, HistoryEntry, QuorumView};
 
 /// The number of episodes whose result the warden remembers.
 const MAX_EPISODES: usize = 256;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Finding {
-    Pending,
-    Helped,
-    DidNotHelp,
-}
-
 /// Whether the last step of each recent episode helped, as seen by the running warden.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default)]
 pub struct Results {
     episodes: VecDeque<(String, Finding)>,
     /// The episode of each subject's last repair step. It must be stored, because the event that ends an episode
     /// carries the next episode's id.
-    #[serde(skip)]
     last_steps: BTreeMap<SubjectName, String>,
     /// The journal position of the newest runbook receipt. A client reads the history again when this changes.
-    #[serde(default)]
     pub newest_runbook_receipt: u64,
 }
 
@@ -55,6 +45,16 @@ impl Results {
         if self.episodes.len() > MAX_EPISODES {
             self.episodes.pop_front();
         }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<EpisodeResult> {
+        let episodes = self.episodes.iter().cloned();
+        episodes.map(|(episode, finding)| EpisodeResult { episode, finding: finding.into() }).collect()
+    }
+
+    pub(crate) fn decode(results: &[EpisodeResult], newest_runbook_receipt: u64) -> Self {
+        let episodes = results.iter().map(|result| (result.episode.clone(), result.finding())).collect();
+        Self { episodes, newest_runbook_receipt, ..Self::default() }
     }
 
     /// Restores results that were lost when the warden restarted. If a subject is held because it has no repair step
@@ -99,7 +99,7 @@ fn words(outcome: &str, finding: Option<Finding>) -> &str {
         Some(Finding::Helped) => "ran and helped",
         Some(Finding::DidNotHelp) => "ran but did not help",
         Some(Finding::Pending) => "ran, result pending",
-        None => "ran",
+        Some(Finding::Unspecified) | None => "ran",
     }
 }
 

@@ -177,9 +177,9 @@ fn a_problem_keeps_its_start_time_until_it_ends() {
 #[test]
 fn the_problem_list_round_trips_and_falls_back_to_an_older_wardens_notes() {
     let sent = tracked(&tracker(), &with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed), now(), 7);
-    let received = Overview::decode(sent.clone().encode(true), true);
+    let received = Overview::decode(sent.clone().encode());
     assert_eq!((&received.view, &received.problems), (&sent.view, &sent.problems));
-    let older = Overview::decode(sent.clone().encode(false), false);
+    let older = Overview::decode(sent.view.clone());
     assert_eq!((kinds(&older), &older.problems[0].text), (vec![Kind::Other], &sent.problems[0].text));
     assert_eq!(serde_json::from_str::<Kind>("\"FromANewerWarden\"").unwrap(), Kind::Other);
 }
@@ -271,9 +271,13 @@ fn an_action_is_listed_once_with_both_receipts_when_it_is_on_disk() {
     receipts.insert(intent.clone());
     receipts.insert(outcome.clone());
     receipts.insert(outcome.clone());
-    assert_eq!(receipts.ended(0, 8, |_| true).count(), 0, "not durable yet");
-    assert_eq!(receipts.ended(9, 9, |_| true).count() + receipts.ended(9, 8, |_| true).count(), 0, "already listed");
-    let told: Vec<_> = receipts.ended(0, 9, |_| true).collect();
+    assert_eq!(receipts::ended(&receipts, 0, 8, |_| true).count(), 0, "not durable yet");
+    assert_eq!(
+        receipts::ended(&receipts, 9, 9, |_| true).count() + receipts::ended(&receipts, 9, 8, |_| true).count(),
+        0,
+        "already listed"
+    );
+    let told: Vec<_> = receipts::ended(&receipts, 0, 9, |_| true).collect();
     assert_eq!(told.len(), 1);
     let entry = &told[0];
     assert_eq!((entry.seq, entry.kind.as_str(), entry.outcome.as_deref()), (9, "OUTCOME", Some("ok")));
@@ -282,10 +286,10 @@ fn an_action_is_listed_once_with_both_receipts_when_it_is_on_disk() {
     assert_eq!(decoded(&entry.receipt), outcome);
     assert_eq!(decoded(entry.intent.as_ref().unwrap()), intent);
 
-    let last = receipts.last_action(9, &subject("otto")).unwrap();
+    let last = receipts::last_action(&receipts, 9, &subject("otto")).unwrap();
     assert_eq!((last.action.as_str(), last.outcome.as_str()), ("restart", "ok"));
     assert_eq!(last.certificate, intent.digest().to_string());
-    assert!(receipts.last_action(9, &subject("vera")).is_none());
+    assert!(receipts::last_action(&receipts, 9, &subject("vera")).is_none());
 }
 
 #[test]
@@ -295,7 +299,7 @@ fn only_the_newest_receipts_are_kept() {
     for seq in 1..=last {
         receipts.insert(receipt(seq, ReceiptKind::Abort, None));
     }
-    let told: Vec<_> = receipts.ended(0, u64::MAX, |_| true).collect();
+    let told: Vec<_> = receipts::ended(&receipts, 0, u64::MAX, |_| true).collect();
     assert_eq!((told.len(), told.last().unwrap().seq), (Receipts::CAPACITY, last));
 }
 
@@ -308,7 +312,7 @@ fn an_explanation_always_fits_into_one_message() {
         receipts.insert(detailed_receipt(seq, ReceiptKind::Abort, None, &"x".repeat(Receipt::MAX_DETAIL)));
     }
     let room = zeta_bft_net::grpc::MAX_MESSAGE / 2;
-    let told = receipts.newest_ended(u64::MAX, room, |_| true);
+    let told = receipts::newest_ended(&receipts, u64::MAX, room, |_| true);
     assert!(told.len() > 1 && told.is_sorted_by_key(|entry| entry.seq));
     assert_eq!(told.last().unwrap().seq, last);
     let explanation = v1::Explanation { receipts: told, ..v1::Explanation::default() };

@@ -543,7 +543,7 @@ async fn an_agents_own_view_is_marked_unverified() {
     let node = Node::new();
     let agent = node.start("vera");
     let mut client = v1::inspect_service_client::InspectServiceClient::new(reach(&node, "vera").await);
-    let view = client.quorum(v1::QuorumRequest { subject: None }).await.unwrap().into_inner();
+    let view = client.quorum(v1::QuorumRequest::default()).await.unwrap().into_inner();
     assert!(!view.verified);
     assert_eq!(view.status, "lost", "no agent has a session without a warden");
     assert_eq!(view.subjects.len(), node.settings.policy.subjects.len());

@@ -30,7 +30,7 @@ use zeta_bft_core::protocol::guardian::GuardianInput;
 use zeta_bft_core::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::client::{Connection, connect_quietly};
-use zeta_bft_net::grpc::{ERROR_LINE_HEADER, MAX_MESSAGE};
+use zeta_bft_net::grpc::{MAX_MESSAGE, older_peers};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 
@@ -225,14 +225,15 @@ impl Wrapper {
                 return;
             };
 
-            let error_line = answer.metadata().get_bin(ERROR_LINE_HEADER).and_then(|line| line.to_bytes().ok());
-            let ticks = match TickState::try_from(answer.into_inner()) {
+            let mut answer = older_peers::read_response(answer);
+            let error_line = answer.error_line.take();
+            let ticks = match TickState::try_from(answer) {
                 Ok(ticks) => ticks,
                 Err(error) => return debug!(%subject, %error, "ignoring an invalid tick state"),
             };
 
             if units.main_pid(&subject) == Some(pid) {
-                tick_log.record(&subject, &ticks, error_line.as_deref());
+                tick_log.record(&subject, &ticks, error_line);
                 if let Some(at) = ticks.last_good_at {
                     metrics.peer_progress(&persona, at);
                 }

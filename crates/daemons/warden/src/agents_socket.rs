@@ -218,6 +218,58 @@ pub(super) fn refusal(answer: Answer) -> Status {
 
 pub(super) type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
+impl<B: Backend> AgentsSocket<B> {
+    /// Serves a `Submit` call.
+    pub async fn receive_statements(
+        &self,
+        request: Request<impl Stream<Item = Result<v1::SubmitRequest, Status>> + Unpin>,
+    ) -> Result<Response<v1::SubmitResponse>, Status> {
+        let unit = self.agent(peer(&request)?).await?.subject;
+        let mut superseded = self.replace_stream(&unit);
+        let mut stream = request.into_inner();
+
+        // Opening the stream counts as one message against the rate limit.
+        if !self.admits(&unit) {
+            tokio::time::sleep(PAUSE).await;
+        }
+
+        loop {
+            let message = tokio::select! {
+                _ = &mut superseded => return Err(Status::aborted("replaced by a newer stream from the same unit")),
+                () = self.mailbox.closed() => return Err(Stopping.into()),
+                message = stream.try_next() => message?,
+            };
+            let Some(message) = message else { return Ok(Response::new(v1::SubmitResponse {})) };
+            if self.admits(&unit) {
+                self.enqueue(message.submission).await?;
+            } else {
+                self.reject(Rejection::RateLimited);
+                tracing::debug!(%unit, "too many statements");
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+    }
+
+    /// Serves a `Challenge` call.
+    pub async fn send_challenges(
+        &self,
+        request: Request<impl Stream<Item = Result<v1::ChallengeReply, Status>> + Unpin + Send + 'static>,
+    ) -> Result<Response<Replies<v1::ChallengeRequest>>, Status> {
+        let from = peer(&request)?;
+        let unit = self.main_process(from).await?.subject;
+        // Opening the stream counts as one message against the rate limit.
+        if !self.allowances.admits_answer(&unit) {
+            tokio::time::sleep(PAUSE).await;
+        }
+        let challenges = self.mailbox.open_line(from.pid).await?;
+        let allowances = Arc::clone(&self.allowances);
+        tokio::spawn(forward_answers(request.into_inner(), from.pid, self.mailbox.clone(), move || {
+            allowances.admits_answer(&unit)
+        }));
+        Ok(Response::new(Box::pin(ask(challenges, from.pid, self.mailbox.clone()))))
+    }
+}
+
 #[tonic::async_trait]
 impl<B: Backend> WardenService for AgentsSocket<B> {
     async fn nonce(&self, request: Request<v1::NonceRequest>) -> Result<Response<v1::NonceResponse>, Status> {
@@ -260,30 +312,7 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
         &self,
         request: Request<Streaming<v1::SubmitRequest>>,
     ) -> Result<Response<v1::SubmitResponse>, Status> {
-        let unit = self.agent(peer(&request)?).await?.subject;
-        let mut superseded = self.replace_stream(&unit);
-        let mut stream = request.into_inner();
-
-        // Opening the stream counts as one message against the rate limit.
-        if !self.admits(&unit) {
-            tokio::time::sleep(PAUSE).await;
-        }
-
-        loop {
-            let message = tokio::select! {
-                _ = &mut superseded => return Err(Status::aborted("replaced by a newer stream from the same unit")),
-                () = self.mailbox.closed() => return Err(Stopping.into()),
-                message = stream.message() => message?,
-            };
-            let Some(message) = message else { return Ok(Response::new(v1::SubmitResponse {})) };
-            if self.admits(&unit) {
-                self.enqueue(message.submission).await?;
-            } else {
-                self.reject(Rejection::RateLimited);
-                tracing::debug!(%unit, "too many statements");
-                tokio::time::sleep(PAUSE).await;
-            }
-        }
+        self.receive_statements(request).await
     }
 
     type ChallengeStream = Replies<v1::ChallengeRequest>;
@@ -292,18 +321,7 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
         &self,
         request: Request<Streaming<v1::ChallengeReply>>,
     ) -> Result<Response<Self::ChallengeStream>, Status> {
-        let from = peer(&request)?;
-        let unit = self.main_process(from).await?.subject;
-        // Opening the stream counts as one message against the rate limit.
-        if !self.allowances.admits_answer(&unit) {
-            tokio::time::sleep(PAUSE).await;
-        }
-        let challenges = self.mailbox.open_line(from.pid).await?;
-        let allowances = Arc::clone(&self.allowances);
-        tokio::spawn(forward_answers(request.into_inner(), from.pid, self.mailbox.clone(), move || {
-            allowances.admits_answer(&unit)
-        }));
-        Ok(Response::new(Box::pin(ask(challenges, from.pid, self.mailbox.clone()))))
+        self.send_challenges(request).await
     }
 }
 
@@ -321,12 +339,12 @@ fn ask(
 
 /// Forwards a process's challenge answers to the engine, with the pid from its peer credentials.
 async fn forward_answers(
-    mut replies: Streaming<v1::ChallengeReply>,
+    mut replies: impl Stream<Item = Result<v1::ChallengeReply, Status>> + Unpin,
     pid: u32,
     mailbox: Mailbox,
     admits: impl Fn() -> bool,
 ) {
-    while let Ok(Some(reply)) = replies.message().await {
+    while let Ok(Some(reply)) = replies.try_next().await {
         if !admits() {
             tokio::time::sleep(PAUSE).await;
             continue;

@@ -1,16 +1,20 @@
 //! The released methods of this crate's types that take the core's released shapes. Production never uses them.
 
+mod services;
+
 use crate::inspect_socket::{self, InspectSocket};
 use crate::journal_thread::{Durable, Failed, JournalThread};
 use crate::mailbox::{Mailbox, Stopping};
 use crate::metrics::WardenMetrics;
 use crate::operator_socket::{Obeyed, OperatorSocket};
+use crate::timeline::Timelines;
 use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use zeta_bft_core::compat::policy::{Policy, current_policy};
 use zeta_bft_core::compat::warden::{Answer, WardenInput};
+use zeta_bft_core::compat::wire::{recode, v1};
 use zeta_bft_core::protocol::roster::Roster;
-use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_core::protocol::types::{EpisodeId, PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::ReplyTo;
 
 /// The settings that are needed, besides the protocol core's state, to build a status view.
@@ -39,6 +43,17 @@ impl OperatorSocket {
 impl WardenMetrics {
     pub fn new(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
         Self::of_policy(&current_policy(policy), personas, isolation)
+    }
+
+    pub fn set_view(&self, view: &v1::QuorumView) {
+        self.show_view(&recode(view));
+    }
+}
+
+impl Timelines {
+    /// A subject's entries, oldest first, optionally limited to one episode.
+    pub fn of(&self, subject: &SubjectName, episode: Option<EpisodeId>) -> Vec<v1::TimelineEntry> {
+        self.entries(subject, episode).iter().map(recode).collect()
     }
 }
 

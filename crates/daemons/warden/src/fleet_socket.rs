@@ -20,10 +20,10 @@ use zeta_bft_core::wire::Proto;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::{clock, files};
 use zeta_bft_net::grpc::error::ServeError;
+use zeta_bft_net::grpc::older_peers;
 use zeta_bft_net::grpc::server::{KEEP_ALIVE, Server, peer, serve};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::fleet_gate_service_server::{FleetGateService, FleetGateServiceServer, SERVICE_NAME};
-use zeta_bft_status::problems::fleet::SILENCE_HEADER;
 use zeta_bft_untrusted as untrusted;
 
 /// Newly silent nodes cause at most this many pages in [`SILENCE_WINDOW`]. Later ones share the next page.
@@ -33,7 +33,7 @@ const SILENCE_WINDOW: Duration = Duration::from_secs(300);
 /// Lets `fleet_stale` page again before `page_interval` is over, if a further node has gone silent.
 #[derive(Default)]
 struct Silences {
-    /// The value of [`SILENCE_HEADER`] at the last such page.
+    /// The report's `newest_silence_ns` at the last such page.
     paged: Option<u64>,
     paged_at: Vec<Timestamp>,
 }
@@ -141,9 +141,8 @@ impl FleetGateService for FleetSocket {
         if Some(peer(&request)?.uid) != self.reporter {
             return Err(Status::permission_denied(format!("only user {} may report", self.user)));
         }
-        let newest_silence =
-            request.metadata().get(SILENCE_HEADER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-        let v1::FleetReport { grant, hold, blocker, alerts, cleared } = request.into_inner();
+        let v1::FleetReport { grant, hold, blocker, alerts, cleared, newest_silence_ns } =
+            older_peers::read_request(request);
         let hold_serial = self.apply_hold(hold).await?;
         let alert = |alert: &v1::FleetAlert| Some((Alert::from_word(&alert.cause)?, untrusted::line(&alert.text)));
         let report = FleetReport {
@@ -155,7 +154,7 @@ impl FleetGateService for FleetSocket {
         };
 
         let names_silent_nodes = report.alerts.iter().any(|(alert, _)| *alert == Alert::Stale);
-        let is_news = match newest_silence {
+        let is_news = match newest_silence_ns {
             Some(newest) if names_silent_nodes => self.silences.lock().await.admit(newest, clock::now()),
             _ => false,
         };

@@ -19,11 +19,12 @@ use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{EpisodeId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::MAX_MESSAGE;
+use zeta_bft_net::grpc::older_peers::ListForm;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::inspect_service_server::{InspectService, InspectServiceServer, SERVICE_NAME};
-use zeta_bft_status::overview::{self, Overview};
+use zeta_bft_status::overview::Overview;
 use zeta_bft_status::tracker::Tracker;
-use zeta_bft_status::{self as inspect, Background};
+use zeta_bft_status::{self as inspect, Background, receipts};
 
 /// Minimum time between two status updates sent to one watching client.
 const WATCH_PAUSE: Duration = Duration::from_millis(100);
@@ -63,7 +64,7 @@ impl Committee {
     }
 
     fn without_status(&self, facts: &Facts<'_>) -> v1::QuorumView {
-        let last_action = |subject: &SubjectName| facts.receipts.last_action(facts.durable, subject);
+        let last_action = |subject: &SubjectName| receipts::last_action(facts.receipts, facts.durable, subject);
         inspect::without_status(&facts.view, self.background(facts.now), last_action)
     }
 
@@ -74,8 +75,7 @@ impl Committee {
     pub(super) fn overview(&self, facts: &Facts<'_>, tracker: &Tracker, subject: Option<&SubjectName>) -> Overview {
         let mut overview =
             tracker.overview(self.without_status(facts), &facts.view, self.background(facts.now), clock::unix_ms());
-        overview.results.newest_runbook_receipt =
-            inspect::receipts::newest_runbook_receipt(facts.receipts, facts.durable);
+        overview.results.newest_runbook_receipt = receipts::newest_runbook_receipt(facts.receipts, facts.durable);
         // When the query is about one subject, leave out node warnings such as a full disk or a failing pod, so that
         // they do not make the answer "degraded".
         if subject.is_some() {
@@ -102,7 +102,7 @@ impl Committee {
 
         let status = facts.view.subjects.iter().find(|status| status.subject == subject);
         let status = status.ok_or_else(|| Status::not_found(format!("no state is known for {subject} yet")))?;
-        let receipts = facts.receipts.newest_ended(facts.durable, MAX_RECEIPT_BYTES, |receipt| {
+        let receipts = receipts::newest_ended(facts.receipts, facts.durable, MAX_RECEIPT_BYTES, |receipt| {
             receipt.subject == subject && episode.is_none_or(|wanted| receipt.episode == wanted)
         });
 
@@ -122,7 +122,7 @@ impl Committee {
             looks: Vec::new(),
             subject: self.subject_view(facts, &subject),
             summary,
-            timeline: facts.timelines.of(&subject, episode),
+            timeline: facts.timelines.entries(&subject, episode),
             receipts,
         })
     }
@@ -171,9 +171,9 @@ impl InspectService for InspectSocket {
     async fn quorum(&self, request: Request<v1::QuorumRequest>) -> Result<Response<v1::QuorumView>, Status> {
         let subject = self.wanted(request.get_ref())?;
         let tracker = self.mailbox.tracker.clone();
-        let with_list = overview::is_marked(request.metadata());
+        let form = ListForm::wanted_by(&request);
         let overview = self.look(move |committee, facts| committee.overview(facts, &tracker, subject.as_ref())).await?;
-        Ok(respond(overview.encode(with_list), with_list))
+        Ok(form.response(overview.encode()))
     }
 
     type WatchStream = Replies<v1::QuorumView>;
@@ -182,9 +182,9 @@ impl InspectService for InspectSocket {
         let subject = self.wanted(request.get_ref())?;
         let (views, watched) = mpsc::channel(WATCH_QUEUE);
         tokio::spawn(stream_views(Arc::clone(&self.committee), self.mailbox.clone(), subject, views));
-        let with_list = overview::is_marked(request.metadata());
-        let views = ReceiverStream::new(watched).map(move |overview: Overview| overview.encode(with_list)).map(Ok);
-        Ok(respond::<Self::WatchStream>(Box::pin(views), with_list))
+        let form = ListForm::wanted_by(&request);
+        let response = form.responses(ReceiverStream::new(watched).map(Overview::encode));
+        Ok(response.map(|views| Box::pin(views.map(Ok)) as Self::WatchStream))
     }
 
     async fn subject(&self, request: Request<v1::SubjectRequest>) -> Result<Response<v1::SubjectView>, Status> {
@@ -206,14 +206,6 @@ impl InspectService for InspectSocket {
         tokio::spawn(stream_history(self.mailbox.clone(), subject, entries));
         Ok(Response::new(Box::pin(ReceiverStream::new(told))))
     }
-}
-
-fn respond<T>(message: T, with_list: bool) -> Response<T> {
-    let mut response = Response::new(message);
-    if with_list {
-        overview::mark(response.metadata_mut());
-    }
-    response
 }
 
 /// Runs a query, or cancels it and returns `None` if the client disconnects. The task that calls this outlives its gRPC
@@ -239,8 +231,9 @@ async fn stream_history(
         let wanted = subject.clone();
         let looked = mailbox.look(move |facts| {
             let end = end.unwrap_or(facts.durable);
-            let ended =
-                facts.receipts.ended(after, end, |receipt| wanted.as_ref().is_none_or(|it| *it == receipt.subject));
+            let ended = receipts::ended(facts.receipts, after, end, |receipt| {
+                wanted.as_ref().is_none_or(|it| *it == receipt.subject)
+            });
             (end, ended.take(PAGE).collect::<Vec<_>>())
         });
 

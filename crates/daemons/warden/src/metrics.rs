@@ -161,7 +161,7 @@ impl WardenMetrics {
     }
 
     pub(crate) fn set_overview(&self, overview: &Overview) {
-        self.set_view(&overview.view);
+        self.show_view(&overview.view);
         for &severity in Severity::ALL {
             let count = overview.problems.iter().filter(|problem| problem.severity == severity).count();
             self.problems.set([severity.as_str()], i64::try_from(count).unwrap_or(i64::MAX));
@@ -172,7 +172,7 @@ impl WardenMetrics {
         self.posts.set(summary);
     }
 
-    pub fn set_view(&self, view: &QuorumView) {
+    pub(crate) fn show_view(&self, view: &QuorumView) {
         for status in Status::ALL {
             self.status.set([status.as_str()], (status.as_str() == view.status).into());
         }

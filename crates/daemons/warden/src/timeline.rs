@@ -105,7 +105,7 @@ impl Timelines {
     }
 
     /// A subject's entries, oldest first, optionally limited to one episode.
-    pub fn of(&self, subject: &SubjectName, episode: Option<EpisodeId>) -> Vec<v1::TimelineEntry> {
+    pub(crate) fn entries(&self, subject: &SubjectName, episode: Option<EpisodeId>) -> Vec<v1::TimelineEntry> {
         let entries = self.subjects.get(subject).into_iter().flatten();
         entries
             .filter(|entry| episode.is_none_or(|wanted| entry.episode == Some(wanted)))
@@ -214,16 +214,16 @@ mod tests {
         let certified = [vote("vera"), changed(1, Healthy, Suspect), vote("lior"), changed(1, Suspect, Certified)];
         let came_back = [changed(1, Certified, Suspect), changed(1, Suspect, Healthy)];
         certified.iter().chain(&came_back).for_each(|event| timelines.on_event(0, event));
-        let told = timelines.of(&otto(), None);
+        let told = timelines.entries(&otto(), None);
         assert_eq!(told.len(), 6, "a certified episode is listed in full");
         for _ in 0..1000 {
             for event in [vote("lior"), changed(2, Healthy, Suspect), vote("lior"), changed(2, Suspect, Healthy)] {
                 timelines.on_event(1, &event);
             }
         }
-        assert_eq!(timelines.of(&otto(), None), told);
+        assert_eq!(timelines.entries(&otto(), None), told);
         certified.iter().for_each(|event| timelines.on_event(2, event));
-        assert_eq!(timelines.of(&otto(), None).len(), 10, "a later certified episode is listed too");
+        assert_eq!(timelines.entries(&otto(), None).len(), 10, "a later certified episode is listed too");
     }
 
     #[test]
@@ -232,11 +232,11 @@ mod tests {
         for event in [change(1), vote("vera"), vote("lior"), vote("vera"), change(2), vote("vera")] {
             timelines.on_event(0, &event);
         }
-        let told: Vec<_> = timelines.of(&otto(), None).into_iter().map(|entry| entry.text).collect();
+        let told: Vec<_> = timelines.entries(&otto(), None).into_iter().map(|entry| entry.text).collect();
         let changed = "idle → suspect (vote counted)";
         assert_eq!(told, [changed, "vera votes APPROVE", "lior votes APPROVE", changed, "vera votes APPROVE"]);
         let second = EpisodeId::new(WardenInstance(1), 2);
-        assert_eq!(timelines.of(&otto(), Some(second)).len(), 2);
+        assert_eq!(timelines.entries(&otto(), Some(second)).len(), 2);
         assert_eq!(timelines.subject_of(second), Some(&otto()));
     }
 
@@ -246,7 +246,7 @@ mod tests {
         for counter in 0..1000 {
             timelines.on_event(u64::from(counter), &change(counter));
         }
-        let told = timelines.of(&otto(), None);
+        let told = timelines.entries(&otto(), None);
         assert_eq!(told.len(), Timelines::LENGTH);
         assert_eq!(told.last().unwrap().at, "1970-01-01T00:00:00.999Z");
     }
@@ -255,6 +255,6 @@ mod tests {
     fn an_unconfigured_subject_has_no_timeline() {
         let mut timelines = Timelines::new([]);
         timelines.on_event(0, &change(1));
-        assert!(timelines.of(&otto(), None).is_empty());
+        assert!(timelines.entries(&otto(), None).is_empty());
     }
 }

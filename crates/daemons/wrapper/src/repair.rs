@@ -41,7 +41,7 @@ pub(crate) async fn is_allowed(inspect: &Path, own: &str) -> bool {
 async fn ask(inspect: &Path) -> Option<QuorumView> {
     let connection = connect(inspect).await.ok()?;
     let mut client = InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_VIEW);
-    Some(client.quorum(QuorumRequest { subject: None }).await.ok()?.into_inner())
+    Some(client.quorum(QuorumRequest::default()).await.ok()?.into_inner())
 }
 
 /// Picks one of the subjects under repair to name to a tick, so that the persona does not repair it too. Prefers k3s

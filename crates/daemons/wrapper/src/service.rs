@@ -5,12 +5,11 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio_stream::{Stream, StreamExt as _};
-use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd, TickState};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
-use zeta_bft_net::grpc::ERROR_LINE_HEADER;
+use zeta_bft_net::grpc::older_peers;
 use zeta_bft_net::v1::wrapper_service_server::WrapperService;
 use zeta_bft_net::v1::{PingRequest, PingResponse, TicksRequest, TicksResponse};
 use zeta_bft_untrusted as untrusted;
@@ -126,14 +125,11 @@ impl WrapperService for Progress {
 
     async fn ticks(&self, _: Request<TicksRequest>) -> Result<Response<TicksResponse>, Status> {
         let reported = self.reported();
-        let mut response = Response::new(TicksResponse::from(&reported.state));
-        if let Some(line) = &reported.error_line {
-            response.metadata_mut().insert_bin(ERROR_LINE_HEADER, MetadataValue::from_bytes(line.as_bytes()));
-        }
-        if let Some(since) = reported.failing_since_ms {
-            response.metadata_mut().insert(zeta_bft_net::grpc::FAILING_SINCE_HEADER, since.into());
-        }
-        Ok(response)
+        Ok(older_peers::response(TicksResponse {
+            error_line: reported.error_line.clone(),
+            failing_since_ms: reported.failing_since_ms,
+            ..TicksResponse::from(&reported.state)
+        }))
     }
 }
 

@@ -68,7 +68,7 @@ pub async fn run(
     let work = async {
         let mut report = v1::FleetReport { hold: member.hold(), ..v1::FleetReport::default() };
         loop {
-            let local = link.exchange(report.clone(), member.newest_silence()).await;
+            let local = link.exchange(report.clone()).await;
             let certificates_end = member.applied().certificates_end;
             let mut next = member.round(&local).await;
             if member.applied().certificates_end != certificates_end {

@@ -6,9 +6,9 @@ use tonic::Response;
 use tonic::transport::Channel;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::client::connect_quietly;
 use zeta_bft_net::grpc::sizes::MAX_VIEW;
+use zeta_bft_net::grpc::{MAX_MESSAGE, older_peers};
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, TicksRequest, TicksResponse};
@@ -31,7 +31,8 @@ pub async fn overview(paths: &Paths) -> Option<Overview> {
     inspector(&paths.inspect_socket()).await?.quorum(request).await.ok().map(Overview::of_response)
 }
 
-pub async fn ticks(paths: &Paths, persona: &PersonaId) -> Option<Response<TicksResponse>> {
+pub async fn ticks(paths: &Paths, persona: &PersonaId) -> Option<TicksResponse> {
     let channel = connect_quietly(&paths.wrapper_socket(persona)).await.ok()?.channel;
-    WrapperServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE).ticks(TicksRequest {}).await.ok()
+    let mut client = WrapperServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
+    client.ticks(TicksRequest {}).await.ok().map(older_peers::read_response)
 }

@@ -123,9 +123,9 @@ impl Report {
         let node_facts = node_facts.map(|fact| zeta_bft_untrusted::line(fact)).collect();
         let changes = findings::changes(view, &observations).filter(|_| findings::may_go_back(view, found, &looks));
         let mut report = Self { looks, node_facts, changes, ..Self::new(view, subject, found) };
-        if let Some((ticks, line, failing_since_ms)) = ticks {
-            report.since_ms = failing_since_ms.filter(|_| has_fault);
-            report.add_ticks(&ticks, line, zeta_bft_host::clock::now());
+        if let Some(ticks) = ticks {
+            report.since_ms = ticks.failing_since_ms.filter(|_| has_fault);
+            report.add_ticks(&ticks.state, ticks.error_line, zeta_bft_host::clock::now());
         }
         if let Some((exit, line)) = crash {
             report.error_line = line;

@@ -13,7 +13,6 @@ use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::observation::Observation;
-use zeta_bft_net::grpc::{ERROR_LINE_HEADER, FAILING_SINCE_HEADER};
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, SubjectView};
 use zeta_bft_untrusted as untrusted;
 
@@ -27,19 +26,22 @@ pub(super) async fn receipts(paths: &Paths, subject: &SubjectView, limit: Durati
     Some(answer.into_inner().receipts)
 }
 
-/// A persona's tick state, the error line of its last tick, and the time its ticks began to fail.
-pub(super) async fn ticks(
-    paths: &Paths,
-    subject: &SubjectView,
-    limit: Duration,
-) -> Option<(TickState, Option<String>, Option<u64>)> {
+/// A wrapper's report on its persona's ticks.
+pub(super) struct TickReport {
+    pub state: TickState,
+    /// The error line of the last tick.
+    pub error_line: Option<String>,
+    /// When the ticks began to fail, in Unix milliseconds.
+    pub failing_since_ms: Option<u64>,
+}
+
+pub(super) async fn ticks(paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<TickReport> {
     let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == "persona")?;
     let response = within(limit, client::ticks(paths, &persona)).await?;
-    let line = response.metadata().get_bin(ERROR_LINE_HEADER).and_then(|line| line.to_bytes().ok());
+
     // Mask secrets again: the wrapper runs as the persona's user and is not trusted.
-    let line = line.map(|line| untrusted::line(&String::from_utf8_lossy(&line)));
-    let since = response.metadata().get(FAILING_SINCE_HEADER).and_then(|ms| ms.to_str().ok()?.parse().ok());
-    Some((response.into_inner().try_into().ok()?, line, since))
+    let error_line = response.error_line.as_deref().map(untrusted::line);
+    Some(TickReport { error_line, failing_since_ms: response.failing_since_ms, state: response.try_into().ok()? })
 }
 
 /// Asks the agents about k3s or another watched service. The answers are sorted by persona.

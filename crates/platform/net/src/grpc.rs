@@ -7,6 +7,7 @@ mod calls;
 pub mod client;
 pub mod error;
 pub mod limits;
+pub mod older_peers;
 pub mod refusals;
 mod running;
 pub mod server;
@@ -19,11 +20,6 @@ mod tests;
 /// Maximum message size in either direction, in bytes. Requests to most methods have a much lower limit, and status views
 /// a higher one (see `sizes`).
 pub const MAX_MESSAGE: usize = 256 * 1024;
-
-/// Response header of `WrapperService.Ticks` that carries the last tick's error line. It never affects a vote.
-pub const ERROR_LINE_HEADER: &str = "zeta-bft-error-line-bin";
-/// Response header of `WrapperService.Ticks`: when ticks began to fail, in Unix milliseconds. For display only.
-pub const FAILING_SINCE_HEADER: &str = "zeta-bft-failing-since";
 
 /// Maximum length of a Unix socket path, in bytes: `sun_path` in unix(7) holds 108, including the final NUL.
 pub const MAX_SOCKET_PATH: usize = 107;

@@ -1,5 +1,6 @@
 //! Transports between processes (gRPC, TLS, HTTP, pulse files), and the keys and roster that identify processes.
 
+pub mod compat;
 pub mod exposition;
 pub mod grpc;
 pub mod http;

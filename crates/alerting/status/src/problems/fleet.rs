@@ -11,9 +11,6 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_settings::platform::platform;
 
-/// The gRPC header of a fleet report whose value changes whenever a further node goes silent.
-pub const SILENCE_HEADER: &str = "zeta-bft-newest-silence";
-
 pub const MEMBER_ADVICE: &str = "Check `systemctl status zeta-bft-etcd` there. If it is gone or has lost its data, see \
      `zeta-bft fleet replace --help`.";
 pub const ALARM_ADVICE: &str = "Save a snapshot and clear the alarm, as \"etcd's alarms\" in docs/fleet.md shows.";

@@ -26,13 +26,12 @@ pub(super) struct Ticks {
 }
 
 impl TickLog {
-    pub(crate) fn record(&self, subject: &SubjectName, state: &TickState, error_line: Option<&[u8]>) {
+    pub(crate) fn record(&self, subject: &SubjectName, state: &TickState, error_line: Option<String>) {
         let mut log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let ticks = log.entry(subject.clone()).or_default();
         ticks.running_since = state.running_since;
         let failed = state.last.as_ref().is_some_and(|last| last.fault.is_some());
-        let error_line = error_line.filter(|line| failed && line.len() <= MAX_ERROR_BYTES);
-        ticks.error_line = error_line.map(|line| String::from_utf8_lossy(line).into_owned());
+        ticks.error_line = error_line.filter(|line| failed && line.len() <= MAX_ERROR_BYTES);
         if let Some(last) = &state.last
             && ticks.finished.back().is_none_or(|known| known.began_at < last.began_at)
         {

@@ -118,7 +118,7 @@ async fn an_inspector_is_read_only_and_its_handshake_is_counted() {
     let key = keys::load(&folder.path().join("inspector.pem")).unwrap();
     let identity = Identity::new(Place::of_inspector(folder.path()), &key).unwrap();
     let channel = dial(&identity, address(&node, "vera")).await;
-    let everything = v1::QuorumRequest { subject: None };
+    let everything = v1::QuorumRequest::default();
     let view = InspectServiceClient::new(channel.clone()).quorum(everything).await.unwrap().into_inner();
     assert!(!view.verified && !view.subjects.is_empty());
     for name in PERSONAS.into_iter().filter(|name| *name < "vera") {

@@ -12,7 +12,7 @@ use zeta_bft_backend::Backend as _;
 use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_harness::relay::{Relay, Sink};
 use zeta_bft_host::clock;
-use zeta_bft_net::grpc::{Peer, server};
+use zeta_bft_net::grpc::{Peer, older_peers, server};
 use zeta_bft_net::v1::{
     CollectRequest, CollectResponse, LatestRequest, LatestResponse, MemoryChange, OutputLine, RunRequest,
     host_service_server,
@@ -74,8 +74,8 @@ impl host_service_server::HostService for HostService {
     async fn run(&self, request: Request<Streaming<RunRequest>>) -> Result<Response<Self::RunStream>, Status> {
         let caller = server::peer(&request)?;
         self.check_caller(caller).await?;
-        let need = Need::read(request.metadata());
-        let request = request.into_inner().message().await?.unwrap_or_default();
+        let request = older_peers::read_first(request).await?.unwrap_or_default();
+        let need = if request.needs_result { Need::Result } else { Need::Routine };
         let (output, lines) = Relay::stream();
         self.accept(request, need, output).map_err(Status::failed_precondition)?;
         Ok(Response::new(Box::pin(lines.map(|(sink, text)| Ok(OutputLine { stderr: sink == Sink::Stderr, text })))))
@@ -99,7 +99,7 @@ impl host_service_server::HostService for HostService {
         let found = found.map_err(|error| Status::internal(error.to_string()))?;
 
         let pace = latest.as_ref().map(|latest| latest.pace).unwrap_or_default();
-        let mut response = Response::new(CollectResponse {
+        Ok(older_peers::response(CollectResponse {
             known: true,
             running: false,
             result: latest.and_then(|latest| latest.result),
@@ -109,9 +109,9 @@ impl host_service_server::HostService for HostService {
                 .map(|Change { path, text, base }| MemoryChange { path, text, base })
                 .collect(),
             memory_notes: found.notes,
-        });
-        pace.write(response.metadata_mut());
-        Ok(response)
+            skipped: pace.skipped,
+            slow_down: Some(pace.slow_down),
+        }))
     }
 
     async fn latest(&self, request: Request<LatestRequest>) -> Result<Response<LatestResponse>, Status> {

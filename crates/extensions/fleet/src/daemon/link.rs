@@ -4,14 +4,14 @@ use crate::paths::FleetPaths;
 use std::path::Path;
 use std::time::Duration;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 use zeta_bft_core::protocol::types::{EpisodeId, Timestamp};
 use zeta_bft_core::protocol::warden::gate::GateStatus;
 use zeta_bft_net::grpc::client::connect;
+use zeta_bft_net::grpc::older_peers;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::fleet_gate_service_client::FleetGateServiceClient;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
-use zeta_bft_status::problems::fleet::SILENCE_HEADER;
 
 const LIMIT: Duration = Duration::from_secs(3);
 
@@ -47,15 +47,10 @@ impl Link {
     }
 
     /// Sends a report to the local warden, without retrying, and asks it for the node's state.
-    pub(super) async fn exchange(&mut self, report: v1::FleetReport, newest_silence: Option<Timestamp>) -> Local {
-        let mut report = Request::new(report);
-        if let Some(at) = newest_silence {
-            report.metadata_mut().insert(SILENCE_HEADER, at.as_nanos().into());
-        }
-
-        let send = async |channel| FleetGateServiceClient::new(channel).report(report).await;
+    pub(super) async fn exchange(&mut self, report: v1::FleetReport) -> Local {
+        let send = async |channel| FleetGateServiceClient::new(channel).report(older_peers::request(report)).await;
         let gate = call(&mut self.gate, &self.paths.gate_socket(), send).await;
-        let ask = async |channel| InspectServiceClient::new(channel).quorum(v1::QuorumRequest { subject: None }).await;
+        let ask = async |channel| InspectServiceClient::new(channel).quorum(v1::QuorumRequest::default()).await;
         let view = call(&mut self.inspect, &self.paths.0.inspect_socket(), ask).await;
         Local {
             hold_serial: gate.as_ref().map_or(0, |gate| gate.hold_serial),

@@ -148,6 +148,7 @@ impl Member {
             blocker: self.blocker.as_deref().map(untrusted::line),
             alerts: self.alerts(local),
             cleared: self.cleared(),
+            newest_silence_ns: self.absences.newest.map(Timestamp::as_nanos),
         }
     }
 
@@ -391,10 +392,6 @@ impl Member {
 
     pub(super) fn survey(&self) -> Option<&Survey> {
         self.survey.as_ref()
-    }
-
-    pub(super) fn newest_silence(&self) -> Option<Timestamp> {
-        self.absences.newest
     }
 
     pub(super) fn applied(&self) -> Applied {

@@ -15,8 +15,8 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::relay::Sink;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::client::{ConnectError, connect_quietly};
+use zeta_bft_net::grpc::{MAX_MESSAGE, older_peers};
 use zeta_bft_net::v1::host_service_client::HostServiceClient;
 use zeta_bft_net::v1::{LatestRequest, QuorumView, RunRequest, TickName};
 use zeta_bft_untrusted as untrusted;
@@ -70,9 +70,7 @@ impl Call {
             Err(error) => return CallEnd::NotStarted(error.to_string()),
         };
 
-        let mut request = tonic::Request::new(tokio_stream::once(request));
-        self.need.write(request.metadata_mut());
-
+        let request = older_peers::request(request).map(tokio_stream::once);
         let Claim { persona, instance, post, placement, .. } = &self.claim;
         let mut lines = match client.run(request).await {
             Ok(response) => response.into_inner(),
@@ -127,6 +125,7 @@ impl Call {
             memory: memory.files.into_iter().collect(),
             token: self.token(),
             keep: self.keep.clone(),
+            needs_result: self.need == Need::Result,
         };
 
         let mut client = client(paths, &PersonaId::new(&claim.placement.member)?).await?;

@@ -26,6 +26,7 @@ use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_harness::Reading;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
+use zeta_bft_net::grpc::older_peers;
 use zeta_bft_net::v1::host_service_client::HostServiceClient;
 use zeta_bft_net::v1::{CollectRequest, CollectResponse, HostedResult, LatestRequest, LatestResponse, MemoryChange};
 use zeta_bft_untrusted as untrusted;
@@ -56,11 +57,10 @@ impl<B: Backend> Post<B> {
             let instance = claim.instance.clone();
             let request = CollectRequest { instance: instance.clone() };
             let response = self.ask(member, async |mut client| client.collect(request).await).await;
-            let pace = response.as_ref().map(|response| Pace::read(response.metadata())).unwrap_or_default();
 
-            match response.map(tonic::Response::into_inner) {
+            match response.map(older_peers::read_response) {
                 Some(answer) if answer.running => {}
-                Some(answer) if answer.known => state = self.record(facts, claim, answer, pace, is_stranded).await?,
+                Some(answer) if answer.known => state = self.record(facts, claim, answer, is_stranded).await?,
                 Some(_) if expired || is_stranded => {
                     let finish =
                         self.shared.update(facts, move |s, state| s.finish(state, &instance, &Outcome::NotStarted));
@@ -79,18 +79,12 @@ impl<B: Backend> Post<B> {
 
     /// Saves the tick's changes to the persona's memory files, then releases the tick's reservation. If this guard post
     /// dies in between, another one repeats both steps.
-    async fn record(
-        &self,
-        facts: &Facts,
-        claim: Claim,
-        answer: CollectResponse,
-        pace: Pace,
-        is_late: bool,
-    ) -> io::Result<State> {
+    async fn record(&self, facts: &Facts, claim: Claim, answer: CollectResponse, is_late: bool) -> io::Result<State> {
         let history = History::new(layout::memory_dir(&self.config.paths, &claim.persona));
         let line = claim.placement.model_line.clone();
         let id = claim.instance.clone();
         let wants_diagnosis = claim.incident.is_some();
+        let pace = Pace::reported(answer.skipped, answer.slow_down());
 
         let check_and_commit = move || {
             let changes =

@@ -25,6 +25,7 @@ impl From<&TickState> for v1::TicksResponse {
             }),
             last_good_at_ns: state.last_good_at.map(Timestamp::as_nanos),
             interval_ns: nanos(state.interval),
+            ..Self::default()
         }
     }
 }

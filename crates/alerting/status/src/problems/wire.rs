@@ -1,0 +1,88 @@
+//! A problem as a protobuf message. The fields that only the warden's own pager uses are not sent.
+
+use super::{Kind, Problem, Severity};
+use crate::attention::Attention;
+use zeta_bft_core::wire::v1::{self, ProblemView};
+
+impl From<Problem> for ProblemView {
+    fn from(problem: Problem) -> Self {
+        let severity = match problem.severity {
+            Severity::Notice => v1::Severity::Notice,
+            Severity::Warning => v1::Severity::Warning,
+            Severity::Error => v1::Severity::Error,
+        };
+        let attention = match problem.attention {
+            None => v1::Attention::Unspecified,
+            Some(Attention::NotNeeded) => v1::Attention::NotNeeded,
+            Some(Attention::NotYet) => v1::Attention::NotYet,
+            Some(Attention::IfUnintended) => v1::Attention::IfUnintended,
+            Some(Attention::IfItLasts) => v1::Attention::IfItLasts,
+            Some(Attention::Needed) => v1::Attention::Needed,
+        };
+
+        Self {
+            kind: serde_json::json!(problem.kind).as_str().expect("a kind has no data").to_owned(),
+            severity: severity.into(),
+            subject: problem.subject,
+            text: problem.text,
+            since_ms: problem.since_ms,
+            error: problem.error,
+            repair: problem.repair,
+            attention: attention.into(),
+            next_step: problem.next_step,
+            is_explained: problem.is_explained,
+        }
+    }
+}
+
+/// A problem with a newer warden's kind or severity is still listed, and an unknown severity counts as a warning.
+impl From<ProblemView> for Problem {
+    fn from(view: ProblemView) -> Self {
+        let severity = match view.severity() {
+            v1::Severity::Notice => Severity::Notice,
+            v1::Severity::Warning | v1::Severity::Unspecified => Severity::Warning,
+            v1::Severity::Error => Severity::Error,
+        };
+        let attention = match view.attention() {
+            v1::Attention::Unspecified => None,
+            v1::Attention::NotNeeded => Some(Attention::NotNeeded),
+            v1::Attention::NotYet => Some(Attention::NotYet),
+            v1::Attention::IfUnintended => Some(Attention::IfUnintended),
+            v1::Attention::IfItLasts => Some(Attention::IfItLasts),
+            v1::Attention::Needed => Some(Attention::Needed),
+        };
+        let kind = serde_json::from_value(view.kind.into()).unwrap_or(Kind::Other);
+
+        Self {
+            subject: view.subject,
+            since_ms: view.since_ms,
+            error: view.error,
+            repair: view.repair,
+            attention,
+            next_step: view.next_step,
+            is_explained: view.is_explained,
+            ..Self::new(kind, severity, view.text, "")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_severity_and_attention_round_trips() {
+        let attentions = Attention::ALL.iter().copied().map(Some).chain([None]).cycle();
+        for ((kind, severity), attention) in Kind::ALL.iter().zip(Severity::ALL.iter().cycle()).zip(attentions) {
+            let problem = Problem { attention, ..Problem::new(*kind, *severity, "text", "next step") };
+            assert_eq!(Problem::from(ProblemView::from(problem.clone())), problem);
+        }
+    }
+
+    #[test]
+    fn a_problem_with_a_newer_wardens_values_is_listed_as_a_warning() {
+        let view = ProblemView { kind: "FromANewerWarden".into(), severity: 99, attention: 99, ..Default::default() };
+        let problem = Problem::from(view);
+        assert_eq!((problem.kind, problem.severity, problem.attention), (Kind::Other, Severity::Warning, None));
+    }
+}
