@@ -16,7 +16,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::Action;
 use zeta_bft_host::ownership::{Kind, Node, Unread, Writer, weaknesses_to_report};
 use zeta_bft_host::permissions;
-use zeta_bft_root::step::runbook::trusted_part;
+use zeta_bft_host::trusted_command::trusted_part;
 use zeta_bft_settings::platform::platform;
 
 /// The consequence that is appended to each finding of root access.

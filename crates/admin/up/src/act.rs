@@ -12,10 +12,11 @@ use zeta_bft_backend::process::protocol::{self, ActOrder, ActionOrder, LineError
 use zeta_bft_config::settings::CommandSettings;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::statement::ActionKind;
+use zeta_bft_host::output_tail::Output;
 use zeta_bft_paging::page::Page;
 use zeta_bft_policy::encoding::EncodedAction;
 use zeta_bft_policy::steps::PersonaStep;
-use zeta_bft_root::step::{self as rung, Output, Place, RungError};
+use zeta_bft_root::step::{self as rung, Place, RungError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ActError {

@@ -5,8 +5,9 @@ use super::pid1::Pid1;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
+use zeta_bft_host::output_tail::Output;
 use zeta_bft_paging::notice::Notice;
-use zeta_bft_root::step::{self as rung, Output};
+use zeta_bft_root::step as rung;
 
 /// A fallback timeout for `zeta-bft page`, like that of the systemd page unit. Normally `zeta-bft page` enforces the
 /// configured limit itself.

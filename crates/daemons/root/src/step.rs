@@ -4,17 +4,15 @@
 //! The instance name only selects a step; the action comes from root's configuration.
 
 use crate::policy::{RootPolicy, Subject};
-use std::collections::VecDeque;
-use std::io::{self, PipeReader};
+use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::io::AsyncReadExt as _;
-use tokio::net::unix::pipe;
-use zeta_bft_host::ownership::{Kind, Node, Writer, weaknesses};
+use zeta_bft_host::output_tail::Output;
+use zeta_bft_host::ownership::Node;
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::trusted_command::{self, Untrusted};
 use zeta_bft_policy::action::{Action, RungPolicy};
 use zeta_bft_policy::never::{self, Aside, Grounds, Never};
 use zeta_bft_policy::steps::{self, PersonaStep};
@@ -23,11 +21,6 @@ mod aside;
 pub mod persona;
 pub mod runbook;
 pub use aside::{Place, Put, copy_file, move_file};
-
-/// Bytes kept from the end of a command's output.
-pub const OUTPUT_MAX: usize = 4096;
-/// How long to wait for remaining output after the command has exited.
-const OUTPUT_WAIT: Duration = Duration::from_millis(200);
 
 /// Why a repair step failed.
 #[derive(Debug, thiserror::Error)]
@@ -195,102 +188,9 @@ async fn run(command: Command, limit: Duration) -> Result<String, RungError> {
     }
 }
 
-/// Checks that only root can modify the program. Does the same for each argument that is the absolute path of a file,
-/// such as a script or a package.
+/// Checks that root may run `argv`: no other user can modify the program, or a file that it names.
 pub fn check_argv(node: &Node, argv: &[String]) -> Result<(), RungError> {
     let (program, arguments) = argv.split_first().ok_or(RungError::NoCommand)?;
-    check_program(node, program.as_ref())?;
-    let paths = arguments.iter().map(Path::new).filter(|path| path.is_absolute());
-    paths
-        .filter(|path| node.look(path).is_ok_and(|look| look.kind == Kind::File))
-        .try_for_each(|path| check_program(node, path))
-}
-
-/// Checks that only root can change or replace `program`.
-fn check_program(node: &Node, program: &Path) -> Result<(), RungError> {
-    let refused = |step: &Path, why, fix| {
-        let program = program.to_owned();
-        let step = step.to_owned();
-        Err(RungError::NotRoots { program, step, why, fix })
-    };
-    let steps = match node.steps(program) {
-        Ok(steps) => steps,
-        Err(error) => return refused(program, error.to_string(), "install it, or change the step's argv".into()),
-    };
-    if let Some(weak) = weaknesses(&steps).first() {
-        let why = match weak.writer {
-            Writer::User(uid) => format!("belongs to uid {uid}"),
-            Writer::Group(gid) => format!("is writable by group {gid}"),
-            Writer::Everybody => "is world-writable".into(),
-        };
-        return refused(&weak.path, why, weak.fix());
-    }
-    match steps.last() {
-        Some(end) if end.kind == Kind::File => Ok(()),
-        _ => refused(program, "is not a regular file".into(), "change the step's argv".into()),
-    }
-}
-
-/// Collects the last [`OUTPUT_MAX`] bytes of a command's output.
-#[derive(Debug)]
-pub struct Output {
-    tail: Arc<Mutex<VecDeque<u8>>>,
-    reader: tokio::task::JoinHandle<()>,
-}
-
-impl Output {
-    /// Starts reading the pipe in a background task.
-    pub fn collect(from: PipeReader) -> io::Result<Self> {
-        let mut pipe = pipe::Receiver::from_owned_fd(from.into())?;
-        let tail = Arc::new(Mutex::new(VecDeque::with_capacity(OUTPUT_MAX)));
-        let into = Arc::clone(&tail);
-        let reader = tokio::spawn(async move {
-            let mut chunk = [0; 4096];
-            while let Ok(read @ 1..) = pipe.read(&mut chunk).await {
-                let mut tail = into.lock().unwrap_or_else(PoisonError::into_inner);
-                tail.extend(&chunk[..read]);
-                let surplus = tail.len().saturating_sub(OUTPUT_MAX);
-                tail.drain(..surplus);
-            }
-        });
-        Ok(Self { tail, reader })
-    }
-
-    /// Waits briefly for remaining output, then returns what was collected.
-    pub async fn finish(mut self) -> String {
-        if tokio::time::timeout(OUTPUT_WAIT, &mut self.reader).await.is_err() {
-            self.reader.abort();
-        }
-        let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_cut = tail.len() == OUTPUT_MAX;
-        let output = String::from_utf8_lossy(tail.make_contiguous());
-        if is_cut { zeta_bft_host::text::after_cut(&output) } else { &output }.to_owned()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use zeta_bft_host::ownership::fixture::Tree;
-
-    #[test]
-    fn root_refuses_a_program_that_another_user_can_replace() {
-        let tree = || Tree::new().file("/usr/bin/tar", "x").link("/bin", "usr/bin").mode("/usr/bin/tar", 0o755);
-        let check = |tree: &Tree| check_program(&tree.node(), Path::new("/bin/tar"));
-        check(&tree()).unwrap();
-        let step = |tree: Tree| match check(&tree).unwrap_err() {
-            RungError::NotRoots { step, fix, .. } => {
-                (step.display().to_string(), fix.rsplit('`').nth(1).unwrap_or_default().to_owned())
-            }
-            other => panic!("{other}"),
-        };
-        assert_eq!(step(tree().mode("/usr", 0o775).owner("/usr", 0, 50)), ("/usr".into(), "chmod g-w /usr".into()));
-        assert_eq!(step(tree().mode("/usr/bin/tar", 0o757)).0, "/usr/bin/tar");
-        assert_eq!(step(tree().owner("/usr/bin", 1001, 0)), ("/usr/bin".into(), "chown -h root /usr/bin".into()));
-        assert_eq!(step(tree().mode("/", 0o1777).owner("/bin", 1001, 0)).0, "/bin", "the link's owner can replace it");
-        assert_eq!(step(tree().gone("/usr/bin/tar")).0, "/bin/tar");
-        // A group-writable directory with the sticky bit, like /nix/store, is accepted: others cannot replace its
-        // entries.
-        check(&tree().mode("/usr", 0o1775)).unwrap();
-    }
+    trusted_command::check(node, program, arguments)
+        .map_err(|Untrusted { program, step, why, fix }| RungError::NotRoots { program, step, why, fix })
 }

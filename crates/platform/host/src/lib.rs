@@ -8,6 +8,8 @@ pub mod rate;
 #[cfg(feature = "node")]
 pub mod log;
 #[cfg(feature = "node")]
+pub mod output_tail;
+#[cfg(feature = "node")]
 pub mod ownership;
 #[cfg(feature = "node")]
 pub mod paths;
@@ -21,5 +23,7 @@ pub mod service_manager;
 #[cfg(feature = "node")]
 pub mod systemd;
 pub mod text;
+#[cfg(feature = "node")]
+pub mod trusted_command;
 #[cfg(feature = "node")]
 pub mod users;

@@ -20,7 +20,7 @@ use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_host::backoff::doubled;
 use zeta_bft_host::clock;
 use zeta_bft_host::polled::Dated;
-use zeta_bft_root::step::runbook::trusted_part;
+use zeta_bft_host::trusted_command::trusted_part;
 use zeta_bft_untrusted as untrusted;
 
 const FIRST_INTERVAL: Duration = Duration::from_secs(2);

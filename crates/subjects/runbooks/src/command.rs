@@ -8,9 +8,10 @@ use std::path::{Component, Path};
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::{Child, Command};
+use zeta_bft_host::output_tail::Output;
 use zeta_bft_host::ownership::Node;
 use zeta_bft_host::systemd::bus;
-use zeta_bft_root::step::{Output, RungError, check_argv};
+use zeta_bft_host::trusted_command::{self, Untrusted};
 
 const PATH: &str = "/usr/local/bin:/usr/bin:/bin:/run/current-system/sw/bin";
 
@@ -115,16 +116,15 @@ fn start(argv: &[String], trusted: Option<&[String]>, path: &str) -> Result<(Run
     // Refuse a program that a non-root user can replace. Every agent runs it, and it can read that agent's signing key.
     // A user who can replace it would thus control all votes.
     if let Some(trusted) = trusted {
-        check_argv(&Node::this(), trusted)
-            .map_err(|error| match error {
-                RungError::NotRoots { step, why, fix, .. } => format!(
-                    "refused: {} {why}. Fix: {fix}; or if it only holds data, read it from a root-owned script",
-                    step.display()
-                ),
-                error => error.to_string(),
-            })
-            .map_err(Error::Other)?;
+        let (program, arguments) = trusted.split_first().ok_or_else(|| Error::Other("the command is empty".into()))?;
+        trusted_command::check(&Node::this(), program, arguments).map_err(|Untrusted { step, why, fix, .. }| {
+            Error::Other(format!(
+                "refused: {} {why}. Fix: {fix}; or if it only holds data, read it from a root-owned script",
+                step.display()
+            ))
+        })?;
     }
+
     spawn(argv, path).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => Error::NotExecuted(error.to_string()),
         _ => other(error),

@@ -19,6 +19,7 @@ use std::time::Duration;
 use zeta_bft_host::clock;
 use zeta_bft_host::ownership::{Node, Writer, weaknesses};
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::trusted_command::trusted_part;
 use zeta_bft_host::users::Login;
 use zeta_bft_policy::never;
 
@@ -26,9 +27,6 @@ use zeta_bft_policy::never;
 /// this prefix, because its failure message starts with the program's name.
 pub(crate) const NOT_RUN: &str = "nothing ran: ";
 
-/// Programs that never execute the files in their arguments. Those files are therefore exempt from the rule that a
-/// command may name only files that root alone can change.
-const FILE_TOOLS: [&str; 8] = ["[", "cmp", "grep", "mv", "rm", "stat", "test", "touch"];
 /// The ID of the user `nobody`, and of its group.
 const NOBODY: u32 = 65534;
 
@@ -96,14 +94,7 @@ pub fn unmet(error: impl std::fmt::Display) -> String {
     format!("the precondition does not hold: {}", error.to_string().trim_end_matches([':', ' ', '\n']))
 }
 
-/// Returns the part of `argv` whose files must be writable only by root. Normally that is all of it. For one of the
-/// `FILE_TOOLS` it is just the program, because those tools never execute the files in their arguments.
-pub fn trusted_part(argv: &[String]) -> &[String] {
-    let name = argv.first().and_then(|program| program.rsplit('/').next());
-    if name.is_some_and(|name| FILE_TOOLS.contains(&name)) { &argv[..1] } else { argv }
-}
-
-/// The uid and gid to run one of the [`FILE_TOOLS`] as, if it works in a directory that a non-root user can change.
+/// The uid and gid to run a file tool such as `mv` as, if it works in a directory that a non-root user can change.
 /// That user could redirect the tool with a symbolic link, so the tool gets only that user's rights. `None` means run
 /// as root.
 fn file_tool_user(node: &Node, argv: &[String]) -> Option<(u32, u32)> {
