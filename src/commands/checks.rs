@@ -30,7 +30,7 @@ pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
 
     let has_checks = settings.runbooks.iter().any(collector::serves);
     let has_diagnosis = settings.diagnosis.is_some();
-    if !zeta_bft_config::warden::needs_checks(&settings) {
+    if !settings.needs_checks() {
         tracing::info!("no runbook needs the collector; exiting");
         return Ok(ExitCode::from(collector::NOTHING_TO_DO));
     }

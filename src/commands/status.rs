@@ -137,7 +137,7 @@ async fn without_warden(
     let mut problems = vec![problems::no_warden(paths, settings.as_ref().err()).await];
     // Report invalid configuration files separately only if the last valid copy was loaded instead. If nothing could be
     // loaded, the `no_warden` problem above already includes the error.
-    problems.extend(zeta_bft_config::warden::fault(paths).filter(|_| settings.is_ok()));
+    problems.extend(zeta_bft_config::problems::fault(paths).filter(|_| settings.is_ok()));
     problems.extend(agent_view.iter().flat_map(problems::of_agent_view));
     Answer {
         status: "unknown".to_owned(),

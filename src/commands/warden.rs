@@ -1,5 +1,9 @@
 //! `zeta-bft warden`
 
+mod settings;
+
+pub(crate) use settings::warden_settings;
+
 use super::daemon;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
@@ -64,13 +68,13 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
                 .with_runbooks(zeta_bft_up::runbook::commands(&settings))
                 .with_veto(paths, fallback::forbids_repairs);
             let courier = Courier::new(backend.clone(), |up, notice| async move { up.deliver(notice).await });
-            warden::run(config::warden::settings(settings, courier), roster, key, journal, backend, shutdown).await
+            warden::run(warden_settings(settings, courier), roster, key, journal, backend, shutdown).await
         } else {
             let backend = SystemdBackend::new(policy, paths.clone())
                 .with_runbook_units(zeta_bft_setup::root_policy::runbook_units(&settings))
                 .remembering_stops();
             let courier = Courier::new(backend.clone(), |unit, notice| async move { unit.deliver(&notice).await });
-            warden::run(config::warden::settings(settings, courier), roster, key, journal, backend, shutdown).await
+            warden::run(warden_settings(settings, courier), roster, key, journal, backend, shutdown).await
         };
 
         match ended {

@@ -38,7 +38,7 @@ pub async fn run<B: Backend>(
     let backend = Arc::new(backend);
     let adapter = Adapter(Arc::clone(&backend));
     let courier = Courier::new(backend, |backend, notice| async move { backend.page(&notice.page()).await });
-    let mut settings = zeta_bft_config::warden::settings(settings.current(), courier);
+    let mut settings = crate::commands::warden::warden_settings(settings.current(), courier);
     // Send all pages to [`Backend::page`], whatever `[page]` configures. The backend gets no "resolved" notices.
     let only_backend = |_: &Paths| Some(Routes { all: vec![Destination::Program], ..Routes::default() });
     settings.sources.routes = only_backend;

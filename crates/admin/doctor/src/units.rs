@@ -75,7 +75,7 @@ pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
         ("zeta-bft-warden.socket".to_owned(), Part::WardenSocket),
         ("zeta-bft.target".to_owned(), Part::Target),
     ]);
-    if zeta_bft_config::warden::needs_checks(settings) {
+    if settings.needs_checks() {
         units.insert(zeta_bft_runbooks::collector::UNIT.to_owned(), Part::Lookout);
     }
 

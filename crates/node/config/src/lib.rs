@@ -18,6 +18,7 @@ mod old_version;
 pub mod polkit;
 pub mod ports;
 pub mod probe;
+pub mod problems;
 mod program;
 pub mod roster;
 pub mod settings;
@@ -29,7 +30,6 @@ mod tests;
 pub mod timing;
 mod unapplied;
 pub mod users;
-pub mod warden;
 
 pub use settings::Settings;
 pub use templates::{default_node_toml, default_up_toml, up_toml};

@@ -59,6 +59,11 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Whether the configuration has work for `zeta-bft-checks.service`.
+    pub fn needs_checks(&self) -> bool {
+        self.diagnosis.is_some() || self.runbooks.iter().any(zeta_bft_runbooks::collector::serves)
+    }
+
     /// The directories in which a subject's repair steps may move or copy files aside.
     pub fn grounds(&self, subject: &SubjectName) -> Grounds<'_> {
         let data = self.k3s.get(subject).map_or(Path::new(K3sSettings::DATA), K3sConfig::data);

@@ -1,0 +1,52 @@
+//! Builds the warden's settings from the node's, so that neither crate depends on the other.
+
+use zeta_bft_config as config;
+use zeta_bft_fleet::paths::FleetPaths;
+use zeta_bft_fleet::settings::USER;
+use zeta_bft_paging::courier::Courier;
+use zeta_bft_warden::settings::{FleetGate, Settings, Sources};
+
+pub(crate) fn warden_settings(node: config::Settings, courier: Courier) -> Settings {
+    let problems = config::problems::sources(&node);
+    let config::Settings {
+        paths,
+        policy,
+        default_limits,
+        isolation,
+        warden_metrics: metrics,
+        fleet,
+        page,
+        runbooks,
+        diagnosis,
+        ..
+    } = node;
+
+    let runbooks = runbooks.into_iter().map(|settings| settings.runbook).collect();
+    let files = FleetPaths(paths.clone());
+    let fleet = fleet.map(|fleet| FleetGate {
+        k3s: fleet.k3s.map(|(subject, _)| subject),
+        page_after: fleet.page_after,
+        user: USER,
+        socket: files.gate_socket(),
+        hold_file: files.warden_hold(),
+    });
+    let sources = Sources {
+        routes: |paths| Some(config::load(paths).ok()?.page.routes()),
+        staffing: zeta_bft_posts::status::summary,
+        problems,
+    };
+
+    Settings {
+        paths,
+        policy,
+        default_limits,
+        isolation,
+        metrics,
+        fleet,
+        runbooks,
+        diagnosis,
+        routes: page.routes(),
+        courier,
+        sources,
+    }
+}
