@@ -7,9 +7,8 @@ use crate::{WrapperConfig, counts_file};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use zeta_bft_posts::questions::{self, DayCount, today};
-use zeta_bft_posts::state::Used;
-use zeta_bft_posts::status;
+use zeta_bft_harness::daily::{DayCount, Used, today};
+use zeta_bft_posts::{questions, status};
 
 /// How long a question waits for its count to be saved. The fault in question may be a hung disk.
 const SAVE_WAIT: Duration = Duration::from_secs(2);

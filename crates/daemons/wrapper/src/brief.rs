@@ -5,8 +5,8 @@ use crate::until;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use zeta_bft_harness::node_brief;
 use zeta_bft_harness::settings::Reporting;
-use zeta_bft_posts::daemon::node_brief;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Kind, Severity};
 

@@ -55,6 +55,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use zeta_bft_core::protocol::types::PersonaId;
+use zeta_bft_harness::node_brief::Sources;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::{Manager, Paths};
@@ -66,7 +67,6 @@ use zeta_bft_net::http::{self, Health, HttpError};
 use zeta_bft_net::runbook_v1::question_service_server::{self, QuestionServiceServer};
 use zeta_bft_net::v1::host_service_server::{self, HostServiceServer};
 use zeta_bft_net::v1::wrapper_service_server::{SERVICE_NAME, WrapperServiceServer};
-use zeta_bft_posts::daemon::node_brief::Sources;
 use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_status::recent_ticks::RecentTicks;
 

@@ -12,12 +12,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{Digest, PersonaId};
+use zeta_bft_harness::daily::{DayCount, Used, today};
 use zeta_bft_harness::settings::WorkSettings;
 use zeta_bft_harness::{Capture, Ended};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_posts::questions::{DayCount, today};
-use zeta_bft_posts::state::Used;
 use zeta_bft_status::wrapper_notes::{Idle, Notes, Stall};
 use zeta_bft_untrusted as untrusted;
 

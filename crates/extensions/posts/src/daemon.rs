@@ -6,7 +6,6 @@
 mod brief;
 mod call;
 mod frozen;
-pub mod node_brief;
 mod observer;
 mod settle;
 mod shared;
@@ -30,6 +29,7 @@ use zeta_bft_backend::Backend;
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_backend::watchdog::Watchdog;
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_harness::node_brief;
 use zeta_bft_harness::relay::Relay;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;

@@ -1,22 +1,14 @@
 //! The daily count of questions to a member's model. Questions bypass the posts, so each wrapper publishes its count.
 
-pub use crate::state::DayCount;
-
 use crate::plan::Plan;
-use crate::state::DAY_MS;
 use std::collections::BTreeMap;
 use std::io;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::clock;
+use zeta_bft_harness::daily::DayCount;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
 
 const MAX_BYTES: u64 = 1024;
-
-/// Days since 1970, in UTC.
-pub fn today() -> u64 {
-    clock::unix_ms() / DAY_MS
-}
 
 fn file(paths: &Paths, member: &PersonaId) -> PolledFile<DayCount> {
     PolledFile::new(paths.wrapper_socket(member).with_file_name("questions.json"), MAX_BYTES)

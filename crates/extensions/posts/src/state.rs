@@ -1,12 +1,11 @@
 //! The scheduler state that all guard posts share, as stored in `state.json`. Times are Unix milliseconds unless noted.
 
 use super::facts::Orders;
-use super::plan::{Limits, PersonaPlan, Placement, Plan, millis};
+use super::plan::{PersonaPlan, Placement, Plan, millis};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use zeta_bft_harness::daily::{DayCount, Used};
 use zeta_bft_status::recent_ticks::RecentTicks;
-
-pub(crate) const DAY_MS: u64 = 24 * 3600 * 1000;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct State {
@@ -219,47 +218,6 @@ impl DailyUsage {
         let members = plan.personas.iter().filter(|persona| persona.vendor.as_deref() == Some(line));
         let questions = members.filter_map(|member| self.questions.get(&member.name));
         questions.chain(self.lines.get(line)).copied().fold(Used::default(), Used::plus)
-    }
-}
-
-/// A count that starts again each day.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct DayCount {
-    /// Days since 1970, in UTC.
-    pub day: u64,
-    pub used: Used,
-}
-
-impl DayCount {
-    pub fn on(self, day: u64) -> Used {
-        if self.day == day { self.used } else { Used::default() }
-    }
-
-    pub fn add(&mut self, day: u64, more: Used) {
-        *self = Self { day, used: self.on(day).plus(more) };
-    }
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Used {
-    pub ticks: u32,
-    /// Millionths of a US dollar.
-    pub cost_micros: u64,
-}
-
-impl Used {
-    #[must_use]
-    pub fn plus(self, other: Self) -> Self {
-        Self {
-            ticks: self.ticks.saturating_add(other.ticks),
-            cost_micros: self.cost_micros.saturating_add(other.cost_micros),
-        }
-    }
-
-    /// Whether the tick count or the cost has reached 1/`parts` of its daily limit.
-    pub fn exhausts(self, limits: Limits, parts: u32) -> bool {
-        limits.ticks.is_some_and(|limit| self.ticks >= limit / parts)
-            || limits.cost_usd.is_some_and(|limit| self.cost_micros as f64 >= limit * 1e6 / f64::from(parts))
     }
 }
 

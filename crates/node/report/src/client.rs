@@ -1,25 +1,18 @@
 //! Queries to this node's daemons, for callers that do not need the reason when a query fails.
 
-use std::path::Path;
 use std::time::Duration;
 use tonic::Response;
-use tonic::transport::Channel;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::connect_quietly;
-use zeta_bft_net::grpc::sizes::MAX_VIEW;
+use zeta_bft_net::grpc::inspector::inspector;
 use zeta_bft_net::grpc::{MAX_MESSAGE, older_peers};
-use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, TicksRequest, TicksResponse};
 use zeta_bft_status::overview::Overview;
 
 pub(crate) async fn within<T>(limit: Duration, request: impl Future<Output = Option<T>>) -> Option<T> {
     tokio::time::timeout(limit, request).await.ok().flatten()
-}
-
-pub async fn inspector(socket: &Path) -> Option<InspectServiceClient<Channel>> {
-    Some(InspectServiceClient::new(connect_quietly(socket).await.ok()?.channel).max_decoding_message_size(MAX_VIEW))
 }
 
 pub async fn quorum(paths: &Paths) -> Option<QuorumView> {

@@ -1,6 +1,6 @@
 //! Asks the warden, a wrapper, the agents and systemd for the details of a report. Every request has a time limit.
 
-use crate::client::{self, inspector, within};
+use crate::client::{self, within};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::observation::Observation;
+use zeta_bft_net::grpc::inspector::inspector;
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, SubjectView};
 use zeta_bft_untrusted as untrusted;
 

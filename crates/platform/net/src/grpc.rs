@@ -6,6 +6,7 @@
 mod calls;
 pub mod client;
 pub mod error;
+pub mod inspector;
 pub mod limits;
 pub mod older_peers;
 pub mod refusals;

@@ -1,11 +1,11 @@
 //! Writes the brief of a guard post's tick: its incident, the state of the persona's memory, and the node's faults.
 
 use super::PostConfig;
-use super::node_brief::section;
 use crate::memory::history::Version;
 use crate::memory::is_copy;
 use crate::state::Claim;
 use std::sync::Arc;
+use zeta_bft_harness::node_brief::section;
 use zeta_bft_net::v1::QuorumView;
 
 /// The size limit of the brief, the report that the model reads at the start of a tick. It must fit in one gRPC message

@@ -6,8 +6,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use zeta_bft_host::{clock, paths::Paths};
-use zeta_bft_net::grpc::client::{Backoff, connect_quietly};
-use zeta_bft_net::grpc::sizes::MAX_VIEW;
+use zeta_bft_net::grpc::client::Backoff;
+use zeta_bft_net::grpc::inspector::inspector;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView};
 
@@ -39,7 +39,7 @@ impl ViewQuery {
         let query = async move {
             let mut client = match client {
                 Some(client) => client,
-                None => connect_to_warden(&paths).await?,
+                None => inspector(&paths.inspect_socket()).await?,
             };
             let view = client.quorum(QuorumRequest::default()).await.ok()?.into_inner();
             Some((client, view))
@@ -59,11 +59,6 @@ impl ViewQuery {
     }
 }
 
-pub(super) async fn connect_to_warden(paths: &Paths) -> Option<InspectServiceClient<Channel>> {
-    let channel = connect_quietly(&paths.inspect_socket()).await.ok()?.channel;
-    Some(InspectServiceClient::new(channel).max_decoding_message_size(MAX_VIEW))
-}
-
 /// Sends `true` whenever the warden's view changes, and `false` when the connection ends.
 ///
 /// The streamed views are discarded, and the receiver requests a fresh one instead. It needs the time of that request:
@@ -71,7 +66,7 @@ pub(super) async fn connect_to_warden(paths: &Paths) -> Option<InspectServiceCli
 pub(super) async fn follow_warden(paths: Paths, announcements: watch::Sender<bool>) {
     let mut backoff = Backoff::new();
     loop {
-        if let Some(mut client) = connect_to_warden(&paths).await
+        if let Some(mut client) = inspector(&paths.inspect_socket()).await
             && let Ok(mut views) = client.watch(QuorumRequest::default()).await
         {
             while let Ok(Some(_)) = views.get_mut().message().await {

@@ -4,8 +4,9 @@ use super::Scheduler;
 use super::results::AFTER_MISS_MS;
 use crate::facts::{Committee, Facts, Pause};
 use crate::plan::{Dimension, millis};
-use crate::state::{Cause, DAY_MS, DailyUsage, Incident, State};
+use crate::state::{Cause, DailyUsage, Incident, State};
 use std::collections::BTreeMap;
+use zeta_bft_harness::daily::DAY_MS;
 
 /// How long the warden may still report a wrapper as broken after that wrapper's tick has succeeded.
 const VERDICT_LAG_MS: u64 = 5000;

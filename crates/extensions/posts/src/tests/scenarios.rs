@@ -6,10 +6,11 @@ use crate::facts::{Pause, SpentLadder};
 use crate::pace::Pace;
 use crate::plan::{Dimension, Limits, Rotation, RotationPolicy, Tier};
 use crate::scheduler::{Outcome, Scheduler, TickResult};
-use crate::state::{Claim, DailyUsage, DayCount, Used};
+use crate::state::{Claim, DailyUsage};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
+use zeta_bft_harness::daily::{DayCount, Used};
 use zeta_bft_harness::{Reading, reading};
 
 const OUTAGE: Reading = reading::environment(Reason::VendorDown);

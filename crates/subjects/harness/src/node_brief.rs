@@ -1,7 +1,6 @@
 //! Writes the brief, a report on the node that the model reads at the start of a tick: what is broken, the evidence,
 //! which repairs were tried and what is on hold. Guard posts and wrappers both use it.
 
-use super::warden::connect_to_warden;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +8,7 @@ use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_host::paths::Paths;
+use zeta_bft_net::grpc::inspector::inspector;
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_status::health::{Health, assess};
 use zeta_bft_status::overview::Overview;
@@ -59,7 +59,8 @@ impl Sources {
 /// Asks the warden for its view and its problem list, for at most `limit`.
 pub async fn overview(paths: &Paths, limit: Duration) -> Option<Overview> {
     let asking = async {
-        let response = connect_to_warden(paths).await?.quorum(Overview::request(QuorumRequest::default())).await;
+        let response =
+            inspector(&paths.inspect_socket()).await?.quorum(Overview::request(QuorumRequest::default())).await;
         Some(Overview::of_response(response.ok()?))
     };
     tokio::time::timeout(limit, asking).await.ok()?
@@ -97,7 +98,7 @@ fn problem_line(problem: &Problem) -> String {
     format!("- {}{}{}", untrusted::quoted(&problem.text), error.unwrap_or_default(), next_step.unwrap_or_default())
 }
 
-pub(super) fn section(title: &str, lines: &[String]) -> String {
+pub fn section(title: &str, lines: &[String]) -> String {
     let body = if lines.is_empty() { "Nothing.".to_owned() } else { lines.join("\n") };
     format!("\n## {title}\n\n{body}\n")
 }
@@ -192,7 +193,7 @@ fn warning_lines(problems: &[Problem]) -> Vec<String> {
 }
 
 async fn receipts(paths: Paths, subject: String) -> Option<Vec<HistoryEntry>> {
-    let mut client = connect_to_warden(&paths).await?;
+    let mut client = inspector(&paths.inspect_socket()).await?;
     let all = client.explain(ExplainRequest { about: subject }).await.ok()?.into_inner().receipts;
     Some(all.iter().filter_map(zeta_bft_status::runbooks::record::as_repair).collect())
 }
