@@ -8,10 +8,10 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_config::Settings;
-use zeta_bft_doctor::tools;
-use zeta_bft_doctor::units::{self, UnitFacts};
+use zeta_bft_doctor::units::UnitFacts;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::systemd::BackendError;
+use zeta_bft_host::tools::systemctl;
 use zeta_bft_host::{clock, runtime};
 use zeta_bft_paging::courier::Courier;
 use zeta_bft_paging::pager::outside::{ANSWER_LIMIT, Seen, Watch};
@@ -19,10 +19,11 @@ use zeta_bft_report::client;
 
 /// The timer's period. If checks are due more often, one run makes all those of its period.
 const PERIOD: Duration = Duration::from_secs(60);
+const SYSTEMD_LIMIT: Duration = Duration::from_secs(10);
 
 const WARDEN: &str = "zeta-bft-warden.service";
 const TARGET: &str = "zeta-bft.target";
-const PROPERTIES: &str = "--property=Id,LoadState,UnitFileState,ActiveState,FreezerState,Job,Result,ConditionResult,\
+const PROPERTIES: &str = "Id,LoadState,UnitFileState,ActiveState,FreezerState,Job,Result,ConditionResult,\
     NRestarts,ExecMainStatus,InactiveExitTimestampMonotonic,ActiveEnterTimestampMonotonic";
 
 pub(super) fn run(paths: &Paths) -> Result<ExitCode, Failure> {
@@ -58,8 +59,8 @@ async fn check(paths: &Paths) -> Seen {
     let answer = tokio::time::timeout(ANSWER_LIMIT, client::quorum(paths)).await;
 
     // Without an answer from systemd, nothing shows that the operator stopped the warden.
-    let shown = tools::ask(&["systemctl", "show", PROPERTIES, WARDEN, TARGET]).await;
-    let mut units = units::parse(&shown.unwrap_or_default());
+    let shown = systemctl::show(&[WARDEN, TARGET], PROPERTIES, SYSTEMD_LIMIT).await;
+    let mut units = shown.unwrap_or_default().by_unit();
     let mut unit = |name| Unit(units.remove(name).unwrap_or_default());
 
     let uptime = Duration::from_nanos(clock::monotonic().as_nanos());

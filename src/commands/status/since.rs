@@ -9,9 +9,9 @@ use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::tools::systemctl;
 use zeta_bft_journal::reader::Reader;
 use zeta_bft_net::v1::SubjectView;
-use zeta_bft_setup::systemctl;
 
 /// When a stopped subject's unit went down.
 pub(super) async fn subject_down(paths: &Paths, policy: Option<&Policy>, subject: &SubjectView) -> Option<u64> {
@@ -21,12 +21,8 @@ pub(super) async fn subject_down(paths: &Paths, policy: Option<&Policy>, subject
 
 /// When the unit stopped being active, in Unix milliseconds, according to systemd. `None` if it is active now.
 pub(super) async fn unit_down(unit: &str) -> Option<u64> {
-    let show = ["show", "--timestamp=unix", "--property=ActiveState,ActiveExitTimestamp", "--", unit];
-    let shown = tokio::time::timeout(PATIENCE, systemctl::ask("systemctl", &show)).await.ok()?.ok()?;
-    if shown.lines().any(|line| line == "ActiveState=active") {
-        return None;
-    }
-    shown.lines().find_map(|line| line.strip_prefix("ActiveExitTimestamp=@"))?.parse::<u64>().ok()?.checked_mul(1000)
+    let shown = systemctl::show(&[unit], "ActiveState,ActiveExitTimestamp", PATIENCE).await.ok()?;
+    shown.unix_ms("ActiveExitTimestamp").filter(|_| shown.get("ActiveState") != Some("active"))
 }
 
 /// When the hold on `subject` (`None` for all subjects) was placed. Returns `None` if the journal cannot be read, which

@@ -1,13 +1,13 @@
-//! Runs system tools (`systemctl`, `timedatectl`, `sudo`, `pkaction`) without a shell, in the C locale, with a timeout.
+//! Asks system tools (`systemctl`, `timedatectl`, `sudo`, `pkaction`), and words their errors for a skipped check.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 use zeta_bft_host::ownership::Unread;
-use zeta_bft_setup::systemctl::capture;
+use zeta_bft_host::tools::systemctl::{self, Properties};
+use zeta_bft_host::tools::{self, ToolError};
 
 /// The time after which a tool is killed.
 const LIMIT: Duration = Duration::from_secs(10);
-/// A fixed search path, so that the caller's environment cannot substitute a tool. The last two entries are for NixOS.
-const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin:/run/wrappers/bin:/run/current-system/sw/bin";
 
 /// Runs a tool and returns its standard output, even if it exits with an error.
 ///
@@ -15,18 +15,23 @@ const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin:/run/wrappers/bin:/run/current
 /// [`Unread::Absent`] if the tool is not installed; [`Unread::Other`] if it times out, or fails without any output.
 pub async fn ask(argv: &[&str]) -> Result<String, Unread> {
     let Some((program, arguments)) = argv.split_first() else { return Err(Unread::Absent) };
-    let found =
-        PATH.split(':').map(|folder| format!("{folder}/{program}")).find(|path| std::path::Path::new(path).exists());
-    let mut command = tokio::process::Command::new(found.ok_or(Unread::Absent)?);
-    command.args(arguments).env_clear().env("PATH", PATH).env("LC_ALL", "C").env("SYSTEMD_PAGER", "");
-    let output = capture(&mut command, LIMIT).await.map_err(|error| Unread::Other(format!("{program}: {error}")))?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    if said.trim().is_empty() && !output.status.success() {
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        let stderr = zeta_bft_untrusted::line(stderr.lines().next().unwrap_or_default());
-        return Err(Unread::Other(format!("`{program} {}` failed: {stderr}", arguments.join(" "))));
+    tools::text(tools::command(program).args(arguments), LIMIT).await.map_err(|error| unread(program, arguments, error))
+}
+
+pub(crate) async fn show(units: &[&str], properties: &str) -> Result<Properties, Unread> {
+    systemctl::show(units, properties, LIMIT).await.map_err(|error| unread("systemctl", &["show"], error))
+}
+
+fn unread(program: &str, arguments: &[&str], error: ToolError) -> Unread {
+    match error {
+        ToolError::NotRun(error) if error.kind() == ErrorKind::NotFound => Unread::Absent,
+        ToolError::NotRun(error) => Unread::Other(format!("{program}: {error}")),
+        ToolError::TimedOut(limit) => Unread::Other(format!("{program}: timed out after {} s", limit.as_secs())),
+        ToolError::Failed { stderr, .. } => {
+            let stderr = zeta_bft_untrusted::line(stderr.lines().next().unwrap_or_default());
+            Unread::Other(format!("`{program} {}` failed: {stderr}", arguments.join(" ")))
+        }
     }
-    Ok(said)
 }
 
 /// The value of the line `KEY=VALUE` in a tool's output.

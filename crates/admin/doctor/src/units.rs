@@ -9,6 +9,7 @@ use zeta_bft_backend::systemd::wrapper::Definition;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::{Action, SubjectKind};
 use zeta_bft_host::ownership::{Node, Unread};
+use zeta_bft_host::tools::systemctl::Properties;
 use zeta_bft_settings::platform::platform;
 
 const PROPERTIES: &str = "Id,LoadState,ActiveState,LoadError,UnitFileState,NeedDaemonReload,FragmentPath,DropInPaths,User,DynamicUser,Type,\
@@ -115,31 +116,13 @@ pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
 
 /// Reads the properties of these units with one `systemctl show`.
 pub async fn ask(units: impl Iterator<Item = &String>) -> Result<BTreeMap<String, UnitFacts>, Unread> {
-    let properties = format!("--property={PROPERTIES}");
-    let mut argv = vec!["systemctl", "show", "--no-pager", properties.as_str(), "--"];
-    argv.extend(units.map(|unit| unit.as_str()));
-    Ok(parse(&tools::ask(&argv).await?))
+    let units: Vec<_> = units.map(String::as_str).collect();
+    Ok(tools::show(&units, PROPERTIES).await?.by_unit())
 }
 
 /// Parses the output of `systemctl show` (blocks of `KEY=VALUE`, separated by empty lines), keyed by `Id`.
 pub fn parse(said: &str) -> BTreeMap<String, UnitFacts> {
-    let mut units = BTreeMap::new();
-    let mut open = UnitFacts::new();
-    for line in said.lines().chain([""]) {
-        if line.is_empty() {
-            let facts = std::mem::take(&mut open);
-            if let Some(id) = facts.get("Id").cloned() {
-                units.insert(id, facts);
-            }
-        } else if let Some((key, value)) = line.split_once('=') {
-            match open.get_mut(key) {
-                // systemctl prints these properties once per item, so join the lines.
-                Some(files) if matches!(key, "EnvironmentFiles" | "ExecStart") => *files = format!("{files}\n{value}"),
-                _ => _ = open.insert(key.to_owned(), value.to_owned()),
-            }
-        }
-    }
-    units
+    Properties::from(said).by_unit()
 }
 
 /// Returns the path in the executor unit's `ExecStart=` if no file exists at that path.

@@ -6,27 +6,28 @@ use super::finding::{Group, Section};
 use super::tools;
 use std::path::Path;
 use zeta_bft_host::ownership::{Node, Unread};
+use zeta_bft_host::tools::systemctl::Properties;
 use zeta_bft_settings::platform::platform;
 
 const ID: &str = "hardware-watchdog";
 const SUBJECT: &str = "hardware watchdog";
 const LOAD_DRIVER: &str = "load the board's watchdog driver, or give the virtual machine a watchdog device";
 
-pub(super) async fn ask() -> Result<String, Unread> {
-    tools::ask(&["systemctl", "show", "--property=RuntimeWatchdogUSec,WatchdogDevice"]).await
+pub(super) async fn ask() -> Result<Properties, Unread> {
+    tools::show(&[], "RuntimeWatchdogUSec,WatchdogDevice").await
 }
 
 /// Reports the hardware watchdog's state, using sysfs and systemd's settings in `answer` (from [`ask`]). The device is
 /// never opened, because that would start its timer.
-pub(super) fn check(node: &Node, answer: Result<String, Unread>) -> Section {
+pub(super) fn check(node: &Node, answer: Result<Properties, Unread>) -> Section {
     let mut section = Section::new(Group::Kernel);
     let Some(answer) = section.or_skipped(ID, SUBJECT, answer) else { return section };
-    let Some(timeout) = tools::value(&answer, "RuntimeWatchdogUSec") else {
+    let Some(timeout) = answer.get("RuntimeWatchdogUSec") else {
         section.skipped(ID, SUBJECT, "systemd did not report RuntimeWatchdogUSec");
         return section;
     };
 
-    let device = tools::value(&answer, "WatchdogDevice").filter(|device| !["", "/dev/watchdog"].contains(device));
+    let device = answer.get("WatchdogDevice").filter(|device| !["", "/dev/watchdog"].contains(device));
     let device = device.unwrap_or("/dev/watchdog0");
     // These attributes exist only in kernels with CONFIG_WATCHDOG_SYSFS.
     let has = |attribute: &str, value: &str| {
@@ -70,10 +71,11 @@ mod tests {
             (state("active\n"), "infinity", "on: systemd uses /dev/watchdog0 with its default"),
             (device(), "30s", "on: systemd uses /dev/watchdog0 with a timeout of 30s"),
         ] {
-            let section = check(&tree.node(), Ok(format!("WatchdogDevice=\nRuntimeWatchdogUSec={timeout}\n")));
+            let section =
+                check(&tree.node(), Ok(format!("WatchdogDevice=\nRuntimeWatchdogUSec={timeout}\n").as_str().into()));
             assert!(section.findings[0].text.starts_with(expected) && section.level() == Level::Ok, "{section:?}");
         }
-        for answer in [Err(Unread::Absent), Ok(String::new())] {
+        for answer in [Err(Unread::Absent), Ok(Properties::default())] {
             assert_eq!(check(&device().node(), answer).level(), Level::Skipped);
         }
     }

@@ -1,12 +1,13 @@
 //! Runs `systemctl` with a time limit, for the commands that set up or change a node.
 
-pub use zeta_bft_cli::tools::{CommandError, ask, capture, output};
+pub use zeta_bft_cli::tools::{CommandError, output};
 
-use std::collections::BTreeMap;
 use zeta_bft_backend::systemd::wrapper::Definition;
+use zeta_bft_cli::tools::{block_on, show};
 use zeta_bft_core::protocol::types::Timestamp;
+use zeta_bft_host::tools::systemctl::Properties;
 
-const PROPERTIES: &str = "--property=LoadState,ActiveState,UnitFileState,FreezerState,MainPID,ExecStart,PartOf,\
+const PROPERTIES: &str = "LoadState,ActiveState,UnitFileState,FreezerState,MainPID,ExecStart,PartOf,\
                           DropInPaths,Job,ExecMainStatus,ExecMainStartTimestampMonotonic";
 
 /// Whether systemd is the service manager (`sd_booted(3)`).
@@ -21,25 +22,20 @@ pub fn run(args: &[&str]) -> Result<String, CommandError> {
 
 /// What `systemctl show` reports about one unit.
 #[derive(Clone, Debug, Default)]
-pub struct UnitStatus(BTreeMap<String, String>);
+pub struct UnitStatus(Properties);
 
 impl UnitStatus {
     pub fn read(unit: &str) -> Result<Self, CommandError> {
-        output("systemctl", &["show", PROPERTIES, "--", unit]).map(|text| Self::parse(&text))
+        block_on("systemctl", show(unit, PROPERTIES)).map(Self)
     }
 
-    pub fn parse(text: &str) -> Self {
-        let mut properties = BTreeMap::new();
-        // The last value of a property wins. An inline script in `ExecStart=` can contain lines that look like
-        // properties, but the real properties come later.
-        for (name, value) in text.lines().filter_map(|line| line.split_once('=')) {
-            properties.insert(name.to_owned(), value.to_owned());
-        }
-        Self(properties)
+    #[cfg(test)]
+    pub(crate) fn parse(text: &str) -> Self {
+        Self(text.into())
     }
 
     fn get(&self, name: &str) -> &str {
-        self.0.get(name).map_or("", String::as_str)
+        self.0.get(name).unwrap_or_default()
     }
 
     pub fn is_missing(&self) -> bool {

@@ -9,7 +9,6 @@ mod collect;
 mod document;
 mod limit;
 mod log;
-mod program;
 pub mod service;
 mod sources;
 

@@ -1,14 +1,21 @@
-//! Time limits for sources.
+//! Limits on a source's time and output.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use zeta_bft_host::tools::Limits;
 
 pub(crate) const SOURCE_LIMIT: Duration = Duration::from_secs(5);
+const MAX_OUTPUT: u64 = 8 * 1024 * 1024;
 
 /// The threads that missed their limit, by source. A read from a hung mount cannot be cancelled.
 static STUCK: Mutex<Vec<(String, JoinHandle<()>)>> = Mutex::new(Vec::new());
+
+/// The limits for a system tool of which this many lines are wanted.
+pub(crate) const fn lines(lines: usize) -> Limits {
+    Limits { lines, bytes: MAX_OUTPUT, time: SOURCE_LIMIT }
+}
 
 pub(crate) async fn within<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     tokio::time::timeout(SOURCE_LIMIT, work).await.map_err(|_| timed_out())?

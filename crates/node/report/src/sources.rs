@@ -1,10 +1,8 @@
 //! Asks the warden, a wrapper, the agents and systemd for the details of a report. Every request has a time limit.
 
 use crate::client::{self, within};
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::AsyncReadExt as _;
 use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_backend::{Backend as _, BackendEvent};
@@ -12,13 +10,14 @@ use zeta_bft_core::protocol::evidence::{LastExit, TickState, UnitState};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::tools::journalctl;
 use zeta_bft_k3s::observation::Observation;
 use zeta_bft_net::grpc::inspector::inspector;
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, SubjectView};
 use zeta_bft_untrusted as untrusted;
 
-/// The maximum number of bytes to read from `journalctl`.
-const MAX_LOG: u64 = 256 * 1024;
+/// How many of a unit's last log entries are searched for its error line.
+const LOG_ENTRIES: usize = 40;
 
 /// The subject's recent receipts, oldest first.
 pub(super) async fn receipts(paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<Vec<HistoryEntry>> {
@@ -104,16 +103,7 @@ async fn unit(paths: &Paths, policy: &Arc<Policy>, name: &SubjectName) -> Option
 
 /// The last lines that one run of a unit logged.
 async fn log(invocation: &str) -> Option<String> {
-    let mut command = tokio::process::Command::new("journalctl");
-    // Do not let `journalctl` inherit `NOTIFY_SOCKET`. When this runs in a daemon such as a guard post, `journalctl`
-    // could send sd_notify messages for that daemon's unit.
-    command.env_remove("NOTIFY_SOCKET");
-    command.args(["--quiet", "--output=cat", "--lines=40", &format!("_SYSTEMD_INVOCATION_ID={invocation}")]);
-    let mut child =
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn().ok()?;
-    let mut bytes = Vec::new();
-    child.stdout.take()?.take(MAX_LOG).read_to_end(&mut bytes).await.ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
+    journalctl::last_messages("_SYSTEMD_INVOCATION_ID", invocation, LOG_ENTRIES).await.ok()
 }
 
 /// The last log line that mentions an error, or else the last line. Stack frames are skipped.

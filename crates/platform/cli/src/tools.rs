@@ -1,9 +1,9 @@
-//! Runs system tools such as `systemctl`, with a time limit.
+//! Runs the system tools that change a node, such as `systemctl start`, in the operator's environment.
 
-use std::io;
-use std::process::{Output, Stdio};
 use std::time::Duration;
 use tokio::process::Command;
+use zeta_bft_host::tools::systemctl::{self, Properties};
+use zeta_bft_host::tools::{ToolError, capture};
 use zeta_bft_untrusted as untrusted;
 
 /// Time limit for a system tool. Without it, `systemctl` could wait for ever on the start job of a daemon that keeps
@@ -17,26 +17,39 @@ pub struct CommandError {
     problem: String,
 }
 
-/// Runs `command` with no input, and kills it after `limit`.
-pub async fn capture(command: &mut Command, limit: Duration) -> io::Result<Output> {
-    let output = tokio::time::timeout(limit, command.stdin(Stdio::null()).kill_on_drop(true).output()).await;
-    output.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, format!("timed out after {} s", limit.as_secs())))?
+impl CommandError {
+    fn new(command: String, mut error: ToolError) -> Self {
+        if let ToolError::Failed { stderr, .. } = &mut error {
+            *stderr = untrusted::line(stderr);
+        }
+        Self { command, problem: error.to_string() }
+    }
 }
 
 /// Runs `program` and returns its standard output. On timeout the program is killed, but any systemd job that it queued
 /// keeps running.
 pub async fn ask(program: &str, args: &[&str]) -> Result<String, CommandError> {
-    let problem = match capture(Command::new(program).args(args), LIMIT).await {
+    let error = match capture(Command::new(program).args(args), LIMIT).await {
         Ok(done) if done.status.success() => return Ok(String::from_utf8_lossy(&done.stdout).into_owned()),
-        Ok(done) => format!("failed ({}): {}", done.status, untrusted::line(&String::from_utf8_lossy(&done.stderr))),
-        Err(error) if error.kind() == io::ErrorKind::TimedOut => format!("did not finish within {} s", LIMIT.as_secs()),
-        Err(error) => format!("cannot be run: {error}"),
+        Ok(done) => ToolError::failed(&done),
+        Err(error) => error,
     };
-    Err(CommandError { command: format!("{program} {}", args.join(" ")), problem })
+    Err(CommandError::new(format!("{program} {}", args.join(" ")), error))
 }
 
-/// Blocking version of [`ask`], for code outside a Tokio runtime.
+/// Reads the properties of a unit that is being changed, and so waits as long as [`ask`].
+pub async fn show(unit: &str, properties: &str) -> Result<Properties, CommandError> {
+    let shown = systemctl::show(&[unit], properties, LIMIT).await;
+    shown.map_err(|error| CommandError::new(format!("systemctl show {unit}"), error))
+}
+
+/// Blocking version of [`ask`].
 pub fn output(program: &str, args: &[&str]) -> Result<String, CommandError> {
-    let fail = |error| CommandError { command: program.to_owned(), problem: format!("cannot be run: {error}") };
-    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(fail)?.block_on(ask(program, args))
+    block_on(program, ask(program, args))
+}
+
+/// Waits for a call of `program`, for code outside a Tokio runtime.
+pub fn block_on<T>(program: &str, call: impl Future<Output = Result<T, CommandError>>) -> Result<T, CommandError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| CommandError::new(program.to_owned(), error.into()))?.block_on(call)
 }

@@ -24,6 +24,8 @@ pub mod service_manager;
 pub mod systemd;
 pub mod text;
 #[cfg(feature = "node")]
+pub mod tools;
+#[cfg(feature = "node")]
 pub mod trusted_command;
 #[cfg(feature = "node")]
 pub mod users;

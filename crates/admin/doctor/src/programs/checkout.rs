@@ -12,6 +12,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::ownership::{Kind, Node};
 use zeta_bft_host::paths::Manager;
+use zeta_bft_host::tools::systemctl::Properties;
 use zeta_bft_host::users::Login;
 use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_untrusted as untrusted;
@@ -26,7 +27,7 @@ struct Workplace {
     checkout: Option<PathBuf>,
     uid: Option<u32>,
     /// The output of `systemctl show` for the persona's wrapper unit. Empty under `zeta-bft up`.
-    unit: String,
+    unit: Properties,
 }
 
 pub(super) async fn check(node: &Node, settings: &Settings, section: &mut Section) {
@@ -34,14 +35,13 @@ pub(super) async fn check(node: &Node, settings: &Settings, section: &mut Sectio
     let mut places = BTreeMap::new();
     for (id, persona) in &settings.personas {
         let Some(subject) = settings.policy.subject(&SubjectName::wrapper(id)) else { continue };
-        let show = ["systemctl", "show", "--property=WorkingDirectory,UMask,SupplementaryGroups,Group", &subject.unit];
         let unit = if Manager::of(paths) == Manager::Systemd {
-            tools::ask(&show).await.unwrap_or_default()
+            tools::show(&[&subject.unit], "WorkingDirectory,UMask,SupplementaryGroups,Group").await.unwrap_or_default()
         } else {
-            String::new()
+            Properties::default()
         };
 
-        let of_unit = || match tools::value(&unit, "WorkingDirectory")?.trim_start_matches(['!', '-']) {
+        let of_unit = || match unit.get("WorkingDirectory")?.trim_start_matches(['!', '-']) {
             "~" => Some(Login::of(subject.uid?)?.home),
             dir => Some(dir.into()),
         };
@@ -86,7 +86,7 @@ fn sharing_problems(node: &Node, checkout: &Path, place: &Workplace) -> Option<V
     let mut accounts = Accounts::of(node).ok()?;
     accounts.ask_for_uid(uid);
     let user = accounts.user_of(uid)?;
-    let groups = ["Group", "SupplementaryGroups"].into_iter().filter_map(|key| tools::value(&place.unit, key));
+    let groups = ["Group", "SupplementaryGroups"].into_iter().filter_map(|key| place.unit.get(key));
     let accounts = accounts.joined(&user.name, groups.flat_map(str::split_whitespace));
     let top = node.look(checkout).ok()?;
     let git = [".git", ".git/objects", ".git/refs"].into_iter().filter_map(|dir| node.look(&checkout.join(dir)).ok());
@@ -99,7 +99,7 @@ fn sharing_problems(node: &Node, checkout: &Path, place: &Workplace) -> Option<V
     if let Some(dir) = dirs.iter().find(|dir| dir.mode & SETGID == 0 && dir.gid != user.gid) {
         problems.push(format!("{} lacks the setgid bit", shown(&dir.path)));
     }
-    let umask = tools::value(&place.unit, "UMask").and_then(|text| u32::from_str_radix(text, 8).ok());
+    let umask = place.unit.get("UMask").and_then(|text| u32::from_str_radix(text, 8).ok());
     if let Some(umask) = umask.filter(|umask| umask & GROUP_WRITE != 0) {
         problems.push(format!("its UMask={umask:04o} makes its files read-only for the others"));
     }

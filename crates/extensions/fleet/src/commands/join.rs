@@ -9,10 +9,11 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_cli::error::Failure;
-use zeta_bft_cli::tools::ask;
+use zeta_bft_cli::tools::{ask, show};
 use zeta_bft_core::protocol::types::{ClusterId, NodeId};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
+use zeta_bft_host::tools::journalctl;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
@@ -107,8 +108,8 @@ async fn start(member: Option<Membership>) -> Result<(), Failure> {
 async fn await_member(mut member: Membership) -> Result<bool, Failure> {
     let see_log = format!("see `journalctl -u {ETCD_UNIT}`");
     let process = async || {
-        let shown = ask("systemctl", &["show", "--property=MainPID", "--value", ETCD_UNIT]).await;
-        shown.ok()?.trim().parse::<u32>().ok().filter(|pid| *pid != 0)
+        let shown = show(ETCD_UNIT, "MainPID").await;
+        shown.ok()?.get("MainPID")?.parse::<u32>().ok().filter(|pid| *pid != 0)
     };
 
     let first = process().await;
@@ -118,9 +119,7 @@ async fn await_member(mut member: Membership) -> Result<bool, Failure> {
     loop {
         let health = member.health().await;
         if first.is_none() || process().await != first {
-            let own_lines = format!("_SYSTEMD_UNIT={ETCD_UNIT}");
-            let log = ask("journalctl", &["--quiet", "--no-pager", "--output=cat", "--lines=1", &own_lines]).await;
-            let log = log.unwrap_or_default();
+            let log = journalctl::last_messages("_SYSTEMD_UNIT", ETCD_UNIT, 1).await.unwrap_or_default();
             let problem = format!("the etcd member exits after it starts; its last message: {}", untrusted::line(&log));
             return Err(Failure::new(problem).hint(see_log));
         } else if member.is_up_in(&health) {

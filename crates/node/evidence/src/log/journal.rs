@@ -1,8 +1,9 @@
 //! Queries the system journal.
 
 use super::input::Entry;
-use crate::program;
+use crate::limit;
 use zeta_bft_core::protocol::policy::{SubjectKind, SubjectPolicy};
+use zeta_bft_host::tools::journalctl;
 
 const END_ENTRIES: usize = 3000;
 const START_ENTRIES: usize = 1500;
@@ -50,8 +51,8 @@ async fn newest(mut arguments: Vec<String>, count: usize) -> Result<Vec<Entry>, 
 }
 
 async fn query(mut arguments: Vec<String>, count: usize) -> Result<Vec<Entry>, String> {
-    arguments
-        .extend(["--quiet", "--all", "--output=json", "--output-fields=MESSAGE,_PID,EXIT_STATUS"].map(str::to_owned));
-    let lines = program::output("journalctl", &arguments, count).await?;
+    arguments.extend(["--all", "--output=json", "--output-fields=MESSAGE,_PID,EXIT_STATUS"].map(str::to_owned));
+    let lines =
+        journalctl::query(&arguments, limit::lines(count)).await.map_err(|error| format!("journalctl {error}"))?;
     Ok(lines.iter().filter_map(|line| Entry::of_json(line)).collect())
 }

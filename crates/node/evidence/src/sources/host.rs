@@ -2,10 +2,11 @@
 
 use super::files::{self, size};
 use crate::document::Lines;
-use crate::program;
+use crate::limit;
 use std::path::Path;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
+use zeta_bft_host::tools;
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::rfc3339_s;
 
@@ -62,9 +63,11 @@ pub(crate) async fn time(on_systemd: bool) -> Vec<String> {
     let mut lines = vec![format!("now {}, booted {uptime} ago", rfc3339_s(clock::unix().as_secs()))];
 
     if on_systemd {
-        let arguments = ["show", "--property=NTPSynchronized", "--property=Timezone"].map(str::to_owned);
-        let status = program::output("timedatectl", &arguments, arguments.len()).await;
-        lines.push(status.map_or_else(|why| format!("cannot be read: {why}"), |properties| properties.join(", ")));
+        let arguments = ["show", "--property=NTPSynchronized", "--property=Timezone"];
+        let status = tools::lines(tools::command("timedatectl").args(arguments), limit::lines(arguments.len())).await;
+        lines.push(
+            status.map_or_else(|why| format!("cannot be read: timedatectl {why}"), |properties| properties.join(", ")),
+        );
     }
     lines
 }

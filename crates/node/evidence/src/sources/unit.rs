@@ -1,7 +1,8 @@
 //! A unit's state, limits and sandbox, as systemd reports them.
 
 use crate::document::Lines;
-use crate::program;
+use crate::limit::{self, SOURCE_LIMIT};
+use zeta_bft_host::tools::{self, systemctl};
 
 const STATE: &str =
     "LoadState,ActiveState,SubState,Result,NRestarts,ExecMainStatus,ActiveEnterTimestamp,NeedDaemonReload";
@@ -13,26 +14,24 @@ const SANDBOX: &str = "ProtectSystem,ProtectHome,PrivateTmp,PrivateNetwork,ReadO
 /// The values of a property that is not in use.
 const UNSET: [&str; 5] = ["", "no", "infinity", "[not set]", "~"];
 const MAX_FAILED: usize = 6;
-const MAX_LINES: usize = 100;
 
 pub(crate) async fn read(unit: &str, is_persona: bool) -> Lines {
     let groups: &[&str] = if is_persona { &[STATE, USAGE, LIMITS] } else { &[STATE, USAGE, LIMITS, START, SANDBOX] };
-    let arguments = ["show", "--property", &groups.join(","), "--", unit].map(str::to_owned);
-    let (properties, failed) = tokio::join!(program::output("systemctl", &arguments, MAX_LINES), failed_units());
-    let properties = properties?;
+    let show = async { systemctl::show(&[unit], &groups.join(","), SOURCE_LIMIT).await };
+    let (properties, failed) = tokio::join!(show, failed_units());
+    let properties = properties.map_err(|error| format!("systemctl {error}"))?;
 
     let find = |name: &str| {
-        let is_set =
-            |line: &&str| line.split_once('=').is_some_and(|(key, value)| key == name && !UNSET.contains(&value));
-        properties.iter().map(String::as_str).find(is_set)
+        let value = properties.get(name).filter(|value| !UNSET.contains(value))?;
+        Some(format!("{name}={value}"))
     };
     let lines = groups.iter().map(|group| group.split(',').filter_map(find).collect::<Vec<_>>().join(", "));
     Ok(lines.filter(|line| !line.is_empty()).chain(failed).collect())
 }
 
 async fn failed_units() -> Option<String> {
-    let arguments = ["list-units", "--failed", "--plain", "--no-legend", "--full"].map(str::to_owned);
-    let lines = program::output("systemctl", &arguments, MAX_FAILED).await.ok()?;
+    let arguments = ["list-units", "--failed", "--plain", "--no-legend", "--full"];
+    let lines = tools::lines(tools::command("systemctl").args(arguments), limit::lines(MAX_FAILED)).await.ok()?;
     let names: Vec<_> = lines.iter().filter_map(|line| line.split_whitespace().next()).collect();
     (!names.is_empty()).then(|| format!("failed units on this node: {}", names.join(", ")))
 }

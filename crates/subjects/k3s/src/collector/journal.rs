@@ -17,9 +17,8 @@ use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::task::AbortHandle;
 use zeta_bft_core::protocol::types::InvocationId;
+use zeta_bft_host::tools::{self, journalctl};
 
-/// Where to find `journalctl`; `PATH` is not trusted. The last directory is for NixOS.
-const DIRECTORIES: [&str; 3] = ["/usr/bin", "/bin", "/run/current-system/sw/bin"];
 /// The time limit for `journalctl --sync`.
 const SYNC_LIMIT: Duration = Duration::from_secs(1);
 
@@ -32,9 +31,7 @@ pub(super) struct Journal {
 
 impl Journal {
     pub(super) fn of_systemd() -> Self {
-        let found =
-            DIRECTORIES.iter().map(|folder| PathBuf::from(folder).join("journalctl")).find(|path| path.exists());
-        Self::of(found.unwrap_or_else(|| "/usr/bin/journalctl".into()))
+        Self::of(journalctl::PROGRAM.into())
     }
 
     pub(super) fn of(program: PathBuf) -> Self {
@@ -42,9 +39,8 @@ impl Journal {
     }
 
     fn command(&self, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
-        let mut command = Command::new(&self.program);
-        command.args(arguments).env_clear().env("LC_ALL", "C").current_dir("/").kill_on_drop(true);
-        command.stdin(Stdio::null());
+        let mut command = tools::command(&self.program);
+        command.args(arguments).current_dir("/");
         command
     }
 
