@@ -1,9 +1,9 @@
 //! Checks a node with `[fleet]`: its fleet process, certificates, enrolment and etcd.
 
 use super::finding::Section;
+use super::metrics::MetricsPage;
 use super::runtime::PATIENCE;
 use std::net::SocketAddr;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use zeta_bft_fleet::etcd::{EtcdError, PROBE_LIMIT};
 use zeta_bft_fleet::identity;
 use zeta_bft_fleet::identity::expiry::{self, Expiry, RENEW, WARN_DAYS};
@@ -77,11 +77,9 @@ async fn process_answers(paths: &FleetPaths) -> Option<bool> {
     let announced =
         files::open_plain(&paths.0.metrics_address("fleet")).and_then(|file| files::read_limited(file, 128));
     let address: SocketAddr = String::from_utf8(announced.ok()?).ok()?.trim().parse().ok()?;
-    let mut stream = tokio::net::TcpStream::connect(address).await.ok()?;
-    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await.ok()?;
-    let mut response = String::new();
-    stream.take(1024 * 1024).read_to_string(&mut response).await.ok()?;
-    Some(response.contains("\nzeta_bft_fleet_"))
+
+    let stream = tokio::net::TcpStream::connect(address).await.ok()?;
+    Some(MetricsPage::get(stream, address, PATIENCE).await.ok()?.has("zeta_bft_fleet_"))
 }
 
 fn certificates(all: &[Expiry], now: u64, section: &mut Section) {

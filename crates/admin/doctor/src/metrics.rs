@@ -5,14 +5,16 @@
 
 use super::accounts::Role;
 use super::finding::Section;
-use std::io;
+use hyper::Request;
+use hyper::header::{CONNECTION, HOST};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::holders;
+use zeta_bft_net::http_client::{Connection, MAX_HEAD, read_body};
 use zeta_bft_settings::platform::platform;
 
 /// The error in `Daemon::scrape` when another process holds the metrics port. An enum variant would be cleaner, but the
@@ -21,36 +23,62 @@ const TAKEN: &str = "in use by another process";
 /// Time limit for connecting, and again for the response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of response bytes to read.
-const MAX_RESPONSE: u64 = 4 * 1024 * 1024;
+const MAX_RESPONSE: usize = 4 * 1024 * 1024;
 
 /// Checks that a running daemon serves its metrics at `address`. `is_bound` says that the daemon is known to have bound
 /// that port. Otherwise a bad response is blamed on another process holding the port.
 pub(super) async fn scrape(role: &Role, address: SocketAddr, is_bound: bool) -> Result<(), String> {
-    let timed_out = |_| format!("no response within {} s", TIMEOUT.as_secs());
-    let stream = tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await.map_err(timed_out)?;
+    let stream = tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await.map_err(|_| timed_out(TIMEOUT))?;
     let stream = stream.map_err(|error| error.to_string())?;
-    let response = tokio::time::timeout(TIMEOUT, get(stream, address)).await.map_err(timed_out);
-    match response.and_then(|response| response.map_err(|error| error.to_string())) {
-        Ok(response) if is_from(role, &response, is_bound) => Ok(()),
+
+    match MetricsPage::get(stream, address, TIMEOUT).await {
+        Ok(page) if is_from(role, &page, is_bound) => Ok(()),
         Err(why) if is_bound => Err(why),
         _ => Err(TAKEN.to_owned()),
     }
 }
 
-async fn get(mut stream: TcpStream, address: SocketAddr) -> io::Result<String> {
-    let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut response = Vec::new();
-    stream.take(MAX_RESPONSE).read_to_end(&mut response).await?;
-    Ok(String::from_utf8_lossy(&response).into_owned())
+/// The body of the response to `GET /metrics`. Empty if the server does not speak HTTP.
+#[derive(Default)]
+pub(super) struct MetricsPage(String);
+
+impl MetricsPage {
+    pub(super) async fn get(stream: TcpStream, address: SocketAddr, limit: Duration) -> Result<Self, String> {
+        let deadline = clock::deadline(limit);
+        let request = Request::get("/metrics").header(HOST, address.to_string()).header(CONNECTION, "close");
+        let request = request.body(String::new()).expect("a socket address is a valid header value");
+
+        let mut connection = Connection::open(stream, MAX_HEAD).await.map_err(|error| error.to_string())?;
+        let response = match tokio::time::timeout_at(deadline, connection.send(request)).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) if error.is_parse() || error.is_incomplete_message() => return Ok(Self::default()),
+            Ok(Err(error)) => return Err(error.to_string()),
+            Err(_) => return Err(timed_out(limit)),
+        };
+
+        let (body, is_whole) = read_body(response.into_body(), MAX_RESPONSE, deadline).await;
+        if !is_whole && clock::is_past(deadline) {
+            return Err(timed_out(limit));
+        }
+        Ok(Self(String::from_utf8_lossy(&body).into_owned()))
+    }
+
+    /// Whether a series starts with `prefix`.
+    pub(super) fn has(&self, prefix: &str) -> bool {
+        self.0.lines().any(|line| line.starts_with(prefix))
+    }
 }
 
-fn is_from(role: &Role, response: &str, is_bound: bool) -> bool {
+fn timed_out(limit: Duration) -> String {
+    format!("no response within {} s", limit.as_secs())
+}
+
+fn is_from(role: &Role, page: &MetricsPage, is_bound: bool) -> bool {
     match role {
-        Role::Wrapper(persona) => response.contains(&format!("\nzeta_bft_wrapper_info{{persona=\"{persona}\"}}")),
+        Role::Wrapper(persona) => page.has(&format!("zeta_bft_wrapper_info{{persona=\"{persona}\"}}")),
         // An agent's metrics do not name its persona, so also require that this agent has bound the port.
-        Role::Agent(_) => is_bound && response.contains("\nzeta_bft_self_health_score"),
-        Role::Warden | Role::Page => response.contains("\nzeta_bft_quorum_threshold"),
+        Role::Agent(_) => is_bound && page.has("zeta_bft_self_health_score"),
+        Role::Warden | Role::Page => page.has("zeta_bft_quorum_threshold"),
     }
 }
 
@@ -96,6 +124,7 @@ pub(super) fn report(role: &Role, unit: &str, scraped: &(SocketAddr, Result<(), 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
     use zeta_bft_core::protocol::types::PersonaId;
 
