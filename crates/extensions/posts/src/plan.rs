@@ -3,11 +3,10 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::wire::v1::TickName;
 use zeta_bft_settings::platform::platform;
 
-pub use zeta_bft_harness::settings::Limits;
+pub use zeta_bft_harness::settings::{Limits, Tier};
 
 /// The checked `[posts]` configuration.
 #[derive(Clone, Debug)]
@@ -71,16 +70,6 @@ pub struct Placement {
     /// affect the wrapper's health.
     pub own: bool,
 }
-
-closed_set!(
-    #[derive(Serialize, Deserialize)]
-    #[serde(rename_all = "lowercase")]
-    Tier {
-        Fast = "fast",
-        Medium = "medium",
-        High = "high",
-    }
-);
 
 /// A wrapper that a persona's preferences allow it to run in, but whose CLI would be unable to run that persona's
 /// prompt. The scheduler never uses this combination.

@@ -7,16 +7,14 @@ use std::net::SocketAddr;
 use toml::Spanned;
 use zeta_bft_diagnosis::settings::DiagnosisFragment;
 use zeta_bft_fleet::settings::FleetFragment;
-use zeta_bft_harness::Permissions;
-use zeta_bft_harness::checks::{LimitsFragment, PatternFragment, ProgressFragment};
+use zeta_bft_harness::fragments::PersonaFragment;
 use zeta_bft_k3s::config::CredentialFragment;
 use zeta_bft_k3s::table::parse::{FaultFragment, RoleWord};
 use zeta_bft_paging::settings::PageFragment;
-use zeta_bft_posts::settings::fragments::{
-    CompatibilityFragment, IdentityFragment, ModelLineFragment, PostsFragment, PreferencesFragment,
-};
+use zeta_bft_posts::settings::fragments::{ModelLineFragment, PostsFragment};
 use zeta_bft_runbooks::settings::RunbookFragment;
 use zeta_bft_settings::duration::Length;
+use zeta_bft_settings::repairs::{BudgetFragment, RungFragment};
 use zeta_bft_settings::toml_source::Written;
 
 /// The content of one configuration file: `node.toml` or a file in `conf.d`.
@@ -42,46 +40,6 @@ pub(super) struct Fragment {
     pub fleet: Written<FleetFragment>,
     pub posts: Option<PostsFragment>,
     pub model_lines: BTreeMap<Spanned<String>, ModelLineFragment>,
-}
-
-/// `[personas.NAME]`
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct PersonaFragment {
-    pub vendor: Written<String>,
-    pub command: Written<Vec<String>>,
-    pub harness: Written<String>,
-    pub model: Written<String>,
-    pub prompt: Written<String>,
-    pub brief: Written<bool>,
-    pub quiet_interval: Written<Length>,
-    pub permissions: Written<Permissions>,
-    pub program: Written<String>,
-    pub extra_args: Written<Vec<String>>,
-    pub blocked_retry_max: Written<Length>,
-    pub install_paths: Written<Vec<String>>,
-    pub settings_files: Written<Vec<String>>,
-    pub probe: Written<Vec<String>>,
-    pub tick_interval: Written<Length>,
-    pub tick_limit: Written<Length>,
-    pub working_dir: Written<String>,
-    pub keep_sessions: Written<bool>,
-    pub unit: Written<String>,
-    pub user: Written<String>,
-    pub uid: Written<u32>,
-    pub patterns: Option<Vec<PatternFragment>>,
-    pub ladder: Option<Vec<Spanned<RungFragment>>>,
-    #[serde(default)]
-    pub budget: BudgetFragment,
-    pub agent_metrics: Written<SocketAddr>,
-    pub wrapper_metrics: Written<SocketAddr>,
-    pub preferences: Option<PreferencesFragment>,
-    #[serde(default)]
-    pub compatibility: CompatibilityFragment,
-    pub identity: Option<IdentityFragment>,
-    pub limits: Option<LimitsFragment>,
-    pub when: Written<Vec<String>>,
-    pub progress: Written<ProgressFragment>,
 }
 
 /// `[subjects.NAME]`
@@ -128,27 +86,6 @@ pub(super) struct ProbeFragment {
     pub timeout: Written<Length>,
     pub failures: Written<u32>,
     pub grace: Written<Length>,
-}
-
-/// One repair step in `[[personas.NAME.ladder]]` or `[[subjects.NAME.ladder]]`.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct RungFragment {
-    pub action: Spanned<ActionWord>,
-    pub argv: Written<Vec<String>>,
-    pub limit: Written<Length>,
-    pub path: Written<String>,
-    pub user: Written<String>,
-    pub consent: Written<ConsentWord>,
-}
-
-/// `[personas.NAME.budget]` or `[subjects.NAME.budget]`
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct BudgetFragment {
-    pub capacity: Written<u32>,
-    pub refill: Written<Length>,
-    pub per_day: Written<u32>,
 }
 
 /// `[tcp.NAME]`
@@ -241,27 +178,4 @@ pub(super) enum KindWord {
 pub(super) enum ExitWord {
     Fault,
     Operator,
-}
-
-/// The values of a repair step's `action` key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum ActionWord {
-    Restart,
-    ResetFailed,
-    Run,
-    Rollback,
-    Stop,
-    MoveAside,
-    CopyAside,
-    Page,
-}
-
-/// The values of a repair step's `consent` key: the approval that the step needs.
-#[derive(Clone, Copy, Debug, Deserialize)]
-pub(super) enum ConsentWord {
-    #[serde(rename = "quorum")]
-    Quorum,
-    #[serde(rename = "quorum+operator")]
-    QuorumAndOperator,
 }

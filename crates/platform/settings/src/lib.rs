@@ -4,4 +4,5 @@ pub mod duration;
 pub mod merged;
 pub mod ownership;
 pub mod platform;
+pub mod repairs;
 pub mod toml_source;

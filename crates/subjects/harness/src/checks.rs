@@ -6,22 +6,20 @@ mod work;
 
 pub use reporting::reporting;
 pub use tick_command::{text, word};
-pub use work::{LimitsFragment, ProgressFragment, limits, refuse_without_member};
+pub use work::{limits, refuse_without_member};
 
 use super::settings::PersonaSettings;
-use super::{BLOCKED_RETRY_MAX, FaultPattern, Permissions, default_patterns};
-use serde::Deserialize;
+use super::{BLOCKED_RETRY_MAX, FaultPattern, default_patterns};
+use crate::fragments::{PatternFragment, PersonaFragment, ReasonWord};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
-use toml::Spanned;
 use zeta_bft_policy::evidence::Reason;
 use zeta_bft_policy::never::check_normal;
 use zeta_bft_policy::types::VendorId;
-use zeta_bft_settings::duration::Length;
 use zeta_bft_settings::merged::{At, ConfigError, Merged, duration};
-use zeta_bft_settings::toml_source::{Place, Written};
+use zeta_bft_settings::toml_source::Place;
 
 /// The only vendor names that the configuration accepts. Otherwise a misspelt name would count as another vendor, and
 /// give one vendor two votes.
@@ -48,63 +46,15 @@ pub const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(10)..=Dura
 /// The allowed values of `tick_limit`.
 pub const TICK_LIMITS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_hours(7 * 24);
 
-/// The keys that this module validates, from the `[personas.NAME]` table of one configuration file.
-#[derive(Clone, Copy, Debug)]
-pub struct PersonaKeys<'a> {
-    pub vendor: &'a Written<String>,
-    pub command: &'a Written<Vec<String>>,
-    pub harness: &'a Written<String>,
-    pub model: &'a Written<String>,
-    pub prompt: &'a Written<String>,
-    pub brief: &'a Written<bool>,
-    pub quiet_interval: &'a Written<Length>,
-    pub permissions: &'a Written<Permissions>,
-    pub program: &'a Written<String>,
-    pub extra_args: &'a Written<Vec<String>>,
-    pub blocked_retry_max: &'a Written<Length>,
-    pub install_paths: &'a Written<Vec<String>>,
-    pub settings_files: &'a Written<Vec<String>>,
-    pub probe: &'a Written<Vec<String>>,
-    pub tick_interval: &'a Written<Length>,
-    pub tick_limit: &'a Written<Length>,
-    pub working_dir: &'a Written<String>,
-    pub keep_sessions: &'a Written<bool>,
-    pub patterns: &'a Option<Vec<PatternFragment>>,
-    pub limits: &'a Option<LimitsFragment>,
-    pub when: &'a Written<Vec<String>>,
-    pub progress: &'a Written<ProgressFragment>,
-}
-
-/// One `[[personas.NAME.patterns]]` entry: a regular expression for a tick's output, and the cause that a match
-/// indicates.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct PatternFragment {
-    regex: Spanned<String>,
-    reason: ReasonWord,
-}
-
-/// The values allowed for `reason` in a configured pattern.
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum ReasonWord {
-    Quota,
-    Auth,
-    Setup,
-    VendorDown,
-    NetworkDown,
-    DiskFull,
-}
-
 /// Validates the configuration of persona `name`, whose TOML table starts at `header`.
 pub fn persona(
-    keys: &Merged<PersonaKeys<'_>>,
+    keys: &Merged<&PersonaFragment>,
     name: &str,
     header: &Place,
     agent_metrics: SocketAddr,
     wrapper_metrics: SocketAddr,
 ) -> Result<PersonaSettings, ConfigError> {
-    let Some(At { value, place }) = keys.get(|p| p.vendor) else {
+    let Some(At { value, place }) = keys.get(|p| &p.vendor) else {
         return header.refuse(format!("persona {name} has no `vendor`"));
     };
     place.check_known("vendor", value, VENDORS)?;
@@ -112,22 +62,22 @@ pub fn persona(
     let tick = tick_command::resolve(keys, name, header)?;
 
     Ok(PersonaSettings {
-        working_dir: match keys.get(|p| p.working_dir) {
+        working_dir: match keys.get(|p| &p.working_dir) {
             Some(at) if !at.value.starts_with('/') => return at.refuse("working_dir must be an absolute path"),
             at => at.map(|at| PathBuf::from(at.value)),
         },
         patterns: [configured_patterns(keys)?, default_patterns(vendor.as_str())].concat(),
-        probe: keys.get(|p| p.probe).map_or(Ok(tick.default_probe.clone()), optional_command)?,
-        blocked_retry_max: duration(keys.get(|p| p.blocked_retry_max), BLOCKED_RETRY_MAX, INTERVALS)?,
-        install_paths: keys.get(|p| p.install_paths).map_or(Ok(Vec::new()), absolute_paths)?,
-        settings_files: keys.get(|p| p.settings_files).map_or(Ok(Vec::new()), absolute_paths)?,
+        probe: keys.get(|p| &p.probe).map_or(Ok(tick.default_probe.clone()), optional_command)?,
+        blocked_retry_max: duration(keys.get(|p| &p.blocked_retry_max), BLOCKED_RETRY_MAX, INTERVALS)?,
+        install_paths: keys.get(|p| &p.install_paths).map_or(Ok(Vec::new()), absolute_paths)?,
+        settings_files: keys.get(|p| &p.settings_files).map_or(Ok(Vec::new()), absolute_paths)?,
         work: work::settings(keys, &tick)?,
-        tick_interval: duration(keys.get(|p| p.tick_interval), TICK_INTERVAL, INTERVALS)?,
-        tick_limit: duration(keys.get(|p| p.tick_limit), TICK_LIMIT, TICK_LIMITS)?,
+        tick_interval: duration(keys.get(|p| &p.tick_interval), TICK_INTERVAL, INTERVALS)?,
+        tick_limit: duration(keys.get(|p| &p.tick_limit), TICK_LIMIT, TICK_LIMITS)?,
         vendor,
         command: tick.argv,
         harness: tick.harness,
-        keep_sessions: keys.get(|p| p.keep_sessions).is_some_and(|at| *at.value),
+        keep_sessions: keys.get(|p| &p.keep_sessions).is_some_and(|at| *at.value),
         overridden: tick.overridden,
         agent_metrics,
         wrapper_metrics,
@@ -146,7 +96,7 @@ fn absolute_paths(at: At<'_, Vec<String>>) -> Result<Vec<PathBuf>, ConfigError> 
     checked.collect::<Result<_, _>>().or_else(|error| at.refuse(error.to_string()))
 }
 
-fn configured_patterns(keys: &Merged<PersonaKeys<'_>>) -> Result<Vec<FaultPattern>, ConfigError> {
+fn configured_patterns(keys: &Merged<&PersonaFragment>) -> Result<Vec<FaultPattern>, ConfigError> {
     let Some(list) = keys.last_list(|p| p.patterns.as_ref()) else { return Ok(Vec::new()) };
     let compile = |pattern: &PatternFragment| {
         let At { value, place } = list.at(&pattern.regex);

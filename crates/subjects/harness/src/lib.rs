@@ -3,7 +3,7 @@
 //! A [`Harness`] builds the command line. While a tick runs, a [`Capture`] keeps a bounded summary of its output. A
 //! [`Classifier`] turns that into a [`Report`]. The data for each CLI is one file under `clis/`.
 //!
-//! [`checks`] turns a persona's configuration into its [`settings`]. [`daily`] and [`node_brief`] serve both the
+//! [`checks`] turns a persona's [`fragments`] into its [`settings`]. [`daily`] and [`node_brief`] serve both the
 //! wrapper's own tick loop and the guard posts. Only [`relay`], which forwards a tick's output, and [`node_brief`] do I/O.
 //! All output is untrusted: memory is bounded and no input can cause a panic.
 
@@ -19,6 +19,7 @@ pub mod daily;
 mod error_text;
 mod events;
 mod family;
+pub mod fragments;
 mod json_stream;
 mod locks;
 pub mod node_brief;

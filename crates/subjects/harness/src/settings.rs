@@ -1,9 +1,11 @@
 //! A persona's checked settings: its command, tick interval and output patterns.
 
 use super::{FaultPattern, Harness};
+use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_policy::types::VendorId;
 
 /// The validated settings of `[personas.NAME]`.
@@ -87,6 +89,17 @@ impl Limits {
         self.ticks.is_some() || self.cost_usd.is_some()
     }
 }
+
+closed_set!(
+    /// A model's class among its vendor's models.
+    #[derive(Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    Tier {
+        Fast = "fast",
+        Medium = "medium",
+        High = "high",
+    }
+);
 
 /// The default probe: `--version` for a known vendor CLI. Other programs get none, because that argument could do
 /// anything.

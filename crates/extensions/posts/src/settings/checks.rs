@@ -61,7 +61,7 @@ pub fn check(
         ticks_diagnose: true,
     };
     let mut config = PostsConfig { plan, catalogue, profiles: BTreeMap::new(), presets, uid, notes: Vec::new() };
-    let mut names: Vec<_> = inputs.names(|file| &file.personas).into_iter().collect();
+    let mut names: Vec<_> = inputs.names(|file| file.personas).into_iter().collect();
     names.sort_by_key(|(name, _)| members.keys().all(|member| member.as_str() != *name));
     for (name, header) in &names {
         persona::add(&mut config, inputs, node, name, header, members)?;

@@ -1,11 +1,10 @@
 //! Reads `[personas.NAME]` and assigns the personas' metrics addresses. The `harness` crate validates their commands.
 
 use super::loopback;
-use crate::fragments::PersonaFragment;
 use crate::{ConfigError, Inputs, ports};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use zeta_bft_harness::checks::{self, PersonaKeys};
+use zeta_bft_harness::checks;
 use zeta_bft_harness::settings::{Limits, PersonaSettings};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_policy::types::PersonaId;
@@ -23,7 +22,7 @@ pub(super) fn personas(inputs: &Inputs, paths: &Paths) -> Result<BTreeMap<Person
 
     let mut names = inputs.names(|file| &file.personas);
     for (name, _) in names.extract_if(.., |name, _| has_no_member(inputs, name)) {
-        checks::refuse_without_member(&inputs.table(|file| file.personas.get(name).map(harness_keys)), name)?;
+        checks::refuse_without_member(&inputs.table(|file| file.personas.get(name)), name)?;
     }
 
     let mut personas = BTreeMap::new();
@@ -37,7 +36,7 @@ pub(super) fn personas(inputs: &Inputs, paths: &Paths) -> Result<BTreeMap<Person
         let table = inputs.table(|file| file.personas.get(name));
         let agent = address(table.get(|p| &p.agent_metrics), nth(agents, offsets[name]));
         let wrapper = address(table.get(|p| &p.wrapper_metrics), nth(wrappers, offsets[name]));
-        let mut persona = checks::persona(&table.table(|p| Some(harness_keys(p))), name, &header, agent, wrapper)?;
+        let mut persona = checks::persona(&table, name, &header, agent, wrapper)?;
         if inputs.any(|file| file.posts.is_some()) {
             // With `[posts]`, the guard posts schedule the ticks and enforce the limits, so clear the wrapper's limits.
             persona.work.limits = Limits::default();
@@ -46,17 +45,6 @@ pub(super) fn personas(inputs: &Inputs, paths: &Paths) -> Result<BTreeMap<Person
     }
 
     Ok(personas)
-}
-
-pub(super) fn harness_keys(persona: &PersonaFragment) -> PersonaKeys<'_> {
-    macro_rules! borrow {
-        ($($key:ident),*) => { PersonaKeys { $($key: &persona.$key),* } };
-    }
-    borrow! {
-        vendor, command, harness, model, prompt, permissions, program, extra_args, blocked_retry_max, install_paths,
-        probe, tick_interval, tick_limit, working_dir, patterns, limits, when, progress, keep_sessions, settings_files,
-        brief, quiet_interval
-    }
 }
 
 /// Whether persona `name` has no wrapper or agent of its own, and only runs on other personas' CLIs. That is the case

@@ -3,7 +3,7 @@
 
 use super::{COMMAND_LIMIT, command_limit};
 use crate::Inputs;
-use crate::fragments::{ActionWord, BudgetFragment, ConsentWord, ExitWord, Fragment, KindWord, RungFragment};
+use crate::fragments::{ExitWord, Fragment, KindWord};
 use crate::users;
 use crate::{ConfigError, k3s};
 use std::collections::BTreeMap;
@@ -23,6 +23,7 @@ use zeta_bft_policy::never;
 use zeta_bft_policy::never::Grounds;
 use zeta_bft_policy::steps::has_rollback;
 use zeta_bft_settings::merged::{At, List, count, duration};
+use zeta_bft_settings::repairs::{ActionWord, BudgetFragment, ConsentWord, RungFragment};
 use zeta_bft_settings::toml_source::Place;
 
 const MAX_STEPS: usize = 16;

@@ -87,6 +87,8 @@ fn an_invalid_posts_setting_is_rejected_with_its_location_and_reason() {
         ("personas.otto.limits.ticks_per_day = 0".into(), "must be at least 1"),
         ("personas.otto.identity.token = { file = 't', env = 'T', model_lines = ['openai'] }".into(), "absolute path"),
         ("[personas.nova]\ncommand = ['x']\npreferences.model_lines = ['openai']".into(), "no member for `command`"),
+        ("[personas.nova]\nkeep_sessions = true\npreferences = {}".into(), "no member for `keep_sessions`"),
+        ("[personas.nova]\nladder = []\npreferences = {}".into(), "no member for `ladder`"),
         ("[personas.nova.preferences]".into(), "must list `model_lines`"),
         ("personas.post-1.preferences.model_lines = ['openai']".into(), "reserved for guard post 1"),
     ] {

@@ -3,17 +3,18 @@
 //! Both suit the prompt that they were written for. A later file that gives the persona another job or pace therefore
 //! overrides them, so that a drop-in means the same whichever release's `init` wrote node.toml.
 
-use super::{INTERVALS, PersonaKeys};
+use super::INTERVALS;
+use crate::fragments::PersonaFragment;
 use crate::settings::Reporting;
 use std::time::Duration;
 use zeta_bft_settings::merged::{ConfigError, Merged, duration};
 use zeta_bft_settings::toml_source::Place;
 
 /// Returns the settings, and one message for each key that has no effect.
-pub fn reporting(keys: &Merged<PersonaKeys<'_>>) -> Result<(Reporting, Vec<String>), ConfigError> {
-    let command = keys.get(|p| p.command).map(|at| ("command", at.place));
-    let prompt = keys.get(|p| p.prompt).map(|at| ("prompt", at.place));
-    let pace = keys.get(|p| p.tick_interval).map(|at| ("tick_interval", at.place));
+pub fn reporting(keys: &Merged<&PersonaFragment>) -> Result<(Reporting, Vec<String>), ConfigError> {
+    let command = keys.get(|p| &p.command).map(|at| ("command", at.place));
+    let prompt = keys.get(|p| &p.prompt).map(|at| ("prompt", at.place));
+    let pace = keys.get(|p| &p.tick_interval).map(|at| ("tick_interval", at.place));
 
     let mut notes = Vec::new();
     let mut applies = |key: &str, place: &Place, rivals: &[&Option<(&str, Place)>]| {
@@ -23,12 +24,12 @@ pub fn reporting(keys: &Merged<PersonaKeys<'_>>) -> Result<(Reporting, Vec<Strin
         }
         later.is_none()
     };
-    let brief = keys.get(|p| p.brief).is_some_and(|at| *at.value && applies("brief", &at.place, &[&command, &prompt]));
+    let brief = keys.get(|p| &p.brief).is_some_and(|at| *at.value && applies("brief", &at.place, &[&command, &prompt]));
 
-    let interval = duration(keys.get(|p| p.quiet_interval), Duration::ZERO, Duration::ZERO..=*INTERVALS.end())?;
-    let written = keys.get(|p| p.quiet_interval).filter(|_| !interval.is_zero());
+    let interval = duration(keys.get(|p| &p.quiet_interval), Duration::ZERO, Duration::ZERO..=*INTERVALS.end())?;
+    let written = keys.get(|p| &p.quiet_interval).filter(|_| !interval.is_zero());
     let mut is_quiet = written.is_some_and(|at| applies("quiet_interval", &at.place, &[&command, &prompt, &pace]));
-    if is_quiet && keys.get(|p| p.when).is_some_and(|at| !at.value.is_empty()) {
+    if is_quiet && keys.get(|p| &p.when).is_some_and(|at| !at.value.is_empty()) {
         notes.push("`quiet_interval` has no effect, because `when` decides whether the model runs".to_owned());
         is_quiet = false;
     }

@@ -3,8 +3,9 @@
 //! When `command` and `harness` are in different files, the later one replaces the other. When both are in the same
 //! file, `command` is run and `harness` only selects how its output is read.
 
-use super::{PersonaKeys, reporting};
+use super::reporting;
 use crate::brief::REPORT_PROMPT;
+use crate::fragments::PersonaFragment;
 use crate::settings::{Reporting, default_probe};
 use crate::{Harness, Invocation};
 use zeta_bft_settings::merged::{At, ConfigError, Merged};
@@ -22,9 +23,9 @@ pub(super) struct TickCommand {
     pub overridden: Vec<String>,
 }
 
-pub(super) fn resolve(keys: &Merged<PersonaKeys<'_>>, name: &str, header: &Place) -> Result<TickCommand, ConfigError> {
+pub(super) fn resolve(keys: &Merged<&PersonaFragment>, name: &str, header: &Place) -> Result<TickCommand, ConfigError> {
     macro_rules! places {
-        ($($field:ident),*) => { [$(keys.get(|p| p.$field).map(|at| (stringify!($field), at.place))),*] };
+        ($($field:ident),*) => { [$(keys.get(|p| &p.$field).map(|at| (stringify!($field), at.place))),*] };
     }
     let mut overridden = Vec::new();
     let mut is_overridden = |key: &str, place: &Place, by: &str, later: &Place| {
@@ -35,9 +36,9 @@ pub(super) fn resolve(keys: &Merged<PersonaKeys<'_>>, name: &str, header: &Place
         }
         is_earlier
     };
-    let preset = keys.get(|p| p.harness).map(|at| harness(&at).map(|harness| (harness, at.place))).transpose()?;
+    let preset = keys.get(|p| &p.harness).map(|at| harness(&at).map(|harness| (harness, at.place))).transpose()?;
     let explicit = keys
-        .get(|p| p.command)
+        .get(|p| &p.command)
         .filter(|at| !preset.as_ref().is_some_and(|(_, place)| is_overridden("command", &at.place, "harness", place)));
 
     if let Some(explicit) = explicit {
@@ -67,11 +68,11 @@ pub(super) fn resolve(keys: &Merged<PersonaKeys<'_>>, name: &str, header: &Place
     let (reporting, notes) = reporting(keys)?;
     overridden.extend(notes);
 
-    let prompt = keys.get(|p| p.prompt).map(|at| text("prompt", &at)).transpose()?;
-    let permissions = keys.get(|p| p.permissions);
-    let model = keys.get(|p| p.model).map(|at| word("model", &at)).transpose()?;
+    let prompt = keys.get(|p| &p.prompt).map(|at| text("prompt", &at)).transpose()?;
+    let permissions = keys.get(|p| &p.permissions);
+    let model = keys.get(|p| &p.model).map(|at| word("model", &at)).transpose()?;
     let invocation = Invocation {
-        program: keys.get(|p| p.program).map(|at| program(&at)).transpose()?,
+        program: keys.get(|p| &p.program).map(|at| program(&at)).transpose()?,
         model,
         prompt: prompt.or(reporting.brief.then_some(REPORT_PROMPT)),
         permissions: permissions.as_ref().map(|at| *at.value).unwrap_or_default(),
@@ -82,7 +83,7 @@ pub(super) fn resolve(keys: &Merged<PersonaKeys<'_>>, name: &str, header: &Place
         |invocation: &Invocation<'_>| harness.argv(invocation).map_err(|error| place.complain(error.to_string()));
     let default_probe = Some(harness.probe(invocation.program));
     let mut argv = build(&invocation)?;
-    if let Some(extra) = keys.get(|p| p.extra_args) {
+    if let Some(extra) = keys.get(|p| &p.extra_args) {
         check_extra_args(&extra, harness, &argv)?;
         argv = build(&Invocation { extra_args: extra.value, ..invocation })?;
     }

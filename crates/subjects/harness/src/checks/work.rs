@@ -1,45 +1,28 @@
 //! Validates a persona's `when`, `[progress]` and `[limits]`.
 
+use super::optional_command;
 use super::tick_command::TickCommand;
-use super::{PersonaKeys, optional_command};
+use crate::fragments::{LimitsFragment, PersonaFragment};
 use crate::settings::{Limits, ProgressSettings, WorkSettings};
-use serde::Deserialize;
 use zeta_bft_settings::merged::{ConfigError, Merged};
-use zeta_bft_settings::toml_source::Written;
 
 const STALLED_AFTER: u32 = 6;
 
-/// The table `[personas.NAME.progress]` as written in one file.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ProgressFragment {
-    command: Written<Vec<String>>,
-    stalled_after: Written<u32>,
-}
-
-/// The table `[personas.NAME.limits]` or `[model_lines.NAME.limits]` as written in one file.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct LimitsFragment {
-    ticks_per_day: Written<u32>,
-    cost_usd_per_day: Written<f64>,
-}
-
 /// Validates a persona's `when`, `[progress]` and `[limits]`.
-pub(super) fn settings(keys: &Merged<PersonaKeys<'_>>, tick: &TickCommand) -> Result<WorkSettings, ConfigError> {
+pub(super) fn settings(keys: &Merged<&PersonaFragment>, tick: &TickCommand) -> Result<WorkSettings, ConfigError> {
     Ok(WorkSettings {
         limits: limits(keys, |p| p.limits.as_ref())?,
-        when: keys.get(|p| p.when).map_or(Ok(None), optional_command)?,
+        when: keys.get(|p| &p.when).map_or(Ok(None), optional_command)?,
         progress: progress(keys)?,
-        ends_with_prompt: keys.get(|p| p.command).is_none_or(|at| *at.value != tick.argv),
+        ends_with_prompt: keys.get(|p| &p.command).is_none_or(|at| *at.value != tick.argv),
         reporting: tick.reporting,
     })
 }
 
 /// Rejects the config keys `when` and `progress` for a persona without a `vendor`. Both name commands for the persona's
 /// own wrapper to run, and such a persona has no wrapper.
-pub fn refuse_without_member(keys: &Merged<PersonaKeys<'_>>, name: &str) -> Result<(), ConfigError> {
-    let place = keys.get(|p| p.when).map(|at| at.place).or_else(|| Some(keys.get(|p| p.progress)?.place));
+pub fn refuse_without_member(keys: &Merged<&PersonaFragment>, name: &str) -> Result<(), ConfigError> {
+    let place = keys.get(|p| &p.when).map(|at| at.place).or_else(|| Some(keys.get(|p| &p.progress)?.place));
     place.map_or(Ok(()), |place| place.refuse(format!("`when` and `progress` need a `vendor`, and {name} has none")))
 }
 
@@ -59,8 +42,8 @@ pub fn limits<'a, F>(
     Ok(Limits { ticks: ticks.map(|at| *at.value), cost_usd: cost.map(|at| *at.value) })
 }
 
-fn progress(keys: &Merged<PersonaKeys<'_>>) -> Result<Option<ProgressSettings>, ConfigError> {
-    let Some(header) = keys.get(|p| p.progress) else { return Ok(None) };
+fn progress(keys: &Merged<&PersonaFragment>) -> Result<Option<ProgressSettings>, ConfigError> {
+    let Some(header) = keys.get(|p| &p.progress) else { return Ok(None) };
     let table = keys.table(|p| Some(p.progress.as_ref()?.get_ref()));
     let stalled_after = match table.get(|progress| &progress.stalled_after) {
         Some(at) if *at.value == 0 => return at.refuse("`stalled_after` must be at least 1"),

@@ -55,12 +55,11 @@ pub(super) fn presets(inputs: &Inputs<'_>, members: &BTreeMap<PersonaId, Persona
     let preset = |(id, member): (&PersonaId, &PersonaSettings)| {
         let keys = inputs.table(|file| file.personas.get(id.as_str()));
         let text = |at: Option<At<'_, String>>| at.map(|at| at.value.clone());
-        let harness =
-            member.harness.filter(|_| keys.get(|p| p.tick.command).map(|at| at.value) != Some(&member.command));
+        let harness = member.harness.filter(|_| keys.get(|p| &p.command).map(|at| at.value) != Some(&member.command));
         let preset = if let Some(harness) = harness {
-            let extra_args = keys.get(|p| p.tick.extra_args).map(|at| at.value.clone()).unwrap_or_default();
-            let program = text(keys.get(|p| p.tick.program));
-            let model = text(keys.get(|p| p.tick.model));
+            let extra_args = keys.get(|p| &p.extra_args).map(|at| at.value.clone()).unwrap_or_default();
+            let program = text(keys.get(|p| &p.program));
+            let model = text(keys.get(|p| &p.model));
             Preset { harness, program, model, extra_args, is_command: false }
         } else {
             let CommandLine { harness, program, model, extra_args, .. } = CommandLine::parse(&member.command).ok()?;

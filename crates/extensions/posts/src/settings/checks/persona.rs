@@ -5,12 +5,13 @@ use super::prompts;
 use crate::catalogue::{Conflict, Preferences};
 use crate::command_line::CommandLine;
 use crate::plan::PersonaPlan;
-use crate::settings::fragments::{Inputs, TokenFragment};
+use crate::settings::fragments::Inputs;
 use crate::settings::{PostsConfig, Profile, Token};
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::types::{NodeId, PersonaId};
 use zeta_bft_harness::brief::REPORT_PROMPT;
 use zeta_bft_harness::checks::{self, INTERVALS, TICK_INTERVAL, TICK_LIMIT, TICK_LIMITS};
+use zeta_bft_harness::fragments::TokenFragment;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::{BLOCKED_RETRY_MAX, Harness, preset};
 use zeta_bft_settings::merged::{At, ConfigError, Merged, duration};
@@ -45,7 +46,7 @@ pub(super) fn add(
         compatibility: BTreeMap::new(),
         has_own_model: preset.as_ref().is_some_and(|preset| preset.model.is_some()),
     };
-    let lines = keys.names(|p| p.compatibility);
+    let lines = keys.names(|p| &p.compatibility);
     for (line, place) in &lines {
         check_line(line, place)?;
         let Some(at) = keys.last(|p| p.compatibility.get(*line)) else { continue };
@@ -87,23 +88,23 @@ pub(super) fn add(
     // persona keeps that prompt on every vendor.
     let harness = preset.map(|preset| preset.harness).or_else(|| Harness::from_name(&placements.first()?.harness));
     let default_prompt = harness.filter(|_| has_prompt).map(|harness| preset::default_prompt(harness).to_owned());
-    let permissions = keys.get(|p| p.tick.permissions).filter(|_| has_prompt).map(|at| *at.value);
+    let permissions = keys.get(|p| &p.permissions).filter(|_| has_prompt).map(|at| *at.value);
     let text = |key, at: Option<At<'_, String>>| at.map(|at| checks::text(key, &at).map(str::to_owned)).transpose();
     if let Some(at) = identity.get(|p| &p.rules).filter(|at| at.value.len() > MAX_RULES) {
         return at.refuse(format!("`rules` has {} bytes; the limit is {MAX_RULES}", at.value.len()));
     }
     let reporting = match member {
         Some(member) => member.work.reporting,
-        None => checks::reporting(&keys.table(|p| Some(p.tick)))?.0,
+        None => checks::reporting(&keys)?.0,
     };
     let profile = Profile {
         reporting,
         permissions: permissions.or(line.as_ref().map(|line| line.permissions)).unwrap_or_default(),
-        prompt: text("prompt", keys.get(|p| p.tick.prompt).filter(|_| has_prompt))?
+        prompt: text("prompt", keys.get(|p| &p.prompt).filter(|_| has_prompt))?
             .or(line.map(|line| line.prompt))
             .or(reporting.brief.then(|| REPORT_PROMPT.to_owned()))
             .or(default_prompt),
-        tick_limit: duration(keys.get(|p| p.tick.tick_limit), TICK_LIMIT, TICK_LIMITS)?,
+        tick_limit: duration(keys.get(|p| &p.tick_limit), TICK_LIMIT, TICK_LIMITS)?,
         rules: text("rules", identity.get(|p| &p.rules))?,
         git_name: text("git_name", identity.get(|p| &p.git_name))?.unwrap_or_else(|| name.to_owned()),
         git_email: text("git_email", identity.get(|p| &p.git_email))?.unwrap_or_else(|| format!("{name}@{node}")),
@@ -115,9 +116,9 @@ pub(super) fn add(
         name: name.to_owned(),
         vendor: member.map(|member| member.vendor.to_string()),
         placements,
-        interval: duration(keys.get(|p| p.tick.tick_interval), TICK_INTERVAL, INTERVALS)?,
-        blocked_retry_max: duration(keys.get(|p| p.tick.blocked_retry_max), default_retry_max, INTERVALS)?,
-        limits: checks::limits(&keys, |p| p.tick.limits.as_ref())?,
+        interval: duration(keys.get(|p| &p.tick_interval), TICK_INTERVAL, INTERVALS)?,
+        blocked_retry_max: duration(keys.get(|p| &p.blocked_retry_max), default_retry_max, INTERVALS)?,
+        limits: checks::limits(&keys, |p| p.limits.as_ref())?,
     });
     Ok(())
 }

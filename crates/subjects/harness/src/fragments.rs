@@ -1,0 +1,143 @@
+//! The syntax of `[personas.NAME]` and its tables. Every persona key is declared here, and only here.
+//!
+//! [`crate::checks`] validates the keys about ticks. The `posts` crate validates `preferences`, `compatibility` and
+//! `identity`, and the `config` crate the unit, the user, the repairs and the metrics addresses.
+
+use crate::Permissions;
+use crate::settings::Tier;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use toml::Spanned;
+use zeta_bft_settings::duration::Length;
+use zeta_bft_settings::merged::Merged;
+use zeta_bft_settings::repairs::{BudgetFragment, RungFragment};
+use zeta_bft_settings::toml_source::Written;
+
+/// Declares [`PersonaFragment`]. A key does not compile until it says which personas may set it: `any`, or only a
+/// `member`, which has its own wrapper and agent.
+macro_rules! persona_keys {
+    (@needs_member any, $table:ident, $key:ident) => { false };
+    (@needs_member member, $table:ident, $key:ident) => { $table.any(|persona| persona.$key.is_some()) };
+    ($($(#[$attribute:meta])* $key:ident: $type:ty => $scope:ident,)*) => {
+        /// `[personas.NAME]`, as written in one file.
+        #[derive(Debug, Deserialize)]
+        #[serde(deny_unknown_fields)]
+        pub struct PersonaFragment {
+            $($(#[$attribute])* pub $key: $type,)*
+        }
+
+        impl PersonaFragment {
+            /// The first key that some file sets, of those that only a member may set.
+            pub fn first_member_key(table: &Merged<&Self>) -> Option<&'static str> {
+                let keys = [$((stringify!($key), persona_keys!(@needs_member $scope, table, $key))),*];
+                keys.into_iter().find_map(|(key, needs_member)| needs_member.then_some(key))
+            }
+        }
+    };
+}
+
+persona_keys! {
+    vendor: Written<String> => any,
+    command: Written<Vec<String>> => member,
+    harness: Written<String> => member,
+    model: Written<String> => member,
+    prompt: Written<String> => any,
+    brief: Written<bool> => any,
+    quiet_interval: Written<Length> => any,
+    permissions: Written<Permissions> => any,
+    program: Written<String> => member,
+    extra_args: Written<Vec<String>> => member,
+    blocked_retry_max: Written<Length> => member,
+    install_paths: Written<Vec<String>> => member,
+    settings_files: Written<Vec<String>> => member,
+    probe: Written<Vec<String>> => member,
+    tick_interval: Written<Length> => any,
+    tick_limit: Written<Length> => any,
+    working_dir: Written<String> => member,
+    keep_sessions: Written<bool> => member,
+    unit: Written<String> => member,
+    user: Written<String> => member,
+    uid: Written<u32> => member,
+    patterns: Option<Vec<PatternFragment>> => member,
+    ladder: Option<Vec<Spanned<RungFragment>>> => member,
+    #[serde(default)]
+    budget: BudgetFragment => any,
+    agent_metrics: Written<SocketAddr> => member,
+    wrapper_metrics: Written<SocketAddr> => member,
+    preferences: Option<PreferencesFragment> => any,
+    #[serde(default)]
+    compatibility: CompatibilityFragment => any,
+    identity: Option<IdentityFragment> => any,
+    limits: Option<LimitsFragment> => any,
+    when: Written<Vec<String>> => member,
+    progress: Written<ProgressFragment> => member,
+}
+
+/// One `[[personas.NAME.patterns]]` entry: a regular expression for a tick's output, and the cause that a match
+/// indicates.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PatternFragment {
+    pub(crate) regex: Spanned<String>,
+    pub(crate) reason: ReasonWord,
+}
+
+/// The values allowed for `reason` in a configured pattern.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ReasonWord {
+    Quota,
+    Auth,
+    Setup,
+    VendorDown,
+    NetworkDown,
+    DiskFull,
+}
+
+/// The table `[personas.NAME.progress]` as written in one file.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ProgressFragment {
+    pub(crate) command: Written<Vec<String>>,
+    pub(crate) stalled_after: Written<u32>,
+}
+
+/// The table `[personas.NAME.limits]` or `[model_lines.NAME.limits]` as written in one file.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LimitsFragment {
+    pub(crate) ticks_per_day: Written<u32>,
+    pub(crate) cost_usd_per_day: Written<f64>,
+}
+
+/// `[personas.NAME.preferences]`
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PreferencesFragment {
+    pub model_lines: Written<Vec<String>>,
+    pub harnesses: Written<Vec<String>>,
+    pub min_tier: Written<Tier>,
+}
+
+/// `[personas.NAME.compatibility]`: the allowed CLIs for each vendor.
+pub type CompatibilityFragment = BTreeMap<Spanned<String>, Spanned<Vec<String>>>;
+
+/// `[personas.NAME.identity]`
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct IdentityFragment {
+    pub rules: Written<String>,
+    pub git_name: Written<String>,
+    pub git_email: Written<String>,
+    pub token: Option<TokenFragment>,
+}
+
+/// `[personas.NAME.identity.token]`
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TokenFragment {
+    pub file: Spanned<String>,
+    pub env: Spanned<String>,
+    pub model_lines: Spanned<Vec<String>>,
+}
