@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-fn root() -> &'static Path {
+pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
@@ -28,7 +28,7 @@ fn files(extension: &str) -> Vec<PathBuf> {
     found
 }
 
-fn read(path: &Path) -> String {
+pub fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap()
 }
 
@@ -92,6 +92,18 @@ fn the_readme_links_to_every_page_of_the_manual() {
     for page in files("md").iter().filter(|page| page.parent() == Some(&root().join("docs"))) {
         assert!(linked.iter().any(|link| root().join(link) == *page), "README.md has no link to {}", page.display());
     }
+}
+
+#[test]
+fn every_path_in_crates_that_a_document_names_exists() {
+    let mut found = 0;
+    for document in files("md") {
+        for path in prose(&read(&document)).split('`').skip(1).step_by(2).filter(|word| word.starts_with("crates/")) {
+            assert!(root().join(path).exists(), "{} names the missing path {path}", document.display());
+            found += 1;
+        }
+    }
+    assert!(found > 10, "only {found} paths were found");
 }
 
 /// Whether a backquoted word in a document looks like a test name: snake case with at least four underscores, and not a

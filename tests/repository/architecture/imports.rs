@@ -20,8 +20,8 @@ pub fn graph<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> Graph {
 }
 
 fn module_of(file: &str) -> String {
-    let file =
-        file.strip_prefix("crates/").map_or_else(|| format!("top/{file}"), str::to_owned).replacen("/src", "", 1);
+    let in_wing = file.strip_prefix("crates/").and_then(|path| path.split_once('/'));
+    let file = in_wing.map_or_else(|| format!("top/{file}"), |(_, path)| path.to_owned()).replacen("/src", "", 1);
     file.trim_end_matches(".rs").trim_end_matches("/mod").trim_end_matches("/lib").replace('/', "::")
 }
 

@@ -4,6 +4,7 @@ mod documents;
 mod imports;
 mod root_program;
 mod supply_chain;
+mod wings;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -41,15 +42,6 @@ fn without_comments(text: &str) -> String {
 /// The sources at or below each of these paths.
 fn all_sources(paths: &[&str]) -> Vec<Source> {
     paths.iter().flat_map(|path| sources(path)).collect()
-}
-
-/// A crate's direct and indirect workspace dependencies, without dev-dependencies.
-fn dependencies(name: &str) -> BTreeSet<String> {
-    let manifest = std::fs::read_to_string(format!("{}/crates/{name}/Cargo.toml", env!("CARGO_MANIFEST_DIR")));
-    let manifest: toml::Table = manifest.unwrap().parse().unwrap();
-    let direct = manifest.get("dependencies").into_iter().flat_map(|table| table.as_table().unwrap().keys());
-    let own = direct.filter_map(|package| package.strip_prefix("zeta-bft-"));
-    own.flat_map(|name| dependencies(name).into_iter().chain([name.to_owned()])).collect()
 }
 
 /// Whether `code` mentions `path`, including in a group such as `std::{fs, io}`.
@@ -103,7 +95,7 @@ fn the_protocol_code_uses_no_io_clock_or_randomness() {
     pure.retain(|source| !source.name.ends_with("tests.rs"));
     refuse(&pure, &everything_outside);
     refuse(&sources("crates/protocol/core/src"), &["tokio", "tonic"]);
-    assert_eq!(dependencies("core"), ["policy".to_owned()].into());
+    assert_eq!(wings::dependencies("core"), ["policy".to_owned()].into());
 
     let rules = ["breaker", "enrolment", "list", "members", "slot", "status", "survey", "switch"];
     let fleet: Vec<_> =
@@ -150,28 +142,16 @@ fn the_warden_opens_no_connection_and_starts_no_process() {
     ]);
     refuse(&warden, &["hyper_util", "TcpStream", "UnixStream", "Command", "crate::send"]);
     let graph = import_graph();
-    for client in ["net::grpc::client", "net::grpc::tls::client", "net::http_client", "paging::send"] {
+    for client in [
+        "net::grpc::client",
+        "net::grpc::inspector",
+        "host::tools",
+        "net::grpc::tls::client",
+        "net::http_client",
+        "paging::send",
+    ] {
         assert!(graph.contains_key(client), "{client} has moved");
         refuse(&warden, &[&format!("zeta_bft_{client}")]);
-    }
-}
-
-#[test]
-fn the_warden_does_not_depend_on_k3s_harness_or_posts() {
-    let found = dependencies("warden");
-    assert!(found.contains("core") && found.contains("policy"), "{found:?}");
-    assert!(["k3s", "harness", "posts", "config"].iter().all(|name| !found.contains(*name)), "{found:?}");
-}
-
-#[test]
-fn only_the_agent_and_the_operators_tools_depend_on_the_whole_configuration() {
-    let allowed = ["adopt", "agent", "change", "doctor", "evidence", "report", "setup", "up"];
-    for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/crates")).unwrap() {
-        let name = entry.unwrap().file_name().into_string().unwrap();
-        assert!(
-            allowed.contains(&name.as_str()) || !dependencies(&name).contains("config"),
-            "{name} should take its own settings"
-        );
     }
 }
 

@@ -1,6 +1,7 @@
 //! Checks the licences, sources and bans in `deny.toml` without cargo-deny. Only `tests/run --full` runs cargo-deny
 //! itself.
 
+use crate::wings::{Crate, crates};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
@@ -15,9 +16,7 @@ fn table(file: &str) -> toml::Table {
 
 /// The manifests of the top package and of every crate in `crates/`.
 fn manifests() -> Vec<toml::Table> {
-    let crates = std::fs::read_dir(root().join("crates")).unwrap().map(|entry| entry.unwrap().file_name());
-    let crates = crates.map(|name| table(&format!("crates/{}/Cargo.toml", name.display())));
-    crates.chain([table("Cargo.toml")]).collect()
+    crates().iter().map(Crate::manifest).chain([table("Cargo.toml")]).collect()
 }
 
 fn words(list: &toml::Value) -> BTreeSet<String> {

@@ -1,4 +1,4 @@
-//! The pages that a receiver has open. They are resolved by the rules of crates/daemons/warden/src/pager/alerts.rs.
+//! The pages that a receiver has open. They are resolved by the rules of crates/alerting/paging/src/pager/alerts.rs.
 
 use crate::invariants::MUST_ACT;
 use crate::world::World;
